@@ -1,3 +1,8 @@
+/*
+ * Repairs the event log after disk damage. The log is stored in records (*packs*) that must have
+ * consecutive numbers, so the packs that have survived are numbered again from 1.
+ */
+
 import type { Event, EventPosition } from '../../model/event.js';
 import { EventReader, readEventPackHeader } from '../codec/event-reader.js';
 import {
@@ -30,7 +35,8 @@ function renumber(records: Records, prefix: string, visit: (event: Event) => voi
   for (const [key, value] of records.scan(rangeOf(prefix.slice(0, -1)))) {
     const read = records.readers.get(key) as () => Uint8Array;
     records.set(key, null);
-    records.readers.set(eventPackKey(prefix, next++), read);
+    records.readers.set(eventPackKey(prefix, next), read);
+    next++;
     bytes += value.length;
 
     begin ??= readEventPackHeader(value).end;

@@ -1,3 +1,9 @@
+/*
+ * Checks whether the history of a task's steps has survived disk damage. A history consists of a
+ * header in the task, and of many records (model/stored-history.ts). Any of those may be missing,
+ * or may have fallen back to an older value.
+ */
+
 import { isWait } from '../../model/history.js';
 import type { Task } from '../../model/model.js';
 import type {
@@ -20,49 +26,62 @@ export interface StoredHistory {
 }
 
 /**
- * Returns null unless the records of the task's history are all there, and agree with its head and
- * with each other. A handler would otherwise repeat steps, or take a signal twice.
+ * Returns null unless the records of the task's history are all there, and agree with its header
+ * and with each other. A handler would otherwise repeat steps, or take a signal twice.
  */
 export function readHistory(records: Records, { id, status }: Task): StoredHistory | null {
-  const head = status.history;
-  if (head === null) return { keys: [], waits: [] };
+  const header = status.history;
+  if (header === null) return { keys: [], waits: [] };
 
+  const { keys, entries, rows } = readRecords(records, header);
+  const isIntact =
+    keys.every((key) => records.readers.has(key)) &&
+    hasCurrentHeader(records, header) &&
+    hasCurrentEnds(entries) &&
+    hasCurrentSignals(header, rows) &&
+    hasCurrentStream(header, rows);
+  if (!isIntact) return null;
+
+  const waits = entries.flatMap((record, index) =>
+    isWait(record.entry.kind) && record.end === undefined ? toOpenWait(id, index, record) : [],
+  );
+
+  // When a task ends, the waits that are still open are listed in the table `parked`.
+  const canRun = status.finishedAt === null && status.closing === null;
+  const expectedParked = canRun ? [] : waits.map(({ index }) => index);
+  const storedParked = rows.parked[0] ?? [];
+  if (expectedParked.join() !== storedParked.join()) return null;
+
+  return { keys, waits: canRun ? waits : [] };
+}
+
+/** Reads all records that the header counts. The values are valid only if all `keys` exist. */
+function readRecords(records: Records, header: HistoryHeader) {
   const keys: string[] = [];
   const read = <Value>(key: string): Value => {
     keys.push(key);
     return records.getEntity(key) as Value;
   };
-  const entries = Array.from({ length: head.length }, (_, index) =>
-    read<EntryRecord>(entryKey(head, index)),
+  const entries = Array.from({ length: header.length }, (_, index) =>
+    read<EntryRecord>(entryKey(header, index)),
   );
   const readRows = (table: HistoryTable) =>
-    Array.from({ length: countRows(head, table) }, (_, position) =>
-      read(rowKey(head, table, read<string | undefined>(positionKey(head, table, position)) ?? '')),
-    );
+    Array.from({ length: countRows(header, table) }, (_, position) => {
+      const name = read<string | undefined>(positionKey(header, table, position)) ?? '';
+      return read(rowKey(header, table, name));
+    });
   const rows = Object.fromEntries(TABLES.map((table) => [table, readRows(table)])) as Rows;
 
-  const later = [
-    entryKey(head, head.length),
-    ...TABLES.map((table) => positionKey(head, table, countRows(head, table))),
-  ];
-  const exists = (key: string): boolean => records.readers.has(key);
-  if (
-    !keys.every(exists) ||
-    later.some(exists) ||
-    !hasCurrentEnds(entries) ||
-    !hasCurrentSignals(head, rows) ||
-    !hasCurrentStream(head, rows)
-  )
-    return null;
+  return { keys, entries, rows };
+}
 
-  const waits = entries.flatMap((record, index) =>
-    isWait(record.entry.kind) && record.end === undefined ? toOpenWait(id, index, record) : [],
-  );
-  const canRun = status.finishedAt === null && status.closing === null;
-  const parked = canRun ? [] : waits.map(({ index }) => index);
-  return parked.join() === (rows.parked[0] ?? []).join()
-    ? { keys, waits: canRun ? waits : [] }
-    : null;
+/** The header is outdated if there is an entry or a row beyond those that the header counts. */
+function hasCurrentHeader(records: Records, header: HistoryHeader): boolean {
+  const nextKeys = [
+    entryKey(header, header.length),
+    ...TABLES.map((table) => positionKey(header, table, countRows(header, table))),
+  ];
+  return !nextKeys.some((key) => records.readers.has(key));
 }
 
 type Rows = { readonly [Table in HistoryTable]: HistoryTables[Table][] };
@@ -73,22 +92,21 @@ type Rows = { readonly [Table in HistoryTable]: HistoryTables[Table][] };
  */
 function hasCurrentEnds(entries: readonly EntryRecord[]): boolean {
   const ends = new Map<number | undefined, number>();
-  for (const [
-    index,
-    {
-      entry: { kind, ref },
-    },
-  ] of entries.entries()) {
+  for (const [index, { entry }] of entries.entries()) {
+    const { kind, ref } = entry;
     if (kind === 'end') ends.set(ref, index);
     if (kind === 'reopen') ends.delete(entries[ref as number]?.entry.ref);
   }
   return entries.every(({ end }, index) => end === ends.get(index));
 }
 
-const hasCurrentSignals = ({ unusedSignals }: HistoryHeader, { inbox, signal }: Rows): boolean =>
-  inbox.reduce((sum, { sent }) => sum + sent, 0) === signal.length &&
-  inbox.reduce((sum, { sent, taken }) => sum + sent - taken, 0) === unusedSignals &&
-  signal.filter(({ payload }) => payload !== undefined).length === unusedSignals;
+function hasCurrentSignals({ unusedSignals }: HistoryHeader, { inbox, signal }: Rows): boolean {
+  const sent = inbox.reduce((sum, row) => sum + row.sent, 0);
+  const taken = inbox.reduce((sum, row) => sum + row.taken, 0);
+  // A signal keeps its payload until a wait takes the signal.
+  const withPayload = signal.filter(({ payload }) => payload !== undefined).length;
+  return sent === signal.length && sent - taken === unusedSignals && withPayload === unusedSignals;
+}
 
 /**
  * A part of a stream is written again whenever it grows. If only an older version of a part is

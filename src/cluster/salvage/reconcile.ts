@@ -1,13 +1,15 @@
+/*
+ * Turns the records that were saved from a damaged disk into a valid state. Any record may be
+ * missing or outdated. For example, a task may depend on another task whose record is lost, and
+ * would then wait for ever. Each rule in this file restores one invariant, by failing tasks or by
+ * rebuilding records from other records.
+ */
+
 import type { Event } from '../../model/event.js';
 import { type NodeId, type Revision, session, type TaskId } from '../../model/ids.js';
 import { isTaskEvent } from '../../model/kind.js';
-import {
-  FINISHED,
-  type Node,
-  type RetainedKey,
-  type Task,
-  type TaskState,
-} from '../../model/model.js';
+import { FINISHED, type RetainedKey, type Task, type TaskState } from '../../model/model.js';
+import type { Node } from '../../model/node.js';
 import type { Schedule } from '../../model/schedule.js';
 import type { Instance, Service } from '../../model/service.js';
 import { withStatus } from '../../model/spec.js';
@@ -24,7 +26,7 @@ import {
 import { decodeMeta, encodeMeta, META_KEY, rangeOf } from '../codec/records.js';
 import { NODES } from '../state/entities.js';
 import { createNodeEntry } from '../state/entries.js';
-import type { EarlyEnd } from '../state/graph.js';
+import type { EarlyEnd } from '../state/graph-node.js';
 import type { AttemptLogRecord } from '../state/history/attempt-logs.js';
 import { Histories } from '../state/history/histories.js';
 import { createState } from '../state/state.js';
@@ -49,17 +51,26 @@ interface Context {
   readonly findings: string[];
 }
 
+/** The prefixes of the records' keys, as in state/entities.ts. */
+const PREFIX = {
+  attemptLogs: 'tl',
+  earlyEnds: 'ge',
+  instances: 'vi',
+  nodes: 'n',
+  retainedKeys: 'u',
+  schedules: 's',
+  services: 'v',
+  waits: 'w',
+  workflows: 'g',
+} as const;
+
 const UNREADABLE = 'its record is unreadable';
 
 /** Replaces a lost meta record. The cluster's version is unknown, so it is the oldest possible. */
 export const encodeDefaultMeta = (): Uint8Array =>
   encodeMeta({ ...createState(), version: OLDEST_VERSION });
 
-/**
- * Turns the records that were saved from a damaged disk into a valid state at `revision`. Any
- * record may be missing or outdated. For example, a task may depend on a task whose pack is lost.
- * Each rule below restores one invariant, by failing tasks or by rebuilding records from others.
- */
+/** Changes `records` into a valid state at `revision`, and reports what was lost. */
 export function reconcile(records: Records, revision: Revision): Reconciliation {
   const stored = records.get(META_KEY);
   const findings =
@@ -72,18 +83,15 @@ export function reconcile(records: Records, revision: Revision): Reconciliation 
   const tasks = new SalvagedTasks(records, counters);
   const context = { records, counters, tasks, findings };
   const returned = failMissingTasks(context);
-  for (const rule of [
-    failInstances,
-    freeUniqueKeys,
-    failOrphans,
-    rebuildWaits,
-    addDependencies,
-    countMembers,
-    dropAttemptLogs,
-    addNodes,
-    updateSchedules,
-  ])
-    rule(context);
+  failInstances(context);
+  freeUniqueKeys(context);
+  failOrphans(context);
+  rebuildWaits(context);
+  addDependencies(context);
+  countMembers(context);
+  dropAttemptLogs(context);
+  addNodes(context);
+  updateSchedules(context);
 
   tasks.write();
   records.set(META_KEY, encodeMeta(counters));
@@ -125,28 +133,31 @@ function failMissingTasks({ records, counters, tasks }: Context): TaskId[] {
 
 /** An instance needs its task, its record, and its version of the service. */
 function failInstances({ records, tasks, findings }: Context): void {
-  const services = new Map(records.entities<Service>('v').map(([, each]) => [each.id, each]));
+  const services = new Map(
+    records.entities<Service>(PREFIX.services).map(([, service]) => [service.id, service]),
+  );
   const kept = new Set<TaskId>();
-  for (const [key, { id, serviceId, version, failedAt }] of records.entities<Instance>('vi')) {
+  for (const [key, instance] of records.entities<Instance>(PREFIX.instances)) {
+    const { id, serviceId, version, failedAt } = instance;
     const hasVersion = services.get(serviceId)?.versions.some(({ number }) => number === version);
-    if (hasVersion && tasks.unfinished.has(id) === (failedAt === 0)) kept.add(id);
+    const shouldBeUnfinished = failedAt === 0;
+    const agreesWithTask = tasks.unfinished.has(id) === shouldBeUnfinished;
+    if (hasVersion && agreesWithTask) kept.add(id);
     else records.set(key, null);
   }
 
-  const lost = new Set<string>();
-  for (const {
-    id,
-    options: { kind, serviceId },
-  } of tasks.unfinished.values()) {
+  const missingServices = new Set<string>();
+  for (const { id, options } of tasks.unfinished.values()) {
+    const { kind, serviceId } = options;
     if (serviceId === null) continue;
-    if (!services.has(serviceId)) lost.add(serviceId);
+    if (!services.has(serviceId)) missingServices.add(serviceId);
     const { beforeRolloutTaskId, preflights } = services.get(serviceId) ?? {};
     const isAwaited = beforeRolloutTaskId === id || preflights?.some(({ taskId }) => taskId === id);
-    if (kind === 'instance' ? !kept.has(id) : !isAwaited)
-      tasks.fail(id, `a record of its service ${serviceId} is unreadable`);
+    const isKnownToService = kind === 'instance' ? kept.has(id) : isAwaited;
+    if (!isKnownToService) tasks.fail(id, `a record of its service ${serviceId} is unreadable`);
   }
 
-  for (const id of lost) findings.push(`service ${id} is missing: apply it again`);
+  for (const id of missingServices) findings.push(`service ${id} is missing: apply it again`);
 }
 
 /**
@@ -164,66 +175,79 @@ function freeUniqueKeys({ records, tasks }: Context): void {
 
   for (const rivals of claims.values()) {
     rivals.sort((a, b) => (isLater(toClaim(a), toClaim(b)) ? -1 : 1));
-    for (const { id } of rivals.slice(rivals[0]?.status.state === 'pending' ? 2 : 1))
+    const newestMayBeWaiter = rivals[0]?.status.state === 'pending';
+    const keptCount = newestMayBeWaiter ? 2 : 1;
+    for (const { id } of rivals.slice(keptCount))
       tasks.fail(id, 'the record of its end is unreadable');
   }
 
-  for (const [name, { key, taskId }] of records.entities<RetainedKey>('u').reverse()) {
-    if (claims.has(key) || tasks.unfinished.has(taskId)) records.set(name, null);
-    claims.set(key, []);
+  // A finished task may retain a key only if no unfinished or newer task has that key.
+  const takenKeys = new Set(claims.keys());
+  const newestFirst = records.entities<RetainedKey>(PREFIX.retainedKeys).reverse();
+  for (const [recordKey, { key, taskId }] of newestFirst) {
+    if (takenKeys.has(key) || tasks.unfinished.has(taskId)) records.set(recordKey, null);
+    takenKeys.add(key);
   }
 }
 
 /** An unfinished member needs an unfinished workflow. Workflows nest, so this is repeated. */
 function failOrphans({ tasks }: Context): void {
-  for (let size = -1; size !== tasks.unfinished.size; ) {
-    size = tasks.unfinished.size;
-    for (const {
-      id,
-      own: { links },
-    } of tasks.unfinished.values())
-      if (
-        links?.parent !== undefined &&
-        tasks.unfinished.get(links.parent)?.options.kind !== 'workflow'
-      )
-        tasks.fail(id, `a record of its workflow ${links.parent} is unreadable`);
-  }
+  let sizeBefore: number;
+  do {
+    sizeBefore = tasks.unfinished.size;
+    for (const { id, own } of tasks.unfinished.values()) {
+      const parent = own.links?.parent;
+      if (parent !== undefined && !isUnfinishedWorkflow(tasks, parent))
+        tasks.fail(id, `a record of its workflow ${parent} is unreadable`);
+    }
+  } while (tasks.unfinished.size !== sizeBefore);
+}
+
+function isUnfinishedWorkflow(tasks: SalvagedTasks, id: TaskId): boolean {
+  return tasks.unfinished.get(id)?.options.kind === 'workflow';
 }
 
 /** A missing dependency counts as failed, because its dependents would wait for ever. */
 function addDependencies({ records, tasks }: Context): void {
   const needed = new Set<TaskId>();
-  for (const {
-    own: { links },
-  } of tasks.unfinished.values()) {
-    for (const each of links?.dependsOn ?? []) needed.add(dependencyId(each));
+  for (const task of tasks.unfinished.values()) {
+    const { links } = task.own;
+    for (const dependency of links?.dependsOn ?? []) needed.add(dependencyId(dependency));
     if (links?.joined !== undefined) needed.add(links.joined);
   }
 
-  for (const [key, { id, waitsFor }] of records.entities<EarlyEnd>('ge'))
-    if (tasks.unfinished.has(id) || !tasks.has(id)) records.set(key, null);
-    else for (const each of waitsFor) needed.add(each);
+  for (const [key, { id, waitsFor }] of records.entities<EarlyEnd>(PREFIX.earlyEnds)) {
+    if (tasks.unfinished.has(id) || !tasks.has(id)) {
+      records.set(key, null);
+    } else {
+      for (const dependency of waitsFor) needed.add(dependency);
+    }
+  }
 
-  for (const id of needed) if (tasks.find(id) === null) tasks.fail(id, UNREADABLE);
+  for (const id of needed) {
+    if (tasks.find(id) === null) tasks.fail(id, UNREADABLE);
+  }
 }
 
 /** Gives each unfinished workflow all its members, and a record that counts them. */
 function countMembers({ records, tasks }: Context): void {
-  for (const [key, { id }] of records.entities<WorkflowRecord>('g'))
-    if (tasks.unfinished.get(id)?.options.kind !== 'workflow') records.set(key, null);
+  for (const [key, { id }] of records.entities<WorkflowRecord>(PREFIX.workflows)) {
+    if (!isUnfinishedWorkflow(tasks, id)) records.set(key, null);
+  }
 
   for (const task of tasks.unfinished.values()) {
     const workflow = workflowOf(task);
     if (workflow === undefined) continue;
 
     const { id } = task;
-    const stored = records.getEntity<WorkflowRecord>(`g/${id}`);
+    const stored = records.getEntity<WorkflowRecord>(`${PREFIX.workflows}/${id}`);
     const ids = Array.from({ length: workflowSize(workflow) }, (_, index) =>
       memberId(id, workflow, index),
     );
+    // The elements of an array become tasks gradually, and the stored record may lag behind.
     const expanded = Math.max(
       ids.length - (stored?.unexpanded ?? 0),
-      ids.findLastIndex((each) => tasks.has(each)) + 1,
+      ids.findLastIndex((member) => tasks.has(member)) + 1,
     );
 
     const record: WorkflowRecord = {
@@ -238,79 +262,89 @@ function countMembers({ records, tasks }: Context): void {
       unexpanded: ids.length - expanded,
     };
 
-    for (const each of ids.slice(0, expanded)) {
-      if (tasks.unfinished.get(each)?.own.links?.parent === id) continue;
-      if (tasks.find(each) === null) tasks.fail(each, UNREADABLE);
-      const { outcome, cause, hasRun, isAllowed } = getEnding(tasks.find(each) as Task);
-      // Another task may have the id by now.
-      record[tasks.unfinished.has(each) ? 'failed' : outcome]++;
-      record.ran += Number(hasRun);
-      record.allowed += Number(isAllowed);
-      if (outcome === 'cancelled' || (outcome === 'failed' && !isAllowed))
-        record.causedBy ??= cause;
+    for (const member of ids.slice(0, expanded)) {
+      const isUnfinishedMember = tasks.unfinished.get(member)?.own.links?.parent === id;
+      if (!isUnfinishedMember) countEndedMember(tasks, record, member);
     }
 
-    records.setEntity(`g/${id}`, record);
+    records.setEntity(`${PREFIX.workflows}/${id}`, record);
   }
+}
+
+function countEndedMember(tasks: SalvagedTasks, record: WorkflowRecord, id: TaskId): void {
+  if (tasks.find(id) === null) tasks.fail(id, UNREADABLE);
+  const { outcome, cause, hasRun, isAllowed } = getEnding(tasks.find(id) as Task);
+
+  const isIdReused = tasks.unfinished.has(id);
+  record[isIdReused ? 'failed' : outcome]++;
+  if (hasRun) record.ran++;
+  if (isAllowed) record.allowed++;
+
+  const preventsSuccess = outcome === 'cancelled' || (outcome === 'failed' && !isAllowed);
+  if (preventsSuccess) record.causedBy ??= cause;
 }
 
 /**
  * Derives the open waits from the histories. A task fails if it has missed the end of its children.
  */
 function rebuildWaits({ records, tasks, counters: { nowMs } }: Context): void {
-  for (const key of records.keys(rangeOf('w'))) records.set(key, null);
+  for (const key of records.keys(rangeOf(PREFIX.waits))) records.set(key, null);
 
   const owners = new Set(Array.from(tasks.unfinished.values(), ({ own }) => own.links?.owner));
   const histories = new Histories();
   for (const task of tasks.unfinished.values()) {
     const { closing, history, suspension } = task.status;
     const waits = readHistory(records, task)?.waits ?? [];
-    const lacksChildren =
-      closing === null
-        ? !history?.retriesChildren &&
-          waits.some(({ workflowId }) => workflowId !== null && !tasks.unfinished.has(workflowId))
-        : !owners.has(task.id);
+    const awaitsEndedChildren =
+      !history?.retriesChildren &&
+      waits.some(({ workflowId }) => workflowId !== null && !tasks.unfinished.has(workflowId));
+    // A closing task does nothing but wait for its children to stop.
+    const isClosing = closing !== null;
+    const lacksChildren = isClosing ? !owners.has(task.id) : awaitsEndedChildren;
+    if (lacksChildren) {
+      tasks.fail(task.id, 'a record of its children is unreadable');
+      continue;
+    }
 
-    if (lacksChildren) tasks.fail(task.id, 'a record of its children is unreadable');
-    // The stored time may be older than the moment at which the task was resumed.
-    else if (closing === null && waits.length === 0 && (suspension?.until ?? 0) > nowMs)
+    const isSuspended = !isClosing && (suspension?.until ?? 0) > nowMs;
+    const hasMissedResume = isSuspended && waits.length === 0;
+    if (hasMissedResume)
       tasks.unfinished.set(task.id, withStatus(task, { suspension: { until: nowMs } }));
-    else for (const wait of waits) histories.addWait(wait);
+    for (const wait of waits) histories.addWait(wait);
   }
 
-  for (const [id, wait] of histories.waits()) records.setEntity(`w/${id}`, wait);
+  for (const [id, wait] of histories.waits()) records.setEntity(`${PREFIX.waits}/${id}`, wait);
 }
 
 function dropAttemptLogs({ records, tasks }: Context): void {
-  for (const [key, [id]] of records.entities<AttemptLogRecord>('tl'))
+  for (const [key, [id]] of records.entities<AttemptLogRecord>(PREFIX.attemptLogs)) {
     if (!tasks.unfinished.has(id)) records.set(key, null);
+  }
 }
 
-/** An open attempt needs a live node, whose loss then ends it in the usual way. */
+/**
+ * An open attempt needs a live node, so a missing or lost node is added again. If that node's
+ * worker does not return, the leader will lose the node and end the attempt in the usual way.
+ */
 function addNodes({ records, counters, tasks }: Context): void {
-  const nodes = new Map(records.entities<Node>('n').map(([, node]) => [node.id, node]));
+  const nodes = new Map(records.entities<Node>(PREFIX.nodes).map(([, node]) => [node.id, node]));
   for (const node of nodes.values())
     counters.session = session(Math.max(counters.session, node.session));
 
   const added = createState();
-  for (const {
-    options,
-    status: { state, nodeId, revocation },
-  } of tasks.unfinished.values()) {
-    const id = nodeId as NodeId;
-    if (state === 'pending' || revocation !== null || added.nodes.has(id)) continue;
+  for (const { options, status } of tasks.unfinished.values()) {
+    const id = status.nodeId as NodeId;
+    const isOnNode = status.state !== 'pending' && status.revocation === null;
+    if (!isOnNode || added.nodes.has(id)) continue;
+
     const node = nodes.get(id);
     const outlivesNode = options.kind === 'instance' && !options.exclusive;
-    if (node !== undefined && (node.state !== 'lost' || outlivesNode)) continue;
+    const hasValidNode = node !== undefined && (node.state !== 'lost' || outlivesNode);
+    if (hasValidNode) continue;
 
     counters.session = session(counters.session + 1);
-    added.nodes.set(
-      id,
-      createNodeEntry(
-        { ...node, id, state: node?.draining ? 'draining' : 'ready', session: counters.session },
-        null,
-      ),
-    );
+    const state = node?.draining ? 'draining' : 'ready';
+    added.nodes.set(id, createNodeEntry({ ...node, id, state, session: counters.session }, null));
   }
 
   records.write(NODES.records(added));
@@ -318,7 +352,7 @@ function addNodes({ records, counters, tasks }: Context): void {
 
 /** A schedule must not wait for a run that will never end. */
 function updateSchedules({ records, counters, tasks }: Context): void {
-  for (const [key, schedule] of records.entities<Schedule>('s')) {
+  for (const [key, schedule] of records.entities<Schedule>(PREFIX.schedules)) {
     counters.nowMs = Math.max(counters.nowMs, schedule.exhaustedAt ?? 0);
     if (schedule.activeTaskId !== null && !tasks.unfinished.has(schedule.activeTaskId))
       records.setEntity(key, { ...schedule, activeTaskId: null });

@@ -1,3 +1,14 @@
+/*
+ * Collects the tasks from the records of a damaged disk. Tasks are stored in *packs*, and any pack
+ * may be missing or outdated. So the same task can appear twice: as running in an old pack of
+ * unfinished tasks, and as succeeded in a *slot* of a pack of finished tasks.
+ *
+ * 1. The constructor finds the newest version of each task, and handles the tasks whose input,
+ *    result or history is unreadable.
+ * 2. The rules of reconcile.ts call `fail` for the tasks that cannot continue.
+ * 3. `write` rewrites the packs, so that each task is stored exactly once.
+ */
+
 import { crc32 } from 'node:zlib';
 import type { Event } from '../../model/event.js';
 import { epoch, type TaskId } from '../../model/ids.js';
@@ -37,14 +48,19 @@ interface Slot {
   readonly offset: number;
 }
 
+/** Is called for each task that stays in the state, so that the task's payloads stay too. */
+type KeepTask = (task: Task, isDeleted?: boolean) => void;
+
 /** The newest readable version of each task. `write` stores the changes. */
 export class SalvagedTasks {
-  /** These tasks are kept without their texts, which may not fit into memory. */
+  /** These tasks are kept without their texts (input, labels and headers), to save memory. */
   readonly unfinished = new Map<TaskId, Task>();
   readonly losses: TaskLoss[] = [];
   readonly #records: Records;
   readonly #counters: Counters;
   readonly #slots = new Map<TaskId, Slot>();
+  /** The tasks of which some version refers to an unreadable payload or history. */
+  readonly #incomplete = new Set<TaskId>();
   readonly #failed = new Map<TaskId, FullTask>();
   /** The key of the pack of each unfinished task. */
   readonly #packKeys = new Map<TaskId, string>();
@@ -54,14 +70,22 @@ export class SalvagedTasks {
     this.#records = records;
     this.#counters = counters;
 
-    const incomplete = new Set<TaskId>();
-    const observe = (task: Task): void => {
-      const { status, submitted, queuedSeq } = task;
-      counters.queuedSeq = Math.max(counters.queuedSeq, queuedSeq);
-      counters.epoch = epoch(Math.max(counters.epoch, status.epoch));
-      counters.nowMs = Math.max(counters.nowMs, submitted.at, status.finishedAt ?? 0);
-      if (!this.#isComplete(task)) incomplete.add(task.id);
-    };
+    this.#loadFinished();
+    this.#loadUnfinished();
+    for (const id of this.#incomplete) this.#dropLostPayloads(id);
+  }
+
+  #observe(task: Task): void {
+    const counters = this.#counters;
+    const { status, submitted, queuedSeq } = task;
+    counters.queuedSeq = Math.max(counters.queuedSeq, queuedSeq);
+    counters.epoch = epoch(Math.max(counters.epoch, status.epoch));
+    counters.nowMs = Math.max(counters.nowMs, submitted.at, status.finishedAt ?? 0);
+    if (!this.#isComplete(task)) this.#incomplete.add(task.id);
+  }
+
+  #loadFinished(): void {
+    const counters = this.#counters;
 
     for (const { key, pack, length } of this.#readFinished()) {
       counters.finishedSeq = Math.max(counters.finishedSeq, pack.header.first + length - 1);
@@ -69,23 +93,26 @@ export class SalvagedTasks {
       for (let offset = 0; offset < length; offset++) {
         if (!hasLine(pack.header.states[offset])) continue;
         const task = pack.getTask(offset);
-        observe(task);
+        this.#observe(task);
         this.#slots.set(task.id, { key, offset });
       }
     }
+  }
 
-    for (const [key, value] of records.scan(codec.UNFINISHED_RANGE))
+  #loadUnfinished(): void {
+    for (const [key, value] of this.#records.scan(codec.UNFINISHED_RANGE)) {
       for (const task of codec.decodePack(value)) {
-        observe(task);
-        const other = this.unfinished.get(task.id);
-        if (this.#hasFinished(task) || (other && getRevision(other) > getRevision(task))) continue;
+        this.#observe(task);
+        const known = this.unfinished.get(task.id);
+        const hasNewerVersion = known !== undefined && getRevision(known) > getRevision(task);
+        if (this.#hasFinished(task) || hasNewerVersion) continue;
+
         this.#slots.delete(task.id);
         dropTexts(task);
         this.unfinished.set(task.id, task);
         this.#packKeys.set(task.id, key);
       }
-
-    for (const id of incomplete) this.#dropLostPayloads(id);
+    }
   }
 
   /** Whether anything is stored under this id, even a tombstone. */
@@ -93,7 +120,10 @@ export class SalvagedTasks {
     return this.unfinished.has(id) || this.#slots.has(id) || this.#failed.has(id);
   }
 
-  /** The task, or what is kept of a deleted one for other tasks; or null. */
+  /**
+   * Returns the task, or null. A deleted task is found only if its outcome was kept for other
+   * tasks.
+   */
   find(id: TaskId): Task | null {
     const task = this.unfinished.get(id) ?? this.#failed.get(id);
     if (task !== undefined) return task;
@@ -106,15 +136,8 @@ export class SalvagedTasks {
     const counters = this.#counters;
     const { nowMs: at, revision } = counters;
     const found = this.find(id);
-    const task =
-      (found && this.#readTexts(found)) ??
-      createTask(
-        withOptions(createSpec(id, { type: 'handler', name: event?.handler ?? 'unknown' }), {
-          queue: event?.queue ?? undefined,
-        }),
-        { at, revision },
-        ++counters.queuedSeq,
-      );
+    const task = found === null ? this.#createPlaceholder(id, event) : this.#readTexts(found);
+    counters.finishedSeq++;
 
     const { attempt, attempts } = task.status;
     this.unfinished.delete(id);
@@ -127,11 +150,11 @@ export class SalvagedTasks {
         revision,
         epoch: task.status.epoch,
         attempt,
-        attempts: attempts.map((each) =>
-          each.outcome === null ? { ...each, outcome: 'lost', finishedAt: at, reason } : each,
+        attempts: attempts.map((run) =>
+          run.outcome === null ? { ...run, outcome: 'lost', finishedAt: at, reason } : run,
         ),
         finishedAt: at,
-        finishedSeq: ++counters.finishedSeq,
+        finishedSeq: counters.finishedSeq,
         result: {
           ...NO_RESULT,
           value: task.options.kind === 'workflow' ? NO_TALLY : null,
@@ -143,6 +166,15 @@ export class SalvagedTasks {
     this.losses.push({ id, isFailed: true, reason });
   }
 
+  /** Makes a task that stands in for a task whose record is missing. */
+  #createPlaceholder(id: TaskId, lastEvent: Event | undefined): FullTask {
+    this.#counters.queuedSeq++;
+    const { nowMs: at, revision, queuedSeq } = this.#counters;
+    const bare = createSpec(id, { type: 'handler', name: lastEvent?.handler ?? 'unknown' });
+    const spec = withOptions(bare, { queue: lastEvent?.queue ?? undefined });
+    return createTask(spec, { at, revision }, queuedSeq);
+  }
+
   /**
    * Stores the changes. Also counts the jobs, and deletes the payloads and histories that no task
    * refers to.
@@ -152,7 +184,7 @@ export class SalvagedTasks {
     const counters = this.#counters;
     const { counts } = createState();
     const unused = new Set(records.keys(codec.PAYLOAD_RANGE));
-    const keep = (task: Task, isDeleted = false): void => {
+    const keep: KeepTask = (task, isDeleted = false) => {
       if (!isDeleted && isJob(task.options)) counts[task.status.state]++;
       for (const key of readHistory(records, task)?.keys ?? []) unused.delete(key);
       counters.payloadSeq = Math.max(counters.payloadSeq, task.status.history?.id ?? 0);
@@ -162,13 +194,24 @@ export class SalvagedTasks {
       }
     };
 
+    this.#writeFinished(keep);
+    this.#writeFailed(keep);
+    this.#writeUnfinished(keep);
+
+    const droppedHistories = records.keys(codec.rangeOf('wd'));
+    for (const key of [...unused, ...droppedHistories]) records.set(key, null);
+    counters.counts = counts;
+  }
+
+  /** Empties the slots that hold an outdated version of a task. */
+  #writeFinished(keep: KeepTask): void {
     for (const { key, pack, length } of this.#readFinished()) {
       const { ids, states } = pack.header;
       const outdated: number[] = [];
       for (const [offset, id] of ids.entries()) {
         const slot = this.#slots.get(id);
-        if (slot?.key === key && slot.offset === offset)
-          keep(pack.getTask(offset), states[offset] === 'deleted');
+        const isNewest = slot?.key === key && slot.offset === offset;
+        if (isNewest) keep(pack.getTask(offset), states[offset] === 'deleted');
         else if (hasLine(states[offset]) || offset >= length) outdated.push(offset);
       }
       if (outdated.length === 0) continue;
@@ -176,19 +219,25 @@ export class SalvagedTasks {
       pack.replace(
         new Map(outdated.map((offset) => [offset, { state: 'empty', heldUntil: 0, task: null }])),
       );
-      records.set(
-        key,
-        states.every((state) => state === 'empty') ? null : encodeFirst(pack, length),
-      );
+      const isEmpty = states.every((state) => state === 'empty');
+      this.#records.set(key, isEmpty ? null : encodeFirstSlots(pack, length));
     }
+  }
 
+  #writeFailed(keep: KeepTask): void {
     const finished = createFinishedTasks();
     for (const task of this.#failed.values()) {
       keep(task);
       addFinished(finished, task, 0);
     }
-    records.write(takeFinished(finished, 0));
+    this.#records.write(takeFinished(finished, 0));
+  }
 
+  /**
+   * The new packs are encoded only when they are read, because they may not all fit into memory.
+   */
+  #writeUnfinished(keep: KeepTask): void {
+    const records = this.#records;
     const packs = new Map(records.keys(codec.UNFINISHED_RANGE).map((key) => [key, [] as Task[]]));
     for (const task of [...this.unfinished.values()].sort((a, b) => a.queuedSeq - b.queuedSeq)) {
       keep(task);
@@ -199,9 +248,6 @@ export class SalvagedTasks {
       if (tasks.length === 0) records.set(key, null);
       else records.readers.set(key, () => codec.encodeUnfinishedPack(withTextsFrom(read(), tasks)));
     }
-
-    for (const key of [...unused, ...records.keys(codec.rangeOf('wd'))]) records.set(key, null);
-    counters.counts = counts;
   }
 
   /**
@@ -260,16 +306,20 @@ export class SalvagedTasks {
     return this.#isReadable(task.input) ? task : { ...task, input: NO_INPUT };
   }
 
+  #findUnreadablePart(incomplete: Task): 'result' | 'input' | 'history' {
+    if (!this.#isReadable(incomplete.status.result?.payload)) return 'result';
+    return this.#isReadable(incomplete.input) ? 'history' : 'input';
+  }
+
   #dropLostPayloads(id: TaskId): void {
     const task = this.unfinished.get(id) ?? (this.#readSlot(id) as Task);
     if (this.#isComplete(task)) return;
 
     const { result, history } = task.status;
-    const hasResult = this.#isReadable(result?.payload);
-    const part = !hasResult ? 'result' : this.#isReadable(task.input) ? 'history' : 'input';
+    const part = this.#findUnreadablePart(task);
     const reason = `its ${part} is unreadable`;
     const slot = this.#slots.get(id);
-    if (slot === undefined || !hasResult) {
+    if (slot === undefined || part === 'result') {
       this.fail(id, reason);
       return;
     }
@@ -306,9 +356,11 @@ const hasLine = (state: codec.SlotState | undefined): boolean =>
   state === 'deleted' || codec.holdsTask(state);
 
 /** The record of the first slots of a pack. The others must be empty. */
-function encodeFirst({ header, lines }: FinishedPack, length: number): Uint8Array {
+function encodeFirstSlots({ header, lines }: FinishedPack, length: number): Uint8Array {
   const { ids, states, kinds, queues, finishedAt, heldUntil, members } = header;
-  const rest = lines.subarray(0, lines.length - (ids.length - length));
+  // Each empty slot has left only its line feed.
+  const emptySlots = ids.length - length;
+  const rest = lines.subarray(0, lines.length - emptySlots);
   for (const column of [ids, states, kinds, queues, finishedAt, heldUntil]) column.length = length;
   return codec.encodeFinishedPack(
     { ...header, members: members.filter((offset) => offset < length) },

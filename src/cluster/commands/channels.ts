@@ -1,3 +1,5 @@
+/* A *channel* is a receiver, such as a webhook, to which the leader announces alerts. */
+
 import { acceptsAlert, type Channel, MAX_CHANNELS } from '../../model/channel.js';
 import type { CommandOf, Outcome } from '../../model/command.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';

@@ -1,3 +1,12 @@
+/*
+ * Decides who may use the name of a node. If any worker could register as `db-1`, it would get the
+ * tasks and secrets of that node. So a worker *claims* a name, and its join token and TLS key
+ * become the name's *owner*. Another worker with the same token may take the name once the node is
+ * lost.
+ *
+ * Reasons: docs/decisions/security.md.
+ */
+
 import {
   type JoinToken,
   MAX_NODE_OWNERS,
@@ -9,8 +18,6 @@ import type { Command, Outcome } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
 import { hasRule } from '../../model/versions.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
-
-/** Who may use the name of a node: docs/decisions/security.md. */
 
 export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialRevoked' }>;
 
@@ -105,9 +112,10 @@ function evictOwner(state: ClusterState, tokenId: string): void {
     (a.nodeId < b.nodeId ? -1 : 1);
 
   let first: NodeOwner | null = null;
-  for (const owner of state.access.nodeOwners.values())
+  for (const owner of state.access.nodeOwners.values()) {
     if ((first === null || compare(owner, first) < 0) && !state.nodes.has(owner.nodeId))
       first = owner;
+  }
   if (first !== null) releaseName(state, first.nodeId);
 }
 

@@ -1,3 +1,8 @@
+/*
+ * A *spec* is what a caller has asked for: a task's id, what it runs, its input and its options.
+ * This file builds a spec from a request, and decides whether two submits are the same task.
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import {

@@ -1,3 +1,8 @@
+/*
+ * The state stores cluster times, which never run backwards. The API shows dates instead, so this
+ * file converts the times in its views (docs/decisions/time.md#two-clocks).
+ */
+
 import { type ClockSegment, toOptionDate, toWallTime } from '../../model/dates.js';
 import {
   ATTEMPT_TIMES,
@@ -27,8 +32,9 @@ export function taskWithDates<View extends TaskSnapshot>(
   if (clockSegments.length === 0) return view;
 
   const times: Record<TimeOption, number> = view;
-  for (const name of TIME_OPTION_NAMES)
+  for (const name of TIME_OPTION_NAMES) {
     if (times[name] !== 0) times[name] = toOptionDate(clockSegments, times[name], correctedMs);
+  }
   convertToDates(view, TASK_FIELDS, clockSegments);
 
   // The view shares its attempts with the state, which a read must not change.

@@ -1,3 +1,9 @@
+/*
+ * Selects the finished tasks that a `purge` command deletes. Each finished task has a *slot*, which
+ * is numbered by its `finishedSeq`. Slots are stored in *packs*, and the *head* of a pack is a
+ * summary that stays in memory (state/finished.ts).
+ */
+
 import { type ClockSegment, downtimeSince } from '../../model/dates.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
@@ -19,7 +25,9 @@ const MAX_CHECKED_GROUPS = 5000;
 
 /** The slots for one `purge` command. */
 export interface PurgeSlice {
+  /** All slots up to this finishedSeq are selected. */
   upTo: number;
+  /** The selected slots after `upTo`. */
   readonly seqs: number[];
   /** The number of selected slots. */
   slots: number;
@@ -41,6 +49,7 @@ export function selectPurge(
 ): PurgeSlice {
   const slice: PurgeSlice = { upTo: 0, seqs: [], slots: 0, next: null };
   let head = findHead(finished, from, 1);
+  // As long as no slot is left out, `upTo` alone describes the selection.
   let isPrefix = head === findHead(finished, 1, 1);
 
   for (let packs = 0, groups = 0; head !== null; head = findHead(finished, head.last + 1, 1)) {

@@ -13,12 +13,14 @@ import { isLeaving, observeAll, runsTheSame } from './services.js';
 /** Keeps the deadline a safe integer. */
 const MAX_DOUBLINGS = 16;
 
+/** Whether the version is known to work, so that a slow start is no reason to give it up. */
 function isProven(service: Service, version: ServiceVersion): boolean {
   const { stableVersion, servedVersions, versions, rollout } = service;
   if (version.number === stableVersion) return true;
   // A restart may have had to kill a database, which then needs extra time for its recovery.
-  if (stableVersion !== null && isSingleWriter(version))
+  if (stableVersion !== null && isSingleWriter(version)) {
     if (runsTheSame(version, getVersion(service, stableVersion))) return true;
+  }
   const isBeingJudged = version === versions.at(-1) && rollout.state === 'progressing';
   return servedVersions.includes(version.number) && !isBeingJudged;
 }

@@ -1,5 +1,5 @@
 import type { TaskId } from '../../model/ids.js';
-import type { GraphNode } from '../state/graph.js';
+import type { GraphNode } from '../state/graph-node.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ClusterState } from '../state/state.js';
 import { listOpenChildren } from './history.js';
@@ -25,6 +25,7 @@ export function findAwaited(state: ClusterState, ids: TaskId[]) {
     ends.add(id);
   };
 
+  /** Reaches what must end before this task, or a workflow around it, can start. */
   const reachConditions = (id: TaskId, node: GraphNode | undefined): void => {
     const task = tasks.get(id);
     for (const { target } of node?.edges ?? []) reach(target.id);
@@ -37,6 +38,7 @@ export function findAwaited(state: ClusterState, ids: TaskId[]) {
     reachConditions(parent.id, parent);
   };
 
+  // The loop also visits the tasks that `reach` adds.
   for (const id of ends) {
     const node = graph.nodes.get(id) ?? graph.earlyEnds.get(id);
     for (const member of node?.workflow?.members ?? []) reach(member.id);

@@ -1,3 +1,8 @@
+/*
+ * A handler can start other tasks with `runChildren`. Each call submits one workflow, whose members
+ * are the *children*. limits.ts says when children may *overdraw* a state that is full.
+ */
+
 import type { Outcome, WriteRefusal } from '../../../model/command.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { FullSpec, TaskLinks, TaskTemplate } from '../../../model/model.js';

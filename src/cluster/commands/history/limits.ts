@@ -1,11 +1,17 @@
+/*
+ * What the history of a task may add to the state. Suppose that the state is full of tasks that are
+ * halfway through their steps. If none could write, none would finish, and the state would stay
+ * full. So some tasks may *overdraw*: exceed the limit by a bounded amount.
+ *
+ * Rules: docs/internals/history.md#a-full-cluster.
+ */
+
 import { MAX_EXPANDED_BYTES, MAX_HISTORY_BYTES } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import { getStateLimit } from '../../../model/settings.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
 import { hasRoomForHistory, mayOverdraw } from '../../state/usage.js';
-
-/* What a history may add, also to a full cluster: docs/internals/history.md#a-full-cluster. */
 
 /** Once the state exceeds its limit by this share, MAX_OVERDRAFT_DEPTH and WAITS_SHARE apply. */
 const MAX_OVERDRAFT = 0.5;
@@ -30,7 +36,8 @@ export const hasRoomForSignal = (state: ClusterState, task: TaskEntry, bytes: nu
 export function mayBegin(state: ClusterState, { own: { links } }: TaskEntry): boolean {
   if (hasRoomForHistory(state, 0) && mayOverdraw(state, 0)) return true;
   const workflow = links?.parent && state.tasks.get(links.parent);
-  return workflow?.own.links?.owner !== undefined || !hasOtherWork(state);
+  const isChild = workflow?.own.links?.owner !== undefined;
+  return isChild || !hasOtherWork(state);
 }
 
 /**
@@ -38,8 +45,9 @@ export function mayBegin(state: ClusterState, { own: { links } }: TaskEntry): bo
  * be waiting for the very task that wants to begin.
  */
 function hasOtherWork({ nodes }: ClusterState): boolean {
-  for (const { assigned } of nodes.values())
+  for (const { assigned } of nodes.values()) {
     for (const { status } of assigned.values()) if (status.inProgress) return true;
+  }
   return false;
 }
 

@@ -1,3 +1,9 @@
+/*
+ * The commands `signal` and `wake`, with which a caller ends a handler's wait. A signal that comes
+ * before its wait is kept as *unused*. For each name, an *inbox* counts the kept signals that were
+ * sent and taken, so that waits take them in order.
+ */
+
 import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.js';
 import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/history.js';
 import { type HistoryTables, signalKey } from '../../../model/stored-history.js';
@@ -17,7 +23,8 @@ export function signal(context: ApplyContext, command: CommandOf<'signal'>): Out
 
   const { history, closing } = found.status;
   const request = requestId && `${requestId} ${name}`;
-  if (request && findRow(context, history, 'request', request)) return { code: 'ok', revision };
+  const isRepeat = request && findRow(context, history, 'request', request);
+  if (isRepeat) return { code: 'ok', revision };
 
   if (found.run.type !== 'handler') return { code: 'signalRejected', taskId, reason: 'noHandler' };
   const task = state.tasks.get(taskId);

@@ -1,4 +1,13 @@
-/* Where services are reached, and what follows when that changes (docs/guides/networks.md). */
+/*
+ * Where services are reached, and what follows when that changes (docs/guides/networks.md).
+ *
+ * Suppose that `web` and `api` each have a variable with the address of `db`. That is a
+ * *reference*, and each version stores the text to which the reference has last resolved. If `db`
+ * moves to another node, the text changes, and the instances with the old text must be replaced.
+ * `web` and `api` take *turns* at that, so that they do not restart together. A service's
+ * `referenceUpdate` records its latest turn.
+ */
+
 import {
   formatReference,
   type HostEntry,
@@ -34,7 +43,7 @@ function findLocation(state: ClusterState, service: Service): Location | null {
   if (nodeId === null) return null;
 
   const [serving] = observeAll(state, service.id)
-    .filter((each) => each.state === 'healthy' && each.nodeId === nodeId)
+    .filter((observed) => observed.state === 'healthy' && observed.nodeId === nodeId)
     .sort((a, b) => (a.instance.id < b.instance.id ? -1 : 1));
   // An adopted container keeps the address that its node had when it started.
   const host = serving?.instance.status?.host ?? state.nodes.get(nodeId)?.address;
@@ -48,11 +57,11 @@ export function listHosts(state: ClusterState, application: string): HostEntry[]
   for (const service of state.services.byId.values()) {
     if (service.application !== application || asRunning(service).replicas !== 1) continue;
     const location = findLocation(state, service);
-    if (
-      location === null ||
-      !location.template.ports.some((each) => each.static && isReachable(each))
-    )
-      continue;
+    if (location === null) continue;
+    const hasFixedAddress = location.template.ports.some(
+      (port) => port.static && isReachable(port),
+    );
+    if (!hasFixedAddress) continue;
 
     const aliasNodeId = joinsNetwork(location.template.task.run) ? location.nodeId : null;
     entries.push({ name: toLocalName(application, service.id), host: location.host, aliasNodeId });
@@ -76,14 +85,14 @@ export function resolveReference(
 
   const isOwn = target.id === user.id;
   const location = findLocation(state, target);
-  const host = (isOwn && ownNodeId && state.nodes.get(ownNodeId)?.address) || location?.host;
+  const ownHost = isOwn && ownNodeId ? state.nodes.get(ownNodeId)?.address : undefined;
+  const host = ownHost || location?.host;
 
-  const findPort = (each?: InstanceTemplate) =>
-    each?.ports.find((port) => port.name === reference.port && port.static);
+  const findPort = (candidate?: InstanceTemplate) =>
+    candidate?.ports.find((port) => port.name === reference.port && port.static);
   // A port that an update adds is known before that update starts.
-  const source = [isOwn ? template : location?.template, getVersion(target).template].find(
-    findPort,
-  );
+  const running = isOwn ? template : location?.template;
+  const source = findPort(running) ? running : getVersion(target).template;
   const port = findPort(source);
   if (!host || !source || !port?.static) return null;
 
@@ -93,13 +102,11 @@ export function resolveReference(
     application === user.application &&
     [source, template].every(({ task }) => joinsNetwork(task.run));
   // A container cannot reach the loopback address of its node.
-  return sharesNetwork && isLoopbackHost(host)
-    ? formatReference(
-        reference,
-        toLocalName(application, target.id),
-        port.containerPort ?? port.static,
-      )
-    : formatReference(reference, host, port.static);
+  if (sharesNetwork && isLoopbackHost(host)) {
+    const alias = toLocalName(application, target.id);
+    return formatReference(reference, alias, port.containerPort ?? port.static);
+  }
+  return formatReference(reference, host, port.static);
 }
 
 /** The version's first reference that has never been resolved, and cannot be resolved now. */
@@ -108,7 +115,8 @@ export const findUnresolved = (
   version: Pick<ServiceVersion, 'settings' | 'template' | 'references'>,
 ): ServiceReference | undefined =>
   version.template.addresses?.find(
-    (each) => !version.references?.[each.name] && resolveReference(state, version, each) === null,
+    (reference) =>
+      !version.references?.[reference.name] && resolveReference(state, version, reference) === null,
   );
 
 /**
@@ -132,18 +140,19 @@ function withCurrentTexts(state: ClusterState, service: Service, nowMs: number):
   const versions = service.versions.map((version) => {
     if (!startable.includes(version.number)) return version;
     let { references } = version;
-    for (const each of version.template.addresses ?? []) {
-      const [text, last] = [resolveReference(state, version, each), references?.[each.name]];
+    for (const reference of version.template.addresses ?? []) {
+      const text = resolveReference(state, version, reference);
+      const last = references?.[reference.name];
       if (text === null || text === last?.text) continue;
       // A change of the service's own address outdates no instance, because each instance gets the
       // address of its own node.
-      const changedAt = last === undefined || each.service === service.id ? 0 : nowMs;
-      references = { ...references, [each.name]: { text, changedAt } };
+      const changedAt = last === undefined || reference.service === service.id ? 0 : nowMs;
+      references = { ...references, [reference.name]: { text, changedAt } };
     }
     return references && references !== version.references ? { ...version, references } : version;
   });
 
-  const isSame = versions.every((each, index) => each === service.versions[index]);
+  const isSame = versions.every((version, index) => version === service.versions[index]);
   return isSame ? service : { ...service, versions };
 }
 
@@ -151,7 +160,7 @@ function withCurrentTexts(state: ClusterState, service: Service, nowMs: number):
 function findChangeTime(service: Service, { version, createdAt }: Instance): number | null {
   const { references } = getVersion(service, version);
   if (references === undefined) return null;
-  const changedAt = Math.max(...Object.values(references).map((each) => each.changedAt));
+  const changedAt = Math.max(...Object.values(references).map((reference) => reference.changedAt));
   return changedAt > createdAt ? changedAt : null;
 }
 
@@ -168,7 +177,8 @@ export function hasOutdatedReference(service: Service, instance: Instance): bool
 const awaitsTurn = ({ services }: ClusterState, service: Service): boolean =>
   service.versions.some(({ references }) => references !== undefined) &&
   [...services.instancesOf(service.id).values()].some(
-    (each) => findChangeTime(service, each) !== null && !hasOutdatedReference(service, each),
+    (instance) =>
+      findChangeTime(service, instance) !== null && !hasOutdatedReference(service, instance),
   );
 
 /** Begins or ends the service's turn to replace instances. Returns null if neither is due. */
@@ -178,13 +188,14 @@ function findNextUpdate(
   nowMs: number,
 ): ReferenceUpdate | null {
   const last = service.referenceUpdate;
-  if (awaitsTurn(state, service) && (last?.isDone === false || isNext(state, service, nowMs)))
+  const hasTurn = last !== undefined && !last.isDone;
+  if (awaitsTurn(state, service) && (hasTurn || isNext(state, service, nowMs)))
     return { startedAt: nowMs, isDone: false };
-  if (last === undefined || last.isDone) return null;
+  if (!hasTurn) return null;
 
   const instances = [...state.services.instancesOf(service.id).values()];
   const isReplaced =
-    !instances.some((each) => hasOutdatedReference(service, each)) &&
+    !instances.some((instance) => hasOutdatedReference(service, instance)) &&
     isFullyAvailable(state, service, nowMs);
 
   // The turn also ends at the progress deadline. Otherwise a service that does not recover would
@@ -203,11 +214,14 @@ function findNextUpdate(
 function isNext(state: ClusterState, service: Service, nowMs: number): boolean {
   const { byId } = state.services;
   const listTargets = ({ versions }: Service): string[] =>
-    versions.flatMap(({ template }) => template.addresses?.map((each) => each.service) ?? []);
+    versions.flatMap(
+      ({ template }) => template.addresses?.map((reference) => reference.service) ?? [],
+    );
   const own = new Set(listTargets(service));
-  for (const other of byId.values())
+  for (const other of byId.values()) {
     if (other.referenceUpdate?.isDone === false && listTargets(other).some((id) => own.has(id)))
       return false;
+  }
 
   return !service.dependsOn?.some((id) => {
     const other = byId.get(id);

@@ -1,10 +1,20 @@
 /*
- * The node of an application with `singleNode`
- * (docs/reference/placement-rules.md#applications-with-singlenode).
+ * Chooses the node of an application with `singleNode`, all of whose services and scheduled
+ * programs must run on one node. If the application has data, it goes where that data is. Otherwise
+ * it needs a node with room for all of its parts.
+ *
+ * Rules: docs/reference/placement-rules.md#applications-with-singlenode.
  */
+
 import type { NodeId } from '../../model/ids.js';
 import { NO_VOLUMES, type TaskSpec } from '../../model/model.js';
-import { addAmounts, maxAmounts, NO_AMOUNTS, scaleAmounts } from '../../model/places.js';
+import {
+  type Amounts,
+  addAmounts,
+  maxAmounts,
+  NO_AMOUNTS,
+  scaleAmounts,
+} from '../../model/places.js';
 import {
   findSingleWriterMount,
   getVersion,
@@ -32,11 +42,13 @@ export interface ApplicationParts {
 /** PERF: O(services + schedules). */
 export function getParts({ services, schedules }: ClusterState, name: string): ApplicationParts {
   const parts: ApplicationParts = { name, services: new Map(), tasks: new Map() };
-  for (const each of services.byId.values())
-    if (each.application === name && !each.isRemoving)
-      parts.services.set(each.id, getVersion(each));
-  for (const { id, task } of schedules.values())
+  for (const service of services.byId.values()) {
+    if (service.application === name && !service.isRemoving)
+      parts.services.set(service.id, getVersion(service));
+  }
+  for (const { id, task } of schedules.values()) {
     if (task.options.application === name) parts.tasks.set(id, task);
+  }
   return parts;
 }
 
@@ -50,20 +62,24 @@ export function listDataNodes(
     ...members.flatMap(({ template }) => listServiceVolumes(template)),
     ...[...tasks.values()].filter(({ run }) => run.type !== 'handler').flatMap(listTaskVolumes),
   ].flatMap((name) => state.volumes.byName.get(name) ?? []);
-  const nodeIds = volumes.flatMap((each) =>
-    each.state === 'created' || each.isPinned ? each.nodeId : [],
+  const nodeIds = volumes.flatMap((volume) =>
+    volume.state === 'created' || volume.isPinned ? volume.nodeId : [],
   );
 
-  for (const { settings, template } of members)
+  for (const { settings, template } of members) {
     if (findSingleWriterMount(template.task))
       nodeIds.push(...(state.services.byId.get(settings.id)?.dataNodeIds.slice(0, 1) ?? []));
+  }
   return [...new Set(nodeIds)].sort();
 }
 
 const toSpec = ({ settings, template }: Member): TaskSpec =>
   toInstanceSpec(settings, { template, tokenId: '' });
+
+/** The spec without what ties it to a node now, so that any node can be tested for it. */
 const toUnbound = (spec: TaskSpec): TaskSpec =>
   withOptions(spec, { application: '', volumes: NO_VOLUMES });
+
 const getRoom = (member: Member) =>
   scaleAmounts(toAmounts(toUnbound(toSpec(member))), member.settings.replicas ?? 1);
 
@@ -71,65 +87,96 @@ const getRoom = (member: Member) =>
  * The nodes that have room for all replicas and the largest scheduled task, once their jobs have
  * ended. The best comes first. PERF: O(services + nodes x parts).
  */
-export function listFittingNodes(
-  state: ClusterState,
-  { name, services, tasks }: ApplicationParts,
-): NodeId[] {
-  const members = [...services.values()];
-  const runs = [...tasks.values()].filter(
+export function listFittingNodes(state: ClusterState, parts: ApplicationParts): NodeId[] {
+  const members = [...parts.services.values()];
+  const runs = [...parts.tasks.values()].filter(
     ({ run }) => run.type === 'exec' || run.type === 'container',
   );
-  const all = [...members.map(toSpec), ...runs];
-  const hasVolumes = all.some(({ options }) => options.volumes.length > 0);
-  const specs = all.map(toUnbound);
+  const currentNodeId = state.services.applicationNodes.get(parts.name);
+  const nodes = listSuitableNodes(state, [...members.map(toSpec), ...runs], currentNodeId);
 
-  const largestRun = runs.reduce(
-    (max, each) => maxAmounts(max, toAmounts(toUnbound(each))),
-    NO_AMOUNTS,
-  );
-  const needed = Object.entries(
-    members.reduce((sum, each) => addAmounts(sum, getRoom(each)), largestRun),
-  );
+  const needed = Object.entries(sumNeededRoom(members, runs));
+  const taken = sumRoomOfOthers(state, parts);
+  const candidates: Candidate[] = [];
+  for (const node of nodes) {
+    const shares = needed.map(
+      ([key, amount]) => (amount + (taken.get(node.id)?.[key] ?? 0)) / getCapacity(node, key),
+    );
+    const fits = shares.every((share) => share <= 1);
+    if (!fits) continue;
 
-  const isOwn = ({ id, application }: Service): boolean => application === name || services.has(id);
-  const taken = new Map<NodeId, typeof NO_AMOUNTS>();
-  for (const other of state.services.byId.values()) {
-    if (isOwn(other) || other.isRemoving) continue;
-    // Another application counts as a whole, even before all its replicas have places.
-    const { applicationNodeId: id, places = [] } = other;
-    for (const { nodeId, room } of id ? [{ nodeId: id, room: getRoom(getVersion(other)) }] : places)
-      taken.set(nodeId, addAmounts(taken.get(nodeId), room));
+    const places = state.services.placesOn(node.id);
+    candidates.push({
+      node,
+      isCurrent: node.id === currentNodeId,
+      placedServices: [...parts.services.keys()].filter((id) => places.has(id)).length,
+      isBusy: needed.some(([key, amount]) => getUsed(node, key) + amount > getCapacity(node, key)),
+      fullness: shares.reduce((sum, share) => sum + share, 0),
+    });
   }
+  return candidates.sort(compareCandidates).map(({ node }) => node.id);
+}
 
-  const current = state.services.applicationNodes.get(name);
+interface Candidate {
+  readonly node: NodeEntry;
+  readonly isCurrent: boolean;
+  /** How many of the application's services already have a place on the node. */
+  readonly placedServices: number;
+  /** Whether the application would have to wait for running tasks to end. */
+  readonly isBusy: boolean;
+  /** The shares of the node's resources that services would then take, added up. */
+  readonly fullness: number;
+}
+
+const compareCandidates = (a: Candidate, b: Candidate): number =>
+  Number(b.isCurrent) - Number(a.isCurrent) ||
+  b.placedServices - a.placedServices ||
+  Number(a.isBusy) - Number(b.isBusy) ||
+  a.fullness - b.fullness ||
+  a.node.session - b.node.session;
+
+/** The nodes that could run all of these specs, if they had the room. */
+function listSuitableNodes(
+  { nodes }: ClusterState,
+  specs: readonly TaskSpec[],
+  currentNodeId: NodeId | null | undefined,
+): NodeEntry[] {
+  const hasVolumes = specs.some(({ options }) => options.volumes.length > 0);
+  const unbound = specs.map(toUnbound);
   const suits = (node: NodeEntry, spec: TaskSpec): boolean =>
-    node.id === current
+    node.id === currentNodeId
       ? matches(node, spec)
       : isSuitable(node, spec) && findMissingFlag(node, spec) === null;
-  const rate = (node: NodeEntry) => ({
-    node,
-    placed: [...services.keys()].filter((id) => state.services.placesOn(node.id).has(id)).length,
-    isBusy: needed.some(([key, amount]) => getUsed(node, key) + amount > getCapacity(node, key)),
-    shares: needed.map(
-      ([key, amount]) => (amount + (taken.get(node.id)?.[key] ?? 0)) / getCapacity(node, key),
-    ),
-  });
-  const sum = (shares: readonly number[]): number => shares.reduce((a, b) => a + b, 0);
 
-  return [...state.nodes.values()]
+  return [...nodes.values()]
     .filter((node) => !isLeaving(node) && (!hasVolumes || node.volumes !== null))
-    .filter((node) => specs.every((spec) => suits(node, spec)))
-    .map(rate)
-    .filter(({ shares }) => shares.every((share) => share <= 1))
-    .sort(
-      (a, b) =>
-        Number(b.node.id === current) - Number(a.node.id === current) ||
-        b.placed - a.placed ||
-        Number(a.isBusy) - Number(b.isBusy) ||
-        sum(a.shares) - sum(b.shares) ||
-        a.node.session - b.node.session,
-    )
-    .map(({ node }) => node.id);
+    .filter((node) => unbound.every((spec) => suits(node, spec)));
+}
+
+function sumNeededRoom(members: readonly Member[], runs: readonly TaskSpec[]): Amounts {
+  let room = NO_AMOUNTS;
+  for (const run of runs) room = maxAmounts(room, toAmounts(toUnbound(run)));
+  for (const member of members) room = addAmounts(room, getRoom(member));
+  return room;
+}
+
+/** The room that the services outside the application take on each node. */
+function sumRoomOfOthers(
+  state: ClusterState,
+  { name, services }: ApplicationParts,
+): Map<NodeId, Amounts> {
+  const taken = new Map<NodeId, Amounts>();
+  const take = (nodeId: NodeId, room: Amounts) =>
+    taken.set(nodeId, addAmounts(taken.get(nodeId), room));
+
+  for (const service of state.services.byId.values()) {
+    const isOwn = service.application === name || services.has(service.id);
+    if (isOwn || service.isRemoving) continue;
+    // Another application counts as a whole, even before all its replicas have places.
+    if (service.applicationNodeId) take(service.applicationNodeId, getRoom(getVersion(service)));
+    else for (const { nodeId, room } of service.places ?? []) take(nodeId, room);
+  }
+  return taken;
 }
 
 /**
@@ -146,10 +193,12 @@ export function findApplicationMove(
   if (application === undefined || current === undefined) return null;
 
   const node = current === null ? undefined : state.nodes.get(current);
-  const hasDataElsewhere = volumesOf(getVersion(service).template.task).some(
-    ({ name }) => (state.volumes.byName.get(name)?.nodeId ?? current) !== current,
-  );
-  if (!isLeaving(node) && !hasDataElsewhere && !isRollingOut(service)) return null;
+  const hasDataElsewhere = volumesOf(getVersion(service).template.task).some(({ name }) => {
+    const volume = state.volumes.byName.get(name);
+    return volume !== undefined && volume.nodeId !== current;
+  });
+  const mayHaveToMove = isLeaving(node) || hasDataElsewhere || isRollingOut(service);
+  if (!mayHaveToMove) return null;
 
   const parts = getParts(state, application);
   const dataNodeIds = listDataNodes(state, parts);

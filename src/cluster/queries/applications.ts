@@ -1,3 +1,5 @@
+/* What belongs to an *application*: a named file that owns its services, schedules and volumes. */
+
 import type { Rejection } from '../../model/command.js';
 import type { TaskSpec } from '../../model/model.js';
 import { inScope, partsOf, type Scope } from '../../model/scope.js';
@@ -44,12 +46,13 @@ export function getVolumeClaims({ services, schedules }: ClusterState): Map<stri
   const claims = new Map<string, string>();
   const add = (names: readonly string[], application = ''): void => {
     // The comparison makes the result independent of the order of the maps.
-    for (const name of names)
+    for (const name of names) {
       if (application >= (claims.get(name) ?? '')) claims.set(name, application);
+    }
   };
 
-  for (const each of services.byId.values())
-    add(listServiceVolumes(getVersion(each).template), each.application);
+  for (const service of services.byId.values())
+    add(listServiceVolumes(getVersion(service).template), service.application);
   for (const { task } of schedules.values()) add(listTaskVolumes(task), task.options.application);
   return claims;
 }

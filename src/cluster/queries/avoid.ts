@@ -1,3 +1,15 @@
+/*
+ * Decides which nodes a task avoids because they keep failing or have rejected the task. Each node
+ * has a *penalty* for a task, and a node with a lower penalty is better. A task avoids a node only
+ * while a better node exists. So no task is ever left without a node, and work that fails
+ * everywhere is not slowed.
+ *
+ * commands/health.ts explains when a node is an *outlier*, *slowed* or *degraded*. Workers with the
+ * same *variant* probably accept the same tasks, so one worker's rejection counts against them all.
+ *
+ * Reasons: docs/decisions/attempts.md.
+ */
+
 import {
   type FailureRate,
   PLACEMENT_OPTIONS,
@@ -21,12 +33,6 @@ import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { getLastAttemptHold } from './last-attempts.js';
 import { getInstanceLoad } from './services.js';
-
-/**
- * Decides which nodes a task avoids because they keep failing or have rejected the task
- * (docs/decisions/attempts.md). A task avoids a node only while a better node exists. So no task is
- * ever left without a node, and work that fails everywhere is not slowed.
- */
 
 /** Penalties of a node, as bits. Each is larger than the sum of those before it. */
 const OUTLIER = 1;
@@ -59,7 +65,8 @@ export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntr
   const isClosed =
     rate !== undefined &&
     ((isSlowed(rate) && rate.pausedUntil !== 0) || isKeptAway(state, task, node, rate));
-  return hasNodeBelow(state, task, isClosed ? penalty : penalty & ~(OUTLIER | DEGRADED));
+  const rejectionPenalty = penalty & ~(OUTLIER | DEGRADED);
+  return hasNodeBelow(state, task, isClosed ? penalty : rejectionPenalty);
 }
 
 /** Whether a task that has failed stays off an outlier, even between its pauses. */
@@ -73,7 +80,7 @@ function isKeptAway(
   // A failure on a degraded node costs no attempt. But a task that has failed elsewhere may have a
   // bad input, and its failure here would hide that the node has been repaired.
   if (isSlowed(rate) && (rate.isDegraded || isDegradable(rate)))
-    return task.status.attempts.some((each) => isFailure(each) && each.nodeId !== node.id);
+    return task.status.attempts.some((attempt) => isFailure(attempt) && attempt.nodeId !== node.id);
   return getLastAttemptHold(state, task, node) > state.nowMs;
 }
 
@@ -104,14 +111,11 @@ export const isPaced = (state: ClusterState, task: AnyTask, node: NodeEntry): bo
  * (`capacity`), or a node that has room keeps failing such tasks (`nodeSlowed`).
  */
 export function getNodeReason(state: ClusterState, task: Requirements): 'capacity' | 'nodeSlowed' {
-  for (const [rate, node] of state.health.outliers)
-    if (
-      (isSlowed(rate) || failsMost(rate)) &&
-      canPlace(node, task) &&
-      findOutlier(node, task) === rate &&
-      hasBetterNode(state, task, node)
-    )
-      return 'nodeSlowed';
+  for (const [rate, node] of state.health.outliers) {
+    const keepsTasksAway = isSlowed(rate) || failsMost(rate);
+    if (!keepsTasksAway || !canPlace(node, task)) continue;
+    if (findOutlier(node, task) === rate && hasBetterNode(state, task, node)) return 'nodeSlowed';
+  }
   return 'capacity';
 }
 
@@ -125,15 +129,17 @@ export const findNodesToTry = (
 ): NodeEntry[] =>
   [describeWork(task), MIXED_WORK]
     .flatMap((work) => health.sample(work, epoch))
-    .filter(
-      ({ node, rate }) =>
-        findOutlier(node, task) === rate &&
-        (rate.likelihood < 1
-          ? rate.passedOver > 0
-          : rate.passedOver >= TRIAL_SUCCESSES &&
-            nowMs - rate.lastFailedAt >= Math.min(TRIAL_MS, rate.lastFailedAt - rate.confirmedAt)),
-    )
+    .filter(({ node, rate }) => findOutlier(node, task) === rate && isTrialDue(rate, nowMs))
     .map(({ node }) => node);
+
+function isTrialDue(rate: FailureRate, nowMs: number): boolean {
+  const hasSucceededSinceFailure = rate.likelihood < 1;
+  if (hasSucceededSinceFailure) return rate.passedOver > 0;
+
+  const faultMs = rate.lastFailedAt - rate.confirmedAt;
+  const hasRested = nowMs - rate.lastFailedAt >= Math.min(TRIAL_MS, faultMs);
+  return hasRested && rate.passedOver >= TRIAL_SUCCESSES;
+}
 
 /** Whether some node that has not rejected the task could run it. */
 export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
@@ -152,15 +158,23 @@ export const hasOtherNode = (state: ClusterState, task: Task, node: NodeEntry): 
 
 function getPenalty(task: AnyTask, node: NodeEntry): number {
   const rate = findOutlier(node, task);
-  let penalty = rate === undefined ? 0 : rate.isDegraded ? DEGRADED : OUTLIER;
-  for (const { nodeId, variant } of 'status' in task ? task.status.rejections : []) {
-    if (variant === variantOf(node)) penalty |= SAME_VARIANT;
-    else if (variant !== null) continue;
-    if (nodeId === node.id) penalty |= HAS_REJECTED;
+  let penalty = 0;
+  if (rate !== undefined) penalty = rate.isDegraded ? DEGRADED : OUTLIER;
+  if (!('status' in task)) return penalty;
+
+  for (const { nodeId, variant } of task.status.rejections) {
+    const isSameVariant = variant === variantOf(node);
+    if (isSameVariant) penalty |= SAME_VARIANT;
+    // A node's rejection no longer counts once the node runs another variant.
+    if (nodeId === node.id && (isSameVariant || variant === null)) penalty |= HAS_REJECTED;
   }
   return penalty;
 }
 
+/**
+ * Whether a node with a lower penalty could run the task. The nodes of a group differ only in
+ * HAS_REJECTED, so any one node can rule out its whole group.
+ */
 const hasNodeBelow = (state: ClusterState, task: AnyTask, penalty: number): boolean =>
   penalty > 0 &&
   getCandidates(state, task).some(
@@ -196,9 +210,10 @@ function getCandidates({ nodes, health }: ClusterState, task: Requirements): Set
   let candidates = health.candidates.get(key);
   if (candidates === undefined) {
     candidates = { requirements, groups: new Map() };
-    for (const node of nodes.values())
+    for (const node of nodes.values()) {
       if (node.state === 'ready' && !node.paused && isSuitable(node, requirements))
         addCandidate(candidates, node);
+    }
     if (health.candidates.size >= MAX_CACHED_REQUIREMENTS) health.candidates.clear();
     health.candidates.set(key, candidates);
   }
@@ -211,9 +226,12 @@ function getCandidates({ nodes, health }: ClusterState, task: Requirements): Set
  * because in an outage the health of every node changes.
  */
 export function regroupCandidate({ health }: ClusterState, node: NodeEntry): void {
-  for (const candidates of health.candidates.values())
-    if ([...candidates.groups.values()].some((nodes) => nodes.delete(node)))
-      addCandidate(candidates, node);
+  for (const candidates of health.candidates.values()) {
+    const oldGroup = [...candidates.groups.values()].find((nodes) => nodes.has(node));
+    if (oldGroup === undefined) continue;
+    oldGroup.delete(node);
+    addCandidate(candidates, node);
+  }
 }
 
 function addCandidate({ requirements, groups }: Candidates, node: NodeEntry): void {

@@ -1,9 +1,14 @@
+/*
+ * Which volumes are due for a backup, and what a restore affects. commands/backups/volumes.ts
+ * describes both procedures.
+ */
+
 import { formatStore, getOverdueMs } from '../../model/backups/store.js';
+import type { LastBackup, VolumeBackups } from '../../model/backups/volumes.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import { asRunning, getVersion, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import { volumesOf } from '../../model/volume.js';
-import type { LastBackup, VolumeBackups } from '../../model/backups/volumes.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { getVolumeClaims, listServiceVolumes, listTaskVolumes } from './applications.js';
 import { observeAll } from './services.js';
@@ -20,7 +25,7 @@ export const MAX_BACKUPS_PER_NODE = 2;
 /** The records of the volumes that a task backs up or restores, sorted by name. */
 export const listTaskRecords = ({ volumes }: ClusterState, taskId: TaskId): VolumeBackups[] =>
   [...volumes.backups.values()]
-    .filter((each) => each.taskId === taskId)
+    .filter((record) => record.taskId === taskId)
     .sort((a, b) => (a.name < b.name ? -1 : 1));
 
 /** The tasks that may be running on one of these volumes, sorted by id. */
@@ -43,7 +48,9 @@ export const listServicesOn = ({ services }: ClusterState, names: readonly strin
     .sort((a, b) => (a.id < b.id ? -1 : 1));
 
 const listMounted = (service: Service): string[] =>
-  [service, asRunning(service)].flatMap((each) => listServiceVolumes(getVersion(each).template));
+  [service, asRunning(service)].flatMap((variant) =>
+    listServiceVolumes(getVersion(variant).template),
+  );
 
 /** The volumes to which the running version of a service writes. */
 export const listWrittenBy = (service: Service): string[] =>
@@ -58,16 +65,8 @@ export const listWrittenBy = (service: Service): string[] =>
  * to which its service writes.
  */
 export function listRestoredTogether(state: ClusterState, name: string, nodeId: NodeId): string[] {
-  const { services, schedules, volumes } = state;
-  const sets = new Map<string, string[]>();
-  const add = (id: string, application: string | undefined, names: string[]): void => {
-    const key = application && services.applicationNodes.has(application) ? application : id;
-    sets.set(key, [...(sets.get(key) ?? []), ...names]);
-  };
-  for (const each of services.byId.values())
-    if (!each.isRemoving) add(`service ${each.id}`, each.application, listMounted(each));
-  for (const { id, task } of schedules.values())
-    add(`schedule ${id}`, task.options.application, listTaskVolumes(task));
+  const { services, volumes } = state;
+  const sets = listColocatedVolumes(state);
 
   const isElsewhere = (other: string): boolean => {
     const volume = volumes.byName.get(other);
@@ -76,15 +75,34 @@ export function listRestoredTogether(state: ClusterState, name: string, nodeId: 
     return volume.nodeId !== nodeId || (volume.state === 'created' && hasLostIt === true);
   };
 
+  // The loop also visits the volumes that it adds.
   const group = new Set([name]);
   for (const member of group) {
-    for (const set of sets.values())
+    for (const set of sets) {
       if (set.includes(member)) for (const other of set.filter(isElsewhere)) group.add(other);
+    }
     const { commands } = volumes.backups.get(member)?.policy || {};
     const service = commands && services.byId.get(commands.service);
     for (const other of service ? listWrittenBy(service) : []) group.add(other);
   }
   return [name, ...[...group].slice(1).sort()];
+}
+
+/** The sets of volumes that must share a node: one for each service, schedule or `singleNode`. */
+function listColocatedVolumes({ services, schedules }: ClusterState): string[][] {
+  const sets = new Map<string, string[]>();
+  const add = (user: string, application: string | undefined, names: string[]): void => {
+    const key = application && services.applicationNodes.has(application) ? application : user;
+    sets.set(key, [...(sets.get(key) ?? []), ...names]);
+  };
+
+  for (const service of services.byId.values()) {
+    if (!service.isRemoving)
+      add(`service ${service.id}`, service.application, listMounted(service));
+  }
+  for (const { id, task } of schedules.values())
+    add(`schedule ${id}`, task.options.application, listTaskVolumes(task));
+  return [...sets.values()];
 }
 
 /**
@@ -103,7 +121,8 @@ export function findLastBackup(
  */
 export function listBackedUp(state: ClusterState): VolumeBackups[] {
   const { volumes, access } = state;
-  if (volumes.backups.size === 0 || access.backupStore?.isReadOnly !== false) return [];
+  const hasWritableStore = access.backupStore?.isReadOnly === false;
+  if (volumes.backups.size === 0 || !hasWritableStore) return [];
   const claims = getVolumeClaims(state);
   return [...volumes.backups.values()].filter(
     ({ name, policy }) =>
@@ -124,7 +143,7 @@ export const listBusyVolumes = ({ tasks, volumes }: ClusterState, nodeId: NodeId
     .map(({ name }) => name);
 
 export const hasHealthyInstance = (state: ClusterState, serviceId: string): boolean =>
-  observeAll(state, serviceId).some((each) => each.state === 'healthy');
+  observeAll(state, serviceId).some((observed) => observed.state === 'healthy');
 
 /** When the next backup of a volume from `listBackedUp` is due. */
 export function getBackupDueAt(state: ClusterState, record: VolumeBackups): ClusterTime {

@@ -1,5 +1,20 @@
+/*
+ * Orders the tasks of a bulk cancel, so that cancelling one task does not let another of them
+ * start. Suppose that B waits behind A in an ordered group. If A were cancelled first, B could
+ * start before its own cancel. We call B a *waiter* of A.
+ *
+ * A depth-first search reaches each task's waiters before the task, and divides the selected tasks
+ * into three phases:
+ *
+ * 1. Pending tasks whose cancel frees no slot. Each comes after its waiters.
+ * 2. `together`: the workflows and parents whose cancel frees slots, and the pending tasks that
+ *    must follow them or that wait in a cycle. No order is safe for these, so the caller must
+ *    cancel them while nothing starts.
+ * 3. The tasks that hold slots, and the children that their parent's cancel has already stopped.
+ */
+
 import type { TaskId } from '../../model/ids.js';
-import type { WorkflowEntry } from '../state/graph.js';
+import type { WorkflowEntry } from '../state/graph-node.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { scopedKey } from '../state/unique-keys.js';
@@ -9,18 +24,30 @@ import { listOpenChildren } from './history.js';
 const FIRST = Number.MIN_SAFE_INTEGER;
 const LAST = Number.MAX_SAFE_INTEGER;
 
-/**
- * Orders unfinished tasks for a bulk cancel, so that cancelling one task does not let another of
- * them start. Suppose that B waits behind A in an ordered group. If A were cancelled first, B could
- * start before its own cancel. So each task comes after the tasks that wait for it, and tasks that
- * hold slots come last.
- */
+/** A task on the path of the search, with the index of the waiter to visit next. */
+interface Frame {
+  /** Null in the first frame, whose `waiters` are the tasks at which the search starts. */
+  readonly task: TaskEntry | null;
+  readonly waiters: readonly TaskEntry[];
+  nextIndex: number;
+}
+
+/** What one `walk` has found so far. */
+interface Search {
+  /** The workflows and parents that have a descendant which holds a slot. */
+  readonly busy: ReadonlySet<TaskId>;
+  readonly visited: Set<TaskEntry>;
+  /** A waiter on the path closes a cycle, as when members of two workflows wait for each other. */
+  readonly onPath: Set<TaskEntry>;
+  /** The tasks that must not end in the first phase, including tasks that are not selected. */
+  readonly deferred: Set<TaskEntry>;
+  /** The tasks of the third phase. */
+  readonly last: TaskEntry[];
+}
+
+/** Select the unfinished tasks with `add`, and then cancel them in the order of `walk`. */
 export class CancelOrder {
-  /**
-   * The workflows and parents whose cancel frees slots, and the pending tasks that must follow
-   * them. No order is safe for these, so `walk` yields them in a row, to be cancelled while nothing
-   * starts.
-   */
+  /** The tasks of the second phase. `walk` fills this set, and yields its tasks in a row. */
   readonly together = new Set<TaskEntry>();
   readonly #state: ClusterState;
   readonly #selected = new Set<TaskEntry>();
@@ -37,59 +64,81 @@ export class CancelOrder {
     if (this.#selected.has(task)) return false;
     this.#selected.add(task);
     const rank = this.#getRank(task);
-    if (this.#byRank.get(rank)?.push(task) === undefined) this.#byRank.set(rank, [task]);
+    const sameRank = this.#byRank.get(rank);
+    if (sameRank === undefined) this.#byRank.set(rank, [task]);
+    else sameRank.push(task);
     return true;
   }
 
   /**
    * Yields each task once, even if it has finished meanwhile. The state may change at every yield.
-   * It yields null for other work, so that the caller can bound its time.
+   * Null is yielded after each step of the search, so that the caller can pause.
    */
   *walk(): Generator<TaskEntry | null, void> {
     const busy = yield* this.#findBusy();
-    const visited = new Set<TaskEntry>();
-    /** The tasks of `path`. Workflows whose members wait for each other form a cycle. */
-    const open = new Set<TaskEntry>();
-    /** The tasks of `together`, and other tasks whose end could let one of those start. */
-    const deferred = new Set<TaskEntry>();
-    const last: TaskEntry[] = [];
+    const search: Search = {
+      busy,
+      visited: new Set(),
+      onPath: new Set(),
+      deferred: new Set(),
+      last: [],
+    };
 
-    for (const [, roots] of [...this.#byRank].sort(([a], [b]) => a - b)) {
-      // The search is depth-first, without recursion because a chain can be very long. It passes
-      // through tasks that are not selected, since those may end because of a selected one.
-      const path = [{ task: null as TaskEntry | null, waiters: roots, next: 0 }];
-      for (let top = path.at(-1); top !== undefined; top = path.at(-1)) {
-        yield null;
-        const next = top.waiters[top.next++];
-        if (next !== undefined) {
-          if (visited.has(next)) continue;
-          path.push({ task: next, waiters: this.#listWaiters(next), next: 0 });
-          open.add(next);
-          visited.add(next);
-          continue;
-        }
-
-        path.pop();
-        const { task, waiters } = top;
-        if (task === null) continue;
-        open.delete(task);
-        if (waiters.some((each) => deferred.has(each) || open.has(each))) deferred.add(task);
-        if (!this.#selected.has(task)) continue;
-
-        const isPending = task.status.state === 'pending';
-        const stopsOthers = this.#stopsOthers(task);
-        if (!isPending || busy.has(task.id) || this.#endsWithParent(task)) deferred.add(task);
-        if (!deferred.has(task)) yield task;
-        else if (stopsOthers || (isPending && !this.#endsWithParent(task))) this.together.add(task);
-        else last.push(task);
-      }
-    }
-
+    const lowestRankFirst = [...this.#byRank].sort(([a], [b]) => a - b);
+    for (const [, roots] of lowestRankFirst) yield* this.#searchFrom(roots, search);
     yield* this.together;
-    yield* last;
+    yield* search.last;
   }
 
-  /** The ids of the workflows and parents that have a descendant which holds a slot. */
+  /**
+   * Yields the tasks of the first phase. The search uses no recursion, because a chain can be very
+   * long. It passes through tasks that are not selected, since a cancel may end those tasks too.
+   */
+  *#searchFrom(roots: readonly TaskEntry[], search: Search): Generator<TaskEntry | null, void> {
+    const { visited, onPath } = search;
+    const path: Frame[] = [{ task: null, waiters: roots, nextIndex: 0 }];
+    while (path.length > 0) {
+      yield null;
+      const frame = path.at(-1) as Frame;
+      const { task, waiters } = frame;
+      const waiter = waiters[frame.nextIndex];
+      frame.nextIndex++;
+
+      if (waiter === undefined) {
+        path.pop();
+        if (task === null) return;
+        onPath.delete(task);
+        const isInFirstPhase = this.#assignPhase(task, waiters, search);
+        if (isInFirstPhase) yield task;
+      } else if (!visited.has(waiter)) {
+        path.push({ task: waiter, waiters: this.#listWaiters(waiter), nextIndex: 0 });
+        onPath.add(waiter);
+        visited.add(waiter);
+      }
+    }
+  }
+
+  /** Called when all waiters of a task were visited. Returns whether to cancel the task now. */
+  #assignPhase(task: TaskEntry, waiters: readonly TaskEntry[], search: Search): boolean {
+    const { busy, onPath, deferred, last } = search;
+    const hasWaiterLeft = waiters.some((waiter) => deferred.has(waiter) || onPath.has(waiter));
+    if (hasWaiterLeft) deferred.add(task);
+    if (!this.#selected.has(task)) return false;
+
+    const isPending = task.status.state === 'pending';
+    const freesSlots = !isPending || busy.has(task.id);
+    const endsWithParent = this.#endsWithParent(task);
+    const mustWait = hasWaiterLeft || freesSlots || endsWithParent;
+    if (!mustWait) return true;
+
+    deferred.add(task);
+    const couldStillStart = isPending && !endsWithParent;
+    if (couldStillStart || this.#stopsOthers(task)) this.together.add(task);
+    else last.push(task);
+    return false;
+  }
+
+  /** Computes `Search.busy`. */
   *#findBusy(): Generator<null, Set<TaskId>> {
     const { nodes, tasks } = this.#state;
     const busy = new Set<TaskId>();
@@ -98,11 +147,12 @@ export class CancelOrder {
       return links?.parent ?? links?.owner;
     };
 
-    for (const node of nodes.values())
+    for (const node of nodes.values()) {
       for (const running of [...node.assigned.keys()]) {
         for (let id = getAbove(running); id && !busy.has(id); id = getAbove(id)) busy.add(id);
         yield null;
       }
+    }
     return busy;
   }
 
@@ -131,19 +181,20 @@ export class CancelOrder {
     // Cancelling a workflow or a parent ends tasks of any priority. A child goes last too, because
     // the search visits its parent before it.
     if (this.#stopsOthers(task) || workflow?.own.links?.owner !== undefined) return LAST;
-    const waitsForPlace = node !== undefined && node.waitingIndex >= 0;
-    return waitsForPlace ? FIRST : task.options.priority;
+    const waitsForMaxParallel = node !== undefined && node.waitingIndex >= 0;
+    return waitsForMaxParallel ? FIRST : task.options.priority;
   }
 
   /** The tasks that may start or end when this task is cancelled, the newest first. */
   #listWaiters(task: TaskEntry): TaskEntry[] {
     const { tasks, graph } = this.#state;
-    if (tasks.get(task.id) !== task) return [];
+    const hasFinished = tasks.get(task.id) !== task;
+    if (hasFinished) return [];
 
     const node = graph.nodes.get(task.id);
     const ids = [...this.#awaitEndOf(task)];
     for (const { id } of node?.workflow?.members ?? []) ids.push(id);
-    // A workflow ends with its last member.
+    // A workflow ends with its last member, so the workflow's waiters wait for this task too.
     for (let entry = node?.parent; entry && !this.#listed.has(entry); entry = entry.node?.parent) {
       this.#listed.add(entry);
       for (const id of this.#awaitEndOf(tasks.get(entry.record.id) as TaskEntry)) ids.push(id);
@@ -152,10 +203,11 @@ export class CancelOrder {
 
     // A waiter that is not selected will end with its selected workflow or parent. So that ancestor
     // must be cancelled before this task too.
-    const own = this.#listAncestors(task);
+    const ownLineage = [task, ...this.#listAncestors(task)];
     const ancestors = waiters
-      .flatMap((each) => (this.#selected.has(each) ? [] : this.#listAncestors(each)))
-      .filter((each) => this.#selected.has(each) && each !== task && !own.includes(each));
+      .filter((waiter) => !this.#selected.has(waiter))
+      .flatMap((waiter) => this.#listAncestors(waiter))
+      .filter((ancestor) => this.#selected.has(ancestor) && !ownLineage.includes(ancestor));
     return [...waiters, ...ancestors].sort((a, b) => b.queuedSeq - a.queuedSeq);
   }
 

@@ -8,7 +8,9 @@ import type { Reader } from './workflows.js';
 const MAX_READ_PACKS = 16;
 
 /**
- * Some of the tasks with this root cause, from finishedSeq `from` on. `next` is null at the end.
+ * Finds the tasks that have ended because of the task `cause`, such as the dependents of a failed
+ * build. One call reads a few packs of finished tasks, from the `finishedSeq` in `from` on. `next`
+ * is the `from` of the next call, or null at the end.
  */
 export function findEndedBy(
   { state: { finished }, lookup }: Reader,
@@ -22,9 +24,11 @@ export function findEndedBy(
 
   for (const head of finished.heads) {
     if (head.first < start || !hasHash(head, hash) || head.groups.length === 0) continue;
-    if (packs++ === MAX_READ_PACKS) return { tasks, next: head.first };
-    for (const task of readPack(finished, head.first, lookup).getTasks())
+    if (packs === MAX_READ_PACKS) return { tasks, next: head.first };
+    packs++;
+    for (const task of readPack(finished, head.first, lookup).getTasks()) {
       if (task !== null && getCause(task) === cause) tasks.push(task);
+    }
   }
   return { tasks, next: null };
 }

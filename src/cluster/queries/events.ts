@@ -1,3 +1,8 @@
+/*
+ * Searches and follows the event log. Events are stored in numbered *packs*, of which only the last
+ * can grow. The log keeps some packs decoded, and *shares* those among its readers.
+ */
+
 import { type Event, type EventPosition, getEventType, isBefore } from '../../model/event.js';
 import { isTaskEvent } from '../../model/kind.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -44,8 +49,9 @@ export function packMayMatch(
   const bytes = asBuffer(pack);
   const user =
     actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
-  for (const text of [user, action, task, node, handler, queue])
+  for (const text of [user, action, task, node, handler, queue]) {
     if (text !== undefined && !bytes.includes(text)) return false;
+  }
   return true;
 }
 
@@ -124,10 +130,7 @@ export class EventTail {
     const pack = log.pack(this.#pack, this.#lookup);
     if (pack === null) return [];
 
-    const shared = log.shared(this.#pack)?.slice(this.#read, this.#read + max);
-    const read =
-      shared ??
-      (isComplete && !packMayMatch(pack, this.#filter) ? [] : this.#reader.read(pack, max));
+    const read = this.#readEvents(pack, isComplete, max);
     this.#read += read.length;
     const found = read.filter(
       (event) => !isBefore(event, this.#position) && matchesEvent(event, this.#filter),
@@ -144,6 +147,13 @@ export class EventTail {
       if (isBefore(this.#position, end)) this.#position = end;
     }
     return found;
+  }
+
+  #readEvents(pack: Uint8Array, isComplete: boolean, max: number): readonly Event[] {
+    const shared = this.log.shared(this.#pack);
+    if (shared) return shared.slice(this.#read, this.#read + max);
+    const canSkip = isComplete && !packMayMatch(pack, this.#filter);
+    return canSkip ? [] : this.#reader.read(pack, max);
   }
 
   #enter(pack: number): void {

@@ -1,3 +1,8 @@
+/*
+ * Figures about the *groups* of a queue, such as one group for each customer. A group has one
+ * *lane* of due tasks for each scheduling class.
+ */
+
 import type { Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { GroupEntry, QueueEntry } from '../state/entries.js';
@@ -39,11 +44,17 @@ export function findMostHeldGroup(
   { heldGroups }: QueueEntry,
   nowMs: ClusterTime,
 ): GroupEntry | null {
-  let [found, longestMs, left] = [null as GroupEntry | null, -1, SAMPLE.groups];
+  let found: GroupEntry | null = null;
+  let longestMs = -1;
+  let visited = 0;
   for (const group of heldGroups) {
     const waitMs = findLongestWait(state, group, nowMs, SAMPLE.tasks);
-    if (waitMs > longestMs && group.name !== '') [found, longestMs] = [group, waitMs];
-    if (--left === 0) break;
+    if (waitMs > longestMs && group.name !== '') {
+      found = group;
+      longestMs = waitMs;
+    }
+    visited++;
+    if (visited === SAMPLE.groups) break;
   }
   return found;
 }
@@ -59,7 +70,8 @@ export function collectActiveTasks(
   const found = new Map<GroupEntry | undefined, Task[]>();
   for (const group of groups) if (group.active > 0) found.set(group, []);
   if (found.size === 0) return found;
-  for (const tasks of [revoked, ...Array.from(nodes.values(), ({ assigned }) => assigned)])
+  for (const tasks of [revoked, ...Array.from(nodes.values(), ({ assigned }) => assigned)]) {
     for (const task of tasks.values()) found.get(task.lane?.group)?.push(task);
+  }
   return found;
 }

@@ -1,3 +1,5 @@
+/* Shows the history of a task to users: its steps, waits, checkpoint values and unused signals. */
+
 import { toWallTime } from '../../model/dates.js';
 import { isWait, type VIEW_KINDS } from '../../model/history.js';
 import type { Task } from '../../model/model.js';
@@ -42,14 +44,18 @@ export function checkpointViews(reader: Reader, task: Task, limit: number, befor
   ].map(({ size, read }, list) => ({ read, position: Math.min(size, before[list] ?? size) }));
 
   const rows: Row[] = [];
-  let [visited, bytes] = [0, 0];
-  for (const list of lists.toReversed())
-    while (list.position > 0 && rows.length < limit && bytes < MAX_BYTES && visited < MAX_VISITED) {
-      const row = list.read(reader, header, --list.position);
+  let visited = 0;
+  let bytes = 0;
+  const hasRoom = () => rows.length < limit && bytes < MAX_BYTES && visited < MAX_VISITED;
+  for (const list of lists.toReversed()) {
+    while (list.position > 0 && hasRoom()) {
+      list.position--;
+      const row = list.read(reader, header, list.position);
       if (row !== null) rows.push(row);
       visited++;
       bytes += plainBytes(row?.payload);
     }
+  }
 
   const open = reader.state.histories.listWaits(task.id).slice(-MAX_OPEN);
   return {

@@ -1,3 +1,9 @@
+/*
+ * Reads the history of a task (docs/internals/history.md), and the results of its children. The
+ * children of one `runChildren` call are the members of a workflow, whose *owner* is the parent
+ * task.
+ */
+
 import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../model/history.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
@@ -31,9 +37,9 @@ export function* listChildResults(reader: Reader, task: Task, name: string, [fro
   const workflow = ended && findChildren(reader, task, ended.workflowId);
   if (!ended || !workflow) return;
   for (const { index, id, task: child } of listMembers(reader, workflow, from)) {
-    const counts =
+    const hadSucceeded =
       child?.status.state === 'succeeded' && child.status.finishedSeq <= ended.finishedSeq;
-    yield { position: [index], result: resultView(id, counts ? child : null) };
+    yield { position: [index], result: resultView(id, hadSucceeded ? child : null) };
   }
 }
 
@@ -55,7 +61,8 @@ export function* listChildFailures(
 
   const endedSeq = findRow(reader, header, 'children', entry.name)?.finishedSeq ?? Infinity;
   for (const { index, id, task: child } of listMembers(reader, workflow, from)) {
-    const counts = child?.status.state === 'succeeded' && child.status.finishedSeq <= endedSeq;
+    const hadSucceeded =
+      child?.status.state === 'succeeded' && child.status.finishedSeq <= endedSeq;
     const { error = null, errors = [] } = child?.status.result ?? {};
     const result = {
       id,
@@ -66,7 +73,7 @@ export function* listChildFailures(
       error,
       errors: errors.map(({ frames, members, ...fields }) => fields),
     };
-    yield { position: [index], result: counts ? null : result };
+    yield { position: [index], result: hadSucceeded ? null : result };
   }
 }
 
@@ -78,11 +85,8 @@ export function listUnusedSignals(reader: Reader, task: Task): [name: string, co
   const header = headerOf(task);
   const found: [string, number][] = [];
   const first = Math.max(0, header.counts.inbox - MAX_SEARCHED_NAMES);
-  for (
-    let at = header.counts.inbox - 1, left = header.unusedSignals;
-    at >= first && left > 0;
-    at--
-  ) {
+  let left = header.unusedSignals;
+  for (let at = header.counts.inbox - 1; at >= first && left > 0; at--) {
     const { sent, taken } = readRow(reader, header, 'inbox', at);
     if (sent > taken) found.push([readRowName(reader, header, 'inbox', at), sent - taken]);
     left -= sent - taken;

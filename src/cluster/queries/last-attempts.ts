@@ -4,7 +4,7 @@
  * (docs/decisions/attempts.md#last-attempts).
  */
 import { attemptLimit } from '../../model/attempts.js';
-import type { Attempt, Task } from '../../model/model.js';
+import type { Attempt, FailureRate, Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import { describeWork, failsMost, findOutlier, isFailure, isSlowed } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
@@ -33,31 +33,41 @@ export function getLastAttemptHold(state: ClusterState, task: Task, node: NodeEn
   // A task with steps may have failed long ago, so only its last two failures count.
   const failingSince = Math.max(retriedAt, endOf(failures.at(-2) ?? failures[0]));
 
-  const work = describeWork(task);
-  const recoveredAt = node.recoveries?.find((each) => each.work === work)?.at ?? 0;
-  // While peers get the work done, one lucky success must not bring all last attempts here.
-  const hasRecovered =
-    rate.peerSucceededAt > failingSince
-      ? recoveredAt > rate.lastFailedAt && !isSlowed(rate)
-      : recoveredAt >= failingSince;
-  if (hasRecovered) return 0;
+  if (hasRecovered(node, rate, task, failingSince)) return 0;
 
   // Only progress on the backlog extends the hold. If every success did, newer tasks that keep
   // overtaking this task would hold it forever.
   const progress = rate.backlogProgress;
   const since = Math.max(retriedAt, endOf(failures.at(-1)), progress?.at ?? 0);
   const deadline = getDeadline(state, task);
-  const unknownMs = isSlowed(rate)
-    ? 0
-    : Math.min(UNKNOWN_RUN.ms, UNKNOWN_RUN.share * (deadline - since));
-  const runMs = task.options.timeout || (progress ? RUN_TIME_MARGIN * progress.ranMs : unknownMs);
 
-  return Math.min(
-    // A node stays slowed only while its peers do the work, which may take more than an hour.
-    isSlowed(rate) ? Number.POSITIVE_INFINITY : since + MAX_HOLD_MS,
-    Math.floor((since + deadline) / 2),
-    Math.floor(deadline - runMs),
-  );
+  // A node stays slowed only while its peers do the work, which may take more than an hour.
+  const givesUpAt = isSlowed(rate) ? Number.POSITIVE_INFINITY : since + MAX_HOLD_MS;
+  const halfwayToDeadline = Math.floor((since + deadline) / 2);
+  const latestStart = Math.floor(deadline - estimateRunTime(task, rate, deadline - since));
+  return Math.min(givesUpAt, halfwayToDeadline, latestStart);
+}
+
+/** Whether the node has completed such work recently enough to be trusted with a last attempt. */
+function hasRecovered(
+  node: NodeEntry,
+  rate: FailureRate,
+  task: Task,
+  failingSince: ClusterTime,
+): boolean {
+  const work = describeWork(task);
+  const recoveredAt = node.recoveries?.find((recovery) => recovery.work === work)?.at ?? 0;
+  // While peers get the work done, one lucky success must not bring all last attempts here.
+  if (rate.peerSucceededAt > failingSince)
+    return recoveredAt > rate.lastFailedAt && !isSlowed(rate);
+  return recoveredAt >= failingSince;
+}
+
+/** How many of the `remainingMs` before its deadline are set aside for the task to run. */
+function estimateRunTime(task: Task, rate: FailureRate, remainingMs: number): number {
+  if (task.options.timeout > 0) return task.options.timeout;
+  if (rate.backlogProgress) return RUN_TIME_MARGIN * rate.backlogProgress.ranMs;
+  return isSlowed(rate) ? 0 : Math.min(UNKNOWN_RUN.ms, UNKNOWN_RUN.share * remainingMs);
 }
 
 /** Whether the running attempt is the task's last, and has waited for a whole hour. */

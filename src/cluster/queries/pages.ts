@@ -1,3 +1,8 @@
+/*
+ * Filters and pages for lists of tasks. Most tasks are on disk, in *packs* of several tasks. So a
+ * list first tries an index in memory, and otherwise skips the packs whose summary cannot match.
+ */
+
 import { isAtMostOnce } from '../../model/attempts.js';
 import { formatErrorChain } from '../../model/error-text.js';
 import type { TaskId } from '../../model/ids.js';
@@ -91,6 +96,7 @@ export function compactJson(text: string): string {
   if (!text.includes('":')) return text;
   // The text may begin in the middle of a name.
   const [head = ''] = /^[^"]*"(?=:)/.exec(text) ?? [];
+  // Keep the quoted strings, and drop the whitespace between them.
   return head + text.slice(head.length).replace(/("(?:[^"\\]|\\.)*"?)|\s+/g, '$1');
 }
 
@@ -126,18 +132,15 @@ export function containsText(
 /** Whether a pack of finished tasks may have one that matches. `hashes` is filterHashes(filter). */
 export function packMayMatch(
   head: PackSummary,
-  { kind, state, queue, sinceMs, untilMs: until }: TaskQuery,
+  { kind, state, queue, sinceMs, untilMs }: TaskQuery,
   hashes: readonly number[],
 ): boolean {
-  if (head.untilMs < sinceMs || head.fromMs > until || (state !== null && !hasState(head, state)))
-    return false;
-  if (
-    !head.groups.some(
-      (group) => matchesKind(kind, group.kind) && group.queue === (queue ?? group.queue),
-    )
-  )
-    return false;
-  return hashes.every((hash) => hasHash(head, hash));
+  if (head.untilMs < sinceMs || head.fromMs > untilMs) return false;
+  if (state !== null && !hasState(head, state)) return false;
+  const hasKindAndQueue = head.groups.some(
+    (group) => matchesKind(kind, group.kind) && (queue === null || group.queue === queue),
+  );
+  return hasKindAndQueue && hashes.every((hash) => hasHash(head, hash));
 }
 
 export function filterHashes({ handler, key, label }: TaskQuery): number[] {
@@ -170,21 +173,29 @@ export function listFromIndex(
   if (limit <= 0 || (filter.state !== null && FINISHED.has(filter.state))) return page;
 
   const add = (task: Task): void => {
-    if ((task.queuedSeq - from) * sign <= 0) return;
     const last = page[limit - 1];
-    if (
-      (last !== undefined && (task.queuedSeq - last.queuedSeq) * sign >= 0) ||
-      !matches(filter, task, read)
-    )
-      return;
+    const isBeforePage = (task.queuedSeq - from) * sign <= 0;
+    const isAfterPage = last !== undefined && (task.queuedSeq - last.queuedSeq) * sign >= 0;
+    if (isBeforePage || isAfterPage || !matches(filter, task, read)) return;
     insert(page, task, sign);
     if (page.length > limit) page.pop();
   };
 
+  const isIndexed = visitIndex(state, filter, newestFirst, add);
+  return isIndexed ? page : null;
+}
+
+/** Visits every unfinished task that may match. Returns false if no index covers the filter. */
+function visitIndex(
+  state: ClusterState,
+  filter: TaskQuery,
+  newestFirst: boolean,
+  visit: (task: Task) => void,
+): boolean {
   if (filter.key !== null) {
     for (const id of state.uniqueKeys.getUnfinished(filter.key, state.queues.classes.values()))
-      add(state.tasks.get(id as TaskId) as Task);
-    return page;
+      visit(state.tasks.get(id as TaskId) as Task);
+    return true;
   }
 
   if (filter.kind === 'workflow' || filter.kind === 'instance') {
@@ -192,33 +203,34 @@ export function listFromIndex(
     for (const id of index.keys()) {
       // A failed instance outlives its task.
       const task = state.tasks.get(id);
-      if (task !== undefined) add(task);
+      if (task !== undefined) visit(task);
     }
-    return page;
+    return true;
   }
 
-  if (
-    filter.kind === 'job' &&
-    filter.queue !== null &&
-    !state.queues.byName.get(filter.queue)?.classes.size
-  )
-    return page;
-  if (filter.handler !== null && !hasHandler(state, filter)) return page;
+  const isQueueEmpty =
+    filter.queue !== null && !state.queues.byName.get(filter.queue)?.classes.size;
+  if (filter.kind === 'job' && isQueueEmpty) return true;
+  if (filter.handler !== null && !hasHandler(state, filter)) return true;
 
   const retrying = filter.isRetrying === true ? findRetryingSets(state, filter) : null;
   if (retrying !== null) {
-    for (const tasks of retrying)
-      for (const task of newestFirst ? [...tasks].reverse() : tasks) add(task);
-    return page;
+    for (const tasks of retrying) {
+      for (const task of newestFirst ? [...tasks].reverse() : tasks) visit(task);
+    }
+    return true;
   }
 
-  if (filter.nodeId === null && filter.state !== 'assigned' && filter.state !== 'running')
-    return null;
-  for (const node of state.nodes.values())
-    if (filter.nodeId === null || node.id === filter.nodeId)
-      for (const task of node.assigned.values()) add(task);
-  for (const task of state.revoked) add(task);
-  return page;
+  const wantsTasksOnNodes =
+    filter.nodeId !== null || filter.state === 'assigned' || filter.state === 'running';
+  if (!wantsTasksOnNodes) return false;
+  for (const node of state.nodes.values()) {
+    if (filter.nodeId === null || node.id === filter.nodeId) {
+      for (const task of node.assigned.values()) visit(task);
+    }
+  }
+  for (const task of state.revoked) visit(task);
+  return true;
 }
 
 /** Each page visits all tasks of an index. With more of them, a scan of the records is cheaper. */
@@ -228,15 +240,17 @@ const MAX_INDEXED_TASKS = 20_000;
 function findRetryingSets({ queues }: ClusterState, { queue, scope }: TaskQuery) {
   const sets = [...queues.byName.values()]
     .filter(
-      ({ name, retrying }) => retrying.size > 0 && name === (queue ?? name) && inScope(scope, name),
+      ({ name, retrying }) =>
+        retrying.size > 0 && (queue === null || name === queue) && inScope(scope, name),
     )
     .map(({ retrying }) => retrying);
   return sets.reduce((sum, { size }) => sum + size, 0) <= MAX_INDEXED_TASKS ? sets : null;
 }
 
 function hasHandler({ queues }: ClusterState, { handler, scope }: TaskQuery): boolean {
-  for (const { run, queue } of queues.classes.values())
+  for (const { run, queue } of queues.classes.values()) {
     if (run.type === 'handler' && run.name === handler && inScope(scope, queue)) return true;
+  }
   return false;
 }
 

@@ -62,8 +62,17 @@ import {
 /** A replica may move to another node once this many of its replacements have failed in a row. */
 const MAX_RESTARTS_IN_PLACE = 2;
 
-export const keepsFailing = ({ instance, state }: ObservedInstance): boolean =>
-  instance.restarts >= MAX_RESTARTS_IN_PLACE + Number(state !== 'failed');
+export function keepsFailing({ instance, state }: ObservedInstance): boolean {
+  const failedReplacements = state === 'failed' ? instance.restarts : instance.restarts - 1;
+  return failedReplacements >= MAX_RESTARTS_IN_PLACE;
+}
+
+/** Turns criteria into a rank. Each criterion outweighs all the criteria after it together. */
+function rankBy(...criteria: boolean[]): number {
+  let rank = 0;
+  for (const isMet of criteria) rank = 2 * rank + Number(isMet);
+  return rank;
+}
 
 /**
  * The ready nodes on which the desired version has places, sorted. A held version gets its places
@@ -80,13 +89,15 @@ export function findReplicaNode(state: ClusterState, service: Service): NodeId |
   if (nodeIds.length < 2) return nodeIds[0] ?? null;
 
   const all = observeAll(state, service.id);
-  const has = (id: NodeId, test: (each: ObservedInstance) => boolean): number =>
-    Number(all.some((each) => each.nodeId === id && test(each)));
-  const rank = (id: NodeId): number =>
-    4 * has(id, (each) => each.state === 'healthy') +
-    2 * Number(!isLeaving(state.nodes.get(id))) +
-    has(id, (each) => each.state !== 'stopping');
-  return nodeIds.reduce((a, b) => (rank(b) > rank(a) ? b : a));
+  const rank = (id: NodeId): number => {
+    const instances = all.filter(({ nodeId }) => nodeId === id);
+    return rankBy(
+      instances.some((observed) => observed.state === 'healthy'),
+      !isLeaving(state.nodes.get(id)),
+      instances.some((observed) => observed.state !== 'stopping'),
+    );
+  };
+  return nodeIds.reduce((best, id) => (rank(id) > rank(best) ? id : best));
 }
 
 /** A version for which a service needs room. */
@@ -96,10 +107,14 @@ interface Need {
   readonly amounts: Amounts;
 }
 
+/** The index of the desired version among a service's needs. */
+const DESIRED = 0;
+
 /** A node on which a service has places or instances. */
 interface Site {
   readonly nodeId: NodeId;
   readonly node: NodeEntry | undefined;
+  /** The places that the service has had on this node so far. */
   readonly before: ReplicaPlaces | undefined;
   readonly instances: readonly ObservedInstance[];
   /** For each Need, how many of the places on this node could hold that version. */
@@ -127,29 +142,43 @@ export function findPlaces(
 
   const all = observeAll(state, service.id);
   const needs = listNeeds(service, all);
-  const byNode = groupBy(all, (each) => each.nodeId);
-  const additions = groupBy(added, (nodeId) => nodeId);
-  const stored = new Map(service.places?.map((each) => [each.nodeId, each]));
-
-  const nodeIds = [...new Set([...stored.keys(), ...byNode.keys(), ...added])];
-  const sites = nodeIds
-    .filter((nodeId) => nodeId !== null)
-    .sort()
-    .map((nodeId): Site => {
-      const instances = byNode.get(nodeId) ?? [];
-      const site = { nodeId, node: state.nodes.get(nodeId), before: stored.get(nodeId), instances };
-      const occupied = count(instances, 'starting', 'healthy', 'unhealthy', 'unknown');
-      const wanted = Math.max(
-        (site.before?.replicas ?? 0) + (additions.get(nodeId)?.length ?? 0),
-        occupied + count(instances, 'pending'),
-        count(instances, 'failed'),
-      );
-      const fitting = needs.map((need) => countFitting(state, service, site, need, wanted));
-      return { ...site, fitting, occupied, vacant: Math.max(occupied, ...fitting) - occupied };
-    });
-
+  const sites = listSites(state, service, all, needs, added);
   dropSurplus(service, needs, sites);
   return sites.flatMap((site) => toPlaces(service, needs, site) ?? []);
+}
+
+/** The service's sites, sorted by node. They still have every vacant place that fits. */
+function listSites(
+  state: ClusterState,
+  service: Service,
+  all: readonly ObservedInstance[],
+  needs: readonly Need[],
+  added: readonly NodeId[],
+): Site[] {
+  const byNode = groupBy(all, ({ nodeId }) => nodeId);
+  const additions = groupBy(added, (nodeId) => nodeId);
+  const stored = new Map(service.places?.map((places) => [places.nodeId, places]));
+  const nodeIds = [...new Set([...stored.keys(), ...byNode.keys(), ...added])]
+    .filter((nodeId) => nodeId !== null)
+    .sort();
+
+  return nodeIds.map((nodeId) => {
+    const instances = byNode.get(nodeId) ?? [];
+    const site = { nodeId, node: state.nodes.get(nodeId), before: stored.get(nodeId), instances };
+    const occupied = count(instances, 'starting', 'healthy', 'unhealthy', 'unknown');
+    const requested = (site.before?.replicas ?? 0) + (additions.get(nodeId)?.length ?? 0);
+    const wanted = Math.max(
+      requested,
+      occupied + count(instances, 'pending'),
+      count(instances, 'failed'),
+    );
+
+    const fitting = needs.map((need) =>
+      belongsOn(state, service, site, need) ? countFitting(service, site, need, wanted) : 0,
+    );
+    const vacant = Math.max(0, Math.max(...fitting) - occupied);
+    return { ...site, fitting, occupied, vacant };
+  });
 }
 
 /** The desired version first, and then those that run, or to which the service may return. */
@@ -169,109 +198,165 @@ function listNeeds(service: Service, all: readonly ObservedInstance[]): Need[] {
     });
 }
 
-/** How many instances, up to `max`, belong on the node and fit there once its jobs have ended. */
-function countFitting(
+/** Whether the version's data and constraints allow it on the node, whatever room the node has. */
+function belongsOn(
   { volumes, settings }: ClusterState,
   service: Service,
-  { nodeId, node, before }: Pick<Site, 'nodeId' | 'node' | 'before'>,
-  { version, spec, amounts }: Need,
-  max: number,
-): number {
+  { nodeId, node }: Pick<Site, 'nodeId' | 'node'>,
+  { version, spec }: Need,
+): boolean {
   const { replicas } = version.settings;
   const dataNodeIds = getDataNodeIds(service, version).slice(0, replicas ?? 0);
-  if (dataNodeIds.length === replicas && !dataNodeIds.includes(nodeId)) return 0;
+  const areAllBoundToData = dataNodeIds.length === replicas;
+  if (areAllBoundToData && !dataNodeIds.includes(nodeId)) return false;
 
   // Ignore volumes that will be created for this writer, because a writer gets its room first.
   const uses = spec.options.volumes.filter(
     ({ name, readOnly }) => volumes.byName.has(name) || readOnly || !settings.autoCreateVolumes,
   );
-  if (uses.some(({ name }) => volumes.byName.get(name)?.nodeId !== nodeId)) return 0;
+  const lacksVolume = uses.some(({ name }) => volumes.byName.get(name)?.nodeId !== nodeId);
+  if (lacksVolume) return false;
+  if (node !== undefined) return matches(node, spec);
+
   // A removed node may return, and a replica with data there waits for that.
-  const hasData = uses.length > 0 || dataNodeIds.includes(nodeId);
-  if (node === undefined ? !hasData : !matches(node, spec)) return 0;
+  return uses.length > 0 || dataNodeIds.includes(nodeId);
+}
 
-  const countWithin = (getLimit: (key: string) => number): number =>
-    Object.entries(amounts).reduce(
-      (min, [key, amount]) => Math.min(min, Math.max(0, Math.floor(getLimit(key) / amount))),
-      max,
-    );
-  const getOwn = (key: string): number => before?.room[key] ?? 0;
-  const inOwnRoom = countWithin(getOwn);
-  // A worker that stops declares no capacity.
-  if (node === undefined || isLeaving(node) || (inOwnRoom === max && node.kept === null))
-    return inOwnRoom;
+/** How many instances of a version, up to `max`, fit on the node once its jobs have ended. */
+function countFitting(
+  service: Service,
+  { node, before }: Pick<Site, 'node' | 'before'>,
+  { amounts }: Need,
+  max: number,
+): number {
+  const getOwnRoom = (resource: string): number => before?.room[resource] ?? 0;
+  const inOwnRoom = countWithin(amounts, max, getOwnRoom);
+  // A worker that stops declares no capacity, so only the service's former room can count.
+  if (node === undefined || isLeaving(node)) return inOwnRoom;
+  // PERF: if the former room is enough, and the node keeps no vacant room, skip the node's tasks.
+  if (inOwnRoom === max && node.kept === null) return inOwnRoom;
 
-  const others = getInstanceLoad(node, service.id);
-  return countWithin((key) => {
-    const left = getCapacity(node, key) - getUsed(others, key);
-    return Math.min(left, Math.max(getOwn(key), left - sumKept(node, key, 'room', service.id)));
+  // The service can keep the room that it had, but cannot grow into room that is kept for others.
+  const otherInstances = getInstanceLoad(node, service.id);
+  return countWithin(amounts, max, (resource) => {
+    const unused = getCapacity(node, resource) - getUsed(otherInstances, resource);
+    const unclaimed = unused - sumKept(node, resource, 'room', service.id);
+    return Math.min(unused, Math.max(getOwnRoom(resource), unclaimed));
   });
+}
+
+/** How many times, up to `max`, these amounts fit within the limit of every resource. */
+function countWithin(
+  amounts: Amounts,
+  max: number,
+  getLimit: (resource: string) => number,
+): number {
+  let times = max;
+  for (const [resource, amount] of Object.entries(amounts))
+    times = Math.min(times, Math.floor(getLimit(resource) / amount));
+  return Math.max(0, times);
 }
 
 /** Gives up the vacant places that no replica needs. */
 function dropSurplus(service: Service, needs: readonly Need[], sites: readonly Site[]): void {
   if (service.replicas === null) {
+    // A global service needs one place on each node.
     for (const site of sites) site.vacant = site.occupied > 0 ? 0 : Math.min(site.vacant, 1);
+    return;
+  }
+  if (service.replicas === 0) {
+    for (const site of sites) site.vacant = 0;
     return;
   }
 
   const isUpdating = needs.length > 1 && isRollingOut(service);
-  const counts = isUpdating ? needs.map(({ version }) => version.settings.replicas ?? 0) : [];
-  const replicas = service.replicas && Math.max(service.replicas, ...counts);
+  const versionReplicas = isUpdating
+    ? needs.map(({ version }) => version.settings.replicas ?? 0)
+    : [];
+  const replicas = Math.max(service.replicas, ...versionReplicas);
+  const surge = isUpdating ? service.update.maxSurge : 0;
+  const spare = sites.some(hasFailingReplica) ? 1 : 0;
+  const rank = (site: Site): number => rankSite(service, needs[DESIRED] as Need, site);
 
-  const sum = (some: readonly Site[], get: (site: Site) => number): number =>
-    some.reduce((total, site) => total + get(site), 0);
-  const countRunning = ({ instances, node }: Site): number =>
-    isLeaving(node) ? 0 : count(instances, 'starting', 'healthy');
-  const rank = ({ nodeId, node, before, instances }: Site): number =>
-    16 * Number(service.dataNodeIds.includes(nodeId)) +
-    8 * Number(before !== undefined && before.awaited === undefined) +
-    4 * Number(count(instances, 'pending', 'failed') > 0) +
-    2 * Number(count(instances, 'stopping') === 0) +
-    Number(node !== undefined && canPlace(node, (needs[0] as Need).spec));
-  const keep = (some: readonly Site[], max: number): void => {
-    let left = replicas && Math.max(0, max);
-    for (const site of some.filter(({ vacant }) => vacant > 0).sort((a, b) => rank(b) - rank(a))) {
-      site.vacant = Math.min(site.vacant, left);
-      left -= site.vacant;
-    }
-  };
+  const usable = sites.filter(suitsDesiredVersion);
+  limitVacant(usable, replicas + surge + spare - countRunning(usable), rank);
 
-  const isUsable = ({ node, fitting }: Site): boolean => !isLeaving(node) && fitting[0] !== 0;
-  const usable = sites.filter(isUsable);
-  const others = sites.filter((site) => !isUsable(site));
-  const isFailing = (each: ObservedInstance) => each.state !== 'healthy' && keepsFailing(each);
-  const spare =
-    (isUpdating ? service.update.maxSurge : 0) +
-    Number(sites.some(({ instances }) => instances.some(isFailing)));
-
-  keep(usable, replicas + spare - sum(usable, countRunning));
   // Places on nodes that the desired version cannot use stay until their replicas run elsewhere,
   // and until no rollback can need them.
-  keep(others, replicas - sum(isUpdating ? others : sites, countRunning));
+  const unusable = sites.filter((site) => !suitsDesiredVersion(site));
+  limitVacant(unusable, replicas - countRunning(isUpdating ? unusable : sites), rank);
 }
 
+const suitsDesiredVersion = ({ node, fitting }: Site): boolean =>
+  !isLeaving(node) && fitting[DESIRED] !== 0;
+
+const hasFailingReplica = ({ instances }: Site): boolean =>
+  instances.some((observed) => observed.state !== 'healthy' && keepsFailing(observed));
+
+/** The instances that run, and do not have to leave their nodes. */
+function countRunning(sites: readonly Site[]): number {
+  let running = 0;
+  for (const { node, instances } of sites) {
+    if (!isLeaving(node)) running += count(instances, 'starting', 'healthy');
+  }
+  return running;
+}
+
+function rankSite(
+  service: Service,
+  desired: Need,
+  { nodeId, node, before, instances }: Site,
+): number {
+  const hasData = service.dataNodeIds.includes(nodeId);
+  const ownsRoom = before !== undefined && before.awaited === undefined;
+  const expectsInstance = count(instances, 'pending', 'failed') > 0;
+  const isBeingVacated = count(instances, 'stopping') > 0;
+  const hasRoomNow = node !== undefined && canPlace(node, desired.spec);
+  return rankBy(hasData, ownsRoom, expectsInstance, !isBeingVacated, hasRoomNow);
+}
+
+/** Leaves these sites at most `max` vacant places in all. The highest ranks keep their places. */
+function limitVacant(sites: readonly Site[], max: number, rank: (site: Site) => number): void {
+  const bestFirst = sites.filter(({ vacant }) => vacant > 0).sort((a, b) => rank(b) - rank(a));
+  let left = Math.max(0, max);
+  for (const site of bestFirst) {
+    site.vacant = Math.min(site.vacant, left);
+    left -= site.vacant;
+  }
+}
+
+/** What the service stores about a site, or null if no place is left there. */
 function toPlaces({ id }: Service, needs: readonly Need[], site: Site): ReplicaPlaces | null {
-  const { nodeId, node, before, instances, fitting, occupied, vacant } = site;
+  const { nodeId, instances, fitting, occupied, vacant } = site;
   const wanted = occupied + Math.max(vacant, count(instances, 'pending'));
-  const replicas = Math.max(occupied, Math.min(wanted, Math.max(...fitting)));
+  const possible = Math.min(wanted, Math.max(...fitting));
+  const replicas = Math.max(occupied, possible);
   if (replicas === 0) return null;
 
+  // The room must be enough for whichever version will run here.
   const room = needs
     .map(({ amounts }, index) => scaleAmounts(amounts, Math.min(replicas, fitting[index] ?? 0)))
     .reduce((a, b) => maxAmounts(a, b), NO_AMOUNTS);
 
-  let owned = subtractAmounts(before?.room, before?.awaited);
-  if (node !== undefined && hasAmounts(subtractAmounts(room, owned))) {
-    const used = sumInstances(node).get(id);
-    const getFree = (key: string): number =>
-      getCapacity(node, key) - getUsed(node, key) - sumKept(node, key, 'free', id);
-    const isFree = Object.entries(subtractAmounts(room, used)).every(
-      ([key, amount]) => amount <= getFree(key),
-    );
-    owned = isFree ? room : maxAmounts(owned, used);
-  }
-
-  const awaited = subtractAmounts(room, owned);
+  const awaited = subtractAmounts(room, findOwnedRoom(id, site, room));
   return { nodeId, replicas, room, ...(hasAmounts(awaited) && { awaited }) };
+}
+
+/**
+ * A service comes to own all of `room` once the part that its instances do not use is free. Until
+ * then, the service owns only what it has owned before or is using.
+ */
+function findOwnedRoom(serviceId: string, { node, before }: Site, room: Amounts): Amounts {
+  const ownedBefore = subtractAmounts(before?.room, before?.awaited);
+  const needsMore = hasAmounts(subtractAmounts(room, ownedBefore));
+  if (node === undefined || !needsMore) return ownedBefore;
+
+  const used = sumInstances(node).get(serviceId);
+  const getFree = (resource: string): number =>
+    getCapacity(node, resource) -
+    getUsed(node, resource) -
+    sumKept(node, resource, 'free', serviceId);
+  const unused = Object.entries(subtractAmounts(room, used));
+  const isFree = unused.every(([resource, amount]) => amount <= getFree(resource));
+  return isFree ? room : maxAmounts(ownedBefore, used);
 }

@@ -37,8 +37,10 @@ export function isSurge(
   const service = options.kind === 'instance' && state.services.byId.get(options.serviceId);
   if (!service) return false;
 
-  const present = observeAll(state, service.id).filter((each) =>
-    each.state === 'pending' ? hasRoom(each.instance) : PRESENT_STATES.includes(each.state),
+  const present = observeAll(state, service.id).filter((observed) =>
+    observed.state === 'pending'
+      ? hasRoom(observed.instance)
+      : PRESENT_STATES.includes(observed.state),
   );
   return service.replicas === null
     ? present.some(({ nodeId }) => nodeId === options.pinnedNodeId)
@@ -64,7 +66,7 @@ export function mayBeVictim(task: Task, waiting: TaskSpec): boolean {
 
 /** The at-most-once steps that the current attempt of a preemptible job is running, as hashes. */
 export const listOnceSteps = ({ status: { history, epoch } }: Task): readonly number[] =>
-  (history?.epoch === epoch && history.onceSteps) || [];
+  history?.epoch === epoch ? (history.onceSteps ?? []) : [];
 
 /** Whether the task's room is being freed. Nobody knows when a stuck task will end. */
 export const isEnding = (task: Task): boolean =>

@@ -1,7 +1,10 @@
 /*
- * Which tasks may wait on a node for a slot. The leader's plan and `assign` both use these checks
+ * A *prefetched* task is assigned to a node that has no free slot yet, so that the task can start
+ * without a round trip when a slot becomes free. Only simple tasks qualify, whose early assignment
+ * cannot break a limit or an order. The leader's plan and `assign` both use these checks
  * (docs/reference/placement-rules.md#prefetching).
  */
+
 import { countLosses, mayRunAgain } from '../../model/attempts.js';
 import { isJob } from '../../model/kind.js';
 import { NO_DEVICES, type Task, type TaskSpec } from '../../model/model.js';
@@ -60,7 +63,10 @@ function isLimited({ queues }: ClusterState, task: TaskSpec): boolean {
   const group = getGroupLimits(settings, task.own.group);
   return (
     settings.ordered ||
-    (settings.concurrency ?? settings.rateLimit ?? group.concurrency ?? group.rateLimit) !== null
+    settings.concurrency !== null ||
+    settings.rateLimit !== null ||
+    group.concurrency !== null ||
+    group.rateLimit !== null
   );
 }
 
@@ -69,13 +75,13 @@ function isBoundByLineage({ tasks }: ClusterState, task: TaskSpec, nowMs: Cluste
   const isNear = (at: ClusterTime): boolean => at !== 0 && at < nowMs + MIN_TIME_TO_DEADLINE_MS;
   if (isNear(task.own.startDeadline)) return true;
 
-  let each: TaskSpec | undefined = task;
-  for (let depth = 0; each !== undefined; depth++) {
-    const workflow = workflowOf(each);
-    if (depth > MAX_ANCESTORS || isNear(each.own.deadline)) return true;
+  let current: TaskSpec | undefined = task;
+  for (let depth = 0; current !== undefined; depth++) {
+    const workflow = workflowOf(current);
+    if (depth > MAX_ANCESTORS || isNear(current.own.deadline)) return true;
     if (workflow?.failFast || workflow?.array?.maxParallel != null) return true;
-    const above: TaskSpec['id'] | undefined = each.own.links?.parent ?? each.own.links?.owner;
-    each = above && tasks.get(above);
+    const above: TaskSpec['id'] | undefined = current.own.links?.parent ?? current.own.links?.owner;
+    current = above && tasks.get(above);
   }
   return false;
 }
@@ -90,8 +96,9 @@ export const declaresPrefetch = ({ capabilities }: NodeEntry): boolean =>
 export function acceptsPrefetched(state: ClusterState, node: NodeEntry): boolean {
   if (!declaresPrefetch(node)) return false;
   if (node.stopping || node.kept !== null) return false;
-  if (state.preemptible.size > 0)
+  if (state.preemptible.size > 0) {
     for (const { options } of node.assigned.values()) if (options.preemptible) return false;
+  }
   return true;
 }
 

@@ -1,8 +1,16 @@
-/**
- * A *preflight* checks that a node can run a new version, before the rollout does something that
- * cannot be undone, such as stopping an old instance or running a migration. This file decides
- * which nodes need a preflight.
+/*
+ * Decides which nodes need a *preflight*: a task that checks whether a node can run a new version
+ * of a service. Suppose that an update of a database names an image that does not exist. The old
+ * instance must stop before the new instance starts, so without a check the typo would cause an
+ * outage. A migration (`beforeRollout`) cannot be taken back either.
+ *
+ * 1. An instance is *at stake* if it will be stopped, or its data migrated, before its replacement
+ *    has run.
+ * 2. The nodes that may get the replacements are *required* to pass a preflight.
+ * 3. `planPreflights` compares those nodes with the service's stored preflights, of which each node
+ *    has at most one. commands/preflights.ts carries out the plan.
  */
+
 import type { NodeId } from '../../model/ids.js';
 import {
   getDataNodeIds,
@@ -11,6 +19,7 @@ import {
   listPortKinds,
   type Preflight,
   type Service,
+  type ServiceVersion,
   stopsFirst,
   toInstanceSpec,
 } from '../../model/service.js';
@@ -33,9 +42,12 @@ export function findFittingNodes(state: ClusterState, service: Service): NodeId[
   const version = getVersion(service);
   const spec = toInstanceSpec(service, version);
   const dataNodeIds = getDataNodeIds(service, version);
-  const isBound = dataNodeIds.length >= (service.replicas || Number.POSITIVE_INFINITY);
+  const replicas = service.replicas ?? 0;
+  const areAllBoundToData = replicas > 0 && dataNodeIds.length >= replicas;
+
   return findOpenNodes(state, service, version)
-    .filter((node) => fitsLater(node, service, spec) && (!isBound || dataNodeIds.includes(node.id)))
+    .filter((node) => fitsLater(node, service, spec))
+    .filter((node) => !areAllBoundToData || dataNodeIds.includes(node.id))
     .map(({ id }) => id)
     .sort();
 }
@@ -43,40 +55,65 @@ export function findFittingNodes(state: ClusterState, service: Service): NodeId[
 /** The nodes on which the desired version needs a preflight now. PERF: O(1) for most services. */
 function listRequiredNodes(state: ClusterState, service: Service): NodeId[] {
   const version = getVersion(service);
-  const { hold, template } = version;
-  const willMigrate = hold !== undefined && template.beforeRollout !== undefined;
+  const { task } = version.template;
+  if (service.isRemoving) return [];
   // `beforeRollout` may install the program, so a program is checked only after that task.
-  if (service.isRemoving || (willMigrate && template.task.run.type === 'exec')) return [];
+  if (willMigrate(version) && task.run.type === 'exec') return [];
   const isSettled = ['complete', 'rolledBack'].includes(service.rollout.state);
-  if (isSettled && !template.task.exclusive) return [];
+  if (isSettled && !task.exclusive) return [];
 
-  const isAtStake = ({ instance, state: phase, nodeId }: ObservedInstance): boolean => {
-    // For a held version, an old instance counts even while it is being replaced after a crash.
-    if (hold ? phase === 'unknown' || nodeId === null : phase !== 'healthy') return false;
-    if (instance.version === version.number)
-      return template.task.exclusive === true && isDraining(state, nodeId);
-    if (phase !== 'healthy' && isExempt(state, service, nodeId)) return false;
-    return willMigrate || stopsFirst(version, getVersion(service, instance.version));
-  };
-  const atStake = service.replicas === 0 ? [] : observeAll(state, service.id).filter(isAtStake);
-  if (atStake.length === 0 && !willMigrate) return [];
+  const instances = service.replicas === 0 ? [] : observeAll(state, service.id);
+  const atStake = instances.filter((observed) => isAtStake(state, service, version, observed));
+  if (atStake.length === 0 && !willMigrate(version)) return [];
+  return listReplacementNodes(state, service, atStake);
+}
 
-  const used = new Set(atStake.map(({ nodeId }) => nodeId));
+const willMigrate = ({ hold, template }: ServiceVersion): boolean =>
+  hold !== undefined && template.beforeRollout !== undefined;
+
+function isAtStake(
+  state: ClusterState,
+  service: Service,
+  desired: ServiceVersion,
+  { instance, state: phase, nodeId }: ObservedInstance,
+): boolean {
+  const isHealthy = phase === 'healthy';
+  const hasLiveNode = phase !== 'unknown' && nodeId !== null;
+  // While the desired version is held at its gate, even an instance that has crashed is protected.
+  const isProtected = desired.hold ? hasLiveNode : isHealthy;
+  if (!isProtected) return false;
+
+  // Even without an update, an exclusive instance must stop before it can move to another node.
+  if (instance.version === desired.number)
+    return desired.template.task.exclusive === true && isDraining(state, nodeId);
+
+  if (!isHealthy && isExempt(state, service, nodeId)) return false;
+  return willMigrate(desired) || stopsFirst(desired, getVersion(service, instance.version));
+}
+
+/** The nodes on which the desired version may start in place of these instances. */
+function listReplacementNodes(
+  state: ClusterState,
+  service: Service,
+  atStake: readonly ObservedInstance[],
+): NodeId[] {
   const fitting = findFittingNodes(state, service);
-  const placed = new Set(service.places?.map(({ nodeId }) => nodeId));
-  const isWanted = (id: NodeId): boolean =>
-    used.has(id) || (placed.has(id) && !isExempt(state, service, id));
-  const own = fitting.filter(isWanted);
-
-  if (own.length > 0 && used.size > 0 && mayMoveForRoom(service)) {
-    const spec = toInstanceSpec(service, version);
-    const next = fitting.find((id) => canPlace(state.nodes.get(id) as NodeEntry, spec));
-    if (next !== undefined && !own.includes(next)) own.push(next);
-  }
+  const nodesAtStake = new Set(atStake.map(({ nodeId }) => nodeId));
+  const nodesWithPlace = new Set(service.places?.map(({ nodeId }) => nodeId));
+  const ownNodeIds = fitting.filter(
+    (id) => nodesAtStake.has(id) || (nodesWithPlace.has(id) && !isExempt(state, service, id)),
+  );
 
   // If none of the service's own nodes fits, any fitting node may get the replacement, so all are
   // checked. If no instance is at stake, one node is enough to find the image's digest.
-  return own.length > 0 ? own : fitting.slice(0, used.size > 0 ? undefined : 1);
+  if (ownNodeIds.length === 0) return atStake.length > 0 ? fitting : fitting.slice(0, 1);
+
+  if (atStake.length > 0 && mayMoveForRoom(service)) {
+    const spec = toInstanceSpec(service, getVersion(service));
+    const freeNodeId = fitting.find((id) => canPlace(state.nodes.get(id) as NodeEntry, spec));
+    if (freeNodeId !== undefined && !ownNodeIds.includes(freeNodeId)) ownNodeIds.push(freeNodeId);
+  }
+  return ownNodeIds;
 }
 
 /**
@@ -101,7 +138,7 @@ const hasPassed = (service: Service, { state, version, imageDigest }: Preflight)
 export function listUncheckedNodes(state: ClusterState, service: Service): NodeId[] {
   const required = listRequiredNodes(state, service);
   if (required.length === 0) return required;
-  const passed = service.preflights?.filter((each) => hasPassed(service, each));
+  const passed = service.preflights?.filter((preflight) => hasPassed(service, preflight));
   const nodeIds = new Set(passed?.map(({ nodeId }) => nodeId));
   return required.filter((id) => !nodeIds.has(id));
 }
@@ -124,8 +161,8 @@ export function findPreflightTask(
  * limits.
  */
 export const isPreflightRunning = (state: ClusterState, service: Service): boolean =>
-  (service.preflights ?? []).some((each) => {
-    const status = findPreflightTask(state, service, each)?.status;
+  (service.preflights ?? []).some((preflight) => {
+    const status = findPreflightTask(state, service, preflight)?.status;
     return status?.nodeId != null && !status.cancelRequested && status.stuckAt === 0;
   });
 
@@ -136,7 +173,8 @@ export interface PreflightChange {
 }
 
 /**
- * Returns null if nothing is to be done. `isWaiting`: the version waits for something else first.
+ * Returns the preflights to start, cancel and forget, or null if there are none. `isWaiting` says
+ * that the desired version waits for something else first, so that no node is required now.
  */
 export function planPreflights(
   state: ClusterState,
@@ -144,24 +182,21 @@ export function planPreflights(
   nowMs: number,
   isWaiting: boolean,
 ): PreflightChange | null {
-  const { preflights = [], version, rollout, isRemoving } = service;
+  const { preflights = [], version } = service;
   const missing = new Set(isWaiting ? [] : listRequiredNodes(state, service));
 
   const change: PreflightChange = { start: [], cancel: [], forget: [] };
   let unfinished = 0;
-  for (const each of preflights) {
-    const isRequired = missing.delete(each.nodeId) && each.version === version;
-    const task = findPreflightTask(state, service, each);
+  for (const preflight of preflights) {
+    const isRequired = missing.has(preflight.nodeId) && preflight.version === version;
+    missing.delete(preflight.nodeId);
+
+    const task = findPreflightTask(state, service, preflight);
     if (task !== null) {
       unfinished++;
-      if (!isRequired && !task.status.cancelRequested) change.cancel.push(each);
-    } else if (each.state === 'passed') {
-      const isRecent = each.finishedAt >= rollout.startedAt && hasPassed(service, each);
-      const isOfUse = isRequired || (isRollingOut(service) && !isRemoving);
-      if (!isRecent || !isOfUse) change.forget.push(each);
-    } else if (!isRequired || each.finishedAt < rollout.startedAt) change.forget.push(each);
-    else if (getRestartTime({ ...each, failedAt: each.finishedAt }) <= nowMs)
-      change.start.push(each.nodeId);
+      if (!isRequired && !task.status.cancelRequested) change.cancel.push(preflight);
+    } else if (!isWorthKeeping(service, preflight, isRequired)) change.forget.push(preflight);
+    else if (isRetryDue(preflight, nowMs)) change.start.push(preflight.nodeId);
   }
 
   const start = [...change.start, ...missing].slice(0, MAX_UNFINISHED - unfinished);
@@ -169,10 +204,26 @@ export function planPreflights(
   return count === 0 ? null : { ...change, start };
 }
 
+/**
+ * Whether the result of a finished preflight still matters. A failure is kept for its backoff. A
+ * pass is kept for the whole rollout, because its node may be required again.
+ */
+function isWorthKeeping(service: Service, preflight: Preflight, isRequired: boolean): boolean {
+  const isOfEarlierRollout = preflight.finishedAt < service.rollout.startedAt;
+  if (isOfEarlierRollout) return false;
+  if (preflight.state !== 'passed') return isRequired;
+
+  const mayBeRequiredLater = isRollingOut(service) && !service.isRemoving;
+  return hasPassed(service, preflight) && (isRequired || mayBeRequiredLater);
+}
+
+const isRetryDue = ({ state, restarts, finishedAt }: Preflight, nowMs: number): boolean =>
+  state !== 'passed' && getRestartTime({ restarts, failedAt: finishedAt }) <= nowMs;
+
 /** The preflight for which the desired version waits, or null. */
 export function describePreflight(state: ClusterState, service: Service): string | null {
   const awaited = service.preflights?.find(
-    (each) => each.state !== 'passed' && each.version === service.version,
+    (preflight) => preflight.state !== 'passed' && preflight.version === service.version,
   );
   if (awaited === undefined) return null;
 
@@ -182,5 +233,6 @@ export function describePreflight(state: ClusterState, service: Service): string
     status?.state === 'pending'
       ? `quorate explain ${awaited.taskId}`
       : (status?.progress?.message ?? reason);
-  return `version ${service.version} waits for its preflight on node ${awaited.nodeId}${detail ? `: ${detail}` : ''}`;
+  const summary = `version ${service.version} waits for its preflight on node ${awaited.nodeId}`;
+  return detail ? `${summary}: ${detail}` : summary;
 }

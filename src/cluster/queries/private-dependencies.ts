@@ -1,4 +1,9 @@
-/* Dependencies that work only on their own nodes (docs/guides/networks.md#across-nodes). */
+/*
+ * Suppose that the container `web` connects to `db:5432`, and `db` publishes no port. That address
+ * works only in the application's network on the node of `db`, so `db` is a *private dependency* of
+ * `web`. This file finds such dependencies (docs/guides/networks.md#across-nodes).
+ */
+
 import { joinsNetwork } from '../../model/addresses.js';
 import { toLocalName } from '../../model/application.js';
 import type { NodeId } from '../../model/ids.js';
@@ -34,17 +39,21 @@ interface Server {
  * Whether every node can reach the service by its host name, on `port` or, if that is not given, on
  * some port.
  */
-export const worksOnEveryNode = ({ replicas = 1, mode, ports = [] }: Server, port?: string) =>
-  mode === 'global' ||
-  replicas === null ||
-  (replicas <= 1 &&
-    ports.some(
-      (each) =>
-        typeof each !== 'string' &&
-        isReachable(each) &&
-        each.static === Number(port ?? each.static) &&
-        (each.containerPort ?? each.static) === each.static,
-    ));
+export function worksOnEveryNode(
+  { replicas = 1, mode, ports = [] }: Server,
+  port?: string,
+): boolean {
+  const isGlobal = mode === 'global' || replicas === null;
+  if (isGlobal) return true;
+  if (replicas > 1) return false;
+
+  return ports.some((declared) => {
+    if (typeof declared === 'string' || declared.static === undefined) return false;
+    const isWanted = port === undefined || declared.static === Number(port);
+    const isRemapped = declared.containerPort != null && declared.containerPort !== declared.static;
+    return isReachable(declared) && isWanted && !isRemapped;
+  });
+}
 
 /** PERF: a template's files are searched once, not in each pass over the services. */
 const usedAddresses = new WeakMap<InstanceTemplate, string[][]>();
@@ -54,7 +63,7 @@ function listUsedAddresses(template: InstanceTemplate): string[][] {
   const { command, env } = template.task.run as ContainerRun;
   const found =
     usedAddresses.get(template) ??
-    findAddresses([command, env, template.files]).map((each) => each.split(':'));
+    findAddresses([command, env, template.files]).map((address) => address.split(':'));
   usedAddresses.set(template, found);
   return found;
 }

@@ -1,3 +1,8 @@
+/*
+ * The figures of a queue for the API and for autoscaling. They come from counters, without a look
+ * at each task. A *scheduling class* holds the tasks of a queue that need the same from a node.
+ */
+
 import { toWallTime } from '../../model/dates.js';
 import {
   getGroupLimits,
@@ -89,6 +94,7 @@ function countReasons(
 
   const nodeReason = (of: SchedulingClass) =>
     isFeasible(of) ? getNodeReason(state, of) : 'noSuchNode';
+  // The due tasks that no class counts as placeable are in quarantine.
   let quarantined = queue.due.size;
   for (const schedulingClass of queue.classes) {
     const { placeable, heldByGroup } = schedulingClass;
@@ -97,10 +103,12 @@ function countReasons(
     if (placeable > heldByGroup) reasons[nodeReason(schedulingClass)] += placeable - heldByGroup;
   }
 
-  if (quarantined > 0)
-    for (const task of state.queues.quarantined.items)
-      if (task.schedulingClass.queueEntry === queue)
-        reasons[findStartBlocker(state, task, nowMs)?.reason ?? nodeReason(task.schedulingClass)]++;
+  if (quarantined <= 0) return reasons;
+  for (const task of state.queues.quarantined.items) {
+    if (task.schedulingClass.queueEntry !== queue) continue;
+    const reason = findStartBlocker(state, task, nowMs)?.reason ?? nodeReason(task.schedulingClass);
+    reasons[reason]++;
+  }
   return reasons;
 }
 

@@ -1,7 +1,12 @@
 /*
- * What a new version of a service waits for: its `dependsOn`, its preflights, and its
- * `beforeRollout`.
+ * A new version of a service can be *held* at a *gate* (the version's `hold`), while the previous
+ * version keeps running. The held version waits for these things in turn, and is then released:
+ *
+ * 1. The services in its `dependsOn`, and the addresses that it refers to.
+ * 2. Its preflights (preflights.ts).
+ * 3. Its `beforeRollout` task, such as a migration. `hold.taskId` is null until that is submitted.
  */
+
 import { getVersion, type Service } from '../../model/service.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { findUnresolved } from './addresses.js';
@@ -38,8 +43,9 @@ type DependencyProblem = 'does not exist' | 'is being rolled out' | 'has no heal
 function checkDependency(state: ClusterState, id: string): DependencyProblem | null {
   const service = state.services.byId.get(id);
   if (service === undefined || service.isRemoving) return 'does not exist';
-  for (const instance of state.services.instancesOf(id).values())
+  for (const instance of state.services.instancesOf(id).values()) {
     if (observe(state, instance).state === 'healthy') return null;
+  }
   const isComing = service.rollout.state === 'progressing' && service.replicas !== 0;
   return isComing ? 'is being rolled out' : 'has no healthy instance';
 }
@@ -101,12 +107,12 @@ export function findAwaitedService(state: ClusterState, service: Service) {
  */
 export function isInCycle(state: ClusterState, service: Service): boolean {
   const seen = new Set<Service>();
-  let each: Service | undefined = service;
-  while (each !== undefined && getVersion(each).hold && !seen.has(each)) {
-    seen.add(each);
-    each = state.services.byId.get(findAwaitedService(state, each)?.id ?? '');
+  let current: Service | undefined = service;
+  while (current !== undefined && getVersion(current).hold && !seen.has(current)) {
+    seen.add(current);
+    current = state.services.byId.get(findAwaitedService(state, current)?.id ?? '');
   }
-  return each === service;
+  return current === service;
 }
 
 /**

@@ -23,6 +23,7 @@
  *
  * Reasons: docs/decisions/services.md#routes.
  */
+import { groupBy } from '../../model/multimap.js';
 import {
   findInvalidText,
   listMatches,
@@ -45,7 +46,10 @@ const DEFAULT_ENTRY_POINTS = '';
 const hasRoute = ({ versions }: Service): boolean =>
   versions.some(({ settings }) => settings.route !== null);
 
-/** A service keeps its claim if it begins to name the entry point that was its default. */
+/**
+ * The name under which an entry point is claimed. A service keeps its claim if it begins to name
+ * the entry point that was its default.
+ */
 const toPart = (entryPoint: string): string =>
   `entryPoint ${entryPoint === DEFAULT_ENTRY_POINTS ? SHIPPED_ENTRY_POINT : entryPoint}`;
 
@@ -53,12 +57,13 @@ const listEntryPoints = ({ entryPoints = [DEFAULT_ENTRY_POINTS] }: ServiceRoute)
   ...new Set(entryPoints),
 ];
 
+/** The *parts* of a route are what a service claims: each match, and each entry point. */
 const listParts = (route: ServiceRoute | null): string[] =>
   route === null ? [] : [...listMatches(route), ...listEntryPoints(route).map(toPart)];
 
 /** The claims of a service, by the part of its route. */
 function getClaims({ routeClaims, versions, createdAt }: Service): Map<string, RouteClaim> {
-  if (routeClaims !== undefined) return new Map(routeClaims.map((each) => [each.part, each]));
+  if (routeClaims !== undefined) return new Map(routeClaims.map((claim) => [claim.part, claim]));
 
   // The service has not changed since cluster version 4, so its versions are all that is known.
   const claims = new Map<string, RouteClaim>();
@@ -108,19 +113,24 @@ export interface Contender {
 
 /** The services with a route, each with the route that is in effect now. */
 export function listContenders(state: ClusterState): Contender[] {
-  return [...state.services.byId.values()].flatMap((stored) => {
-    const { id, queue, version, isRemoving } = stored;
-    if (!hasRoute(stored)) return [];
-    // PERF: most services are at rest, and only the others need a look at their instances.
-    const isAtRest = stored.stableVersion === version && !isRemoving;
-    const listed = isAtRest ? [] : selectListed(state, observeAll(state, id));
-    // A new route takes effect with the first instance of its version.
-    const numbers = listed.map(({ instance }) => instance.version);
-    const serving = numbers.length === 0 || numbers.includes(version);
-    const { route } = getVersion(stored, serving ? version : Math.max(...numbers)).settings;
-    const hasLeft = isRemoving && listed.length === 0;
-    return route === null ? [] : { id, queue, route, stored, hasLeft };
-  });
+  const routed = [...state.services.byId.values()].filter(hasRoute);
+  return routed.flatMap((service) => toContender(state, service) ?? []);
+}
+
+function toContender(state: ClusterState, stored: Service): Contender | null {
+  const { id, queue, version, isRemoving } = stored;
+  // PERF: most services are at rest, and only the others need a look at their instances.
+  const isAtRest = stored.stableVersion === version && !isRemoving;
+  const serving = isAtRest ? [] : selectListed(state, observeAll(state, id));
+
+  // A new route takes effect with the first instance of its version.
+  const servingVersions = serving.map(({ instance }) => instance.version);
+  const isDesiredInEffect = serving.length === 0 || servingVersions.includes(version);
+  const versionInEffect = isDesiredInEffect ? version : Math.max(...servingVersions);
+  const { route } = getVersion(stored, versionInEffect).settings;
+
+  const hasLeft = isRemoving && serving.length === 0;
+  return route === null ? null : { id, queue, route, stored, hasLeft };
 }
 
 /** What a service gets of one of its matches. */
@@ -140,9 +150,17 @@ export interface Share {
   isCertain: boolean;
 }
 
-interface Holder {
+/** A service's request for one match on one entry point. */
+interface Bid {
   readonly contender: Contender;
+  /** The result so far. The service's bids for this match all update the same object. */
   readonly share: Share;
+  /** The match in the form in which it is compared with those of other services. */
+  readonly match: string;
+  readonly entryPoint: string;
+  readonly age: Age;
+  /** Whether the service has had the prefix `/` since the time when that prefix made it win. */
+  readonly hadLongerRule: boolean;
 }
 
 type Age = Omit<RouteClaim, 'part'>;
@@ -158,108 +176,138 @@ export function shareRoutes(
   contenders: readonly Contender[],
 ): Map<string, Map<string, Share>> {
   const ignoresRootPrefix = hasRule(state, 'rootPrefixIsNoPrefix');
-  const shares = new Map<string, Map<string, Share>>();
-
-  const valid = contenders.filter(({ route }) => findInvalidText(route) === null);
-  const requests = valid.flatMap((contender) => {
-    const claims = contender.stored && getClaims(contender.stored);
-    const getAge = (part: string): Age => {
-      // A file that is about to add or remove the prefix `/` keeps the age of its claim.
-      const twin = ignoresRootPrefix ? claims?.get(toggleRootPrefix(part)) : undefined;
-      return claims?.get(part) ?? { ...(twin ?? NOT_CLAIMED), ignoresRootPrefix: true };
-    };
-
-    const own = new Map<string, Share>();
-    shares.set(contender.id, own);
-    return listMatches(contender.route).flatMap((match) => {
-      const common = ignoresRootPrefix ? withoutRootPrefix(match) : match;
-      const share: Share = {
-        entryPoints: new Set(),
-        demotion: 0,
-        ruleLength: common.length,
-        rival: null,
-        isCertain: false,
-      };
-      own.set(match, share);
-      return listEntryPoints(contender.route).map((entryPoint) => {
-        const [a, b] = [getAge(match), getAge(toPart(entryPoint))];
-        const hadLongerRule = common !== match && !a.ignoresRootPrefix && !b.ignoresRootPrefix;
-        const age = compareAges(a, b) > 0 ? a : b;
-        return { contender, share, match: common, entryPoint, age, hadLongerRule };
-      });
-    });
-  });
-
-  requests.sort(
-    (a, b) =>
-      Number(a.contender.hasLeft ?? false) - Number(b.contender.hasLeft ?? false) ||
-      Number(b.hadLongerRule) - Number(a.hadLongerRule) ||
-      compareAges(a.age, b.age) ||
-      Number(a.contender.id > b.contender.id) - Number(a.contender.id < b.contender.id),
-  );
-
-  const holdersByMatch = new Map<string, Map<string, Holder[]>>();
-  for (const { contender, share, match, entryPoint } of requests) {
-    const holders = holdersByMatch.get(match) ?? new Map<string, Holder[]>();
-    holdersByMatch.set(match, holders);
-    takeEntryPoint(holders, entryPoint, { contender, share });
+  const sharesById = new Map<string, Map<string, Share>>();
+  const allBids: Bid[] = [];
+  for (const contender of contenders) {
+    if (findInvalidText(contender.route) !== null) continue;
+    const { shares, bids } = createBids(contender, ignoresRootPrefix);
+    sharesById.set(contender.id, shares);
+    allBids.push(...bids);
   }
-  return shares;
+
+  allBids.sort(compareBids);
+  for (const rivalBids of groupBy(allBids, ({ match }) => match).values()) {
+    const granted = new Map<string, Bid[]>();
+    for (const bid of rivalBids) decideBid(granted, bid);
+  }
+  return sharesById;
 }
 
-/** `holders` has the older services with this match, by entry point. Updates them and the share. */
-function takeEntryPoint(holders: Map<string, Holder[]>, entryPoint: string, holder: Holder): void {
-  const { contender, share } = holder;
-  // One rule can name a host twice, with and without the prefix `/`.
-  const isOther = (each: Holder): boolean => each.contender !== contender;
-  const on = (name: string): Holder[] => holders.get(name)?.filter(isOther) ?? [];
-  const equal = on(entryPoint).find((each) => !each.contender.route.tls === !contender.route.tls);
-  if (equal !== undefined) {
-    share.rival = equal.contender;
+/** Returns the bids of a service, and an empty share for each of its matches. */
+function createBids(contender: Contender, ignoresRootPrefix: boolean) {
+  const claims = contender.stored && getClaims(contender.stored);
+  const getAge = (part: string): Age => {
+    const claim = claims?.get(part);
+    if (claim !== undefined) return claim;
+    // A file that is about to add or remove the prefix `/` keeps the age of its claim.
+    const equivalent = ignoresRootPrefix ? claims?.get(toggleRootPrefix(part)) : undefined;
+    return equivalent ? { ...equivalent, ignoresRootPrefix: true } : NOT_CLAIMED;
+  };
+
+  const shares = new Map<string, Share>();
+  const bids: Bid[] = [];
+  for (const declaredMatch of listMatches(contender.route)) {
+    const match = ignoresRootPrefix ? withoutRootPrefix(declaredMatch) : declaredMatch;
+    const share: Share = {
+      entryPoints: new Set(),
+      demotion: 0,
+      ruleLength: match.length,
+      rival: null,
+      isCertain: false,
+    };
+    shares.set(declaredMatch, share);
+
+    const matchAge = getAge(declaredMatch);
+    for (const entryPoint of listEntryPoints(contender.route)) {
+      const entryPointAge = getAge(toPart(entryPoint));
+      const youngerAge = compareAges(matchAge, entryPointAge) > 0 ? matchAge : entryPointAge;
+      const predatesUpgrade = !matchAge.ignoresRootPrefix && !entryPointAge.ignoresRootPrefix;
+      const hadLongerRule = match !== declaredMatch && predatesUpgrade;
+      bids.push({ contender, share, match, entryPoint, age: youngerAge, hadLongerRule });
+    }
+  }
+  return { shares, bids };
+}
+
+/** Sorts the strongest bid first. The ids of the services break a tie. */
+const compareBids = (a: Bid, b: Bid): number =>
+  Number(a.contender.hasLeft ?? false) - Number(b.contender.hasLeft ?? false) ||
+  Number(b.hadLongerRule) - Number(a.hadLongerRule) ||
+  compareAges(a.age, b.age) ||
+  Number(a.contender.id > b.contender.id) - Number(a.contender.id < b.contender.id);
+
+/**
+ * Grants or refuses a bid, and writes the result to its share. `granted` has the stronger bids for
+ * the same match, by entry point. If this bid is granted, it is added there.
+ */
+function decideBid(granted: Map<string, Bid[]>, bid: Bid): void {
+  const { contender, share, entryPoint } = bid;
+  // A service can bid twice for a host, with and without the prefix `/`, but is not its own rival.
+  const isRival = (other: Bid): boolean => other.contender !== contender;
+  const rivalsOn = (name: string): Bid[] => granted.get(name)?.filter(isRival) ?? [];
+
+  const winner = rivalsOn(entryPoint).find((rival) => usesTls(rival) === usesTls(bid));
+  if (winner !== undefined) {
+    share.rival = winner.contender;
     share.isCertain = true;
     return;
   }
 
+  // Any entry point may be among the proxy's defaults. Stay below every router that could conflict.
   const isDefault = entryPoint === DEFAULT_ENTRY_POINTS;
-  const older = isDefault
-    ? [...holders.values()].flat()
-    : [...on(entryPoint), ...on(DEFAULT_ENTRY_POINTS)];
-  for (const each of older)
-    if (isOther(each)) share.demotion = Math.max(share.demotion, each.share.demotion + 1);
-  if (isDefault || entryPoint === SHIPPED_ENTRY_POINT)
-    share.rival ??= [...on(DEFAULT_ENTRY_POINTS), ...on(SHIPPED_ENTRY_POINT)][0]?.contender ?? null;
+  const possibleRivals = isDefault
+    ? [...granted.values()].flat().filter(isRival)
+    : [...rivalsOn(entryPoint), ...rivalsOn(DEFAULT_ENTRY_POINTS)];
+  for (const rival of possibleRivals)
+    share.demotion = Math.max(share.demotion, rival.share.demotion + 1);
+
+  if (isDefault || entryPoint === SHIPPED_ENTRY_POINT) {
+    const likelyRival = rivalsOn(DEFAULT_ENTRY_POINTS)[0] ?? rivalsOn(SHIPPED_ENTRY_POINT)[0];
+    if (likelyRival !== undefined) share.rival ??= likelyRival.contender;
+  }
 
   share.entryPoints.add(entryPoint);
-  holders.set(entryPoint, [...on(entryPoint), holder]);
+  granted.set(entryPoint, [...rivalsOn(entryPoint), bid]);
 }
+
+const usesTls = ({ contender }: Bid): boolean => Boolean(contender.route.tls);
 
 /** The routers of a service in the format of Traefik, by name, without what others have won. */
 export function toTraefikRouters(
-  { id, route }: Contender,
-  shares: ReadonlyMap<string, Share>,
+  contender: Contender,
+  sharesByMatch: ReadonlyMap<string, Share>,
 ): [name: string, router: object][] {
-  const { middlewares, tls } = route;
-  return listRouters(route).flatMap(({ suffix, rule, matches }) => {
-    const toRouter = (text: string, { entryPoints, demotion, ruleLength }: Share) => ({
-      ...(route.entryPoints && {
-        entryPoints: route.entryPoints.filter((each) => entryPoints.has(each)),
-      }),
-      ...(middlewares && { middlewares }),
-      ...(tls && { tls }),
-      rule: text,
-      // By default, the priority is the length of the rule.
-      ...(demotion > 0 && { priority: Math.max(1, ruleLength - demotion) }),
-      service: id,
-    });
+  const { id, route } = contender;
+  const routers: [string, object][] = [];
+  for (const { suffix, rule, matches } of listRouters(route)) {
+    const shares = matches.map((match) => sharesByMatch.get(match) as Share);
+    const isUncontested = shares.every(({ isCertain, demotion }) => !isCertain && demotion === 0);
+    if (isUncontested) {
+      routers.push([id + suffix, toRouter(contender, rule, shares[0] as Share)]);
+      continue;
+    }
 
-    const own = matches.map((match) => shares.get(match) as Share);
-    if (own.every(({ isCertain, demotion }) => !isCertain && demotion === 0))
-      return [[id + suffix, toRouter(rule, own[0] as Share)]];
-    // The alternatives of a rule may have different shares, so each one gets a router.
-    return own.flatMap((share, index): [string, object][] => {
-      if (share.entryPoints.size === 0) return [];
-      const name = own.length === 1 ? id + suffix : `${id}:${index + 1}`;
-      return [[name, toRouter(matches[index] as string, share)]];
-    });
-  });
+    // The matches of a rule may have different shares, so each match gets its own router.
+    for (const [index, share] of shares.entries()) {
+      if (share.entryPoints.size === 0) continue;
+      const name = shares.length === 1 ? id + suffix : `${id}:${index + 1}`;
+      routers.push([name, toRouter(contender, matches[index] as string, share)]);
+    }
+  }
+  return routers;
+}
+
+function toRouter({ id, route }: Contender, rule: string, share: Share): object {
+  const { middlewares, tls } = route;
+  const { demotion, ruleLength } = share;
+  const entryPoints = route.entryPoints?.filter((name) => share.entryPoints.has(name));
+  return {
+    ...(entryPoints && { entryPoints }),
+    ...(middlewares && { middlewares }),
+    ...(tls && { tls }),
+    rule,
+    // By default, the priority is the length of the rule.
+    ...(demotion > 0 && { priority: Math.max(1, ruleLength - demotion) }),
+    service: id,
+  };
 }

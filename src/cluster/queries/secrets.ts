@@ -1,4 +1,8 @@
-/* Which versions of secrets are pinned, and by what. */
+/*
+ * A version of a service *pins* the version numbers of its secrets, so that all of its instances
+ * get the same values. This file finds out which values are pinned, and what uses each secret.
+ */
+
 import { findValue, listChangedPins, listSecretIds, type SecretPins } from '../../model/secret.js';
 import {
   getVersion,
@@ -58,7 +62,7 @@ export function listPinningVersions({ services }: ClusterState, service: Service
     version,
     getVersion(service).hold?.previous,
     ...(stableVersion === null ? servedVersions : [stableVersion]),
-    ...[...services.instancesOf(id).values(), ...preflights].map((each) => each.version),
+    ...[...services.instancesOf(id).values(), ...preflights].map((user) => user.version),
   ]);
   return pinning.filter(({ number }) => used.has(number));
 }
@@ -76,15 +80,18 @@ export function findSecretUsers(state: ClusterState): Map<string, Set<string>> {
     for (const id of ids) users.set(id, (users.get(id) ?? new Set()).add(user));
   };
 
-  for (const service of state.services.byId.values())
+  for (const service of state.services.byId.values()) {
     for (const { template } of listPinningVersions(state, service))
       add(listSecretIds(template.task), `service ${service.id}`);
+  }
   for (const { id, task } of state.schedules.values())
     add(listSecretIds(task.options), `schedule ${id}`);
-  for (const { options, tasks } of state.queues.classes.values())
+  for (const { options, tasks } of state.queues.classes.values()) {
     if (tasks > 0 && options.kind !== 'instance') add(listSecretIds(options), 'unfinished tasks');
-  for (const { id, logins } of state.secrets.byId.values())
+  }
+  for (const { id, logins } of state.secrets.byId.values()) {
     for (const { registry } of logins) add([id], `registry ${registry}`);
+  }
   return users;
 }
 

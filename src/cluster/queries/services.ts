@@ -1,3 +1,9 @@
+/*
+ * Questions about services that the commands and the scheduler share: the state of an instance, the
+ * nodes that can run it, and whether two versions differ. A service whose `replicas` is null is
+ * *global*, and has one instance on each eligible node.
+ */
+
 import { getStopCause } from '../../model/attempts.js';
 import type { NodeId } from '../../model/ids.js';
 import { findLocalImage } from '../../model/local-images.js';
@@ -108,40 +114,41 @@ export const findEligibleNodes = ({ nodes }: ClusterState, spec: TaskSpec): Node
  */
 export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): string | null {
   const flags: string[] = [];
-  for (const kind in options.devices)
+  for (const kind in options.devices) {
     if (parsePortKind(kind) !== null && countDevices(node, kind) === 0)
       flags.push(`--allow-port ${parsePortKind(kind)}`);
+  }
   if (run.type !== 'container') return flags.join(' ') || null;
 
   const { mounts: directories, networks, users, ulimits } = node.capabilities?.allows ?? {};
   const { mounts = [], network, user } = run;
-  if (
-    network &&
-    network !== 'none' &&
-    network !== 'bridge' &&
-    networks?.includes(network) === false
-  )
+  const needsPermission = network && network !== 'none' && network !== 'bridge';
+  if (needsPermission && networks?.includes(network) === false)
     flags.push(`--allow-network ${network}`);
   if (user && users?.includes(user) === false) flags.push(formatUserFlags(user, users));
   const ulimitFlag = ulimits && findMissingUlimitFlag(run.ulimits, ulimits);
   if (ulimitFlag) flags.push(ulimitFlag);
-  for (const { source } of mounts)
-    if (directories?.every((each) => !isWithin(source, each)))
+  for (const { source } of mounts) {
+    if (directories?.every((directory) => !isWithin(source, directory)))
       flags.push(`--allow-mount ${source}`);
+  }
 
   return flags.join(' ') || null;
 }
 
-/** Whether a path is a directory or lies below it, without a look at links. */
+/** Whether `path` is `directory` or lies below it. Symbolic links are not followed. */
 export function isWithin(path: string, directory: string): boolean {
-  const split = (text: string): string[] =>
-    text.split('/').reduce<string[]>((names, name) => {
-      if (name === '..') names.pop();
-      else if (name !== '' && name !== '.') names.push(name);
-      return names;
-    }, []);
-  const names = split(path);
-  return split(directory).every((name, index) => names[index] === name);
+  const names = splitPath(path);
+  return splitPath(directory).every((name, index) => names[index] === name);
+}
+
+function splitPath(path: string): string[] {
+  const names: string[] = [];
+  for (const name of path.split('/')) {
+    if (name === '..') names.pop();
+    else if (name !== '' && name !== '.') names.push(name);
+  }
+  return names;
 }
 
 /** How many instances the service should have. PERF: O(nodes) for a global one. */
@@ -155,9 +162,10 @@ export function countDesired(state: ClusterState, service: Service): number {
 /** The part of a node's load that stays when its jobs have ended. */
 export function getInstanceLoad(node: NodeEntry, exceptService?: string): NodeLoad {
   const load = createLoad(node);
-  for (const task of node.assigned.values())
+  for (const task of node.assigned.values()) {
     if (task.options.kind === 'instance' && task.options.serviceId !== exceptService)
       addUsage(load, task.schedulingClass, 1);
+  }
   return load;
 }
 
@@ -192,8 +200,12 @@ export const isSame = (a: unknown, b: unknown): boolean =>
 /** Whether two versions run the same program, whatever the values of their secrets. */
 export const runsTheSame = (a: ServiceVersion, b: ServiceVersion): boolean =>
   isSame(a.template, b.template) &&
-  (a.imageDigest ?? b.imageDigest) === (b.imageDigest ?? a.imageDigest) &&
-  (a.localImages ?? []).every(({ nodeId, pin }) => (findLocalImage(b, nodeId) ?? pin) === pin);
+  mayBeSameImage(a.imageDigest, b.imageDigest) &&
+  (a.localImages ?? []).every(({ nodeId, pin }) => mayBeSameImage(findLocalImage(b, nodeId), pin));
+
+/** Two images differ only if both are known. */
+const mayBeSameImage = (a: string | null, b: string | null): boolean =>
+  a === null || b === null || a === b;
 
 /**
  * The last version that has served and differs from `from` by more than a restart, if any. New
@@ -204,10 +216,10 @@ export const findRollbackTarget = (service: Service, from = getVersion(service))
   service.servedVersions
     .map((number) => getVersion(service, number))
     .findLast(
-      (each) =>
-        !runsTheSame(each, from) ||
-        !isSame(each.settings.route, from.settings.route) ||
-        (each.number === from.rotationOf && !service.servedVersions.includes(from.number)),
+      (served) =>
+        !runsTheSame(served, from) ||
+        !isSame(served.settings.route, from.settings.route) ||
+        (served.number === from.rotationOf && !service.servedVersions.includes(from.number)),
     );
 
 /**
@@ -222,13 +234,14 @@ export const isExempt = ({ nodes }: ClusterState, service: Service, nodeId: Node
 
 const MIN_BACKOFF_MS = 1000;
 const MAX_BACKOFF_MS = 60_000;
+const MAX_DOUBLINGS = 16;
 
 /** When a failed instance is replaced. */
 export const getRestartTime = ({
   failedAt,
   restarts,
 }: Pick<Instance, 'failedAt' | 'restarts'>): ClusterTime =>
-  failedAt + Math.min(MIN_BACKOFF_MS * 2 ** Math.min(restarts, 16), MAX_BACKOFF_MS);
+  failedAt + Math.min(MIN_BACKOFF_MS * 2 ** Math.min(restarts, MAX_DOUBLINGS), MAX_BACKOFF_MS);
 
 /** Whether the instance has been healthy for the `minHealthyTime` of its service. */
 export const isAvailable = (
@@ -239,8 +252,8 @@ export const isAvailable = (
 
 /** Whether the service has as many available instances as it should. */
 export const isFullyAvailable = (state: ClusterState, service: Service, nowMs: number): boolean =>
-  observeAll(state, service.id).filter((each) => isAvailable(service, each, nowMs)).length >=
-  countDesired(state, asRunning(service));
+  observeAll(state, service.id).filter((observed) => isAvailable(service, observed, nowMs))
+    .length >= countDesired(state, asRunning(service));
 
 /**
  * Whether the instance has really served on its node. An instance in a crash loop can be healthy

@@ -1,3 +1,8 @@
+/*
+ * Finds the stuck tasks and failing nodes that alerts report. commands/health.ts explains when a
+ * node is *slowed* or *degraded*.
+ */
+
 import { isStuck } from '../../model/attempts.js';
 import type { Task } from '../../model/model.js';
 import { canSee, isWithin, type Scope } from '../../model/scope.js';
@@ -14,8 +19,9 @@ const SAMPLE = { classes: 1024, lines: 8 };
 /** The tasks whose code runs beyond its stop timeout. PERF: visits all running tasks. */
 export function findStuckTasks({ nodes }: ClusterState): Task[] {
   const stuck: Task[] = [];
-  for (const { assigned } of nodes.values())
+  for (const { assigned } of nodes.values()) {
     for (const task of assigned.values()) if (isStuck(task)) stuck.push(task);
+  }
   return stuck;
 }
 
@@ -40,14 +46,17 @@ export function findFailingNodes(state: ClusterState, scope?: Scope): Map<NodeEn
   const found = new Map<NodeEntry, Task>();
   if (state.health.outliers.size === 0) return found;
 
-  for (const task of [...state.queues.active].slice(0, SAMPLE.classes).flatMap(listNextTasks))
-    for (const { nodeId } of canSee(scope, task) ? task.status.attempts : []) {
+  const nextTasks = [...state.queues.active].slice(0, SAMPLE.classes).flatMap(listNextTasks);
+  const visibleTasks = nextTasks.filter((task) => canSee(scope, task));
+  for (const task of visibleTasks) {
+    for (const { nodeId } of task.status.attempts) {
       const node = state.nodes.get(nodeId);
       if (node?.state !== 'ready' || found.has(node) || node.failureRates.some(isDegraded))
         continue;
       if (isWithin(node.queues, scope) && keepsLastAttempt(state, task, node))
         found.set(node, task);
     }
+  }
   return found;
 }
 

@@ -11,8 +11,10 @@ export function listOtherMembers({ services }: ClusterState, id: string): Servic
   const { application, updateGroup } = services.byId.get(id) ?? {};
   if (!updateGroup) return [];
   return [...services.byId.values()].filter(
-    (each) =>
-      each.updateGroup === updateGroup && each.application === application && each.id !== id,
+    (service) =>
+      service.updateGroup === updateGroup &&
+      service.application === application &&
+      service.id !== id,
   );
 }
 
@@ -23,5 +25,6 @@ export function listOtherMembers({ services }: ClusterState, id: string): Servic
  */
 export const findAwaitedMember = (state: ClusterState, id: string, nowMs: number) =>
   listOtherMembers(state, id).find(
-    (each) => getVersion(each).hold?.previous !== null && !isFullyAvailable(state, each, nowMs),
+    (member) =>
+      getVersion(member).hold?.previous !== null && !isFullyAvailable(state, member, nowMs),
   );

@@ -1,3 +1,9 @@
+/*
+ * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
+ * of TaskView, NodeView and Assignment in src/protocol, which this folder may not import. A test
+ * compares the shapes.
+ */
+
 import { attemptLimit, isStuck } from '../../model/attempts.js';
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
@@ -42,12 +48,6 @@ import { isDegraded, isSlowed } from '../state/health.js';
 import type { ClusterState, NodeEntry, RecordLookup } from '../state/state.js';
 import { countPrefetched } from './prefetch.js';
 import { dependencyView } from './workflows.js';
-
-/**
- * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
- * of TaskView, NodeView and Assignment in src/protocol, which this folder may not import; a
- * test compares them.
- */
 
 /**
  * The unfinished or finished task with this id, or null. Possibly a copy. The caller may keep it.
@@ -97,6 +97,7 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   submittedRevision: number;
 }
 
+/** VIEW_FIELDS has the fields of a status that a view copies: all but those named here. */
 const {
   finishedSeq: _,
   original: _original,
@@ -175,15 +176,15 @@ interface LinksView {
   joined?: string;
 }
 
-const linksView = (task: TaskSpec, causedBy: TaskId | null): LinksView => ({
-  ...(task.own.links?.dependsOn.length
-    ? { dependsOn: task.own.links.dependsOn.map(dependencyView) }
-    : null),
-  ...(task.own.links?.parent === undefined ? null : { workflowId: task.own.links.parent }),
-  ...(task.own.links?.owner && { parentId: task.own.links.owner }),
-  ...(causedBy === null ? null : { causedBy }),
-  ...(task.own.links?.joined && { joined: task.own.links.joined }),
-});
+function linksView({ own: { links } }: TaskSpec, causedBy: TaskId | null): LinksView {
+  const view: LinksView = {};
+  if (links?.dependsOn.length) view.dependsOn = links.dependsOn.map(dependencyView);
+  if (links?.parent !== undefined) view.workflowId = links.parent;
+  if (links?.owner) view.parentId = links.owner;
+  if (causedBy !== null) view.causedBy = causedBy;
+  if (links?.joined) view.joined = links.joined;
+  return view;
+}
 
 /** The task of a schedule, without id and dates. For an array, that is its template. */
 export function scheduledTaskView(

@@ -1,3 +1,10 @@
+/*
+ * Where volumes are, what uses them, and why a task cannot mount one. The state records one node
+ * for each volume, and each worker declares the directories that it really has. The two can differ,
+ * for example after a disk was replaced, or after a user has copied a directory to another node.
+ */
+
+import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { NodeId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
 import { canSee, inScope, partsOf, type Scope } from '../../model/scope.js';
@@ -15,7 +22,6 @@ import {
   type VolumeUse,
   volumesOf,
 } from '../../model/volume.js';
-import type { VolumeBackups } from '../../model/backups/volumes.js';
 import { fromTemplate } from '../../model/workflow.js';
 import type { Requirements } from '../state/entries.js';
 import { canEverFit } from '../state/fit.js';
@@ -27,17 +33,20 @@ export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boo
 /** The directory of this name that a node has declared, unless it is being deleted. */
 export const findCopy = ({ volumes }: ClusterState, node: NodeEntry, name: string) =>
   node.volumes?.find(
-    (each) =>
-      each.name === name && each.id !== FOREIGN_ID && volumes.get(each)?.state !== 'deleting',
+    (declared) =>
+      declared.name === name &&
+      declared.id !== FOREIGN_ID &&
+      volumes.get(declared)?.state !== 'deleting',
   );
 
 /** Whether this is the node of the volume, and has its directory in any generation. */
 export const isHome = (node: NodeEntry, volume: Volume): boolean =>
-  node.id === volume.nodeId && (node.volumes ?? []).some((each) => isSameVolume(each, volume));
+  node.id === volume.nodeId &&
+  (node.volumes ?? []).some((declared) => isSameVolume(declared, volume));
 
 /** Whether the node's directory of this name belongs to another cluster. */
 export const hasForeign = (node: NodeEntry, name: string): boolean =>
-  (node.volumes ?? []).some((each) => each.name === name && each.id === FOREIGN_ID);
+  (node.volumes ?? []).some((declared) => declared.name === name && declared.id === FOREIGN_ID);
 
 export const describeForeign = ({ id }: NodeEntry, name: string): string =>
   `the directory of volume ${name} on node ${id} belongs to another cluster: give the worker other --volumes, or hand the data over by deleting the file ${name}/cluster there`;
@@ -87,15 +96,15 @@ export function getVolumeChanges(state: ClusterState, nodeId: NodeId): VolumeCha
     volume.state === 'created' &&
     node !== undefined &&
     !isHome(node, volume);
-  if (own.every((each) => each.state === 'created' && !isUninstalled(each))) return null;
+  if (own.every((volume) => volume.state === 'created' && !isUninstalled(volume))) return null;
 
   const select = (test: (volume: Volume) => boolean): VolumeRef[] =>
     own.filter(test).map(({ name, id }) => ({ name, id }));
-  const setAside = select((each) => each.state === 'deleting' && mustSetAside(state, each));
+  const setAside = select((volume) => volume.state === 'deleting' && mustSetAside(state, volume));
   const install = select(isUninstalled);
   return {
-    create: select((each) => each.state === 'creating'),
-    delete: select((each) => each.state === 'deleting' && !mustSetAside(state, each)),
+    create: select((volume) => volume.state === 'creating'),
+    delete: select((volume) => volume.state === 'deleting' && !mustSetAside(state, volume)),
     ...(setAside.length > 0 && { setAside }),
     ...(install.length > 0 && { install }),
   };
@@ -105,10 +114,13 @@ export function getVolumeChanges(state: ClusterState, nodeId: NodeId): VolumeCha
 export const listSetAsideCopies = ({ nodes }: ClusterState, scope: Scope) =>
   [...nodes.values()]
     .flatMap(({ id: nodeId, setAsideCopies = [] }) =>
-      setAsideCopies.map((each) => ({ ...each, nodeId })),
+      setAsideCopies.map((copy) => ({ ...copy, nodeId })),
     )
     .filter(({ name }) => inScope(scope, name))
-    .sort((a, b) => (a.name === b.name ? a.setAsideAt - b.setAsideAt : a.name < b.name ? -1 : 1));
+    .sort((a, b) => {
+      if (a.name === b.name) return a.setAsideAt - b.setAsideAt;
+      return a.name < b.name ? -1 : 1;
+    });
 
 /**
  * The first of a task's volumes that the task cannot write to, because a replica of another service
@@ -117,7 +129,8 @@ export const listSetAsideCopies = ({ nodes }: ClusterState, scope: Scope) =>
 export function findKeptVolume({ services, volumes }: ClusterState, { options }: Requirements) {
   return options.volumes.find((use) => {
     const nodeId = volumes.byName.get(use.name)?.nodeId;
-    return [...(nodeId === undefined ? [] : services.placesOn(nodeId).keys())].some((id) => {
+    if (nodeId === undefined) return false;
+    return [...services.placesOn(nodeId).keys()].some((id) => {
       const { task } = getVersion(services.byId.get(id) as Service).template;
       return id !== options.serviceId && volumesOf(task).some((other) => areRivals(use, other));
     });
@@ -137,20 +150,22 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
 
   for (const service of state.services.byId.values()) {
     const versions = service.isRemoving ? [] : [service.version, service.stableVersion];
-    if (versions.some((each) => each && mounts(getVersion(service, each).template.task, name)))
+    if (
+      versions.some((number) => number && mounts(getVersion(service, number).template.task, name))
+    )
       add(inScope(scope, service.queue), `service ${service.id}`);
   }
 
-  for (const { id, task } of state.schedules.values())
+  for (const { id, task } of state.schedules.values()) {
     if (partsOf(task).some((part) => part.volumes?.includes(name)))
       add(canSee(scope, task), `schedule ${id}`);
+  }
 
-  for (const { options, queue } of state.queues.volumeClasses)
-    if (mounts(options, name) && options.kind !== 'backup')
-      add(
-        inScope(scope, queue),
-        `the unfinished ${options.kind === 'job' ? 'tasks' : 'instances'} of queue ${queue}`,
-      );
+  for (const { options, queue } of state.queues.volumeClasses) {
+    if (!mounts(options, name) || options.kind === 'backup') continue;
+    const noun = options.kind === 'job' ? 'tasks' : 'instances';
+    add(inScope(scope, queue), `the unfinished ${noun} of queue ${queue}`);
+  }
 
   // Elements that are yet to be created are in no queue. PERF: mostly there are none.
   const workflows = state.graph.reservedBytes > 0 ? state.graph.workflows.values() : [];
@@ -178,17 +193,18 @@ export function findVolumeProblem(state: ClusterState, volume: Volume) {
   const node = state.nodes.get(nodeId);
   const record = state.volumes.backups.get(name);
 
-  if (
-    record?.restore?.phase === 'loading' ||
-    (record?.restore && !node?.readyVolumes.includes(name))
-  )
+  const isReady = node?.readyVolumes.includes(name) === true;
+  if (record?.restore && (record.restore.phase === 'loading' || !isReady))
     return `volume ${name} is being restored: see quorate logs ${record.taskId}`;
   if (phase === 'creating')
     return `volume ${name} is being created on node ${nodeId}: if that lasts, see its worker's log`;
-  if (node?.state === 'ready' && node.readyVolumes.includes(name)) return null;
+  if (node?.state !== 'ready') {
+    const nodeState = node?.state ?? 'gone';
+    const restore = adviseRestore(record, `${name} --node NODE`);
+    return `volume ${name} is on node ${nodeId}, which is ${nodeState}: bring the node back, ${restore}or move a copy of the volume (quorate volumes move)`;
+  }
+  if (isReady) return null;
 
-  if (node?.state !== 'ready')
-    return `volume ${name} is on node ${nodeId}, which is ${node?.state ?? 'gone'}: bring the node back, ${adviseRestore(record, `${name} --node NODE`)}or move a copy of the volume (quorate volumes move)`;
   if (hasForeign(node, name)) return describeForeign(node, name);
   if (isHome(node, volume))
     return `volume ${name} on node ${nodeId} is an outdated copy, or an incomplete one: bring the newer data back, move the volume to the node that has it, or give that data up (quorate volumes move ${name} ${nodeId} --allow-outdated)`;
@@ -203,12 +219,15 @@ export function findVolumeObstacle(state: ClusterState, uses: readonly VolumeUse
   if (apart !== undefined)
     return `volume ${known[0]?.name} is on node ${known[0]?.nodeId}, and volume ${apart.name} on node ${apart.nodeId}: move one of them (quorate volumes move)`;
 
-  const problem = known.map((each) => findVolumeProblem(state, each)).find(Boolean);
+  const problem = known.map((volume) => findVolumeProblem(state, volume)).find(Boolean);
+  if (problem) return problem;
+
   const unknown = uses.filter(({ name }) => !byName.has(name));
   const use = unknown.find(({ readOnly }) => readOnly) ?? unknown[0];
-  if (problem || use === undefined) return problem ?? null;
+  return use === undefined ? null : explainUnknownVolume(state, use);
+}
 
-  const { name, readOnly } = use;
+function explainUnknownVolume(state: ClusterState, { name, readOnly }: VolumeUse): string {
   const [taken] = [...state.nodes.values()]
     .filter((node) => hasForeign(node, name))
     .sort((a, b) => a.session - b.session);
@@ -216,7 +235,7 @@ export function findVolumeObstacle(state: ClusterState, uses: readonly VolumeUse
   if (!state.settings.autoCreateVolumes)
     return `volume ${name} is unknown, and autoCreateVolumes is off, as after a restore: start the worker that has it, or create an empty one (quorate volumes create ${name} NODE)`;
   if (readOnly) return `there is no volume ${name}, and only a writer creates one`;
-  return byName.size >= MAX_VOLUMES
+  return state.volumes.byName.size >= MAX_VOLUMES
     ? `volume ${name} cannot be created: the cluster has ${MAX_VOLUMES} volumes, which is the limit`
     : `volume ${name} does not exist yet: it is created when a node that keeps volumes has room for its writer`;
 }

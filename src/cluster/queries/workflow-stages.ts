@@ -1,6 +1,10 @@
-import { groupBy } from '../../model/multimap.js';
+/*
+ * Collapses the members of a workflow into few enough *stages* to draw them. For example, a hundred
+ * tests that all follow one build become a single box. The *depth* of a member is the length of its
+ * longest chain of dependencies, and decides its column.
+ */
 
-/** Collapses the members of a workflow into few enough *stages* to draw them. */
+import { groupBy } from '../../model/multimap.js';
 
 export interface CollapsibleMember {
   /** What the member runs. Members of the same kind are collapsed first. */
@@ -28,15 +32,14 @@ export function collapse(members: readonly CollapsibleMember[]): number[] {
   for (const { dependencies } of members)
     depths.push(dependencies.reduce((max, at) => Math.max(max, (depths[at] as number) + 1), 0));
 
-  const group = (keys: readonly (string | number)[], maxApart: number): number[] =>
-    numberStages(keys, depths, maxApart);
   const depthsAndKinds = members.map(({ kind }, index) => `${depths[index]} ${kind}`);
-  for (const [keys, maxApart] of [
-    [depthsAndKinds, MAX_SIDE_BY_SIDE],
-    [depths, MAX_SIDE_BY_SIDE],
-    [depths, 1],
-  ] as const) {
-    const stages = group(keys, maxApart);
+  const groupings = [
+    { keys: depthsAndKinds, maxApart: MAX_SIDE_BY_SIDE },
+    { keys: depths, maxApart: MAX_SIDE_BY_SIDE },
+    { keys: depths, maxApart: 1 },
+  ];
+  for (const { keys, maxApart } of groupings) {
+    const stages = numberStages(keys, depths, maxApart);
     if (isSmallEnough(members, depths, stages)) return stages;
   }
 
@@ -56,8 +59,9 @@ function numberStages(
     .sort(([a = 0], [b = 0]) => (depths[a] as number) - (depths[b] as number) || a - b);
 
   const numbers = keys.map(() => 0);
-  for (const [number, stage] of stages.entries())
+  for (const [number, stage] of stages.entries()) {
     for (const index of stage) numbers[index] = number;
+  }
   return numbers;
 }
 
@@ -69,11 +73,11 @@ function isSmallEnough(
   if (stages.some((stage) => stage >= MAX_STAGES)) return false;
 
   const lengths = new Map<number, number>();
-  for (const [to, { dependencies }] of members.entries())
-    for (const from of dependencies)
-      lengths.set(
-        (stages[from] as number) * MAX_STAGES + (stages[to] as number),
-        (depths[to] as number) - (depths[from] as number),
-      );
+  for (const [to, { dependencies }] of members.entries()) {
+    for (const from of dependencies) {
+      const stagePair = (stages[from] as number) * MAX_STAGES + (stages[to] as number);
+      lengths.set(stagePair, (depths[to] as number) - (depths[from] as number));
+    }
+  }
   return [...lengths.values()].reduce((sum, length) => sum + length, 0) <= MAX_EDGE_LENGTH;
 }

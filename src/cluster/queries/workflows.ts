@@ -1,3 +1,7 @@
+/*
+ * The views of workflows and their members, and the results that a task gets from its dependencies.
+ */
+
 import { toWallTime } from '../../model/dates.js';
 import type { TaskId } from '../../model/ids.js';
 import {
@@ -50,11 +54,13 @@ export function countActiveMembers({ nodes, graph }: ClusterState): Map<TaskId, 
   const counts = new Map<TaskId, number>();
   const add = (id: TaskId | undefined): void => {
     if (id === undefined) return;
+    // An array counts as one active member of its workflow, however many of its elements run.
     if (!counts.has(id)) add(graph.nodes.get(id)?.parent?.record.id);
     counts.set(id, (counts.get(id) ?? 0) + 1);
   };
-  for (const { assigned } of nodes.values())
+  for (const { assigned } of nodes.values()) {
     for (const task of assigned.values()) add(task.own.links?.parent);
+  }
   return counts;
 }
 
@@ -96,12 +102,13 @@ export function workflowView(state: ClusterState, task: Task, active: ReadonlyMa
   };
 }
 
-const findAny = (reader: Reader, id: TaskId): Task | null =>
+/** The unfinished or finished task, or what is kept of it after its deletion, or null. */
+export const findTaskOrRemains = (reader: Reader, id: TaskId): Task | null =>
   reader.state.tasks.get(id) ?? findRemains(reader, id);
 
 /** Returns null if the member was purged, even if another task has its id now. */
 function findMember(reader: Reader, owner: Task, id: TaskId): Task | null {
-  const task = findAny(reader, id);
+  const task = findTaskOrRemains(reader, id);
   return task?.own.links?.parent === owner.id && task.submitted.revision >= owner.submitted.revision
     ? task
     : null;
@@ -116,10 +123,14 @@ export function* listMembers(reader: Reader, owner: Task, from: number) {
   }
 }
 
+const MAX_ERROR_CHARS = 200;
+
 /** The WorkflowTask (src/protocol) of a member. */
 export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
   const isUnexpanded = task === null && state.graph.findReservation(id) !== null;
-  const last = task?.status.attempts.findLast((each) => each.assignedAt >= task.status.retriedAt);
+  const last = task?.status.attempts.findLast(
+    (attempt) => attempt.assignedAt >= task.status.retriedAt,
+  );
   return {
     id,
     state: isUnexpanded ? ('pending' as const) : (task?.status.state ?? null),
@@ -131,7 +142,7 @@ export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
     handler: task && handlerOf(workflowOf(task)?.uses[0]?.run ?? task.run),
     dependsOn: (task?.own.links?.dependsOn ?? []).map(dependencyView),
     causedBy: task && getCause(task),
-    error: task?.status.result?.error?.slice(0, 200) ?? null,
+    error: task?.status.result?.error?.slice(0, MAX_ERROR_CHARS) ?? null,
     attempt: task?.status.attempt ?? 0,
     nodeId: task?.status.nodeId ?? null,
     startedAt: toDate(state, last?.startedAt ?? last?.assignedAt),
@@ -169,7 +180,7 @@ export function getDependencyTraces(reader: Reader, spec: FullSpec) {
   if (sources.length === 0 || spec.own.headers['traceparent'] === undefined) return undefined;
   const traceparents = sources
     .slice(0, MAX_LINKS)
-    .flatMap((source) => findAny(reader, dependencyId(source)) ?? [])
+    .flatMap((source) => findTaskOrRemains(reader, dependencyId(source)) ?? [])
     .flatMap((task) => readTexts(reader.state, task).own.headers['traceparent'] ?? []);
   return { count: sources.length, traceparents };
 }
@@ -187,7 +198,13 @@ export function* listResults(reader: Reader, spec: TaskSpec, [first = 0, ...rest
     const source = sources[index] as Dependency;
     const id = dependencyId(source);
     if (wantsResult(source))
-      yield* resultsOf(reader, id, findAny(reader, id), [index], index === first ? rest : []);
+      yield* resultsOf(
+        reader,
+        id,
+        findTaskOrRemains(reader, id),
+        [index],
+        index === first ? rest : [],
+      );
   }
 }
 
@@ -199,14 +216,15 @@ function* resultsOf(
   [first = 0, ...rest]: number[],
 ): Generator<{ position: number[]; result: ReturnType<typeof resultView> }> {
   if (task?.options.kind !== 'workflow') yield { position, result: resultView(id, task) };
-  else
+  else {
     for (const { index, id, task: member } of listMembers(reader, task, first))
       yield* resultsOf(reader, id, member, [...position, index], index === first ? rest : []);
+  }
 }
 
 export function resultView(id: TaskId, task: Task | null) {
-  const { value, payload, exitCode, output, error }: AttemptResult =
-    (task?.status.finishedAt != null && task.status.result) || NO_RESULT;
+  const finalResult = task?.status.finishedAt == null ? null : task.status.result;
+  const { value, payload, exitCode, output, error }: AttemptResult = finalResult ?? NO_RESULT;
   return {
     id,
     state: task?.status.state ?? null,

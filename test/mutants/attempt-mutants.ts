@@ -4,7 +4,7 @@ export const ATTEMPTS: readonly Mutant[] = [
   mutant(
     'lost-starts-twice',
     'a task with one attempt runs again after its node was lost',
-    'src/cluster/commands/tasks.ts',
+    'src/cluster/commands/next-attempt.ts',
     'mayRunAgain(task) || isBeforeRollout',
     'task.options.maxAttempts > 0 || isBeforeRollout',
     unit('lost nodes leave a task all its attempts'),
@@ -36,9 +36,9 @@ export const ATTEMPTS: readonly Mutant[] = [
   mutant(
     'slowed-without-comparison',
     'each run of bad inputs slows the node again',
-    'src/cluster/commands/health.ts',
-    'assignedAt(each) > since',
-    'assignedAt(each) > 0',
+    'src/cluster/commands/health-peers.ts',
+    'assignedAt(peerTask) > since',
+    'assignedAt(peerTask) > 0',
     unit('bad inputs between good ones slow the only free node once'),
   ),
   mutant(

@@ -93,7 +93,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'overlap-sees-only-keys',
     'a schedule overlooks the runs from before it had a unique key',
-    'src/cluster/commands/schedules.ts',
+    'src/cluster/commands/schedule-runs.ts',
     'if (all.length === 0) return false;',
     'if (all.length >= 0) return false;',
     unit('a changed overlap applies to the runs that have begun'),

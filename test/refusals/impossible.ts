@@ -5,7 +5,7 @@ export const IMPOSSIBLE: readonly string[] = [
   // This call returns the function that refuses, and no refusal itself.
   'manifest.ts: no test is refused here: createPartCheck(context, command, permit)',
   // The outcome that is then passed on is `existing`, which is a success.
-  'schedules.ts: no test is refused because this is false: outcome.taskId === runId',
+  'schedule-runs.ts: no test is refused because this is false: outcome.taskId === runId',
   // A submit is compared only with the task that has its id.
   'spec.ts: no test is refused because this is false: a.id === b.id',
   // A task without deadlines has returned before, so this only narrows the type.

@@ -1,3 +1,5 @@
+/* The commands that manage credentials: tokens, their logins, the CAs and the recovery key. */
+
 import {
   type JoinToken,
   type Login,
@@ -17,18 +19,20 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
   const date = toWallTime(state.clockSegments, state.nowMs);
 
   const expired = new Set<string>();
-  for (const { id, expiresAt } of tokens.values())
+  for (const { id, expiresAt } of tokens.values()) {
     if (expiresAt !== null && expiresAt <= date) expired.add(id);
-  const scheduling = new Set(
+  }
+  const usedBySchedules = new Set(
     Array.from(state.schedules.values(), ({ task }) => task.options.tokenId),
   );
-  for (const id of expired) if (!scheduling.has(id)) tokens.delete(id);
+  for (const id of expired) if (!usedBySchedules.has(id)) tokens.delete(id);
   // Marked before the checks, because expired tokens stay deleted even if the new one is rejected.
   state.dirty.access = true;
 
   if (!tokens.has(token.id)) {
-    for (const { id, name } of tokens.values())
+    for (const { id, name } of tokens.values()) {
       if (name === token.name && !expired.has(id)) return { code: 'tokenNameConflict', name };
+    }
     if (tokens.size >= MAX_TOKENS) return { code: 'tooManyTokens' };
     tokens.set(token.id, token);
     state.recorder.record('token', token.name, null, token.role);
@@ -52,8 +56,9 @@ export function removeToken({ state, index }: ApplyContext, id: string): Outcome
 
   tokens.delete(id);
   state.recorder.record('token', token.name, token.role, null);
-  for (const owner of nodeOwners.values())
+  for (const owner of nodeOwners.values()) {
     if (owner.token.id === id) releaseName(state, owner.nodeId);
+  }
   state.dirty.access = true;
   return { code: 'ok', revision: index };
 }
@@ -66,12 +71,14 @@ function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime):
   if (token.manager !== undefined) return false;
 
   const minExpiry = Math.min(getExpiry(token), date + ADMIN_MARGIN_MS);
-  for (const other of tokens)
+  for (const other of tokens) {
     if (other.id !== token.id && other.role === 'admin' && getExpiry(other) >= minExpiry)
       return false;
+  }
   return true;
 }
 
+/** Adds a new CA, if the newest CA so far is still the certificate `after`. */
 export function addCa({ state, index }: ApplyContext, { ca, after }: CommandOf<'addCa'>): Outcome {
   const { cas } = state.access;
   const newest = cas.at(-1)?.certificate ?? null;
@@ -82,9 +89,11 @@ export function addCa({ state, index }: ApplyContext, { ca, after }: CommandOf<'
   return { code: 'ok', revision: index };
 }
 
+/** Ends a rotation, so that only the newest CA is trusted. */
 export function pruneCa({ state, index }: ApplyContext): Outcome {
   const { cas } = state.access;
-  const newest = cas.splice(0).at(-1);
+  const newest = cas.at(-1);
+  cas.length = 0;
   if (newest !== undefined) cas.push({ ...newest, crossSigned: null });
   state.dirty.access = true;
   return { code: 'ok', revision: index };
@@ -92,10 +101,12 @@ export function pruneCa({ state, index }: ApplyContext): Outcome {
 
 export function setRecoveryKey({ state, index }: ApplyContext, publicKey: string): Outcome {
   // The old key may be lost, and in that case no backup of a volume can be restored any more.
-  if (publicKey !== state.access.recoveryKey)
-    for (const { last, ...record } of [...state.volumes.backups.values()])
+  if (publicKey !== state.access.recoveryKey) {
+    for (const { last, ...record } of [...state.volumes.backups.values()]) {
       if (last !== null)
         state.volumes.putBackups({ ...record, last: { ...last, needsOldKey: true } });
+    }
+  }
 
   state.access.recoveryKey = publicKey;
   state.dirty.access = true;

@@ -13,7 +13,7 @@ export function setApplicationNode(
 ): void {
   const { services, queues } = context.state;
   const changed = [...services.byId.values()]
-    .filter((each) => each.application === name && each.applicationNodeId !== nodeId)
+    .filter((service) => service.application === name && service.applicationNodeId !== nodeId)
     .sort((a, b) => (a.id < b.id ? -1 : 1));
   if (changed.length === 0) return;
 
@@ -21,7 +21,7 @@ export function setApplicationNode(
     putService(
       context,
       { ...service, ...(nodeId !== undefined && { applicationNodeId: nodeId }) },
-      false,
+      { isQuiet: true },
     );
 
   queues.observer?.applicationMoved();

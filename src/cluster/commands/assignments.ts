@@ -21,9 +21,8 @@ import { addQueueUsage, chargeRateLimits } from '../state/queues/queue-table.js'
 import { findStartBlocker } from '../state/queues/start-blockers.js';
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
 import { settleLinkedTasks } from '../state/unique-keys.js';
+import { endPrefetch, markInProgress } from './attempts.js';
 import { recordStart } from './health.js';
-
-import { endPrefetch, markInProgress } from './tasks.js';
 
 /**
  * Assigns tasks to nodes. A pair that became impossible since the plan is refused, and gets epoch
@@ -42,8 +41,10 @@ export function assign(context: ApplyContext, pairs: readonly AssignedPair[]): O
     const task = state.tasks.get(pair.taskId);
     const node = state.nodes.get(pair.nodeId);
     const isPrefetched = pair.prefetched === true;
+    const isInTurn = mayPrefetch || !isPrefetched;
+
     if (task?.status.state !== 'pending') epochs.push(epoch(0));
-    else if (node && (mayPrefetch || !isPrefetched) && canAssign(state, task, node, isPrefetched))
+    else if (node && isInTurn && canAssign(state, task, node, isPrefetched))
       epochs.push(assignOne(context, task, node, isPrefetched));
     else {
       if (!isPrefetched) mayPrefetch = false;
@@ -60,14 +61,23 @@ const canAssign = (
   isPrefetched: boolean,
 ): boolean =>
   findStartBlocker(state, task, state.nowMs) === null &&
-  (isPrefetched
-    ? isPrefetchable(state, task, state.nowMs) &&
-      acceptsPrefetched(state, node) &&
-      canPrefetchOn(node, task.schedulingClass, node)
-    : canPlace(node, task.schedulingClass)) &&
+  fitsNode(state, task, node, isPrefetched) &&
   !excludesNode(state, task, node) &&
   canColocate(state, node, task) &&
   !isOverdue(task, state.nowMs);
+
+/** A *prefetched* task needs no free slot, because it waits for a slot on its node. */
+const fitsNode = (
+  state: ClusterState,
+  task: TaskEntry,
+  node: NodeEntry,
+  isPrefetched: boolean,
+): boolean =>
+  isPrefetched
+    ? isPrefetchable(state, task, state.nowMs) &&
+      acceptsPrefetched(state, node) &&
+      canPrefetchOn(node, task.schedulingClass, node)
+    : canPlace(node, task.schedulingClass);
 
 function assignOne(
   context: ApplyContext,

@@ -17,7 +17,7 @@ export function doBoundedWork(
   if (!isDue()) return;
   const { state } = context;
   context.packBudget = hasRule(state, 'batchCountsPacks') ? new PackBudget(state.tasks) : null;
-  for (let left = maxUnits; left > 0 && context.packBudget?.isSpent !== true && isDue(); )
-    left -= step(left);
+  let unitsLeft = maxUnits;
+  while (unitsLeft > 0 && !context.packBudget?.isSpent && isDue()) unitsLeft -= step(unitsLeft);
   context.packBudget = null;
 }

@@ -1,10 +1,17 @@
+/*
+ * Corrects how cluster times map to dates (docs/decisions/time.md#two-clocks). Suppose that the
+ * cluster's date was an hour wrong, and a task should run at noon. The task stores that date as a
+ * cluster time, which must now move by an hour. There can be too many tasks for one batch, so a
+ * *sweep* remembers the range of tasks, by `queuedSeq`, that have yet to be corrected.
+ */
+
 import type { CommandOf, Outcome } from '../../model/command.js';
 import { getCorrectedMs, lastClockSegment, type Sweep } from '../../model/dates.js';
 import { changeOptions } from '../state/change-task.js';
 import { getCorrection } from '../state/corrections.js';
 import { dequeue } from '../state/queue.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
-import { requeue } from './tasks.js';
+import { requeue } from './pending-tasks.js';
 
 /** Beyond this the oldest clock segment is dropped. */
 const MAX_CLOCK_SEGMENTS = 100;
@@ -23,6 +30,7 @@ export function setClock(
   const { sweeps = [], ...before } = lastClockSegment(clockSegments);
   const correctedMs = getCorrectedMs(clockSegments) + aheadMs - before.aheadMs;
 
+  // Only the last segment holds sweeps, so take them off before that segment changes.
   putSweeps(state, []);
   if (downtimeMs === 0) clockSegments.splice(-1, 1, { ...before, aheadMs, correctedMs });
   else clockSegments.push({ startAt: state.nowMs, downtimeMs, aheadMs, correctedMs });

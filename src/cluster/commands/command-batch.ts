@@ -1,3 +1,12 @@
+/*
+ * Encodes a batch of commands as the data of a log entry, which has these parts:
+ *
+ * 1. A byte with BATCH_VERSION.
+ * 2. The JSON text `[time, commands]`.
+ * 3. The small inputs of the submits, as texts separated by tabs, which need no parsing.
+ * 4. If there are payloads (inputs and results that are stored apart), END_OF_TEXT and their bytes.
+ */
+
 import { pickHints, type RetryHints } from '../../model/attempts.js';
 import type { AssignedPair, Command, CommandBatch, ReportItem } from '../../model/command.js';
 import type { HistoryWrite } from '../../model/history.js';
@@ -30,13 +39,16 @@ const END_OF_TEXT = 0;
 /** The payloads of inputs and results that the commands bring into the state, in order. */
 function listPayloads(commands: readonly Command[]): Payload[] {
   const payloads: Payload[] = [];
-  for (const command of commands)
+  for (const command of commands) {
     if (command.type === 'submit') {
       if (typeof command.task.input !== 'string') payloads.push(command.task.input);
-    } else if (command.type === 'report')
-      for (const item of command.items)
+    } else if (command.type === 'report') {
+      for (const item of command.items) {
         if (item.state !== 'running' && typeof item.result.payload === 'object')
           payloads.push(item.result.payload);
+      }
+    }
+  }
   return payloads;
 }
 
@@ -44,8 +56,9 @@ function listPayloads(commands: readonly Command[]): Payload[] {
 export function encodeBatch(batch: CommandBatch): Uint8Array {
   const { commands } = batch;
   let inputs = '';
-  for (const command of commands)
+  for (const command of commands) {
     if (command.type === 'submit') inputs += tabbedInput(command.task);
+  }
   const records = listPayloads(commands).map(({ data }) => {
     if (data === undefined) throw new CodecError('unwritable', 'A payload lacks its data');
     return toBytes(data);
@@ -63,7 +76,8 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
 /** Throws CodecError: unknownVersion, unknownCommand (a newer manager wrote it), damaged. */
 export function decodeBatch(bytes: Uint8Array): CommandBatch {
   const end = asBuffer(bytes).indexOf(END_OF_TEXT, 1);
-  const inputs = new TabbedTexts(end < 0 ? bytes : bytes.subarray(0, end));
+  const hasPayloads = end >= 0;
+  const inputs = new TabbedTexts(hasPayloads ? bytes.subarray(0, end) : bytes);
   const value = parseVersioned(bytes.subarray(0, inputs.from), BATCH_VERSION, 'batch');
   if (!Array.isArray(value) || typeof value[0] !== 'number' || !Array.isArray(value[1])) {
     throw new CodecError(
@@ -76,7 +90,7 @@ export function decodeBatch(bytes: Uint8Array): CommandBatch {
   for (const packed of value[1] as readonly unknown[])
     commands.push(unpackCommand(packed, inputs.next));
 
-  let offset = end < 0 ? bytes.length : end + 1;
+  let offset = hasPayloads ? end + 1 : bytes.length;
   for (const payload of listPayloads(commands)) {
     Object.assign(payload, {
       data: asBuffer(bytes).subarray(offset, offset + payload.storedBytes),
@@ -162,6 +176,10 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
 /** Marks a report item that writes to a history. The tag takes the place of the state's letter. */
 const WRITE_TAG = '+';
 
+/**
+ * Packs an item as `[taskId, epoch, state, result, progress or hints, instance]`, without the
+ * unused fields at the end. `unpackItem` tells the forms apart by their state and length.
+ */
 function packItem(item: ReportItem): unknown[] {
   const { taskId, epoch } = item;
   const state = stateLetter(item.state);

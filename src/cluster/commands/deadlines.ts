@@ -4,9 +4,10 @@ import { invariant } from '../../model/invariant.js';
 import { isMet, needsSuccess } from '../../model/workflow.js';
 import { changeLinks } from '../state/change-task.js';
 import { nextDeadline } from '../state/deadlines.js';
-import type { ApplyContext } from '../state/state.js';
+import type { ApplyContext, TaskEntry } from '../state/state.js';
+import { lastAttempt, requestStop, withReason } from './attempts.js';
 import { doBoundedWork } from './bounded-work.js';
-import { beginUndo, finishTask, lastAttempt, mayUndo, requestStop, withReason } from './tasks.js';
+import { beginUndo, finishTask, mayUndo } from './tasks.js';
 
 /** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
 const MAX_OVERDUE_PER_BATCH = 2000;
@@ -29,6 +30,18 @@ export function failOverdueTasks(context: ApplyContext): void {
   });
 }
 
+/**
+ * After an allowed failure, the task's dependents would run, even if one of the task's own
+ * dependencies is not met. Recording that dependency as the cause of the failure prevents this.
+ */
+function blameUnmetDependency(context: ApplyContext, task: TaskEntry): void {
+  const edges = context.state.graph.nodes.get(task.id)?.edges;
+  const unmet = edges?.find(
+    ({ on, target: { end } }) => end === null || (needsSuccess(on) && !isMet(on, end)),
+  );
+  if (unmet !== undefined) changeLinks(context, task, { causedBy: unmet.target.id });
+}
+
 function missDeadline(context: ApplyContext, id: TaskId): void {
   const { state } = context;
   const task = state.tasks.get(id);
@@ -39,12 +52,7 @@ function missDeadline(context: ApplyContext, id: TaskId): void {
   if (missed.deadline === 'deadline' && mayUndo(task) && !task.status.cancelRequested)
     beginUndo(context, task, { cancelRequested: false, undoReason: reason });
   else if (task.status.state === 'pending') {
-    // With `allowFailure`, the task's dependents would run now, although one of the task's own
-    // dependencies is not met. Recording that dependency as the cause prevents this.
-    const unmet = (task.options.allowFailure ? state.graph.nodes.get(task.id) : null)?.edges.find(
-      ({ on, target: { end } }) => end === null || (needsSuccess(on) && !isMet(on, end)),
-    );
-    if (unmet !== undefined) changeLinks(context, task, { causedBy: unmet.target.id });
+    if (task.options.allowFailure) blameUnmetDependency(context, task);
     finishTask(context, task, 'failed', null, reason);
     // The scheduler may have planned room for this task. The next task can have that room now.
     context.placeable = true;

@@ -1,3 +1,9 @@
+/*
+ * Updates the state from what workers *declare*: the directories of volumes that they have on disk.
+ * Each directory has a *generation*, which rises when a writer runs. A directory with a lower
+ * generation than the state knows is an outdated copy, and must not be used.
+ */
+
 import { inScope } from '../../model/scope.js';
 import {
   FOREIGN_ID,
@@ -20,7 +26,8 @@ export function putVolume({ state }: ApplyContext, volume: Volume): void {
   const { name, nodeId } = volume;
   const before = state.volumes.get(volume)?.state ?? null;
   // A new volume belongs to the application that has been waiting for it.
-  const application = volume.application ?? (before === null && getVolumeClaims(state).get(name));
+  let { application } = volume;
+  if (before === null) application ??= getVolumeClaims(state).get(name);
   state.volumes.put(application ? { ...volume, application } : volume);
   state.recorder.record('volume', name, before, volume.state, name, nodeId);
 }
@@ -29,7 +36,7 @@ export function putVolume({ state }: ApplyContext, volume: Volume): void {
 export function applyDeclaredVolumes(context: ApplyContext, node: NodeEntry): void {
   const { volumes, nowMs } = context.state;
   for (const volume of node.volumes === null ? [] : volumes.listOn(node.id)) {
-    const isThere = node.volumes?.some((each) => isSameVolume(each, volume));
+    const isThere = node.volumes?.some((declared) => isSameVolume(declared, volume));
     if (volume.state === 'creating' && isThere) putVolume(context, { ...volume, state: 'created' });
     if (volume.state === 'deleting' && !isThere) volumes.remove(volume);
   }
@@ -37,8 +44,8 @@ export function applyDeclaredVolumes(context: ApplyContext, node: NodeEntry): vo
   // Adopt unknown volumes. This is how a restored cluster learns of the volumes that were created
   // after its backup.
   for (const { name, id } of node.volumes ?? []) {
-    if (id === FOREIGN_ID || volumes.byName.has(name) || volumes.get({ name, id }) !== undefined)
-      continue;
+    const isKnown = volumes.byName.has(name) || volumes.get({ name, id }) !== undefined;
+    if (isKnown || id === FOREIGN_ID) continue;
     if (!inScope(node.queues, name) || volumes.byName.size >= MAX_VOLUMES) continue;
     const found = { name, id, nodeId: node.id, isPinned: false, createdAt: nowMs };
     putVolume(context, { ...found, state: 'created' });
@@ -55,7 +62,7 @@ export function applyGenerations(
   written: readonly VolumeRef[],
 ): void {
   const { state } = context;
-  const byName = new Map(written.map((each) => [each.name, each]));
+  const byName = new Map(written.map((volume) => [volume.name, volume]));
 
   state.usage.nodeBytes -= nodeBytes(node);
   node.volumes &&= node.volumes.map((declared) => {
@@ -78,11 +85,15 @@ function raiseGeneration({ state }: ApplyContext, node: NodeEntry, declared: Vol
   const volume = state.volumes.get(declared);
   const generation = generationOf(declared);
   if (volume?.state !== 'created' || generation <= generationOf(volume)) return;
-  const isAbandoned = generation <= (volume.abandonedGeneration ?? 0);
-  if (volume.nodeId !== node.id && (isAbandoned || !inScope(node.queues, volume.name))) return;
+  if (volume.nodeId !== node.id) {
+    // A move has given up the generations up to `abandonedGeneration` on other nodes.
+    const isAbandoned = generation <= (volume.abandonedGeneration ?? 0);
+    if (isAbandoned || !inScope(node.queues, volume.name)) return;
+  }
 
   state.volumes.put({ ...volume, generation });
 
+  // The directory on the volume's own node has just turned out to be outdated.
   const home = state.nodes.get(volume.nodeId);
   if (home === undefined || home === node) return;
   state.volumes.updateNode(home);

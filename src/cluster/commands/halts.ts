@@ -1,3 +1,10 @@
+/*
+ * Suppose that an ordered group applies the changes of one account, and the second change fails.
+ * With `haltOnFailure`, the third change must not run. A *halt* records the failed task and its
+ * place, and blocks the group until a user retries or deletes that task, or resumes the group after
+ * it.
+ */
+
 import type { Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { groupSeqOf, type Task } from '../../model/model.js';
@@ -9,22 +16,31 @@ import { findAwaited } from '../queries/waits.js';
 import { indexHalt, removeHalt } from '../state/queues/halts.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 
+/** The dependencies and workflows without which the task cannot be retried. A halt keeps them. */
+function listNeededForRetry(tasks: ClusterState['tasks'], task: Task): TaskId[] {
+  const needs: TaskId[] = [];
+  let { links } = task.own;
+  while (links !== null) {
+    const { parent, dependsOn } = links;
+    // Dependencies within the same workflow need no entry, because the workflow keeps its members.
+    for (const id of dependsOn.map(dependencyId)) {
+      if (parent === undefined || !id.startsWith(`${parent}:`)) needs.push(id);
+    }
+    if (parent === undefined) break;
+
+    needs.push(parent);
+    links = tasks.get(parent)?.own.links ?? null;
+  }
+  return needs;
+}
+
 /** Halts the group of a task that has just failed, if its queue asks for that. */
 export function haltGroup({ queues, tasks }: ClusterState, task: TaskEntry): void {
   const queue = task.schedulingClass.queueEntry;
   const { group } = task.own;
   if (!queue.settings.haltOnFailure || task.options.allowFailure) return;
 
-  const needs: TaskId[] = [];
-  for (let each: Task | undefined = task; each?.own.links != null; ) {
-    const parent: TaskId | undefined = each.own.links.parent;
-    // Dependencies within the same workflow need no entry, because the workflow keeps its members.
-    for (const id of each.own.links.dependsOn.map(dependencyId))
-      if (parent === undefined || !id.startsWith(`${parent}:`)) needs.push(id);
-    if (parent !== undefined) needs.push(parent);
-    each = parent && tasks.get(parent);
-  }
-
+  const needs = listNeededForRetry(tasks, task);
   const halt = { taskId: task.id, queue: queue.name, group, groupSeq: groupSeqOf(task), needs };
   // A salvaged state can have a halt whose task is unfinished.
   removeHalt(queues, task.id);
@@ -75,8 +91,9 @@ export function resumeAfter(context: ApplyContext, queue: string | null, id: Tas
   const { state, index, lookup } = context;
   const entry = state.queues.halts.get(id);
   const task = findTask(state, id, lookup);
-  if ((entry?.halt.queue ?? (task === null ? undefined : queueOf(task))) !== queue)
-    return { code: 'taskNotFound', taskId: id };
+  const taskQueue = task === null ? undefined : queueOf(task);
+  const actualQueue = entry?.halt.queue ?? taskQueue;
+  if (actualQueue !== queue) return { code: 'taskNotFound', taskId: id };
   if (entry === undefined && state.tasks.has(id))
     return { code: 'taskNotFinished', taskId: id, state: (task as Task).status.state };
 

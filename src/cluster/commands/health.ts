@@ -27,6 +27,10 @@
  *   the kinds that have failed on the node and have not succeeded there since.
  * - The rates are replicated, so a failover does not change any verdict.
  *
+ * Epochs rise with every assignment in the cluster. So an attempt with an epoch above a rate's
+ * `firstEpoch` has begun after the node's first failed attempt. health-peers.ts gathers the
+ * evidence from the peers.
+ *
  * Source: Envoy's outlier detection by success rate.
  * Reasons and measurements: docs/decisions/attempts.md#broken-nodes.
  */
@@ -34,7 +38,6 @@
 import { isJob } from '../../model/kind.js';
 import type { FailureRate } from '../../model/model.js';
 import {
-  avoidsNode,
   hasBetterNode,
   hasHealthyPeer,
   hasOtherNode,
@@ -45,7 +48,6 @@ import { hasWaitedOutHold } from '../queries/last-attempts.js';
 import {
   describeWork,
   EXCESS,
-  expectedShare,
   failedShare,
   failsMost,
   findOutlier,
@@ -54,25 +56,28 @@ import {
   getPauseMs,
   isDegradable,
   isDegraded,
-  isOfWork,
-  isProven,
   isSlowed,
   MIXED_WORK,
   rateDueAt,
 } from '../state/health.js';
 import { FAILURE_RATE_BYTES } from '../state/sizes.js';
-import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
+import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
 import { checkNodeSpace } from '../state/usage.js';
+import {
+  assignedAt,
+  countsFor,
+  doPeersProgress,
+  getComparisonStart,
+  hasComparison,
+  informPeers,
+  isSlowedForMixed,
+  REVIEW_MS,
+  save,
+  WINDOW_PEERS,
+} from './health-peers.js';
 
 /** A rate covers about this many starts, and two more for each attempt that the node runs. */
 const WINDOW_STARTS = 24;
-/** The figures of the peers cover about this many of their successes. */
-const WINDOW_PEERS = 16;
-/** A node stays slowed for this long without a sign that its peers do better. */
-const REVIEW_MS = 30_000;
-const DEGRADED_REVIEW_MS = 300_000;
-/** If this many attempts are doing well on peers, that is not considered a coincidence. */
-const MIN_PEER_ATTEMPTS = 2;
 /**
  * A rate is deleted when its share of failures falls below MIN_SHARE, or after a run of successes
  * whose probability at that share is below MIN_LIKELIHOOD.
@@ -105,35 +110,51 @@ export function recordSuccess(context: ApplyContext, task: TaskEntry, node: Node
   if (context.state.health.rates === 0 || !isJob(task.options)) return;
 
   const work = describeWork(task);
-  for (const each of [work, MIXED_WORK]) informPeers(context, task, node, each);
+  informPeers(context, task, node, work);
+  informPeers(context, task, node, MIXED_WORK);
 
-  const before = findOutlier(node, task);
-  // An attempt that began before the failures does not show that they are over.
-  if (task.status.epoch > (findRate(node, work)?.firstEpoch ?? Number.POSITIVE_INFINITY))
-    recordRecovery(context, node, work);
-  else if (before !== undefined && failsMost(before)) return;
-  if (before !== undefined && failsMost(before)) notify(context, node);
-
-  for (const rate of findCounting(node, work)) {
-    rate.likelihood *= Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
-    if (failedShare(rate) < MIN_SHARE || rate.likelihood < MIN_LIKELIHOOD) {
-      removeRates(context, node, [rate]);
-      continue;
-    }
-    // If no peer has completed this work lately, the node's own share of failures gradually becomes
-    // the standard against which the node is judged.
-    if (rate.peerSucceededAt <= Math.max(0, assignedAt(task) - REVIEW_MS))
-      rate.peerShare += (failedShare(rate) - rate.peerShare) / (WINDOW_PEERS / 2);
-    if (rate.isOutlier) judge(context, task, node, rate);
-    if (rate.pausedUntil > 0) pause(context, node, rate, rate.pausedUntil);
-    save(context, node, rate);
+  const outlierBefore = findOutlier(node, task);
+  const ownRate = findRate(node, work);
+  const beganAfterFault = ownRate !== undefined && task.status.epoch > ownRate.firstEpoch;
+  if (beganAfterFault) recordRecovery(context, node, work);
+  if (outlierBefore !== undefined && failsMost(outlierBefore)) {
+    // An attempt that began before the failures does not show that they are over.
+    if (!beganAfterFault) return;
+    notify(context, node);
   }
 
-  if (findOutlier(node, task) !== before) rankAgain(context, node);
+  for (const rate of findCounting(node, work)) countSuccess(context, task, node, rate);
+  if (findOutlier(node, task) !== outlierBefore) rankAgain(context, node);
 }
 
+function countSuccess(
+  context: ApplyContext,
+  task: TaskEntry,
+  node: NodeEntry,
+  rate: FailureRate,
+): void {
+  const successChance = Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
+  rate.likelihood *= successChance;
+  const hasRecovered = failedShare(rate) < MIN_SHARE || rate.likelihood < MIN_LIKELIHOOD;
+  if (hasRecovered) {
+    removeRates(context, node, [rate]);
+    return;
+  }
+
+  // If no peer has completed this work lately, the node's own share of failures gradually becomes
+  // the standard against which the node is judged.
+  if (rate.peerSucceededAt <= getComparisonStart(task))
+    rate.peerShare += (failedShare(rate) - rate.peerShare) / (WINDOW_PEERS / 2);
+
+  if (rate.isOutlier) judge(context, task, node, rate);
+  // A success can shorten the current pause, but never extends it.
+  if (rate.pausedUntil > 0) pause(context, node, rate, rate.pausedUntil);
+  save(context, node, rate);
+}
+
+/** Notes a success after failures, which can end the holds of queries/last-attempts.ts. */
 function recordRecovery({ state }: ApplyContext, node: NodeEntry, work: string): void {
-  const others = node.recoveries?.filter((each) => each.work !== work) ?? [];
+  const others = node.recoveries?.filter((recovery) => recovery.work !== work) ?? [];
   node.recoveries = [{ work, at: state.nowMs }, ...others].slice(0, MAX_RECOVERIES_PER_NODE);
 }
 
@@ -166,10 +187,12 @@ export function advanceRates(context: ApplyContext, node: NodeEntry): void {
     if (rateDueAt(rate) > nowMs) continue;
 
     const { pausedUntil } = rate;
-    if (isSlowed(rate) && rate.reviewAt <= nowMs)
-      rate.reviewAt =
-        doPeersProgress(state, rate) || isSlowedForMixed(state, node) ? nowMs + REVIEW_MS : 0;
+    if (isSlowed(rate) && rate.reviewAt <= nowMs) {
+      const staysSlowed = doPeersProgress(state, rate) || isSlowedForMixed(state, node);
+      rate.reviewAt = staysSlowed ? nowMs + REVIEW_MS : 0;
+    }
     if (!isSlowed(rate) || rate.pausedUntil <= nowMs) rate.pausedUntil = 0;
+    // The review and the pause are dealt with, so a rate that is still due has expired.
     if (rateDueAt(rate) <= nowMs) removeRates(context, node, [rate]);
 
     // PERF: a notification makes the scheduler look again at all tasks that this node has refused,
@@ -217,10 +240,10 @@ function countFailure(
   const { state } = context;
   const { epoch } = task.status;
 
-  const isNewFault = assignedAt(task) - rate.lastFailedAt > REVIEW_MS;
+  const followsQuietTime = assignedAt(task) - rate.lastFailedAt > REVIEW_MS && !isSlowed(rate);
   const followsSuccess = rate.likelihood < 1 && !rate.isOutlier;
-  if (epoch < rate.firstEpoch || followsSuccess || (isNewFault && !isSlowed(rate)))
-    rate.firstEpoch = epoch;
+  const beginsNewFault = followsQuietTime || followsSuccess;
+  if (beginsNewFault || epoch < rate.firstEpoch) rate.firstEpoch = epoch;
 
   rate.failures = Math.min(rate.starts, rate.failures + 1);
   rate.lastFailedAt = state.nowMs;
@@ -228,28 +251,42 @@ function countFailure(
   rate.likelihood = 1;
 
   judge(context, task, node, rate);
-  // This failure may have brought its kind of work under the mixed verdict. If the node stayed in a
-  // group of better candidates, it could hide those nodes, depending on an order that differs
-  // between replicas.
-  if (rate.isOutlier) regroupCandidate(state, node);
-
-  // A task that has already waited out its hold may simply have a bad input. Its failure must not
-  // slow the node, or the remaining tasks with bad inputs would have to wait again.
-  const isOldInput = !isSlowed(rate) && hasWaitedOutHold(task);
-  if (rate.isOutlier && !isOldInput && hasBetterNode(state, task, node)) {
-    if (!isSlowed(rate) && (hasComparison(state, task, rate) || isSlowedForMixed(state, node))) {
-      rate.slowedAt = assignedAt(task);
-      rate.reviewAt = state.nowMs + REVIEW_MS;
-    }
-    if (isSlowed(rate)) pause(context, node, rate);
-    if (!rate.isDegraded && isConfirmed(rate, task)) {
-      rate.isDegraded = true;
-      rankAgain(context, node);
-      state.recorder.recordNode(node);
-    }
+  if (rate.isOutlier) {
+    // The mixed verdict may now cover this kind of work, even if no verdict has changed. The cache
+    // in queries/avoid.ts judges a whole group of nodes by any one member, so a node in the wrong
+    // group would make the replicas decide differently.
+    regroupCandidate(state, node);
+    escalate(context, task, node, rate);
   }
-
   save(context, node, rate);
+}
+
+/** Slows or degrades an outlier that has just failed, if the evidence is sufficient. */
+function escalate(
+  context: ApplyContext,
+  task: TaskEntry,
+  node: NodeEntry,
+  rate: FailureRate,
+): void {
+  const { state } = context;
+  // A task whose last attempt has waited in vain for a better node may simply have a bad input. Its
+  // failure must not slow the node, or the other tasks with bad inputs would have to wait again.
+  if (!isSlowed(rate) && hasWaitedOutHold(task)) return;
+  if (!hasBetterNode(state, task, node)) return;
+
+  const becomesSlowed =
+    !isSlowed(rate) && (hasComparison(state, task, rate) || isSlowedForMixed(state, node));
+  if (becomesSlowed) {
+    rate.slowedAt = assignedAt(task);
+    rate.reviewAt = state.nowMs + REVIEW_MS;
+  }
+  if (isSlowed(rate)) pause(context, node, rate);
+
+  if (!rate.isDegraded && isConfirmed(rate, task)) {
+    rate.isDegraded = true;
+    rankAgain(context, node);
+    state.recorder.recordNode(node);
+  }
 }
 
 /**
@@ -260,8 +297,8 @@ const isConfirmed = (rate: FailureRate, task: TaskEntry): boolean =>
 
 /** Decides whether the node is an outlier. The two thresholds keep the verdict from flapping. */
 function judge(context: ApplyContext, task: TaskEntry, node: NodeEntry, rate: FailureRate): void {
-  const bar = rate.isOutlier ? EXCESS.stays : EXCESS.becomes;
-  const isOutlier = getExcess(rate) >= bar;
+  const minExcess = rate.isOutlier ? EXCESS.stays : EXCESS.becomes;
+  const isOutlier = getExcess(rate) >= minExcess;
   if (isOutlier === rate.isOutlier) return;
   // The last healthy node can fail tasks because of bad inputs. That must not make it an outlier,
   // which would rank it level with the broken nodes.
@@ -282,105 +319,6 @@ const NO_VERDICT = {
   pausedUntil: 0,
 };
 
-/**
- * Records a success on `peer` in the rates of other nodes that fail this work. Each peer is thus
- * weighted by its number of successes, so one broken node cannot make another look normal.
- */
-function informPeers(context: ApplyContext, task: TaskEntry, peer: NodeEntry, work: string): void {
-  const { health, nowMs } = context.state;
-  for (const { node, rate } of health.sample(work, task.status.epoch)) {
-    if (node === peer || !isOfWork(node, rate, task)) continue;
-
-    const weight = 1 / Math.min(WINDOW_PEERS, ++rate.peerSuccesses);
-    const ranMs = nowMs - assignedAt(task);
-    const running = peer.assigned.size;
-    rate.peerShare +=
-      weight * (expectedShare(findRate(peer, work), running - 1, ranMs) - rate.peerShare);
-    rate.peerIntervalMs += weight * (ranMs / running - rate.peerIntervalMs);
-    rate.passedOver++;
-
-    if (findOutlier(peer, task) === undefined) {
-      rate.peerSucceededAt = nowMs;
-      const isOfBacklog = task.status.epoch < rate.firstEpoch || avoidsNode(task, node);
-      if (isOfBacklog) rate.backlogProgress = { at: nowMs, ranMs };
-      if (rate.isOutlier && task.status.epoch > rate.firstEpoch) rate.confirmedAt ||= nowMs;
-    }
-    save(context, node, rate);
-  }
-}
-
-/**
- * Whether a peer has lately started or completed the work. If no peer has, slowing the node would
- * be pointless, because there would be nothing to compare it with.
- */
-function hasComparison(state: ClusterState, task: TaskEntry, rate: FailureRate): boolean {
-  const since = Math.max(0, assignedAt(task) - REVIEW_MS);
-  return (
-    rate.peerSucceededAt > since || doPeersRun(state, rate, 1, (each) => assignedAt(each) > since)
-  );
-}
-
-/**
- * Whether the peers are getting the work done. Either they have completed such work lately, or,
- * since tasks may be long, they still run attempts that began after the first failed attempt here.
- *
- * Until a peer has succeeded, an attempt counts only if it began alongside the failed attempts, on
- * a peer with few failures. If bad inputs were the cause, such attempts would have failed too.
- */
-function doPeersProgress(state: ClusterState, rate: FailureRate): boolean {
-  const isRival = ({ status, schedulingClass }: TaskEntry): boolean =>
-    status.epoch > rate.firstEpoch &&
-    (rate.work === MIXED_WORK ? state : schedulingClass.queueEntry).counts.pending > 0;
-  if (isProven(rate)) {
-    const recentMs = rate.isDegraded ? DEGRADED_REVIEW_MS : REVIEW_MS;
-    return state.nowMs - rate.peerSucceededAt < recentMs || doPeersRun(state, rate, 1, isRival);
-  }
-
-  return doPeersRun(
-    state,
-    rate,
-    MIN_PEER_ATTEMPTS,
-    (task, peer) =>
-      isRival(task) &&
-      assignedAt(task) <= rate.slowedAt &&
-      failedShare(findRate(peer, rate.work)) < failedShare(rate) / 3,
-  );
-}
-
-/**
- * If a node fails many kinds of work, its peers may run too few attempts of each kind for a
- * comparison. The evidence of the mixed rate therefore also justifies slowing each single kind.
- */
-function isSlowedForMixed(state: ClusterState, node: NodeEntry): boolean {
-  const mixed = findRate(node, MIXED_WORK);
-  return mixed !== undefined && isSlowed(mixed) && doPeersProgress(state, mixed);
-}
-
-/**
- * Whether the nodes that are not outliers run at least `count` attempts of the work that pass
- * `test`.
- * PERF: may visit all running attempts, but only when the verdict `slowed` begins or is reviewed.
- */
-function doPeersRun(
-  { nodes }: ClusterState,
-  { work }: FailureRate,
-  count: number,
-  test: (task: TaskEntry, peer: NodeEntry) => boolean,
-): boolean {
-  let found = 0;
-  for (const peer of nodes.values()) {
-    if (peer.assigned.size === 0 || findRate(peer, work)?.isOutlier) continue;
-    for (const task of peer.assigned.values())
-      if (test(task, peer) && countsFor(task, work) && ++found === count) return true;
-  }
-  return false;
-}
-
-const countsFor = (task: TaskEntry, work: string): boolean =>
-  isJob(task.options) && (work === MIXED_WORK || describeWork(task) === work);
-
-const assignedAt = ({ status }: TaskEntry): number => status.attempts.at(-1)?.assignedAt ?? 0;
-
 /** Returns null if the state has no space for another rate. */
 function addRate(
   context: ApplyContext,
@@ -397,7 +335,7 @@ function addRate(
 
   const rate: FailureRate = {
     work,
-    starts: [...node.assigned.values()].filter((each) => countsFor(each, work)).length,
+    starts: [...node.assigned.values()].filter((running) => countsFor(running, work)).length,
     failures: 0,
     firstEpoch: task.status.epoch,
     lastFailedAt: state.nowMs,
@@ -431,18 +369,13 @@ function pause(
   notify(context, node);
 }
 
-/** Marks the node for writing and updates the health index. Unlike markNode, records no event. */
-function save({ state }: ApplyContext, node: NodeEntry, rate: FailureRate): void {
-  state.health.updateRate(node, rate);
-  state.dirty.nodes.set(node.id, node);
-}
-
 /** Called when the node has become better or worse than others for some work. */
 function rankAgain(context: ApplyContext, node: NodeEntry): void {
   regroupCandidate(context.state, node);
   notify(context, node);
 }
 
+/** Marks the node for writing, and makes the scheduler look at the node again. */
 function notify(context: ApplyContext, node: NodeEntry): void {
   context.state.dirty.nodes.set(node.id, node);
   node.revision = context.index;

@@ -1,3 +1,10 @@
+/*
+ * Updates a service when one of its tasks reports or ends: an instance, a preflight
+ * (queries/preflights.ts) or the `beforeRollout` task. A success is progress of the rollout, and
+ * too many failures end the rollout (rollouts.ts). The record of a failed instance outlives its
+ * task, so that the leader can replace the instance after a backoff.
+ */
+
 import type { NodeId } from '../../model/ids.js';
 import { IMAGE_PIN_PATTERN, toDigest, withImage } from '../../model/local-images.js';
 import type { Task } from '../../model/model.js';
@@ -17,10 +24,6 @@ import { hasRule } from '../../model/versions.js';
 import { isExempt, wasStable } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
 import { failRollout, releaseVersion, withVersion } from './rollouts.js';
-
-/**
- * Updates a service when one of its instances, preflights or `beforeRollout` tasks reports or ends.
- */
 
 /** A service keeps this many failures. `reconcileService` deletes the tasks of older failures. */
 export const MAX_FAILURES = 10;
@@ -49,19 +52,12 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
 
   const before = services.byId.get(instance.serviceId) as Service;
   let service = health === 'waiting' ? before : withRun(before, instance, nodeId as NodeId);
-  const version = getVersion(service, instance.version);
-  const pinned = withImage(version, nodeId as NodeId, imageDigest);
-  if (pinned !== version) service = { ...service, versions: withVersion(service, pinned) };
+  service = withReportedImage(service, instance, nodeId as NodeId, status);
 
-  const { imageVolumes } = status;
-  if (imageVolumes !== undefined && imageVolumes.join() !== version.imageVolumes?.join()) {
-    const seen = { ...getVersion(service, instance.version), imageVolumes };
-    service = { ...service, versions: withVersion(service, seen) };
-  }
-
-  if (wasHealthy && !last?.wasHealthy && instance.version === service.version)
+  const wasStarting = !last?.wasHealthy;
+  if (wasStarting && health === 'healthy' && instance.version === service.version)
     service = withProgress(service, nowMs + service.update.minHealthyTime);
-  if (!last?.wasHealthy && last?.health !== health)
+  if (wasStarting && last?.health !== health)
     service = withStartResult(service, instance, health, nowMs);
   if (hasRestarted) {
     const reason = 'it has exited, and its worker has restarted it in place';
@@ -71,6 +67,20 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   if (service !== before) services.put(service);
   if (last?.health !== health)
     recorder.record('instance', instance.id, last?.health ?? null, health, service.queue, nodeId);
+}
+
+/** Stores in the instance's version which image its worker has found, and that image's volumes. */
+function withReportedImage(
+  service: Service,
+  instance: Instance,
+  nodeId: NodeId,
+  { imageDigest, imageVolumes }: InstanceStatus,
+): Service {
+  const before = getVersion(service, instance.version);
+  let version = withImage(before, nodeId, imageDigest ?? null);
+  if (imageVolumes !== undefined && imageVolumes.join() !== before.imageVolumes?.join())
+    version = { ...version, imageVolumes };
+  return version === before ? service : { ...service, versions: withVersion(service, version) };
 }
 
 /**
@@ -103,9 +113,10 @@ export function onInstanceReleased({ state: { services } }: ApplyContext, task: 
 function withRun(service: Service, { version }: Instance, nodeId: NodeId): Service {
   const { dataNodeIds, replicas, stableVersion } = service;
   const hasUnstableRun = service.hasUnstableRun || version !== stableVersion;
-  if (replicas !== null && findSingleWriterMount(getVersion(service, version).template.task))
-    if (!dataNodeIds.includes(nodeId))
-      return { ...service, hasUnstableRun, dataNodeIds: [...dataNodeIds, nodeId] };
+  const leavesData =
+    replicas !== null && findSingleWriterMount(getVersion(service, version).template.task);
+  if (leavesData && !dataNodeIds.includes(nodeId))
+    return { ...service, hasUnstableRun, dataNodeIds: [...dataNodeIds, nodeId] };
   return hasUnstableRun === service.hasUnstableRun ? service : { ...service, hasUnstableRun };
 }
 
@@ -137,7 +148,7 @@ const withFailure = (service: Service, failure: InstanceFailure): Service => ({
 function hasNeverRun({ status: { attempts, result, state } }: Task): boolean {
   const attempt = attempts.at(-1);
   if (attempt === undefined) return true;
-  const hasExited = state === 'succeeded' || (result?.exitCode ?? result?.signal ?? null) !== null;
+  const hasExited = state === 'succeeded' || result?.exitCode != null || result?.signal != null;
   return !hasExited && attempt.outcome !== 'lost';
 }
 
@@ -176,10 +187,9 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const isCurrent = instance.version === before.version;
   let service = hasNeverRun(task) ? before : withRun(before, instance, nodeId as NodeId);
 
-  if (
-    instance.failure === null &&
-    (task.status.cancelRequested || task.status.state === 'cancelled')
-  ) {
+  const wasCancelled = task.status.cancelRequested || task.status.state === 'cancelled';
+  const wasStoppedAsPlanned = wasCancelled && instance.failure === null;
+  if (wasStoppedAsPlanned) {
     if (!isCurrent && instance.status?.wasHealthy) service = withProgress(service, nowMs);
     if (service !== before) services.put(service);
     return;
@@ -246,7 +256,7 @@ export function onPreflightFinished(context: ApplyContext, { id, options, status
   let service = services.byId.get(options.serviceId as string) as Service;
   const { preflights = [], rollout, update } = service;
   const own = preflights.find(({ taskId }) => taskId === id) as Preflight;
-  const others = preflights.filter((each) => each !== own);
+  const others = preflights.filter((preflight) => preflight !== own);
 
   const attempt = status.attempts.at(-1);
   const isVoid =
@@ -270,12 +280,13 @@ export function onPreflightFinished(context: ApplyContext, { id, options, status
 
   const reason = `${status.result?.error ?? attempt?.reason}`;
   const failure = toFailure({ ...own, id }, own.nodeId, nowMs, reason);
-  const counts = rollout.state === 'progressing';
+  const countsForRollout = rollout.state === 'progressing';
   service = {
     ...withFailure(service, failure),
-    rollout: { ...rollout, failures: rollout.failures + Number(counts) },
+    rollout: { ...rollout, failures: rollout.failures + Number(countsForRollout) },
     preflights: [...others, { ...own, state: 'failed', finishedAt: nowMs }],
   };
-  if (!counts || rollout.failures < update.maxFailures) services.put(service);
-  else failRollout(context, service, { ...failure, output: '' });
+  if (countsForRollout && rollout.failures >= update.maxFailures)
+    failRollout(context, service, { ...failure, output: '' });
+  else services.put(service);
 }

@@ -1,8 +1,23 @@
+/*
+ * Checks the submit of a task with *links*: a task with dependencies, a workflow or an array. A
+ * workflow brings its members as *templates*, whose ids are relative. For example, `:test` in the
+ * workflow `ci` becomes the task `ci:test`. An array has one template, from which workflows.ts will
+ * create the elements later. Either all of these tasks are accepted, or none.
+ */
+
 import type { Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { isJob } from '../../model/kind.js';
-import type { FullSpec, TaskLinks, TaskTemplate, WorkflowSpec } from '../../model/model.js';
-import { NO_INPUT, OWN_OPTIONS, SHARED_OPTIONS } from '../../model/model.js';
+import {
+  type FullSpec,
+  NO_INPUT,
+  OWN_OPTIONS,
+  SHARED_OPTIONS,
+  type TaskLinks,
+  type TaskTemplate,
+  type WorkflowSpec,
+} from '../../model/model.js';
+import { addToSum } from '../../model/multimap.js';
 import { queueOf } from '../../model/queue.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { canSee } from '../../model/scope.js';
@@ -29,7 +44,7 @@ import {
   optionsText,
   specBytes,
 } from '../state/sizes.js';
-import type { ApplyContext } from '../state/state.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
 import { type CheckContext, checkQueueShare, checkTaskSpace, mayOverdraw } from '../state/usage.js';
 import { withQueueDefaults } from './queue-defaults.js';
 
@@ -58,18 +73,7 @@ export function planLinkedTasks(
 
   const members: FullSpec[] = [];
   for (const template of links.workflow?.members ?? []) {
-    const { links: own = NO_LINKS } = template;
-    const dependsOn = (own as TaskLinks).dependsOn.map((each) =>
-      dependencyId(each).startsWith(':') ? withId(each, id + dependencyId(each)) : each,
-    );
-    const spec = withQueueDefaults(
-      context.state.queues,
-      fromTemplate({
-        ...template,
-        id: (id + template.id) as TaskId,
-        links: { ...own, dependsOn, parent: id, ...(template.unique && { lacksKey: true }) },
-      }),
-    );
+    const spec = withQueueDefaults(context.state.queues, toMember(id, template));
     const outcome = checkId(context, spec.id) ?? checkTask(spec);
     if (outcome !== null) return outcome;
     members.push(spec);
@@ -96,9 +100,23 @@ export function planLinkedTasks(
   );
 }
 
+function toMember(workflowId: TaskId, template: TaskTemplate): FullSpec {
+  const { links = NO_LINKS } = template;
+  const dependsOn = (links as TaskLinks).dependsOn.map((dependency) => {
+    const id = dependencyId(dependency);
+    const isRelative = id.startsWith(':');
+    return isRelative ? withId(dependency, workflowId + id) : dependency;
+  });
+  return fromTemplate({
+    ...template,
+    id: (workflowId + template.id) as TaskId,
+    links: { ...links, dependsOn, parent: workflowId, ...(template.unique && { lacksKey: true }) },
+  });
+}
+
 const toleratesFailure = ({ options, own }: FullSpec): boolean =>
   options.allowFailure ||
-  own.links?.dependsOn.some((each) => conditionOf(each) !== 'succeeded') === true;
+  own.links?.dependsOn.some((dependency) => conditionOf(dependency) !== 'succeeded') === true;
 
 /** Returns an outcome if the runs of a schedule would depend on a task that does not exist. */
 export function checkScheduledDependencies(
@@ -138,25 +156,29 @@ function checkDependencies(
   specs: readonly FullSpec[],
   scope: TaskLinks['scope'],
 ): Extract<Outcome, { code: 'dependencyNotFound' }> | null {
-  const { state } = context;
   const known = new Set<TaskId>();
   for (const [index, spec] of specs.entries()) {
-    for (const each of spec.own.links?.dependsOn ?? []) {
-      const id = dependencyId(each);
+    for (const dependency of spec.own.links?.dependsOn ?? []) {
+      const id = dependencyId(dependency);
       if (known.has(id)) continue;
 
-      const slot = state.tasks.has(id) ? undefined : findCachedSlot(context, id);
-      const isFound =
-        slot !== null &&
-        slot?.isDeleted !== true &&
-        (scope === undefined ||
-          canSee(scope, (slot?.getTask() ?? state.tasks.get(id)) as FullSpec));
-      if (!isFound) return { code: 'dependencyNotFound', taskId: spec.id, dependency: id };
+      if (!isVisibleTask(context, id, scope))
+        return { code: 'dependencyNotFound', taskId: spec.id, dependency: id };
       known.add(id);
     }
+    // Members may depend on earlier members, but not on the workflow itself, which comes first.
     if (index > 0) known.add(spec.id);
   }
   return null;
+}
+
+function isVisibleTask(context: CheckContext, id: TaskId, scope: TaskLinks['scope']): boolean {
+  const unfinished = context.state.tasks.get(id);
+  const slot = unfinished === undefined ? findCachedSlot(context, id) : undefined;
+  const exists = slot !== null && slot?.isDeleted !== true;
+  return (
+    exists && (scope === undefined || canSee(scope, (unfinished ?? slot?.getTask()) as FullSpec))
+  );
 }
 
 /**
@@ -165,12 +187,9 @@ function checkDependencies(
  */
 const CHILDREN_OVERDRAFT = 0.05;
 
-function checkRoom({ state }: ApplyContext, specs: readonly FullSpec[]): Outcome | null {
-  // Children get more room than other tasks. If their parents have filled a queue or the state,
-  // that room becomes free only after the children have run.
-  const areChildren = specs[0]?.own.links?.owner !== undefined;
-
-  const counts = new Map<string, number>();
+/** What these tasks will add to the state, including the elements of arrays. */
+function measureTasks(state: ClusterState, specs: readonly FullSpec[]) {
+  const jobsByQueue = new Map<string, number>();
   const texts = new Set<string>();
   let bytes = 0;
   let payloadBytes = 0;
@@ -186,11 +205,19 @@ function checkRoom({ state }: ApplyContext, specs: readonly FullSpec[]): Outcome
     payloadBytes += expandedPayloadBytes(spec);
     textBytes += expandedTextBytes(spec);
     const jobs = isJob(spec.options) ? 1 : elements;
-    if (jobs > 0) counts.set(queueOf(spec), (counts.get(queueOf(spec)) ?? 0) + jobs);
+    if (jobs > 0) addToSum(jobsByQueue, queueOf(spec), jobs);
   }
+  return { jobsByQueue, bytes, payloadBytes, textBytes };
+}
+
+function checkRoom({ state }: ApplyContext, specs: readonly FullSpec[]): Outcome | null {
+  const { jobsByQueue, bytes, payloadBytes, textBytes } = measureTasks(state, specs);
+  // Children get more room than other tasks. If their parents have filled a queue or the state,
+  // that room becomes free only after the children have run.
+  const areChildren = specs[0]?.own.links?.owner !== undefined;
 
   let newQueues = 0;
-  for (const [queue, count] of counts) {
+  for (const [queue, count] of jobsByQueue) {
     const error = checkQueueSpace(state.queues, queue, count, newQueues);
     if (error !== null && !(areChildren && error.code === 'queueFull')) return error;
     if (!state.queues.byName.has(queue)) newQueues++;
@@ -200,9 +227,10 @@ function checkRoom({ state }: ApplyContext, specs: readonly FullSpec[]): Outcome
   const fitsAlone =
     bytes <= getStateLimit(settings) && payloadBytes <= settings.maxPayloadStorageBytes;
   if (specs[0]?.own.links?.isOverdraft && fitsAlone) return null;
-  const fits = areChildren && mayOverdraw(state, bytes, CHILDREN_OVERDRAFT);
+
+  const fitsOverdraft = areChildren && mayOverdraw(state, bytes, CHILDREN_OVERDRAFT);
   const tooMuch = areChildren ? null : checkQueueShare(state, specs[0] as FullSpec, bytes);
-  return tooMuch ?? checkTaskSpace(state, fits ? 0 : bytes, payloadBytes, textBytes);
+  return tooMuch ?? checkTaskSpace(state, fitsOverdraft ? 0 : bytes, payloadBytes, textBytes);
 }
 
 /** PERF: two hash lookups for each element, which is a small part of creating it. */

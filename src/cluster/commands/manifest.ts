@@ -1,3 +1,10 @@
+/*
+ * Applies the file of `quorate apply`, which is called a *manifest*. Its *parts* are ordinary
+ * commands that store or remove a queue, service or schedule. All parts are checked before the
+ * first is stored. A file with a name is an *application*, and owns what it declares, so that no
+ * other file can change that. For a file without a name, `application` is the empty string.
+ */
+
 import type { OwnedKind } from '../../model/application.js';
 import type { CommandOf, ManifestPart, Outcome, Rejection } from '../../model/command.js';
 import { getVersion, type Service } from '../../model/service.js';
@@ -8,6 +15,8 @@ import { getQueueSettings } from '../state/queues/queue-table.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import type { CheckContext } from '../state/usage.js';
 import { setApplicationNode } from './application-node.js';
+import { storePolicies } from './backups/volumes.js';
+import { changeService } from './change-service.js';
 import { putVolume } from './declared-volumes.js';
 import { checkQueueSettings, resolveSettings, storeQueue } from './queues.js';
 import { linkVersions } from './rollouts.js';
@@ -18,8 +27,7 @@ import {
   storeSchedule,
 } from './schedules.js';
 import { checkSecrets, storeLogins } from './secrets.js';
-import { changeService, checkService, isServiceStored, storeService } from './services.js';
-import { storePolicies } from './backups/volumes.js';
+import { checkService, isServiceStored, storeService } from './services.js';
 
 type Manifest = CommandOf<'applyManifest'>;
 type Upsert = CommandOf<'upsertQueue' | 'upsertService' | 'upsertSchedule'>;
@@ -47,10 +55,7 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
     if (part.type === 'removeService') changeService(context, part);
     else if (part.type === 'removeSchedule') removeSchedule(context, part);
     else if (!isStored(context, part)) store(context, part);
-    for (const name of application === '' ? [] : listVolumes(part)) {
-      const volume = state.volumes.byName.get(name);
-      if (volume && !volume.application) putVolume(context, { ...volume, application });
-    }
+    if (application !== '') adoptVolumes(context, application, part);
   }
 
   storePolicies(context, command);
@@ -60,6 +65,14 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
   );
   setApplicationNode(context, application, command.singleNode && nodeId);
   return { code: 'ok', revision: index };
+}
+
+/** Gives the application those volumes of a part that have no owner yet. */
+function adoptVolumes(context: ApplyContext, application: string, part: ManifestPart): void {
+  for (const name of listVolumes(part)) {
+    const volume = context.state.volumes.byName.get(name);
+    if (volume && !volume.application) putVolume(context, { ...volume, application });
+  }
 }
 
 /** Returns a function that checks the parts in their order. It adds up the space that they need. */
@@ -164,7 +177,8 @@ function checkOwner(
   id: string,
   owner: string,
 ): Rejection | null {
-  if (owner === application || (owner === '' && adopts.includes(`${kind} ${id}`))) return null;
+  const isAdopted = owner === '' && adopts.includes(`${kind} ${id}`);
+  if (owner === application || isAdopted) return null;
 
   const other = id.startsWith(`${application}.`)
     ? 'use another name'
@@ -187,7 +201,7 @@ function mayBeFromAnotherFile(
 
   // A service from a backup of 0.3.0 has no origin until its first change.
   if (existing.origin === undefined)
-    return !listServiceVolumes(template).some((each) => volumes.includes(each));
+    return !listServiceVolumes(template).some((name) => volumes.includes(name));
   const { path } = existing.origin;
   return path === null ? !isSame(current, template) : path !== origin?.path;
 }

@@ -1,3 +1,13 @@
+/*
+ * The unique keys of workflow members (unique-keys.ts explains holders and rivals). A member looks
+ * at its key only when its dependencies are met.
+ *
+ * Suppose that two workflows both have a member that builds the same image, with `onConflict:
+ * ignore`. The second member cannot simply be dropped, because other members depend on it. Instead
+ * it *joins* the holder of the key: it waits for the holder, and then *shares* the holder's outcome
+ * and result. If the holder is cancelled, the member looks at the key again.
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import type { FinishedState, Task, Unique } from '../../model/model.js';
 import { getEnding, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
@@ -9,10 +19,9 @@ import { copyResult } from '../state/payloads.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { replacesOthers, scopedKey } from '../state/unique-keys.js';
 import { BYTES_PER_WORK_UNIT, endTask, getSearchCost } from './members.js';
-import { finishTask, setKeyClaim, stopWorkflow } from './tasks.js';
+import { setKeyClaim } from './pending-tasks.js';
+import { finishTask, stopWorkflow } from './tasks.js';
 import { checkRival, findRival, type Rival, replace, replaceRival } from './unique-keys.js';
-
-/* A member of a workflow looks at its unique key when its dependencies are met. */
 
 /**
  * Whether the task can take the outcome of a finished holder of its key, instead of running. A
@@ -38,21 +47,22 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   const ended = joined === undefined ? null : findEnded(context, joined);
   if (ended !== null && canShare(task, ended)) return shareEnd(context, task, ended);
 
-  const later =
+  const newerTaskId =
     replacesOthers(unique) && state.uniqueKeys.findLater(task, scopedKey(task, unique.key));
   const rival = findRival(context, task);
   // A retried task may find its own key, which its `ttl` has kept.
   const refusal = rival === null || rival.taskId === task.id ? null : checkRival(task, rival);
 
   if (rival !== null && refusal?.code === 'uniqueConflict') refuse(context, task, rival.taskId, '');
-  else if (later) replace(context, task, later);
+  else if (newerTaskId) replace(context, task, newerTaskId);
   else if (rival?.task != null) return waitForRival(context, task, rival);
   else {
+    // The key is free, or a finished task has kept the key for its `ttl`.
     const holder = rival && refusal && findEnded(context, rival.taskId);
     const isShared =
       holder != null && holder.submitted.revision === rival?.revision && canShare(task, holder);
     if (isShared) changeLinks(context, task, { joined: holder.id });
-    else setKeyClaim(context, task, true);
+    else setKeyClaim(context, task, { isClaimed: true });
   }
   return 0;
 }
@@ -68,13 +78,14 @@ function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): num
   const isKept = onConflict === 'ignore' || (onConflict === 'coalesce' && hasMembers);
   const awaited = findAwaited(context.state, isKept ? [rival.holderId, rival.taskId] : []);
 
-  if (awaited === null || awaited.ends.has(task.id) || awaited.parents.has(task.id))
+  const mayDeadlock = awaited === null || awaited.ends.has(task.id) || awaited.parents.has(task.id);
+  if (mayDeadlock)
     refuse(context, task, rival.taskId, ', and waits for this task or for too many others');
   else if (onConflict === 'ignore') changeLinks(context, task, { joined: rival.taskId });
   else {
     const backoffUntil = replaceRival(context, task, rival)?.status.backoffUntil ?? 0;
     changeTask(context, task, { backoffUntil });
-    setKeyClaim(context, task, true);
+    setKeyClaim(context, task, { isClaimed: true });
   }
   return getSearchCost(awaited);
 }
@@ -87,9 +98,11 @@ function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): num
 export function recheckJoins(context: ApplyContext, id: TaskId): number {
   const { tasks, graph } = context.state;
   const awaited = findAwaited(context.state, [id]);
-  for (const each of awaited?.ends ?? [])
-    if (graph.nodes.get(each)?.joined?.target.end === null)
-      changeLinks(context, tasks.get(each) as TaskEntry, { joined: undefined });
+  for (const awaitedId of awaited?.ends ?? []) {
+    const hasJoinedUnfinished = graph.nodes.get(awaitedId)?.joined?.target.end === null;
+    if (hasJoinedUnfinished)
+      changeLinks(context, tasks.get(awaitedId) as TaskEntry, { joined: undefined });
+  }
   return getSearchCost(awaited);
 }
 
@@ -98,6 +111,10 @@ function refuse(context: ApplyContext, task: TaskEntry, holder: TaskId, detail: 
   endTask(context, task, { outcome: 'failed', cause: task.id, reason, code: 'uniqueConflict' });
 }
 
+/**
+ * Gives the task the outcome of the holder, and returns the cost in work units. An array is only
+ * stopped here. workflows.ts then finishes each element like its counterpart in the holder.
+ */
 function shareEnd(context: ApplyContext, task: TaskEntry, holder: Task): number {
   const shares = holder.status.state as FinishedState;
   if (task.options.kind !== 'workflow') return finishLike(context, task, holder, shares);

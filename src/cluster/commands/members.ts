@@ -1,3 +1,8 @@
+/*
+ * Ends the members of workflows without running them, for example after a dependency has failed.
+ * Such work is counted in *work units*, so that a large workflow is spread over several batches.
+ */
+
 import { type AttemptResult, NO_RESULT } from '../../model/model.js';
 import {
   ENDING_CODES,
@@ -9,8 +14,6 @@ import {
 import { changeLinks } from '../state/change-task.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { finishTask, stopWorkflow } from './tasks.js';
-
-/* The code that workflows.ts, retry.ts and member-keys.ts share. */
 
 /** One work unit creates or ends one task. The leader proposes more batches for the rest. */
 export const MAX_WORK_PER_BATCH = 1000;
@@ -38,9 +41,8 @@ export function finishAs(
 ): void {
   const { outcome, cause, reason } = ending;
   const isCaused = cause !== task.id;
-  const [name, code] = isCaused
-    ? ['DependencyError', ENDING_CODES[outcome]]
-    : ['Error', ending.code];
+  const name = isCaused ? 'DependencyError' : 'Error';
+  const code = isCaused ? ENDING_CODES[outcome] : ending.code;
 
   const result: AttemptResult = {
     ...NO_RESULT,

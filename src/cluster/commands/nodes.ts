@@ -1,3 +1,8 @@
+/*
+ * The node registry: the commands that register, drain, lose and remove a node. An *incarnation*
+ * identifies one run of a worker's process, and a *session* is the number of one registration.
+ */
+
 import type { Command, CommandOf, LocalAttempt, Outcome } from '../../model/command.js';
 import { parseBootId, parseWorkerId, session } from '../../model/ids.js';
 import { type Json, NODE_SPEC, type Node, type NodeSpec } from '../../model/model.js';
@@ -14,14 +19,15 @@ import { rateDueAt } from '../state/health.js';
 import { linkServices } from '../state/kept-room.js';
 import { addLabels, removeLabels } from '../state/labels.js';
 import { nodeBytes } from '../state/sizes.js';
-import type { ApplyContext, ClusterState, NodeEntry } from '../state/state.js';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
 import { checkNodeSpace } from '../state/usage.js';
+import { requestStop } from './attempts.js';
 import { applyDeclaredVolumes } from './declared-volumes.js';
 import { advanceRates, removeRates } from './health.js';
 import { markChanged } from './node-changes.js';
 import { admitWorker, ownsNode, releaseName } from './node-owners.js';
 import { type LossCause, loseTasks } from './quarantine.js';
-import { abandonAttempt, requestStop } from './tasks.js';
+import { abandonAttempt } from './tasks.js';
 
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 
@@ -37,13 +43,12 @@ type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 export function registerNode(context: ApplyContext, command: RegisterCommand): Outcome {
   const { state, index } = context;
   const existing = state.nodes.get(command.nodeId);
-  if (
+  const isSuperseded =
     command.session !== undefined &&
     existing !== undefined &&
     existing.incarnation !== command.incarnation &&
-    !isFromLostTimeline(state, existing, command.session)
-  )
-    return { code: 'sessionSuperseded', nodeId: command.nodeId };
+    !isFromLostTimeline(state, existing, command.session);
+  if (isSuperseded) return { code: 'sessionSuperseded', nodeId: command.nodeId };
 
   const spec: NodeSpec & Pick<Node, 'queues'> = normalizeSpec(command);
   const existingBytes = existing === undefined ? 0 : nodeBytes(existing);
@@ -98,15 +103,17 @@ export function resumeSession(
 
   const spec = normalizeSpec(command);
   spec.labels = state.access.nodeOwners.get(nodeId)?.token.labels ?? command.labels;
-  for (const field of Object.keys(NODE_SPEC) as (keyof NodeSpec)[])
+  for (const field of Object.keys(NODE_SPEC) as (keyof NodeSpec)[]) {
     if (!sameJson(spec[field] as Json, node[field] as Json)) return null;
+  }
 
   const keep = held.filter(
     ({ taskId, epoch }) => node.assigned.get(taskId)?.status.epoch === epoch,
   );
   const kept = new Set(keep.map(({ taskId }) => taskId));
-  for (const task of node.assigned.values())
+  for (const task of node.assigned.values()) {
     if (task.status.state !== 'assigned' && !kept.has(task.id)) return null;
+  }
 
   return { code: 'registered', session: node.session, keep, revision: state.revision };
 }
@@ -156,18 +163,20 @@ function endMissingAttempts(
     kept.add(taskId);
   }
 
-  const same = node.incarnation === incarnation;
+  const isSameProcess = node.incarnation === incarnation;
+  const mayBeOnItsWay = (task: TaskEntry) => isSameProcess && task.status.state === 'assigned';
   const lost = [...node.assigned.values()].filter(
-    (task) => !kept.has(task.id) && !(same && task.status.state === 'assigned'),
+    (task) => !kept.has(task.id) && !mayBeOnItsWay(task),
   );
 
-  if (!same) {
+  if (!isSameProcess) {
     const cause = findLossCause(node, incarnation);
     const reason = cause === 'rebooted' ? 'the machine was rebooted' : 'the worker was restarted';
     loseTasks(context, lost, cause, reason, outageAt);
-  } else
+  } else {
     for (const task of lost)
       abandonAttempt(context, task, 'lost', 'the worker does not have it any more');
+  }
   return keep;
 }
 

@@ -20,8 +20,8 @@ export function pause(
 
   const name = queue ?? ALL_TASKS;
   if (paused.has(name)) return { code: 'ok', revision: index };
-  if (paused.size >= (includesServices ? Number.POSITIVE_INFINITY : MAX_PAUSES))
-    return { code: 'tooManyPauses' };
+  const maxPauses = includesServices ? Number.POSITIVE_INFINITY : MAX_PAUSES;
+  if (paused.size >= maxPauses) return { code: 'tooManyPauses' };
 
   paused.set(name, state.nowMs);
   recordChange(state, queue, 'active', 'paused');

@@ -1,3 +1,10 @@
+/*
+ * A token can be limited to certain queues (its `scope`), or to tasks that run handlers
+ * (`handlersOnly`). A command carries these limits of its caller, and its row in table.ts names one
+ * of the checks below. Each check returns null if the command may be applied. A target in a queue
+ * outside the scope is reported as not found.
+ */
+
 import type { Command, CommandOf, Rejection, Subject } from '../../model/command.js';
 import { scheduleId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
@@ -8,19 +15,13 @@ import { checkApplication } from '../queries/applications.js';
 import { findTask } from '../queries/views.js';
 import type { Reader } from '../queries/workflows.js';
 
-/**
- * The checks of a command's `scope` and `handlersOnly`, which the rows of table.ts refer to. Each
- * check returns null if the command may be applied. A target in a queue outside the scope is
- * reported as not found.
- */
-
 export function checkTask(
   { state, lookup }: Reader,
   command: Command,
   { id }: Subject,
 ): Rejection | null {
-  const spec = findTask(state, taskId(id), lookup) ?? undefined;
-  if (spec === undefined) return null;
+  const spec = findTask(state, taskId(id), lookup);
+  if (spec === null) return null;
   return canSee(command.scope, spec)
     ? checkRun(state, command, spec, 'task', id)
     : { code: 'taskNotFound', taskId: taskId(id) };
@@ -39,6 +40,7 @@ export function checkSchedule(
     : { code: 'scheduleNotFound', id: scheduleId(id) };
 }
 
+/** Checks that the caller may run such a task, and may use the task's secrets. */
 function checkRun(
   state: Reader['state'],
   command: Command,

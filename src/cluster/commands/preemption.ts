@@ -1,3 +1,9 @@
+/*
+ * Stops preemptible jobs, the *victims*, so that a more urgent task can have their room. The leader
+ * chooses the victims, and this command checks that the choice still holds. The victims run again
+ * later. See docs/decisions/scheduling.md#preemption.
+ */
+
 import type { CommandOf, Outcome } from '../../model/command.js';
 import type { HistoryEntry, HistoryWrite } from '../../model/history.js';
 import { queueOf } from '../../model/queue.js';
@@ -13,7 +19,7 @@ import { canColocate, canPlace } from '../state/fit.js';
 import { changeHeader } from '../state/history/records.js';
 import { hashString } from '../state/id-hash.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
-import { requestStop } from './tasks.js';
+import { requestStop } from './attempts.js';
 
 /**
  * The reason that a preempted attempt ends with. It does not name the urgent task, because the

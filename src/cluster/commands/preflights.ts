@@ -2,10 +2,14 @@ import type { TaskId } from '../../model/ids.js';
 import { getVersion, type Preflight, type Service, toPreflightSpec } from '../../model/service.js';
 import { findPreflightChange } from '../queries/rollout-gates.js';
 import type { ApplyContext } from '../state/state.js';
+import { addTask } from './pending-tasks.js';
 import { putService } from './rollouts.js';
-import { addTask, cancel } from './tasks.js';
+import { cancel } from './tasks.js';
 
-/** Starts the preflights that the desired version needs, and ends the others. */
+/**
+ * Starts the preflights that the desired version needs, and ends the others. A preflight checks
+ * that a node can run the version (queries/preflights.ts).
+ */
 export function updatePreflights(
   context: ApplyContext,
   service: Service,
@@ -14,9 +18,12 @@ export function updatePreflights(
   const change = findPreflightChange(context.state, service, context.state.nowMs);
   if (change === null) return;
 
-  const byNode = new Map<string, Preflight>(service.preflights?.map((each) => [each.nodeId, each]));
+  const byNode = new Map<string, Preflight>(
+    service.preflights?.map((preflight) => [preflight.nodeId, preflight]),
+  );
   for (const { nodeId } of change.forget) byNode.delete(nodeId);
   for (const nodeId of change.start) {
+    const previous = byNode.get(nodeId);
     const taskId = createId();
     addTask(context, toPreflightSpec(service, nodeId, taskId), null);
     byNode.set(nodeId, {
@@ -25,7 +32,7 @@ export function updatePreflights(
       version: service.version,
       state: 'unfinished',
       imageDigest: getVersion(service).imageDigest,
-      restarts: (byNode.get(nodeId)?.restarts ?? -1) + 1,
+      restarts: previous === undefined ? 0 : previous.restarts + 1,
       finishedAt: 0,
     });
   }
@@ -35,7 +42,7 @@ export function updatePreflights(
   const isFirst = change.start.length > 0 && !service.preflights?.length;
   const progressAt = Math.max(service.rollout.progressAt, isFirst ? context.state.nowMs : 0);
   const rollout = { ...service.rollout, progressAt };
-  putService(context, { ...service, rollout, preflights: [...byNode.values()] }, false);
+  putService(context, { ...service, rollout, preflights: [...byNode.values()] }, { isQuiet: true });
 
   for (const { taskId } of change.cancel)
     cancel(context, taskId, 'its service does not need it any more');

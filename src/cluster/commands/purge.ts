@@ -1,3 +1,17 @@
+/*
+ * Deletes finished tasks. Each finished task has a *slot* in the store (state/finished.ts), and
+ * deleting the task leaves a *tombstone* there. The tombstone keeps as little as it can:
+ *
+ * - The whole task, if a retry of its workflow may run the task again.
+ * - A *digest* with the outcome and result, if a dependent or a workflow needs those. In a digest,
+ *   a hash replaces the caller's data.
+ * - A digest without the outcome, during the *retry window*. A client whose response was lost may
+ *   repeat its submit for that long, and the task must not run twice.
+ * - Otherwise nothing.
+ *
+ * After its `heldUntil`, a later purge looks at the tombstone again.
+ */
+
 import type { Command, Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { EVENT_KINDS, isJob } from '../../model/kind.js';
@@ -65,7 +79,7 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
   removeHalt(state.queues, id);
   if (hasRule(state, 'purgeFreesUniqueKey') && task.status.state !== 'succeeded')
     state.uniqueKeys.dropRetained(task);
-  clearSlots(state, [slot], retryWindowMs, new Needs(context, false));
+  clearSlots(state, [slot], retryWindowMs, new Needs(context, { keepsInputs: false }));
   return { code: 'ok', revision: index };
 }
 
@@ -164,7 +178,7 @@ export class Needs {
   readonly #workflows = new Map<TaskId, NeededWorkflow | null>();
 
   /** With `keepsInputs`, members keep their input if a retry of their workflow could run them. */
-  constructor(context: Reader, keepsInputs = true) {
+  constructor(context: Reader, { keepsInputs = true } = {}) {
     this.#context = context;
     this.#keepsInputs = keepsInputs;
   }
@@ -183,12 +197,12 @@ export class Needs {
     if (task.status.finishedAt === null || !isNeeded) return null;
 
     const mayRerun = task.status.state !== 'succeeded' || workflow?.rerunsSuccesses === true;
-    const isKept = slot.isDeleted || (isPart && this.#keepsInputs && mayRerun);
+    const staysAsItIs = slot.isDeleted || (isPart && this.#keepsInputs && mayRerun);
     const holdMs = Math.min(Math.max(nowMs - task.status.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
     return {
       state: 'deleted',
       heldUntil: nowMs + Math.max(holdMs, retryWindowMs),
-      task: isKept ? task : digestTask(task),
+      task: staysAsItIs ? task : digestTask(task),
     };
   }
 
@@ -238,11 +252,9 @@ export class Needs {
     if (task?.options.kind !== 'workflow') return null;
 
     const parent = this.#findNeededParent(task);
+    const mayStillRun = slot?.isDeleted !== true && !isComplete(task);
     const isNeeded =
-      (slot?.isDeleted !== true && !isComplete(task)) ||
-      state.graph.targets.has(id) ||
-      this.#isNeededByOwner(task) ||
-      parent !== null;
+      mayStillRun || state.graph.targets.has(id) || this.#isNeededByOwner(task) || parent !== null;
     const rerunsSuccesses = (parent ?? workflowOf(task))?.rerunsSuccesses === true;
     return isNeeded ? { since: task.submitted.revision, rerunsSuccesses } : null;
   }
@@ -271,15 +283,14 @@ export function digestSpec(spec: FullSpec): FullSpec {
   });
 
   if (spec.run.type === 'workflow') return digest;
+  if (spec.run.type !== 'handler')
+    return { ...digest, run: { type: 'exec', argv: [hash], env: {}, cwd: null }, input: NO_INPUT };
+
   // A payload's data will be gone when the submit is repeated, so only the type and the SHA-256
   // that its sender declared can be compared.
   const { input } = spec;
-  return spec.run.type === 'handler'
-    ? {
-        ...digest,
-        input: typeof input === 'string' ? hash : `"${hash} ${input.type} ${input.sha256}"`,
-      }
-    : { ...digest, run: { type: 'exec', argv: [hash], env: {}, cwd: null }, input: NO_INPUT };
+  const inputHash = typeof input === 'string' ? hash : `"${hash} ${input.type} ${input.sha256}"`;
+  return { ...digest, input: inputHash };
 }
 
 const digestTask = (task: FullTask): FullTask =>

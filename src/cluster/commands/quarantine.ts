@@ -15,7 +15,9 @@ import { isJob } from '../../model/kind.js';
 import type { ClusterTime } from '../../model/time.js';
 import { changeTask } from '../state/change-task.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
-import { abandonAttempt, lastAttempt, wasLostBefore } from './tasks.js';
+import { lastAttempt } from './attempts.js';
+import { wasLostBefore } from './next-attempt.js';
+import { abandonAttempt } from './tasks.js';
 
 /** A quarantine lasts this long plus twice the tasks' run time, so a crash has time to recur. */
 const MIN_QUARANTINE_MS = 60_000;
@@ -75,6 +77,9 @@ export function loseTasks(
     const delayMs = cause === 'restarted' && suspects.has(task) && !wasQuarantined ? 0 : null;
 
     if (suspects.has(task)) changeTask(context, task, { quarantinedUntil });
-    abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison, delayMs);
+    abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, {
+      nonRetryable: isPoison,
+      delayMs,
+    });
   }
 }

@@ -1,3 +1,11 @@
+/*
+ * A task inherits the defaults of its queue for the options that its caller has left out. Two bit
+ * masks, with one bit for each of DEFAULTABLE_OPTIONS, record what the values alone cannot show:
+ *
+ * - `explicitMask`: the caller has set the option to its built-in default, such as `priority: 0`.
+ * - `inheritedMask`: the value has come from the queue.
+ */
+
 import { type FullSpec, type Json, TASK_OPTIONS } from '../../model/model.js';
 import {
   DEFAULTABLE_OPTIONS,
@@ -10,6 +18,8 @@ import { type OptionChanges, withOptions } from '../../model/spec.js';
 import { sameJson } from '../codec/json.js';
 import type { Queues } from '../state/entries.js';
 import { getQueueSettings } from '../state/queues/queue-table.js';
+
+const ALL_OPTIONS_MASK = ~0;
 
 const isBuiltIn = (options: OptionChanges, name: DefaultableOption): boolean =>
   sameJson(options[name] as Json, TASK_OPTIONS[name] as Json);
@@ -42,7 +52,7 @@ function inherit(spec: FullSpec, defaults: QueueDefaults, mask: number): FullSpe
 /** The submitted spec with the current defaults of its queue. */
 export function withQueueDefaults(queues: Queues, spec: FullSpec): FullSpec {
   const { defaults } = getQueueSettings(queues, schedulingQueueOf(spec));
-  return defaults === QUEUE_SETTINGS.defaults ? spec : inherit(spec, defaults, ~0);
+  return defaults === QUEUE_SETTINGS.defaults ? spec : inherit(spec, defaults, ALL_OPTIONS_MASK);
 }
 
 /**

@@ -1,3 +1,5 @@
+/* The commands that change the settings of a queue, which also apply to the tasks already in it. */
+
 import type { Command, Outcome } from '../../model/command.js';
 import { groupSeqOf, type Task } from '../../model/model.js';
 import { MAX_GROUP_LIMITS } from '../../model/options/queue.js';
@@ -12,7 +14,7 @@ import { convertBucket, isQuota } from '../../model/rate.js';
 import { fromTemplate } from '../../model/workflow.js';
 import { sameFields } from '../codec/fields.js';
 import type { QueueEntry } from '../state/entries.js';
-import { isHeld } from '../state/graph.js';
+import { isHeld } from '../state/graph-node.js';
 import { dequeue, enqueue } from '../state/queue.js';
 import { joinGroup, leaveGroup, setGroupBucket, touchGroup } from '../state/queues/groups.js';
 import { removeHalt } from '../state/queues/halts.js';
@@ -41,7 +43,8 @@ export function checkQueueSettings(context: CheckContext, command: Upsert): Outc
   const { state, planned = { bytes: 0, queues: 0 } } = context;
   const { queues } = state;
   const { name } = command;
-  const [current, next] = [getQueueSettings(queues, name), resolveSettings(state, command)];
+  const current = getQueueSettings(queues, name);
+  const next = resolveSettings(state, command);
   if (Object.keys(next.groupLimits).length > MAX_GROUP_LIMITS)
     return { code: 'tooManyGroupLimits', queue: name };
   if (next.haltOnFailure && !next.ordered) return { code: 'haltNeedsOrder', queue: name };
@@ -84,12 +87,14 @@ export function storeQueue(state: ClusterState, command: Upsert): void {
 function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): number {
   let count = 0;
   for (const node of graph.nodes.values()) {
+    // The owner of a workflow is a task that waits for its children.
     const ownerId = node.workflow && tasks.get(node.id)?.own.links?.owner;
     const owner = ownerId && tasks.get(ownerId);
     if (owner && schedulingQueueOf(owner) === queue) count++;
 
     const unexpanded = node.workflow?.record.unexpanded ?? 0;
-    if (node.workflow === null ? !isHeld(node) : unexpanded === 0) continue;
+    const isWaiting = node.workflow === null ? isHeld(node) : unexpanded > 0;
+    if (!isWaiting) continue;
     const template = node.workflow?.spec?.template;
     const task = template === undefined ? (tasks.get(node.id) as Task) : fromTemplate(template);
     if (schedulingQueueOf(task) === queue) count += unexpanded || 1;
@@ -104,14 +109,18 @@ export function resetQueue({ state, index }: ApplyContext, name: string): Outcom
   return { code: 'ok', revision: index };
 }
 
-/** A field whose default is an object is a section, which is patched in turn. */
+/**
+ * Applies `changes` to `current`. Null resets a field to its default, or deletes a field that has
+ * no default. A field whose default is an object is a section, which is patched in turn.
+ */
 function patch<Table extends object>(defaults: Table, current: Table, changes: object): Table {
   // Use a Map, because a group may be named like an inherited property, such as `constructor`.
   const result = new Map(Object.entries(current));
   for (const [name, value] of Object.entries(changes)) {
     const fallback = Object.hasOwn(defaults, name) ? defaults[name as keyof Table] : undefined;
+    const isSection = typeof fallback === 'object' && fallback !== null;
     if (value === null && fallback === undefined) result.delete(name);
-    else if (value !== null && typeof fallback === 'object' && fallback !== null)
+    else if (value !== null && isSection)
       result.set(name, patch(fallback, result.get(name), value));
     else result.set(name, value ?? fallback);
   }
@@ -144,9 +153,11 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
   queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs, countedSince);
   markQueue(queues, queue);
 
-  if (!next.ordered)
-    for (const heap of queue.halts.values())
+  if (!next.ordered) {
+    for (const heap of queue.halts.values()) {
       while (heap.first !== undefined) removeHalt(queues, heap.first.halt.taskId);
+    }
+  }
 
   if (ordered !== next.ordered) regroup(state, queue);
   const affectsAll = ordered !== next.ordered || !sameFields(NO_LIMITS, perGroup, next.perGroup);

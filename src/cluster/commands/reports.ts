@@ -1,3 +1,13 @@
+/*
+ * The command `report`, with which a worker says that attempts have started, made progress or
+ * ended. An item counts only if it has the epoch of its task's current attempt. The worker gets
+ * back:
+ *
+ * - a *verdict* for each item, such as `accepted` or `superseded`;
+ * - a *decision* for each attempt that has ended without success: whether its task runs again;
+ * - a *receipt* for each write to a history.
+ */
+
 import {
   getOpenPreemption,
   getStopCause,
@@ -29,21 +39,15 @@ import { hasUntriedNode, variantOf } from '../queries/avoid.js';
 import { changeTask } from '../state/change-task.js';
 import { findFinished } from '../state/finished.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
+import { endPrefetch, lastAttempt, markStuck, withLastAttempt } from './attempts.js';
 import { applyGenerations } from './declared-volumes.js';
 import { recordFailure, recordSuccess } from './health.js';
 import { resume, suspend, writeHistory } from './history/write.js';
 import { onInstanceReleased, reportInstance } from './instances.js';
+import { applyDelay } from './next-attempt.js';
 import { PREEMPTED } from './preemption.js';
 import { retryChildren } from './retry.js';
-import {
-  abandonAttempt,
-  applyDelay,
-  endAttempt,
-  endPrefetch,
-  lastAttempt,
-  markStuck,
-  withLastAttempt,
-} from './tasks.js';
+import { abandonAttempt, endAttempt } from './tasks.js';
 
 type FinalItem = Exclude<ReportItem, { state: 'running' }>;
 
@@ -120,7 +124,8 @@ function reportItem(
 function addDecision(decisions: ReportDecision[], task: Task, item: ReportItem): void {
   // The report may be a repeat: then a later attempt or a cancel may have finished the task.
   const end = task.status.closing ?? task.status;
-  const state = task.status.epoch === item.epoch && end.nodeId !== null ? end.state : 'pending';
+  const isLastAttempt = task.status.epoch === item.epoch && end.nodeId !== null;
+  const state = isLastAttempt ? end.state : 'pending';
   if (state === 'pending' || state === 'failed' || state === 'cancelled')
     decisions.push({ epoch: item.epoch, state });
 }
@@ -132,12 +137,7 @@ function applyToCurrent(
   item: ReportItem,
 ): void {
   if (item.state !== 'running' && item.state !== 'succeeded' && item.lease !== undefined) {
-    const reason = formatReason(item.result);
-    if (item.lease === 'expired') endAttempt(context, task, 'lost', reason, item.result);
-    else {
-      const outcome = item.state === 'released' ? getReleaseOutcome(task, item) : item.state;
-      abandonAttempt(context, task, outcome, reason?.slice(0, MAX_REVOCATION_CHARS) ?? null);
-    }
+    applyLeaseReport(context, task, item);
     return;
   }
 
@@ -156,18 +156,26 @@ function applyToCurrent(
     case 'cancelled':
       applyFailure(context, node, task, item);
       break;
-    case 'released':
-      if (
-        item.suspend === undefined ||
-        getStopCause(task) === 'cancelled' ||
-        task.status.deadlineMissed
-      )
-        applyRelease(context, task, item);
+    case 'released': {
+      const mustEnd = getStopCause(task) === 'cancelled' || task.status.deadlineMissed;
+      if (item.suspend === undefined || mustEnd) applyRelease(context, task, item);
       else suspend(context, task, item.suspend, item.result, item.place);
       break;
+    }
     default:
       unreachable(item);
   }
+}
+
+/** Ends an exclusive attempt whose lease has expired, or else waits for that lease to expire. */
+function applyLeaseReport(context: ApplyContext, task: TaskEntry, item: FinalItem): void {
+  const reason = formatReason(item.result);
+  if (item.lease === 'expired') {
+    endAttempt(context, task, 'lost', reason, item.result);
+    return;
+  }
+  const outcome = item.state === 'released' ? getReleaseOutcome(task, item) : item.state;
+  abandonAttempt(context, task, outcome, reason?.slice(0, MAX_REVOCATION_CHARS) ?? null);
 }
 
 function applyFailure(
@@ -176,25 +184,32 @@ function applyFailure(
   task: TaskEntry,
   { state, result, rejected, postpone }: FinalItem,
 ): void {
-  const wasStopped = state === 'cancelled' || (getStopCause(task) ?? 'timeout') !== 'timeout';
+  const stopCause = getStopCause(task);
+  const wasStopped = state === 'cancelled' || (stopCause !== null && stopCause !== 'timeout');
   const skip = state === 'failed' && !wasStopped ? toSkip(task, result) : null;
   if (skip !== null) {
     endAttempt(context, task, 'skipped', skip.error, skip);
     return;
   }
 
-  const isFinal =
+  const nonRetryable =
     result.nonRetryable ||
     (state === 'failed' && task.options.nonRetryableExitCodes.includes(result.exitCode ?? 0));
-  const blamesNode = !wasStopped && !isFinal && recordFailure(context, task, node);
-  const moves =
-    !wasStopped &&
-    (rejected === true || (blamesNode && task.options.maxAttempts > 1)) &&
-    addRejection(context, task, { nodeId: node.id, variant: rejected ? variantOf(node) : null });
+
+  // If the node is at fault, the task moves to another node without using up an attempt.
+  let moves = false;
+  if (!wasStopped) {
+    const blamesNode = nonRetryable ? false : recordFailure(context, task, node);
+    const shouldMove = rejected === true || (blamesNode && task.options.maxAttempts > 1);
+    if (shouldMove) {
+      const variant = rejected ? variantOf(node) : null;
+      moves = addRejection(context, task, { nodeId: node.id, variant });
+    }
+  }
 
   const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
   const outcome = moves ? 'rejected' : state;
-  endAttempt(context, task, outcome, formatReason(result), result, isFinal, delayMs);
+  endAttempt(context, task, outcome, formatReason(result), result, { nonRetryable, delayMs });
 }
 
 /** The result with the code `skipped`, if its error or exit code asks for a skip; else null. */
@@ -246,7 +261,7 @@ function applyRelease(context: ApplyContext, task: TaskEntry, item: FinalItem): 
     // keeps its place only if a hold makes the other tasks wait too.
     if (delayMs === postpone.delay)
       changeTask(context, task, { postponedSeq: ++context.state.queuedSeq, begunPlace: 0 });
-    endAttempt(context, task, 'postponed', formatReason(result), result, false, delayMs);
+    endAttempt(context, task, 'postponed', formatReason(result), result, { delayMs });
   } else if (task.status.evicted) {
     const reason = getOpenPreemption(task)
       ? PREEMPTED
@@ -300,9 +315,9 @@ function checkLateReport(task: Task, nodeId: NodeId, item: ReportItem): ReportVe
   }
 
   const oldest = task.status.attempts[0];
-  return oldest !== undefined &&
+  const wasDropped =
+    oldest !== undefined &&
     task.status.attempts.length === MAX_RETAINED_ATTEMPTS &&
-    item.epoch < oldest.epoch
-    ? 'superseded'
-    : 'unknown';
+    item.epoch < oldest.epoch;
+  return wasDropped ? 'superseded' : 'unknown';
 }

@@ -58,15 +58,22 @@ import {
   runsTheSame,
 } from '../queries/services.js';
 import { updateKeptRoom } from '../state/kept-room.js';
-import type { ApplyContext } from '../state/state.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
 
-/** Stores a change of a service, with an event if its rollout has changed or a user asked. */
-export function putService(context: ApplyContext, service: Service, isEvent = true): void {
+/**
+ * Stores a change of a service, and records an event. With `isQuiet`, there is an event only if the
+ * state of the rollout has changed.
+ */
+export function putService(
+  context: ApplyContext,
+  service: Service,
+  { isQuiet = false } = {},
+): void {
   const { state, index } = context;
   const before = state.services.byId.get(service.id)?.rollout.state ?? null;
   const claimed = hasRule(state, 'routeClaims') ? withRouteClaims(state, service) : service;
   putWithPlaces(context, { ...followReferences(state, claimed, state.nowMs), revision: index });
-  if (isEvent || before !== service.rollout.state)
+  if (!isQuiet || before !== service.rollout.state)
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
 }
 
@@ -83,36 +90,40 @@ export function putWithPlaces(
   const places = findPlaces(state, { ...service, places: before }, added);
 
   const changed = new Set(before.map(({ nodeId }) => nodeId));
-  for (const each of places)
-    if (isSame(each, state.services.placesOn(each.nodeId).get(service.id)))
-      changed.delete(each.nodeId);
-    else changed.add(each.nodeId);
+  for (const onNode of places) {
+    if (isSame(onNode, state.services.placesOn(onNode.nodeId).get(service.id)))
+      changed.delete(onNode.nodeId);
+    else changed.add(onNode.nodeId);
+  }
 
   state.services.put({ ...service, places });
   for (const nodeId of changed) updateKeptRoom(state, nodeId);
   if (changed.size > 0) context.placeable = true;
 }
 
-export function beginRollout({ state }: ApplyContext, id: string): Rollout {
-  const { nowMs, services } = state;
-  const before = services.byId.get(id);
-  const all = before?.replicas === null ? observeAll(state, id) : [];
+export const beginRollout = ({ state }: ApplyContext, id: string): Rollout => ({
+  state: 'progressing',
+  startedAt: state.nowMs,
+  failures: 0,
+  failure: null,
+  progressAt: state.nowMs,
+  brokenNodeIds: listBrokenNodes(state, id),
+});
+
+/** The nodes on which a global service does not work now. They cannot fail its next rollout. */
+function listBrokenNodes(state: ClusterState, id: string): NodeId[] {
+  const service = state.services.byId.get(id);
+  if (service === undefined || service.replicas !== null) return [];
+
+  const all = observeAll(state, id);
   const broken = new Set(all.map(({ nodeId }) => nodeId as NodeId));
-  for (const each of all)
-    if (hasWorked(before as Service, each, nowMs)) broken.delete(each.nodeId as NodeId);
+  for (const observed of all) {
+    if (hasWorked(service, observed, state.nowMs)) broken.delete(observed.nodeId as NodeId);
+  }
 
   // If an unfinished update has broken the service on a node, the node does not count as broken.
-  const isUpdating = before?.stableVersion != null && before.stableVersion !== before.version;
-  return {
-    state: 'progressing',
-    startedAt: nowMs,
-    failures: 0,
-    failure: null,
-    progressAt: nowMs,
-    brokenNodeIds: [...broken]
-      .filter((each) => !isUpdating || isExempt(state, before, each))
-      .sort(),
-  };
+  const isUpdating = service.stableVersion !== null && service.stableVersion !== service.version;
+  return [...broken].filter((nodeId) => !isUpdating || isExempt(state, service, nodeId)).sort();
 }
 
 /**
@@ -126,7 +137,7 @@ function findDataNodes(service: Service, target: ServiceVersion, all: ObservedIn
   const users = all.filter(({ instance, state, nodeId }) => {
     const version = getVersion(service, instance.version);
     if (state === 'pending' || nodeId === null || isBoundToData(version)) return false;
-    return getWrittenSources(version).some((each) => getWrittenSources(target).includes(each));
+    return getWrittenSources(version).some((source) => getWrittenSources(target).includes(source));
   });
 
   const stable = users.filter(({ instance }) => instance.version === service.stableVersion);
@@ -151,15 +162,16 @@ export function switchVersion(
   context: ApplyContext,
   service: Service,
   target: ServiceVersion,
-  twin: ServiceVersion | undefined,
+  twin?: ServiceVersion,
 ): Service {
   const { state } = context;
   const version = target.number;
   const all = observeAll(state, service.id).sort((a, b) =>
     a.instance.id < b.instance.id ? -1 : 1,
   );
-  for (const { instance } of all)
+  for (const { instance } of all) {
     if (instance.version === twin?.number) state.services.putInstance({ ...instance, version });
+  }
 
   const isProven = twin?.number === service.stableVersion;
   const isAtRest = isProven && twin.number === service.version;
@@ -199,12 +211,12 @@ export function restoreVersion(
     versions: withVersion(service, { ...target, settings: { ...settings, replicas } }),
     servedVersions: servedVersions.includes(number)
       ? servedVersions.slice(0, servedVersions.indexOf(number) + 1)
-      : servedVersions.filter((each) => each !== service.version),
+      : servedVersions.filter((served) => served !== service.version),
   };
 }
 
 export const withVersion = ({ versions }: Service, changed: ServiceVersion): ServiceVersion[] =>
-  versions.map((each) => (each.number === changed.number ? changed : each));
+  versions.map((version) => (version.number === changed.number ? changed : version));
 
 /** Records which `beforeRollout` task the desired version, which must be held, waits for. */
 export function withAwaitedTask(service: Service, taskId: TaskId | null): Service {
@@ -222,33 +234,47 @@ export function linkVersions(context: ApplyContext, ids: readonly string[]): voi
     const gate = service && getVersion(service).hold;
     if (service === undefined || gate?.taskId !== null) continue;
 
-    const appliedWith = [];
-    const reached = new Set(service.dependsOn);
-    for (const name of reached) {
-      const other = byId.get(name);
-      if (other === undefined || other === service) continue;
-      if (inFile.has(name) && ['progressing', 'failed'].includes(other.rollout.state)) {
-        appliedWith.push({ id: name, version: other.version });
-        // That version waits for its own dependencies, so there is no need to follow them here.
-        if (getVersion(other).hold?.taskId === null) continue;
-      }
-      for (const next of other.dependsOn ?? []) reached.add(next);
-    }
-
+    const appliedWith = listAwaitedRollouts(context.state, service, inFile);
     if (isSame(appliedWith, gate.appliedWith ?? [])) continue;
     const versions = withVersion(service, {
       ...getVersion(service),
       hold: { ...gate, appliedWith },
     });
-    putService(context, { ...service, versions }, false);
+    putService(context, { ...service, versions }, { isQuiet: true });
   }
+}
+
+/** The unfinished rollouts in the file on which the service depends, directly or indirectly. */
+function listAwaitedRollouts(
+  { services }: ClusterState,
+  service: Service,
+  inFile: ReadonlySet<string>,
+) {
+  const awaited: { id: string; version: number }[] = [];
+  const reached = new Set(service.dependsOn);
+  for (const id of reached) {
+    const dependency = services.byId.get(id);
+    if (dependency === undefined || dependency === service) continue;
+
+    if (inFile.has(id) && ['progressing', 'failed'].includes(dependency.rollout.state)) {
+      awaited.push({ id, version: dependency.version });
+      const awaitsOwnDependencies = getVersion(dependency).hold?.taskId === null;
+      if (awaitsOwnDependencies) continue;
+    }
+    for (const next of dependency.dependsOn ?? []) reached.add(next);
+  }
+  return awaited;
 }
 
 /** Lets the instances of the desired version start. */
 export function releaseVersion(context: ApplyContext, service: Service): void {
   const { hold: _, ...version } = getVersion(service);
   const rollout = { ...service.rollout, progressAt: context.state.nowMs };
-  putService(context, { ...service, rollout, versions: withVersion(service, version) }, false);
+  putService(
+    context,
+    { ...service, rollout, versions: withVersion(service, version) },
+    { isQuiet: true },
+  );
 }
 
 /** Ends the rollout, and begins its rollback if that is safe. */
@@ -265,13 +291,16 @@ export function failRollout(
   const target = findFallback(mayHaveRun ? { ...service, hasUnstableRun: true } : service);
 
   const rollout = { ...service.rollout, failure, progressAt: context.state.nowMs };
+  if (target === null) {
+    putService(context, { ...service, rollout: { ...rollout, state: 'failed' } });
+    return;
+  }
+
   // The rollback also removes the replicas that the update has added, because the rollout may have
   // failed for lack of room for them.
-  const replicas = target?.settings.replicas || service.replicas;
-  putService(context, {
-    ...(target === null ? service : restoreVersion(context, { ...service, replicas }, target)),
-    rollout: { ...rollout, state: target === null ? 'failed' : 'rollingBack' },
-  });
+  const replicas = target.settings.replicas || service.replicas;
+  const restored = restoreVersion(context, { ...service, replicas }, target);
+  putService(context, { ...restored, rollout: { ...rollout, state: 'rollingBack' } });
 }
 
 export function completeRollout(service: Service): Service {

@@ -1,3 +1,10 @@
+/*
+ * The secrets of applications, and their logins for registries. Each value of a secret has a
+ * version number. A version of a service *pins* the numbers that were current when it was created,
+ * so that a rollback can return to the old password. A secret therefore keeps its current value,
+ * its previous value, and the pinned values that may still be used.
+ */
+
 import type { CommandOf, Outcome, Rejection } from '../../model/command.js';
 import { findValue, type Secret, toSecretId, toSecretOwner } from '../../model/secret.js';
 import type { Service } from '../../model/service.js';
@@ -22,7 +29,7 @@ const conflict = (id: string, reason: string): Outcome => ({ code: 'secretConfli
 
 /** Returns null if all these secrets have a value. */
 export function checkSecrets({ secrets }: ClusterState, ids: readonly string[]): Rejection | null {
-  const id = ids.find((each) => !secrets.available.has(each));
+  const id = ids.find((secretId) => !secrets.available.has(secretId));
   return id === undefined ? null : { code: 'secretUnset', id };
 }
 
@@ -37,18 +44,25 @@ export function setSecrets(
   const given = values.map(([name, value]) =>
     withValue(state, toSecretId(application, name), value),
   );
-  const changed = given.filter((each) => each !== secrets.byId.get(each.id)).map(trim);
+  const changed = given.filter((secret) => secret !== secrets.byId.get(secret.id)).map(trim);
 
   const growthBytes = sumBytes(changed) - sumBytes(changed.map(({ id }) => secrets.byId.get(id)));
-  for (const [whose, usedBytes, maxMiB] of [
-    [`application ${application}`, sumBytes(secrets.listOf(application)), MAX_APPLICATION_MIB],
-    ['the cluster', secrets.bytes, MAX_CLUSTER_MIB],
-  ] as const)
+  const applicationBytes = sumBytes(secrets.listOf(application));
+  const limits = [
+    {
+      whose: `application ${application}`,
+      usedBytes: applicationBytes,
+      maxMiB: MAX_APPLICATION_MIB,
+    },
+    { whose: 'the cluster', usedBytes: secrets.bytes, maxMiB: MAX_CLUSTER_MIB },
+  ];
+  for (const { whose, usedBytes, maxMiB } of limits) {
     if (growthBytes > 0 && usedBytes + growthBytes > maxMiB * 2 ** 20)
       return conflict(
         (changed[0] as Secret).id,
         `the secrets of ${whose} would take over ${maxMiB} MiB: remove some`,
       );
+  }
 
   for (const service of listServicesOf(state, application))
     replaceLostPins(context, service, given);
@@ -65,7 +79,7 @@ const sumBytes = (secrets: readonly (Secret | undefined)[]): number =>
  */
 function withValue(state: ClusterState, id: string, value: string): Secret {
   const secret = state.secrets.byId.get(id) ?? { id, ...NEW_SECRET };
-  const known = secret.values.find((each) => each.value === value);
+  const known = secret.values.find((stored) => stored.value === value);
   if (known !== undefined) return withCurrent(state, secret, known.version);
 
   const version = secret.lastVersion + 1;
@@ -94,15 +108,20 @@ function withCurrent({ nowMs }: ClusterState, secret: Secret, version: number): 
  */
 function replaceLostPins(context: ApplyContext, service: Service, given: readonly Secret[]): void {
   const pinning = listPinningVersions(context.state, service);
-  const versions = service.versions.map((each) => {
-    const lost = pinning.includes(each) ? listLostPins(context.state, each) : [];
+  const versions = service.versions.map((serviceVersion) => {
+    const lost = pinning.includes(serviceVersion)
+      ? listLostPins(context.state, serviceVersion)
+      : [];
     const pins = given.flatMap(({ id, version }) => (lost.includes(id) ? [[id, version]] : []));
-    if (pins.length === 0) return each;
-    return { ...each, secrets: { ...each.secrets, ...Object.fromEntries(pins) } };
+    if (pins.length === 0) return serviceVersion;
+    return {
+      ...serviceVersion,
+      secrets: { ...serviceVersion.secrets, ...Object.fromEntries(pins) },
+    };
   });
 
-  if (versions.some((each, index) => each !== service.versions[index]))
-    putService(context, { ...service, versions }, false);
+  if (versions.some((version, index) => version !== service.versions[index]))
+    putService(context, { ...service, versions }, { isQuiet: true });
 }
 
 /** Returns a function that drops the values which are not current, previous or in use. */
@@ -127,12 +146,13 @@ function createTrimmer(state: ClusterState, application: string): (secret: Secre
  */
 export function dropUnusedValues(state: ClusterState, { application = '', versions }: Service) {
   if (versions.every(({ secrets }) => secrets === undefined)) return;
-  for (const secret of state.secrets.listOf(application).map(createTrimmer(state, application)))
-    if (
-      secret !== state.secrets.byId.get(secret.id) &&
-      versions.some(({ secrets }) => secrets?.[secret.id] !== undefined)
-    )
-      state.secrets.put(secret);
+
+  const trim = createTrimmer(state, application);
+  for (const trimmed of state.secrets.listOf(application).map(trim)) {
+    const hasChanged = trimmed !== state.secrets.byId.get(trimmed.id);
+    const isOfService = versions.some(({ secrets }) => secrets?.[trimmed.id] !== undefined);
+    if (hasChanged && isOfService) state.secrets.put(trimmed);
+  }
 }
 
 function putSecret(context: ApplyContext, secret: Secret, change: 'set' | 'reverted'): void {
@@ -142,6 +162,7 @@ function putSecret(context: ApplyContext, secret: Secret, change: 'set' | 'rever
   recordEvent(state, secret, change);
 
   if (wasAvailable) return;
+  // Tasks may have waited for this secret, so the scheduler must look at them again.
   state.queues.observer?.applicationMoved();
   context.placeable = true;
 }
@@ -202,7 +223,7 @@ export function storeLogins({ state }: ApplyContext, command: CommandOf<'applyMa
     if (before !== undefined)
       secrets.put({
         ...before,
-        logins: before.logins.filter((each) => each.registry !== registry),
+        logins: before.logins.filter((other) => other.registry !== registry),
       });
 
     const secret = login && secrets.byId.get(login.secret);

@@ -1,61 +1,39 @@
+/*
+ * Creates and updates services. This only stores what the user wants, as a numbered *version*. The
+ * leader's controller then replaces the instances (reconcile-service.ts). rollouts.ts explains
+ * rollouts, and the *gate* at which a new version may have to wait.
+ *
+ * An update does not always replace instances. The desired or the stable version is the update's
+ * *twin* if it has the same template and the same values of secrets.
+ *
+ * - Without a twin, a new version is rolled out.
+ * - If the twin has another route, a new version takes over the twin's instances.
+ * - Otherwise the twin becomes or stays the desired version, and gets the new settings.
+ */
+
 import type { CommandOf, Outcome } from '../../model/command.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
-import { listSecretIds } from '../../model/secret.js';
 import {
-  asRunning,
-  getDataNodeIds,
-  getMaxReplicas,
   getVersion,
-  type InstancePlacement,
   MAX_SERVICES,
   type Service,
-  type ServiceChange,
   type ServiceSettings,
   type ServiceVersion,
   stopsFirst,
-  toBeforeRolloutSpec,
   toInstanceSpec,
 } from '../../model/service.js';
 import { getStateLimit } from '../../model/settings.js';
-import { volumesOf } from '../../model/volume.js';
 import { findUnresolved } from '../queries/addresses.js';
-import { findApplicationMove } from '../queries/application-node.js';
-import { findBeforeRollout, findGateAction, hasFailedAtGate } from '../queries/rollout-gates.js';
-import { getServingPins, isUpToDate, pinSecrets } from '../queries/secrets.js';
-import {
-  findRollbackTarget,
-  hasWorked,
-  isSame,
-  observe,
-  observeAll,
-  runsTheSame,
-} from '../queries/services.js';
-import { findAwaitedMember } from '../queries/update-groups.js';
-import { findFinished, findSlot } from '../state/finished.js';
-import { canPlace } from '../state/fit.js';
+import { findBeforeRollout, hasFailedAtGate } from '../queries/rollout-gates.js';
+import { isUpToDate, pinSecrets } from '../queries/secrets.js';
+import { findRollbackTarget, isSame, observeAll } from '../queries/services.js';
 import { serviceBytes } from '../state/services.js';
 import { specBytes } from '../state/sizes.js';
-import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
-import { type CheckContext, checkSpace, hasRoomForInstance, mayOverdraw } from '../state/usage.js';
-import { setApplicationNode } from './application-node.js';
-import { MAX_FAILURES } from './instances.js';
-import { updatePreflights } from './preflights.js';
-import { deleteTask } from './purge.js';
-import {
-  beginRollout,
-  completeRollout,
-  failRollout,
-  putService,
-  putWithPlaces,
-  releaseVersion,
-  restoreVersion,
-  switchVersion,
-  withAwaitedTask,
-} from './rollouts.js';
-import { checkSecrets, dropUnusedValues } from './secrets.js';
-import { abandonAttempt, addTask, cancel } from './tasks.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
+import { type CheckContext, checkSpace, mayOverdraw } from '../state/usage.js';
+import { beginRollout, putService, switchVersion, withAwaitedTask } from './rollouts.js';
 
 type Upsert = CommandOf<'upsertService'>;
+type VersionContents = Omit<ServiceVersion, 'number' | 'createdAt'>;
 
 /**
  * How many versions a service keeps. Older ones stay if they are in use or a rollback needs them.
@@ -66,7 +44,6 @@ const MAX_VERSIONS = 10;
  * record, which holds all versions.
  */
 const MAX_VERSIONS_IN_USE = 64;
-const MAX_REQUEST_IDS = 8;
 /**
  * Updates of services may exceed the state's size limit by this share. The state may exceed its
  * limit by a tenth in all, and the remainder of that tenth is left for instances.
@@ -74,17 +51,11 @@ const MAX_REQUEST_IDS = 8;
 const RESERVED_SHARE = 0.05;
 const MIN_RESERVED_BYTES = 32 << 10;
 
-const conflict = (id: string, reason: string): Outcome => ({ code: 'serviceConflict', id, reason });
-
-/**
- * Refuses a restart of, or a rollback to, a version that is still held at its rollout gate. Either
- * command would bypass the version's `dependsOn` and `beforeRollout`.
- */
-const neverStarted = (id: string, { number }: ServiceVersion): Outcome =>
-  conflict(
-    id,
-    `version ${number} has not passed its dependsOn and beforeRollout: apply it instead`,
-  );
+export const conflict = (id: string, reason: string): Outcome => ({
+  code: 'serviceConflict',
+  id,
+  reason,
+});
 
 /**
  * Returns the settings as a service's record stores them. If a field is added to `ServiceSettings`,
@@ -109,13 +80,17 @@ export function pickSettings(service: ServiceSettings): ServiceSettings {
 }
 
 /** Returns the image digest to reuse when a version restarts, or null to resolve the tag again. */
-const getKeptDigest = ({ template: { task }, imageDigest }: ServiceVersion): string | null =>
+export const getKeptDigest = ({
+  template: { task },
+  imageDigest,
+}: ServiceVersion): string | null =>
   task.run.type === 'container' && task.run.pull === 'always' ? null : imageDigest;
 
 /** Returns a conflict if too many versions are in use to add another, and otherwise null. */
-function checkVersionCount({ state }: CheckContext, id: string): Outcome | null {
+export function checkVersionCount({ state }: CheckContext, id: string): Outcome | null {
   const instances = state.services.instancesOf(id).values();
-  return new Set(Array.from(instances, ({ version }) => version)).size < MAX_VERSIONS_IN_USE
+  const inUse = new Set(Array.from(instances, ({ version }) => version));
+  return inUse.size < MAX_VERSIONS_IN_USE
     ? null
     : conflict(
         id,
@@ -139,23 +114,29 @@ export function checkService(context: CheckContext, command: Upsert): Outcome | 
   const tooMany = isChanged ? checkVersionCount(context, id) : null;
   if (tooMany !== null) return tooMany;
 
-  const added = (replicas ?? 1) - (existing === undefined ? 0 : (existing.replicas ?? 1));
-  const instanceBytes = added * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
+  // A global service has no number of replicas, and counts as one instance.
+  const replicasBefore = existing === undefined ? 0 : (existing.replicas ?? 1);
+  const addedReplicas = Math.max(0, (replicas ?? 1) - replicasBefore);
+  const instanceBytes =
+    addedReplicas * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
   const recordBytes = getRecordGrowth(existing, command);
 
-  // Users must be able to update a service even if a backlog of tasks has filled the state, so some
-  // space is reserved for services.
-  const reserveBytes = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * getStateLimit(state.settings));
-  const isReserved =
-    existing !== undefined &&
-    (state.services.bytes + planned.bytes + recordBytes <= reserveBytes ||
-      mayOverdraw(state, planned.bytes + recordBytes, RESERVED_SHARE));
-  const bytes = Math.max(0, instanceBytes) + (isReserved ? 0 : recordBytes);
+  const usesReserve = existing !== undefined && fitsReserve(state, planned.bytes + recordBytes);
+  const bytes = instanceBytes + (usesReserve ? 0 : recordBytes);
   const error = checkSpace(state, bytes, planned.bytes);
 
   if (existing === undefined) planned.services++;
-  planned.bytes += Math.max(0, instanceBytes) + recordBytes;
+  planned.bytes += instanceBytes + recordBytes;
   return error;
+}
+
+/**
+ * Users must be able to update a service even if a backlog of tasks has filled the state, so some
+ * space is reserved for the records of services.
+ */
+function fitsReserve(state: ClusterState, bytes: number): boolean {
+  const reserveBytes = Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * getStateLimit(state.settings));
+  return state.services.bytes + bytes <= reserveBytes || mayOverdraw(state, bytes, RESERVED_SHARE);
 }
 
 /** An upper bound on the bytes that a new version adds to the record of a service. */
@@ -198,55 +179,93 @@ export function upsertService(context: ApplyContext, command: Upsert): Outcome {
  */
 export function storeService(context: ApplyContext, command: Upsert): Outcome {
   const { state, index } = context;
-  const { template, tokenId, origin } = command;
+  const { template } = command;
   const settings = pickSettings(command.settings);
-  const { id } = settings;
-  const existing = state.services.byId.get(id);
-
+  const existing = state.services.byId.get(settings.id);
   const isCurrent = existing !== undefined && isUpToDate(state, getVersion(existing), template);
-  // The user now asks for the version that the rollback restored, so the rollout counts as
-  // complete.
-  const acceptsRollback = isCurrent && existing.rollout.state === 'rolledBack';
-  const isRetry = isCurrent && existing.rollout.state === 'failed';
 
-  let service: Service = {
-    ...(existing ?? createService(context, settings)),
-    ...(acceptsRollback && { rollout: { ...beginRollout(context, id), state: 'complete' } }),
-    ...(isRetry && { rollout: beginRollout(context, id) }),
+  let service = withOrigin(existing ?? createService(context, settings), command);
+  if (isCurrent) service = reapplyVersion(context, service);
+  else if (service.isRemoving) {
     // A service that is recreated during its removal must not return to its old versions or nodes.
-    ...(existing?.isRemoving && !isCurrent && NO_HISTORY),
-    ...(origin && template.task.volumes && !settings.application && { origin }),
-    isRemoving: false,
-  };
-  if (isCurrent && getVersion(existing).hold && (isRetry || existing.isRemoving))
-    service = retryGate(context, service);
+    service = { ...service, ...NO_HISTORY, isRemoving: false };
+  }
 
-  // If the current or the stable version already has this template, its instances keep running.
-  const alike = [service.version, service.stableVersion]
-    .flatMap((number) => service.versions.find((each) => each.number === number) ?? [])
-    .filter((each) => isSame(each.template, template));
-  const twin = alike.find((each) => isUpToDate(state, each, template));
-  if (twin === undefined || !isSame(twin.settings.route, settings.route)) {
-    // If only the values of secrets have changed, the new version keeps the same image.
-    const source = twin ?? alike[0];
-    const imageDigest = twin?.imageDigest ?? (source ? getKeptDigest(source) : null);
-    const gate = twin ? twin.hold : createGate(context, command, existing);
-    const contents = {
-      template,
-      settings,
-      imageDigest,
-      tokenId,
-      ...(gate && { hold: gate }),
-      ...pinSecrets(state, template),
-      ...(source?.localImages && { localImages: source.localImages }),
-      ...(twin?.references && { references: twin.references }),
-    };
+  const alike = listVersionsWithTemplate(service, command);
+  const twin = alike.find((version) => isUpToDate(state, version, template));
+  const needsVersion = twin === undefined || !isSame(twin.settings.route, settings.route);
+  if (needsVersion) {
+    const contents = createContents(context, command, {
+      existing,
+      twin,
+      imageSource: twin ?? alike[0],
+    });
     service = addVersion(context, service, contents, twin);
-  } else if (!isCurrent) service = switchVersion(context, service, twin, undefined);
+  } else if (!isCurrent) service = switchVersion(context, service, twin);
 
   const isScale = isCurrent && settings.replicas !== existing.replicas;
-  putService(context, withSettings(context, withManagersUse(service, command), settings, isScale));
+  service = withManagersUse(service, command);
+  putService(context, withSettings(context, service, settings, { isScale }));
   return { code: 'ok', revision: index };
+}
+
+/**
+ * A service with volumes and without an application remembers which file has applied it, so that
+ * another file cannot replace the service by accident (manifest.ts).
+ */
+function withOrigin(service: Service, { origin, template, settings }: Upsert): Service {
+  const needsOrigin = template.task.volumes && !settings.application;
+  return origin && needsOrigin ? { ...service, origin } : service;
+}
+
+/**
+ * The user has applied the desired version again. That ends a removal, retries a failed rollout,
+ * and accepts the result of a rollback.
+ */
+function reapplyVersion(context: ApplyContext, before: Service): Service {
+  const hasFailed = before.rollout.state === 'failed';
+  let { rollout } = before;
+  if (hasFailed) rollout = beginRollout(context, before.id);
+  else if (rollout.state === 'rolledBack')
+    rollout = { ...beginRollout(context, before.id), state: 'complete' };
+
+  const service = { ...before, rollout, isRemoving: false };
+  const wasStoppedAtGate = getVersion(before).hold && (hasFailed || before.isRemoving);
+  return wasStoppedAtGate ? retryGate(context, service) : service;
+}
+
+/** The desired version and then the stable version, as far as they have the command's template. */
+const listVersionsWithTemplate = (service: Service, { template }: Upsert): ServiceVersion[] =>
+  [service.version, service.stableVersion]
+    .flatMap((number) => service.versions.find((version) => version.number === number) ?? [])
+    .filter((version) => isSame(version.template, template));
+
+/** What a new version may inherit from. */
+interface Predecessors {
+  readonly existing: Service | undefined;
+  readonly twin: ServiceVersion | undefined;
+  /** A version with the same template. If only secrets have changed, its image is kept. */
+  readonly imageSource: ServiceVersion | undefined;
+}
+
+function createContents(
+  context: ApplyContext,
+  command: Upsert,
+  { existing, twin, imageSource }: Predecessors,
+): VersionContents {
+  const { template, tokenId } = command;
+  const keptDigest = imageSource ? getKeptDigest(imageSource) : null;
+  const gate = twin ? twin.hold : createGate(context, command, existing);
+  return {
+    template,
+    settings: pickSettings(command.settings),
+    imageDigest: twin?.imageDigest ?? keptDigest,
+    tokenId,
+    ...(gate && { hold: gate }),
+    ...pinSecrets(context.state, template),
+    ...(imageSource?.localImages && { localImages: imageSource.localImages }),
+    ...(twin?.references && { references: twin.references }),
+  };
 }
 
 /**
@@ -282,7 +301,10 @@ function createGate(
         stopsFirst({ settings, template }, getVersion(existing, instance.version)),
     );
 
-  if (!mustWait && !template.beforeRollout && !isMigrating && !needsPreflight) return undefined;
+  const needsGate = mustWait || template.beforeRollout || isMigrating || needsPreflight;
+  if (!needsGate) return undefined;
+
+  // `previous` is the version that keeps running while the new version waits.
   if (existing === undefined || existing.isRemoving) return { previous: null, taskId: null };
   const { hold: gate } = getVersion(existing);
   return { previous: gate ? gate.previous : existing.version, taskId: null };
@@ -302,36 +324,39 @@ function retryGate(context: ApplyContext, service: Service): Service {
  * Returns the service with new settings. With `isScale`, the new number of replicas is written to
  * all versions, so that a rollback does not undo the scaling.
  */
-function withSettings(
+export function withSettings(
   context: ApplyContext,
   service: Service,
   settings: ServiceSettings,
-  isScale: boolean,
+  { isScale }: { readonly isScale: boolean },
 ): Service {
   const { state } = context;
   const { id, replicas } = settings;
   const { rollout, dataNodeIds } = service;
-  const versions = service.versions.map((each) => {
-    if (each.number === service.version) return { ...each, settings };
-    const isScaled = isScale && replicas !== null && each.settings.replicas !== null;
-    return isScaled ? { ...each, settings: { ...each.settings, replicas } } : each;
+  const versions = service.versions.map((version) => {
+    if (version.number === service.version) return { ...version, settings };
+    const isScaled = isScale && replicas !== null && version.settings.replicas !== null;
+    return isScaled ? { ...version, settings: { ...version.settings, replicas } } : version;
   });
 
   // When a single-writer service is scaled down, it keeps the nodes whose instances are healthy.
   const isShrinking = (replicas ?? 0) < (service.replicas ?? 0);
-  const healthy = observeAll(state, id).filter((each) => isShrinking && each.state === 'healthy');
+  const healthy = observeAll(state, id).filter(
+    (observed) => isShrinking && observed.state === 'healthy',
+  );
   const serving = new Set(healthy.map(({ nodeId }) => nodeId));
+
+  // Scaling to zero clears a failed rollout, so that later instances get a new chance.
+  const clearsFailure = rollout.state === 'failed' && replicas === 0 && !hasFailedAtGate(service);
 
   return {
     ...service,
     ...settings,
     versions,
     dataNodeIds: dataNodeIds.toSorted((a, b) => Number(serving.has(b)) - Number(serving.has(a))),
-    // Scaling to zero clears a failed rollout, so that later instances get a new chance.
-    rollout:
-      rollout.state === 'failed' && replicas === 0 && !hasFailedAtGate(service)
-        ? beginRollout(context, id)
-        : { ...rollout, progressAt: Math.max(rollout.progressAt, state.nowMs) },
+    rollout: clearsFailure
+      ? beginRollout(context, id)
+      : { ...rollout, progressAt: Math.max(rollout.progressAt, state.nowMs) },
   };
 }
 
@@ -356,19 +381,20 @@ const createService = (context: ApplyContext, settings: ServiceSettings): Servic
   revision: context.index,
 });
 
-function addVersion(
+/** Adds a version, makes it the desired version, and drops old versions that nothing needs. */
+export function addVersion(
   context: ApplyContext,
   service: Service,
-  { rotationOf: _, ...contents }: Omit<ServiceVersion, 'number' | 'createdAt'>,
+  { rotationOf: _, ...contents }: VersionContents,
   twin?: ServiceVersion,
 ): Service {
   const { services, nowMs } = context.state;
   const number = (service.versions.at(-1)?.number ?? 0) + 1;
   const { stableVersion, servedVersions } = service;
 
-  const stable = stableVersion !== null && getVersion(service, stableVersion);
+  const stable = stableVersion === null ? null : getVersion(service, stableVersion);
   const isRotation =
-    stable &&
+    stable !== null &&
     !isSame(stable.secrets, contents.secrets) &&
     isSame(stable.template, contents.template);
   const added = {
@@ -383,301 +409,12 @@ function addVersion(
   if (service.version > 0) needed.add(findRollbackTarget(service)?.number);
   for (const { version } of services.instancesOf(service.id).values()) needed.add(version);
   for (const { version } of service.preflights ?? []) needed.add(version);
-  const isKept = (each: number): boolean => each > number - MAX_VERSIONS || needed.has(each);
+  const isKept = (candidate: number): boolean =>
+    candidate > number - MAX_VERSIONS || needed.has(candidate);
 
   return {
     ...switchVersion(context, service, added, twin),
-    versions: [...service.versions.filter((each) => isKept(each.number)), added],
+    versions: [...service.versions.filter((version) => isKept(version.number)), added],
     servedVersions: servedVersions.filter(isKept),
   };
-}
-
-/** Applies a user's command to scale, restart, roll back or remove an existing service. */
-export function changeService(
-  context: ApplyContext,
-  command: CommandOf<'scaleService' | 'restartService' | 'rollbackService' | 'removeService'>,
-): Outcome {
-  const { state, index } = context;
-  const { id } = command;
-  const ok: Outcome = { code: 'ok', revision: index };
-  const existing = state.services.byId.get(id);
-  if (existing === undefined) return { code: 'serviceNotFound', id };
-
-  if (command.type === 'removeService') {
-    if (!existing.isRemoving) putService(context, { ...existing, isRemoving: true });
-    return ok;
-  }
-
-  if (existing.isRemoving) return conflict(id, 'it is being removed: apply it again to keep it');
-  const current = getVersion(existing);
-  const { template, tokenId } = current;
-  if (command.type === 'scaleService') {
-    const { replicas } = command;
-    if (existing.replicas === null)
-      return conflict(id, 'it is global, with one instance on each matching node: add nodes');
-    if (replicas > 1 && template.task.exclusive === true)
-      return conflict(id, 'it is exclusive, and can have at most one replica');
-    if (replicas > getMaxReplicas(template))
-      return conflict(id, 'its volume has one writer, so it can have at most one replica');
-
-    if (existing.versions.every(({ settings }) => (settings.replicas ?? replicas) === replicas))
-      return { code: 'ok', revision: existing.revision };
-    const settings = { ...pickSettings(existing), replicas };
-    const error = checkService(context, { type: 'upsertService', settings, template, tokenId });
-    if (error === null) putService(context, withSettings(context, existing, settings, true));
-    return error ?? ok;
-  }
-
-  if (existing.requestIds.includes(command.requestId)) return ok;
-  const tooMany = checkVersionCount(context, id);
-  if (tooMany !== null) return tooMany;
-  const requestIds = [...existing.requestIds, command.requestId].slice(-MAX_REQUEST_IDS);
-  const service = { ...existing, requestIds };
-
-  if (command.type === 'restartService') {
-    if (current.hold) return neverStarted(id, current);
-    if (command.migrate && template.beforeRollout === undefined)
-      return conflict(id, 'it has no beforeRollout, so there is no migration to run');
-    const unset = checkSecrets(state, listSecretIds(template.task));
-    if (unset !== null) return unset;
-
-    const gate = command.migrate && { hold: { previous: current.number, taskId: null } };
-    const renewed = { imageDigest: getKeptDigest(current), ...pinSecrets(state, template) };
-    putService(context, addVersion(context, service, { ...current, ...renewed, ...gate }));
-    return ok;
-  }
-
-  const target = service.versions.find(({ number }) => number === command.version);
-  if (target === undefined)
-    return conflict(
-      id,
-      `it has no version ${command.version}: choose one of ${service.versions.map(({ number }) => number).join(', ')}`,
-    );
-  if (target.hold) return neverStarted(id, target);
-  if (target === current) return ok;
-
-  const deleted = volumesOf(target.template.task).find(
-    ({ name }) => !state.volumes.byName.has(name),
-  );
-  if (deleted !== undefined)
-    return conflict(
-      id,
-      `version ${target.number} uses volume ${deleted.name}, which does not exist: to start with an empty one, run quorate volumes create ${deleted.name} NODE`,
-    );
-  const unset = checkSecrets(state, listSecretIds(target.template.task));
-  if (unset !== null) return unset;
-
-  putService(context, rollBack(context, service, target));
-  return ok;
-}
-
-/**
- * Rolls a service back to `target`. The secrets that `target` used may have been revoked since. If
- * the service now runs with other values, it gets a copy of `target` that uses those values.
- */
-function rollBack(context: ApplyContext, service: Service, target: ServiceVersion): Service {
-  const pins = pinSecrets(context.state, target.template, getServingPins(service));
-  const restored = restoreVersion(context, service, target);
-  if (isSame(pins.secrets, target.secrets)) return restored;
-
-  const current = getVersion(service);
-  const isTwin = runsTheSame(current, target) && isSame(current.secrets, pins.secrets);
-  return addVersion(
-    context,
-    restored,
-    { ...getVersion(restored), ...pins },
-    isTwin ? current : undefined,
-  );
-}
-
-/**
- * Applies a change that the service controller has planned. If the service has changed since the
- * plan was made, the command is stale and does nothing.
- */
-export function reconcileService(
-  context: ApplyContext,
-  { id, revision, change }: CommandOf<'reconcileService'>,
-): Outcome {
-  const { state, index } = context;
-  const { services } = state;
-  if (services.byId.get(id)?.revision !== revision)
-    return { code: 'stale', reason: `service ${id} has changed` };
-  const assigned = change.stop.find(
-    (each) => each.isPending && (state.tasks.get(each.id)?.status.state ?? 'pending') !== 'pending',
-  );
-  if (assigned !== undefined)
-    return { code: 'stale', reason: `instance ${assigned.id} has been assigned` };
-
-  if (change.applicationNodeId !== undefined) {
-    const member = services.byId.get(id) as Service;
-    const nodeId = findApplicationMove(state, member, (each) => each === change.applicationNodeId);
-    if (nodeId !== null) setApplicationNode(context, member.application as string, nodeId);
-    return { code: 'ok', revision: index };
-  }
-
-  // A node on which the service was already broken cannot fail the rollout. If the old instance on
-  // such a node has recovered, failures on that node count again.
-  const before = services.byId.get(id) as Service;
-  const brokenNodeIds = new Set(before.rollout.brokenNodeIds);
-  for (const each of brokenNodeIds.size > 0 ? observeAll(state, id) : [])
-    if (each.instance.version !== before.version && hasWorked(before, each, state.nowMs))
-      brokenNodeIds.delete(each.nodeId as NodeId);
-
-  // The scheduler may just have assigned an instance to a node. Record that place before any
-  // instance is stopped, so that the place is not forgotten.
-  if (change.newPlaces || change.stop.length > 0) putWithPlaces(context, before, change.newPlaces);
-  stopInstances(context, id, change);
-  const service = services.byId.get(id) as Service;
-  for (const failed of change.forget) {
-    const instance = services.instances.get(failed);
-    if (instance !== undefined) services.removeInstance(instance);
-  }
-  for (const placement of change.start) startInstance(context, asRunning(service), placement);
-
-  for (const { instanceId } of service.failures.slice(0, -MAX_FAILURES)) {
-    const task = findFinished(state.finished, instanceId, context.lookup);
-    if (task?.options.serviceId === id) deleteTask(context, instanceId, 0);
-  }
-
-  const { version, servedVersions } = service;
-  const changed = {
-    ...service,
-    rollout: { ...service.rollout, brokenNodeIds: [...brokenNodeIds] },
-    failures: service.failures.slice(-MAX_FAILURES),
-    servedVersions: change.hasServed
-      ? [...servedVersions.filter((each) => each !== version), version]
-      : servedVersions,
-  };
-
-  if (change.failure !== null) {
-    const failure = { instanceId: null, version, nodeId: null, at: state.nowMs, output: '' };
-    failRollout(context, changed, { ...failure, reason: change.failure });
-  } else if (!change.isDone) putService(context, changed, false);
-  else if (!service.isRemoving) putService(context, completeRollout(changed));
-  else {
-    services.remove(id);
-    // When the last service of a single-node application is removed, the application is no longer
-    // tied to its node.
-    if (service.applicationNodeId !== undefined) state.queues.observer?.applicationMoved();
-    state.recorder.record('service', id, service.rollout.state, null, service.queue);
-  }
-  if (change.isDone && !service.isRemoving) dropUnusedValues(state, service);
-
-  if (change.hasHoldAction && services.byId.has(id)) {
-    takeGateAction(context, services.byId.get(id) as Service);
-    const createId = () => findFreeId(context, `${id}:preflight`);
-    updatePreflights(context, services.byId.get(id) as Service, createId);
-  }
-  return { code: 'ok', revision: index };
-}
-
-function takeGateAction(context: ApplyContext, service: Service): void {
-  const { state } = context;
-  const action = findGateAction(state, service);
-  if (action === 'release') releaseVersion(context, service);
-  else if (action === 'cancelTask')
-    cancel(context, service.beforeRolloutTaskId as TaskId, 'its service does not need it any more');
-  else if (action === 'submitTask') {
-    const id = findFreeId(context, `${service.id}:before-rollout`);
-    // The directory of a writable mount may exist only where a replica has run.
-    const dataNodeId = getDataNodeIds(service, getVersion(service)).find(
-      (each) => state.nodes.get(each)?.state === 'ready',
-    );
-    addTask(context, toBeforeRolloutSpec(service, id, dataNodeId), null);
-
-    const rollout = { ...service.rollout, progressAt: state.nowMs };
-    const changed = { ...withAwaitedTask(service, id), rollout, beforeRolloutTaskId: id };
-    putService(context, changed, false);
-  }
-}
-
-function stopInstances(
-  context: ApplyContext,
-  id: string,
-  { stop, minHealthy }: ServiceChange,
-): void {
-  if (stop.length === 0) return;
-
-  const { state } = context;
-  const awaitedMember = findAwaitedMember(state, id, state.nowMs);
-  const nextNodeIds: NodeId[] = [];
-  let healthy = observeAll(state, id).filter((each) => each.state === 'healthy').length;
-
-  for (const { id: instanceId, reason, isFailure, isHealthy, needsGroup, nextNodeId } of stop) {
-    const instance = state.services.instances.get(instanceId);
-    if (instance === undefined) continue;
-    const current = observe(state, instance).state;
-    // If the instance's node was lost after the plan was made, the instance may still be serving.
-    // Leave the decision to the next plan.
-    if (current === 'failed' || (current === 'unknown' && isHealthy)) continue;
-
-    if (current === 'healthy') {
-      // Keep the instance if others have failed since the plan was made, or if this instance has
-      // become healthy since then.
-      if (healthy <= minHealthy || !isHealthy) continue;
-      if (needsGroup && awaitedMember !== undefined) continue;
-      if (nextNodeId !== undefined) {
-        if (!hasRoomOn(state, id, nextNodeId)) continue;
-        nextNodeIds.push(nextNodeId);
-      }
-      healthy--;
-    }
-
-    if (isFailure) state.services.putInstance({ ...instance, failure: reason });
-    if (current === 'unknown')
-      abandonAttempt(context, state.tasks.get(instanceId) as TaskEntry, 'lost', reason);
-    else cancel(context, instanceId, reason);
-  }
-
-  if (nextNodeIds.length > 0)
-    putWithPlaces(context, state.services.byId.get(id) as Service, nextNodeIds);
-}
-
-function hasRoomOn({ services, nodes }: ClusterState, id: string, nodeId: NodeId): boolean {
-  const service = asRunning(services.byId.get(id) as Service);
-  const node = nodes.get(nodeId);
-  return node !== undefined && canPlace(node, toInstanceSpec(service, getVersion(service)));
-}
-
-export function findFreeId({ state, lookup }: ApplyContext, prefix: string): TaskId {
-  const isTaken = (id: TaskId): boolean =>
-    state.tasks.has(id) ||
-    state.services.instances.has(id) ||
-    state.graph.findReservation(id) !== null ||
-    findSlot(state.finished, id, lookup) !== null;
-
-  const name = `${prefix}:${state.queuedSeq + 1}`;
-  let id = name as TaskId;
-  for (let suffix = 2; isTaken(id); suffix++) id = `${name}-${suffix}` as TaskId;
-  return id;
-}
-
-function startInstance(
-  context: ApplyContext,
-  service: Service,
-  placement: InstancePlacement,
-): void {
-  const { state } = context;
-  const id = findFreeId(context, service.id);
-  const version = getVersion(service, placement.version);
-  const spec = toInstanceSpec(service, version, placement, id);
-
-  // If two services have planned to use the same port, the command that is first in the log wins.
-  if (placement.nodeId !== null && state.services.findPortHolder(placement.nodeId, spec)) return;
-  if (!hasRoomForInstance(state, spec)) return;
-
-  addTask(context, spec, null);
-  state.services.putInstance({
-    id,
-    serviceId: service.id,
-    version: placement.version,
-    imageDigest: version.imageDigest,
-    nodeId: placement.nodeId,
-    zone: placement.zone,
-    restarts: placement.restarts,
-    createdAt: state.nowMs,
-    status: null,
-    failure: null,
-    failedAt: 0,
-  });
 }

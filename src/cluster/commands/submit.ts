@@ -1,5 +1,15 @@
+/*
+ * The command `submit`. A client repeats a submit whose response was lost, so a submit with a known
+ * id and the same contents succeeds with `existing`. With other contents, it is a conflict.
+ */
+
 import type { Outcome } from '../../model/command.js';
-import { type FullSpec, TIME_OPTION_NAMES, TIME_OPTIONS } from '../../model/model.js';
+import {
+  type FullSpec,
+  type FullTask,
+  TIME_OPTION_NAMES,
+  TIME_OPTIONS,
+} from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import { createTask, withOptions } from '../../model/spec.js';
 import { hasRule } from '../../model/versions.js';
@@ -16,10 +26,10 @@ import { readTexts } from '../state/texts.js';
 import { checkQueueShare, checkTaskSpace } from '../state/usage.js';
 import { recordCaller } from './creators.js';
 import { planLinkedTasks } from './links.js';
+import { addTask } from './pending-tasks.js';
 import { digestSpec } from './purge.js';
 import { withDefaultsOf, withQueueDefaults } from './queue-defaults.js';
 import { sameInput, sameSpec } from './spec.js';
-import { addTask } from './tasks.js';
 import { addInPlaceOf, checkRival, findRival } from './unique-keys.js';
 import { expandIfOrdered } from './workflows.js';
 
@@ -38,26 +48,10 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
 
   if (existing !== undefined) {
     const isDeleted = slot?.isDeleted === true;
-    const submitted = withOptions(existing, existing.status.original ?? {});
-    const repeated = withDefaultsOf(submitted, isDeleted ? digestSpec(requested) : requested);
-    const conflict = {
-      code: 'taskConflict',
-      taskId: spec.id,
-      ...(isDeleted && { isDeleted }),
-    } as const;
-
-    if (!sameSpec(submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
-      return conflict;
-    if (!sameInput(context, submitted.input, repeated.input))
-      return isDeleted ? conflict : { ...conflict, otherInputAt: existing.submitted.revision };
-    return {
-      code: 'existing',
-      taskId: spec.id,
-      state: existing.status.state,
-      revision: existing.submitted.revision,
-    };
+    return answerRepeat(context, requested, existing, isDeleted);
   }
 
+  // The id may be reserved for an element of an array that has yet to be created.
   if (state.graph.findReservation(spec.id) !== null)
     return { code: 'taskConflict', taskId: spec.id };
   if (spec.own.links !== null) return submitLinked(context, spec);
@@ -81,6 +75,27 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
 
   addInPlaceOf(context, spec, rival);
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
+}
+
+/** Compares a submit with the task that has its id. Of a deleted task, only a digest is left. */
+function answerRepeat(
+  context: ApplyContext,
+  requested: FullSpec,
+  existing: FullTask,
+  isDeleted: boolean,
+): Outcome {
+  const { id: taskId } = requested;
+  const { revision } = existing.submitted;
+  // Compare with the task as it was submitted, before any `updateTask`.
+  const submitted = withOptions(existing, existing.status.original ?? {});
+  const repeated = withDefaultsOf(submitted, isDeleted ? digestSpec(requested) : requested);
+  const conflict = { code: 'taskConflict', taskId, ...(isDeleted && { isDeleted }) } as const;
+
+  if (!sameSpec(submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
+    return conflict;
+  if (!sameInput(context, submitted.input, repeated.input))
+    return isDeleted ? conflict : { ...conflict, otherInputAt: revision };
+  return { code: 'existing', taskId, state: existing.status.state, revision };
 }
 
 /** Adds a task with dependencies, an array, or a workflow with all its members; or nothing. */

@@ -1,3 +1,5 @@
+/* The table of all commands. apply.ts looks up each command here, checks it, and applies it. */
+
 import type { Command, CommandOf, Outcome, Rejection, Subject } from '../../model/command.js';
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
@@ -18,7 +20,15 @@ import {
   setRecoveryKey,
 } from './access.js';
 import { assign } from './assignments.js';
+import { timeoutAttempt } from './attempts.js';
 import { deleteBackup, recordBackup, setBackupStore } from './backups/store.js';
+import {
+  advanceRestore,
+  backUpVolume,
+  recordVolumeBackup,
+  restoreVolume,
+} from './backups/volumes.js';
+import { changeService } from './change-service.js';
 import { muteChannels, putChannel, recordChannel, removeChannel } from './channels.js';
 import { setClock } from './clock.js';
 import { isJoined } from './creators.js';
@@ -42,28 +52,17 @@ import {
 import { preempt } from './preemption.js';
 import { deleteTask, purgeTasks } from './purge.js';
 import { resetQueue, upsertQueue } from './queues.js';
+import { reconcileService } from './reconcile-service.js';
 import { report } from './reports.js';
 import { retryTask } from './retry.js';
-import {
-  catchUpSchedule,
-  removeSchedule,
-  runSchedule,
-  setSchedulePaused,
-  triggerSchedule,
-  upsertSchedule,
-} from './schedules.js';
+import { catchUpSchedule, runSchedule, triggerSchedule } from './schedule-runs.js';
+import { removeSchedule, setSchedulePaused, upsertSchedule } from './schedules.js';
 import { removeSecret, revertSecret, setSecrets } from './secrets.js';
-import { changeService, reconcileService, upsertService } from './services.js';
+import { upsertService } from './services.js';
 import { submit } from './submit.js';
-import { cancel, cancelUnlessStarted, expireLease, timeoutAttempt } from './tasks.js';
+import { cancel, cancelUnlessStarted, expireLease } from './tasks.js';
 import { updateTask } from './update-task.js';
 import { planVersion, setVersion } from './versions.js';
-import {
-  advanceRestore,
-  backUpVolume,
-  recordVolumeBackup,
-  restoreVolume,
-} from './backups/volumes.js';
 import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes.js';
 
 /** All that the managers need to know about one type of command. */
@@ -87,6 +86,7 @@ export interface CommandRule<C extends Command = Command> {
   readonly silent?: true;
 }
 
+// These functions build the subjects of the rows below.
 const task = ({ taskId }: { readonly taskId: string }): Subject => ({ kind: 'task', id: taskId });
 const node = ({ nodeId }: { readonly nodeId: string }): Subject => ({ kind: 'node', id: nodeId });
 const queue = (id: string | null): Subject =>
@@ -95,7 +95,9 @@ const byId =
   (kind: string) =>
   ({ id }: { readonly id: string }): Subject => ({ kind, id });
 const only = (kind: string) => (): Subject => ({ kind, id: '' });
-const [schedule, service, token] = [byId('schedule'), byId('service'), byId('token')];
+const schedule = byId('schedule');
+const service = byId('service');
+const token = byId('token');
 const cluster = only('cluster');
 
 const ok = ({ index }: ApplyContext): Outcome => ({ code: 'ok', revision: index });
@@ -117,14 +119,14 @@ const COMMANDS: {
         return { code: 'stale', reason: `another caller has joined task ${taskId}` };
       if (unlessStarted && hasRule(context.state, 'cancelUnlessStarted'))
         return cancelUnlessStarted(context, taskId, reason);
-      return cancel(context, taskId, reason, force);
+      return cancel(context, taskId, reason, { force });
     },
     subject: task,
     permit: checkTask,
   },
   retry: {
     apply: (context, { taskId, dependents, fresh, abortedSteps }) =>
-      retryTask(context, taskId, dependents === true, { fresh, abortedSteps }),
+      retryTask(context, taskId, { dependents: dependents === true, fresh, abortedSteps }),
     subject: task,
     permit: checkTask,
     grows: true,

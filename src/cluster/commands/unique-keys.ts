@@ -51,7 +51,8 @@ import { changeTask, findEnded } from '../state/change-task.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { replacesOthers, scopedKey } from '../state/unique-keys.js';
-import { addTask, type CarriedOver, cancel } from './tasks.js';
+import { addTask, type CarriedOver } from './pending-tasks.js';
+import { cancel } from './tasks.js';
 
 /** The newest task that has a key or waits for it. */
 export interface Rival {
@@ -89,7 +90,7 @@ export function findRival(context: ApplyContext, spec: TaskSpec): Rival | null {
   const isAlike =
     isLike(task.options.kind, handlerOf(task.run)) &&
     [task, tasks.get(holderId) as TaskEntry].every(
-      (each) => isAlikeWorkflow(spec, each) && mayReplace(spec, each),
+      (other) => isAlikeWorkflow(spec, other) && mayReplace(spec, other),
     );
   const { id: taskId, status, submitted } = task;
   return { taskId, state: status.state, revision: submitted.revision, task, holderId, isAlike };
@@ -152,12 +153,12 @@ export function replaceRival(
   }
 
   const { postponedSeq } = task.status;
-  if (
+  const inheritsPlace =
     isCoalesced &&
     !isWorkflow &&
     spec.own.group === '' &&
-    !isInOrderedGroup(context.state.queues, spec)
-  )
+    !isInOrderedGroup(context.state.queues, spec);
+  if (inheritsPlace)
     return { status: { backoffUntil, inheritsSeq: true, postponedSeq }, queuedSeq: task.queuedSeq };
   return backoffUntil === 0 ? null : { status: { backoffUntil } };
 }

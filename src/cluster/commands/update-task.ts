@@ -9,7 +9,7 @@ import { dequeue, dueAt } from '../state/queue.js';
 import { specBytes, statusBytes, taskBytes } from '../state/sizes.js';
 import type { ApplyContext } from '../state/state.js';
 import { checkSpace } from '../state/usage.js';
-import { requeue } from './tasks.js';
+import { requeue } from './pending-tasks.js';
 
 /** Changes a pending task's priority or `runAt`. It keeps its age, and bypasses no limit. */
 export function updateTask(
@@ -27,11 +27,13 @@ export function updateTask(
   }
 
   const { options, own, status } = task;
+  // The cluster's date may have been corrected since the leader converted `runAt` (clock.ts).
   const correctedMs = getCorrectedMs(state.clockSegments);
   const missedMs = correctedMs - (command.correctedMs ?? correctedMs);
   const runAt = command.runAt && command.runAt - missedMs;
 
   const current = withCorrection(state, task);
+  // If the task is due both before and after the change, its due time stays as it is.
   const isRescheduled = runAt !== undefined && Math.max(runAt, dueAt(current)) > state.nowMs;
   const next = isRescheduled ? nextDeadline(current) : null;
   if (isRescheduled && next !== null && next.at <= runAt)

@@ -1,3 +1,10 @@
+/*
+ * The *cluster version* limits what may be written to the log, so that managers of two releases can
+ * run side by side during an upgrade. When all managers know a newer version, the leader first
+ * plans that version, and sets it after a delay in which the upgrade can still be taken back. An
+ * option that needs a newer version is *gated*. See docs/operations/upgrade.md.
+ */
+
 import type { Command, CommandOf, Outcome } from '../../model/command.js';
 import { type Json, TASK_OPTIONS } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -76,12 +83,12 @@ export interface GatedOption {
   readonly version: number;
 }
 
-const valueAt = (from: object, path: string) =>
-  path
-    .split('.')
-    .reduce((value, name) => value?.[name as keyof object], from as object | undefined) as
-    | Json
-    | undefined;
+/** Reads a nested field by a path such as `backoff.jitter`. */
+function valueAt(from: object, path: string): Json | undefined {
+  let value: object | undefined = from;
+  for (const name of path.split('.')) value = value?.[name as keyof object];
+  return value as Json | undefined;
+}
 
 /** Returns null if the task or the settings may be written. */
 export function findGatedOption(
@@ -106,7 +113,8 @@ export function resetGatedFields<Table extends object>(
   number: number,
 ): Table {
   let result = value;
-  for (const name in since)
+  for (const name in since) {
     if ((since[name] as number) > number) result = { ...result, [name]: table[name] };
+  }
   return result;
 }

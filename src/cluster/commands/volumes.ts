@@ -1,3 +1,10 @@
+/*
+ * The commands that create, move and delete volumes. A volume is a directory on one node. These
+ * commands only change the volume's record. The node's worker then creates or removes the
+ * directory, and declares the result (declared-volumes.ts). A volume is *pinned* if a user has
+ * chosen its node, and not the leader.
+ */
+
 import type { CommandOf, Outcome } from '../../model/command.js';
 import type { Restrictions } from '../../model/permissions.js';
 import { canSee, inScope } from '../../model/scope.js';
@@ -16,6 +23,8 @@ import type { ApplyContext, ClusterState, NodeEntry } from '../state/state.js';
 import { putVolume } from './declared-volumes.js';
 import { updateNode } from './node-changes.js';
 import { cancel } from './tasks.js';
+
+const MAX_NAMED_USERS = 5;
 
 export const conflict = (id: string, reason: string): Outcome => ({
   code: 'volumeConflict',
@@ -139,7 +148,7 @@ export function deleteVolume(
   const restoring = checkNoRestore(state, id);
   if (restoring !== null) return restoring;
 
-  const users = listVolumeUsers(state, id, scope).slice(0, 5);
+  const users = listVolumeUsers(state, id, scope).slice(0, MAX_NAMED_USERS);
   if (users.length > 0) return conflict(id, `it is in use: first remove ${users.join(', ')}`);
 
   // A copy would become the volume at its worker's next registration, with outdated data.
@@ -167,7 +176,8 @@ export function deleteVolume(
 export function discard(context: ApplyContext, volume: Volume): void {
   const { volumes } = context.state;
   // Some nodes never return, so these records are limited too.
-  if (volumes.byKey.size - volumes.byName.size >= MAX_VOLUMES) {
+  const deletingCount = volumes.byKey.size - volumes.byName.size;
+  if (deletingCount >= MAX_VOLUMES) {
     const [oldest] = [...volumes.byKey]
       .filter(([, { state }]) => state === 'deleting')
       .sort(([keyA, a], [keyB, b]) => a.createdAt - b.createdAt || (keyA < keyB ? -1 : 1));
@@ -186,20 +196,20 @@ export function discard(context: ApplyContext, volume: Volume): void {
 export function distrustVolumes(context: ApplyContext): void {
   const { state } = context;
   state.settings = { ...state.settings, autoCreateVolumes: false };
-  for (const volume of [...state.volumes.byName.values()])
+  for (const volume of [...state.volumes.byName.values()]) {
     if (volume.state === 'creating') state.volumes.remove(volume);
+  }
 
   // A restore in this state has probably ended long ago, and must not replace the data once more.
   const taskIds = [...state.volumes.backups.values()].flatMap(({ taskId }) => taskId ?? []);
   for (const taskId of new Set(taskIds.sort()))
-    cancel(context, taskId, 'the cluster was restored', true);
+    cancel(context, taskId, 'the cluster was restored', { force: true });
   for (const name of [...state.volumes.backups.keys()].sort())
     cancelTest(context, name, 'the cluster was restored');
 
   // After a salvage, the state may name a task whose record is lost.
-  for (const record of [...state.volumes.backups.values()].sort((a, b) =>
-    a.name < b.name ? -1 : 1,
-  )) {
+  const records = [...state.volumes.backups.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
+  for (const record of records) {
     if (record.taskId === null) continue;
     state.volumes.putBackups({ ...record, taskId: null, restore: null });
     const nodeId = state.volumes.byName.get(record.name)?.nodeId;

@@ -1,6 +1,16 @@
+/*
+ * Carries out the consequences of a batch for workflows and dependent tasks. Suppose that a build
+ * fails, and ten thousand tests depend on it. Ending them all at once would block the manager. So
+ * the dependency graph (state/graph.ts) only notes which tasks have work due, and the end of each
+ * batch does a bounded part of that work, counted in work units (members.ts).
+ *
+ * In this file, a *node* is a task in that graph, and not a machine. To *expand* an array is to
+ * create its elements.
+ */
+
 import type { Command } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
-import { NO_RESULT, type TaskTemplate, type WorkflowSpec } from '../../model/model.js';
+import { NO_RESULT, type Task, type TaskTemplate, type WorkflowSpec } from '../../model/model.js';
 import {
   type Ending,
   type ForcedEnding,
@@ -24,7 +34,7 @@ import {
   isDone,
   needsKeyCheck,
   type WorkflowEntry,
-} from '../state/graph.js';
+} from '../state/graph-node.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { settleLinkedTasks } from '../state/unique-keys.js';
@@ -37,8 +47,9 @@ import {
   finishAs,
   MAX_WORK_PER_BATCH,
 } from './members.js';
-import { retryNext } from './retry.js';
-import { addTask, cancel, finishTask } from './tasks.js';
+import { addTask } from './pending-tasks.js';
+import { retryNext } from './retry-members.js';
+import { cancel, finishTask } from './tasks.js';
 
 const BY_WORKFLOW: Command = { type: 'note', action: 'workflow', kind: '', id: '' };
 
@@ -77,14 +88,19 @@ function advanceNode(context: ApplyContext, node: GraphNode, budget: number): nu
   else if (node.isActive) return stopAttempt(context, node, task) ? cost : 0;
   else if (needsKeyCheck(node)) return cost + resolveKey(context, task);
   else if (workflow !== null && isDone(node)) finishWorkflow(context, task, workflow.record);
-  else if (stop?.shares !== undefined) {
-    const found = findEnded(context, (stop.cause + id.slice(id.lastIndexOf(':'))) as TaskId);
-    // Any task may have reused the id of a purged element.
-    const twin = found?.own.links?.parent === stop.cause ? found : null;
-    return cost + finishLike(context, task, twin, stop.shares);
-  } else if (getEndAt(node) <= nowMs) endTask(context, task, stop ?? findEnding(node));
+  else if (stop?.shares !== undefined)
+    return cost + finishLike(context, task, findTwin(context, id, stop.cause), stop.shares);
+  else if (getEndAt(node) <= nowMs) endTask(context, task, stop ?? findEnding(node));
   else changeLinks(context, task, { isDelayed: undefined });
   return cost;
+}
+
+/** The element with the same index in the array whose outcome is shared (member-keys.ts). */
+function findTwin(context: ApplyContext, elementId: TaskId, sharedArrayId: TaskId): Task | null {
+  const indexSuffix = elementId.slice(elementId.lastIndexOf(':'));
+  const found = findEnded(context, (sharedArrayId + indexSuffix) as TaskId);
+  // Any task may have reused the id of a purged element.
+  return found?.own.links?.parent === sharedArrayId ? found : null;
 }
 
 /** Cancels an active member if the stop of its workflow asks for that. Returns whether it did. */
@@ -92,11 +108,14 @@ function stopAttempt(context: ApplyContext, node: GraphNode, { status }: TaskEnt
   // The member's dependencies are checked again when it is no longer active.
   context.state.graph.setWorkAt(node, Number.POSITIVE_INFINITY);
   const stop = getStop(node);
-  const isForced = stop?.level === STOP_LEVELS.force;
+  if (stop === null) return false;
+
+  const force = stop.level === STOP_LEVELS.force;
   const isEnding = status.cancelRequested || status.closing !== null;
   // An exclusive task stays unfinished after a forced cancel, until its lease has expired.
-  if (stop === null || (isEnding && (!isForced || status.revocation !== null))) return false;
-  cancel(context, node.id, stop.reason, isForced);
+  const canEndSooner = force && status.revocation === null;
+  if (isEnding && !canEndSooner) return false;
+  cancel(context, node.id, stop.reason, { force });
   return true;
 }
 
@@ -143,8 +162,9 @@ const REASONS = {
  * The ending that a node gets from its dependencies. A failure outweighs a cancel, and a cancel
  * outweighs a skip.
  */
-function findEnding({ edges, broken, stale }: GraphNode): ForcedEnding {
-  const wanted = broken > 0 ? 'broken' : stale > 0 ? 'stale' : 'skipped';
+function findEnding(node: GraphNode): ForcedEnding {
+  const { edges } = node;
+  const wanted = getWorstEdgeState(node);
   const unmet = edges.filter((edge) => getEdgeState(edge) === wanted);
   const candidates = unmet.length > 0 ? unmet : edges.filter(({ on }) => needsFailure(on));
   const failed = candidates.find(({ target }) => target.end?.outcome === 'failed');
@@ -163,6 +183,15 @@ function findEnding({ edges, broken, stale }: GraphNode): ForcedEnding {
   };
 }
 
+/**
+ * An edge is `broken` if its dependency has failed or was cancelled, and `stale` if that happened
+ * before the dependent task was retried.
+ */
+function getWorstEdgeState({ broken, stale }: GraphNode) {
+  if (broken > 0) return 'broken';
+  return stale > 0 ? 'stale' : 'skipped';
+}
+
 function finishWorkflow(context: ApplyContext, task: TaskEntry, record: WorkflowRecord): void {
   const tally = pickFields(NO_TALLY, record);
   const { id, stop, succeeded, cancelled, skipped } = record;
@@ -170,7 +199,8 @@ function finishWorkflow(context: ApplyContext, task: TaskEntry, record: Workflow
   const isStopped = stop !== null && stop.level > STOP_LEVELS.failFast && stop.shares === undefined;
 
   // Like a task, a workflow that was asked to stop still succeeds if all its members did.
-  if (isStopped && (succeeded === 0 || failed + cancelled + skipped > 0)) {
+  const isIncomplete = succeeded === 0 || failed + cancelled + skipped > 0;
+  if (isStopped && isIncomplete) {
     finishAs(context, task, stop, tally);
     return;
   }

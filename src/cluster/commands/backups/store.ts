@@ -18,7 +18,9 @@ export function setBackupStore(
 ): Outcome {
   const { access, nowMs } = context.state;
   if (settings === null) return putStore(context, undefined);
-  if (publicKey !== null && publicKey !== (access.recoveryKey ?? publicKey))
+  // The command's key is only meant for a cluster that has no recovery key yet.
+  const keyInForce = access.recoveryKey ?? publicKey;
+  if (publicKey !== null && publicKey !== keyInForce)
     return { code: 'stale', reason: 'the recovery key has just been replaced' };
 
   access.recoveryKey ??= publicKey;
@@ -57,8 +59,8 @@ export function deleteBackup(context: ApplyContext, { id }: CommandOf<'deleteBac
 }
 
 /**
- * A user who deletes the backup from before a collapse does not need its data, so the warning about
- * the collapse ends.
+ * A *collapse* is a backup that is suddenly much smaller than an earlier backup. A user who deletes
+ * that earlier backup does not need its data, so the warning about the collapse ends.
  */
 function forgetCollapse({ state: { volumes } }: ApplyContext, backupId: string): void {
   for (const record of [...volumes.backups.values()]) {

@@ -17,9 +17,11 @@ export function onBackupTaskFinished(context: ApplyContext, task: Task): void {
 
   const error = status.result?.error ?? status.attempts.at(-1)?.reason ?? `it was ${status.state}`;
   const failed = { taskId: id, reason: error.slice(0, MAX_REASON_CHARS), at: nowMs };
+  const backupFailure = status.state === 'succeeded' ? null : failed;
+
   for (const record of listTaskRecords(context.state, id)) {
-    const ofBackup = status.state === 'succeeded' ? null : failed;
-    const failure = record.restore === null ? ofBackup : record.failure;
+    const wasBackup = record.restore === null;
+    const failure = wasBackup ? backupFailure : record.failure;
     volumes.putBackups({ ...record, taskId: null, restore: null, failure });
     const volume = volumes.byName.get(record.name);
     if (volume !== undefined && record.restore?.phase === 'loading')

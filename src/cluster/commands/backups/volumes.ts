@@ -22,7 +22,7 @@
  *              the old directories aside, and give the new directories their names.
  *
  * - The old directory is never written to or deleted. If the task ends before `done`, the old
- *   volume becomes ready again (backup-tasks.ts).
+ *   volume becomes ready again (tasks.ts in this folder).
  * - Only the current attempt can reach `done`, and only after its directories are synced to the
  *   disk. Every attempt has its own directories, so a retry starts with empty ones.
  * - A directory is mounted only if its id is that of the volume in the state. So neither a new
@@ -37,27 +37,28 @@
  * Reasons: docs/decisions/volume-backups.md.
  */
 
-import type { CommandOf, Outcome } from '../../../model/command.js';
-import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
-import type { StoredOptions } from '../../../model/model.js';
-import { createSpec, withOptions } from '../../../model/spec.js';
-import { hasRule } from '../../../model/versions.js';
-import { MAX_VOLUMES } from '../../../model/volume.js';
 import {
   createVolumeBackups,
   type DeclaredPolicy,
   toRestoredId,
   type VolumeBackups,
 } from '../../../model/backups/volumes.js';
+import type { CommandOf, Outcome } from '../../../model/command.js';
+import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
+import type { StoredOptions } from '../../../model/model.js';
+import { createSpec, withOptions } from '../../../model/spec.js';
+import { hasRule } from '../../../model/versions.js';
+import { MAX_VOLUMES } from '../../../model/volume.js';
 import { getVolumeClaims } from '../../queries/applications.js';
-import { isSame } from '../../queries/services.js';
 import { listAttemptsOn, listTaskRecords } from '../../queries/backups.js';
+import { isSame } from '../../queries/services.js';
 import { findVolumeProblem } from '../../queries/volumes.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
+import { requestStop } from '../attempts.js';
 import { putVolume } from '../declared-volumes.js';
 import { updateNode } from '../node-changes.js';
-import { findFreeId } from '../services.js';
-import { addTask, cancel, requestStop, supersedeAttempt } from '../tasks.js';
+import { addTask, findFreeId } from '../pending-tasks.js';
+import { cancel, supersedeAttempt } from '../tasks.js';
 import { cancelTest, checkNoRestore, conflict, discard } from '../volumes.js';
 
 /** A dump that writes without end must not keep all later backups from running. */
@@ -91,9 +92,11 @@ export function storePolicies(
 
   // Forget the names that were declared once, but never became volumes.
   const claims = getVolumeClaims(state);
-  for (const { name, taskId, test } of [...volumes.backups.values()])
-    if (taskId === null && test === undefined && !claims.has(name) && !volumes.byName.has(name))
-      volumes.removeBackups(name);
+  for (const { name, taskId, test } of [...volumes.backups.values()]) {
+    const isBusy = taskId !== null || test !== undefined;
+    const isKnown = claims.has(name) || volumes.byName.has(name);
+    if (!isBusy && !isKnown) volumes.removeBackups(name);
+  }
 }
 
 /**
@@ -225,6 +228,7 @@ export function restoreVolume(context: ApplyContext, command: CommandOf<'restore
   for (const part of parts) {
     const record = getRecord(state, part.name);
     volumes.putBackups({ ...record, taskId, restore: { ...part, nodeId, phase: 'checking' } });
+    // A backup that is still running gives way to the restore.
     if (record.taskId !== null && record.restore === null)
       cancel(context, record.taskId, STOP_REASON);
   }
@@ -271,8 +275,8 @@ export function advanceRestore(
     state,
     records.map(({ name }) => name),
   );
-  if (phase === 'done' && (current !== 'loading' || users.length > 0))
-    return conflict(id, 'its users have not been stopped');
+  const mayBeInUse = current !== 'loading' || users.length > 0;
+  if (phase === 'done' && mayBeInUse) return conflict(id, 'its users have not been stopped');
 
   for (const record of records) {
     state.volumes.putBackups({
@@ -286,9 +290,10 @@ export function advanceRestore(
 
   // A service replaces a cancelled instance, and an evicted job runs again. Both then wait for the
   // volume.
-  for (const user of users)
+  for (const user of users) {
     if (user.options.kind === 'instance') cancel(context, user.id, STOP_REASON);
     else if (user.status.revocation === null) requestStop(context, user, { evicted: true });
+  }
   return { code: 'ok', revision: index };
 }
 

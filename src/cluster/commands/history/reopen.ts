@@ -1,3 +1,14 @@
+/*
+ * What a manual retry does to a history. Suppose that the step `charge` has failed for good. A
+ * replay of the history would only throw the stored error again. So the retry *withdraws* that
+ * error, and the step runs again.
+ *
+ * An error stays if the handler has *acted on* it, by beginning another step such as `refund`. The
+ * later entries make sense only after that error.
+ *
+ * Rules: docs/internals/history.md#retries.
+ */
+
 import type { AbortedStepsChoice, HistoryEntry } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
@@ -10,8 +21,6 @@ import { changeHeader, findRow, putEntry, putRow, readEntry } from '../../state/
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { describeAbortedSteps, listAbortedSteps, withdrawStep } from './aborted-steps.js';
 import { deliver, openWait } from './waits.js';
-
-/* What a manual retry does to a history: docs/internals/history.md#retries. */
 
 interface StoredError extends HistoryEntry {
   readonly index: number;
@@ -37,6 +46,7 @@ const MAX_CHECKED_DEPTH = 16;
  *
  * - `withdrawn` has the errors after which the handler has begun no step or children, oldest first.
  * - `lastError` is the index of the newest error before those errors, or -1.
+ * - `isCancelled` says that the history has a cancel which is not withdrawn.
  * - `cancelIndex` is the index of the cancel, if the cancel is withdrawn.
  */
 function findErrors(context: ApplyContext, header: HistoryHeader) {
@@ -50,7 +60,9 @@ function findErrors(context: ApplyContext, header: HistoryHeader) {
   }
 
   const isCancelled = header.isCancelled && !errors.some(({ kind }) => kind === 'cancel');
-  const withdrawn = errors.reverse().filter(({ code }) => !isCancelled || code !== 'cancelled');
+  errors.reverse();
+  // If the cancel stays, so do the errors with which it has ended waits.
+  const withdrawn = isCancelled ? errors.filter(({ code }) => code !== 'cancelled') : errors;
   const cancelIndex = withdrawn.find(({ kind }) => kind === 'cancel')?.index;
   return { withdrawn, lastError, isCancelled, cancelIndex };
 }
@@ -70,31 +82,33 @@ export function findRetryObstacle(
   const { history: header, state, result } = task.status;
   if (header === null || depth > MAX_CHECKED_DEPTH) return null;
 
-  const isStored = result?.nonRetryable === true && !REPAIRABLE_CODES.has(result.errors[0]?.code);
+  const mayBeReplayed =
+    result?.nonRetryable === true && !REPAIRABLE_CODES.has(result.errors[0]?.code);
   const { withdrawn, lastError, isCancelled } = findErrors(context, header);
   const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
 
   if (header.isDiscarded) return `its steps were not kept by the upgrade. ${advice}`;
   if (withdrawn.length === 0 && isCancelled && state === 'cancelled')
     return `its handler has acted on the cancel, so it would only be cancelled again. ${advice}`;
-  if (!isStored || state !== 'failed') return null;
+  if (!mayBeReplayed || state !== 'failed') return null;
 
   const [first, second] = withdrawn;
-  if (first?.code === 'childFailed' && second === undefined) {
+  const hasOnlyFailedChildren = first?.code === 'childFailed' && second === undefined;
+  if (hasOnlyFailedChildren) {
     const { workflowId } = readEntry(context, header, first.ref as number);
     const workflow = findChildren(context, task, workflowId as TaskId);
-    if (
-      workflow === null ||
-      (workflow.own.links?.isDigest && workflow.status.state !== 'succeeded')
-    )
-      return `its children were deleted. ${advice}`;
+    const wereDeleted =
+      workflow === null || (workflow.own.links?.isDigest && workflow.status.state !== 'succeeded');
+    if (wereDeleted) return `its children were deleted. ${advice}`;
+
     const cause = workflow.status.finishedAt === null ? null : getCause(workflow);
     const child = cause && findRemains(context, cause);
     const obstacle = child && findRetryObstacle(context, child, depth + 1);
     return obstacle && `its child ${cause} must be retried first, and ${obstacle}`;
   }
 
-  if (first !== undefined || lastError < 0) return null;
+  const hasActedOnAllErrors = withdrawn.length === 0 && lastError >= 0;
+  if (!hasActedOnAllErrors) return null;
   const { entry } = readEntry(context, header, lastError);
   const { name } = entry.ref === undefined ? entry : readEntry(context, header, entry.ref).entry;
   const what = name === '' ? 'the cancel' : `the failure of ${JSON.stringify(name)}`;
@@ -139,6 +153,7 @@ export function reopenHistory(
   // The children are retried later, when the task runs again.
   if (header.abortedChildren) changeHeader(context, task, { abortedSteps: choice ?? null });
 
+  // *Parked* waits were still open when the task ended. An error's `ref` is the wait that it ended.
   const parked = findRow(context, header, 'parked', '') ?? [];
   if (parked.length > 0) putRow(context, task, 'parked', '', []);
   const waits = [...parked, ...withdrawn.flatMap(({ ref }) => ref ?? [])].sort((a, b) => a - b);

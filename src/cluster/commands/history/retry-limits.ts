@@ -64,7 +64,8 @@ export function admitRetry(
     return 'admitted';
   }
 
-  const { since = Math.min(wait.until, nowMs), isHeld: wasHeld = false } = wait.line ?? {};
+  const since = wait.line?.since ?? Math.min(wait.until, nowMs);
+  const wasHeld = wait.line?.isHeld ?? false;
   const isHeld = wasHeld || limit.isLong;
   // Held waits move to a line of their own. Each wait behind them then reaches the front of the
   // original line, so that its attempt is told about the hold too.

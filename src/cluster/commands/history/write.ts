@@ -1,3 +1,9 @@
+/*
+ * Stores what a running handler writes to its history: steps, waits, checkpoint values and the
+ * chunks of its stream. A handler that only waits can *suspend* its task, which ends the attempt
+ * and frees the slot until the history grows. See docs/internals/history.md.
+ */
+
 import { getOpenPreemption } from '../../../model/attempts.js';
 import type { ReportItem, WriteRefusal } from '../../../model/command.js';
 import {
@@ -19,8 +25,10 @@ import { changeTask } from '../../state/change-task.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
 import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../../state/state.js';
+import { markInProgress } from '../attempts.js';
+import { applyDelay } from '../next-attempt.js';
 import { beginsOnceStep, PREEMPTED, recordSavedWork } from '../preemption.js';
-import { abandonAttempt, applyDelay, cancel, endAttempt, markInProgress } from '../tasks.js';
+import { abandonAttempt, cancel, endAttempt } from '../tasks.js';
 import { countStepTry, isPostponement } from '../tries.js';
 import { noteAbortedChild } from './aborted-steps.js';
 import { submitChildren } from './children.js';
@@ -54,13 +62,14 @@ export function writeHistory(
 
   const bytes = measureGrowth(context, task, write);
   if (bytes === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
-  if (header.length === 0 && entries.length > 0 && task.status.cancelRequested) {
+
+  const beginsHistory = header.length === 0 && entries.length > 0;
+  if (beginsHistory && task.status.cancelRequested) {
     // The cancel came before the first step, so nothing would undo that step.
     abandonAttempt(context, task, 'cancelled', null);
     return { verdict: 'superseded' };
   }
-  if (header.length === 0 && entries.length > 0 && !mayBegin(state, task))
-    return postpone(context, task);
+  if (beginsHistory && !mayBegin(state, task)) return postpone(context, task);
   if (!mayWrite(state, node, task, bytes)) return { verdict: 'stateFull' };
 
   if (entries.length > 0) markInProgress(context, task);
@@ -108,12 +117,16 @@ function measureGrowth(context: ApplyContext, task: TaskEntry, write: Write): nu
   const streamBytes = write.segments ? measureStreamGrowth(context, task, write.segments) : 0;
   if (streamBytes === null) return null;
 
-  let [bytes, expandedBytes, newValues] = [streamBytes, streamBytes, 0];
+  let bytes = streamBytes;
+  let expandedBytes = streamBytes;
   for (const { payload, error } of write.entries) {
     bytes += compressedBytes(payload) + compressedBytes(error);
     expandedBytes += plainBytes(payload);
   }
-  for (const [name, payload] of new Map(write.values.map((each) => [each.name, each.payload]))) {
+
+  let newValues = 0;
+  const lastValues = new Map(write.values.map(({ name, payload }) => [name, payload]));
+  for (const [name, payload] of lastValues) {
     const before = findRow(context, header, 'value', name)?.payload;
     if (before === undefined) newValues++;
     bytes += compressedBytes(payload) - compressedBytes(before);
@@ -147,23 +160,27 @@ function store(context: ApplyContext, task: TaskEntry, entries: Write['entries']
 function storeEntry(
   context: ApplyContext,
   task: TaskEntry,
-  { delay, postpone: held, isPostponed: isDeclared, children, ...entry }: EntryWrite<TaskTemplate>,
+  write: EntryWrite<TaskTemplate>,
 ): EntryRecord {
+  const { delay, postpone: held, isPostponed: isDeclared, children, ...entry } = write;
   const at = context.state.nowMs;
   const { kind, name, seen = 0 } = entry;
   const { actedOn, steps, length } = headerOf(task);
-  const end = children
-    ? { workflowId: children.id }
-    : delay !== undefined && { delay, until: at + delay };
 
   const isPostponed =
     kind === 'backoff' && (isDeclared === true || isPostponement(context, task, entry));
   if (!isPostponed) countStepTry(context, task, entry);
 
-  const record: EntryRecord = { entry, at, ...end, ...(isPostponed && { isPostponed }) };
+  const record: EntryRecord = {
+    entry,
+    at,
+    ...describeAwaited(write, at),
+    ...(isPostponed && { isPostponed }),
+  };
   append(context, task, record);
   if (entry.wasAborted) noteAbortedChild(context, task);
 
+  // By beginning new work, the handler acts on all errors that it has seen (reopen.ts).
   if (kind === 'begin' || kind === 'children')
     changeHeader(context, task, { actedOn: Math.max(actedOn, Math.min(seen, length)) });
   else if (kind === 'step' || kind === 'failure') {
@@ -172,6 +189,12 @@ function storeEntry(
   } else if (held !== undefined && delay !== undefined)
     applyDelay(context, task, { delay, queue: held === 'queue', group: held === 'group' });
   return record;
+}
+
+/** The children or the time for which an entry waits, or null if it waits for neither. */
+function describeAwaited({ children, delay }: EntryWrite<TaskTemplate>, nowMs: number) {
+  if (children) return { workflowId: children.id };
+  return delay === undefined ? null : { delay, until: nowMs + delay };
 }
 
 function storeValue(context: ApplyContext, task: TaskEntry, value: CheckpointValue): void {
@@ -191,7 +214,7 @@ function storeValue(context: ApplyContext, task: TaskEntry, value: CheckpointVal
 function postpone(context: ApplyContext, task: TaskEntry): WriteRefusal {
   const reason = 'the state of the cluster is full';
   if (task.options.exclusive) abandonAttempt(context, task, 'postponed', reason);
-  else endAttempt(context, task, 'postponed', reason, null, false, NO_ROOM_DELAY_MS);
+  else endAttempt(context, task, 'postponed', reason, null, { delayMs: NO_ROOM_DELAY_MS });
   return { verdict: 'superseded' };
 }
 
@@ -212,8 +235,9 @@ export function suspend(
 
   const waits = state.histories.listWaits(task.id);
   const isDue = waits.length === 0 || headerOf(task).length > length;
+  state.queuedSeq++;
   changeTask(context, task, {
-    begunPlace: Math.min(place, ++state.queuedSeq),
+    begunPlace: Math.min(place, state.queuedSeq),
     suspension: { until: isDue ? state.nowMs : FOREVER },
   });
 
@@ -223,8 +247,9 @@ export function suspend(
 
   // End the backoffs that are in line for a limit. From here on the task itself waits for that
   // limit, so that `explain` and the queue's figures show the wait.
-  for (const wait of state.histories.listWaits(task.id))
+  for (const wait of state.histories.listWaits(task.id)) {
     if (wait.line) endWait(context, task, wait, {});
+  }
 }
 
 /**
@@ -241,7 +266,8 @@ export function findResumable(
   if (task?.status.suspension == null || task.status.closing !== null) return null;
   if (task.status.epoch !== epoch || task.status.attempts.at(-1)?.nodeId !== node.id) return null;
   if (isRepeat(task, seq)) return null;
-  return entries[0]?.kind === 'note' && entries.length + values.length === 1 ? task : null;
+  const isSingleNote = entries[0]?.kind === 'note' && entries.length + values.length === 1;
+  return isSingleNote ? task : null;
 }
 
 /**

@@ -1,0 +1,99 @@
+/* Creates tasks, and puts pending tasks into their queues. */
+
+import type { TaskId } from '../../model/ids.js';
+import { isJob } from '../../model/kind.js';
+import {
+  type FullSpec,
+  NEW_STATUS,
+  type Submission,
+  type TaskState,
+  type TaskStatus,
+} from '../../model/model.js';
+import { createTask, withOptions } from '../../model/spec.js';
+import { changeLinks, createEntry, findEnded } from '../state/change-task.js';
+import { withCorrection } from '../state/corrections.js';
+import { findSlot } from '../state/finished.js';
+import { hasPlaces } from '../state/graph-node.js';
+import { storeInput } from '../state/payloads.js';
+import { dueAt } from '../state/queue.js';
+import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
+import { enqueueUnlessBlocked } from '../state/unique-keys.js';
+
+/** What a new task inherits from the task that it replaces, or a retried task from its last run. */
+export interface CarriedOver {
+  readonly status: Partial<TaskStatus>;
+  readonly queuedSeq?: number;
+  readonly submitted?: Submission;
+  /** The state in which a retried task had finished. */
+  readonly previousState?: TaskState;
+}
+
+/** A member of a workflow or array inherits its parent's application, which affects placement. */
+function withApplication({ tasks }: ClusterState, spec: FullSpec): FullSpec {
+  const parent = spec.own.links?.parent;
+  const application = parent && tasks.get(parent)?.options.application;
+  return application ? withOptions(spec, { application }) : spec;
+}
+
+/** Creates a task and enqueues it. No unfinished task may have the same id. */
+export function addTask(context: ApplyContext, spec: FullSpec, carried: CarriedOver | null): void {
+  const { state, index } = context;
+  const created = createTask(
+    storeInput(state, withApplication(state, spec)),
+    carried?.submitted ?? context.submitted,
+    carried?.queuedSeq ?? ++state.queuedSeq,
+    carried === null ? NEW_STATUS : { ...NEW_STATUS, ...carried.status, revision: index },
+  );
+  const task = createEntry(state, withCorrection(state, created));
+
+  const before = carried?.previousState ?? null;
+  if (isJob(task.options)) state.counts.pending++;
+  state.tasks.add(task);
+  state.recorder.recordTask(task, before);
+
+  state.uniqueKeys.recordClaim(task, state.queuedSeq);
+  if (task.own.links !== null) state.graph.add(task, (id) => findEnded(context, id));
+  if (enqueueUnlessBlocked(state, task)) context.placeable = true;
+}
+
+/** Enqueues a pending task whose due time may have changed. */
+export function requeue(context: ApplyContext, task: TaskEntry): void {
+  const { state } = context;
+  // In an array with `maxParallel`, an element that is not due lets other elements run meanwhile.
+  const array = task.own.links?.isElement && state.graph.nodes.get(task.id)?.parent;
+  if (array && hasPlaces(array) && !task.status.inProgress)
+    changeLinks(context, task, { isDelayed: dueAt(task) > state.nowMs || undefined });
+  if (enqueueUnlessBlocked(state, task)) context.placeable = true;
+}
+
+/**
+ * With `isClaimed`, a pending task takes its unique key, or begins to wait for the key. Without
+ * `isClaimed`, the task gives up its claim.
+ */
+export function setKeyClaim(
+  context: ApplyContext,
+  task: TaskEntry,
+  { isClaimed }: { readonly isClaimed: boolean },
+): void {
+  const { state } = context;
+  const { uniqueKeys } = state;
+  uniqueKeys.release(task, state.nowMs);
+  changeLinks(context, task, { lacksKey: isClaimed ? undefined : true, joined: undefined });
+  uniqueKeys.acquire(task);
+  uniqueKeys.recordClaim(task, state.queuedSeq);
+  state.graph.onPending(task, uniqueKeys.getBlocker(task) !== null);
+}
+
+/** An unused id for a task that the cluster creates itself, such as `web:17` for an instance. */
+export function findFreeId({ state, lookup }: ApplyContext, prefix: string): TaskId {
+  const isTaken = (id: TaskId): boolean =>
+    state.tasks.has(id) ||
+    state.services.instances.has(id) ||
+    state.graph.findReservation(id) !== null ||
+    findSlot(state.finished, id, lookup) !== null;
+
+  const name = `${prefix}:${state.queuedSeq + 1}`;
+  let id = name as TaskId;
+  for (let suffix = 2; isTaken(id); suffix++) id = `${name}-${suffix}` as TaskId;
+  return id;
+}

@@ -1,0 +1,54 @@
+/* Turns the record of a finished task back into a pending task, for a retry (retry.ts). */
+
+import type { LinkState, Task } from '../../model/model.js';
+import { withOptions } from '../../model/spec.js';
+import { getTally, NO_LINK_STATE, withLinkState, workflowOf } from '../../model/workflow.js';
+import { withCorrection } from '../state/corrections.js';
+import { removeHalt } from '../state/queues/halts.js';
+import type { ApplyContext, TaskEntry } from '../state/state.js';
+import { readTexts } from '../state/texts.js';
+import { findOwnHalt } from './halts.js';
+import { dropHistory, reopenHistory } from './history/reopen.js';
+import { addTask } from './pending-tasks.js';
+import { markRetried } from './purge.js';
+import { passesKeyHolder, type StepChoices } from './retry-checks.js';
+
+/**
+ * Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in work
+ * units.
+ */
+export function reopen(
+  context: ApplyContext,
+  finished: Task,
+  changes: LinkState,
+  { fresh, abortedSteps }: StepChoices,
+): number {
+  const { state } = context;
+  const { epoch, attempts, original, history, generation } = finished.status;
+  const { links } = finished.own;
+  const unique = passesKeyHolder(state, finished) ? null : finished.own.unique;
+  const workflow = workflowOf(finished);
+  const groupSeq = findOwnHalt(state, finished.id)?.groupSeq ?? 0;
+
+  removeHalt(state.queues, finished.id);
+  markRetried(context, finished);
+  state.graph.onRetried(finished);
+  for (const log of finished.status.logs) state.attemptLogs.add(finished.id, log);
+  if (workflow !== undefined) state.graph.openWorkflow(finished.id, workflow, getTally(finished));
+
+  // A member of a workflow takes its unique key only when its dependencies are met.
+  const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
+  const spec = withOptions(withCorrection(state, readTexts(state, finished)), {
+    links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
+    unique,
+  });
+  addTask(context, spec, {
+    status: { epoch, attempts, retriedAt: state.nowMs, original, history, generation, groupSeq },
+    submitted: finished.submitted,
+    previousState: finished.status.state,
+  });
+
+  const task = state.tasks.get(finished.id) as TaskEntry;
+  if (fresh) dropHistory(context, task);
+  return reopenHistory(context, task, abortedSteps);
+}

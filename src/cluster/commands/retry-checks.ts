@@ -1,0 +1,257 @@
+/*
+ * Decides whether a finished task may be retried (retry.ts). Each check returns a refusal or null,
+ * and leaves the state unchanged.
+ */
+
+import type { Deadline, Outcome } from '../../model/command.js';
+import type { AbortedStepsChoice } from '../../model/history.js';
+import { scheduleId, type TaskId } from '../../model/ids.js';
+import { RECORD_LOST, type Task, type TaskSpec } from '../../model/model.js';
+import { type Halt, queueOf } from '../../model/queue.js';
+import { isRunOf } from '../../model/schedule.js';
+import { withStatus } from '../../model/spec.js';
+import { dependencyId } from '../../model/workflow.js';
+import { listOpenChildren } from '../queries/history.js';
+import { findAwaited } from '../queries/waits.js';
+import { findTaskOrRemains } from '../queries/workflows.js';
+import { withCorrection } from '../state/corrections.js';
+import { isOverdue, nextDeadline } from '../state/deadlines.js';
+import { findOldPlace } from '../state/queues/groups.js';
+import { checkQueueSpace, isInOrderedGroup } from '../state/queues/queue-table.js';
+import { diskBytes, droppableBytes, taskBytes } from '../state/sizes.js';
+import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
+import { scopedKey } from '../state/unique-keys.js';
+import { checkTaskSpace } from '../state/usage.js';
+import { findOwnHalt, waitsForRetry } from './halts.js';
+import { findMissingChoice, findRetryObstacle } from './history/reopen.js';
+import { getSearchCost } from './members.js';
+
+/** The work units (members.ts) spent so far. Each check adds its own cost. */
+export type Cost = { units: number };
+
+/** What a retry does with the steps of a handler. The fields are those of the command `retry`. */
+export interface StepChoices {
+  readonly fresh?: boolean | undefined;
+  readonly abortedSteps?: AbortedStepsChoice | undefined;
+}
+
+export const rejected = (taskId: TaskId, reason: string): Outcome => ({
+  code: 'retryRejected',
+  taskId,
+  reason,
+});
+
+/** Returns why a finished task cannot be reopened, or null. */
+export function checkRetry(
+  context: ApplyContext,
+  finished: Task,
+  cost: Cost,
+  { fresh, abortedSteps }: StepChoices,
+): Outcome | null {
+  const { state } = context;
+  const { id } = finished;
+  const wrongKind = checkRetriedKind(finished);
+  if (wrongKind !== null) return wrongKind;
+
+  const error = finished.status.result?.errors.at(-1);
+  if (error?.name === RECORD_LOST.name && error.code === RECORD_LOST.code)
+    return rejected(id, `after disk damage, ${error.message}: submit a new task`);
+  if (listOpenChildren(state, finished).some(({ status }) => status.cancelRequested))
+    return rejected(id, 'its children are still being cancelled: wait for their end');
+
+  const obstacle = fresh ? null : findRetryObstacle(context, finished);
+  if (obstacle !== null) return rejected(id, obstacle);
+
+  const retried = withStatus(withCorrection(state, finished), {
+    state: 'pending',
+    finishedAt: null,
+    result: null,
+  });
+  if (isOverdue(retried, state.nowMs))
+    return {
+      code: 'deadlineExceeded',
+      taskId: id,
+      deadline: nextDeadline(retried)?.deadline as Deadline,
+    };
+
+  const missingChoice = fresh || abortedSteps ? null : findMissingChoice(context, finished);
+  if (missingChoice !== null) return rejected(id, missingChoice);
+
+  return checkRetrySpace(state, finished, fresh) ?? checkLinks(context, finished, cost);
+}
+
+/** The tasks that the cluster creates for services and volumes cannot be retried. */
+function checkRetriedKind({ id, options: { kind, serviceId } }: Task): Outcome | null {
+  if (kind === 'instance')
+    return rejected(id, `it was an instance of service ${serviceId}, which replaces it`);
+  if (kind === 'backup')
+    return rejected(
+      id,
+      'it has backed up or restored a volume: use quorate volumes backup or quorate volumes restore',
+    );
+  if (serviceId !== null)
+    return rejected(
+      id,
+      `it was a preflight or the beforeRollout of service ${serviceId}: apply that again`,
+    );
+  return null;
+}
+
+function checkRetrySpace(state: ClusterState, finished: Task, fresh = false): Outcome | null {
+  const bytes = taskBytes(finished) + state.optionPool.getAddedBytes(finished.options);
+  const bytesOnDisk = diskBytes(fresh ? withStatus(finished, { history: null }) : finished);
+  // The tasks behind a halt may have filled the queue, and only this retry lets them run.
+  const needsRoom =
+    finished.options.kind === 'job' && findOwnHalt(state, finished.id) === undefined;
+
+  const spaceError =
+    checkTaskSpace(state, bytes, bytesOnDisk, droppableBytes(finished)) ??
+    (needsRoom ? checkQueueSpace(state.queues, queueOf(finished)) : null);
+  return spaceError;
+}
+
+/**
+ * A retry never takes a unique key away from another task, so a taken key is a conflict. The
+ * exception is a member with `ignore`, which can join the holder instead.
+ */
+export function checkKey(state: ClusterState, task: Task): Outcome | null {
+  const { uniqueKeys, nowMs } = state;
+  const { unique, links } = task.own;
+  if (unique === null) return null;
+  const canJoinHolder = links?.parent !== undefined && unique.onConflict === 'ignore';
+  if (canJoinHolder) return null;
+
+  const holder = uniqueKeys.getHolder(scopedKey(task, unique.key), nowMs)?.taskId ?? task.id;
+  return holder === task.id || passesKeyHolder(state, task)
+    ? null
+    : { code: 'uniqueConflict', taskId: task.id, key: unique.key, holder };
+}
+
+/**
+ * Whether the failed task has halted its group, and its unique key now belongs to a task that waits
+ * behind that halt. The holder then keeps the key, and the retried task runs without a key. The
+ * order of their group keeps the two apart.
+ */
+export function passesKeyHolder(state: ClusterState, task: Task): boolean {
+  const { unique } = task.own;
+  const holder = unique && state.uniqueKeys.getHolder(scopedKey(task, unique.key), state.nowMs);
+  return holder?.retained === null && waitsForRetry(state, holder.taskId, task.id);
+}
+
+/**
+ * The retry of a scheduled run obeys the schedule's current `overlap`, even if the run was
+ * submitted without the unique key that enforces that setting.
+ */
+export function checkOverlap(state: ClusterState, task: Task): Outcome | null {
+  const { schedules } = state;
+  const schedule = schedules.get(scheduleId(task.options.scheduleId));
+  if (schedule === undefined || !isRunOf(schedule, task)) return null;
+  const key = schedule.task.own.unique?.key;
+  const holder = schedules
+    .findOverlapping(schedule)
+    .find(({ id }) => !waitsForRetry(state, id, task.id))?.id;
+  return key && holder ? { code: 'uniqueConflict', taskId: task.id, key, holder } : null;
+}
+
+function checkLinks(context: ApplyContext, task: Task, cost: Cost): Outcome | null {
+  const { id } = task;
+  const { links } = task.own;
+  // A digest is what remains of a deleted task, and has too little to run again.
+  if (links?.isDigest === true) return { code: 'taskNotFound', taskId: id };
+
+  for (const dependency of listDependencyIds(task)) {
+    const found = findTaskOrRemains(context, dependency);
+    // A task submitted later has only reused the dependency's id, and might depend on this task.
+    if (found === null || found.submitted.revision > task.submitted.revision)
+      return { code: 'dependencyNotFound', taskId: id, dependency };
+  }
+  return checkOrder(context, task, cost);
+}
+
+/**
+ * Refuses a retry that could deadlock in an ordered group. Suppose that B depends on the failed
+ * task A, and both are in that group. A retry would put A behind B, so each would wait for the
+ * other.
+ */
+function checkOrder(context: ApplyContext, spec: TaskSpec, cost: Cost): Outcome | null {
+  const { tasks, graph, queues } = context.state;
+  const halt = findOwnHalt(context.state, spec.id);
+  if (graph.targets.size === 0 && halt === undefined) return null;
+
+  const lineage = listLineage(context, spec);
+  if (halt !== undefined) return checkOldPlace(context.state, halt, lineage, cost);
+
+  // A deadlock needs an unfinished task that depends on the retried task or on its workflows.
+  const awaited = lineage.find(({ id }) => graph.targets.has(id));
+  if (awaited === undefined) return null;
+
+  // Leave out what earlier retries have checked: the dependencies of a workflow that is already
+  // unfinished, and the other members of the awaited workflow.
+  const dependencies = lineage
+    .filter(({ id }) => awaited === spec || !tasks.has(id))
+    .flatMap(listDependencyIds)
+    .filter((id) => graph.nodes.get(id)?.parent?.record.id !== awaited.id);
+  if (!isInOrderedGroup(queues, spec) && !waitsInOrderedGroup(context.state, dependencies, cost))
+    return null;
+
+  return rejected(
+    spec.id,
+    `it would wait for a group that runs in order, and unfinished tasks depend on ${awaited.id}: wait for them, or cancel them`,
+  );
+}
+
+/** The task, followed by the array and workflow that contain it, innermost first. */
+function listLineage(context: ApplyContext, spec: TaskSpec): TaskSpec[] {
+  const parentId = spec.own.links?.parent;
+  const parent = parentId && findTaskOrRemains(context, parentId);
+  return parent ? [spec, ...listLineage(context, parent)] : [spec];
+}
+
+export const listDependencyIds = (task: TaskSpec): TaskId[] =>
+  task.own.links?.dependsOn.map(dependencyId) ?? [];
+
+/**
+ * Like `checkOrder`, for a task that returns to its old place in a halted group. `lineage` has the
+ * task, and then its workflows.
+ */
+function checkOldPlace(
+  state: ClusterState,
+  halt: Halt,
+  lineage: TaskSpec[],
+  cost: Cost,
+): Outcome | null {
+  const group = state.queues.byName.get(halt.queue)?.groups.get(halt.group);
+  const previous = group && findOldPlace(group, halt.groupSeq);
+  const next = previous ? previous.next : group?.first;
+
+  const before = lineage.flatMap(listDependencyIds);
+  // PERF: the previous task in the group can wait for the retried task only through a dependency or
+  // children, so it is searched only in those cases.
+  if (previous && lineage.some(({ id, own }) => state.graph.targets.has(id) || own.links?.owner))
+    before.push(previous.id);
+
+  const awaited = findAwaited(state, before);
+  cost.units += getSearchCost(awaited);
+
+  // These tasks cannot end before the retried task, so the retried task must not wait for them.
+  const behind = next ? [...lineage, next] : lineage;
+  const isSafe = behind.every((task) => awaited !== null && !awaited.ends.has(task.id));
+  if (isSafe) return null;
+  return rejected(
+    halt.taskId,
+    `at its place in group ${halt.group} it would wait for a task that waits for it: resume the queue after it, and then retry it`,
+  );
+}
+
+/** Whether one of these tasks, or one that they wait for, is behind another in an ordered group. */
+export function waitsInOrderedGroup(state: ClusterState, ids: TaskId[], cost: Cost): boolean {
+  const { tasks, queues } = state;
+  if (ids.length === 0 || ![...queues.byName.values()].some(({ settings }) => settings.ordered))
+    return false;
+
+  const isBehind = (task: TaskEntry | undefined): boolean =>
+    task !== undefined && isInOrderedGroup(queues, task) && task.previous !== null;
+  const awaited = findAwaited(state, ids);
+  cost.units += getSearchCost(awaited);
+  return awaited === null || [...awaited.ends].some((id) => isBehind(tasks.get(id)));
+}

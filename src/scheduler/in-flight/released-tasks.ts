@@ -4,7 +4,7 @@
  * the graph of dependencies, an *edge* leads from the waiting task B to its *target* A.
  */
 
-import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/graph.js';
+import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/graph-node.js';
 import { dueAt } from '../../cluster/state/queue.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { scopedKey } from '../../cluster/state/unique-keys.js';

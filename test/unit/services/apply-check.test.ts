@@ -15,9 +15,12 @@ const workflow = {
     { id: 'b', run, dependsOn: ['build', 'biuld'] },
   ],
 };
+
+/** An object with `count` numbered keys, all of which have the same value. */
 const many = (prefix: string, count: number, value: object) =>
   Object.fromEntries(Array.from({ length: count }, (_, index) => [prefix + index, value]));
 
+/** The error with which a call is rejected, or null if the call succeeds. */
 const errorOf = (call: unknown) =>
   (call as Promise<unknown>).then(
     () => null,
@@ -25,45 +28,53 @@ const errorOf = (call: unknown) =>
   );
 
 /** Expects the same error from a dry run and a real one, and that neither proposes anything. */
-async function expectRejected(c: ServiceCluster, body: object, code: string, path: FieldPath) {
-  const count = ({ queues, services, schedules } = c.state) =>
+async function expectRejected(
+  cluster: ServiceCluster,
+  body: object,
+  code: string,
+  path: FieldPath,
+) {
+  const count = ({ queues, services, schedules } = cluster.state) =>
     queues.byName.size + services.byId.size + [...schedules.values()].length;
   const before = count();
+
   for (const dryRun of [true, false]) {
     const query = dryRun ? { dryRun: 'true' } : {};
-    const error = await errorOf(c.call('apply', { body, query }));
+    const error = await errorOf(cluster.call('apply', { body, query }));
     t.strictSame([error?.code, error?.path, count()], [code, path, before], `${path} ${dryRun}`);
   }
 }
 
-t.test('a schedule that depends on an unknown task', async (t) => {
-  const c = await ServiceCluster.open([]);
+t.test('a schedule that depends on an unknown task is rejected', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(0);
   const others = { queues: { half: { concurrency: 1 } }, services: { half: service } };
+
   for (const [what, path] of [
     [{ workflow }, ['workflow', 'tasks', 1, 'dependsOn', 1]],
     [{ workflow: { tasks: [{ id: 'a', run }], dependsOn: ['a'] } }, ['workflow', 'dependsOn', 0]],
     [{ task: { run, dependsOn: ['x'] } }, ['task', 'dependsOn', 0]],
   ] as const) {
-    const n = { every: '1h', ...what };
-    const body = { ...others, schedules: { n } };
-    await expectRejected(c, body, 'dependencyNotFound', ['schedules', 'n', ...path]);
-    const error = await errorOf(c.call('upsertSchedule', { body: { id: 'n', ...n } }));
+    const schedule = { every: '1h', ...what };
+    const body = { ...others, schedules: { n: schedule } };
+    await expectRejected(cluster, body, 'dependencyNotFound', ['schedules', 'n', ...path]);
+
+    const error = await errorOf(cluster.call('upsertSchedule', { body: { id: 'n', ...schedule } }));
     t.strictSame(error?.path, path);
-    t.equal(
-      /did you mean (.*)\?$/.exec(error?.reason ?? '')?.[1],
-      path[1] === 'tasks' ? 'build' : undefined,
-    );
+    const suggestion = /did you mean (.*)\?$/.exec(error?.reason ?? '')?.[1];
+    t.equal(suggestion, path[1] === 'tasks' ? 'build' : undefined);
   }
-  const error = await errorOf(c.call('submitWorkflow', { body: workflow }));
+
+  const error = await errorOf(cluster.call('submitWorkflow', { body: workflow }));
   t.match(error?.reason, /; did you mean build\?$/);
 });
 
 t.test('a rejection names its field', async () => {
-  const c = await ServiceCluster.open([]);
-  await c.apply('a', service);
+  const cluster = await ServiceCluster.withWorkers(0);
+  await cluster.apply('a', service);
   const moved = { services: { a: { ...service, queue: 'b' } } };
-  await expectRejected(c, moved, 'serviceConflict', ['services', 'a', 'queue']);
-  await c.call('submitWorkflow', {
+  await expectRejected(cluster, moved, 'serviceConflict', ['services', 'a', 'queue']);
+
+  await cluster.call('submitWorkflow', {
     body: {
       tasks: [
         { id: 'a', run },
@@ -72,45 +83,55 @@ t.test('a rejection names its field', async () => {
     },
   });
   const ordered = { queues: { q: { ordered: true } } };
-  await expectRejected(c, ordered, 'orderConflict', ['queues', 'q', 'ordered']);
+  await expectRejected(cluster, ordered, 'orderConflict', ['queues', 'q', 'ordered']);
 });
 
 t.test('the parts of a file count together towards the number of queues and services', async () => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.withWorkers(0);
   const queue = { concurrency: 1 };
   for (let left = MAX_QUEUES - 1; left > 0; left -= MAX_SERVICES)
-    await c.call('apply', {
+    await cluster.call('apply', {
       body: { queues: many(`q${left}-`, Math.min(left, MAX_SERVICES), queue) },
     });
-  await expectRejected(c, { queues: many('x', 2, queue) }, 'tooManyQueues', ['queues', 'x1']);
-  await c.apply('a', service);
+  await expectRejected(cluster, { queues: many('x', 2, queue) }, 'tooManyQueues', ['queues', 'x1']);
+
+  await cluster.apply('a', service);
   const services = many('s', MAX_SERVICES, service);
-  await expectRejected(c, { services }, 'serviceConflict', ['services', `s${MAX_SERVICES - 1}`]);
+  await expectRejected(cluster, { services }, 'serviceConflict', [
+    'services',
+    `s${MAX_SERVICES - 1}`,
+  ]);
 });
 
 t.test('at any size limit, a file is applied whole or not at all', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.withWorkers(0);
   const sections = {
     queues: { concurrency: 1 },
     services: service,
     schedules: { every: '1h', task: { run } },
   };
+
   for (const [section, value] of Object.entries(sections)) {
-    const seen = new Set<string>();
-    for (let room = 200; !seen.has('applied') && room < 1e6; room = Math.ceil(room * 1.03)) {
-      const before = stateBytes(c.state);
-      c.state.settings = { ...c.state.settings, maxStateBytes: before + room };
-      const error = await errorOf(c.call('apply', { body: { [section]: many('a', 6, value) } }));
-      seen.add(
-        error === null ? 'applied' : `${error.code}, grown by ${stateBytes(c.state) - before}`,
+    const outcomes = new Set<string>();
+    for (
+      let roomBytes = 200;
+      !outcomes.has('applied') && roomBytes < 1e6;
+      roomBytes = Math.ceil(roomBytes * 1.03)
+    ) {
+      const before = stateBytes(cluster.state);
+      cluster.state.settings = { ...cluster.state.settings, maxStateBytes: before + roomBytes };
+      const error = await errorOf(
+        cluster.call('apply', { body: { [section]: many('a', 6, value) } }),
       );
+      const growth = stateBytes(cluster.state) - before;
+      outcomes.add(error === null ? 'applied' : `${error.code}, grown by ${growth}`);
     }
-    t.strictSame([...seen], ['stateFull, grown by 0', 'applied'], section);
+    t.strictSame([...outcomes], ['stateFull, grown by 0', 'applied'], section);
   }
 });
 
-t.test('a duration out of range gets its one range, in durations', async (t) => {
-  const c = await ServiceCluster.open([]);
+t.test('the error for a duration that is out of range shows the range with units', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(0);
   for (const [leaseDuration, shown] of [
     [2_592_000_000, '30d'],
     ['30d', '30d'],
@@ -119,17 +140,21 @@ t.test('a duration out of range gets its one range, in durations', async (t) => 
     [0.5, '0.5ms'],
   ]) {
     const body = { tasks: [{ id: 'a', run, exclusive: true, leaseDuration }] };
-    const error = await errorOf(c.call('submitWorkflow', { body }));
+    const error = await errorOf(cluster.call('submitWorkflow', { body }));
     t.equal(error?.reason, `${shown} is out of range: give a duration from 1s to 10m`);
   }
-  const error = await errorOf(c.apply('a', { healthCheck: { tcp: true, interval: 7_200_000 } }));
+
+  const error = await errorOf(
+    cluster.apply('a', { healthCheck: { tcp: true, interval: 7_200_000 } }),
+  );
   t.equal(error?.reason, '2h is out of range: give a duration from 100ms to 1h');
-  const negative = await errorOf(c.apply('a', { shutdownDelay: -1 }));
+
+  const negative = await errorOf(cluster.apply('a', { shutdownDelay: -1 }));
   t.equal(negative?.reason, '-1ms is out of range: give a duration from 0 to 1h');
 });
 
 t.test('every duration of a file is checked as a number too', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.withWorkers(0);
   const fields = {
     services: [
       'beforeRollout.timeout',
@@ -153,12 +178,15 @@ t.test('every duration of a file is checked as a number too', async (t) => {
     queues: { groupLimits: { g: { rateLimit: { max: 1, per: 1 } } } },
     schedules: { every: '1h', task: { run, unique: { key: 'k' } } },
   };
-  const set = (object: object | undefined, [key, ...rest]: string[]): unknown =>
-    key === undefined ? 1e15 : { ...object, [key]: set(object?.[key as never], rest) };
+
+  /** Copies `object`, with a duration that is far too long at the given path. */
+  const withHugeValue = (object: object | undefined, [key, ...rest]: string[]): unknown =>
+    key === undefined ? 1e15 : { ...object, [key]: withHugeValue(object?.[key as never], rest) };
+
   for (const section of ['services', 'queues', 'schedules'] as const)
     for (const path of fields[section].map((field) => field.split('.'))) {
-      const body = { [section]: { a: set(valid[section], path) } };
-      const error = await errorOf(c.call('apply', { body }));
+      const body = { [section]: { a: withHugeValue(valid[section], path) } };
+      const error = await errorOf(cluster.call('apply', { body }));
       t.strictSame(error?.path, [section, 'a', ...path]);
       t.match(error?.reason, /is out of range: give a duration from/);
     }

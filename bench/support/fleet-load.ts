@@ -10,11 +10,11 @@ import { systemRandom } from '../../src/shared/random.js';
 import { ConnectionClient } from '../../src/worker/connection/client.js';
 import { WorkerKeys } from '../../src/worker/connection/keys.js';
 import { ManagerConnections } from '../../src/worker/connection/manager-connections.js';
+import type { ConnectionCommand, ConnectionEvent } from '../../src/worker/connection/messages.js';
 import type { ConnectionPort } from '../../src/worker/connection/port.js';
 import { createDialer } from '../../src/worker/connection/websocket.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { serve } from '../../test/support/processes.js';
-import type { ConnectionCommand, ConnectionEvent } from '../../src/worker/connection/messages.js';
 
 /** Starts workers for the nodes `NAME-0` and so on. Responds when the last one is registered. */
 export interface FleetCommand {

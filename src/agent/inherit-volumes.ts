@@ -17,7 +17,7 @@ import { LocalTransport } from '../client/local-transport.js';
 import type { NodeEntry } from '../cluster/state/entries.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { RunningManager } from '../manager/manager.js';
-import { type Volume, generationOf, isSameVolume } from '../model/volume.js';
+import { generationOf, isSameVolume, type Volume } from '../model/volume.js';
 import { VolumeTurns } from '../scheduler/nodes/volume-turns.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { readNodeId } from '../worker/identity.js';

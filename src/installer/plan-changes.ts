@@ -9,8 +9,9 @@
  *    would leave the cluster without a majority, so both restarts are left to a later run.
  * 3. `listSteps` puts the remaining changes in order. Here, only w1 joins.
  */
-import { OLDEST_VERSION } from '../model/versions.js';
+
 import { majority } from '../../raft/quorum.js';
+import { OLDEST_VERSION } from '../model/versions.js';
 import {
   findManager,
   findNode,

@@ -7,6 +7,7 @@ import type { CertificateAuthority, Login, Token, WorkerCredential } from './acc
 import type { FileOrigin, OwnedKind } from './application.js';
 import type { RetryHints } from './attempts.js';
 import type { StoreAddress, StoredBackup, StoreSettings } from './backups/store.js';
+import type { DeclaredPolicy, LastBackup, RestorePart } from './backups/volumes.js';
 import type { Channel, ChannelSettings, ChannelTarget } from './channel.js';
 import type { ManagersUse } from './cluster-managers.js';
 import type { AbortedStepsChoice, HistoryWrite, SuspendRequest } from './history.js';
@@ -27,7 +28,6 @@ import type { ClusterSettings } from './settings.js';
 import type { ClusterTime, WallTime } from './time.js';
 import type { ClusterVersion } from './versions.js';
 import type { VolumeRef } from './volume.js';
-import type { DeclaredPolicy, LastBackup, RestorePart } from './backups/volumes.js';
 
 /**
  * A change to the cluster, as it is written to the log. Each log entry holds one CommandBatch.

@@ -27,15 +27,6 @@ import type { PrefetchState } from './prefetch.js';
 import type { HistoryHeader, Suspension } from './stored-history.js';
 import type { ClusterTime } from './time.js';
 
-export {
-  type Capabilities,
-  type FailureRate,
-  NODE_SPEC,
-  type Node,
-  type NodeSpec,
-  type SetAsideCopy,
-} from './node.js';
-
 export type Json =
   null | boolean | number | string | readonly Json[] | { readonly [key: string]: Json };
 

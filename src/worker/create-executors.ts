@@ -2,7 +2,7 @@ import { existsSync, realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { isWindows } from '../../system/platform.js';
 import { isLoopback } from '../client/loopback.js';
-import type { Capabilities } from '../model/model.js';
+import type { Capabilities } from '../model/node.js';
 import { GRANT_ADVICE, parseGrant } from '../model/options/engine.js';
 import type { Clock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';

@@ -14,8 +14,8 @@
 import { QuorateError } from '../protocol/errors.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
 import type { Endpoint } from '../shared/endpoint.js';
-import { InstanceHint } from './executors/docker/instance-hint.js';
 import { describeThrown } from './executors/describe-thrown.js';
+import { InstanceHint } from './executors/docker/instance-hint.js';
 import type { CodeOwner } from './executors/handler/code-owner.js';
 import { installFaultHandlers } from './executors/handler/faults.js';
 import { LAST_ASSIGNMENTS_MS } from './offered-handlers.js';

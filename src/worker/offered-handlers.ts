@@ -1,5 +1,5 @@
 import { FEATURES } from '../model/features.js';
-import type { Capabilities } from '../model/model.js';
+import type { Capabilities } from '../model/node.js';
 import { PREFETCH_FEATURE } from '../model/prefetch.js';
 import { QuorateError } from '../protocol/errors.js';
 import { type Clock, waitAtMost } from '../shared/clock.js';

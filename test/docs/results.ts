@@ -24,10 +24,7 @@ type HeapBytes = Record<'submitted' | 'charged', number>;
 export type SoakFigure = 'residentMiB' | 'heapMiB' | 'heapTotalMiB' | 'buffersMiB';
 type DensityCell = Record<'own' | 'overBase', Series>;
 export type DensityFigure =
-  | 'restCpuMsPerSecond'
-  | 'restMemoryMiB'
-  | 'restartCpuSeconds'
-  | 'deployCpuSeconds';
+  'restCpuMsPerSecond' | 'restMemoryMiB' | 'restartCpuSeconds' | 'deployCpuSeconds';
 type OverloadFigure = 'offered' | 'accepted' | 'completed' | 'elections' | 'nodesLost';
 
 interface Results {

@@ -1,6 +1,6 @@
 /* `quorate volumes`. The subcommands for backups and restores are in backups/volumes.ts. */
 import type { Command } from 'commander';
-import { Client } from '../../client/client.js';
+import type { Client } from '../../client/client.js';
 import type { SetAsideView, VolumeView } from '../../protocol/schemas/volumes.js';
 import { formatBackupStatus } from '../../protocol/volume-text.js';
 import { EXIT, ExitError } from '../../terminal/exit.js';

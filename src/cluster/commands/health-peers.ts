@@ -6,7 +6,7 @@
  */
 
 import { isJob } from '../../model/kind.js';
-import type { FailureRate } from '../../model/model.js';
+import type { FailureRate } from '../../model/node.js';
 import { avoidsNode } from '../queries/avoid.js';
 import {
   describeWork,

@@ -36,7 +36,7 @@
  */
 
 import { isJob } from '../../model/kind.js';
-import type { FailureRate } from '../../model/model.js';
+import type { FailureRate } from '../../model/node.js';
 import {
   hasBetterNode,
   hasHealthyPeer,

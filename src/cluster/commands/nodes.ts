@@ -5,7 +5,8 @@
 
 import type { Command, CommandOf, LocalAttempt, Outcome } from '../../model/command.js';
 import { parseBootId, parseWorkerId, session } from '../../model/ids.js';
-import { type Json, NODE_SPEC, type Node, type NodeSpec } from '../../model/model.js';
+import type { Json } from '../../model/model.js';
+import { NODE_SPEC, type Node, type NodeSpec } from '../../model/node.js';
 import { sortedKeys } from '../../model/options/types.js';
 import { hasRule } from '../../model/versions.js';
 import { toVolumeRef } from '../../model/volume.js';

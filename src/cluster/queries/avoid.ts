@@ -10,13 +10,8 @@
  * Reasons: docs/decisions/attempts.md.
  */
 
-import {
-  type FailureRate,
-  PLACEMENT_OPTIONS,
-  type Resources,
-  type Task,
-  type TaskSpec,
-} from '../../model/model.js';
+import { PLACEMENT_OPTIONS, type Resources, type Task, type TaskSpec } from '../../model/model.js';
+import type { FailureRate } from '../../model/node.js';
 import type { Requirements } from '../state/entries.js';
 import { canPlace, isSuitable, NO_LOAD } from '../state/fit.js';
 import {

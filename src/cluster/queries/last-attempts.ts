@@ -4,7 +4,8 @@
  * (docs/decisions/attempts.md#last-attempts).
  */
 import { attemptLimit } from '../../model/attempts.js';
-import type { Attempt, FailureRate, Task } from '../../model/model.js';
+import type { Attempt, Task } from '../../model/model.js';
+import type { FailureRate } from '../../model/node.js';
 import type { ClusterTime } from '../../model/time.js';
 import { describeWork, failsMost, findOutlier, isFailure, isSlowed } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';

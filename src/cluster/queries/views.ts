@@ -19,8 +19,6 @@ import {
   NO_HEADERS,
   NO_INPUT,
   NO_SECRETS,
-  NODE_SPEC,
-  type Node,
   omitTimeOptions,
   type Resources,
   RUN_OPTIONS,
@@ -35,6 +33,7 @@ import {
   type TimeOption,
   type WorkflowRun,
 } from '../../model/model.js';
+import { NODE_SPEC, type Node } from '../../model/node.js';
 import { type PayloadReader, readValue, type SerializedValue } from '../../model/payload.js';
 import type { Preemptor } from '../../model/preemption.js';
 import { type PendingReason, queueOf } from '../../model/queue.js';

@@ -7,11 +7,12 @@
  */
 
 import type { NodeOwner } from '../../model/access.js';
+import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { Channel } from '../../model/channel.js';
 import { invariant } from '../../model/invariant.js';
 import type { RetainedKey, Submission } from '../../model/model.js';
-import { NODE_SPEC, type Node } from '../../model/node.js';
 import { addTo } from '../../model/multimap.js';
+import { NODE_SPEC, type Node } from '../../model/node.js';
 import {
   type GroupRecord,
   type Halt,
@@ -25,7 +26,6 @@ import { DEFAULT_SETTINGS } from '../../model/settings.js';
 import { createTask } from '../../model/spec.js';
 import type { OpenWait } from '../../model/stored-history.js';
 import type { Volume } from '../../model/volume.js';
-import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { WorkflowRecord } from '../../model/workflow.js';
 import { CodecError } from '../codec/bytes.js';
 import { pickFields } from '../codec/fields.js';

@@ -1,8 +1,8 @@
 /* The volumes in memory (model/volume.ts), with the state of their backups and restores. */
 
+import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import { generationOf, isSameVolume, type Volume, type VolumeRef } from '../../model/volume.js';
-import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { NodeEntry } from './entries.js';
 
 const toKey = ({ name, id }: VolumeRef): string => `${name}/${id}`;

@@ -2,7 +2,7 @@ import { MIXED_WORK } from '../../cluster/state/health.js';
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import { summarizeError } from '../../model/error-text.js';
 import type { NodeId } from '../../model/ids.js';
-import type { FailureRate } from '../../model/model.js';
+import type { FailureRate } from '../../model/node.js';
 import type { ClusterTime } from '../../model/time.js';
 
 const INTERVAL_MS = 60_000;

@@ -1,5 +1,5 @@
 import type { ClusterState } from '../../cluster/state/state.js';
-import type { Node } from '../../model/model.js';
+import type { Node } from '../../model/node.js';
 import { hasJoined, type ManagerEntry } from './address-book.js';
 
 /** A manager or worker that Prometheus should scrape. */

@@ -65,9 +65,9 @@ import {
 } from './errors.js';
 import {
   collectStats,
-  isBusy,
   createCore,
   createParts,
+  isBusy,
   type Parts,
   type ReplicaOptions,
 } from './parts.js';

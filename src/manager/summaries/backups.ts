@@ -1,6 +1,6 @@
 import { findLastBackup, isBackupOverdue, listBackedUp } from '../../cluster/queries/backups.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { type VolumeBackups, isUndeclared } from '../../model/backups/volumes.js';
+import { isUndeclared, type VolumeBackups } from '../../model/backups/volumes.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 

@@ -1,8 +1,9 @@
 /* Backups and restores of volumes. cluster/commands/backups/volumes.ts describes how they work. */
-import type { Collapse, Retention, StoredBackup } from './store.js';
+
 import type { NodeId, TaskId } from '../ids.js';
 import type { Task } from '../model.js';
 import type { ClusterTime, WallTime } from '../time.js';
+import type { Collapse, Retention, StoredBackup } from './store.js';
 
 export const DEFAULT_VOLUME_BACKUP_EVERY_MS = 3_600_000;
 export const DEFAULT_DUMP_IDLE_TIMEOUT_MS = 3_600_000;

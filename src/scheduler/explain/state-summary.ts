@@ -61,9 +61,8 @@ function describeStop(task: Task): string {
   const cause = getStopCause(task);
   if (cause === null) return '';
 
-  const progress =
-    isStuck(task)
-      ? 'but its code is stuck: quorate cancel --force releases the slots and keys that the task holds'
-      : 'its worker is stopping it';
+  const progress = isStuck(task)
+    ? 'but its code is stuck: quorate cancel --force releases the slots and keys that the task holds'
+    : 'its worker is stopping it';
   return `; ${STOP_CAUSES[cause]}, ${progress}`;
 }

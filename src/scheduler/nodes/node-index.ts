@@ -36,7 +36,8 @@ import { toRunKind } from '../../model/features.js';
 import type { NodeId } from '../../model/ids.js';
 import { NODE_ID_LABEL } from '../../model/ids.js';
 import { isJob } from '../../model/kind.js';
-import { type Constraint, NO_DEVICES, NODE_SPEC } from '../../model/model.js';
+import { type Constraint, NO_DEVICES } from '../../model/model.js';
+import { NODE_SPEC } from '../../model/node.js';
 import { Branch } from './max-tree.js';
 import {
   CPU,

@@ -5,7 +5,7 @@ import type { RestoredVolume, StepResults } from '../../protocol/backups/volume-
 import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { type Clock, pause } from '../../shared/clock.js';
-import { type ConnectionPort, CALL_TIMEOUT_MS } from '../connection/port.js';
+import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
 import type { Executor, ExecutorHooks } from '../executors/executor.js';
 import type { AttemptOutput } from '../executors/output.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';

@@ -10,8 +10,8 @@ import { type FileHandle, open } from 'node:fs/promises';
 import { MAX_TIME_MARKS, sliceMarks, type TimeMark } from '../../model/output-times.js';
 import type { WallTime } from '../../model/time.js';
 import type { OutputStream } from '../executors/exec/launcher.js';
-import type { OutputChunk } from '../executors/output-ring.js';
 import { type OutputStore, PAGE_BYTES } from '../executors/output.js';
+import type { OutputChunk } from '../executors/output-ring.js';
 
 /** The most switches between the streams in one chunk that is read. */
 const MAX_SWITCHES = 4096;

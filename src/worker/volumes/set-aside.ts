@@ -3,7 +3,7 @@ import * as fs from 'node:fs';
 import { dirname, join } from 'node:path';
 import { syncDirectorySync } from '../../../system/sync.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
-import type { SetAsideCopy } from '../../model/model.js';
+import type { SetAsideCopy } from '../../model/node.js';
 import { MAX_SET_ASIDE_COPIES, VOLUME_ID_PATTERN, type VolumeRef } from '../../model/volume.js';
 
 const NAME = new RegExp(VOLUME_NAME_PATTERN);

@@ -22,7 +22,7 @@ import {
 } from '../executors/executor.js';
 import { openTo, setOwnerOnce } from '../executors/volume-access.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
-import { DirectoryLocks } from '../resources/directory-locks.js';
+import type { DirectoryLocks } from '../resources/directory-locks.js';
 
 type MountedVolumes = NonNullable<AttemptResources['volumes']>;
 

@@ -16,7 +16,7 @@ import { join, resolve } from 'node:path';
 import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
 import { createOwnDirectory } from '../../../system/root-directory.js';
 import { toLocalName } from '../../model/application.js';
-import type { SetAsideCopy } from '../../model/model.js';
+import type { SetAsideCopy } from '../../model/node.js';
 import {
   type DeclaredVolume,
   generationOf,
@@ -33,7 +33,7 @@ import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { DirectoryLocks } from '../resources/directory-locks.js';
 import { findOrphanedVariables } from '../resources/processes.js';
 import { Generations } from './generations.js';
-import { type LocatedVolumes, type VolumeAttemptHost, startWithVolumes } from './volume-attempt.js';
+import { type LocatedVolumes, startWithVolumes, type VolumeAttemptHost } from './volume-attempt.js';
 import { hasLockedVolume, isUnreleased, VolumeLocks, type VolumeShare } from './volume-locks.js';
 import { VolumeRemovals, type VolumeRemovalsOptions } from './volume-removals.js';
 import { VolumeDirectory, type VolumeStore } from './volume-store.js';

@@ -1,6 +1,6 @@
 /** Replays a trace of tasks, either until the cluster is full or at their times of arrival. */
 import { Heap } from '../../../src/cluster/state/heap.js';
-import type { NodeSpec } from '../../../src/model/model.js';
+import type { NodeSpec } from '../../../src/model/node.js';
 import type { ReplayCluster, Request } from './cluster.js';
 
 export const gpusOf = (request: Request): number => request.devices?.['gpu'] ?? 0;

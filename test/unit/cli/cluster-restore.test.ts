@@ -3,8 +3,6 @@
  * machines. In a story (cluster-story.ts), a1 is an agent, m2 a manager and w3 a worker.
  */
 import { clusterDigest } from '../../../src/client/fetch-ca.js';
-import type { RestoreRecord } from '../../../src/installer/facts.js';
-import { parseClusterFile } from '../../../src/installer/file.js';
 import {
   describeRestore,
   hasOldAddress,
@@ -19,6 +17,8 @@ import {
   type OldManager,
   planRestore,
 } from '../../../src/installer/backups/plan.js';
+import type { RestoreRecord } from '../../../src/installer/facts.js';
+import { parseClusterFile } from '../../../src/installer/file.js';
 import { type CurrentStore, planStore } from '../../../src/installer/store-plan.js';
 import { DEFAULT_RETENTION } from '../../../src/model/backups/store.js';
 import t from '../../exact-tap.js';

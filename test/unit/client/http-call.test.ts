@@ -1,7 +1,7 @@
 /** The calls of the client's HTTP transport, against real servers on loopback. */
 
 import { once } from 'node:events';
-import { type ServerResponse } from 'node:http';
+import type { ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer } from 'node:net';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { Managers } from '../../../src/client/managers.js';
@@ -13,7 +13,7 @@ import { systemRandom } from '../../../src/shared/random.js';
 import t, { type Test } from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { freePort } from '../manager/process-helpers.js';
-import { PATIENCE_MS, listen, openTransport, sendJson, waitUntil } from './http-helpers.js';
+import { listen, openTransport, PATIENCE_MS, sendJson, waitUntil } from './http-helpers.js';
 
 t.setTimeout(300_000);
 

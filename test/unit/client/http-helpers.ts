@@ -1,7 +1,7 @@
 /** HTTP servers and transports that are closed after the test. */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
-import { type AddressInfo, type Socket } from 'node:net';
+import type { AddressInfo, Socket } from 'node:net';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import type { Test } from '../../exact-tap.js';
 

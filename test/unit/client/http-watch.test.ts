@@ -7,7 +7,7 @@ import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js'
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { freePort } from '../manager/process-helpers.js';
-import { PATIENCE_MS, listen, openTransport, sendJson, waitUntil } from './http-helpers.js';
+import { listen, openTransport, PATIENCE_MS, sendJson, waitUntil } from './http-helpers.js';
 
 t.setTimeout(300_000);
 

@@ -5,6 +5,7 @@ import { QuorateClient, QuorateError } from '../../../src/client/index.js';
 import { Managers } from '../../../src/client/managers.js';
 import { RETRYABLE_CODES } from '../../../src/client/retry.js';
 import { SubmitBatcher } from '../../../src/client/submit-batcher.js';
+import { estimateBytes, withPayload } from '../../../src/client/task-payloads.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
@@ -13,7 +14,6 @@ import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { seededRandom } from '../../support/seeded-random.js';
 import { FakeCluster, INVALID_PRIORITY, refusal } from './fake-cluster.js';
-import { estimateBytes, withPayload } from '../../../src/client/task-payloads.js';
 import { run, setUp, track } from './helpers.js';
 
 t.test('an input is serialized at the call, and sent exactly', async (t) => {

@@ -9,7 +9,6 @@ import {
   NEW_ATTEMPT,
   NEW_STATUS,
   NO_RESULT,
-  NODE_SPEC,
   OWN_OPTIONS,
   PLACEMENT_OPTIONS,
   RUN_OPTIONS,
@@ -19,6 +18,7 @@ import {
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
 } from '../../../src/model/model.js';
+import { NODE_SPEC } from '../../../src/model/node.js';
 import { REQUEST_ROWS, TASK_ROWS } from '../../../src/model/options/task.js';
 import t from '../../exact-tap.js';
 

@@ -34,12 +34,13 @@ import type { EntryWrite, HistoryWrite } from '../../../src/model/history.js';
 import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/model/ids.js';
 import type {
   AttemptResult,
-  Capabilities,
-  NodeSpec,
+  FullTask,
   Resources,
+  Task,
   TaskTemplate,
 } from '../../../src/model/model.js';
-import { type FullTask, NODE_SPEC, type Task } from '../../../src/model/model.js';
+import type { Capabilities, NodeSpec } from '../../../src/model/node.js';
+import { NODE_SPEC } from '../../../src/model/node.js';
 import type { PayloadReader } from '../../../src/model/payload.js';
 import { createSpec } from '../../../src/model/spec.js';
 import { type ClusterVersion, getNewestVersion, VERSIONS } from '../../../src/model/versions.js';

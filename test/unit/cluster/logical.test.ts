@@ -11,9 +11,9 @@ import {
   NEW_ATTEMPT,
   NEW_STATUS,
   NO_RESULT,
-  NODE_SPEC,
   STORED_OPTIONS,
 } from '../../../src/model/model.js';
+import { NODE_SPEC } from '../../../src/model/node.js';
 import { QUEUE_SETTINGS } from '../../../src/model/queue.js';
 import { NEW_SCHEDULE } from '../../../src/model/schedule.js';
 import { DEFAULT_SETTINGS } from '../../../src/model/settings.js';

@@ -5,6 +5,7 @@
  */
 import { ROLES } from '../../../src/model/access.js';
 import { ALERT_KINDS } from '../../../src/model/alert-kinds.js';
+import { VOLUME_CONTENTS } from '../../../src/model/backups/volumes.js';
 import { FORMAT_VERSIONS } from '../../../src/model/channel.js';
 import { APPENDED_KINDS } from '../../../src/model/history.js';
 import { TASK_KINDS } from '../../../src/model/kind.js';
@@ -12,7 +13,6 @@ import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/mo
 import { RUN_OUTCOMES } from '../../../src/model/schedule.js';
 import { HEALTH_STATES, ROLLOUT_STATES } from '../../../src/model/service.js';
 import type { Rule } from '../../../src/model/versions.js';
-import { VOLUME_CONTENTS } from '../../../src/model/backups/volumes.js';
 import t from '../../exact-tap.js';
 
 interface StoredNames {

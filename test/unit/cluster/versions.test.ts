@@ -6,7 +6,7 @@ import {
   resetGatedFields,
   type VersionReport,
 } from '../../../src/cluster/commands/versions.js';
-import { NODE_SPEC } from '../../../src/model/model.js';
+import { NODE_SPEC } from '../../../src/model/node.js';
 import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
 import { packageVersion } from '../../../src/shared/package.js';
 import t from '../../exact-tap.js';

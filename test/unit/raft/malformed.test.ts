@@ -12,7 +12,7 @@ import {
 } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
 import { getNumbers } from '../../model/core.js';
-import { change, ids, configurationOf, target } from './membership-helpers.js';
+import { change, configurationOf, ids, target } from './membership-helpers.js';
 import { entry, OPTIONS, text } from './network.js';
 import { initOf, Solo } from './solo.js';
 

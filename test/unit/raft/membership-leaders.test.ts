@@ -9,10 +9,10 @@ import {
   appendEntries,
   change,
   configurationEntry,
-  ids,
-  joint,
   configurationOf,
   ELECTION_TICKS,
+  ids,
+  joint,
   withLearner,
 } from './membership-helpers.js';
 import { ix, Network, sid, tm, voters } from './network.js';

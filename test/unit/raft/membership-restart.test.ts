@@ -17,10 +17,10 @@ import {
   appendEntries,
   change,
   configurationEntry,
-  ids,
-  joint,
   configurationOf,
   ELECTION_TICKS,
+  ids,
+  joint,
   withLearner,
 } from './membership-helpers.js';
 import { entry, ix, Network, OPTIONS, text, tm, voters } from './network.js';

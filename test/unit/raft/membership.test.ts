@@ -9,10 +9,10 @@ import {
   appendEntries,
   change,
   configurationEntry,
-  ids,
-  joint,
   configurationOf,
   ELECTION_TICKS,
+  ids,
+  joint,
   withLearner,
 } from './membership-helpers.js';
 import { Network, OPTIONS, sid, text, voters } from './network.js';

@@ -5,10 +5,10 @@ import t from '../../exact-tap.js';
 import {
   appendEntries,
   configurationEntry,
-  ids,
-  joint,
   configurationOf,
   ELECTION_TICKS,
+  ids,
+  joint,
 } from './membership-helpers.js';
 import { Network, Prng, sid, voters } from './network.js';
 import { Solo } from './solo.js';

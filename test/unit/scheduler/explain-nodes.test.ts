@@ -1,7 +1,7 @@
 /** What `explain` says about the nodes that cannot run a task, and what it advises. */
 
 import { nodeView } from '../../../src/cluster/queries/views.js';
-import { type TaskEntry } from '../../../src/cluster/state/state.js';
+import type { TaskEntry } from '../../../src/cluster/state/state.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';

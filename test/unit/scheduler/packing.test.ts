@@ -1,6 +1,6 @@
 /** Which node a task gets. */
 
-import type { NodeSpec } from '../../../src/model/model.js';
+import type { NodeSpec } from '../../../src/model/node.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import {

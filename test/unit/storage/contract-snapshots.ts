@@ -7,6 +7,7 @@
 
 import { serverId } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
+import type { Check, Home } from './contract-types.js';
 import {
   batch,
   chunksOf,
@@ -20,7 +21,6 @@ import {
   text,
   writeRequest,
 } from './helpers.js';
-import type { Home, Check } from './contract-types.js';
 
 export function snapshots(check: Check): void {
   /** Writes 50 entries of term 4, and a state at index 40 with `recordCount` + 2 records. */

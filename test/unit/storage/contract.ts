@@ -8,6 +8,8 @@
 import { encodeConfiguration } from '../../../raft/codec.js';
 import { logIndex, serverId } from '../../../raft/ids.js';
 import type { Test } from '../../exact-tap.js';
+import { snapshots } from './contract-snapshots.js';
+import type { Check, Home } from './contract-types.js';
 import {
   batch,
   CONFIGURATION,
@@ -22,8 +24,6 @@ import {
   text,
   writeRequest,
 } from './helpers.js';
-import type { Home, Check } from './contract-types.js';
-import { snapshots } from './contract-snapshots.js';
 
 /**
  * Tests the contract of storage/storage.ts on any implementation. `home` creates an empty data

@@ -16,7 +16,7 @@ import { ManualClock } from '../../manual-clock.js';
 import { SimDisk } from '../../sim/disk.js';
 import { batch, hard, meta, OPTIONS, put, readAll, run, seeded, show, state } from './helpers.js';
 import { draw, Model, picture } from './model.js';
-import { settled, runClock, openStorage, writeBatch } from './sim-helpers.js';
+import { openStorage, runClock, settled, writeBatch } from './sim-helpers.js';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

@@ -9,10 +9,10 @@ import type {
   SocketEvents,
 } from '../../../src/protocol/worker-messages.js';
 import { ManagerConnections } from '../../../src/worker/connection/manager-connections.js';
+import type { ConnectionEvent } from '../../../src/worker/connection/messages.js';
 import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { seededRandom } from '../../support/seeded-random.js';
-import type { ConnectionEvent } from '../../../src/worker/connection/messages.js';
 
 const A = 'http://a:1';
 const B = 'http://b:1';

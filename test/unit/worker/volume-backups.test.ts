@@ -7,11 +7,11 @@ import { buffer } from 'node:stream/consumers';
 import { toRecipient } from '../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Clock } from '../../../src/shared/clock.js';
-import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { extractArchive, readArchive } from '../../../src/worker/backups/archive.js';
 import { backUp } from '../../../src/worker/backups/backup.js';
 import type { VolumeTaskContext } from '../../../src/worker/backups/context.js';
 import { withIdleTimeout } from '../../../src/worker/backups/idle-timeout.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import t, { type Test } from '../../exact-tap.js';
 
 const skip = !spawnSync('tar', ['--version']).stdout?.includes('GNU') && 'GNU tar is not installed';

@@ -5,7 +5,7 @@
  */
 
 import { failure as failed } from '../../../src/worker/executors/executor.js';
-import { type ExecutionOutcome, type Executor } from '../../../src/worker/index.js';
+import type { ExecutionOutcome, Executor } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
 import { refusal } from '../client/fake-cluster.js';

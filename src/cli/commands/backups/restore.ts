@@ -16,9 +16,9 @@ import { type Backup, openBackup } from '../../../manager/backups/file.js';
 import type { BackupHeader } from '../../../manager/backups/header.js';
 import type { SecretValues } from '../../../manager/backups/secrets.js';
 import {
-  type RestoreFindings,
   decryptCas,
   decryptSecrets,
+  type RestoreFindings,
   type RestoreOptions,
   readStoredCas,
   restore,

@@ -13,7 +13,7 @@ import { resumeSession } from '../../../cluster/commands/nodes.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import { parseWorkerId, nodeId as toNodeId } from '../../../model/ids.js';
-import { NODE_SPEC } from '../../../model/model.js';
+import { NODE_SPEC } from '../../../model/node.js';
 import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RegisterBody, RegisterResponse } from '../../../protocol/schemas/workers.js';

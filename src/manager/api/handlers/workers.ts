@@ -29,7 +29,8 @@ import {
   session as toSession,
   taskId as toTaskId,
 } from '../../../model/ids.js';
-import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT, NODE_SPEC } from '../../../model/model.js';
+import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT } from '../../../model/model.js';
+import { NODE_SPEC } from '../../../model/node.js';
 import { USAGE_INTERVAL_MS } from '../../../model/node-usage.js';
 import { toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';

@@ -2,8 +2,9 @@
  * The processes of an embedded agent take turns with its volumes. Nodes and volumes have names of
  * one letter here, so 'ba' means that node b gets volume x, and node a gets volume y.
  */
-import { TURN_MS, VolumeTurns } from '../../../../src/scheduler/nodes/volume-turns.js';
+
 import { nodeId } from '../../../../src/model/ids.js';
+import { TURN_MS, VolumeTurns } from '../../../../src/scheduler/nodes/volume-turns.js';
 import t from '../../../exact-tap.js';
 import { Cluster } from '../../cluster/helpers.js';
 

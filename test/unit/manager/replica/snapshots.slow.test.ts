@@ -193,61 +193,58 @@ t.test(
   },
 );
 
-t.test(
-  'a transfer starts over after a timeout, a new leader or a damaged chunk',
-  async (t) => {
-    const { from, to, link } = await openPair(t);
-    /** Sends one stream, and returns the numbers of the chunks that it has carried. */
-    const sendSnapshot = async (breakAfter: number): Promise<number[]> => {
-      link.breakAfter = breakAfter;
-      from.clock.jump(10_000);
-      from.snapshots.send(serverId(2), from.term);
-      from.clock.jump(10_000);
-      await untilStreamsEnded(from, link.streams.length === 0 ? 1 : from.sent.length + 1);
-      return link.streams.at(-1) as number[];
-    };
+t.test('a transfer starts over after a timeout, a new leader or a damaged chunk', async (t) => {
+  const { from, to, link } = await openPair(t);
+  /** Sends one stream, and returns the numbers of the chunks that it has carried. */
+  const sendSnapshot = async (breakAfter: number): Promise<number[]> => {
+    link.breakAfter = breakAfter;
+    from.clock.jump(10_000);
+    from.snapshots.send(serverId(2), from.term);
+    from.clock.jump(10_000);
+    await untilStreamsEnded(from, link.streams.length === 0 ? 1 : from.sent.length + 1);
+    return link.streams.at(-1) as number[];
+  };
 
-    t.same(await sendSnapshot(3), [0, 1, 2]);
-    t.ok(from.snapshots.sending, 'the snapshot is kept for a retry');
+  t.same(await sendSnapshot(3), [0, 1, 2]);
+  t.ok(from.snapshots.sending, 'the snapshot is kept for a retry');
 
-    from.clock.jump(31_000);
-    t.notOk(from.snapshots.sending, 'but not for long');
-    await from.storage.write(batch({ state: [put('t/0000', 'later')], applied: meta(41, 4) }));
-    t.same(await sendSnapshot(2), [0, 1], 'a new snapshot is sent from the start');
-    t.equal(to.snapshots.stats.resumed, 0);
+  from.clock.jump(31_000);
+  t.notOk(from.snapshots.sending, 'but not for long');
+  await from.storage.write(batch({ state: [put('t/0000', 'later')], applied: meta(41, 4) }));
+  t.same(await sendSnapshot(2), [0, 1], 'a new snapshot is sent from the start');
+  t.equal(to.snapshots.stats.resumed, 0);
 
-    to.clock.jump(61_000);
-    t.same(await sendSnapshot(3), [0, 1, 2], 'the receiver discarded its staged chunks');
+  to.clock.jump(61_000);
+  t.same(await sendSnapshot(3), [0, 1, 2], 'the receiver discarded its staged chunks');
 
-    link.change = (chunk, number) => {
-      if (number !== 1) return chunk;
-      const copy = Uint8Array.from(chunk);
-      copy[30] = (copy[30] as number) ^ 1;
-      return copy;
-    };
-    await sendSnapshot(Number.POSITIVE_INFINITY);
-    link.change = (chunk) => chunk;
-    t.equal(to.snapshots.stats.resumed, 1);
-    t.same(await sendSnapshot(3), [0, 1, 2], 'a stream does not resume after a damaged chunk');
+  link.change = (chunk, number) => {
+    if (number !== 1) return chunk;
+    const copy = Uint8Array.from(chunk);
+    copy[30] = (copy[30] as number) ^ 1;
+    return copy;
+  };
+  await sendSnapshot(Number.POSITIVE_INFINITY);
+  link.change = (chunk) => chunk;
+  t.equal(to.snapshots.stats.resumed, 1);
+  t.same(await sendSnapshot(3), [0, 1, 2], 'a stream does not resume after a damaged chunk');
 
-    from.term = term(5);
-    to.term = term(5);
-    await from.storage.write(
-      batch({
-        hardState: hard(5, 1, 0),
-        entries: run(51, 51, 5),
-        state: [put('t/0001', 'later')],
-        applied: meta(42, 4),
-      }),
-    );
-    const fresh = await sendSnapshot(2);
-    t.same(fresh, [0, 1], 'a new leadership takes a new snapshot');
+  from.term = term(5);
+  to.term = term(5);
+  await from.storage.write(
+    batch({
+      hardState: hard(5, 1, 0),
+      entries: run(51, 51, 5),
+      state: [put('t/0001', 'later')],
+      applied: meta(42, 4),
+    }),
+  );
+  const fresh = await sendSnapshot(2);
+  t.same(fresh, [0, 1], 'a new leadership takes a new snapshot');
 
-    to.term = term(6);
-    await sendSnapshot(Number.POSITIVE_INFINITY);
-    t.notOk(to.installed.length, 'a snapshot from an old leader is not installed');
-  },
-);
+  to.term = term(6);
+  await sendSnapshot(Number.POSITIVE_INFINITY);
+  t.notOk(to.installed.length, 'a snapshot from an old leader is not installed');
+});
 
 t.test('a rejected snapshot is retried with a growing backoff, up to five seconds', async (t) => {
   const { from, link } = await openPair(t);
@@ -278,29 +275,26 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
   await from.snapshots.close();
 });
 
-t.test(
-  'an unreadable state stops the manager with storageDamaged',
-  async (t) => {
-    const { from, link } = await openPair(t);
-    const { storage } = from;
-    const broken = Object.assign(Object.create(storage) as Storage, {
-      openSnapshot: async () => ({
-        meta: meta(40, 4),
-        // biome-ignore lint/correctness/useYield: it fails before it gives anything
-        async *chunks() {
-          throw new StorageError('storageDamaged', 'state record "a" does not match its checksum');
-        },
-        get: () => undefined,
-        close: async () => {},
-      }),
-    });
-    const side = new Side(1, broken, link);
+t.test('an unreadable state stops the manager with storageDamaged', async (t) => {
+  const { from, link } = await openPair(t);
+  const { storage } = from;
+  const broken = Object.assign(Object.create(storage) as Storage, {
+    openSnapshot: async () => ({
+      meta: meta(40, 4),
+      // biome-ignore lint/correctness/useYield: it fails before it gives anything
+      async *chunks() {
+        throw new StorageError('storageDamaged', 'state record "a" does not match its checksum');
+      },
+      get: () => undefined,
+      close: async () => {},
+    }),
+  });
+  const side = new Side(1, broken, link);
 
-    side.snapshots.send(serverId(2), side.term);
-    await untilStreamsEnded(side, 1);
-    t.match(side.failed, [{ code: 'storageDamaged' }]);
-  },
-);
+  side.snapshots.send(serverId(2), side.term);
+  await untilStreamsEnded(side, 1);
+  t.match(side.failed, [{ code: 'storageDamaged' }]);
+});
 
 t.test(
   'over TCP, at most one window of chunks is in flight, and the stream resumes where the receiver asks',

@@ -16,7 +16,7 @@ import { withOptions } from '../../../../model/spec.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
 import type { Replica } from '../../../replica/replica.js';
 import { requireLeadership, requireNode } from '../reads.js';
-import { type PlannedVolume, cannotRestore } from './restore-sources.js';
+import { cannotRestore, type PlannedVolume } from './restore-sources.js';
 
 const BYTES_PER_MIB = 2 ** 20;
 

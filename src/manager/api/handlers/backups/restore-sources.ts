@@ -18,10 +18,10 @@ import type {
   StoredBackup,
 } from '../../../../model/backups/store.js';
 import {
-  type VolumeContent,
   getDumpCommands,
   hasOptedOut,
   VOLUME_CONTENTS,
+  type VolumeContent,
 } from '../../../../model/backups/volumes.js';
 import type { NodeId } from '../../../../model/ids.js';
 import { must } from '../../../../model/invariant.js';

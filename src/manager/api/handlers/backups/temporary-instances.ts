@@ -11,7 +11,7 @@ import { NO_VOLUMES, TASK_OPTIONS } from '../../../../model/model.js';
 import { asRunning, getVersion, type Service, toInstanceSpec } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
-import { type PlannedVolume, cannotRestore } from './restore-sources.js';
+import { cannotRestore, type PlannedVolume } from './restore-sources.js';
 
 /**
  * Throws if the node cannot run the temporary instances. `memoryMiB` is what a test must reserve,

@@ -15,11 +15,11 @@ import { readHeader } from '../../../../backups/download.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
 import { listTaskRecords } from '../../../../cluster/queries/backups.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
-import { type RestorePart, hasOptedOut } from '../../../../model/backups/volumes.js';
+import { hasOptedOut, type RestorePart } from '../../../../model/backups/volumes.js';
 import type { TaskId } from '../../../../model/ids.js';
 import { inScope } from '../../../../model/scope.js';
 import type { RestoreBody, RestorePlan } from '../../../../protocol/backups/volume-schemas.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import { fieldError, type QuorateError } from '../../../../protocol/errors.js';
 import { requireStore } from '../../../backups/cluster-store.js';
 import { toggleSeal } from '../../../backups/file-keys.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -30,7 +30,7 @@ import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { originIsProtected, withStore } from './backups.js';
 import { listNodesWithOtherCopy, planRestore } from './restore-plan.js';
-import { type PlannedVolume, cannotRestore, listOwnBackups } from './restore-sources.js';
+import { cannotRestore, listOwnBackups, type PlannedVolume } from './restore-sources.js';
 
 /** An estimate of what each volume adds to the size of the command `restoreVolume`. */
 const COMMAND_BYTES_PER_VOLUME = 1024;

@@ -10,6 +10,7 @@ import { syncDirectorySync, syncFileSystem } from '../../../../../system/sync.js
 import type { Mount } from '../../../../model/model.js';
 import { MAX_VOLUMES } from '../../../../model/volume.js';
 import type { UserIds } from '../../../resources/attempt-resources.js';
+import { markOwned } from '../../volume-access.js';
 import type { ContainerPolicy } from '../policy.js';
 import {
   type CopyResult,
@@ -18,7 +19,6 @@ import {
   isEmptyForEngine,
 } from './image-files.js';
 import { choosePermissions, hasOtherOwner, openToUser, setPermissions } from './volume-owner.js';
-import { markOwned } from '../../volume-access.js';
 
 export interface FillOptions extends ImageSource {
   /** The user that the task or the worker's policy names, or null for the image's. */

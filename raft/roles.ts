@@ -21,7 +21,7 @@ import { endReads } from './reads.js';
 import {
   getVotes,
   type Leader,
-  NO_ROUND,
+  NO_TRANSFER_ROUND,
   type RaftState,
   type RoleState,
   randomElectionTimeout,
@@ -111,7 +111,7 @@ export function becomeLeader(state: RaftState): Leader {
     reads: [],
     transferTo: NO_SERVER,
     transferDeadline: 0,
-    transferRound: NO_ROUND,
+    transferRound: NO_TRANSFER_ROUND,
   };
   addPeers(state, role, next);
   (state as Mutable).role = role;

@@ -22,8 +22,8 @@ import type { RaftOptions } from './raft-types.js';
 /** The largest term or index that is accepted. Below 2^53, so that additions stay exact. */
 export const MAX_TERM_OR_INDEX = 2 ** 52;
 
-/** Stands for "no round". It is lower than every round number, because those begin at 0. */
-export const NO_ROUND = -1;
+/** TimeoutNow has not been sent yet. This is lower than every round, because rounds begin at 0. */
+export const NO_TRANSFER_ROUND = -1;
 
 /**
  * A read on a follower. `forward` is the number of the request that carries the read to the leader,
@@ -97,7 +97,7 @@ export interface Leader {
   /** The target of a leadership transfer until the tick `transferDeadline`, or NO_SERVER. */
   transferTo: ServerId;
   transferDeadline: number;
-  /** The newest round when TimeoutNow was last sent, or NO_ROUND. */
+  /** The newest round when TimeoutNow was last sent, or NO_TRANSFER_ROUND. */
   transferRound: number;
 }
 export type RoleState = Follower | PreCandidate | Candidate | Leader;

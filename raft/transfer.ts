@@ -9,7 +9,7 @@ import { NO_SERVER, type ServerId } from './ids.js';
 import { OK, reject } from './outcome.js';
 import { isActive } from './peers.js';
 import type { FollowerProgress } from './progress.js';
-import { findPeer, getLeader, type Leader, NO_ROUND, type RaftState } from './state.js';
+import { findPeer, getLeader, type Leader, NO_TRANSFER_ROUND, type RaftState } from './state.js';
 
 export function onTransferLeadership(state: RaftState, to: ServerId): StepResult {
   const { role } = state;
@@ -32,7 +32,7 @@ export function onTransferLeadership(state: RaftState, to: ServerId): StepResult
 
   role.transferTo = successor;
   role.transferDeadline = state.tick + state.options.electionTicks;
-  role.transferRound = NO_ROUND;
+  role.transferRound = NO_TRANSFER_ROUND;
   return OK;
 }
 
@@ -53,7 +53,7 @@ export function advanceTransfer(state: RaftState, leader: Leader): void {
   if (peer.match !== state.log.last || state.commit !== state.log.last) return;
   // If TimeoutNow was sent already, and the successor has since acknowledged a later heartbeat in
   // this term, then the message was lost and must be sent again.
-  if (leader.transferRound !== NO_ROUND && peer.roundAcked <= leader.transferRound) return;
+  if (leader.transferRound !== NO_TRANSFER_ROUND && peer.roundAcked <= leader.transferRound) return;
 
   leader.transferRound = leader.round;
   state.outbox.push({ type: 'timeoutNow', from: state.id, to: peer.server, term: state.term });

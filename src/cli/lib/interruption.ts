@@ -28,7 +28,7 @@ type Phase = 'submitting' | 'cancellable' | 'shared' | 'stopped';
 export class Interruption {
   readonly #leave = new AbortController();
   /** Aborted when the command must leave without waiting for the task. */
-  readonly signal = this.#leave.signal;
+  readonly signal: AbortSignal = this.#leave.signal;
   /** Rejects when `signal` is aborted. */
   readonly aborted: Promise<never>;
 

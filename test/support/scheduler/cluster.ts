@@ -17,6 +17,7 @@ export type Build = typeof import('../../../src/cluster/commands/apply.js') &
   typeof import('../../../src/cluster/state/usage.js') &
   typeof import('../../../src/cluster/queries/trouble.js') &
   typeof import('../../../src/scheduler/timers.js') &
+  typeof import('../../../src/model/node.js') &
   typeof import('../../../src/model/model.js') & {
     /** Older builds have `plan` instead. */
     readonly Scheduler?: typeof Scheduler;
@@ -32,6 +33,7 @@ export async function loadBuild(root: string): Promise<Build> {
     'cluster/queries/trouble',
     'scheduler/timers',
     'model/model',
+    'model/node',
     'scheduler/scheduler',
     'scheduler/plan',
   ].map((name) => join(root, 'dist/src', `${name}.js`));

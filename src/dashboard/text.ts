@@ -4,6 +4,12 @@ import type { EventView } from '../protocol/events.js';
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
 
+/** For example `1 core` or `1,234.5 cores`. `pluralize` puts commas only into integers. */
+export function formatCores(cpuMillis: number): string {
+  const cores = cpuMillis / 1000;
+  return cores === 1 ? '1 core' : `${count(cores)} cores`;
+}
+
 /** For example 0.2 s, 14 s, 3 min, 5 h, 12 d. */
 export function duration(ms: number): string {
   const seconds = Math.max(0, ms) / 1000;

@@ -1,10 +1,9 @@
 /** The CPU and memory of running tasks and of services, next to their limits. */
-import { pluralize } from '../../model/counts.js';
 import { HIGH_MEMORY_SHARE, UNAVAILABLE_USAGE } from '../../model/task-usage.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type { ServiceUsage, TaskUsage, Usage } from '../../protocol/schemas/usage.js';
 import { useQuery } from '../hooks.js';
-import { duration, memory } from '../text.js';
+import { duration, formatCores, memory } from '../text.js';
 import { Section } from './common.js';
 import { FactList } from './fact-list.js';
 import { Meter } from './meter.js';
@@ -45,7 +44,7 @@ function Amount({
 function Cpu({ figures }: { readonly figures: Figures | undefined }) {
   if (figures?.cpuMillis == null) return <span class="quiet">–</span>;
   const { cpuMillis, cpuLimitMillis: limit } = figures;
-  const unit = limit === null ? 'cores' : `of ${pluralize(limit / 1000, 'core')}`;
+  const unit = limit === null ? 'cores' : `of ${formatCores(limit)}`;
   return (
     <Amount used={cpuMillis} limit={limit} text={`${(cpuMillis / 1000).toFixed(2)} ${unit}`} />
   );

@@ -8,7 +8,7 @@ import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, Section, TaskLink } from '../../components/common.js';
 import { FactList } from '../../components/fact-list.js';
 import { linkTo } from '../../router.js';
-import { capitalize, count, duration, formatDateTime, memory } from '../../text.js';
+import { capitalize, count, duration, formatCores, formatDateTime, memory } from '../../text.js';
 import { dueAt, handlerOf, isDelayed, isWorkflow, runOf } from './facts.js';
 import type { Filter } from './filter.js';
 
@@ -124,7 +124,7 @@ function getOptions(task: TaskView) {
   const run = runOf(task);
   const others = formatOtherOptions(task, formatDateTime, SHOWN_OPTIONS);
   const needs = [
-    cpuMillis > 0 && pluralize(cpuMillis / 1000, 'core'),
+    cpuMillis > 0 && formatCores(cpuMillis),
     memoryMiB > 0 && memory(memoryMiB),
     slots > 0 && pluralize(slots, 'slot'),
     ...Object.entries(devices).map(([kind, number]) => `${number} ${kind}`),

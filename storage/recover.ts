@@ -413,6 +413,6 @@ export function checkFormatVersion(version: unknown): void {
   const found = version === undefined ? 'an older format' : `format version ${version}`;
   throw new StorageError(
     'formatVersion',
-    `The data directory has ${found}; this version of Quorate reads ${FORMAT_VERSION}. Nothing was changed. Start the version that wrote it. Data of 0.3.0 moves up through 0.4.0 (docs/operations/upgrade.md).`,
+    `The data directory has ${found}; this version of Quorate reads ${FORMAT_VERSION}. Nothing was changed. Start the version that wrote it.`,
   );
 }

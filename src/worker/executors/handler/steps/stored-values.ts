@@ -117,7 +117,7 @@ class ValueSplitter {
     return this.#copyObject(value as Fields);
   }
 
-  /** Also returns plain JSON, for readers that do not restore errors: the API and 0.4.0 workers. */
+  /** Also returns plain JSON, for readers that do not restore errors, such as the API. */
   #copyError(original: Error): unknown {
     const error = storeError(original, this.#mask);
     this.#addPart({ error, hasToJson: hasToJson(original) });

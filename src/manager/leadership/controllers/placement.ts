@@ -9,6 +9,7 @@ import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/sta
 import type { AssignedPair, Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { MonotonicTime } from '../../../model/time.js';
+import { isBeforeOldest } from '../../../model/versions.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import { MAX_BATCH_BYTES, weighPackReads } from '../../shared/pack-reads.js';
@@ -132,6 +133,9 @@ export class PlacementController implements Controller {
   #plan(...args: Parameters<Scheduler['plan']>): ReturnType<Scheduler['plan']> {
     this.#isPassComplete = false;
     if (this.#holds > 0) return [];
+    // Every manager would take an assignment before the first raise of the version for the data of
+    // an old release, and stop (replica/old-data.ts).
+    if (isBeforeOldest(this.#context.host.state.version)) return [];
 
     const pairs = this.scheduler.plan(...args);
     const isCut = this.#cutToBudget(pairs, []);

@@ -1,10 +1,18 @@
 /** A new cluster leaves version 1 before it assigns a task. */
 import { createState } from '../../../../src/cluster/state/state.js';
+import { PlacementController } from '../../../../src/manager/leadership/controllers/placement.js';
 import { versionController } from '../../../../src/manager/leadership/controllers/version.js';
 import { revision } from '../../../../src/model/ids.js';
-import { getNewestVersion, OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
+import {
+  FIRST_VERSION,
+  getNewestVersion,
+  OLDEST_VERSION,
+  VERSIONS,
+} from '../../../../src/model/versions.js';
 import { silentLogger } from '../../../../src/shared/logger.js';
 import t from '../../../exact-tap.js';
+import { packageRoot } from '../../../support/package-root.js';
+import { gpuNode, loadBuild, ReplayCluster } from '../../../support/scheduler/cluster.js';
 import { VirtualCluster } from '../helpers.js';
 
 const NEWEST = getNewestVersion(VERSIONS);
@@ -35,4 +43,23 @@ t.test('without the version controller, a new cluster takes the oldest version',
   const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
   await sim.wait(sim.leader.replica.propose([{ type: 'tick' }], 1));
   t.same(sim.leader.replica.state.version, OLDEST_VERSION);
+});
+
+t.test('if the first raise is late, a task waits for it', async (t) => {
+  const cluster = new ReplayCluster(await loadBuild(packageRoot()));
+  const { state } = cluster;
+  cluster.scheduler?.detach();
+  cluster.register('node', gpuNode(0));
+  cluster.submit('task');
+
+  const watches = new Map([['node', 'connected']]);
+  const context = { host: { state }, watches, diskLevel: 'ok', stats: { planned: 0 } };
+  const placement = new PlacementController(context as never, () => {});
+  const decideAt = (ms: number) => [...placement.reconcile(state, { monotonic: ms, cluster: ms })];
+
+  state.version = FIRST_VERSION;
+  t.same(decideAt(1000), []);
+
+  state.version = OLDEST_VERSION;
+  t.match(decideAt(2000), [{ commands: [{ type: 'assign' }] }]);
 });

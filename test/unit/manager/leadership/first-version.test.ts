@@ -53,7 +53,7 @@ t.test('if the first raise is late, a task waits for it', async (t) => {
   cluster.submit('task');
 
   const watches = new Map([['node', 'connected']]);
-  const context = { host: { state }, watches, diskLevel: 'ok', stats: { planned: 0 } };
+  const context = { host: { state }, watches, diskLevel: 'ample', stats: { planned: 0 } };
   const placement = new PlacementController(context as never, () => {});
   const decideAt = (ms: number) => [...placement.reconcile(state, { monotonic: ms, cluster: ms })];
 

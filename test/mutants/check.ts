@@ -31,15 +31,22 @@ const LIMIT_MS: Record<Checker['kind'], number> = { unit: 600_000, model: 180_00
 /** Runs one checker on the tree in `slot`. */
 export async function ask(slot: Slot, checker: Checker): Promise<Verdict> {
   const startedMs = performance.now();
-  const verdict = await (checker.kind === 'unit'
-    ? askUnit(slot, checker)
-    : checker.kind === 'model'
-      ? askModel(slot, checker)
-      : askSim(slot, checker));
-  return { ...verdict, ms: Math.round(performance.now() - startedMs) };
+  const finding = await askByKind(slot, checker);
+  return { ...finding, ms: Math.round(performance.now() - startedMs) };
 }
 
 type Finding = Omit<Verdict, 'ms'>;
+
+function askByKind(slot: Slot, checker: Checker): Promise<Finding> {
+  switch (checker.kind) {
+    case 'unit':
+      return askUnit(slot, checker);
+    case 'model':
+      return askModel(slot, checker);
+    case 'sim':
+      return askSim(slot, checker);
+  }
+}
 
 async function askUnit(slot: Slot, checker: UnitChecker): Promise<Finding> {
   const run = await child(slot.script(fileOf(checker)), [], LIMIT_MS.unit, {
@@ -197,18 +204,18 @@ function firstReason(tap: string): string {
 export function distinct(checkers: Iterable<Checker>): Checker[] {
   const seen = new Map<string, Checker>();
   for (const checker of checkers) {
-    const key =
-      checker.kind === 'model'
-        ? `model ${checker.family}`
-        : checker.kind === 'sim'
-          ? `sim ${checker.profile}`
-          : checkerText(checker);
+    const key = getRunKey(checker);
     const known = seen.get(key);
-    if (
-      known === undefined ||
-      (known.kind === 'sim' && checker.kind === 'sim' && checker.seeds > known.seeds)
-    )
-      seen.set(key, checker);
+    const hasMoreSeeds =
+      known?.kind === 'sim' && checker.kind === 'sim' && checker.seeds > known.seeds;
+    if (known === undefined || hasMoreSeeds) seen.set(key, checker);
   }
   return [...seen.values()];
+}
+
+/** Checkers with the same key run the same program, although they may expect different failures. */
+function getRunKey(checker: Checker): string {
+  if (checker.kind === 'model') return `model ${checker.family}`;
+  if (checker.kind === 'sim') return `sim ${checker.profile}`;
+  return checkerText(checker);
 }

@@ -1,9 +1,9 @@
 /*
  * Checks the restored data before it replaces the old volume.
  *
- * A restore command can exit with 0 and leave an empty database, for
- * example because the server overwrites the restored file when it stops. So the worker starts the
- * service on the new data, dumps that data, and compares the dump's size with the backup's size.
+ * A restore command can exit with 0 and leave an empty database, for example because the server
+ * overwrites the restored file when it stops. So the worker starts the service on the new data,
+ * dumps that data, and compares the dump's size with the backup's size.
  */
 
 import { must } from '../../model/invariant.js';

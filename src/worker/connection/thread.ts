@@ -30,8 +30,8 @@ export const LAST_TICK = 0;
 export const MESSAGE_COUNT = 1;
 
 /**
- * Monotonic milliseconds that are the same in all threads. They wrap around, so subtract with `|
- * 0`.
+ * Monotonic milliseconds that are the same in all threads. They wrap around, so compute a
+ * difference as `(a - b) | 0`.
  */
 export const getSharedMs = (): number =>
   Number(BigInt.asIntN(32, process.hrtime.bigint() / 1_000_000n));

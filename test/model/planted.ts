@@ -65,9 +65,8 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   'leader-cuts': [
     {
       file: 'leader.js',
-      find: "import { appendAsLeader, trackProposed } from './append.js';",
-      replace:
-        "import { appendAsLeader, trackProposed } from './append.js';\nimport { writeTruncation } from './write-queue.js';",
+      find: "} from './write-queue.js';",
+      replace: "} from './write-queue.js';\nimport { writeTruncation } from './write-queue.js';",
     },
     {
       file: 'leader.js',
@@ -116,9 +115,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     { file: 'reads.js', find: 'if (state.commit < leader.first)\n        return;', replace: '' },
   ],
   // Thesis 6.4: a read without a round of heartbeats.
-  'reads-without-round': [
-    { file: 'reads.js', find: 'reads[done].round <= reached', replace: 'true' },
-  ],
+  'reads-without-round': [{ file: 'reads.js', find: 'read.round <= reached', replace: 'true' }],
   // Trap A38 once more: while joint, the new majority alone grants reads.
   'reads-one-majority': [
     {

@@ -83,7 +83,7 @@ export const SERVICES: readonly Mutant[] = [
     ROLLOUTS,
     'Math.max(settings.replicas, service.replicas ?? 0)',
     'service.replicas ?? settings.replicas',
-    unit('a rollback by hand keeps'),
+    unit('a rollback by hand keeps the larger count'),
   ),
   mutant(
     'writer-moves',

@@ -1,7 +1,7 @@
 import { type Mutant, mutant, unit } from './mutant.js';
 
 const REFERENCE = unit('a handler equals its plain function, with two faults');
-const WIDE_REFERENCE = unit('its plain function, with at-most-once steps');
+const WIDE_REFERENCE = unit('a handler equals its plain function, with at-most-once steps');
 const WORKER = 'src/worker/executors/handler/steps';
 const HISTORY = 'src/cluster/commands/history';
 

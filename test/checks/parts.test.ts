@@ -10,6 +10,7 @@ import { concerns, loadParts, takeShard } from './select.js';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
 const toNames = (parts: readonly Part[]) => parts.map(({ name }) => name).sort();
+
 const PARTS = await loadParts('usual');
 const CI = PARTS.filter(({ tier }) => tier === 'ci');
 const OTHERS = PARTS.filter(({ tier }) => tier !== 'ci');
@@ -19,6 +20,7 @@ const listConcerned = (path: string, parts = OTHERS) =>
 
 t.test('part names are unique', async (t) => {
   t.equal(new Set(toNames(PARTS)).size, PARTS.length);
+
   const found = readFoundSeeds(join(packageRoot(), 'test/checks/found-seeds.json'));
   for (const name of Object.keys(found))
     t.ok(find(name)?.fuzzing ?? find(name)?.seeds, `${name} takes its found seeds`);
@@ -98,6 +100,7 @@ t.test('every excuse of a checker is in the list, and the list has no other', as
   const marked = readdirSync(join(packageRoot(), 'test'), { recursive: true, encoding: 'utf8' })
     .filter((path) => path.endsWith('.ts') && !path.includes('node_modules'))
     .flatMap((path) => [...read(`test/${path}`).matchAll(/\bEXCUSE\(([a-z-]+)\)/g)]);
+
   t.same(
     [...new Set(marked.map(([, name]) => name))].sort(),
     Array.from(listed, ([, name]) => name).sort(),

@@ -1,3 +1,4 @@
+/** Tests the runner of `make check` and its record, with small shell scripts as the parts. */
 import { execFileSync } from 'node:child_process';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -80,6 +81,7 @@ t.test(
   async (t) => {
     const { run, open } = createRunner(t);
     const { isGood, output } = await run([part('one', 'echo seed 7'), part('two', '')]);
+
     t.equal(isGood, true);
     t.match(output, /one, on Node.js 24.1.0: a part\nseed 7\n/);
     t.match(output, /\n2 passed, 0 failed, 0 skipped\n$/);
@@ -95,6 +97,7 @@ t.test('a run that keeps going still fails, and reports every part', async (t) =
   const { isGood, output } = await run([part('one', FAIL), part('two', '')], {
     reportFile,
   });
+
   t.equal(isGood, false);
   t.match(output, /FAILED one: exit code 3\..* make check ONLY=one FULL=1 NODE_RELEASE=24\n/);
   t.match(
@@ -110,6 +113,7 @@ t.test('a part that this machine cannot run is skipped with its reason', async (
     part('three', '', { toolsOfSomeTests: ['NO_SUCH_VARIABLE'] }),
     part('four', '', { tools: ['sh'] }),
   ]);
+
   t.equal(isGood, true);
   t.match(output, /SKIPPED one: no tape drive\n/);
   t.match(output, /SKIPPED two: this machine lacks no-such-program\n/);
@@ -123,6 +127,7 @@ t.test('a part that lacks a required tool fails', async (t) => {
     process.env['REQUIRED_TOOLS'] = before;
   });
   process.env['REQUIRED_TOOLS'] = 'docker';
+
   const { isGood, output } = await createRunner(t).run([
     part('one', `echo no Docker here >&2; exit ${CANNOT_RUN}`),
   ]);
@@ -137,6 +142,7 @@ t.test('tests that were skipped inside a part show in the record', async (t) => 
     const text = `\n${SKIPPED_HEADING}${list}\n${passed} passed, 0 failed, 77 skipped`;
     return `echo '${text}'`;
   };
+
   await run([part('some', print(2)), part('all', print(0))]);
   const skippedTests = ['a test: no tape drive'];
   t.match(open().listRuns('some'), [{ outcome: 'passed', skippedTests }]);
@@ -152,7 +158,9 @@ t.test('the next run continues with the parts that have not passed on this commi
     part('unreached', ''),
   ];
   await run(parts.slice(0, 3));
+  // A crash has cut off the last line of the record.
   appendFileSync(localFile, '\n{"part":"unreached","commit":"abc","outc');
+
   t.same((await run(parts)).started, ['bad', 'unfit', 'unreached']);
   t.same((await run(parts)).started, ['bad', 'unfit']);
 
@@ -302,6 +310,7 @@ t.test('a diff has moved and uncommitted files, but not the output of checks', a
   const settings = ['user.name=Ada', 'user.email=ada@example.com', 'commit.gpgsign=false'];
   const git = (...args: string[]) =>
     execFileSync('git', [...settings.flatMap((each) => ['-c', each]), ...args], { cwd: root });
+
   git('init', '--quiet');
   git('add', '.');
   git('commit', '--message=candidate');

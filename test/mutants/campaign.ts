@@ -3,6 +3,7 @@ import { ask, distinct, fileOf, type Verdict } from './check.js';
 import { type Checker, checkerText, type Mutant } from './mutant.js';
 import { applied, Slot } from './slot.js';
 
+/** A verdict, with the name of the checker that gave it. */
 export interface Asked extends Verdict {
   readonly checker: string;
 }
@@ -43,8 +44,9 @@ export async function campaign(
   options: CampaignOptions,
 ): Promise<Campaign> {
   const startedMs = performance.now();
-  const wrong = faultsOf(mutants);
-  if (wrong.length > 0) throw new Error(wrong.join('\n'));
+  const faults = faultsOf(mutants);
+  if (faults.length > 0) throw new Error(faults.join('\n'));
+
   const slots = Array.from(
     { length: options.jobs },
     (_, at) => new Slot(join(options.directory, `slot-${at + 1}`)),
@@ -52,46 +54,52 @@ export async function campaign(
   const control = options.control
     ? await controlRun(slots, distinct(mutants.flatMap((mutant) => mutant.checkers)), options)
     : [];
+
   const results = await inSlots(slots, mutants, async (slot, mutant, done) => {
     const result = await judge(slot, mutant, options.every);
-    const said = result.asked
-      .map((one) => `[${one.checker}: ${one.kind}${one.text === '' ? '' : `, ${one.text}`}]`)
-      .join(' ');
-    const by =
-      result.killedBy === null
-        ? `SURVIVED ${said}`
-        : `killed by ${result.killedBy}${options.every ? ` ${said}` : ''}`;
+    const outcome = describeOutcome(result, options.every);
     options.log(
-      `${done}/${mutants.length} ${mutant.id}: ${by}, ${(result.ms / 1000).toFixed(1)} s`,
+      `${done}/${mutants.length} ${mutant.id}: ${outcome}, ${(result.ms / 1000).toFixed(1)} s`,
     );
     return result;
   });
+
   const survivors = results
     .filter((result) => result.killedBy === null)
     .map((result) => result.mutant.id);
   return { control, results, survivors, ms: Math.round(performance.now() - startedMs) };
 }
 
+function describeOutcome({ asked, killedBy }: Result, showsAllVerdicts: boolean): string {
+  const describeVerdict = ({ checker, kind, text }: Asked): string =>
+    text === '' ? `[${checker}: ${kind}]` : `[${checker}: ${kind}, ${text}]`;
+  const verdicts = asked.map(describeVerdict).join(' ');
+
+  if (killedBy === null) return `SURVIVED ${verdicts}`;
+  return showsAllVerdicts ? `killed by ${killedBy} ${verdicts}` : `killed by ${killedBy}`;
+}
+
 /** Lists the mutants whose source text or checkers no longer exist. */
 export function faultsOf(mutants: readonly Mutant[]): string[] {
-  const wrong: string[] = [];
-  const attempt = (look: () => unknown): void => {
+  const faults: string[] = [];
+  const attempt = (check: () => unknown): void => {
     try {
-      look();
+      check();
     } catch (error) {
-      wrong.push((error as Error).message);
+      faults.push((error as Error).message);
     }
   };
+
   const ids = new Set<string>();
   for (const mutant of mutants) {
-    if (ids.has(mutant.id)) wrong.push(`two mutants are called ${mutant.id}`);
+    if (ids.has(mutant.id)) faults.push(`two mutants are called ${mutant.id}`);
     ids.add(mutant.id);
     attempt(() => applied(mutant));
-    if (mutant.checkers.length === 0) wrong.push(`mutant ${mutant.id} names no checker`);
+    if (mutant.checkers.length === 0) faults.push(`mutant ${mutant.id} names no checker`);
     for (const checker of mutant.checkers)
       if (checker.kind === 'unit') attempt(() => fileOf(checker));
   }
-  return wrong;
+  return faults;
 }
 
 async function controlRun(
@@ -106,10 +114,11 @@ async function controlRun(
     );
     return { checker: checkerText(checker), ...verdict };
   });
-  const red = asked.filter((one) => one.kind !== 'green');
-  if (red.length > 0)
+
+  const failed = asked.filter((verdict) => verdict.kind !== 'green');
+  if (failed.length > 0)
     throw new Error(
-      `the checkers fail on unmodified code, so no mutant can be tested: ${red.map((one) => `${one.checker}: ${one.kind} ${one.text}`).join('; ')}`,
+      `the checkers fail on unmodified code, so no mutant can be tested: ${failed.map((verdict) => `${verdict.checker}: ${verdict.kind} ${verdict.text}`).join('; ')}`,
     );
   return asked;
 }
@@ -117,6 +126,7 @@ async function controlRun(
 async function judge(slot: Slot, mutant: Mutant, every: boolean): Promise<Result> {
   const startedMs = performance.now();
   await slot.break(mutant);
+
   const asked: Asked[] = [];
   let killedBy: string | null = null;
   let ms = 0;
@@ -129,28 +139,30 @@ async function judge(slot: Slot, mutant: Mutant, every: boolean): Promise<Result
     if (killedBy === null && (verdict.kind === 'seen' || verdict.kind === 'hung'))
       killedBy = checkerText(checker);
   }
+
   slot.restore();
   return { mutant, killedBy, asked, ms };
 }
 
 /** Each slot takes the next piece of work as soon as it is free. */
-async function inSlots<Work, Made>(
+async function inSlots<Work, Output>(
   slots: readonly Slot[],
   work: readonly Work[],
-  run: (slot: Slot, work: Work, done: number) => Promise<Made>,
-): Promise<Made[]> {
-  const made = new Array<Made>(work.length);
+  run: (slot: Slot, work: Work, done: number) => Promise<Output>,
+): Promise<Output[]> {
+  const results = new Array<Output>(work.length);
   let next = 0;
   let done = 0;
   const serve = async (slot: Slot): Promise<void> => {
     while (next < work.length) {
       const at = next;
       next += 1;
-      made[at] = await run(slot, work[at] as Work, at + 1);
+      results[at] = await run(slot, work[at] as Work, at + 1);
       done += 1;
     }
   };
+
   await Promise.all(slots.map(serve));
   if (done !== work.length) throw new Error(`${done} of ${work.length} were done`);
-  return made;
+  return results;
 }

@@ -6,11 +6,12 @@ import { begin, FAMILIES } from '../model/families.js';
  * output names the violated rule.
  */
 const name = process.argv[2];
-const family = FAMILIES.find((one) => one.name === name);
+const family = FAMILIES.find((candidate) => candidate.name === name);
 if (family === undefined) throw new Error(`no family is called ${name}`);
+
 // The opening also runs on the mutated core, so a bug may already show there.
 const { model, first } = begin(family, family.short);
 const { found, states } = explore(model, first, 400_000);
-process.stdout.write(
-  `${JSON.stringify({ named: found?.rule ?? null, text: found === null ? `${states} states` : `${found.text}, after ${states} states` })}\n`,
-);
+
+const text = found === null ? `${states} states` : `${found.text}, after ${states} states`;
+process.stdout.write(`${JSON.stringify({ named: found?.rule ?? null, text })}\n`);

@@ -6,10 +6,12 @@ import { runSeed } from '../sim/run.js';
  * line of output names that checker.
  */
 const [profile, seeds] = process.argv.slice(2) as [ProfileName, string];
-let said: { named: string | null; text: string } = { named: null, text: `${seeds} seeds` };
-for (let seed = 1; seed <= Number(seeds) && said.named === null; seed += 1) {
+
+let report: { named: string | null; text: string } = { named: null, text: `${seeds} seeds` };
+for (let seed = 1; seed <= Number(seeds) && report.named === null; seed += 1) {
   const { failure } = await runSeed(seed, { profile, faultsMs: 8000 });
   if (failure !== null)
-    said = { named: failure.checker, text: `seed ${seed}: ${failure.message.slice(0, 200)}` };
+    report = { named: failure.checker, text: `seed ${seed}: ${failure.message.slice(0, 200)}` };
 }
-process.stdout.write(`${JSON.stringify(said)}\n`);
+
+process.stdout.write(`${JSON.stringify(report)}\n`);

@@ -1,3 +1,4 @@
+/** Runs a checker (a test, the model check or a simulation), and reads its verdict. */
 import { spawn } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -49,11 +50,12 @@ function askByKind(slot: Slot, checker: Checker): Promise<Finding> {
 }
 
 async function askUnit(slot: Slot, checker: UnitChecker): Promise<Finding> {
-  const run = await child(slot.script(fileOf(checker)), [], LIMIT_MS.unit, {
-    TAP_GREP: `/^${escaped(checker.name)}/`,
+  const run = await runScript(slot.script(fileOf(checker)), [], LIMIT_MS.unit, {
+    TAP_GREP: `/^${escapeRegExp(checker.name)}/`,
     TAP_TIMEOUT: String(LIMIT_MS.unit / 1000),
   });
   if (run === null) return HUNG;
+
   const results = [...run.stdout.matchAll(/^(ok|not ok) \d+ - (.*)$/gm)].filter((line) =>
     (line[2] as string).startsWith(checker.name),
   );
@@ -66,15 +68,15 @@ async function askUnit(slot: Slot, checker: UnitChecker): Promise<Finding> {
 }
 
 async function askModel(slot: Slot, checker: ModelChecker): Promise<Finding> {
-  return judged(
-    await child(slot.script('test/mutants/check-model.js'), [checker.family], LIMIT_MS.model),
+  return judgeReport(
+    await runScript(slot.script('test/mutants/check-model.js'), [checker.family], LIMIT_MS.model),
     checker.rules,
   );
 }
 
 async function askSim(slot: Slot, checker: SimChecker): Promise<Finding> {
-  return judged(
-    await child(
+  return judgeReport(
+    await runScript(
       slot.script('test/mutants/check-sim.js'),
       [checker.profile, String(checker.seeds)],
       LIMIT_MS.sim,
@@ -86,18 +88,22 @@ async function askSim(slot: Slot, checker: SimChecker): Promise<Finding> {
 /**
  * The child's last line is {"named": ..., "text": ...}, where `named` is null if nothing was found.
  */
-function judged(run: Run | null, expected: readonly string[]): Finding {
+function judgeReport(run: Run | null, expected: readonly string[]): Finding {
   if (run === null) return HUNG;
+
   const line = run.stdout.trimEnd().split('\n').at(-1) ?? '';
-  let said: { readonly named: string | null; readonly text: string };
+  let report: { readonly named: string | null; readonly text: string };
   try {
-    said = JSON.parse(line);
+    report = JSON.parse(line);
   } catch {
     return { kind: 'other', text: lastLine(run.stderr || run.stdout) };
   }
-  if (said.named === null) return { kind: 'green', text: said.text };
-  const text = said.text.startsWith(said.named) ? said.text : `${said.named}: ${said.text}`;
-  return { kind: expected.includes(said.named) ? 'seen' : 'other', text };
+
+  if (report.named === null) return { kind: 'green', text: report.text };
+  const text = report.text.startsWith(report.named)
+    ? report.text
+    : `${report.named}: ${report.text}`;
+  return { kind: expected.includes(report.named) ? 'seen' : 'other', text };
 }
 
 const HUNG: Finding = { kind: 'hung', text: 'timed out' };
@@ -109,7 +115,7 @@ interface Run {
 }
 
 /** Resolves with null if the child was killed after `limitMs`. */
-function child(
+function runScript(
   script: string,
   args: readonly string[],
   limitMs: number,
@@ -120,6 +126,7 @@ function child(
       stdio: ['ignore', 'pipe', 'pipe'],
       env: { ...cleanEnv(), ...env },
     });
+
     let stdout = '';
     let stderr = '';
     running.stdout.setEncoding('utf8').on('data', (text: string) => {
@@ -128,15 +135,17 @@ function child(
     running.stderr.setEncoding('utf8').on('data', (text: string) => {
       stderr += text;
     });
-    let late = false;
+
+    let hasTimedOut = false;
     const timer = setTimeout(() => {
-      late = true;
+      hasTimedOut = true;
       running.kill('SIGKILL');
     }, limitMs);
+
     running.once('error', reject);
     running.once('close', (code) => {
       clearTimeout(timer);
-      resolve(late ? null : { code, stdout, stderr });
+      resolve(hasTimedOut ? null : { code, stdout, stderr });
     });
   });
 }
@@ -153,6 +162,7 @@ const titles: { readonly file: string; readonly name: string }[] = [];
 /** The compiled file of the only test whose title starts with the checker's name. */
 export function fileOf(checker: UnitChecker): string {
   if (titles.length === 0) titles.push(...testTitles());
+
   const found = titles.filter(({ file, name }) => {
     if (checker.file === null) return name.startsWith(checker.name);
     // A title made at run time: its fixed beginning must match, and the rest must begin a string in
@@ -163,6 +173,7 @@ export function fileOf(checker: UnitChecker): string {
       `'${checker.name.slice(fixed.length)}`,
     );
   });
+
   if (found.length !== 1) {
     const where = found.map(({ file, name }) => `${file}: ${name}`).join('; ') || 'none';
     throw new Error(
@@ -178,6 +189,7 @@ export function testTitles(): { readonly file: string; readonly name: string }[]
   const files = readdirSync(join(root, 'test'), { recursive: true, encoding: 'utf8' }).filter(
     (file) => file.endsWith('.test.ts'),
   );
+
   return files.flatMap((file) =>
     [
       ...readFileSync(join(root, 'test', file), 'utf8').matchAll(
@@ -190,7 +202,7 @@ export function testTitles(): { readonly file: string; readonly name: string }[]
   );
 }
 
-const escaped = (text: string): string => text.replace(/[.*+?^${}()|[\]\\/]/g, '\\$&');
+const escapeRegExp = (text: string): string => text.replace(/[.*+?^${}()|[\]\\/]/g, '\\$&');
 const lastLine = (text: string): string =>
   text.trimEnd().split('\n').slice(-6).join(' | ').slice(0, 300);
 

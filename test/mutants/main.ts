@@ -1,3 +1,4 @@
+/** The command that plants each known bug, and fails if no checker detects the bug. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -7,8 +8,8 @@ import { type Campaign, campaign } from './campaign.js';
 import { MUTANTS } from './mutants.js';
 
 const USAGE = `usage: node dist/test/mutants/main.js [--only ID,ID] [--every] [--jobs 2] [--no-control] [--list]
-  --only        mutants whose id contains one of these
-  --every       run all checkers of a mutant, even after one has detected it
+  --only        mutants whose id contains verdict of these
+  --every       run all checkers of a mutant, even after verdict has detected it
   --no-control  do not run the checkers on unmodified code first`;
 
 async function main(): Promise<number> {
@@ -26,6 +27,7 @@ async function main(): Promise<number> {
     process.stdout.write(`${USAGE}\n`);
     return 0;
   }
+
   const wanted = values.only?.split(',');
   const mutants = MUTANTS.filter(
     (mutant) => wanted === undefined || wanted.some((part) => mutant.id.includes(part)),
@@ -35,9 +37,11 @@ async function main(): Promise<number> {
     for (const mutant of mutants) process.stdout.write(`${mutant.id}: ${mutant.why}\n`);
     return 0;
   }
+
   const jobs = Number(values.jobs);
   if (!Number.isInteger(jobs) || jobs < 1)
     throw new Error(`--jobs must be a whole number, got ${values.jobs}`);
+
   const directory = mkdtempSync(join(tmpdir(), 'quorate-mutants-'));
   try {
     const done = await campaign(mutants, {
@@ -59,7 +63,7 @@ function report({ control, results, survivors, ms }: Campaign): void {
     'mutants',
     ['mutant', 'killed by', 's', 'message'],
     results.map(({ mutant, killedBy, asked, ms: took }) => {
-      const killer = asked.find((one) => one.checker === killedBy);
+      const killer = asked.find((verdict) => verdict.checker === killedBy);
       return [
         mutant.id,
         killedBy?.slice(0, 60) ?? 'NOBODY',
@@ -68,7 +72,8 @@ function report({ control, results, survivors, ms }: Campaign): void {
       ];
     }),
   );
-  const controlMs = control.reduce((sum, one) => sum + one.ms, 0);
+
+  const controlMs = control.reduce((sum, verdict) => sum + verdict.ms, 0);
   process.stdout.write(
     `${results.length - survivors.length} of ${results.length} mutants killed; control: ${control.length} checkers passed in ${(controlMs / 1000).toFixed(0)} s; ` +
       `${(ms / 1000).toFixed(0)} s in all${survivors.length === 0 ? '' : `; SURVIVED: ${survivors.join(', ')}`}\n`,

@@ -57,8 +57,8 @@ export class Slot {
     // Link the packages and the files that tests read.
     for (const name of ['node_modules', 'python', ...FOLDERS])
       symlinkSync(join(root, name), join(directory, name));
-    for (const room of FOLDERS) {
-      cpSync(join(COMPILED, room), join(directory, 'dist', room), {
+    for (const folder of FOLDERS) {
+      cpSync(join(COMPILED, folder), join(directory, 'dist', folder), {
         recursive: true,
         filter: (path) => !/\.d\.ts$|\.map$/.test(path) && !path.includes('node_modules'),
       });
@@ -92,7 +92,7 @@ export class Slot {
       '--types',
       '',
     ];
-    const said = await compile([
+    const diagnostics = await compile([
       ...options,
       '--rootDir',
       patched,
@@ -100,8 +100,8 @@ export class Slot {
       join(this.directory, 'dist'),
       ...files,
     ]);
-    if (/error TS1\d\d\d:/.test(said))
-      throw new Error(`mutant ${mutant.id} does not compile: ${said}`);
+    if (/error TS1\d\d\d:/.test(diagnostics))
+      throw new Error(`mutant ${mutant.id} does not compile: ${diagnostics}`);
     for (const file of this.#broken) {
       if (
         readFileSync(this.#emitted(file), 'utf8') ===

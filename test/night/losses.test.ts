@@ -19,6 +19,7 @@ t.test('each kind of loss is counted, but only for the given visits', async (t) 
     visit('declined', { isDeclined: true }),
     visit('refused', { failure: 'status 502' }),
   ];
+
   const losses = countLosses(visits, {
     orders: new Map(
       Object.entries({ good: 'paid', twice: 'paid', stuck: 'new', declined: 'declined' }),
@@ -29,6 +30,7 @@ t.test('each kind of loss is counted, but only for the given visits', async (t) 
     receipts: toArrivals('good', 'twice'),
     repeatedMails: ['twice@', 'earlier@'].map((recipient) => ({ subject: 'Hello', recipient })),
   });
+
   t.same(losses, {
     'orders acknowledged': 6,
     'orders refused': 1,

@@ -21,12 +21,14 @@ export function countLosses(visits: readonly Visit[], ledgers: Ledgers) {
   const { orders, charges, recognized, confirmations, receipts, repeatedMails } = ledgers;
   const ids = new Set(visits.map(({ id }) => id));
   const emails = new Set(visits.map(({ email }) => email));
+
   const ownCharges = charges.filter((id) => ids.has(id));
   const charged = new Set(ownCharges);
   const acknowledged = visits.filter(({ failure }) => failure === null);
   const lost = acknowledged.filter(({ id }) => !orders.has(id));
   const count = (isCounted: (visit: Visit) => boolean): number =>
     acknowledged.filter(isCounted).length;
+
   return {
     'orders acknowledged': acknowledged.length,
     'orders refused': visits.length - acknowledged.length,

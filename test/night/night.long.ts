@@ -1,4 +1,4 @@
-/** A night on which the bookshop loses everything: README.md. */
+/** A night on which the bookshop loses all its machines. README.md describes the steps. */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { skipWithout } from '../backups/stores.js';
@@ -22,6 +22,7 @@ function printFigures(steps: ReadonlyMap<number, Figures>): void {
     .sort((a, b) => b.length - a.length)[0] as (keyof Figures)[];
   const printRow = (name: string, cells: readonly unknown[]): void =>
     log(name.padEnd(42) + cells.map((cell) => `${cell ?? '-'}`.padStart(8)).join(''));
+
   printRow('step', [...steps.keys()]);
   for (const name of names)
     printRow(
@@ -39,6 +40,7 @@ async function printState(shop: Shop): Promise<void> {
 
 async function playNight(shop: Shop): Promise<void> {
   await shop.start();
+
   const chosen = (process.env['STEPS'] || '1,2,3').split(',').map(Number);
   const figures = new Map<number, Figures>();
   for (const [index, { name, play }] of STEPS.entries()) {
@@ -49,6 +51,7 @@ async function playNight(shop: Shop): Promise<void> {
     });
     if (!figures.has(number)) throw new Error(`step ${number} was not completed`);
   }
+
   for (const { text } of shop.messages) log(text);
   printFigures(figures);
 }
@@ -73,6 +76,7 @@ if (!existsSync(software)) {
   collectSoftware(software);
   packBuild(NEXT_PACKAGE, { root: makeNextBuild() });
 }
+
 await runInBed(async (bed) => {
   const shop = new Shop(bed, software);
   try {

@@ -1,4 +1,7 @@
-/** The bookshop on the machines of a bed, with its operator and everything outside of the cluster. */
+/**
+ * The bookshop on the machines of a test bed (test/machines), with its operator and everything
+ * outside of the cluster.
+ */
 import {
   copyFileSync,
   cpSync,
@@ -74,7 +77,7 @@ export class Shop {
   machines!: Machines;
   visitors!: Visitors;
   receiver!: Awaited<ReturnType<typeof startReceiver>>;
-  /** Only for looking, because the operator uses the command line. */
+  /** Only the checks use this client, because the operator uses the command line. */
   client!: QuorateClient;
   readonly #bed: Bed;
   readonly #software: string;
@@ -111,9 +114,11 @@ export class Shop {
         .replace('https://s3.example', endpoint)
         .replaceAll('.example', ''),
     );
+
     await this.rentMachines(['one', 'two', 'three']);
     await this.run(create, '.');
     log('the cluster runs');
+
     await this.run('cp ~/.config/quorate/recovery-keys/* recovery-key');
     const { current, contexts } = JSON.parse(
       readFileSync(join(home, '.config/quorate/contexts.json'), 'utf8'),
@@ -125,8 +130,10 @@ export class Shop {
     await this.run(`
       echo ${this.receiver.url('/ops')} | quorate notify add ops --format slack --exclude diskLow --exclude nodeDiskLow
       echo ${this.receiver.url('/watchdog')} | quorate notify add watchdog --format heartbeat`);
+
     await Promise.all([this.pointDomain(), this.pullTraefik(), this.installRelease()]);
     await this.run(`export ACME_SERVER=${this.#pebble.url}\n${TRAEFIK_SCRIPT}`);
+
     // The night needs the database on another machine than Traefik.
     await this.run('quorate volumes create bookshop.db n3');
     writeFileSync(join(home, 'payment-key'), this.payments.key);
@@ -134,6 +141,7 @@ export class Shop {
       .replace('https://pay.example', `http://${OUTSIDE}`)
       .replace('mail.example', OUTSIDE);
     await this.run(script, '.');
+
     await until('the first page', async () => (await this.#browse('/')).status === 200);
     log('the shop is open');
     this.visitors = new Visitors((path, form) => this.#browse(path, form));
@@ -150,6 +158,7 @@ export class Shop {
     const add = (host: string) => this.#bed.add(host, this.#software);
     const [m1, n2, n3] = await Promise.all([add(hosts[0]), add(hosts[1]), add(hosts[2])]);
     this.machines = { m1, n2, n3 };
+
     const [destinations, addresses] = [
       [m1.ssh, n2.ssh, n3.ssh],
       [m1.address, n2.address, n3.address],
@@ -200,6 +209,7 @@ export class Shop {
       await n2.run(ADD_TRAEFIK_SCRIPT);
       return;
     }
+
     await this.run(`ssh ${n2.ssh} 'cat > api.pem' < ${home}/api.pem`);
     await n2.run(`cd /root\n${BUILD_IMAGE_SCRIPT}`);
     await this.run(`ssh ${n2.ssh} docker save traefik > ${home}/traefik.tar`);
@@ -255,7 +265,8 @@ export class Shop {
         const confirmedMs = confirmations.get(email);
         const paidMs = isDeclined ? confirmedMs : receipts.get(email);
         if (failure !== null || confirmedMs === undefined || paidMs === undefined) times = [];
-        else if (times.push(Math.max(confirmedMs, paidMs)) === count) return Math.max(...times);
+        else times.push(Math.max(confirmedMs, paidMs));
+        if (times.length === count) return Math.max(...times);
       }
       return false;
     });
@@ -274,6 +285,7 @@ export class Shop {
         inputs.includes(visit.id) && orders.has(visit.id);
       return !visits.some(isAwaited) && orders;
     });
+
     return countLosses(visits, {
       ...this.#mails,
       orders,

@@ -56,8 +56,9 @@ async function workInSilence(t: Test, shop: Shop): Promise<Figures> {
   const { m1, n2, n3 } = shop.machines;
   const readProxy = (): Promise<string> =>
     n2.run("docker inspect --format '{{.Id}} {{.State.Pid}}' $(docker ps --quiet)");
-  const read = (unit: string, machines = [m1, n2, n3]): Promise<string[]> =>
-    Promise.all(machines.map((each) => each.run(`systemctl show '${unit}' -p InvocationID`)));
+  // systemd gives a unit a new invocation id at each start.
+  const readInvocationIds = (unit: string, machines = [m1, n2, n3]): Promise<string[]> =>
+    Promise.all(machines.map((machine) => machine.run(`systemctl show '${unit}' -p InvocationID`)));
   const proxy = await readProxy();
 
   shop.release = '2';
@@ -65,17 +66,17 @@ async function workInSilence(t: Test, shop: Shop): Promise<Figures> {
   await shop.type(getScript('Deploy a release'));
   await shop.waitForOrders();
 
-  const agents = await read('quorate-*');
+  const agents = await readInvocationIds('quorate-*');
   await shop.run(`cp ${NEXT_PACKAGE} ..`);
   shop.editClusterFile((text) => text.replace(packageVersion(), 'next'));
   await shop.type('quorate cluster apply cluster.yaml');
-  for (const [index, agent] of (await read('quorate-*')).entries())
+  for (const [index, agent] of (await readInvocationIds('quorate-*')).entries())
     t.not(agent, agents[index], 'the upgrade has restarted Quorate on the machine');
   for (const machine of [m1, n2, n3])
     t.not(await machine.run('quorate --version'), `${packageVersion()}\n`, 'it has a new release');
   await shop.waitForOrders();
 
-  const engine = await read('docker', [n2]);
+  const engine = await readInvocationIds('docker', [n2]);
   await n2.run(
     `echo '{ "live-restore": true }' > /etc/docker/daemon.json; systemctl reload docker`,
   );
@@ -83,7 +84,7 @@ async function workInSilence(t: Test, shop: Shop): Promise<Figures> {
     /Restore Enabled: true/.test(await n2.run('docker info')),
   );
   await shop.type(`ssh ${n2.ssh} systemctl restart docker`);
-  t.notSame(await read('docker', [n2]), engine, 'Docker has restarted');
+  t.notSame(await readInvocationIds('docker', [n2]), engine, 'Docker has restarted');
   await shop.waitForOrders();
 
   // The loop that sends the heartbeats also sends the messages, so a late heartbeat shows that the
@@ -111,6 +112,7 @@ async function loseDatabase(t: Test, shop: Shop): Promise<Figures> {
   await shop.waitForOrders(SOME_ORDERS);
   const saved = await backUpDatabase(shop);
   await shop.waitForOrders(SOME_ORDERS);
+
   const diedAt = Date.now();
   await n3.kill();
   log('the machine of the database has died');
@@ -125,6 +127,7 @@ async function loseDatabase(t: Test, shop: Shop): Promise<Figures> {
   await shop.type(`${command.replace('NODE', 'n2')} --yes`);
   const recoveredMs = await shop.waitForOrders();
   log('the shop is back');
+
   const commands = shop.typed.splice(0).length;
   t.match(await shop.client.volumes.get('bookshop.db'), { nodeId: 'n2' });
   t.same(await listMissing(shop, saved), [], 'the orders from before the backup are there');
@@ -134,6 +137,7 @@ async function loseDatabase(t: Test, shop: Shop): Promise<Figures> {
   await shop.installRelease([n3]);
   log(await shop.run('quorate cluster apply cluster.yaml'));
   await waitForHealth(shop);
+
   const listProblems = (): string[] => listSubjects(shop, 'PROBLEM|WARNING');
   await until('the end of every problem to be announced', () =>
     listProblems().every((subject) => listSubjects(shop, 'RESOLVED').includes(subject)),
@@ -167,16 +171,19 @@ async function loseEverything(t: Test, shop: Shop): Promise<Figures> {
   const lostEarlier = new Set(await listMissing(shop, [...shop.visitors.ended]));
   const saved = (await backUpDatabase(shop)).filter(({ id }) => !lostEarlier.has(id));
   await shop.waitForOrders(SOME_ORDERS);
+
   await Promise.all(Object.values(shop.machines).map((machine) => machine.kill()));
   log('all machines have been destroyed');
 
   const { heartbeats } = shop;
   const gaps = heartbeats.slice(1).map((at, index) => at - (heartbeats[index] ?? at));
   t.ok(Math.max(...gaps) < THREE_MINUTES_MS, 'until now, a monitor would have raised no alarm');
+
   const packed = /quorate-\S+\.tgz/.exec(await shop.run('cat cluster.yaml'))?.[0] ?? '';
   const files = ['cluster.yaml', 'prepare.sh', 'recovery-key'].map((name) => `bookshop/${name}`);
   shop.replaceComputer([packed, ...files]);
   await shop.rentMachines(['four', 'five', 'six']);
+
   const overdueAt = (heartbeats.at(-1) ?? 0) + SILENCE_MS;
   await until('a heartbeat to be overdue', () => Date.now() > overdueAt);
   t.same(shop.heartbeats, heartbeats, 'the heartbeat has stopped');
@@ -188,12 +195,14 @@ async function loseEverything(t: Test, shop: Shop): Promise<Figures> {
   for (const command of getRestoreCommands('Before you resume')) await shop.type(command);
   const recoveredMs = await shop.waitForOrders();
   log('the shop is back');
+
   await shop.connect();
   t.same(await listMissing(shop, saved), [], `all ${saved.length} saved orders are there`);
 
   await waitForHealth(shop);
   await until('the heartbeat to return', () => shop.heartbeats.length > heartbeats.length);
   log(await shop.run('quorate status; quorate backup now; quorate volumes backup bookshop.db'));
+
   const losses = await shop.countLosses(await shop.visitors.take());
   t.match(losses, { 'payments repeated': 0 });
   t.ok(losses['orders lost'] >= SOME_ORDERS, 'the orders from after the backup count as lost');

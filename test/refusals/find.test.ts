@@ -1,3 +1,4 @@
+/** Runs the coverage check of refusals on a small module, and closes the gaps step by step. */
 import t from '../exact-tap.js';
 import { findRefusals, parseModule } from './find.js';
 import { instrument, listGaps } from './instrument.js';
@@ -24,6 +25,8 @@ t.test('each refusal and operand is named with its line until a test asserts it'
   const refusals = findRefusals([module], [], new Set(['ok', 'stale']));
   const apply = new Function('probes', `${instrument(module, refusals)} return apply;`)(probes);
   const refuse = (n: number) => probes.recordRefusal(() => apply(n));
+
+  // Calls outside of `recordRefusal` do not count as tests of a refusal.
   for (const n of [0, 3, 5]) apply(n);
   t.same(listGaps(refusals), [
     'a.ts:2: no test is refused here: { code: "stale" }',
@@ -32,6 +35,7 @@ t.test('each refusal and operand is named with its line until a test asserts it'
     'a.ts:12: no test is refused here: check(n)',
     'a.ts:13: no test is refused here: { code: "stale", reason }',
   ]);
+
   t.same([0, 5].map(refuse), [{ code: 'stale' }, { code: 'stale', reason: 'five' }]);
   t.same(listGaps(refusals), [
     'a.ts:7: no test makes this false: n === 5',
@@ -39,6 +43,7 @@ t.test('each refusal and operand is named with its line until a test asserts it'
     'a.ts:3: no test is refused because this is false: n < 9',
     'a.ts:13: no test makes this true: reason === null',
   ]);
+
   for (const n of [3, 9]) refuse(n);
   apply(1);
   t.same(listGaps(refusals), []);

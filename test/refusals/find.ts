@@ -1,4 +1,7 @@
-/** Finds refusals and their conditions in source code. README.md has the rules. */
+/**
+ * Finds refusals and their conditions in source code. In `if (!task || isOld) return stale()`, the
+ * refusal is `stale()`, and its operands are `task` and `isOld`. README.md has the rules.
+ */
 import { SourceMap } from 'node:module';
 import { type AnyNode, type ObjectExpression, parse } from 'acorn';
 import { fullAncestor } from 'acorn-walk';
@@ -40,6 +43,7 @@ export function parseModule(file: string, source: string): Module {
     parse(code, { ecmaVersion: 'latest', sourceType: 'module', locations: true }),
     (node, _, path) => parents.set(node, path.slice(0, -1).reverse()),
   );
+
   const returnTypes = new Map<string, string>();
   for (const [, declared, assigned, type] of source.matchAll(SIGNATURE))
     returnTypes.set((declared ?? assigned) as string, type as string);
@@ -57,31 +61,40 @@ export function findRefusals(
 ): Refusal[] {
   const refusingFunctions = new Set<string | null>();
   const found = new Set<AnyNode>();
-  // A function that returns the refusal of another one refuses too, so repeat until none is new.
-  for (let count = -1; count < found.size; ) {
-    count = found.size;
-    for (const module of [...modules, ...libraries])
-      for (const [node, parents] of module.parents) {
-        const name = getFunctionName(parents);
-        const hasType = REFUSING_TYPE.test(module.returnTypes.get(name) ?? '');
-        const holdsRefusal = (variable: AnyNode): boolean =>
-          listValues(findInitializer(module, variable)).some((each) => found.has(each));
-        let refuses = hasType && isRefusingConstant(module, node, parents);
-        if (node.type === 'ObjectExpression')
-          refuses =
-            isRefusingObject(node, codes, hasType) ||
-            node.properties.some((each) => 'argument' in each && holdsRefusal(each.argument));
-        else if (node.type === 'Identifier')
-          refuses = isReturned(node, parents) && holdsRefusal(node);
-        else if (refusingFunctions.has(getCallee(node)))
-          refuses = hasType
-            ? parents[0]?.type !== 'ExpressionStatement'
-            : isReturned(node, parents);
-        if (!refuses) continue;
-        found.add(node);
-        refusingFunctions.add(name);
-      }
+
+  function refuses(module: Module, node: AnyNode, parents: readonly AnyNode[]): boolean {
+    const hasRefusingType = REFUSING_TYPE.test(
+      module.returnTypes.get(getFunctionName(parents)) ?? '',
+    );
+    const holdsRefusal = (variable: AnyNode): boolean =>
+      listValues(findInitializer(module, variable)).some((value) => found.has(value));
+
+    if (node.type === 'ObjectExpression') {
+      if (isRefusingObject(node, codes, hasRefusingType)) return true;
+      // The object may spread a refusal, as in `{ ...rejection, id }`.
+      return node.properties.some((field) => 'argument' in field && holdsRefusal(field.argument));
+    }
+    if (node.type === 'Identifier') return isReturned(node, parents) && holdsRefusal(node);
+    if (refusingFunctions.has(getCallee(node))) {
+      const isResultUsed = parents[0]?.type !== 'ExpressionStatement';
+      return hasRefusingType ? isResultUsed : isReturned(node, parents);
+    }
+    return hasRefusingType && isRefusingConstant(module, node, parents);
   }
+
+  // A function that returns the refusal of another one refuses too, so repeat until none is new.
+  let previousCount: number;
+  do {
+    previousCount = found.size;
+    for (const module of [...modules, ...libraries]) {
+      for (const [node, parents] of module.parents) {
+        if (!refuses(module, node, parents)) continue;
+        found.add(node);
+        refusingFunctions.add(getFunctionName(parents));
+      }
+    }
+  } while (found.size > previousCount);
+
   return modules.flatMap((module) =>
     [...module.parents.keys()]
       .filter((node) => found.has(node))
@@ -103,17 +116,18 @@ function getFunctionName(parents: readonly AnyNode[]): string {
 function isRefusingObject(
   { properties }: ObjectExpression,
   codes: ReadonlySet<unknown>,
-  hasType: boolean,
+  hasRefusingType: boolean,
 ): boolean {
   const fields = new Map<string, AnyNode>();
   for (const each of properties)
     if (each.type === 'Property' && each.key.type === 'Identifier')
       fields.set(each.key.name, each.value);
+
   // The first two mark a success. The ending of a task has an `outcome`, and may have a code too.
   if (['revision', 'epochs', 'outcome'].some((name) => fields.has(name))) return false;
   const code = fields.get('code');
   if (code === undefined) return fields.has('verdict');
-  return code.type === 'Literal' ? codes.has(code.value) : hasType;
+  return code.type === 'Literal' ? codes.has(code.value) : hasRefusingType;
 }
 
 /** A reason or verdict that is returned as a string, or the epoch of a refused assignment. */
@@ -161,9 +175,11 @@ function findOperands(modules: readonly Module[], { module, node }: Expression):
   const parents = module.parents.get(node) ?? [];
   if (node.type === 'CallExpression' && !isReturned(node, parents) && getCallee(node) !== 'epoch')
     return [];
+
   const operands: Operand[] = [];
   const add = (test: AnyNode, refusesIf: boolean) =>
     operands.push(...split(modules, { module, node: test, refusesIf }));
+
   let child = node;
   for (const parent of parents) {
     if (parent.type === 'IfStatement' || parent.type === 'ConditionalExpression') {
@@ -187,12 +203,14 @@ function split(
   const { module, node, refusesIf } = condition;
   // A predicate may call itself.
   if (outer.includes(node)) return [];
+
   const splitPart = (part: Partial<Operand>) =>
     split(modules, { ...condition, ...part }, [...outer, node]);
   if (node.type === 'UnaryExpression' && node.operator === '!')
     return splitPart({ node: node.argument, refusesIf: !refusesIf });
   if (node.type === 'LogicalExpression' && node.operator !== '??')
     return [{ node: node.left }, { node: node.right }].flatMap(splitPart);
+
   const initializer = findInitializer(module, node);
   const parts =
     initializer?.type === 'LogicalExpression'
@@ -206,6 +224,7 @@ function listPredicateConditions(modules: readonly Module[], call: Operand): Ope
   const name = getCallee(call.node) ?? '';
   const module = [call.module, ...modules].find(({ returnTypes }) => returnTypes.has(name));
   if (module?.returnTypes.get(name) !== 'boolean') return [];
+
   return [...module.parents].flatMap(([node, parents]): Operand[] => {
     const [parent] = parents;
     const isResult =
@@ -213,6 +232,7 @@ function listPredicateConditions(modules: readonly Module[], call: Operand): Ope
       (parent?.type === 'ArrowFunctionExpression' && parent.expression && parent.body === node);
     if (!isResult || getFunctionName(parents) !== name) return [];
     if (parents.filter(({ type }) => type.includes('Function')).length > 1) return [];
+
     if (node.type !== 'Literal') return [{ ...call, module, node }];
     const guard = parents.find((each) => each.type === 'IfStatement');
     return guard ? [{ module, node: guard.test, refusesIf: node.value === call.refusesIf }] : [];

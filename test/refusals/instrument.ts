@@ -12,6 +12,7 @@ export function instrument(module: Module, refusals: readonly Refusal[]): string
     refusal: new Set(refusals.map(({ node }) => node)),
     operand: new Set(refusals.flatMap(({ operands }) => operands.map(({ node }) => node))),
   };
+
   const text = module.code.split('');
   // Inner nodes come first, so each call encloses the earlier ones.
   for (const node of module.parents.keys())
@@ -32,6 +33,7 @@ export function listGaps(refusals: readonly Refusal[]): string[] {
     const text = module.code.slice(node.start, node.end).replace(/\s+/g, ' ').slice(0, 80);
     gaps.add(`${module.file}:${originalLine + 1}: ${problem}: ${text}`);
   };
+
   // An operand can lead to several refusals, of which one is enough.
   const fired = new Set<string>();
   const reached = refusals.filter((refusal) => {
@@ -43,6 +45,7 @@ export function listGaps(refusals: readonly Refusal[]): string[] {
     }
     return commands.length > 0;
   });
+
   for (const operand of reached.flatMap(({ operands }) => operands)) {
     const { refusesIf } = operand;
     const id = getId(operand);

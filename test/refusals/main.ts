@@ -35,7 +35,8 @@ register('./hooks.js', import.meta.url, { data: sources });
 // No test may start before all are loaded, or tap could end early.
 const loaded = (async () => {
   for (const file of list(TESTS, '.test.ts')) await import(getCompiledUrl(file));
-  const operands = new Set(refusals.flatMap((each) => each.operands.map(({ node }) => node)));
+
+  const operands = new Set(refusals.flatMap((refusal) => refusal.operands.map(({ node }) => node)));
   t.test(`${TESTS} covers ${refusals.length} refusals and ${operands.size} operands`, async (t) => {
     const unused = new Set(IMPOSSIBLE.map((gap) => COMMANDS + gap));
     const gaps = listGaps(refusals).filter((gap) => !unused.delete(gap.replace(/:\d+/, '')));

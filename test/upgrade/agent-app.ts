@@ -15,9 +15,11 @@ const { client, failed, close } = await startAgent({
   handlers,
   manager: { upgradeAfter: process.argv[2] },
 });
+
 void failed.then(() => process.exit(1));
 process.once('disconnect', () => process.exit(1));
 process.once('SIGTERM', () => close({ timeout: '1s' }).then(() => process.exit(0)));
+
 process.on('message', async ({ id, path, args }: Call) => {
   const target = path.slice(0, -1).reduce((object, name) => object[name], client);
   try {
@@ -26,4 +28,5 @@ process.on('message', async ({ id, path, args }: Call) => {
     process.send?.({ id, error: String(error) });
   }
 });
+
 process.send?.('ready');

@@ -21,18 +21,20 @@ function toRemoteClient(app: ChildProcess): QuorateClient {
       if (id === call.id) return error === undefined ? value : Promise.reject(new Error(error));
     throw new Error(`the application has ended during ${call.path.join('.')}`);
   };
-  const at = (path: string[]): unknown =>
+
+  const createProxy = (path: string[]): unknown =>
     new Proxy(() => {}, {
-      get: (_, name) => at([...path, String(name)]),
+      get: (_, name) => createProxy([...path, String(name)]),
       apply: (_, __, args) => send({ id: ++count, path, args }),
     });
-  return at([]) as QuorateClient;
+  return createProxy([]) as QuorateClient;
 }
 
 /** With `overlaps`, the next process starts before the previous one stops, as in `pm2 reload`. */
 async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   const folder = temporary(t);
   const machine = new Machine(folder, 'app');
+
   const start = async (upgradeAfter: string): Promise<ChildProcess> => {
     const child = fork(join(machine.folder, 'agent-app.js'), [upgradeAfter], {
       serialization: 'advanced',
@@ -46,6 +48,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     child.kill('SIGTERM');
     t.same(await once(child, 'exit'), [0, null], 'it stops cleanly');
   };
+
   let app = await start('1d');
   const work = new Workload(folder, toRemoteClient(app));
   const listNodes = async () => (await work.client.nodes.list()).map(({ id }) => id);
@@ -53,6 +56,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     const ids = await listNodes();
     return ids.length > 0 && ids;
   });
+
   const restart = async (upgradeAfter: string): Promise<void> => {
     await work.addLoad();
     await work.ledger.allowInterruptions(/./, async () => {
@@ -64,7 +68,8 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
       if (overlaps) await stop(previous);
     });
   };
-  const change = async (release: Release, upgradeAfter: string): Promise<void> => {
+
+  const changeRelease = async (release: Release, upgradeAfter: string): Promise<void> => {
     await work.startEndless(release === 'new' ? 'old' : 'new');
     machine.install(release);
     await restart(upgradeAfter);
@@ -73,13 +78,14 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   };
 
   await work.enterStage(t, 'old');
-  await change('new', '1d');
-  await change('old', '1d');
-  await change('new', '1s');
+  await changeRelease('new', '1d');
+  await changeRelease('old', '1d');
+  await changeRelease('new', '1s');
   await waitFor('the new cluster version to take effect by itself', async () => {
     const { clusterVersion } = await work.client.cluster.get();
     return clusterVersion.number === getNewestVersion(VERSIONS);
   });
+
   // From cluster version 4 on, an agent claims the name of its node by another rule.
   await restart('1s');
   await work.drainAndJudge(t);

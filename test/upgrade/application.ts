@@ -1,3 +1,4 @@
+/** The application whose services must keep serving throughout the upgrade. */
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { MANAGERS_VARIABLE } from '../../src/model/cluster-managers.js';
@@ -16,6 +17,7 @@ const container = (role: string) => ({
   mounts: [...MOUNTS, { source: SERVER, target: '/server.mjs', readOnly: true }],
   constraints: [{ label: 'node.id', operator: 'in', values: ['w1'] }],
 });
+
 const update = { minHealthyTime: '1s' };
 const healthCheck = { http: '/healthz', timeout: '10s' };
 const routed = (pathPrefix: string) => ({

@@ -23,6 +23,7 @@ async function checkBackup(t: Test, hasSecrets: boolean): Promise<void> {
     ...(!hasSecrets && { plainText: 'a cluster without TLS has no recovery key' }),
   });
   t.teardown(async () => void (await cluster.close()));
+
   const { client } = cluster;
   await client.submit({ id: 'done', run: { type: 'exec', argv: ['echo', 'before'] } });
   await client.waitFor('done');
@@ -38,6 +39,7 @@ async function checkBackup(t: Test, hasSecrets: boolean): Promise<void> {
       schedules: { check: { every: '1d', task } },
     });
   }
+
   const before = await client.listTasks();
   const file = join(folder, 'old.backup');
   t.match(await quorate(machine, cluster, ['backup', file]), { code: 0 });
@@ -47,11 +49,13 @@ async function checkBackup(t: Test, hasSecrets: boolean): Promise<void> {
     : [];
   const { client: copy, address } = await startCopy(t, file, ...flags);
   await checkTasks(t, copy, before);
+
   const { token } = await copy.tokens.create({ name: 'workers', role: 'worker' });
   startCli(t, ['worker', '--node', 'w1'], { managers: [address], env: { QUORATE_TOKEN: token } });
   await copy.cluster.resume();
   await copy.queues.resume('later');
   t.match(await copy.waitFor('waiting', { timeout: '2m' }), { state: 'succeeded' });
+
   if (!hasSecrets) return;
   const { taskId: id } = await copy.schedules.run('shop.check');
   t.match(await copy.waitFor(id, { timeout: '2m' }), { state: 'succeeded' }, 'it has the secret');

@@ -91,10 +91,12 @@ async function checkBackup(t: Test, { folder, clients, run }: Deployment): Promi
 async function checkUpgrade(t: Test): Promise<void> {
   const deployment = await startDeployment(t);
   const { folder, cluster, clients, nodes, run, apply, applyTraefik } = deployment;
+
   let webVersion = 1;
   const { token } = await clients.old.tokens.create({ name: 'traefik', role: 'metrics' });
   await clients.old.secrets.set('traefik', { TOKEN: token, CA: await run('m1', 'ca', '--json') });
   await Promise.all([apply(describeApplication(webVersion)), applyTraefik('old')]);
+
   // The requests go through a second Traefik, which serves plain HTTP and does not retry.
   const proxyFolder = temporary(t);
   await run('m1', 'prometheus', proxyFolder);
@@ -109,11 +111,13 @@ async function checkUpgrade(t: Test): Promise<void> {
     'requests to programs': repeat(t, 50, () => get(`${url}/site`)),
     'requests to containers': repeat(t, 50, () => get(`${url}/web`).then(() => visits++)),
   };
+
   const features = readReleaseNumber('old') === '0.8.0' ? new Features(t, deployment) : null;
   const containers = new ContainerWatch(t, deployment);
   const upgrade: Upgrade = { deployment, work, containers, features };
   const applyFiles = () =>
     Promise.all([apply(describeApplication(webVersion)), applyTraefik('old')]);
+
   await features?.prepare();
   await work.enterStage(t, 'old');
   await verify(t, upgrade, 'before the upgrade');
@@ -125,21 +129,26 @@ async function checkUpgrade(t: Test): Promise<void> {
     await changeManagers(t, upgrade, release);
     await features?.check({ managers: release, worker: previous, isFinished: false });
     for (const node of nodes) await changeWorker(t, upgrade, node, release);
+
     work.client = clients[release];
     if (release === 'old')
       t.match(await work.client.cluster.get(), { clusterVersion: { next: null } });
+
     webVersion += 1;
     await Promise.all([work.enterStage(t, release), applyFiles()]);
     await containers.noteUpdate();
     await features?.check({ managers: release, worker: release, isFinished: false });
     await verify(t, upgrade, `all is ${release}, and the application was updated`);
   }
+
   await finish(t, upgrade);
   await applyFiles();
+
   // Old clients and workers must also work with the new cluster version.
   work.client = clients.old;
   await work.enterStage(t, 'new');
   await verify(t, upgrade, 'the files were applied once more');
+
   const useOldWorker = async (): Promise<void> => {
     for (const release of ['old', 'new'] as const) {
       await changeWorker(t, upgrade, nodes[0] as NetworkNode, release);
@@ -155,11 +164,14 @@ async function checkUpgrade(t: Test): Promise<void> {
   const versions = { 'shop.site': 1, 'shop.db': 1, 'shop.web': webVersion, 'traefik.proxy': 1 };
   for (const [id, version] of Object.entries(versions))
     t.match(await clients.new.services.get(id), { version, failureCount: 0 });
+
   await features?.cleanUp();
   await work.drainAndJudge(t);
+
   // The records that only the new cluster version has must also survive a restart.
   await changeManagers(t, upgrade, 'new');
   await verify(t, upgrade, 'every task has ended');
+
   await run('m1', 'services', 'restart', 'shop.db');
   await clients.new.services.waitFor('shop.db');
   t.equal(

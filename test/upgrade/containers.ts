@@ -5,7 +5,7 @@ import type { Deployment } from './deployment.js';
 
 /** The only service that the test updates on purpose. */
 const UPDATED = 'shop.web';
-/** It prints the numbers from 1 on, each in a line. */
+/** This service prints the numbers from 1 on, one in each line. */
 const COUNTING = 'shop.db';
 
 interface Container {
@@ -53,17 +53,24 @@ export class ContainerWatch {
       const service = await this.#deployment.clients.old.services.get(UPDATED);
       return service.instances.length === 1 && service;
     });
-    const replacement = listContainers(this.#deployment).find((each) => each.service === UPDATED);
+
+    const replacement = listContainers(this.#deployment).find(
+      (container) => container.service === UPDATED,
+    );
     if (replacement === undefined) throw new Error(`${instances[0]?.id} has no container`);
-    this.#expected = this.#expected.map((each) => (each.service === UPDATED ? replacement : each));
+    this.#expected = this.#expected.map((container) =>
+      container.service === UPDATED ? replacement : container,
+    );
   }
 
   async check(t: Test, stage: string): Promise<void> {
     t.same(listContainers(this.#deployment), this.#expected, `the same containers run: ${stage}`);
+
     const { nodes, clients } = this.#deployment;
     const { id = '' } = this.#expected.find(({ service }) => service === COUNTING) ?? {};
     const printed = Number(nodes[0]?.engine.docker('logs', '--tail', '1', id));
     const [instance] = (await clients.old.services.get(COUNTING)).instances;
+
     // Both streams go into one text, so a mark for a gap would count as a wrong line.
     let text = '';
     const options = { follow: true, signal: AbortSignal.timeout(120_000) };
@@ -71,6 +78,7 @@ export class ContainerWatch {
       text += Buffer.from(bytes).toString();
       if (text.includes(`\n${printed + 1}\n`)) break;
     }
+
     const lines = text.split('\n').slice(0, -1);
     const wrongAt = lines.findIndex((line, index) => line !== `${index + 1}`);
     t.same(
@@ -79,7 +87,7 @@ export class ContainerWatch {
         isWhole: lines.length > printed,
       },
       { wrong: [], isWhole: true },
-      `the log has each of its ${lines.length} lines once`,
+      `the log has container of its ${lines.length} lines once`,
     );
   }
 }

@@ -24,6 +24,7 @@ export async function startDeployment(t: Test) {
     machines[name] ??= new Machine(folder, name);
     return machines[name];
   };
+
   const cluster = await LocalCluster.start({
     managers: MANAGERS.length,
     workers: [],
@@ -43,6 +44,7 @@ export async function startDeployment(t: Test) {
       ...['--handlers', join(folder, 'handlers.js'), '--slots', `${SLOTS}`, '--exec-user', 'root'],
     ]);
   };
+
   writeApiCertificate(folder);
   const startNode = async (): Promise<NetworkNode> => {
     const node = await NetworkNode.start({ hasFirewall: true });
@@ -51,12 +53,14 @@ export async function startDeployment(t: Test) {
     await startWorker(node);
     return node;
   };
+
   const connect = async (release: Release): Promise<QuorateClient> => {
     const sdk = await import(join(BUILDS[release], 'dist/lib/client.js'));
     const client = new sdk.QuorateClient({ managers: cluster.addresses, ...cluster.credentials });
     t.teardown(() => client.close());
     return client;
   };
+
   /** Runs the command that a machine has installed. Resolves to its stdout, or rejects. */
   const run = (machine: string, ...args: string[]): Promise<string> => runWith({}, machine, args);
   const runWith = async (variables: NodeJS.ProcessEnv, machine: string, args: string[]) => {

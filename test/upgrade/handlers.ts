@@ -81,12 +81,14 @@ export default {
       return { price: new Price(), at: new Date(0), reason, id: 2n ** 63n + 1n };
     });
     const bytes = await step('bytes', () => new Uint8Array(5000).fill(7));
+
     const decline = ({ attempt }: { attempt: number }) => {
       record(context, `try ${attempt}`);
       throw Object.assign(new Error('declined'), { status: 402 });
     };
     const retries = { maxAttempts: 2, backoff: { delay: '200ms' } };
     const status = await step('card', decline, retries).catch((error) => error.status);
+
     await sleep('nap', nap);
     await step('second', () => record(context, 'second'));
     const [word, [child]] = await Promise.all([
@@ -94,6 +96,7 @@ export default {
       runChildren<unknown[]>('children', [{ name: 'echo', input: 'child' }]),
     ]);
     await step('third', () => record(context, 'third'));
+
     const { price, at, reason, id } = first;
     return [price.cents, at, reason.message, `${id}`, bytes[4999], status, word, child?.[0]];
   },

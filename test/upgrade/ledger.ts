@@ -26,7 +26,7 @@ export class Ledger {
   /** The acknowledged tasks, by id. */
   readonly expected = new Map<string, Expectation>();
   readonly #path: string;
-  /** `from` and `to` are the ledger's lengths before and after each. */
+  /** `from` and `to` are the ledger's lengths before and after each restart. */
   readonly #restarts: { node: RegExp; from: number; to: number }[] = [];
 
   constructor(folder: string) {
@@ -72,6 +72,7 @@ export class Ledger {
     const faults = [...new Set([...this.expected.keys(), ...byTask.keys()])]
       .filter((id) => !ids.has(id))
       .map((id) => `${id} is lost`);
+
     let repeats = 0;
     for (const { id, state, result, attempts } of tasks) {
       const effects = byTask.get(id) ?? [];
@@ -82,9 +83,11 @@ export class Ledger {
       // Children and the runs of schedules have no expectation.
       if (state !== 'succeeded' || !isDeepStrictEqual(found, this.expected.get(id) ?? found))
         faults.push(`${id} is ${state} (${result?.error}) with ${JSON.stringify(found)}`);
+
       for (const { outcome, reason } of attempts)
         if (outcome === 'failed' || outcome === 'lost')
           faults.push(`${id} has a ${outcome} attempt: ${reason}`);
+
       for (const { name, epoch, line } of effects) {
         const repeat = effects.find((each) => each.name === name && each.line > line);
         if (repeat === undefined) continue;

@@ -13,6 +13,7 @@ export async function startCopy(t: Test, file: string, ...flags: string[]) {
   const restore = [CLI, 'restore', file, ...place, '--yes', '--json', ...flags];
   const { stdout } = await promisify(execFile)(process.execPath, restore);
   const token: string = JSON.parse(stdout).adminToken;
+
   const taken = new Set<number>();
   const [api, peer] = [await freePort(taken, null), await freePort(taken, null)];
   const manager = startCli(t, [
@@ -20,6 +21,7 @@ export async function startCopy(t: Test, file: string, ...flags: string[]) {
     ...['--listen', `127.0.0.1:${api}`, '--listen-peer', `127.0.0.1:${peer}`],
   ]);
   await waitFor('the copy to serve', () => manager.stdout().includes('serves'), manager.stderr);
+
   const address = `https://127.0.0.1:${api}`;
   const client = new QuorateClient({ managers: [address], token });
   t.teardown(() => client.close());
@@ -29,11 +31,13 @@ export async function startCopy(t: Test, file: string, ...flags: string[]) {
 /** `before` was listed before the backup began, so an unfinished task may have moved on since. */
 export async function checkTasks(t: Test, copy: QuorateClient, before: readonly TaskView[]) {
   const restored = new Map((await copy.listTasks()).map((task) => [task.id, task]));
+  // The state and the result are compared only if the original task had finished.
   const describe = (task: TaskView | undefined, { finishedAt }: TaskView): string =>
     JSON.stringify([task?.run, task?.labels, finishedAt !== null && [task?.state, task?.result]]);
   const differing = before.filter(
     (task) => describe(restored.get(task.id), task) !== describe(task, task),
   );
+
   const finished = before.filter(({ finishedAt }) => finishedAt !== null).length;
   t.ok(finished > 0 && finished < before.length, `${finished} of ${before.length} had finished`);
   t.same(

@@ -26,6 +26,7 @@ t.test(
       plainText: 'the managers join again without tokens',
     });
     t.teardown(async () => void (await cluster.close()));
+
     const { client } = cluster;
     const [first, ...others] = cluster.places as [LocalManager, ...LocalManager[]];
     const succeed = async (...args: string[]) =>
@@ -55,12 +56,15 @@ t.test(
       );
       t.ok(areNew, `all tasks have succeeded with epochs above ${highestEpoch}`);
       highestEpoch = Math.max(...tasks.map(({ epoch }) => epoch));
+
+      // In the last two rounds, the other managers join again, and m2 runs this build.
       if (round < 2) continue;
 
       for (const { serverId, directory } of others) {
         await succeed('join', first.address, '--rejoin', '--data-dir', directory);
         await cluster.startManager(serverId, serverId === 2 ? CLI : old.main).ready;
       }
+
       const { outcome } = await waitFor('the digests of three managers', async () => {
         const verification = await client.cluster.verify();
         return (
@@ -71,6 +75,7 @@ t.test(
       });
       t.equal(outcome, 'consistent');
     }
+
     t.equal((await client.cluster.get()).clusterVersion.number, clusterVersion.number);
   },
 );

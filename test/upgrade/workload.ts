@@ -16,7 +16,8 @@ const RATE_LIMITS = {
 /** With this limit, inputs leave memory once a backlog has 1 MiB of them. */
 const MAX_STATE_BYTES = 64 << 20;
 const BACKLOG_PER_STAGE = 1500;
-const ORDER = {
+/** What the handler `order` of handlers.ts returns and records. */
+const EXPECTED_ORDER = {
   value: [1250, new Date(0).toJSON(), 'no stock', '9223372036854775809', 7, 402, 'word', 'child'],
   effects: ['first', 'try 1', 'try 2', 'second', 'third'],
 };
@@ -36,6 +37,7 @@ export function repeat(t: Test, pauseMs: number, action: () => Promise<unknown>)
       await sleep(systemClock, pauseMs);
     }
   })();
+
   const stop = async () => {
     isRunning = false;
     await done;
@@ -48,7 +50,7 @@ export function repeat(t: Test, pauseMs: number, action: () => Promise<unknown>)
 /** A stage is a time in which all workers run one release. */
 interface Stage {
   readonly release: Release;
-  /** The tasks that began in it. */
+  /** The ids of the tasks that began in this stage, by their handlers. */
   readonly order: string;
   readonly timesOut: string;
   readonly backsOff: string;
@@ -91,6 +93,7 @@ export class Workload {
       } as const;
       return { id, queue, run, labels: { id }, headers: { trace: id } };
     });
+
     await this.client.submitMany(tasks);
     for (const { id, run, labels } of tasks)
       this.ledger.expected.set(id, { value: [run.input, labels, id], effects: ['run'] });
@@ -99,7 +102,7 @@ export class Workload {
 
   async #submitOrder(nap: string): Promise<string> {
     const { id } = await this.client.submit('order', nap, { id: `order-${++this.#count}` });
-    this.ledger.expected.set(id, ORDER);
+    this.ledger.expected.set(id, EXPECTED_ORDER);
     return id;
   }
 
@@ -135,12 +138,14 @@ export class Workload {
     await this.#submitEchoes('quota', 100);
     await this.#submitEchoes('daily', 2);
     await this.#continueHandlers(t, release, this.#stages.length);
+
     const order = await this.#submitOrder('1d');
     const options = { timeout: '3s', maxAttempts: 10 };
     const { id: timesOut } = await this.client.submit('timesOut', null, options);
     const { id: backsOff } = await this.client.submit('backsOff', null);
     for (const id of [timesOut, backsOff])
       this.ledger.expected.set(id, { value: null, effects: ['first', 'second'] });
+
     for (const id of [order, timesOut, backsOff]) {
       t.match(await this.#untilEffect(id, 'first'), { release });
       if (id !== backsOff) await this.#untilAsleep(id);
@@ -160,6 +165,7 @@ export class Workload {
       const message = `begun on the ${sleeping?.release} release, and resumed on the ${release}`;
       t.match(await this.#untilEffect(id, 'second'), { release }, message);
     }
+
     if (waiting === undefined) return;
     await this.client.signal(waiting.order, 'go', 'word');
     t.match(await this.#untilEffect(waiting.order, 'third'), { release });
@@ -177,6 +183,7 @@ export class Workload {
     const { client, ledger } = this;
     for (const later of [0, 1]) await this.#continueHandlers(t, 'new', this.#stages.length + later);
     await client.schedules.pause('tick');
+
     for (const [queue, { max, per }] of Object.entries(RATE_LIMITS)) {
       const starts = ledger.listStarts(await client.listTasks({ queue, state: 'succeeded' }));
       const countFrom = (from: number) =>
@@ -185,11 +192,13 @@ export class Workload {
       t.ok(most > 0 && most <= max, `${queue}: at most ${most} of ${max} starts in one period`);
       await client.queues.reset(queue);
     }
+
     await poll('every job to end', async () =>
       (await client.queues.list()).every(
         ({ counts }) => counts.pending + counts.assigned + counts.running === 0,
       ),
     );
+
     const tasks = await client.listTasks();
     const { faults, repeats } = ledger.judge(tasks);
     t.same(faults.slice(0, 10), [], `${tasks.length} tasks, with ${faults.length} faults`);

@@ -1,3 +1,4 @@
+/** The executors of programs and of handlers, each called directly, without a worker. */
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
@@ -27,6 +28,7 @@ function assignment(run: Assignment['run'], more: Partial<Assignment> = {}): Ass
     ...more,
   };
 }
+
 const program = (
   argv: string[],
   env: Record<string, string> = {},
@@ -34,6 +36,7 @@ const program = (
 ): Assignment => assignment({ type: 'exec', argv, env, cwd });
 const sh = (script: string, env: Record<string, string> = {}): Assignment =>
   program(['/bin/sh', '-c', script], env);
+
 /** Hooks for one attempt. */
 const hooks = (): ExecutorHooks => ({ progress() {}, output: new AttemptOutput() });
 
@@ -58,6 +61,7 @@ t.test('exec: passes the environment, and returns the exit code and the output',
     SECRET: 'do not pass on',
     LANG: 'C.UTF-8',
   });
+
   t.match(await executor.start(sh('echo grüße; exit 3'), hooks()).done, {
     state: 'failed',
     result: { exitCode: 3, output: 'grüße\n', error: 'exited with code 3' },
@@ -66,6 +70,7 @@ t.test('exec: passes the environment, and returns the exit code and the output',
     state: 'failed',
     result: { exitCode: null, signal: 'SIGKILL', error: 'killed by SIGKILL' },
   });
+
   const { result } = await executor.start(
     program(['env'], { A: '1', PATH: process.env['PATH'] as string, QUORATE_EPOCH: 'forged' }, '/'),
     hooks(),
@@ -87,6 +92,7 @@ t.test('exec: passes the environment, and returns the exit code and the output',
     QUORATE_NODE_ID: 'node-9',
   });
   t.notOk('SECRET' in seen);
+
   t.match(await executor.start(program(['pwd'], {}, '/usr'), hooks()).done, {
     result: { output: '/usr\n' },
   });
@@ -108,28 +114,51 @@ t.test('exec: a program that cannot start fails with the reason', async (t) => {
   const file = join(dir, 'no-program');
   writeFileSync(file, 'data');
   chmodSync(file, 0o644);
-  const why = async (what: Assignment): Promise<string | null> => {
+  const getStartError = async (what: Assignment): Promise<string | null> => {
     const end = await executor.start(what, hooks()).done;
     t.equal(end.state, 'failed');
     return end.result.error;
   };
+
   t.match(
-    await why(program(['no-such-program-here'])),
+    await getStartError(program(['no-such-program-here'])),
     /no-such-program-here: not found on this node \(ENOENT\)/,
   );
-  t.match(await why(program([file])), /\(EACCES\)/);
+  t.match(await getStartError(program([file])), /\(EACCES\)/);
   t.match(
-    await why(program(['true'], {}, join(dir, 'absent'))),
+    await getStartError(program(['true'], {}, join(dir, 'absent'))),
     /working directory .*absent cannot be used \(ENOENT\)/,
   );
-  t.match(await why(program(['true'], {}, file)), /working directory .* \(ENOTDIR\)/);
-  t.match(await why(program(['true', 'a\0b'])), /cannot start true/);
+  t.match(await getStartError(program(['true'], {}, file)), /working directory .* \(ENOTDIR\)/);
+  t.match(await getStartError(program(['true', 'a\0b'])), /cannot start true/);
   t.match(
-    await why(program(['true', ...Array.from({ length: 60 }, () => 'x'.repeat(120_000))])),
+    await getStartError(
+      program(['true', ...Array.from({ length: 60 }, () => 'x'.repeat(120_000))]),
+    ),
     /E2BIG|too long/,
   );
-  t.match(await why(assignment({ type: 'handler', name: 'h', input: null })), /cannot run/);
+  t.match(
+    await getStartError(assignment({ type: 'handler', name: 'h', input: null })),
+    /cannot run/,
+  );
 });
+
+/** The stream of each byte. `segments` are lengths, which alternate between stdout and stderr. */
+const listStreams = (segments: readonly number[]): string[] =>
+  segments.flatMap((length, turn) =>
+    Array.from({ length }, () => (turn % 2 === 0 ? 'stdout' : 'stderr')),
+  );
+
+/** Whether the output consists of exactly these letters, each on its stream. */
+function isOutputOf(
+  { bytes, segments }: ReturnType<OutputRing['slice']>,
+  expected: readonly [letter: string, stream: string][],
+): boolean {
+  return (
+    bytes.toString() === expected.map(([letter]) => letter).join('') &&
+    listStreams(segments).join() === expected.map(([, stream]) => stream).join()
+  );
+}
 
 t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', async (t) => {
   const executor = exec(t);
@@ -137,6 +166,7 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
     sh('i=0; while [ $i -lt 30000 ]; do echo "line $i ü"; i=$((i+1)); done'),
     hooks(),
   ).done;
+
   t.equal(result.outputTruncated, true);
   t.ok(
     Buffer.byteLength(result.output) <= OUTPUT_BYTES &&
@@ -150,6 +180,7 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
   const text = (): string => ring.output().bytes.toString();
   const write = (content: string): void => ring.write('stdout', Buffer.from(content));
   t.same(ring.output(), { from: 0, bytes: Buffer.alloc(0), segments: [], marks: [] });
+
   write('0123456789');
   write('');
   t.same([text(), ring.output().from], ['0123456789', 0]);
@@ -158,8 +189,10 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
   write('ghi');
   t.same([text(), ring.output().from], ['3456789abcdefghi', 3]);
   t.same([ring.begin, ring.total, ring.slice(5, 18).bytes.toString()], [3, 19, '56789abcdefgh']);
+
   write('漢字漢字漢字漢字');
   t.equal(text(), '字漢字漢字', 'a character that lost its first byte is dropped');
+
   // For any sequence of writes, the result is the tail of the output, and each byte keeps its
   // stream.
   let whole: [string, string][] = [];
@@ -171,36 +204,25 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
       -100,
     );
     other.write(stream, Buffer.from(chunk));
-    const { bytes, segments: turns } = other.output();
-    const told = turns.flatMap((length, turn) =>
-      Array.from({ length }, () => (turn % 2 === 0 ? 'stdout' : 'stderr')),
-    );
+    const output = other.output();
+
     const [begin, end] = [other.begin + (at % 7), other.total - (at % 5)];
     if (begin < end) {
       const part = other.slice(begin, end);
-      const of = part.segments.flatMap((length, turn) =>
-        Array.from({ length }, () => (turn % 2 === 0 ? 'stdout' : 'stderr')),
-      );
       const wanted = whole.slice(
         begin - other.total + whole.length,
         end - other.total + whole.length,
       );
-      if (
-        part.bytes.toString() !== wanted.map(([letter]) => letter).join('') ||
-        of.join() !== wanted.map(([, stream]) => stream).join()
-      )
-        t.fail(`a part differs after ${at} writes`);
+      if (!isOutputOf(part, wanted)) t.fail(`a part differs after ${at} writes`);
     }
-    if (
-      bytes.toString() !== whole.map(([letter]) => letter).join('') ||
-      told.join() !== whole.map(([, of]) => of).join()
-    )
-      t.fail(`differs after ${at} writes`);
+    if (!isOutputOf(output, whole)) t.fail(`differs after ${at} writes`);
   }
-  const restless = new OutputRing(1 << 16);
+
+  // If the stream changes with every byte, the limit on segments decides how much is kept.
+  const alternating = new OutputRing(1 << 16);
   for (let at = 0; at < 30_000; at++)
-    restless.write(at % 2 === 0 ? 'stdout' : 'stderr', Buffer.from(at % 2 === 0 ? 'o' : 'e'));
-  const { from, bytes, segments: turns } = restless.output();
+    alternating.write(at % 2 === 0 ? 'stdout' : 'stderr', Buffer.from(at % 2 === 0 ? 'o' : 'e'));
+  const { from, bytes, segments: turns } = alternating.output();
   t.ok(
     turns.length <= MAX_SEGMENTS &&
       from + bytes.length === 30_000 &&
@@ -210,6 +232,7 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
   t.match(bytes.toString(), /^(oe)+$/, 'stdout stays stdout');
 });
 
+/** An executor of these handlers on a manual clock, which records its log and all progress. */
 function handlers(table: Handlers) {
   const clock = new ManualClock();
   const logged: string[] = [];
@@ -240,10 +263,12 @@ t.test('handler: receives its input and context, and returns a result', async (t
     nothing: () => {},
     seven: async () => 7,
   });
+
   t.match(await start('echo', { a: [1, 'ü'] }).done, {
     state: 'succeeded',
     result: { payload: '{"a":[1,"ü"]}', exitCode: null, output: '', error: null },
   });
+
   const late = await start('late', 'in').done;
   t.strictSame(late.result.payload, '{"got":"in","at":"1970-01-01T00:00:00.000Z"}');
   t.equal(late.result.output, 'begins\n', 'its log is the output');
@@ -253,6 +278,7 @@ t.test('handler: receives its input and context, and returns a result', async (t
     [null, null, 7],
     [null, /^x{1024}$/, undefined],
   ]);
+
   t.equal((await start('nothing').done).result.payload, undefined);
   t.equal((await start('seven').done).result.payload, '7');
   t.equal(clock.pending, 0, 'no timers');
@@ -281,11 +307,13 @@ t.test('handler: exceptions, unknown names and non-JSON results fail the attempt
     map: () => new Map([[1, 2]]),
     set: () => ({ at: new Date(), rows: [{ ids: new Set([1]) }] }),
   });
+
   const error = async (name: string): Promise<string | null> => {
     const end = await start(name).done;
     t.equal(end.state, 'failed', name);
     return end.result.error;
   };
+
   t.equal(await error('sync'), 'TypeError: not like this, caused by Error: because');
   t.match(await error('async'), /threw a string/);
   t.match(await error('weird'), /cannot be described/);
@@ -296,6 +324,7 @@ t.test('handler: exceptions, unknown names and non-JSON results fail the attempt
   t.match(await error('wide'), /1500002 bytes/);
   t.match(await error('absent'), /handlerNotFound: .*'absent'; it has async, big, circle/);
   t.match(await error('toString'), /handlerNotFound/);
+
   t.equal((await start('nan').done).result.payload, 'null', 'NaN becomes null, as in JSON');
   t.equal((await start('response').done).state, 'succeeded');
   t.match(await error('map'), /value is an instance of Map/);
@@ -320,6 +349,7 @@ t.test('handler: whatever it returns or throws ends only its own attempt', async
     for (let level = 0; level < levels; level++) value = level % 2 === 0 ? [value] : { in: value };
     return value;
   };
+
   const { start } = handlers({
     thenGetter: () => ({
       // biome-ignore lint/suspicious/noThenProperty: a thenable is what is tested
@@ -365,11 +395,13 @@ t.test('handler: whatever it returns or throws ends only its own attempt', async
     tooDeep: async () => deep(65),
     deepEnough: async () => deep(64),
   });
+
   const error = async (name: string): Promise<string | null> => {
     const end = await start(name).done;
     t.equal(end.state, 'failed', name);
     return end.result.error;
   };
+
   t.match(await error('thenGetter'), /no then here/);
   t.match(await error('proxy'), /no look inside/);
   t.match(await error('promised'), /cannot be written as JSON: Error: no look inside/);
@@ -383,6 +415,7 @@ t.test('handler: whatever it returns or throws ends only its own attempt', async
   // Up to Node 24 JSON.stringify runs out of stack here; Node 26 writes any depth.
   t.match(await error('endless'), /cannot be written as JSON: .*stack|nests deeper than 64 levels/);
   t.match(await error('tooDeep'), /nests deeper than 64 levels/);
+
   t.match(await start('deepEnough').done, {
     state: 'succeeded',
     result: { payload: JSON.stringify(deep(64)) },
@@ -422,6 +455,7 @@ t.test(
           };
         }),
     });
+
     for (const [reason, state] of [
       ['cancelled', 'cancelled'],
       ['superseded', 'cancelled'],
@@ -443,13 +477,16 @@ t.test(
     void ignores.done.then(() => {
       done = true;
     });
+
     await clock.advance(999);
     t.notOk(done);
+
     await clock.advance(1);
     await settle();
     t.ok(done);
     t.match(await ignores.done, { state: 'timedOut', result: { error: 'timed out after 250 ms' } });
     t.match(logged, [/ignores its signal/]);
+
     release();
     await settle();
     t.same(progress, []);

@@ -17,6 +17,7 @@ import { assignment, handler } from './helpers.js';
 
 const MODULE = new URL('./thread-handlers.js', import.meta.url);
 
+/** A pool of threads. `start` begins an attempt, and `run` also waits for its outcome. */
 function open(t: Test, threads: number, module = MODULE, clock: Clock = systemClock) {
   const executor = createHandlerThreads({
     module,
@@ -25,6 +26,7 @@ function open(t: Test, threads: number, module = MODULE, clock: Clock = systemCl
     logger: silentLogger,
   });
   t.teardown(() => executor.close());
+
   let epoch = 0;
   const progress: unknown[] = [];
   /** Resolves when the attempt has got its thread. */
@@ -38,7 +40,7 @@ function open(t: Test, threads: number, module = MODULE, clock: Clock = systemCl
     await reservation.ready;
     const attempt = reservation.start(
       assigned,
-      { progress: (...told) => progress.push(told), output: new AttemptOutput() },
+      { progress: (...report) => progress.push(report), output: new AttemptOutput() },
       resources,
     );
     void attempt.done.then(reservation.release);
@@ -55,6 +57,7 @@ t.test('a thread decodes its input, and encodes its result', async (t) => {
   const payload = encodeValue(input) as EncodedPayload;
   const run = (payload: EncodedPayload) =>
     threads.run('tell', { run: { type: 'handler', name: 'tell', input: null, payload } });
+
   t.match(decodeValue((await run(payload)).result.payload as EncodedPayload), { input });
   t.match(await run({ ...payload, length: 1 }), {
     state: 'failed',
@@ -65,15 +68,21 @@ t.test('a thread decodes its input, and encodes its result', async (t) => {
 t.test('a handler gets the same input and context in a thread as in the main thread', async (t) => {
   const { executor, start, run, progress } = open(t, 2);
   t.same((await executor.handlers).names.slice(0, 2), ['tell', 'throws']);
+
   const provided = { devices: { gpu: ['1'] }, secrets: { TOKEN: 'x' } };
-  const told = await start('given', {}, provided);
-  t.match(await told.done, { state: 'succeeded', result: { payload: JSON.stringify(provided) } });
+  const attempt = await start('given', {}, provided);
+  t.match(await attempt.done, {
+    state: 'succeeded',
+    result: { payload: JSON.stringify(provided) },
+  });
+
   const value = { input: { x: 1 }, taskId: 't2', epoch: 2, attempt: 1, aborted: false };
   t.match(await run('tell'), {
     state: 'succeeded',
     result: { payload: JSON.stringify(value), output: 'grüße\n' },
   });
   t.same(progress, [[0.5, 'half way']]);
+
   t.match(await run('throws'), {
     state: 'failed',
     result: {
@@ -86,7 +95,8 @@ t.test('a handler gets the same input and context in a thread as in the main thr
 
 t.test('a faulty handler ends only its own attempt', async (t) => {
   const { start, run } = open(t, 2);
-  const beside = await start('holds');
+  const bystander = await start('holds');
+
   for (const [name, error] of [
     ['exit', /^Error: the handler called process\.exit\(3\).*thread-handlers\.[jt]s/s],
     ['microtask', /^Error: out of place/],
@@ -100,8 +110,9 @@ t.test('a faulty handler ends only its own attempt', async (t) => {
       `its thread is available again after ${name}`,
     );
   }
-  beside.stop('cancelled', 60_000);
-  t.match(await beside.done, { state: 'cancelled' });
+
+  bystander.stop('cancelled', 60_000);
+  t.match(await bystander.done, { state: 'cancelled' });
 });
 
 t.test(
@@ -109,6 +120,7 @@ t.test(
   async (t) => {
     const { run } = open(t, 1);
     t.match(await run('exitsLater'), { state: 'succeeded' });
+
     t.match(await run('holds'), {
       state: 'released',
       result: { error: /an earlier task ended the thread: .*process\.exit\(3\)/ },
@@ -121,16 +133,18 @@ t.test(
   'the thread of a handler that does not stop is terminated after the grace period',
   async (t) => {
     const { start, run } = open(t, 2);
-    const beside = await start('holds');
+    const bystander = await start('holds');
+
     const blocks = await start('block', { timeout: 50 });
     blocks.stop('timeout', 50);
     t.match(await blocks.done, {
       state: 'timedOut',
       result: { error: /^timed out after 50 ms, and its thread was ended/ },
     });
+
     t.match(await run('tell'), { state: 'succeeded' });
-    beside.stop('shutdown', 60_000);
-    t.match(await beside.done, { state: 'released' }, 'the other attempt survived');
+    bystander.stop('shutdown', 60_000);
+    t.match(await bystander.done, { state: 'released' }, 'the other attempt survived');
   },
 );
 
@@ -155,10 +169,12 @@ t.test('attempts wait when all threads are busy', async (t) => {
   const second = start('tell').finally(() => {
     hasStarted = true;
   });
+
   const third = executor.reserve(assignment(99));
   third.release();
   await settle();
   t.notOk(hasStarted);
+
   first.stop('timeout', 60_000);
   t.match(await first.done, { state: 'timedOut' });
   t.match(await (await second).done, { state: 'succeeded' });
@@ -178,6 +194,7 @@ t.test('an invalid module and invalid options are rejected', async (t) => {
     open(t, 1, new URL('./helpers.js', import.meta.url)).executor.handlers,
     /not defineHandlers/,
   );
+
   const managers = ['http://127.0.0.1:1'];
   t.throws(
     () => new Worker({ nodeId: 'n', managers, handlers: {}, threads: 2 }),
@@ -189,13 +206,14 @@ t.test('an invalid module and invalid options are rejected', async (t) => {
   );
 });
 
-t.test('data as progress and the delay of a failure leave a thread, but no secret', async (t) => {
+t.test('a thread passes on progress data and a postponement, but no secret', async (t) => {
   const { start, run, progress } = open(t, 1);
   const about = { submittedAt: 7, queue: 'q', group: 'g', labels: { team: 'red' } };
   t.match(await run('busy', about), {
     state: 'failed',
     postpone: { delay: 1000, queue: false, group: true },
   });
+
   const leaking = await start('busy', {}, { devices: {}, secrets: { TOKEN: 'hunter2-hunter2' } });
   t.match(await leaking.done, { result: { error: /contains the secret TOKEN/ } });
   t.same(progress, [[null, null, { ...about, secrets: {} }]]);

@@ -1,4 +1,7 @@
-/** One attempt with lost ones, and the keys of deleted tasks. */
+/**
+ * Tests tasks that give both `maxAttempts: 1` and `maxLostAttempts`, and what becomes of the unique
+ * key of a deleted task.
+ */
 
 import { defineHandlers } from '../../../../src/index.js';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/attempts.js';
@@ -12,18 +15,19 @@ import { ServiceCluster } from '../../services/helpers.js';
 const run = { type: 'handler', name: 'work' };
 const BOTH = { maxAttempts: 1, maxLostAttempts: 3 };
 
+/** A replacer for JSON that removes the mark which says that `maxLostAttempts` was given. */
 const removeMark = (key: string, value: unknown) =>
   key === 'explicitMask' ? (value as number) & ~EXPLICIT_LOST_ATTEMPTS : value;
 
 t.test('only a new task that gives both options runs again after a loss', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const submit = (id: string, options: object) =>
-    c.call('submitTask', { body: { id, run, ...options } });
+    cluster.call('submitTask', { body: { id, run, ...options } });
   const schedule = (id: string) =>
-    c.call('upsertSchedule', { body: { id, every: '1d', task: { run, ...BOTH } } });
+    cluster.call('upsertSchedule', { body: { id, every: '1d', task: { run, ...BOTH } } });
 
   // An upgraded cluster can still hold tasks and schedules that 0.4.0 has stored without the mark.
-  const { replica } = c.sim.leader;
+  const { replica } = cluster.sim.leader;
   const propose = replica.propose.bind(replica);
   replica.propose = (commands, ...rest) =>
     propose(JSON.parse(JSON.stringify(commands, removeMark)), ...rest);
@@ -32,71 +36,82 @@ t.test('only a new task that gives both options runs again after a loss', async 
   replica.propose = propose;
 
   t.match(await submit('stored', BOTH), { existing: true });
-  // As a program does at each start.
+
+  // A program upserts its schedules again at each start.
   await schedule('stored-schedule');
   await schedule('schedule');
   for (const id of ['stored-schedule', 'schedule'])
-    await c.call('triggerSchedule', { params: { id }, body: {} });
+    await cluster.call('triggerSchedule', { params: { id }, body: {} });
+
   await submit('both', BOTH);
   await submit('default', { ...BOTH, maxLostAttempts: 10 });
   await submit('none', { ...BOTH, maxLostAttempts: 0 });
   await submit('array', { ...BOTH, array: { inputs: [1] } });
-  await c.elapse(200);
-  t.equal(c.workers.get('w1')?.attempts.size, 7);
-  c.kill('w1');
-  await c.elapse(15_000);
-  const left = [...c.state.tasks.values()].filter(({ status }) => status.lostAttempts === 1);
+  await cluster.elapse(200);
+  t.equal(cluster.workers.get('w1')?.attempts.size, 7);
+
+  cluster.kill('w1');
+  await cluster.elapse(15_000);
+  const left = [...cluster.state.tasks.values()].filter(({ status }) => status.lostAttempts === 1);
   t.same(
     left.map(({ id, own, options }) => own.links?.parent ?? (options.scheduleId || id)).sort(),
     ['array', 'both', 'default', 'schedule'],
   );
-  t.equal(c.state.counts.failed, 3);
+  t.equal(cluster.state.counts.failed, 3);
 });
 
-t.test('after a loss, neither such a task nor its step is retried after an error', async (t) => {
-  let tries = 0;
-  const cluster = await createTestCluster();
-  t.teardown(() => cluster.close());
-  const handlers = defineHandlers({
-    async pay(_: null, { step, attempt }) {
-      if (attempt === 1) return cluster.sleep('10s');
-      await step('charge', () => {
-        throw new Error(`declined ${++tries}`);
-      });
-    },
-  });
-  await cluster.startWorker({ handlers });
-  const { id } = await cluster.client.submit('pay', null, BOTH);
-  await cluster.advance('1s');
-  await cluster.loseWorker();
-  await cluster.advance('1m');
-  t.same([(await cluster.client.getTask(id)).state, tries], ['failed', 1]);
-});
+t.test(
+  'after a loss, an error retries neither a task with both options nor its step',
+  async (t) => {
+    let tries = 0;
+    const cluster = await createTestCluster();
+    t.teardown(() => cluster.close());
+    const handlers = defineHandlers({
+      async pay(_: null, { step, attempt }) {
+        if (attempt === 1) return cluster.sleep('10s');
+        await step('charge', () => {
+          throw new Error(`declined ${++tries}`);
+        });
+      },
+    });
+    await cluster.startWorker({ handlers });
+
+    const { id } = await cluster.client.submit('pay', null, BOTH);
+    await cluster.advance('1s');
+    await cluster.loseWorker();
+    await cluster.advance('1m');
+
+    t.same([(await cluster.client.getTask(id)).state, tries], ['failed', 1]);
+  },
+);
 
 t.test('deleting a cancelled task frees its unique key, and no key of another task', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const submit = async (id: string, key: string, options = {}) => {
     const unique = { key, ttl: '10s', onConflict: 'ignore' };
-    return (await c.call('submitTask', { body: { id, run, unique, ...options } })).id;
+    return (await cluster.call('submitTask', { body: { id, run, unique, ...options } })).id;
   };
   const leaveCancelled = async (id: string, key: string, options = {}) => {
     await submit(id, key, options);
-    await c.call('cancelTask', { params: { id }, body: {} });
-    await c.sim.until(() => !c.state.tasks.has(taskId(id)), 'it has ended');
+    await cluster.call('cancelTask', { params: { id }, body: {} });
+    await cluster.sim.until(() => !cluster.state.tasks.has(taskId(id)), 'it has ended');
   };
-  const remove = (id: string) => c.call('deleteTask', { params: { id } });
+  const remove = (id: string) => cluster.call('deleteTask', { params: { id } });
+
   for (const [key, version, options, holder] of [
     ['a', FIRST_VERSION, {}, 'a1'],
     ['b', NEWEST_VERSION, {}, 'b2'],
     ['c', NEWEST_VERSION, { array: { inputs: [1] } }, 'c2'],
   ] as const) {
-    await c.setVersion(version);
+    await cluster.setVersion(version);
     await leaveCancelled(`${key}1`, key, options);
     await remove(`${key}1`);
     t.equal(await submit(`${key}2`, key, options), holder);
   }
+
+  // The key of d1 expires and goes to d2, so deleting d1 must not free the key.
   await leaveCancelled('d1', 'd');
-  await c.elapse(11_000);
+  await cluster.elapse(11_000);
   await leaveCancelled('d2', 'd');
   await remove('d1');
   t.equal(await submit('d3', 'd'), 'd2');

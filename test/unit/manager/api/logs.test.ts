@@ -1,6 +1,6 @@
 /**
- * How managers serve the log of a task: from workers (here over in-memory lines), and from the
- * state.
+ * How managers serve the log of a task: from the state, or by asking the worker. A "line" is the
+ * connection on which a manager asks a worker. Here the lines are in memory.
  */
 
 import type {
@@ -13,7 +13,7 @@ import type { Socket } from '../../../../src/protocol/worker-messages.js';
 import t from '../../../exact-tap.js';
 import { running, VirtualCluster, type VirtualManager } from '../helpers.js';
 
-/** A fake worker with the output of its attempts, by epoch. `null` marks the end of an attempt. */
+/** A fake worker that has the output of its attempts, by epoch. */
 class FakeWorker {
   readonly written = new Map<number, string>();
   readonly ended = new Set<number>();
@@ -58,6 +58,7 @@ const log = (
   id: string,
   query: Partial<LogOffset> & { since?: number; wait?: number; consistency?: 'stale' } = {},
 ): Promise<LogPage> => sim.wait(sim.call(manager, 'getLog', { params: { id }, query }));
+
 const program = { run: { type: 'exec' as const, argv: ['make'] } };
 const ended = (taskId: string, epoch: number, state: string, result: object): unknown => ({
   taskId,
@@ -66,11 +67,13 @@ const ended = (taskId: string, epoch: number, state: string, result: object): un
   result,
 });
 
-async function started(sim: VirtualCluster, id: string, more: object = {}) {
+/** Registers the node n1 and submits a task. Each call of `begin` starts the task's next attempt. */
+async function submitProgram(sim: VirtualCluster, id: string, more: object = {}) {
   const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
   await sim.wait(sim.submit(sim.leader, { id, ...program, ...more }));
   return { session, begin: () => begin(sim, id, session) };
 }
+
 /** Waits until the task is assigned, reports it as running, and returns its epoch. */
 async function begin(sim: VirtualCluster, id: string, session: number): Promise<number> {
   const task = async () => sim.wait(sim.call(sim.leader, 'getTask', { params: { id } }));
@@ -88,13 +91,18 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const worker = new FakeWorker();
-    const [near, far] = sim.followers as [VirtualManager, VirtualManager];
-    worker.connect(near);
+    const [withLine, withoutLine] = sim.followers as [VirtualManager, VirtualManager];
+    worker.connect(withLine);
+
     await sim.wait(sim.submit(sim.leader, { id: 'a', ...program }));
-    t.match(await log(sim, far, 'a', { from: -10 }), { output: '', next: { epoch: 0, from: 0 } });
+    t.match(await log(sim, withoutLine, 'a', { from: -10 }), {
+      output: '',
+      next: { epoch: 0, from: 0 },
+    });
     const empty = { attempt: 0, epoch: 0, nodeId: null, output: '', next: { epoch: 0, from: 0 } };
-    t.match(await log(sim, far, 'a'), { state: 'pending', ...empty });
-    const waiting = sim.call(far, 'getLog', {
+    t.match(await log(sim, withoutLine, 'a'), { state: 'pending', ...empty });
+
+    const waiting = sim.call(withoutLine, 'getLog', {
       params: { id: 'a' },
       query: { epoch: 0, wait: 20_000 },
     });
@@ -113,15 +121,16 @@ t.test(
     };
     t.match(await sim.wait(waiting, 5000), first, 'it waits for the attempt');
     for (const manager of sim.managers) t.match(await log(sim, manager, 'a'), first);
+
     t.match(
-      await log(sim, near, 'a', { epoch, from: 3, wait: 500 }),
+      await log(sim, withLine, 'a', { epoch, from: 3, wait: 500 }),
       { output: '', next: { epoch, from: 3 } },
       'nothing new',
     );
 
     sim.crash(sim.leader);
     worker.written.set(1, 'one, two');
-    t.match(await log(sim, far, 'a', { epoch, from: 3, consistency: 'stale' }), {
+    t.match(await log(sim, withoutLine, 'a', { epoch, from: 3, consistency: 'stale' }), {
       from: 3,
       output: ', two',
       next: { epoch, from: 8 },
@@ -136,13 +145,18 @@ t.test(
     const { leader } = sim;
     const worker = new FakeWorker();
     worker.connect(leader);
-    const { session, begin } = await started(sim, 'a', { maxAttempts: 3, backoff: { delay: 0 } });
+    const { session, begin } = await submitProgram(sim, 'a', {
+      maxAttempts: 3,
+      backoff: { delay: 0 },
+    });
+
     const first = await begin();
     worker.written.set(first, 'first');
     worker.ended.add(first);
     // The worker knows that the attempt has ended before the cluster does.
     const page = await log(sim, leader, 'a', { epoch: 0 });
     t.match(page, { attempt: 1, output: 'first', next: { epoch: first + 1, from: 0 } });
+
     const waiting = sim.call(leader, 'getLog', {
       params: { id: 'a' },
       query: { ...page.next, wait: 20_000 },
@@ -175,6 +189,7 @@ t.test(
       outputTruncated: true,
     };
     await sim.wait(sim.report(leader, 'n1', session, [ended('a', third, 'succeeded', result)]));
+
     t.match(await log(sim, leader, 'a'), {
       state: 'succeeded',
       epoch: third,
@@ -183,6 +198,7 @@ t.test(
       outputSegments: [4, 3],
       next: null,
     });
+
     t.match(await log(sim, leader, 'a', { epoch: third, from: 102 }), {
       from: 102,
       output: 't err',
@@ -205,6 +221,7 @@ t.test(
       output: '',
       next: null,
     });
+
     t.match(await log(sim, leader, 'a', { epoch: second }), {
       attempt: 2,
       output: '',
@@ -216,6 +233,7 @@ t.test(
       output: '',
       next: null,
     });
+
     worker.written.set(third, 'x'.repeat(50));
     t.match(
       await log(sim, leader, 'a', { epoch: third, from: 20 }),
@@ -234,7 +252,7 @@ t.test(
   'a manager that does not know the latest attempt yet does not report the log as complete',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
-    const { session, begin } = await started(sim, 'a', { maxAttempts: 1 });
+    const { session, begin } = await submitProgram(sim, 'a', { maxAttempts: 1 });
     const first = await begin();
     await sim.wait(
       sim.report(sim.leader, 'n1', session, [
@@ -244,10 +262,12 @@ t.test(
     const [behind] = sim.followers as [VirtualManager];
     await sim.elapse(500);
     t.match(await log(sim, behind, 'a', { consistency: 'stale' }), { state: 'failed', next: null });
+
     for (const { id } of sim.managers)
       if (id !== behind.id) sim.network.cutBoth(`m${behind.id}`, `m${id}`);
     await sim.wait(sim.call(sim.leader, 'retryTask', { params: { id: 'a' } }));
     const second = await begin();
+
     const place = { epoch: second, from: 3, consistency: 'stale' as const };
     t.equal(
       await sim.codeOf(sim.call(behind, 'getLog', { params: { id: 'a' }, query: place })),
@@ -261,14 +281,16 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const { leader } = sim;
-    const { session, begin } = await started(sim, 'a', { maxAttempts: 1 });
+    const { session, begin } = await submitProgram(sim, 'a', { maxAttempts: 1 });
     const epoch = await begin();
+
     const missing = 'node n1 does not respond: the output of attempt 1 is not available now';
     t.match(
       await log(sim, leader, 'a', { wait: 20_000 }),
       { output: '', missing, next: { epoch, from: 0 } },
       'reported without waiting',
     );
+
     const socket: Socket = {
       send: (text) =>
         leader.questions.onResponse(socket, (JSON.parse(text) as { requestId: number }).requestId, {
@@ -279,6 +301,7 @@ t.test(
     leader.questions.opened('n1', socket);
     t.match(await log(sim, leader, 'a'), { missing });
     leader.questions.closed('n1', socket);
+
     await sim.wait(
       sim.report(leader, 'n1', session, [
         ended('a', epoch, 'failed', { exitCode: 1, output: 'its last words' }),
@@ -290,6 +313,7 @@ t.test(
       missing: null,
       next: null,
     });
+
     t.equal(
       await sim.codeOf(sim.call(leader, 'getLog', { params: { id: 'nobody' } })),
       'taskNotFound',
@@ -297,19 +321,23 @@ t.test(
   },
 );
 
-t.test('the times of the stored output', async (t) => {
+t.test('stored output keeps the times of its lines, and `since` selects by them', async (t) => {
   const sim = await VirtualCluster.open();
   const { leader } = sim;
-  const { session, begin } = await started(sim, 'a');
+  const { session, begin } = await submitProgram(sim, 'a');
   const result = { exitCode: 0, output: 'one\ntwo\n', outputOffset: 100 };
+  // The first line was written at 5000 ms. The second begins 4 bytes and 20 ms later.
   const outputTimes = [0, 5000, 4, 20];
   const item = ended('a', await begin(), 'succeeded', { ...result, outputTimes });
   await sim.wait(sim.report(leader, 'n1', session, [item]));
+
   const { result: stored } = await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } }));
   t.same(stored?.outputTimes, outputTimes);
+
   const page = await log(sim, leader, 'a', { since: 5001 });
   t.match(page, { from: 104, sinceOffset: 104, output: 'two\n', outputTimes: [0, 5020] });
   t.equal(page.missing, null, 'the node is not needed');
+
   const all = await log(sim, leader, 'a', { since: 5000 });
   t.same([all.from, all.sinceOffset], [100, undefined], 'lost lines may have been new enough');
   t.match(await log(sim, leader, 'a', { since: 2 ** 44 }), { output: '', next: null });

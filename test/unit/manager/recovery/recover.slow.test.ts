@@ -25,6 +25,7 @@ import t, { type Test } from '../../../exact-tap.js';
 import { item, register, submit } from '../../cluster/helpers.js';
 import { batch, entry, hard } from '../../storage/helpers.js';
 
+/** Opens the storage of m2, the survivor of three managers. */
 const open = (directory: string): Promise<Storage> =>
   openLevelStorage({
     directory,
@@ -49,6 +50,7 @@ t.test('recover begins a new timeline, in which the survivor is the only voter',
     tasks: 0,
     others: [{ name: 'm1' }, { name: 'm3' }],
   });
+
   const timeline = await recovery.begin(systemRandom, Date.now());
   await recovery.close();
 
@@ -57,6 +59,7 @@ t.test('recover begins a new timeline, in which the survivor is the only voter',
   const { configuration } = storage.recovered.configurations.at(-1) ?? {};
   t.same(configuration?.voters, [2]);
   t.match(configuration, { learners: [], outgoing: null, next: null });
+
   const book = parseAddressBook({ book: configuration?.book ?? '' });
   t.match(book, { timeline: { number: 3 }, nextId: 4, managers: [{ id: 2, name: 'm2' }] });
   t.equal(book.managers.length, 1, 'the old disks are removed');
@@ -68,11 +71,13 @@ t.test('recover uses a rejected disk only with --allow-stale-disk', async (t) =>
   await (await open(directory)).close();
   new PeerStore(directory).saveRejection({ code: 'diskCopied', text: 'a copy' });
   const args = ['recover', '--data-dir', directory, '--yes'];
+
   t.match(await cli(t, args), {
     code: 2,
     stderr: /diskCopied.*another manager.*--allow-stale-disk/,
   });
   t.ok(new PeerStore(directory).rejection);
+
   t.match(await cli(t, [...args, '--allow-stale-disk']), {
     code: 0,
     stdout: /old copy.*has begun/s,
@@ -86,6 +91,7 @@ async function withLog(t: Test, log: readonly Command[][], stored = 0): Promise<
   const storage = await open(directory);
   const entries = log.map((commands, at) => entry(at + 1, 1, encodeBatch({ at: 1000, commands })));
   const { changes, applied } = await replay(storage, entries.slice(0, stored));
+
   await storage.write(
     batch({
       hardState: hard(1, 0, stored),
@@ -109,12 +115,13 @@ const assign = (...ids: string[]): Command => ({
   pairs: ids.map((id) => ({ taskId: taskId(id), nodeId: nodeId('n') })),
 });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
-const RAISE: Command = { type: 'setVersion', number: 4, release: '0.7.0' };
-const ref = (index: number, position: number) => ({ index: logIndex(index), position });
+const RAISE_VERSION: Command = { type: 'setVersion', number: 4, release: '0.7.0' };
+const commandAt = (index: number, position: number) => ({ index: logIndex(index), position });
 
 t.test('recover counts the tasks that are only in the log', async (t) => {
   const twenty = Array.from({ length: 20 }, (_, at) => submit(`t${at}`));
   const log = [[submit('stored')], twenty, [cancel('stored'), register('n', {})]];
+
   const recovery = await Recovery.open(await withLog(t, log, 1));
   await recovery.close();
   const { tasks, finished, nodes } = recovery.survivor;
@@ -127,22 +134,24 @@ for (const stored of [0, 1])
     const directory = await withLog(
       t,
       [
-        [RAISE, register('n', {}), submit('old'), assign('old')],
+        [RAISE_VERSION, register('n', {}), submit('old'), assign('old')],
         [cancel('nobody'), submit('bad'), submit('next'), assign('bad', 'next')],
         [{ type: 'report', nodeId: nodeId('n'), session: session(1), items: [done] }],
         [cancel('bad'), submit('last')],
       ],
       stored,
     );
-    const recovery = await Recovery.open(directory, [ref(2, 2)]);
+
+    const recovery = await Recovery.open(directory, [commandAt(2, 2)]);
     const { voided, rejected, released } = recovery.survivor;
-    t.strictSame(voided, [{ ...ref(2, 2), command: 'submit bad' }]);
+    t.strictSame(voided, [{ ...commandAt(2, 2), command: 'submit bad' }]);
     t.strictSame(rejected, [
-      { ...ref(2, 4), command: 'assign', reason: 'for bad' },
-      { ...ref(3, 1), command: 'report n', reason: 'for bad' },
-      { ...ref(4, 1), command: 'cancel bad', reason: 'taskNotFound' },
+      { ...commandAt(2, 4), command: 'assign', reason: 'for bad' },
+      { ...commandAt(3, 1), command: 'report n', reason: 'for bad' },
+      { ...commandAt(4, 1), command: 'cancel bad', reason: 'taskNotFound' },
     ]);
     t.strictSame(released, ['next'], 'it would have the epoch that bad had');
+
     await recovery.begin(systemRandom, Date.parse('2026-01-01T00:00:07Z'));
     await recovery.close();
 
@@ -150,6 +159,7 @@ for (const stored of [0, 1])
       const { tasks, epoch } = await readState(path);
       return [epoch, ...['old', 'next', 'last'].map((id) => tasks.get(taskId(id))?.status.state)];
     };
+    // The first number is the epoch, which the recovery has moved far beyond all used epochs.
     t.strictSame(await states(directory), [7e6 + 2 ** 40, 'assigned', 'pending', 'pending']);
     const copy = recovery.backup as string;
     t.strictSame(await states(copy), [3, 'assigned', 'assigned', 'pending'], 'the copy');
@@ -161,13 +171,15 @@ t.test('recover voids only a single command that the stored state lacks', async 
     [[submit('a')], [submit('b')], [{ type: 'beginTimeline' }]],
     1,
   );
+
   for (const [target, message] of [
-    [ref(1, 1), /stored state includes all entries up to 1/],
-    [ref(2, 2), /last command is 1/],
-    [ref(3, 1), /begins a timeline/],
-    [ref(4, 1), /no entry 4/],
+    [commandAt(1, 1), /stored state includes all entries up to 1/],
+    [commandAt(2, 2), /last command is 1/],
+    [commandAt(3, 1), /begins a timeline/],
+    [commandAt(4, 1), /no entry 4/],
   ] as const)
     await t.rejects(Recovery.open(directory, [target]), { code: 'invalidConfig', message });
+
   t.match(await cli(t, ['recover', '--data-dir', directory, '--void', '2', '--yes']), {
     code: 2,
     stderr: /give one command as INDEX:POSITION/,
@@ -183,6 +195,7 @@ t.test('a throw outside the commands blames none of them, and disk damage keeps 
     });
     applyEntry(state, logIndex(7), { at: 1, commands: [{ type: 'tick' }] }, () => undefined);
   };
+
   t.throws(apply('deadlines', new Error('bug')), {
     code: 'applyFailed',
     message: /^log entry 7 cannot be applied, in the work before its commands: Error: bug/,

@@ -6,12 +6,13 @@ import type { NodeId } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 import { ServiceCluster } from '../../services/helpers.js';
 
-const OF_AGENT = {
+const OWNED_BY_AGENT = {
   code: 'nodeConflict',
   message: /belongs to the agent m1/,
   retryAfterMs: null,
 };
 
+/** A cluster without nodes, and three callers: the agent of m1, an admin and a worker. */
 async function open() {
   const cluster = await ServiceCluster.open([]);
   const createCaller = async (id: string, role: Role, more = {}): Promise<Caller> => {
@@ -19,11 +20,14 @@ async function open() {
     await cluster.sim.wait(cluster.sim.leader.replica.propose([{ type: 'putToken', token }], 1));
     return { name: id, role, boundTo: null, token: id, authorization: null };
   };
+
+  /** `key` identifies the worker's disk, and `agent` says whether the worker is part of an agent. */
   const register = (caller: Caller, id: string, key: string, agent?: boolean) => {
     const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 1 };
     const body = { id, capacity, incarnation: `${key}.1`, held: [], agent };
     return cluster.call('registerNode', { body }, { caller });
   };
+
   const agent = await createCaller('agent', 'admin', { manager: 'm1' });
   const admin = await createCaller('admin', 'admin');
   const worker = await createCaller('worker', 'worker');
@@ -35,17 +39,29 @@ t.test("no worker gets an agent's node", async (t) => {
     const { cluster, register, agent, admin, worker } = await open();
     const refuseAll = async (when: string) => {
       for (const caller of [worker, admin, agent])
-        await t.rejects(register(caller, id, 'other', false), OF_AGENT, `${caller.name}, ${when}`);
-      await t.rejects(register(worker, id, 'other'), OF_AGENT, `without the field agent, ${when}`);
+        await t.rejects(
+          register(caller, id, 'other', false),
+          OWNED_BY_AGENT,
+          `${caller.name}, ${when}`,
+        );
+      await t.rejects(
+        register(worker, id, 'other'),
+        OWNED_BY_AGENT,
+        `without the field agent, ${when}`,
+      );
     };
+
     await register(agent, id, 'own', true);
     await refuseAll('while it runs');
+
     await cluster.elapse(15_000);
     t.equal(cluster.state.nodes.get(id as NodeId)?.state, 'lost');
     await refuseAll('while it is lost');
+
     const { session } = await register(agent, id, 'own', true);
     await cluster.call('leaveNode', { params: { id }, body: { session } }, { caller: agent });
     await refuseAll('after it has stopped');
+
     await t.resolves(register(agent, id, 'newdisk', true));
     await cluster.call('removeNode', { params: { id } });
     await t.resolves(register(worker, id, 'other', false), 'an operator has freed the name');
@@ -69,10 +85,12 @@ t.test('an agent claims only the node that it serves', async (t) => {
 t.test('a worker does not wait for a name that a connected admin serves', async (t) => {
   const { cluster, register, admin, worker } = await open();
   const { session } = await register(admin, 'w', 'first', false);
+
   await t.rejects(register(worker, 'w', 'second', false), {
     message: /until it is lost/,
     retryAfterMs: 1000,
   });
+
   await cluster.sim.watch(cluster.sim.leader, 'w', session);
   await t.rejects(register(worker, 'w', 'second', false), {
     message: /another connected worker serves node w/,

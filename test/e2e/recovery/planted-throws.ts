@@ -12,7 +12,10 @@ const BUGS: readonly (readonly [string, string])[] = [
     '#reconcile(slot, nowMs, maxInFlight) {',
     `this.#context.host.state.tasks.get('breaks-' + slot.name)`,
   ],
-  ['complete(commands, maxBytes) {', `this.#context.host.state.tasks.get('breaks-placement')`],
+  [
+    'complete({ at, commands }, maxBytes) {',
+    `this.#context.host.state.tasks.get('breaks-placement')`,
+  ],
 ];
 
 // Code that comes from the cache of a short command would not pass through this hook.

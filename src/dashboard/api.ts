@@ -150,6 +150,7 @@ async function request(
     path = [],
     reason,
   } = (data ?? {}) as Partial<Problem>;
+  // Only an error about one field of the request has a `reason`.
   if (reason === undefined) throw new ApiError(code, detail);
   throw new ApiError(code, formatFieldProblem({ path, reason }), { path, reason });
 }

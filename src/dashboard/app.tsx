@@ -63,6 +63,7 @@ export function App() {
     refreshOverview: () => void refresh(),
     events,
     query: route.query,
+    // If the caller is unknown, offer no actions. The role is null if the cluster needs no tokens.
     role: caller.response === null ? 'read' : caller.response.role,
     name: caller.response?.name ?? '',
     scope: caller.response?.queues,
@@ -85,6 +86,7 @@ function useOverview() {
     readonly overview: Overview | null;
     readonly error: ApiError | null;
   }>({ overview: null, error: null });
+  /** When the leader last responded, which tells the user how old the data is. */
   const since = useRef(Date.now());
   /** Requests are numbered, so that a slow response cannot overwrite a newer response. */
   const latestRequest = useRef(0);

@@ -43,6 +43,7 @@ export const countConditions = ({
 }: QueueSummary): Record<Condition, number> => ({
   backlog: pending.backlog + pending.paused,
   retrying: retrying.total,
+  // A backoff after a failure already counts as retrying, so only postponements remain here.
   delayed: delayed.scheduled + delayed.backoff - retrying.backoff,
   suspended: delayed.suspended,
   blocked: pending.blocked,

@@ -28,6 +28,7 @@ export async function follow(
   listener: StreamListener,
   signal: AbortSignal,
 ): Promise<void> {
+  // The cursor of the last line that was received.
   let after: string | undefined;
 
   /** Makes one request, and returns whether it has succeeded. */

@@ -12,7 +12,7 @@ interface Connection {
   readonly error: ApiError | null;
   /** When the last poll succeeded, by the clock of this machine. */
   readonly since: number;
-  /** Whether the stream of events is open. */
+  /** Whether the last request for events has succeeded. */
   readonly live: boolean;
 }
 
@@ -126,6 +126,7 @@ function StaleBanner({
   since,
   managers,
 }: Connection & { readonly managers: ClusterView['managers'] }) {
+  // The empty element stays, so that screen readers announce a text that appears in it later.
   if (error === null) return <div role="status" />;
 
   const old = `What you see is ${duration(Date.now() - since)} old.`;

@@ -2,6 +2,10 @@ import { allows, type Rights } from '../model/permissions.js';
 import { mayCall, type RouteName } from '../protocol/routes.js';
 import type { ViewProps } from './view-props.js';
 
+/**
+ * `role` is null if the cluster needs no tokens, and everything is then allowed. `scope` has the
+ * queues to which the token is limited, if any.
+ */
 export type Caller = Pick<ViewProps, 'role' | 'scope'>;
 
 export const toRights = ({ role, scope }: Caller): Rights | null =>

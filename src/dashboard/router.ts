@@ -39,6 +39,7 @@ export const linkTo = (
 export function navigate(address: string): void {
   const before = location.pathname;
   if (address !== before + location.search) history.pushState(null, '', address);
+  // `pushState` fires no event, so `useLocation` must be notified.
   dispatchEvent(new PopStateEvent('popstate'));
   if (location.pathname !== before) scrollTo(0, 0);
 }

@@ -24,6 +24,7 @@ export function duration(ms: number): string {
 export const preciseDuration = (ms: number): string =>
   ms < 1000 ? `${Math.round(Math.max(0, ms))} ms` : duration(ms);
 
+/** For example 512 MiB or 1.5 GiB. */
 export function memory(miB: number): string {
   return miB >= 1024 ? `${Math.round(miB / 102.4) / 10} GiB` : `${miB} MiB`;
 }
@@ -75,6 +76,9 @@ export const LOCAL_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colours begin with one
 const COLOURS = /\u001b\[[0-9;?]*[ -/]*[@-~]/g;
+/**
+ * Removes a terminal's escape sequences, which consist of `ESC [`, parameters and a final letter.
+ */
 export const stripColours = (output: string): string => output.replace(COLOURS, '');
 
 const EVENT_TEXT: { readonly [type: string]: string } = {

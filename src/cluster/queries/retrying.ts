@@ -36,6 +36,8 @@ export function findRetryCause(reader: Reader, id: TaskId): RetryCause | null {
     };
   }
 
+  // The attempt has not failed, so a step must have. The step's backoff is an open wait, and the
+  // wait's entry in the task's history has the error.
   const { index, name } = histories.listWaits(id).findLast(isStepRetry) as OpenWait;
   const { entry, at } = readEntry(reader, headerOf(task), index);
   return { step: name, error: entry.error || 'failed', errors: [], failedAt: at, nodeId };

@@ -29,7 +29,10 @@ export function findBeforeRollout({ tasks }: ClusterState, service: Service): Ta
 export const hasFailedAtGate = (service: Service): boolean =>
   service.rollout.state === 'failed' && getVersion(service).hold !== undefined;
 
-/** Why the rollout must fail because a salvage has ended or lost its `beforeRollout`, or null. */
+/**
+ * Why the rollout must fail because its `beforeRollout` task has vanished without a result, or
+ * null. That can happen when the state is salvaged from a damaged disk.
+ */
 export function findLostBeforeRollout(state: ClusterState, service: Service): string | null {
   const taskId = getVersion(service).hold?.taskId;
   if (!taskId || service.rollout.state !== 'progressing') return null;
@@ -57,6 +60,7 @@ function checkDependency(state: ClusterState, id: string): DependencyProblem | n
 function getOutcome(service: Service | undefined, version: number) {
   if (service === undefined || service.isRemoving) return 'was removed';
   const { state, failure } = service.rollout;
+  // A rollback makes an older version the desired one again.
   if (service.version < version) return failure === null ? 'was rolled back' : 'has failed';
   if (service.version > version && (service.stableVersion ?? 0) >= version) return null;
   if (state === 'failed') return 'has failed';
@@ -102,8 +106,8 @@ export function findAwaitedService(state: ClusterState, service: Service) {
 }
 
 /**
- * Whether the service waits for itself through its dependencies. Applying a file rejects a cycle,
- * but two files that are applied at the same time can still form one.
+ * Whether a held service waits for itself through its dependencies. Applying a file rejects a
+ * cycle, but two files that are applied at the same time can still form one.
  */
 export function isInCycle(state: ClusterState, service: Service): boolean {
   const seen = new Set<Service>();

@@ -70,6 +70,7 @@ function getClaims({ routeClaims, versions, createdAt }: Service): Map<string, R
   let previous = new Set<string>();
   for (const version of versions) {
     const parts = new Set(listParts(version.settings.route));
+    // The oldest known version counts as being as old as the service.
     const at = version === versions[0] ? createdAt : version.createdAt;
     for (const part of parts) if (!previous.has(part)) claims.set(part, { part, at, revision: 0 });
     previous = parts;
@@ -93,6 +94,7 @@ export function withRouteClaims(state: ClusterState, service: Service): Service 
   const claims = before && getClaims(before);
   const toClaim = (part: string): RouteClaim => {
     if (!hasRule(state, 'rootPrefixIsNoPrefix')) return { part, at, revision };
+    // A match that has only gained or lost the prefix `/` keeps the age of its claim.
     const age = claims?.get(toggleRootPrefix(part)) ?? { at, revision };
     return { part, at: age.at, revision: age.revision, ignoresRootPrefix: true };
   };
@@ -163,7 +165,9 @@ interface Bid {
   readonly hadLongerRule: boolean;
 }
 
+/** When a claim was made. The log's revision orders the claims that have the same time. */
 type Age = Omit<RouteClaim, 'part'>;
+/** The age of a part that is about to be claimed. It is younger than every real claim. */
 const NOT_CLAIMED: Age = { at: Number.MAX_SAFE_INTEGER, revision: 0, ignoresRootPrefix: true };
 const compareAges = (a: Age, b: Age): number => a.at - b.at || a.revision - b.revision;
 
@@ -261,6 +265,7 @@ function decideBid(granted: Map<string, Bid[]>, bid: Bid): void {
   for (const rival of possibleRivals)
     share.demotion = Math.max(share.demotion, rival.share.demotion + 1);
 
+  // With the shipped configuration these two are the same entry point, so a conflict is likely.
   if (isDefault || entryPoint === SHIPPED_ENTRY_POINT) {
     const likelyRival = rivalsOn(DEFAULT_ENTRY_POINTS)[0] ?? rivalsOn(SHIPPED_ENTRY_POINT)[0];
     if (likelyRival !== undefined) share.rival ??= likelyRival.contender;

@@ -13,7 +13,10 @@ import {
 import type { ClusterState } from '../state/state.js';
 import { isSame } from './services.js';
 
-/** What a new version with this template pins: `kept`, or else the current versions. */
+/**
+ * The pins for a new version with this template. A secret keeps its pin if `kept` has one, and
+ * otherwise gets its current version. A secret that does not exist gets the version 0.
+ */
 export function pinSecrets(
   { secrets }: ClusterState,
   { task }: InstanceTemplate,
@@ -45,7 +48,10 @@ export const listLostPins = ({ secrets }: ClusterState, version: ServiceVersion)
     findValue(secrets.byId.get(id), pin) === undefined ? id : [],
   );
 
-/** The pins of the desired version once it has served, and until then those of the stable one. */
+/**
+ * The pins of the desired version once that version has served. Until then, the pins of the stable
+ * version, which is the last version whose rollout has completed.
+ */
 export function getServingPins(service: Service): SecretPins | undefined {
   const { version, stableVersion, servedVersions } = service;
   const number = servedVersions.at(-1) === version ? version : (stableVersion ?? version);
@@ -60,7 +66,9 @@ export function listPinningVersions({ services }: ClusterState, service: Service
   const { id, version, stableVersion, servedVersions, preflights = [] } = service;
   const used = new Set([
     version,
+    // The version that keeps running while the desired version waits for its rollout.
     getVersion(service).hold?.previous,
+    // The versions to which a failed rollout may return.
     ...(stableVersion === null ? servedVersions : [stableVersion]),
     ...[...services.instancesOf(id).values(), ...preflights].map((user) => user.version),
   ]);

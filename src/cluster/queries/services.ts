@@ -52,9 +52,11 @@ export function observe({ tasks, nodes }: ClusterState, instance: Instance): Obs
 
 function getState({ status }: Instance, task: Task, node?: NodeEntry): InstanceState {
   if (task.status.state === 'pending') return 'pending';
+  // A revoked attempt was taken off its node, but may still be running there.
   if (task.status.revocation !== null) return 'stopping';
   if (node?.state === 'lost') return 'unknown';
   if (getStopCause(task) !== null) return 'stopping';
+  // A report with another epoch is about an earlier attempt.
   const health = status?.epoch === task.status.epoch ? status.health : 'starting';
   return health === 'waiting' || health === 'restarting' ? 'starting' : health;
 }
@@ -114,12 +116,14 @@ export const findEligibleNodes = ({ nodes }: ClusterState, spec: TaskSpec): Node
  */
 export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): string | null {
   const flags: string[] = [];
+  // A static port is requested as a device, of which a node has one if its worker allows the port.
   for (const kind in options.devices) {
     if (parsePortKind(kind) !== null && countDevices(node, kind) === 0)
       flags.push(`--allow-port ${parsePortKind(kind)}`);
   }
   if (run.type !== 'container') return flags.join(' ') || null;
 
+  // If the worker has not declared one of these lists, that permission is not checked here.
   const { mounts: directories, networks, users, ulimits } = node.capabilities?.allows ?? {};
   const { mounts = [], network, user } = run;
   const needsPermission = network && network !== 'none' && network !== 'bridge';
@@ -194,6 +198,7 @@ export const hasInstances = ({ services }: ClusterState, node: NodeEntry): boole
   (services.instances.size > 0 &&
     [...node.assigned.values()].some((task) => task.options.kind === 'instance'));
 
+/** Deep equality of JSON values. An undefined argument counts as null. */
 export const isSame = (a: unknown, b: unknown): boolean =>
   sameJson((a ?? null) as Json, (b ?? null) as Json);
 
@@ -219,6 +224,7 @@ export const findRollbackTarget = (service: Service, from = getVersion(service))
       (served) =>
         !runsTheSame(served, from) ||
         !isSame(served.settings.route, from.settings.route) ||
+        // `from` has only rotated the secrets of `served`.
         (served.number === from.rotationOf && !service.servedVersions.includes(from.number)),
     );
 
@@ -263,6 +269,8 @@ export function hasWorked({ update }: Service, { instance }: ObservedInstance, n
   const { status, restarts, createdAt, failedAt } = instance;
   if (!status?.wasHealthy) return false;
   const { health, since } = status;
+  // `since` is the last change of health, and `failedAt` is 0 unless the instance has failed. For
+  // an unhealthy instance, the start of the healthy period is unknown, so its creation is used.
   const healthyMs = health === 'unhealthy' ? since - createdAt : (failedAt || nowMs) - since;
   return restarts === 0 || healthyMs >= update.minHealthyTime;
 }

@@ -44,10 +44,13 @@ export function getReplacementWait(state: ClusterState, node: NodeEntry): number
   let longest = 0;
   for (const id of new Set(Array.from(node.assigned.values(), (task) => task.options.serviceId))) {
     const desired = state.services.byId.get(id ?? '');
+    // Skip tasks without a service, and global services, whose instances never move.
     if (desired?.replicas == null) continue;
+    // While a new version waits for its rollout, the previous version's settings apply.
     const service = asRunning(desired);
     const all = observeAll(state, service.id);
 
+    // A single writer must stop before its replacement can start, so waiting would not help.
     const isMovable = all.some(
       ({ nodeId, state: phase, instance }) =>
         nodeId === node.id &&

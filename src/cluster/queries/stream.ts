@@ -1,4 +1,11 @@
-/** Reads the stream of a task. src/model/stream.ts explains positions, segments and parts. */
+/*
+ * Reads the stream of a task. src/model/stream.ts explains positions, segments and parts.
+ *
+ * A stream consists of the chunks that the task's steps have emitted, each at a numbered
+ * *position*. Consecutive chunks of one step form a *segment*, and several segments are stored in
+ * one *part*. When a step is retried, the chunks of its earlier tries become *obsolete*, and
+ * readers skip them.
+ */
 import type { HistoryHeader } from '../../model/stored-history.js';
 import {
   countPositions,

@@ -1,6 +1,9 @@
 /*
  * Finds the stuck tasks and failing nodes that alerts report. commands/health.ts explains when a
  * node is *slowed* or *degraded*.
+ *
+ * A slowed node fails some work more often than other nodes do, and must pause between starts. It
+ * becomes degraded if it keeps failing.
  */
 
 import { isStuck } from '../../model/attempts.js';
@@ -60,6 +63,10 @@ export function findFailingNodes(state: ClusterState, scope?: Scope): Map<NodeEn
   return found;
 }
 
+/**
+ * The tasks at the front of a scheduling class (tasks with the same requirements). Each priority
+ * has a list and a heap (`requeued`), and each group that may start a task has a lane.
+ */
 const listNextTasks = ({ priorityQueues, openLanes }: SchedulingClass): Task[] =>
   [
     ...priorityQueues

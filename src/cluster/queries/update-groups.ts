@@ -1,4 +1,9 @@
-/* Services with the same `updateGroup` are updated one at a time (docs/guides/networks.md). */
+/*
+ * Services with the same `updateGroup` are updated one at a time (docs/guides/networks.md).
+ *
+ * A new version is *held* while it waits for its rollout to begin. `hold.previous` is the version
+ * that keeps running in the meantime, and is null if the held version is the service's first.
+ */
 import { getVersion, type Service } from '../../model/service.js';
 import type { ClusterState } from '../state/state.js';
 import { isFullyAvailable } from './services.js';

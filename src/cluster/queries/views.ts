@@ -49,7 +49,8 @@ import { countPrefetched } from './prefetch.js';
 import { dependencyView } from './workflows.js';
 
 /**
- * The unfinished or finished task with this id, or null. Possibly a copy. The caller may keep it.
+ * The unfinished or finished task with this id, or null. The caller may keep the result: an
+ * unfinished task is marked as retained, so that its status is not freed when it finishes.
  */
 export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup): Task | null {
   const task = state.tasks.get(id);
@@ -58,6 +59,7 @@ export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup):
   return task;
 }
 
+/** A handler's input is passed on in serialized form as `payload`, so `input` is always null. */
 function runView({ run, input }: FullSpec, readPayload: PayloadReader): Run | WorkflowRun {
   if (run.type !== 'handler') return run;
   const { type, name } = run;
@@ -85,7 +87,10 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   scheduleId?: string;
   /** Only a job that was preempted has it. */
   preemption?: { by: Preemptor | null; epoch: number; count: number };
-  /** Absent if 0. `taskWithDates` needs it for the options, and removes it. */
+  /**
+   * The sum of the clock's corrections that the task's times include, or absent if that is 0.
+   * `taskWithDates` needs it to convert those times to dates, and then removes it.
+   */
   correctedMs?: number;
   /** Set by the API, because it depends on more than the task. */
   pendingReason: PendingReason | null;
@@ -166,12 +171,15 @@ export const failureView = (task: FullTask, readPayload: PayloadReader) =>
   }) satisfies Partial<TaskSnapshot>;
 export type FailureView = ReturnType<typeof failureView>;
 
-/** Only tasks with links have these fields. */
+/** A task's relations to other tasks. A field is absent if the task has no such relation. */
 interface LinksView {
   dependsOn?: ReturnType<typeof dependencyView>[];
   workflowId?: string;
+  /** For a workflow of child tasks: the task whose handler has started them. */
   parentId?: string;
+  /** The task that has caused this task to end. */
   causedBy?: string;
+  /** The holder of this task's unique key, whose outcome this task shares. */
   joined?: string;
 }
 
@@ -212,11 +220,14 @@ export interface NodeSnapshot
     Node,
     'queues' | 'draining' | 'failureRates' | 'recoveries' | 'volumes' | 'setAsideCopies'
   > {
+  /** `slowed` and `degraded` list the kinds of work that fail on this node (state/health.ts). */
   slowed: string[];
   degraded: string[];
   stuckTasks: number;
   used: Resources;
+  /** How many assigned tasks are waiting on the node for a free slot. */
   prefetched?: number;
+  /** The resources that are reserved for replicas of services, but are not in use. */
   kept?: Resources;
   usedDevices: DeviceCounts;
   tasks: number;

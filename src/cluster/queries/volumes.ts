@@ -2,6 +2,8 @@
  * Where volumes are, what uses them, and why a task cannot mount one. The state records one node
  * for each volume, and each worker declares the directories that it really has. The two can differ,
  * for example after a disk was replaced, or after a user has copied a directory to another node.
+ *
+ * A directory's *generation* rises when a writer starts or ends, which reveals outdated copies.
  */
 
 import type { VolumeBackups } from '../../model/backups/volumes.js';
@@ -39,7 +41,7 @@ export const findCopy = ({ volumes }: ClusterState, node: NodeEntry, name: strin
       volumes.get(declared)?.state !== 'deleting',
   );
 
-/** Whether this is the node of the volume, and has its directory in any generation. */
+/** Whether this is the node of the volume, and has its directory, even if that is outdated. */
 export const isHome = (node: NodeEntry, volume: Volume): boolean =>
   node.id === volume.nodeId &&
   (node.volumes ?? []).some((declared) => isSameVolume(declared, volume));
@@ -59,6 +61,7 @@ export function canEverRun(state: ClusterState, node: NodeEntry, task: Requireme
   if (options.volumes.length === 0 || !mayCreate || node.volumes === null)
     return canEverFit(node, task);
 
+  // Require only the volumes that the task would not create on this node.
   const volumes = options.volumes.filter(
     ({ name, readOnly }) =>
       readOnly || byName.has(name) || !inScope(node.queues, name) || hasForeign(node, name),
@@ -84,13 +87,15 @@ export function findCopyDefect(volume: Volume, copy: VolumeRef): string | null {
  */
 export function mustSetAside({ volumes }: ClusterState, deleted: Volume): boolean {
   const successor = volumes.byName.get(deleted.name);
+  // `isReplaced` means that a restore has replaced the volume. Its files are then always kept.
   return deleted.isReplaced ?? (successor !== undefined && successor.nodeId !== deleted.nodeId);
 }
 
-/** What the node's worker must create, delete or set aside, or null. */
+/** What the node's worker must create, delete, set aside or install after a restore, or null. */
 export function getVolumeChanges(state: ClusterState, nodeId: NodeId): VolumeChanges | null {
   const own = state.volumes.listOn(nodeId);
   const node = state.nodes.get(nodeId);
+  // A volume that was restored from a backup, but whose directory the node has not declared yet.
   const isUninstalled = (volume: Volume): boolean =>
     volume.isRestored === true &&
     volume.state === 'created' &&
@@ -167,7 +172,8 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
     add(inScope(scope, queue), `the unfinished ${noun} of queue ${queue}`);
   }
 
-  // Elements that are yet to be created are in no queue. PERF: mostly there are none.
+  // The elements of an array become tasks gradually, and are in no queue until then. PERF:
+  // `reservedBytes` is the size of those elements, and is usually 0.
   const workflows = state.graph.reservedBytes > 0 ? state.graph.workflows.values() : [];
   for (const { spec, record } of workflows) {
     if (record.unexpanded === 0 || !spec?.template || !mounts(spec.template, name)) continue;

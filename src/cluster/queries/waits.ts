@@ -29,6 +29,7 @@ export function findAwaited(state: ClusterState, ids: TaskId[]) {
   const reachConditions = (id: TaskId, node: GraphNode | undefined): void => {
     const task = tasks.get(id);
     for (const { target } of node?.edges ?? []) reach(target.id);
+    // A task may share the outcome of its unique key's holder, or wait for that holder to end.
     reach(node?.joined?.target.id);
     reach(task && uniqueKeys.getBlocker(task));
     if (task !== undefined && isInOrderedGroup(queues, task)) reach(task.previous?.id);
@@ -40,6 +41,8 @@ export function findAwaited(state: ClusterState, ids: TaskId[]) {
 
   // The loop also visits the tasks that `reach` adds.
   for (const id of ends) {
+    // An early end stands for a task that has ended before its own dependencies. The task's
+    // dependents still wait for those dependencies.
     const node = graph.nodes.get(id) ?? graph.earlyEnds.get(id);
     for (const member of node?.workflow?.members ?? []) reach(member.id);
     const task = tasks.get(id);

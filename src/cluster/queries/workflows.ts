@@ -1,5 +1,9 @@
 /*
  * The views of workflows and their members, and the results that a task gets from its dependencies.
+ *
+ * A workflow is stored as a task of its own, and the tasks in it are its *members*. An *array* is a
+ * workflow whose members, called *elements*, are made from one template. Elements become tasks
+ * gradually, and are *unexpanded* until then.
  */
 
 import { toWallTime } from '../../model/dates.js';
@@ -64,13 +68,17 @@ export function countActiveMembers({ nodes, graph }: ClusterState): Map<TaskId, 
   return counts;
 }
 
-/** The WorkflowView (src/protocol) of a task that stands for a workflow. */
+/**
+ * The WorkflowView (src/protocol) of a task that stands for a workflow. `active` is the result of
+ * `countActiveMembers`.
+ */
 export function workflowView(state: ClusterState, task: Task, active: ReadonlyMap<TaskId, number>) {
   const { id } = task;
   const { links, labels } = readTexts(state, task).own;
   const { scheduleId, submittedBy } = task.options;
 
   const workflow = workflowOf(task) as WorkflowSpec;
+  // The graph counts the members of an unfinished workflow. A finished task has its own counts.
   const tally = state.graph.workflows.get(id)?.record ?? getTally(task);
   const { succeeded, failed, cancelled, skipped, notRetried, causedBy } = tally;
   const size = workflowSize(workflow);
@@ -128,6 +136,7 @@ const MAX_ERROR_CHARS = 200;
 /** The WorkflowTask (src/protocol) of a member. */
 export function memberView(state: ClusterState, id: TaskId, task: Task | null) {
   const isUnexpanded = task === null && state.graph.findReservation(id) !== null;
+  // Attempts from before a manual retry are ignored.
   const last = task?.status.attempts.findLast(
     (attempt) => attempt.assignedAt >= task.status.retriedAt,
   );
@@ -174,7 +183,10 @@ function getSources({ tasks }: ClusterState, { own: { links } }: TaskSpec): read
 /** The most links of a span. Each may need a disk read, and OpenTelemetry's SDK keeps only 128. */
 const MAX_LINKS = 32;
 
-/** For the links of an attempt's span; undefined without dependencies, or without a trace. */
+/**
+ * The trace contexts of a task's dependencies, to which the span of its attempt will link. Returns
+ * undefined if the task has no dependencies, or is not traced.
+ */
 export function getDependencyTraces(reader: Reader, spec: FullSpec) {
   const sources = getSources(reader.state, spec);
   if (sources.length === 0 || spec.own.headers['traceparent'] === undefined) return undefined;
@@ -189,8 +201,9 @@ export const hasResults = (state: ClusterState, spec: TaskSpec): boolean =>
   getSources(state, spec).some(wantsResult);
 
 /**
- * The DependencyResults (src/protocol) of a task, from the position `from` on. A workflow or array
- * stands for its members. Each comes with its position: an index for each level.
+ * Yields the DependencyResults (src/protocol) of a task. A workflow or array stands for its
+ * members. Each result comes with its position: `[2, 5]` is member 5 of dependency 2. The last
+ * argument is the position at which to begin, so that a caller can continue with the next page.
  */
 export function* listResults(reader: Reader, spec: TaskSpec, [first = 0, ...rest]: number[]) {
   const sources = getSources(reader.state, spec);

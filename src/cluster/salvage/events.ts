@@ -21,6 +21,7 @@ export function reconcileEvents(records: Records, visit: (event: Event) => void)
   const stored = records.getEntity<EventLogRecord>(EVENT_LOG_KEY);
   records.setEntity<EventLogRecord>(EVENT_LOG_KEY, {
     all: renumber(records, ALL_EVENTS_PREFIX, visit),
+    // This log has second copies of the events that users caused, so they are not visited again.
     users: renumber(records, USER_EVENTS_PREFIX, () => {}),
     timelineStart: stored?.timelineStart ?? 0,
   });
@@ -32,13 +33,16 @@ function renumber(records: Records, prefix: string, visit: (event: Event) => voi
   let next = 1;
   let bytes = 0;
 
+  // `prefix` ends with a slash, which `rangeOf` adds by itself.
   for (const [key, value] of records.scan(rangeOf(prefix.slice(0, -1)))) {
+    // Move the function that reads the record, so that its bytes need not stay in memory.
     const read = records.readers.get(key) as () => Uint8Array;
     records.set(key, null);
     records.readers.set(eventPackKey(prefix, next), read);
     next++;
     bytes += value.length;
 
+    // The `end` in a pack's header is where the previous pack ended, and so where this pack begins.
     begin ??= readEventPackHeader(value).end;
     for (const event of new EventReader().read(value)) {
       visit(event);

@@ -2,6 +2,9 @@
  * Checks whether the history of a task's steps has survived disk damage. A history consists of a
  * header in the task, and of many records (model/stored-history.ts). Any of those may be missing,
  * or may have fallen back to an older value.
+ *
+ * The records are a numbered list of *entries*, and the *rows* of some tables, such as signals. A
+ * *wait* is an entry for which the handler must wait, such as a sleep. It is open until it ends.
  */
 
 import { isWait } from '../../model/history.js';
@@ -93,6 +96,7 @@ type Rows = { readonly [Table in HistoryTable]: HistoryTables[Table][] };
 function hasCurrentEnds(entries: readonly EntryRecord[]): boolean {
   const ends = new Map<number | undefined, number>();
   for (const [index, { entry }] of entries.entries()) {
+    // The `ref` of an `end` is the index of its wait. The `ref` of a `reopen` is that of an `end`.
     const { kind, ref } = entry;
     if (kind === 'end') ends.set(ref, index);
     if (kind === 'reopen') ends.delete(entries[ref as number]?.entry.ref);

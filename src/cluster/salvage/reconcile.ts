@@ -82,6 +82,7 @@ export function reconcile(records: Records, revision: Revision): Reconciliation 
 
   const tasks = new SalvagedTasks(records, counters);
   const context = { records, counters, tasks, findings };
+  // The order matters, because a task that one rule fails counts as finished for the later rules.
   const returned = failMissingTasks(context);
   failInstances(context);
   freeUniqueKeys(context);
@@ -168,6 +169,7 @@ function freeUniqueKeys({ records, tasks }: Context): void {
   const claims = new Map<string, Task[]>();
   for (const task of tasks.unfinished.values()) {
     const { unique, links } = task.own;
+    // A member of a workflow `lacksKey` while it neither holds its key nor waits for it.
     if (unique === null || links?.lacksKey) continue;
     const key = scopedKey(task, unique.key);
     claims.set(key, [...(claims.get(key) ?? []), task]);
@@ -216,6 +218,8 @@ function addDependencies({ records, tasks }: Context): void {
     if (links?.joined !== undefined) needed.add(links.joined);
   }
 
+  // An early end says that a task has finished before its own dependencies (`waitsFor`). It is
+  // valid only if that task is still stored as finished.
   for (const [key, { id, waitsFor }] of records.entities<EarlyEnd>(PREFIX.earlyEnds)) {
     if (tasks.unfinished.has(id) || !tasks.has(id)) {
       records.set(key, null);
@@ -295,6 +299,7 @@ function rebuildWaits({ records, tasks, counters: { nowMs } }: Context): void {
   for (const task of tasks.unfinished.values()) {
     const { closing, history, suspension } = task.status;
     const waits = readHistory(records, task)?.waits ?? [];
+    // With `retriesChildren`, ended children are expected, because the next attempt retries them.
     const awaitsEndedChildren =
       !history?.retriesChildren &&
       waits.some(({ workflowId }) => workflowId !== null && !tasks.unfinished.has(workflowId));
@@ -331,6 +336,7 @@ function addNodes({ records, counters, tasks }: Context): void {
   for (const node of nodes.values())
     counters.session = session(Math.max(counters.session, node.session));
 
+  // This empty state only collects the nodes, because `NODES.records` encodes those of a state.
   const added = createState();
   for (const { options, status } of tasks.unfinished.values()) {
     const id = status.nodeId as NodeId;

@@ -8,6 +8,7 @@ import {
 
 /** A stored state whose values are read on demand, because it may not fit into memory. */
 export class Records {
+  /** For each key, a function that returns the record's bytes. */
   readonly readers: Map<string, () => Uint8Array>;
 
   constructor(readers = new Map<string, () => Uint8Array>()) {

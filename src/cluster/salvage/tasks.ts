@@ -58,9 +58,13 @@ export class SalvagedTasks {
   readonly losses: TaskLoss[] = [];
   readonly #records: Records;
   readonly #counters: Counters;
+  /**
+   * Where each finished task is stored. A task is in only one of this, `unfinished` and `#failed`.
+   */
   readonly #slots = new Map<TaskId, Slot>();
   /** The tasks of which some version refers to an unreadable payload or history. */
   readonly #incomplete = new Set<TaskId>();
+  /** The tasks that `fail` has ended. They are in no pack until `write`. */
   readonly #failed = new Map<TaskId, FullTask>();
   /** The key of the pack of each unfinished task. */
   readonly #packKeys = new Map<TaskId, string>();
@@ -75,6 +79,9 @@ export class SalvagedTasks {
     for (const id of this.#incomplete) this.#dropLostPayloads(id);
   }
 
+  /**
+   * Raises the counters to the task's values, and notes whether a part of the task is unreadable.
+   */
   #observe(task: Task): void {
     const counters = this.#counters;
     const { status, submitted, queuedSeq } = task;
@@ -128,6 +135,7 @@ export class SalvagedTasks {
     const task = this.unfinished.get(id) ?? this.#failed.get(id);
     if (task !== undefined) return task;
     const finished = this.#readSlot(id);
+    // A deleted task whose outcome was not kept has the finishedSeq 0.
     return finished?.status.finishedSeq ? finished : null;
   }
 
@@ -198,6 +206,7 @@ export class SalvagedTasks {
     this.#writeFailed(keep);
     this.#writeUnfinished(keep);
 
+    // The `wd` records list histories that await deletion, which `unused` already covers.
     const droppedHistories = records.keys(codec.rangeOf('wd'));
     for (const key of [...unused, ...droppedHistories]) records.set(key, null);
     counters.counts = counts;
@@ -290,6 +299,7 @@ export class SalvagedTasks {
   }
 
   #isReadable(value: Task['input'] | undefined): boolean {
+    // Only a large value is an object, which refers to a record of its own.
     if (typeof value !== 'object') return true;
     const data = this.#records.get(codec.payloadKey(value.id));
     return data !== undefined && crc32(data) === value.checksum;
@@ -311,6 +321,10 @@ export class SalvagedTasks {
     return this.#isReadable(incomplete.input) ? 'history' : 'input';
   }
 
+  /**
+   * If a part of the task is unreadable, an unfinished task fails. A finished task fails only if it
+   * has lost its result, and otherwise just loses the unreadable part.
+   */
   #dropLostPayloads(id: TaskId): void {
     const task = this.unfinished.get(id) ?? (this.#readSlot(id) as Task);
     if (this.#isComplete(task)) return;
@@ -352,6 +366,7 @@ function withTextsFrom(record: Uint8Array, tasks: readonly Task[]): FullTask[] {
 const getRevision = ({ status, submitted }: Task): number =>
   Math.max(status.revision, submitted.revision);
 
+/** Whether a slot in this state has an encoded task, which is one line of its pack. */
 const hasLine = (state: codec.SlotState | undefined): boolean =>
   state === 'deleted' || codec.holdsTask(state);
 

@@ -56,10 +56,12 @@ export function createEntry(state: ClusterState, task: FullTask): TaskEntry {
  */
 function countTask(state: ClusterState, task: TaskEntry, sign: 1 | -1): void {
   const { usage } = state;
+  // The input, labels and headers (the task's texts) are droppable if they may leave memory.
   const droppable = droppableBytes(task);
   addTaskBytes(state, task, sign * taskBytes(task));
   addToSum(state.queueUsage.droppableBytes, task.schedulingClass.queue, sign * droppable);
   usage.droppableBytes += sign * droppable;
+  // All tasks without options of their own share the object OWN_OPTIONS.
   if (droppable > 0 && task.own !== OWN_OPTIONS) usage.droppableWithOptions += sign;
   usage.payloadBytes += sign * diskBytes(task);
   if (countsTexts(state, task)) usage.textBytes += sign * droppable;
@@ -108,7 +110,8 @@ export function changeTask(
 }
 
 /**
- * Changes the links of a task, which must have links. Such changes do not affect the task's size.
+ * Changes the links of a task, which are its relations to its workflow and to other tasks. The task
+ * must have links. Such changes do not affect the task's size.
  */
 export function changeLinks(context: ApplyContext, task: TaskEntry, changes: LinkState): void {
   const links = withLinkState(task.own.links as TaskLinks, changes);

@@ -22,6 +22,7 @@ export function getCorrection(
   { own, options, status }: Task,
 ): Correction | null {
   if (!hasDates(own)) return null;
+  // This is the sum of all corrections so far. The task has the sum that its times already include.
   const correctedMs = getCorrectedMs(clockSegments);
   if (options.correctedMs === correctedMs) return null;
 
@@ -36,6 +37,7 @@ export function getCorrection(
     changes[name] = Math.max(1, own[name] + options.correctedMs - correctedMs);
   }
 
+  // A debounced task must start within `maxWait` of the first submit that it has replaced.
   if (changes.runAt !== undefined && own.unique?.maxWait) {
     const latestAt = status.debouncedSince + own.unique.maxWait;
     // A start that `maxWait` has brought forward comes from a duration too.

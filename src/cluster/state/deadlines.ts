@@ -12,6 +12,7 @@ import { Heap, setHeapIndex } from './heap.js';
 
 interface DeadlineEntry {
   readonly at: ClusterTime;
+  /** The task's position in the order of submission, which breaks ties. */
   readonly queuedSeq: number;
   readonly id: TaskId;
   heapIndex: number;
@@ -62,6 +63,7 @@ export class Deadlines {
 export function nextDeadline(
   task: Task,
 ): { readonly at: ClusterTime; readonly deadline: Deadline } | null {
+  // Such a task only waits for its children to stop, or is undoing its steps.
   const isAlreadyEnding = task.status.closing !== null || task.status.undoReason !== null;
   if (isAlreadyEnding) return null;
 

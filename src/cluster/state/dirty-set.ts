@@ -13,6 +13,7 @@ import { finishedDurable } from './finished.js';
 import type { ClusterState, NodeEntry } from './state.js';
 import { dropStoredTexts } from './usage.js';
 
+/** Marks a changed node as dirty, records an event, and notifies the scheduler. */
 export function markNode({ dirty, recorder, queues }: ClusterState, node: NodeEntry): void {
   recorder.recordNode(node);
   dirty.nodes.set(node.id, node);

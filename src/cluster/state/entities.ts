@@ -85,6 +85,7 @@ export interface Loader {
   finish?(): void;
 }
 
+/** The range for a single record. It ends before longer keys, such as `KEY/ID`. */
 const onlyKey = (key: string): KeyRange => ({ gte: key, lt: `${key}/` });
 
 export const NODES = collection<Node>({
@@ -171,6 +172,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     },
   }),
   {
+    // The bounds of the event log. Only its ends are compared, as each manager trims its own log.
     range: onlyKey(codec.EVENT_LOG_KEY),
     takeDirty: ({ recorder, dirty }) => recorder.take(dirty.writeSeq),
     records: () => [],
@@ -181,6 +183,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     },
   },
   {
+    // The cluster's counters, clock and settings, which are written whenever the revision changes.
     range: onlyKey(codec.META_KEY),
     takeDirty(state) {
       if (state.dirty.takenRevision === state.revision) return [];
@@ -262,6 +265,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       queues.bytes += bucketBytes(fields.bucket);
     },
   }),
+  // A failed task that keeps the later tasks of its ordered group from starting.
   collection<Halt>({
     prefix: 'qh',
     dirty: ({ queues }) => queues.dirtyHalts,
@@ -283,6 +287,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     entries: ({ graph }) => Array.from(graph.workflows, ([id, { record }]) => [id, record]),
     load: ({ graph }, record) => graph.restoreWorkflow(record),
   }),
+  // A task that has ended before its own dependencies.
   collection<EarlyEnd>({
     prefix: 'ge',
     dirty: ({ graph }) => graph.dirtyEarlyEnds,
@@ -291,6 +296,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     load: ({ graph }, earlyEnd) => graph.addEarlyEnd(earlyEnd),
   }),
   {
+    // Unfinished tasks. Several tasks share one record, called a pack (task-store.ts).
     range: codec.UNFINISHED_RANGE,
     takeDirty: ({ tasks }) => tasks.takeDirty(),
     records: ({ tasks }) => tasks.records(),
@@ -298,6 +304,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     logical: (value) => codec.decodePack(value).map(toLogicalTask),
   },
   {
+    // Packs of finished tasks. They stay on disk, so a restart only indexes them (finished.ts).
     range: codec.FINISHED_RANGE,
     takeDirty: ({ dirty, finished }) => takeFinished(finished, dirty.writeSeq),
     records: () => [],
@@ -359,12 +366,14 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       if (node !== undefined) volumes.updateNode(node);
     },
   }),
+  // Something for which a handler is waiting, such as a sleep or a signal.
   collection<OpenWait>({
     prefix: 'w',
     dirty: ({ histories }) => histories.dirtyWaits,
     entries: ({ histories }) => histories.waits(),
     load: ({ histories }, wait) => histories.addWait(wait),
   }),
+  // A history of steps whose records have yet to be deleted.
   collection<DroppedHistory, number>({
     prefix: 'wd',
     dirty: ({ histories }) => histories.dirtyDropped,
@@ -461,6 +470,7 @@ function collection<Entity, Id extends string | number = string>(
     records: (state) => Array.from(kind.entries(state), toRecord),
     loader: (state) => ({
       add: (value) => kind.load(state, decode(value)),
+      // `load` may have marked the entities as dirty, although their records are up to date.
       finish: () => kind.dirty(state).clear(),
     }),
     ...(logical && {
@@ -556,6 +566,7 @@ export function adoptFinished(
 
 function attachToNode(state: ClusterState, task: TaskEntry): void {
   addQueueUsage(state.queues, task, 1);
+  // A revoked attempt was taken off its node, but still counts towards the limits of its queue.
   if (task.status.revocation !== null) {
     state.revoked.add(task);
     return;

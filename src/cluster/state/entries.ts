@@ -2,6 +2,10 @@
  * The objects that represent tasks, nodes, queues and groups in memory. Such an *entry* has the
  * stored fields of its model type, plus the links and counters that make scheduling fast. Those
  * additions are not stored, and a restart derives them again. queue.ts explains where tasks wait.
+ *
+ * Tasks with the same requirements form a *scheduling class*. Users can also divide a queue into
+ * *groups*, such as one for each tenant. The tasks of one group in one class form a *lane*. A
+ * `heapIndex` is the object's position in the heap that holds it, or -1 if it is in none.
  */
 
 import type { RunKind } from '../../model/features.js';
@@ -42,9 +46,11 @@ export class TaskEntry implements Task, Position {
   readonly run: Task['run'];
   readonly input: Task['input'];
   readonly options: Task['options'];
+  /** The options that differ from task to task, such as labels. `options` is shared with others. */
   readonly own: Task['own'];
   readonly status: Task['status'];
   readonly submitted: Task['submitted'];
+  /** The task's position in the order of submission. */
   readonly queuedSeq: number;
   /** The task's neighbours in its priority queue or, if it has a group, among the group's tasks. */
   previous: TaskEntry | null = null;
@@ -172,6 +178,7 @@ export interface Queues {
   readonly dirty: Map<string, QueueRecord | null>;
   readonly dirtyGroups: Map<string, GroupRecord | null>;
   readonly dirtyHalts: Map<TaskId, Halt | null>;
+  /** The failed tasks that keep the later tasks of their ordered groups from starting. */
   readonly halts: Map<TaskId, HaltEntry>;
   /** The tasks that must not be purged, each with the number of halts that need it. */
   readonly keptByHalts: Map<TaskId, number>;
@@ -219,9 +226,11 @@ interface LimitedEntry {
   readonly name: string;
   /** How many attempts of the queue or group are on nodes. */
   active: number;
+  /** The state of the rate limit, or null if no start has been charged to it. */
   bucket: RateBucket | null;
   /** No task starts before this time; 0 if it is not postponed. */
   heldUntil: ClusterTime;
+  /** When the entry is due in `throttled`, `throttledGroups` or `idleGroups`. */
   wakeAt: ClusterTime;
   heapIndex: number;
 }
@@ -286,6 +295,7 @@ export interface GroupEntry extends LimitedEntry, GroupTurn {
    */
   returned: TaskEntry | null;
   readonly lanes: Map<SchedulingClass, Lane>;
+  /** Whether the group is in `Queues.touchedGroups`. */
   touched: boolean;
   /** The heap of timers that holds this group, if any. */
   timers: Heap<GroupEntry> | null;
@@ -354,6 +364,7 @@ export interface PriorityQueue {
   priority: number;
   first: TaskEntry | null;
   last: TaskEntry | null;
+  /** The tasks that did not belong at the end of the list, such as old tasks that are retried. */
   readonly requeued: TaskHeap;
 }
 

@@ -62,6 +62,7 @@ export class EventLog {
   #takenBytes = 0;
   /** Closed packs that may not be readable on disk yet. */
   readonly #unflushed = new Map<number, UnflushedPack>();
+  /** The numbers of the packs that the next write deletes. */
   #dropped: number[] = [];
   /** The open pack and the one before it; null if nobody has read them while they were open. */
   #openShared: SharedPack | null = null;
@@ -114,7 +115,10 @@ export class EventLog {
     return this.#closedBytes + this.writer.length;
   }
 
-  /** Sets the position of the next event. `nextSeq` is the next task's queuedSeq. */
+  /**
+   * Must be called before each event is written. Sets the event's position, and begins a new pack
+   * if the open pack is full. `nextSeq` is the number that the next submitted task will get.
+   */
   position(revision: number, at: ClusterTime, index: number, nextSeq: number): void {
     const { writer } = this;
     if (writer.length === 0) writer.begin(this.#end, nextSeq);
@@ -174,6 +178,7 @@ export class EventLog {
       if (isSmallEnough && isRecent) return;
 
       this.#closedBytes -= (this.pack(this.#firstPack, lookup) as Uint8Array).length;
+      // The `end` in a pack's header is the end of the pack before it.
       this.#begin = next.end;
       this.#unflushed.delete(this.#firstPack);
       this.#dropped.push(this.#firstPack);
@@ -205,7 +210,7 @@ export class EventLog {
     return taken;
   }
 
-  /** The bounds as of the last write. */
+  /** The bounds to store with the records that `take` has just returned. */
   get bounds(): EventLogBounds {
     const next = this.#takenBytes > 0 ? this.#openPack + 1 : this.#openPack;
     return {

@@ -2,6 +2,9 @@
  * The event log: who did what to which task, node or other entity. change-task.ts and dirty-set.ts
  * report each new state to the recorder, so new commands need no code here. The log is stored with
  * the state, but no outcome depends on it.
+ *
+ * For each batch, `begin` is called first. Each command then calls `beginCommand`, and the events
+ * that follow are attributed to that command.
  */
 
 import type { Command, Subject } from '../../model/command.js';
@@ -36,14 +39,17 @@ export class EventRecorder {
   timelineStart = 0;
   /** null while events are caused by time, not by a command. */
   #command: Command | null = null;
-  /** The command of the last event. */
+  /** The `#command` of the last event, or undefined before the first event. */
   #lastCommand: Command | null | undefined;
   #actor: string | null = null;
+  /** `#action` and `#byUser` are derived from the command at its first event. */
   #action = '';
   #byUser = false;
   #revision = 0;
   #at: ClusterTime = 0;
+  /** The number of the next event within its batch. */
   #index = 0;
+  /** The queuedSeq (the number in the order of submission) of the batch's first new task. */
   #nextSeq = 0;
 
   constructor(retention: Retention = DEFAULT_EVENT_RETENTION) {

@@ -1,6 +1,8 @@
 /*
  * Finished tasks are stored on disk, in records called *packs* (finished.ts). This index finds the
  * pack that holds an id. A pack is identified by `first`, the finishedSeq of its first task.
+ *
+ * A task's finishedSeq is its number in the order in which tasks have finished.
  */
 
 import type { TaskId } from '../../model/ids.js';

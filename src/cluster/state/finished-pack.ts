@@ -34,9 +34,13 @@ const SEPARATOR = Buffer.of(LINE_FEED);
 const hasReference = (lines: Buffer): boolean =>
   lines.includes(REFERENCE_MARK) || lines.includes('"history":');
 
-/** What stays in the slot of a removed task. */
+/**
+ * What stays in the slot of a removed task. A `deleted` slot keeps the task without its data, a
+ * `retried` slot keeps only the header's entries, and an `empty` slot keeps nothing.
+ */
 export interface Tombstone {
   readonly state: Exclude<SlotState, FinishedState>;
+  /** The slot does not expire before this time. */
   readonly heldUntil: ClusterTime;
   readonly task: FullTask | null;
 }
@@ -58,6 +62,7 @@ export class FinishedPack {
     this.#length = length;
   }
 
+  /** `first` is the number of the pack's first task, in the order in which tasks have finished. */
   static create(first: number): FinishedPack {
     return new FinishedPack(
       {
@@ -71,6 +76,7 @@ export class FinishedPack {
         members: [],
         hashes: [],
       },
+      // The last task may cross the limit, so the buffer has some spare room.
       Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10)),
       0,
     );
@@ -163,6 +169,7 @@ export class FinishedPack {
     for (const [offset, { state, heldUntil }] of tombstones) {
       header.states[offset] = state;
       header.heldUntil[offset] = heldUntil;
+      // Only a retried task can still be listed, so the others get a neutral kind and queue.
       if (state !== 'retried') {
         header.kinds[offset] = 'job';
         header.queues[offset] = '';

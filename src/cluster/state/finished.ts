@@ -91,6 +91,7 @@ export class Slot {
   readonly kind: TaskKind;
   readonly queue: string;
   readonly finishedAt: ClusterTime;
+  /** The slot does not expire before this time. */
   readonly heldUntil: ClusterTime;
   readonly #pack: FinishedPack;
   readonly #offset: number;
@@ -228,6 +229,7 @@ function replaceSlots(
   if (pack !== finished.open) sealSummary(head);
   finished.heads[index] = head;
 
+  // A head has a group for each kind of slot that is not empty, so no groups means no content.
   if (head.groups.length > 0) markPack(finished, pack);
   else deletePack(finished, pack);
 }
@@ -244,6 +246,7 @@ function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
   const { first } = pack.header;
   if (finished.open === pack) finished.open = null;
   finished.unflushed.delete(first);
+  // A pack that was never written has no record to delete.
   if (first > finished.writtenSeq) finished.dirty.delete(first);
   else finished.dirty.set(first, null);
 
@@ -330,6 +333,7 @@ export function findCachedSlot(reader: FinishedReader, id: TaskId): Slot | null 
 export function findRemains(reader: FinishedReader, id: TaskId): FullTask | null {
   const slot = findCachedSlot(reader, id);
   const task = slot?.getTask();
+  // A deleted task whose outcome was not kept has the finishedSeq 0.
   return task === undefined || task.status.finishedSeq === 0 ? null : task;
 }
 

@@ -179,6 +179,7 @@ function writableVolumes(load: NodeLoad): Map<string, number> {
 const SOLE_WRITER = 2 ** 24;
 const getWeight = ({ shared }: VolumeUse): number => (shared ? 1 : SOLE_WRITER);
 
+/** Writers are counted in the same way as devices, with the volume's name as the kind. */
 function addWriters(load: NodeLoad, volumes: readonly VolumeUse[], sign: 1 | -1): void {
   for (const use of volumes) {
     if (!use.readOnly) addDevices(writableVolumes(load), { [use.name]: getWeight(use) }, sign);
@@ -295,7 +296,10 @@ export function getUsed({ used, usedDevices, usedVolumes }: NodeLoad, key: strin
   return used[key as keyof Resources];
 }
 
-/** How much of a resource (`key`) the node keeps for all services other than `except`. */
+/**
+ * How much of a resource (`key`) the node keeps for all services other than `except`. The part
+ * `room` is all that is kept, and `free` is what other tasks have already vacated of it.
+ */
 export function sumKept(
   { kept }: NodeEntry,
   key: string,
@@ -395,6 +399,7 @@ export const NODE_CHECKS = [
   {
     code: 'capabilityMissing',
     kind: 'spec',
+    // The worker makes a backup by itself, so it needs no handler, program or container for that.
     fails: (node, { run, options }) => options.kind !== 'backup' && !hasCapability(node, run),
   },
   {

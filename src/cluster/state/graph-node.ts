@@ -21,7 +21,10 @@ import {
 } from '../../model/workflow.js';
 import type { Heap } from './heap.js';
 
-/** A node of the graph. It represents an unfinished task that has links, or an EarlyEnd. */
+/**
+ * A node of the graph. It represents an EarlyEnd, or an unfinished task that has *links*: a task
+ * that has dependencies, is a workflow, or is a member of a workflow.
+ */
 export interface GraphNode {
   readonly id: TaskId;
   readonly queuedSeq: number;
@@ -47,7 +50,10 @@ export interface GraphNode {
   aborted: number;
   /** Whether one of the task's conditions requires a dependency to fail. */
   needsFailure: boolean;
-  /** The task keeps going if its workflow is stopped at this level or a lower level. */
+  /**
+   * The task keeps going if its workflow is stopped at this level or a lower level. The levels
+   * (STOP_LEVELS) rise from `failFast` through `cancel` and `all` to `force`.
+   */
   survives: number;
   /** When the last of the task's dependencies finished. */
   readyAt: ClusterTime;
@@ -56,13 +62,17 @@ export interface GraphNode {
    * back an active task.
    */
   isActive: boolean;
+  /** Another task holds this task's unique key, and must finish first. */
   waitsForKey: boolean;
-  /**
-   * The next three fields mirror the task's LinkState. `delayedUntil` is Infinity unless the task
-   * is delayed.
-   */
+  /** The task has the option `unique`, but neither holds its key nor waits for it. */
   lacksKey: boolean;
+  /**
+   * The edge to the holder of the task's unique key, if this task will share the holder's outcome.
+   */
   joined: Edge | null;
+  /**
+   * When a delayed element of an array becomes due, or NEVER if the task is not such an element.
+   */
   delayedUntil: ClusterTime;
   /** The node's positions in its parent's heaps `waiting` and `admitted`, or -1. */
   waitingIndex: number;
@@ -90,6 +100,7 @@ export interface Target {
 }
 
 export interface End extends Ending {
+  /** The task's finishedSeq, which is its number in the order in which tasks have finished. */
   readonly seq: number;
   readonly at: ClusterTime;
   readonly isEarly: boolean;

@@ -75,6 +75,7 @@ import { Heap, setHeapIndex } from './heap.js';
 import { dueAt } from './queue.js';
 import { earlyEndBytes, elementBytes, elementPayloadBytes } from './sizes.js';
 
+/** Looks up a finished task. It is null during a restore, and where no new edge can need it. */
 type FindEnded = ((id: TaskId) => Task | null) | null;
 
 /** An early end can share its queuedSeq with the task that replaced it. */
@@ -84,6 +85,7 @@ const olderFirst = (a: GraphNode, b: GraphNode): boolean =>
 export class TaskGraph {
   readonly nodes = new Map<TaskId, GraphNode>();
   readonly earlyEnds = new Map<TaskId, GraphNode>();
+  /** The tasks on which some node depends, each with the edges that lead to it. */
   readonly targets = new Map<TaskId, Target>();
   readonly workflows = new Map<TaskId, WorkflowEntry>();
   /** Records to write or, with null, to delete. */
@@ -156,6 +158,7 @@ export class TaskGraph {
   findReservation(id: string): WorkflowEntry | null {
     if (this.reservedBytes === 0) return null;
 
+    // An element has the id ARRAY:INDEX, and the last `unexpanded` elements are not tasks yet.
     const colon = id.lastIndexOf(':');
     const entry = colon < 0 ? undefined : this.workflows.get(id.slice(0, colon) as TaskId);
     const array = entry?.spec?.array;
@@ -223,6 +226,7 @@ export class TaskGraph {
       for (const member of entry.members) this.refresh(member);
     }
     this.refresh(node);
+    // A retry of the enclosing workflow may be waiting for this array (`canContinue`).
     if (node.parent?.record.retry != null) this.refresh(node.parent.node as GraphNode);
   }
 
@@ -258,7 +262,9 @@ export class TaskGraph {
 
     if (parent === undefined) return;
     parent.members.add(node);
+    // Without any member, the workflow may have counted as done.
     if (parent.node !== null && parent.members.size === 1) this.refresh(parent.node);
+    // During a restore, `finishRestore` hands out the places of `maxParallel` instead.
     if (findEnded !== null && hasPlaces(parent)) this.#queueForPlace(parent, node);
   }
 
@@ -373,6 +379,7 @@ export class TaskGraph {
     return getEndAt(node);
   }
 
+  /** Reserves (1) or releases (-1) the space for the elements that are not tasks yet. */
   #reserve(entry: WorkflowEntry, sign: 1 | -1): void {
     const bytes = sign * entry.record.unexpanded * entry.elementBytes;
     this.reservedBytes += bytes;

@@ -52,6 +52,7 @@ export function isOfWork(node: NodeEntry, { work }: FailureRate, task: Requireme
   return own !== undefined && hasNoSuccessSinceFailure(own);
 }
 
+/** `likelihood` is the probability of the successes since the last failure, so it is 1 for none. */
 const hasNoSuccessSinceFailure = ({ likelihood }: FailureRate): boolean => likelihood === 1;
 
 /** The rate that makes the node an outlier for such tasks, or undefined if it is not an outlier. */
@@ -117,11 +118,16 @@ export function expectedShare(
  */
 export function getExcess(rate: FailureRate): number {
   const { starts, peerShare } = rate;
+  // The margin is two standard deviations of a binomial distribution, plus a tolerance of a few
+  // failures and a tenth of the starts. The tolerance shrinks as the peers themselves fail more.
   const deviation = Math.sqrt(starts * peerShare * (1 - peerShare));
   const margin = (1 - peerShare) * (MIN_FAILURES + starts / 10) + 2 * deviation;
   return (starts * (failedShare(rate) - peerShare)) / Math.max(1, margin);
 }
 
+/**
+ * `reviewAt` is when a slowdown ends unless the peers make progress, and is 0 without a slowdown.
+ */
 export const isSlowed = (rate: FailureRate | undefined): boolean =>
   rate !== undefined && rate.reviewAt > 0;
 
@@ -129,6 +135,7 @@ export const isDegraded = (rate: FailureRate | undefined): boolean => rate?.isDe
 
 /** Whether the failure of an attempt that starts now would degrade the node. */
 export const isDegradable = (rate: FailureRate): boolean =>
+  // A peer has completed an attempt that began after the node's failures did.
   rate.confirmedAt > 0 &&
   rate.peerSuccesses >= MIN_PEER_SUCCESSES &&
   getExcess(rate) >= EXCESS.degraded;
@@ -158,7 +165,8 @@ export function getPauseMs(rate: FailureRate): number {
     Math.max(MAX_UNPROVEN_PAUSE_MS, faultMs),
     rate.isDegraded ? MAX_PAUSE_MS : MAX_UNCONFIRMED_PAUSE_MS,
   );
-  // Unexpected successes point to a repair.
+  // Unexpected successes point to a repair. So the pause shrinks once the successes since the last
+  // failure have a probability below a quarter.
   return pauseMs * Math.min(1, 4 * rate.likelihood);
 }
 
@@ -194,7 +202,10 @@ export class NodeHealth {
   /** The same by kind of work, sorted by node id so that a restart keeps the order. */
   readonly #byWork = new Map<string, NodeRate[]>();
 
-  /** Some of the nodes that fail this work. Different values of `turn` reach all of them. */
+  /**
+   * Up to SAMPLE_SIZE of the nodes that fail this work. Callers pass the epoch of an attempt as
+   * `turn`, so that different attempts reach all of those nodes.
+   */
   sample(work: string, turn: number): readonly NodeRate[] {
     const rates = this.#byWork.get(work) ?? [];
     if (rates.length <= SAMPLE_SIZE) return rates;
@@ -215,6 +226,7 @@ export class NodeHealth {
   updateRate(node: NodeEntry, rate: FailureRate): void {
     if (rate.isOutlier) this.outliers.set(rate, node);
     else this.outliers.delete(rate);
+    // Older failures weigh less, so MIN_FAILURES failures add up to a little less than that number.
     this.#setCompared(node, rate, rate.isOutlier || rate.failures > MIN_FAILURES - 1);
     this.dueAt = Math.min(this.dueAt, rateDueAt(rate));
   }

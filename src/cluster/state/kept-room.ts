@@ -21,7 +21,10 @@ export function sumInstances(node: Pick<NodeEntry, 'assigned'>): Map<string, Amo
   return sums;
 }
 
-/** The part of the node's places that its instances do not use, or null. */
+/**
+ * The part of the node's places that its instances do not use, or null. Other tasks may still
+ * occupy some of that room (`awaited`), and the rest is `free`.
+ */
 export function findKeptRoom(
   { services }: ClusterState,
   node: Pick<NodeEntry, 'id' | 'assigned'>,

@@ -22,7 +22,10 @@ import * as codec from '../codec/records.js';
 import { FinishedPack } from './finished-pack.js';
 import { getSlot } from './pack-header.js';
 
-/** All keys but the packs of the event log, which each manager trims by its own limits. */
+/**
+ * All keys but the packs of the two event logs (`h/` and `hp/`), which each manager trims by its
+ * own limits.
+ */
 export const COMPARED_RANGES: readonly codec.KeyRange[] = [
   { gte: '', lt: codec.ALL_EVENTS_PREFIX },
   // `0` is the character after `/`, so `h0` is the first key after those that begin with `h/`.

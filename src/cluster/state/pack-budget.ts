@@ -22,6 +22,10 @@ const READ_BYTES = 4 << 10;
 const FINISHED_PER_PACK = 32;
 const FINISHED_PACK_BYTES = 16 << 10;
 
+/**
+ * Bounds the disk work of one batch. A *pack* is a record with up to 16 consecutive unfinished
+ * tasks, and the *texts* of a task are its input, labels and headers.
+ */
 export class PackBudget {
   readonly #tasks: TaskStore;
   readonly #packs = new Set<number>();

@@ -33,6 +33,7 @@ export interface SlotGroup {
   readonly queue: string;
   readonly state: SlotState;
   readonly finishedAt: ClusterTime;
+  /** None of these slots expires before this time. */
   heldUntil: ClusterTime;
 }
 

@@ -1,3 +1,7 @@
+/*
+ * Unfinished tasks are stored in records called *packs*. A task's queuedSeq is its number in the
+ * order of submission, and the tasks of 16 consecutive numbers share a pack.
+ */
 import type { Task } from '../../model/model.js';
 import { isLargeRun } from '../codec/json.js';
 import { groupStart, packKey } from '../codec/records.js';

@@ -29,7 +29,10 @@ export class PayloadStore {
    * The keys in `#dirty` that have never been written, so that deleting them needs no write either.
    */
   readonly #unwritten = new Set<string>();
-  /** `writeSeq` is Infinity until the record is taken. */
+  /**
+   * The records that may not be on disk yet. `writeSeq` is the number of the write that stores the
+   * record, and is Infinity until `takeDirty` passes the record to a write.
+   */
   readonly #unflushed = new Map<string, { readonly record: Uint8Array; writeSeq: number }>();
 
   /** Like `put`, for a key that has never been used. */

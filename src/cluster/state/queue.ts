@@ -39,6 +39,10 @@ import { getOrCreateQueue } from './queues/queue-table.js';
 import { classBytes } from './sizes.js';
 import { StickyMap } from './sticky-map.js';
 
+/**
+ * A task's place is usually its queuedSeq, which is its number in the order of submission. The
+ * place moves back if the task is postponed, and forward once the task has begun its steps.
+ */
 export const olderFirst = (a: Task, b: Task): boolean =>
   (placeOf(a) - placeOf(b) || a.queuedSeq - b.queuedSeq) < 0;
 const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>

@@ -31,7 +31,11 @@ const FINISHED_RETENTION_MS = 86_400_000;
 const soonerFirst = (a: Entry, b: Entry): boolean =>
   a.wakeAt < b.wakeAt || (a.wakeAt === b.wakeAt && a.schedule.id < b.schedule.id);
 
-/** When the leader must next act on a schedule. */
+/**
+ * When the leader must next act on a schedule: at once (0) if a missed run may start, and otherwise
+ * at its next due time. A schedule without further due times (`exhaustedAt`) wakes to be deleted. A
+ * deferred schedule waits for a resume or for its missed runs, and not for a time.
+ */
 const getWakeTime = (schedule: Schedule): number => {
   if (getWaitingRun(schedule) !== undefined) return 0;
   if (isDeferred(schedule)) return Number.POSITIVE_INFINITY;
@@ -75,6 +79,7 @@ export class Schedules {
 
   put(schedule: Schedule): void {
     this.#drop(schedule.id);
+    // If the last run was rejected, the leader waits before it tries again.
     const wakeAt = Math.max(getWakeTime(schedule), schedule.rejection?.retryAt ?? 0);
     const entry: Entry = { schedule, wakeAt, heapIndex: -1 };
     this.#byId.set(schedule.id, entry);
@@ -146,6 +151,7 @@ export class Schedules {
     return usesClusterTime(schedule) ? this.#byTime : this.#byDate;
   }
 
+  /** Takes a schedule out of the heaps and sums. The caller replaces or deletes it in `#byId`. */
   #drop(id: ScheduleId): void {
     const existing = this.#byId.get(id);
     if (existing === undefined) return;

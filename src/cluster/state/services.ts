@@ -32,6 +32,7 @@ export class Services {
   readonly dirty = new Map<string, Service | null>();
   readonly dirtyInstances = new Map<TaskId, Instance | null>();
   #serviceBytes = 0;
+  /** Caches the result of `listStaticPorts`. It is null after a change. */
   #staticPorts: readonly number[] | null = null;
   #changeCount = 0;
 
@@ -58,6 +59,7 @@ export class Services {
 
   /** Another service whose place on the node has a static port of this instance, or null. */
   findPortHolder(nodeId: NodeId, { options }: TaskSpec): [holder: Service, kind: string] | null {
+    // A static port is requested as a kind of device.
     for (const kind in options.devices) {
       const isPort = parsePortKind(kind) !== null;
       if (!isPort) continue;
@@ -101,6 +103,7 @@ export class Services {
    */
   put(service: Service): void {
     this.#indexPlaces(service.id, service.places);
+    // `applicationNodeId` is undefined unless the service's application has `singleNode`.
     const { application = '', applicationNodeId } = service;
     if (applicationNodeId === undefined) this.applicationNodes.delete(application);
     else this.applicationNodes.set(application, applicationNodeId);

@@ -2,6 +2,9 @@
  * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
  * the objects that hold them. A size depends on values alone, so it is the same on all replicas and
  * after a restart. Outcomes depend on it: a change needs a new cluster version.
+ *
+ * Most constants estimate the memory of one object. A *payload* is a large input or result, which
+ * is kept on disk. An *array* is a workflow that is *expanded* into tasks from one template.
  */
 
 import type { TaskId } from '../../model/ids.js';
@@ -57,6 +60,7 @@ const SCHEDULING_CLASS_BYTES = 1024;
 export const QUEUE_BYTES = 2048;
 export const LANE_BYTES = 384;
 const GROUP_BYTES = 512;
+/** For each task that a halted group keeps from being purged (queues/halts.ts). */
 const NEED_BYTES = 64;
 const SCHEDULE_BYTES = 1280;
 const WAITING_RUNS_BYTES = 1024;
@@ -67,6 +71,7 @@ const ENTRY_BYTES = 320;
 /** The size of a dependency edge, including its target's entry, which other edges may share. */
 const EDGE_BYTES = 384;
 const WORKFLOW_BYTES = 1024;
+/** The overhead of one property of a JSON object and, below, of one item of a JSON array. */
 const PROPERTY_BYTES = 160;
 const ELEMENT_BYTES = 32;
 /** What a payload takes in memory. */
@@ -112,7 +117,10 @@ function runBytes(run: StoredRun): number {
   return PROPERTY_BYTES + valueBytes(fields);
 }
 
-/** The size of a short input, of labels or of headers, whether they are in memory or not. */
+/**
+ * The size of a short input, of labels or of headers. A text that was dropped from memory has been
+ * replaced by a number, which is its size.
+ */
 export const textSize = (text: string | OwnOptions['labels']): number =>
   typeof text === 'number' ? text : valueBytes(text);
 
@@ -162,6 +170,7 @@ export function specBytes(spec: TaskSpec): number {
 /** The options that differ from the defaults, as JSON; empty if there are none. */
 export function optionsText(options: SharedOptions): string {
   const packed = packFields(SHARED_OPTIONS, options);
+  // `packFields` returns 0 if all fields have their defaults.
   return packed === 0 ? '' : JSON.stringify(packed);
 }
 
@@ -203,7 +212,10 @@ function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
   );
 }
 
-/** An early end is smaller than its task, so finishing a task always frees space. */
+/**
+ * The size of what remains of a task that has ended before its dependencies. It is smaller than the
+ * task, so finishing a task always frees space.
+ */
 export const earlyEndBytes = (edges: number): number => ENTRY_BYTES + edges * EDGE_BYTES;
 
 /** The size of an array's last element, with the average of the inputs, or 0 for other tasks. */

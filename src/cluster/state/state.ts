@@ -2,6 +2,9 @@
  * The state of the cluster, as each manager holds it in memory. `applyBatch` (commands/apply.ts)
  * changes the state with each log entry, and all managers reach the same content. This file only
  * lists the parts of the state. README.md says which file implements each part.
+ *
+ * A *batch* is the commands of one log entry. The *texts* of a task are its short input, labels and
+ * headers, and a *payload* is a large input or result that has a record of its own.
  */
 
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
@@ -57,6 +60,7 @@ export type { RecordLookup } from './finished.js';
 
 /** The replicated state. Finished tasks are on disk. Only apply and restore change its content. */
 export interface ClusterState {
+  /** The log index of the last applied entry. */
   revision: Revision;
   /** The cluster time: the `at` of the last batch. Never decreases. */
   nowMs: ClusterTime;
@@ -68,9 +72,13 @@ export interface ClusterState {
   /** The last queuedSeq before the rule `textsCountAsPayloads` took effect, or 0 (usage.ts). */
   upgradeSeq: number;
   readonly usage: Usage;
-  /** Counters that only increase. Each value is used once. */
+  /**
+   * The next five counters only increase. An epoch numbers each assignment of a task, and a session
+   * numbers each registration of a node.
+   */
   epoch: Epoch;
   session: Session;
+  /** These three number the submitted tasks, the finished tasks, and the payloads and histories. */
   queuedSeq: number;
   finishedSeq: number;
   payloadSeq: number;
@@ -78,11 +86,17 @@ export interface ClusterState {
   readonly optionPool: OptionPool;
   /** For each queue, how much its jobs and workflows contribute to these two sums of `usage`. */
   readonly queueUsage: Record<'taskBytes' | 'droppableBytes', Map<string, number>>;
-  /** The tasks with a `revocation`. They are assigned or running, but not in a node's list. */
+  /**
+   * The exclusive tasks that were taken off their nodes, but may still be running there. They are
+   * assigned or running, but not in a node's list.
+   */
   readonly revoked: Set<TaskEntry>;
   /** The tasks with the option `preemptible` that are on a node, by priority. */
   readonly preemptible: Map<number, Set<TaskEntry>>;
-  /** Attempts of an earlier timeline, which this state may not know, can still have a lease. */
+  /**
+   * Whether attempts from before a recovery or a take-over, which this state may not know, can
+   * still have a lease that lets them run.
+   */
   hasOldLeases: boolean;
   /**
    * If this cluster was restored from a backup, perhaps through several copies, the id of the

@@ -48,7 +48,8 @@ const MAX_PACK_BYTES = 4 << 20;
 export class TaskStore {
   size = 0;
   /**
-   * Tasks that are in the same pack and batch as an earlier task. Five such tasks count as four.
+   * How many tasks were submitted in the same batch as an earlier task of their pack. So five tasks
+   * of one batch in one pack count as four. usage.ts credits the memory that such tasks share.
    */
   sharingCount = 0;
   /** An upper bound on the tasks that the next `takeDirty` encodes. */
@@ -58,6 +59,7 @@ export class TaskStore {
    * packs of finished tasks.
    */
   dirtyTextBytes = 0;
+  /** Drops the tasks' *texts* (input, labels and headers) from memory, and reads them back. */
   readonly texts: TextStore;
   /** Entries that a request may still read after their tasks have finished (`releaseStatuses`). */
   readonly retained = new WeakSet<Task>();
@@ -116,7 +118,10 @@ export class TaskStore {
     return { tasks: tasks.sort((a, b) => a.queuedSeq - b.queuedSeq), nextSeq };
   }
 
-  /** Adds a task with a new id, and the highest queuedSeq or that of a deleted task. */
+  /**
+   * Adds a task with a new id. Its queuedSeq (its number in the order of submission) must be the
+   * highest, or that of a deleted task.
+   */
   add(task: TaskEntry): void {
     this.markDirty(task);
     this.#insert(task, 'new');
@@ -141,6 +146,7 @@ export class TaskStore {
     this.size++;
   }
 
+  /** Whether the pack has a task that was submitted in the same log entry as this task. */
   #hasBatch(pack: number, { submitted }: Task): boolean {
     for (let entry = this.#packs.get(pack) ?? null; entry !== null; entry = entry.nextInPack) {
       if (entry.submitted.revision === submitted.revision) return true;
@@ -156,6 +162,10 @@ export class TaskStore {
     return bytes;
   }
 
+  /**
+   * Must be called before a task is added or removed, because it concludes from the pack's current
+   * tasks whether the pack has a record.
+   */
   markDirty(task: Task): void {
     const pack = packOf(task);
     if (this.#dirty.has(pack)) return;

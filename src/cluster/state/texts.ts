@@ -100,10 +100,12 @@ export class TextStore {
   cachedBytes = 0;
   /** The budget for held and cached texts together. The cache gets what `heldBytes` leaves. */
   #maxBytes = 0;
+  /** The numbers of the last write of the state that has begun, and of the last that is on disk. */
   #takenSeq = 0;
   #durableSeq = 0;
   /**
-   * For each pack whose tasks hold droppable texts, the first write that includes all those tasks.
+   * For each pack whose tasks hold droppable texts, the first write that includes all those tasks,
+   * or 0 if they were loaded from disk. The texts may be dropped once that write is durable.
    */
   readonly #holding = new Map<number, number>();
   /** The packs that were read last, oldest first. */
@@ -226,6 +228,7 @@ export class TextStore {
     return texts;
   }
 
+  /** Evicts the oldest cached packs until the budget has room for `neededBytes` more. */
   #evict(neededBytes: number): void {
     while (this.cachedBytes > 0 && this.heldBytes + this.cachedBytes + neededBytes > this.#maxBytes)
       this.#uncache(this.#cache.keys().next().value as number);

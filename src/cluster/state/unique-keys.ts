@@ -32,7 +32,7 @@ import { Heap, setHeapIndex } from './heap.js';
 import { dequeue, enqueue } from './queue.js';
 import { retainedKeyBytes } from './sizes.js';
 
-/** A task's claim on a key. */
+/** A task's claim on a key. The two numbers order the claims by when their tasks were submitted. */
 export interface Claim {
   readonly taskId: TaskId;
   readonly submittedRevision: number;
@@ -121,7 +121,8 @@ function enqueueIfFree({ queues, uniqueKeys, graph, nowMs }: Blockers, task: Tas
 const MAX_SETTLED = 5000;
 
 /**
- * Moves up to `max` tasks with links into or out of their queues. Returns whether one is placeable.
+ * Moves up to `max` tasks into or out of their queues, after their dependencies or workflows have
+ * changed. Returns whether one of those tasks is placeable.
  */
 export function settleLinkedTasks(
   state: Blockers & { readonly tasks: { get(id: TaskId): TaskEntry | undefined } },
@@ -133,6 +134,7 @@ export function settleLinkedTasks(
     const node = graph.unsettled.remove() as GraphNode;
     node.isUnsettled = false;
 
+    // The node is outdated if its task has finished since, even if another task has the id now.
     const task = graph.nodes.get(node.id) === node ? tasks.get(node.id) : undefined;
     if (task?.status.state !== 'pending') continue;
     if (task.queued === 'blocked') {

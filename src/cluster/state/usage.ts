@@ -9,6 +9,8 @@
  * The *texts* of a task are its short input, labels and headers. A large backlog keeps them only on
  * disk (texts.ts), so they count as payloads, and count towards the state only up to a budget. All
  * sizes are the estimates of sizes.ts, so that every manager makes the same decision.
+ *
+ * `hasRule` tells whether the cluster's version has a rule yet. Until it has, the old sums apply.
  */
 
 import type { Outcome } from '../../model/command.js';
@@ -271,7 +273,8 @@ export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | 
   );
 
 /**
- * Instances and begun tasks may exceed the limit by a tenth, so that a backlog cannot block them.
+ * Whether the state stays within its limit plus `share` of that limit. Instances and tasks that
+ * have already begun may exceed the limit in this way, so that a backlog cannot block them.
  */
 export const mayOverdraw = (state: ClusterState, bytes: number, share = 0.1): boolean =>
   stateBytes(state) + bytes <= (1 + share) * getStateLimit(state.settings);

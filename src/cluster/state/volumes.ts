@@ -9,6 +9,7 @@ const toKey = ({ name, id }: VolumeRef): string => `${name}/${id}`;
 
 /** All volumes. The order of the maps differs after a restart, so no outcome may depend on it. */
 export class Volumes {
+  /** By name and id. A new volume can have the name of a volume that is still being deleted. */
   readonly byKey = new Map<string, Volume>();
   /** The volumes by name, except for volumes that are being deleted. */
   readonly byName = new Map<string, Volume>();
@@ -27,7 +28,7 @@ export class Volumes {
     if (this.backups.delete(name)) this.dirtyBackups.set(name, null);
   }
 
-  /** Does nothing unless this task is the test of the volume's restore. */
+  /** Forgets the trial restore of the volume's backup, provided that this task performs it. */
   forgetTest(name: string, taskId: TaskId): void {
     const record = this.backups.get(name);
     if (record?.test?.taskId !== taskId) return;
@@ -64,7 +65,10 @@ export class Volumes {
     if (isSameVolume(volume, this.byName.get(volume.name))) this.byName.delete(volume.name);
   }
 
-  /** Derives `readyVolumes`, after the node's declaration or one of its volumes has changed. */
+  /**
+   * Derives `readyVolumes` from the directories that the node's worker has declared. Call this
+   * after that declaration or one of the node's volumes has changed.
+   */
   updateNode(node: NodeEntry): void {
     const isReady = (declared: VolumeRef): boolean => {
       const volume = this.get(declared);

@@ -1,6 +1,9 @@
 /*
  * Reads the waiting tasks in the order in which they should start. For each priority, the tasks
  * without a group are divided between a linked list and a heap (queue.ts), so the two are merged.
+ *
+ * A *scheduling class* has the tasks with the same requirements. Its tasks with a group wait in one
+ * *lane* for each group. A task's *place* is its position among the tasks of its priority.
  */
 
 import { placeOf, type Task } from '../../model/model.js';

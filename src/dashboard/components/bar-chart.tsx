@@ -65,6 +65,7 @@ export function BarChart(props: Props) {
   const period = `${time(interval)} to ${time(interval + 1)}`;
   const format = ({ values }: BarSeries): string => {
     const value = values[interval] ?? null;
+    // The label follows, as in "no mean wait".
     return value === null ? 'no' : UNITS[unit].format(value);
   };
   const values = series.map((bars) => `${format(bars)} ${bars.label}`).join(', ');
@@ -209,12 +210,14 @@ function createOptions(
   return {
     width: element.clientWidth,
     height: HEIGHT,
+    // Times are in milliseconds, instead of uPlot's default of seconds.
     ms: 1,
     padding: [10, 16, 0, 0],
     legend: { show: false },
     cursor: { y: false, points: { show: false }, drag: { x: false, y: false } },
     scales: {
       x: { range: (plot, min, max) => [min - halfInterval(plot), max + halfInterval(plot)] },
+      // The axis reaches at least 4, and leaves a little room above the highest bar.
       y: { range: (_plot, _min, max) => [0, Math.max(4, max * 1.05)] },
       gaps: { range: [0, 1] },
     },
@@ -238,6 +241,7 @@ function createOptions(
       },
     ],
     series: [
+      // The first series is the times, which are not drawn.
       {},
       {
         scale: 'gaps',
@@ -252,6 +256,7 @@ function createOptions(
         // The outline keeps one failure visible beside thousands of successes.
         width: 1,
         points: { show: false },
+        // A bar fills 80% of its interval, but is at most 24 pixels wide.
         paths: bars({ size: [0.8, 24] }),
       })),
     ],

@@ -56,6 +56,7 @@ export class AttemptLogs {
       entry.outputBytes += this.#count(id, oldest, -1);
     }
 
+    // Drop the text (`tail`) of the oldest logs until the rest fits. The new log keeps its text.
     for (const [index, old] of logs.entries()) {
       if (entry.outputBytes <= MAX_OUTPUT_BYTES || old === log) break;
       if (old.tail === null) continue;

@@ -58,7 +58,10 @@ export class Histories {
   readonly dirtyWaits = new Map<string, OpenWait | null>();
   readonly dirtyDropped = new Map<number, DroppedHistory | null>();
   readonly dropped = new Heap<DroppedHistory>((a, b) => a.id < b.id);
-  /** The unfinished workflows of children by their owner, in order of queuedSeq. */
+  /**
+   * The child tasks that a handler starts are members of a workflow. These are the unfinished
+   * workflows of that kind, oldest first, by the task that runs the handler (their `owner`).
+   */
   readonly children = new Map<TaskId, Set<TaskEntry>>();
   /** The workflows of children that were admitted although the state was full. */
   readonly overdrafts = new Set<TaskEntry>();
@@ -158,6 +161,7 @@ export class Histories {
     if (isStepRetry(wait)) addToSum(this.stepRetries, wait.taskId, -1);
   }
 
+  /** Changes a line, and makes sure that its first wait, and no other, is in the heap of timers. */
   #changeLine(id: string, change: (line: Heap<Timer>) => void): void {
     const line = this.#lines.get(id) ?? new Heap(cameFirst, setLineIndex);
     this.#lines.set(id, line);

@@ -121,6 +121,7 @@ export function putRow<Table extends HistoryTable>(
   payloads.put(rowKey(headerOf(task), table, name), encodeRecord(row));
 }
 
+/** All tables. A new header has no counts for the two tables of streams, so they are added here. */
 export const TABLES = [
   ...Object.keys(NEW_HISTORY.counts),
   'streamPart',

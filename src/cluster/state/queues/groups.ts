@@ -70,7 +70,10 @@ export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
 export const TURN_INCREMENT = 4;
 const LEAD_ROUNDS = TURN_INCREMENT;
 
-/** Called when a task of the group becomes due (1) or stops waiting (-1). */
+/**
+ * Called when a task of the group becomes due (1) or stops waiting (-1). A group that had nothing
+ * due gets the turn for new groups. A group that has nothing due any more stops being busy.
+ */
 export function countDue(round: QueueEntry['round'], group: GroupTurn, sign: 1 | -1): void {
   if (group.due === 0) group.turn = round.newTurn;
   group.due += sign;
@@ -172,7 +175,10 @@ function findPrevious(from: TaskEntry | null, groupSeq: number): TaskEntry | nul
 export const findOldPlace = ({ returned, first }: GroupEntry, groupSeq: number): TaskEntry | null =>
   findPrevious(returned ?? first, groupSeq);
 
-/** The first halt of the group, if it is before this task; else null. */
+/**
+ * The first halt of the group, if it is before this task; else null. A *halt* is a failed task that
+ * keeps its place in an ordered group, so that no later task starts.
+ */
 export function findHalt({ queue, name }: GroupEntry, task: TaskEntry | null): Halt | null {
   const halt = queue.halts.get(name)?.first?.halt;
   return halt !== undefined && task !== null && halt.groupSeq < groupSeqOf(task) ? halt : null;
@@ -248,6 +254,8 @@ export function findGroupLimit(group: GroupEntry, nowMs: ClusterTime) {
   if (findHalt(group, group.first) !== null) return 'halted';
   if (group.heldUntil > nowMs) return 'groupPostponed';
   if (ordered && active > 0) return 'ordered';
+  // A limit that differs from the queue's `perGroup` comes from this group's entry in
+  // `groupLimits`.
   if (concurrency !== null && active >= concurrency)
     return concurrency === perGroup.concurrency ? 'perGroup.concurrency' : 'groupLimits';
   if (rateOpensAt(bucket, rateLimit) <= nowMs) return null;
@@ -283,6 +291,8 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
   let isHeld = false;
   for (const lane of group.lanes.values()) {
     const due = lane.due.items.length;
+    // An open group offers the first due task of each lane. If it is ordered, it offers only its
+    // oldest task, provided that this task is due (`grouped`). All other tasks are held back.
     if (isOpen && !ordered) indexLane(queues, lane, lane.due.first, 0);
     else if (isOpen && first?.lane === lane && first.queued === 'grouped')
       indexLane(queues, lane, first, due - 1);

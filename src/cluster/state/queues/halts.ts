@@ -39,6 +39,10 @@ export function removeHalt(queues: Queues, id: TaskId): void {
   countHalt(queues, entry, -1);
 }
 
+/**
+ * Accounts for a halt that begins (1) or ends (-1), and marks its group and queue, so that the end
+ * of the batch checks whether they may start tasks.
+ */
 function countHalt(queues: Queues, { halt, queue }: HaltEntry, sign: 1 | -1): void {
   queues.bytes += sign * haltBytes(halt);
   for (const id of [halt.taskId, ...halt.needs]) addToSum(queues.keptByHalts, id, sign);

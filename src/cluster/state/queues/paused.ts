@@ -12,8 +12,8 @@ export function toClusterPause(queue: string): string {
   // An internal queue has a name such as `instance default` (model/queue.ts).
   const isInternal = queue.includes(' ');
   if (!isInternal) return ALL_TASKS;
-  // A restored cluster must get its volumes back before it resumes, so no pause applies to the
-  // queue of a backup task.
+  // A restored cluster must get its volumes back before it resumes, so no pause of the cluster
+  // applies to a backup task. Its queue's own name is returned, which matches neither pause.
   return queue.startsWith('backup ') ? queue : ALL_SERVICES;
 }
 

@@ -5,6 +5,10 @@
  * end of the batch, `settleQueues` looks at each touched queue. It deletes a queue that is unused,
  * and sets a timer for a queue that is *throttled* by its rate limit or by a *hold* (a handler's
  * request to postpone the whole queue).
+ *
+ * A queue without settings of its own has the shared object QUEUE_SETTINGS. Only jobs wait in the
+ * users' queues (`byName`), and other kinds of tasks wait in `internal` queues. A task's `lane`
+ * leads to its group, and is null if the task has no group.
  */
 
 import type { Outcome } from '../../../model/command.js';

@@ -52,11 +52,12 @@ export function findStartBlocker(
   if (keyHolder !== null) return blockedByTask(keyHolder, 'dependency');
   if (state.graph.holds(task)) return blockedBy('dependency');
   if (dueAt(task) > nowMs) return blockedBy(delayReason(task), null, dueAt(task));
-  // An element that has just become due must get a place of `maxParallel` first.
+  // An array's element that has just become due must first be admitted under `maxParallel`.
   if (task.own.links?.isDelayed) return blockedBy('dependency');
 
   const queue = task.schedulingClass.queueEntry;
   const queueBlocker = findQueueBlocker(state, queue, nowMs);
+  // Only a task in a group has a lane, and the remaining checks are about that group.
   if (queueBlocker !== null || task.lane === null) return queueBlocker;
 
   const { group } = task.lane;

@@ -57,6 +57,9 @@ export function Lines({
   );
 }
 
+/**
+ * The time before a line. With `onClick` it is a button. Its tooltip is formatted only on demand.
+ */
 function LineTime({ at, onClick }: { readonly at: number; readonly onClick: (() => void) | null }) {
   const [day, time] = toLocalTime(at).split('T');
   const element = (

@@ -87,6 +87,7 @@ class LogCursor {
     const lostBytes = countLostBytes(requested, page);
 
     const notices: string[] = [];
+    // An attempt that resumes after a suspension has a new epoch, but its page `continues`.
     const isNewAttempt = epoch !== this.#attemptEpoch && !page.continues;
     const hasWrittenOutput = page.output !== '' || lostBytes > 0;
     if (isNewAttempt && hasWrittenOutput) {

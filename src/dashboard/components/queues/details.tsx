@@ -78,6 +78,7 @@ function BottleneckAdvice({
   const isQuotaSpent = quotaSpentUntil !== undefined;
   const mayGroupQuotaBeSpent = code === 'perGroup' && isQuota(settings.perGroup.rateLimit);
   const rate = code === 'rateLimit' && !isQuotaSpent ? settings.rateLimit : null;
+  // The limit allows `max` starts in `per` milliseconds.
   const lastStartsInMs = rate === null ? null : (backlog * rate.per) / rate.max;
 
   const isCausedByNodes = code === 'capacity' || code === 'nodeSlowed';

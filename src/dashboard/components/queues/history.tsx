@@ -54,6 +54,7 @@ function Gaps({ history }: { readonly history: QueueHistory }) {
   const { startAt, intervalMs, recordedSince, backlog } = history;
   if (!backlog.includes(null)) return null;
 
+  // A gap after the beginning of the leader's record means that the leader skipped this queue.
   const wasLeftOut = backlog.some(
     (value, interval) => value === null && startAt + (interval + 1) * intervalMs > recordedSince,
   );

@@ -98,6 +98,9 @@ function toFields(settings: QueueView['settings']): Fields {
   };
 }
 
+/**
+ * Converts the form to settings for the API. An empty field becomes null, which means the default.
+ */
 function toOptions(fields: Fields): Record<string, unknown> {
   const number = (path: string) => (fields[path]?.trim() ? toNumberOrText(fields[path]) : null);
   const limits = (prefix: string) => {

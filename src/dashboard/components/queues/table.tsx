@@ -33,7 +33,10 @@ const COLUMNS: { readonly [title: string]: (queue: QueueView) => string } = {
   'Failure rate': ({ recent }) => formatFailureRate(recent?.failureRate),
 };
 
-/** Queues with their figures. On a small screen each row becomes a card. */
+/**
+ * Queues with their figures. On a small screen each row becomes a card. `onChange` is called after
+ * the user has changed a queue.
+ */
 export function QueueTable({
   queues,
   canOperate,

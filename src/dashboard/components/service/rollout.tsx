@@ -73,6 +73,8 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
 
 function HealthyInstances({ service }: { readonly service: ServiceView }) {
   const { desired, updated, healthy } = service.counts;
+  // `updated` counts the healthy instances of the new version. The bar is made for the tasks of a
+  // workflow, so those instances are drawn as succeeded tasks.
   const counts = { succeeded: Math.min(updated, desired), pending: Math.max(0, desired - updated) };
   return (
     <div class="flow-summary">

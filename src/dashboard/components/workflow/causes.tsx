@@ -45,6 +45,7 @@ export function Cause({ workflow, id }: Props & { readonly id: string }) {
 export function Holdup({ workflow }: Props) {
   const { response } = useQuery('explainTask', { params: { id: workflow.id } }, POLL_MS);
   if (response?.state !== 'pending') return null;
+  // `waitsFor` is a chain in which each task waits for the next, so the last task is the cause.
   const id = response.waitsFor?.at(-1);
   return (
     <section class="callout" aria-label="What it waits for">

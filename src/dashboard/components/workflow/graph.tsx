@@ -69,6 +69,8 @@ function computeLayout(workflowId: string, stages: readonly WorkflowStage[]) {
     boxes: stages.map((_, index) => graph.node(String(index)) as Box),
     edges: graph.edges().map((edge) => {
       const { points, text, x, y } = graph.edge(edge);
+      // dagre calls the ends of an edge `v` and `w`. Its first and last points are left out,
+      // because `toPath` attaches the curve to the sides of the boxes.
       const [from, to] = [edge.v, edge.w].map((key) => graph.node(key)) as [Box, Box];
       return {
         path: toPath(from, points.slice(1, -1), to),

@@ -61,6 +61,7 @@ interface Found {
   readonly cursor: string | null;
 }
 
+/** One page of the tasks in `state`. `total` is the number of tasks in that state. */
 function MemberList({
   id,
   stage,
@@ -94,6 +95,7 @@ function MemberList({
         const page = await callApi('listWorkflowTasks', { params: { id }, query });
         if (!isCurrent) return;
         tasks.push(...page.tasks);
+        // Once all tasks in this state have been found, searching the rest would be in vain.
         cursor = tasks.length < total ? page.cursor : null;
       } while (cursor !== null && tasks.length < PAGE_SIZE);
 
@@ -171,6 +173,7 @@ const listColumns = (showsNodes: boolean): Column<WorkflowTask>[] => [
             {isArray ? 'ended' : 'not run'} because of <TaskLink id={causedBy} />
           </>
         );
+      // The task shares the outcome of the task that held its unique key.
       if (joined !== null)
         return (
           <>

@@ -57,7 +57,7 @@ function checkDependency(state: ClusterState, id: string): DependencyProblem | n
  * Why the rollout of a dependency's version has not succeeded, or null if there is nothing to wait
  * for. If a newer version has replaced the unfinished version, the newer version's rollout counts.
  */
-function getOutcome(service: Service | undefined, version: number) {
+function findRolloutProblem(service: Service | undefined, version: number) {
   if (service === undefined || service.isRemoving) return 'was removed';
   const { state, failure } = service.rollout;
   // A rollback makes an older version the desired one again.
@@ -74,7 +74,7 @@ function getOutcome(service: Service | undefined, version: number) {
  */
 function findAwaitedRollout({ services }: ClusterState, service: Service) {
   const open = (getVersion(service).hold?.appliedWith ?? []).flatMap(({ id, version }) => {
-    const problem = getOutcome(services.byId.get(id), version);
+    const problem = findRolloutProblem(services.byId.get(id), version);
     return problem === null ? [] : { id, problem };
   });
   return open.find(({ problem }) => problem !== 'is being rolled out') ?? open[0] ?? null;
@@ -134,7 +134,8 @@ export function findGateAction(
     return (isObsolete || service.isRemoving) && !task.status.cancelRequested ? 'cancelTask' : null;
   }
 
-  if (service.isRemoving || gate?.taskId !== null) return null;
+  const isHeldWithoutTask = gate !== undefined && gate.taskId === null;
+  if (service.isRemoving || !isHeldWithoutTask) return null;
   if (findAwaitedService(state, service) !== null) return null;
   if (listUncheckedNodes(state, service).length > 0 || lacksNode(state, service)) return null;
   return template.beforeRollout === undefined ? 'release' : 'submitTask';

@@ -50,7 +50,7 @@ const hasRoute = ({ versions }: Service): boolean =>
  * The name under which an entry point is claimed. A service keeps its claim if it begins to name
  * the entry point that was its default.
  */
-const toPart = (entryPoint: string): string =>
+const toEntryPointPart = (entryPoint: string): string =>
   `entryPoint ${entryPoint === DEFAULT_ENTRY_POINTS ? SHIPPED_ENTRY_POINT : entryPoint}`;
 
 const listEntryPoints = ({ entryPoints = [DEFAULT_ENTRY_POINTS] }: ServiceRoute): string[] => [
@@ -59,7 +59,7 @@ const listEntryPoints = ({ entryPoints = [DEFAULT_ENTRY_POINTS] }: ServiceRoute)
 
 /** The *parts* of a route are what a service claims: each match, and each entry point. */
 const listParts = (route: ServiceRoute | null): string[] =>
-  route === null ? [] : [...listMatches(route), ...listEntryPoints(route).map(toPart)];
+  route === null ? [] : [...listMatches(route), ...listEntryPoints(route).map(toEntryPointPart)];
 
 /** The claims of a service, by the part of its route. */
 function getClaims({ routeClaims, versions, createdAt }: Service): Map<string, RouteClaim> {
@@ -223,7 +223,7 @@ function createBids(contender: Contender, ignoresRootPrefix: boolean) {
 
     const matchAge = getAge(declaredMatch);
     for (const entryPoint of listEntryPoints(contender.route)) {
-      const entryPointAge = getAge(toPart(entryPoint));
+      const entryPointAge = getAge(toEntryPointPart(entryPoint));
       const youngerAge = compareAges(matchAge, entryPointAge) > 0 ? matchAge : entryPointAge;
       const predatesUpgrade = !matchAge.ignoresRootPrefix && !entryPointAge.ignoresRootPrefix;
       const hadLongerRule = match !== declaredMatch && predatesUpgrade;

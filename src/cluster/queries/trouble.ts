@@ -17,7 +17,7 @@ import { keepsLastAttempt } from './avoid.js';
 /**
  * `findFailingNodes` looks at this many classes, and at this many groups and priorities of each.
  */
-const SAMPLE = { classes: 1024, lines: 8 };
+const SAMPLE = { classes: 1024, perClass: 8 };
 
 /** The tasks whose code runs beyond its stop timeout. PERF: visits all running tasks. */
 export function findStuckTasks({ nodes }: ClusterState): Task[] {
@@ -70,7 +70,7 @@ export function findFailingNodes(state: ClusterState, scope?: Scope): Map<NodeEn
 const listNextTasks = ({ priorityQueues, openLanes }: SchedulingClass): Task[] =>
   [
     ...priorityQueues
-      .slice(0, SAMPLE.lines)
+      .slice(0, SAMPLE.perClass)
       .flatMap(({ first, requeued }) => [first, requeued.first]),
-    ...openLanes.items.slice(0, SAMPLE.lines).map(({ due }) => due.first),
+    ...openLanes.items.slice(0, SAMPLE.perClass).map(({ due }) => due.first),
   ].filter((task) => task != null);

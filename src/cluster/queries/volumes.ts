@@ -96,17 +96,17 @@ export function getVolumeChanges(state: ClusterState, nodeId: NodeId): VolumeCha
   const own = state.volumes.listOn(nodeId);
   const node = state.nodes.get(nodeId);
   // A volume that was restored from a backup, but whose directory the node has not declared yet.
-  const isUninstalled = (volume: Volume): boolean =>
+  const awaitsInstall = (volume: Volume): boolean =>
     volume.isRestored === true &&
     volume.state === 'created' &&
     node !== undefined &&
     !isHome(node, volume);
-  if (own.every((volume) => volume.state === 'created' && !isUninstalled(volume))) return null;
+  if (own.every((volume) => volume.state === 'created' && !awaitsInstall(volume))) return null;
 
   const select = (test: (volume: Volume) => boolean): VolumeRef[] =>
     own.filter(test).map(({ name, id }) => ({ name, id }));
   const setAside = select((volume) => volume.state === 'deleting' && mustSetAside(state, volume));
-  const install = select(isUninstalled);
+  const install = select(awaitsInstall);
   return {
     create: select((volume) => volume.state === 'creating'),
     delete: select((volume) => volume.state === 'deleting' && !mustSetAside(state, volume)),
@@ -234,10 +234,10 @@ export function findVolumeObstacle(state: ClusterState, uses: readonly VolumeUse
 }
 
 function explainUnknownVolume(state: ClusterState, { name, readOnly }: VolumeUse): string {
-  const [taken] = [...state.nodes.values()]
+  const [withForeignCopy] = [...state.nodes.values()]
     .filter((node) => hasForeign(node, name))
     .sort((a, b) => a.session - b.session);
-  if (taken !== undefined) return describeForeign(taken, name);
+  if (withForeignCopy !== undefined) return describeForeign(withForeignCopy, name);
   if (!state.settings.autoCreateVolumes)
     return `volume ${name} is unknown, and autoCreateVolumes is off, as after a restore: start the worker that has it, or create an empty one (quorate volumes create ${name} NODE)`;
   if (readOnly) return `there is no volume ${name}, and only a writer creates one`;

@@ -88,8 +88,8 @@ export function reconcile(records: Records, revision: Revision): Reconciliation 
   freeUniqueKeys(context);
   failOrphans(context);
   rebuildWaits(context);
-  addDependencies(context);
-  countMembers(context);
+  failMissingDependencies(context);
+  rebuildWorkflowRecords(context);
   dropAttemptLogs(context);
   addNodes(context);
   updateSchedules(context);
@@ -210,7 +210,7 @@ function isUnfinishedWorkflow(tasks: SalvagedTasks, id: TaskId): boolean {
 }
 
 /** A missing dependency counts as failed, because its dependents would wait for ever. */
-function addDependencies({ records, tasks }: Context): void {
+function failMissingDependencies({ records, tasks }: Context): void {
   const needed = new Set<TaskId>();
   for (const task of tasks.unfinished.values()) {
     const { links } = task.own;
@@ -234,7 +234,7 @@ function addDependencies({ records, tasks }: Context): void {
 }
 
 /** Gives each unfinished workflow all its members, and a record that counts them. */
-function countMembers({ records, tasks }: Context): void {
+function rebuildWorkflowRecords({ records, tasks }: Context): void {
   for (const [key, { id }] of records.entities<WorkflowRecord>(PREFIX.workflows)) {
     if (!isUnfinishedWorkflow(tasks, id)) records.set(key, null);
   }

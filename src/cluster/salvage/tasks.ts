@@ -76,7 +76,7 @@ export class SalvagedTasks {
 
     this.#loadFinished();
     this.#loadUnfinished();
-    for (const id of this.#incomplete) this.#dropLostPayloads(id);
+    for (const id of this.#incomplete) this.#handleUnreadableParts(id);
   }
 
   /**
@@ -325,7 +325,7 @@ export class SalvagedTasks {
    * If a part of the task is unreadable, an unfinished task fails. A finished task fails only if it
    * has lost its result, and otherwise just loses the unreadable part.
    */
-  #dropLostPayloads(id: TaskId): void {
+  #handleUnreadableParts(id: TaskId): void {
     const task = this.unfinished.get(id) ?? (this.#readSlot(id) as Task);
     if (this.#isComplete(task)) return;
 

@@ -116,7 +116,7 @@ export function changeTask(
 export function changeLinks(context: ApplyContext, task: TaskEntry, changes: LinkState): void {
   const links = withLinkState(task.own.links as TaskLinks, changes);
   (task as Writable<Task>).own = { ...task.own, links };
-  changeTask(context, task, {});
+  markChanged(context, task);
   context.state.graph.onChanged(task, (id) => findEnded(context, id));
 }
 
@@ -139,6 +139,11 @@ export function changeOptions(
   Object.assign(task, { options: optionPool.acquire(options), own: orDefaults(own) });
   optionPool.release(previous);
   countTask(state, task, 1);
+  markChanged(context, task);
+}
+
+/** Updates the revision, record and indexes of a task after a change outside its status. */
+function markChanged(context: ApplyContext, task: TaskEntry): void {
   changeTask(context, task, {});
 }
 

@@ -68,7 +68,7 @@ export class EventLog {
   #openShared: SharedPack | null = null;
   #previousShared: SharedPack | null = null;
   /** A pack was closed since the last call of purge(). */
-  #checkRetention = true;
+  #isPurgeDue = true;
 
   constructor(prefix: string, retention: Retention) {
     this.#prefix = prefix;
@@ -167,8 +167,8 @@ export class EventLog {
 
   /** Deletes the oldest packs beyond the limits. PERF: reads only after a pack was closed. */
   purge(nowMs: ClusterTime, lookup: RecordLookup): void {
-    if (!this.#checkRetention) return;
-    this.#checkRetention = false;
+    if (!this.#isPurgeDue) return;
+    this.#isPurgeDue = false;
 
     // The oldest pack ends where the next one begins.
     while (this.#firstPack + 1 < this.#openPack) {
@@ -241,7 +241,7 @@ export class EventLog {
     this.#closedBytes += bytes.length;
     this.#end = this.writer.end;
     this.#takenBytes = 0;
-    this.#checkRetention = true;
+    this.#isPurgeDue = true;
     this.writer.clear();
   }
 }

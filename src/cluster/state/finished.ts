@@ -142,6 +142,8 @@ export class Slot {
   }
 }
 
+const TOWARDS_NEWER = 1;
+
 /** The slots up to finishedSeq `upTo` and those in the ascending `seqs`, except for empty ones. */
 export function listSlots(
   { state: { finished }, lookup }: FinishedReader,
@@ -152,7 +154,7 @@ export function listSlots(
   const listed = new Set(seqs);
   let next: number | undefined = upTo > 0 ? 1 : seqs[0];
   while (next !== undefined) {
-    const head = findHead(finished, next, 1);
+    const head = findHead(finished, next, TOWARDS_NEWER);
     if (head === null) break;
 
     const { first, last } = head;

@@ -64,13 +64,15 @@ export function toPackSummary(header: FinishedHeader): PackSummary {
   return summary;
 }
 
+const MAX_HASHES_ON_HEAP = 32;
+
 /**
  * Compacts the summary of a pack that takes no more tasks. PERF: if each task has a different
  * label, the hashes make up most of a long-running manager's heap, and V8 lets the heap grow to
  * several times what is in use. A typed array keeps them outside the heap.
  */
 export function sealSummary(summary: PackSummary): void {
-  if (summary.hashes.length > 32) summary.hashes = new Uint32Array(summary.hashes);
+  if (summary.hashes.length > MAX_HASHES_ON_HEAP) summary.hashes = new Uint32Array(summary.hashes);
 }
 
 /** Slots must be added in order. */

@@ -78,7 +78,7 @@ export class Schedules {
   }
 
   put(schedule: Schedule): void {
-    this.#drop(schedule.id);
+    this.#unindex(schedule.id);
     // If the last run was rejected, the leader waits before it tries again.
     const wakeAt = Math.max(getWakeTime(schedule), schedule.rejection?.retryAt ?? 0);
     const entry: Entry = { schedule, wakeAt, heapIndex: -1 };
@@ -127,7 +127,7 @@ export class Schedules {
   }
 
   remove(id: ScheduleId): void {
-    this.#drop(id);
+    this.#unindex(id);
     this.#byId.delete(id);
     this.dirty.set(id, null);
   }
@@ -152,7 +152,7 @@ export class Schedules {
   }
 
   /** Takes a schedule out of the heaps and sums. The caller replaces or deletes it in `#byId`. */
-  #drop(id: ScheduleId): void {
+  #unindex(id: ScheduleId): void {
     const existing = this.#byId.get(id);
     if (existing === undefined) return;
     this.failing.delete(existing.schedule);

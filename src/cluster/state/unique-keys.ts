@@ -222,7 +222,7 @@ export class UniqueKeys {
     const claim = toClaim(task);
     const holder = this.#holders.get(key);
     if (holder === undefined || holder.retained !== null) {
-      if (holder !== undefined) this.#free(key, holder);
+      if (holder !== undefined) this.#endRetention(key, holder);
       this.#holders.set(key, { ...claim, retained: null, next: null });
       return;
     }
@@ -339,7 +339,7 @@ export class UniqueKeys {
     const key = scopedKey(task, task.own.unique.key);
     const holder = this.#holders.get(key);
     if (holder?.retained?.taskId !== task.id || holder.queuedSeq !== task.queuedSeq) return;
-    this.#free(key, holder);
+    this.#endRetention(key, holder);
     this.#holders.delete(key);
   }
 
@@ -349,12 +349,12 @@ export class UniqueKeys {
       const { first } = this.#retained;
       if (first === undefined || first.expiresAt > nowMs) return;
 
-      this.#free(first.key, this.#holders.get(first.key) as Holder);
+      this.#endRetention(first.key, this.#holders.get(first.key) as Holder);
       this.#holders.delete(first.key);
     }
   }
 
-  #free(key: string, { retained }: Holder): void {
+  #endRetention(key: string, { retained }: Holder): void {
     invariant(retained !== null, 'only a key whose task has ended is taken away', key);
     this.#retained.remove(retained.heapIndex);
     this.retainedBytes -= retainedKeyBytes(retained);

@@ -41,7 +41,7 @@ export function TextBlock({ title, text }: { readonly title: string; readonly te
 }
 
 /** A fallback for pages without TLS, which lack `navigator.clipboard`. Returns true on success. */
-function copy(text: string): boolean {
+function copyWithCommand(text: string): boolean {
   const onCopy = (event: ClipboardEvent): void => {
     event.clipboardData?.setData('text/plain', text);
     event.preventDefault();
@@ -65,7 +65,7 @@ function CopyButton({ text, name }: { readonly text: string; readonly name: stri
       await navigator.clipboard.writeText(text);
       setOutcome('Copied');
     } catch {
-      setOutcome(copy(text) ? 'Copied' : 'The browser did not allow copying');
+      setOutcome(copyWithCommand(text) ? 'Copied' : 'The browser did not allow copying');
     }
   };
 

@@ -49,11 +49,11 @@ export class AttemptLogs {
     const { logs } = entry;
     this.#byTask.set(id, entry);
     logs.push(log);
-    entry.outputBytes += this.#count(id, log, 1);
+    entry.outputBytes += this.#recordChange(id, log, 1);
 
     if (logs.length > MAX_LOGS) {
       const oldest = logs.shift() as AttemptLog;
-      entry.outputBytes += this.#count(id, oldest, -1);
+      entry.outputBytes += this.#recordChange(id, oldest, -1);
     }
 
     // Drop the text (`tail`) of the oldest logs until the rest fits. The new log keeps its text.
@@ -61,21 +61,21 @@ export class AttemptLogs {
       if (entry.outputBytes <= MAX_OUTPUT_BYTES || old === log) break;
       if (old.tail === null) continue;
       logs[index] = { ...old, tail: null };
-      entry.outputBytes += this.#count(id, old, -1);
-      entry.outputBytes += this.#count(id, logs[index], 1);
+      entry.outputBytes += this.#recordChange(id, old, -1);
+      entry.outputBytes += this.#recordChange(id, logs[index], 1);
     }
   }
 
   /** Removes the logs of a task, and returns them. */
   take(id: TaskId): readonly AttemptLog[] {
     const logs = this.get(id);
-    for (const log of logs) this.#count(id, log, -1);
+    for (const log of logs) this.#recordChange(id, log, -1);
     this.#byTask.delete(id);
     return logs;
   }
 
   /** Accounts for a log that is added (1) or removed (-1). Returns the change in output bytes. */
-  #count(id: TaskId, log: AttemptLog, sign: 1 | -1): number {
+  #recordChange(id: TaskId, log: AttemptLog, sign: 1 | -1): number {
     this.bytes += sign * attemptLogBytes(log);
     this.dirty.set(toRecordId(id, log), sign === 1 ? [id, log] : null);
     return sign * outputBytes(log);

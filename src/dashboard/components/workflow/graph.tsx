@@ -12,6 +12,7 @@ import { formatCounts, stageLink, stageName, stageState } from './stages.js';
 const CHAR_WIDTH = 7.6;
 const PADDING = 12;
 const MAX_NAME_CHARS = 30;
+const MAX_COUNTS_IN_BOX = 2;
 const SIZES = {
   task: { width: 156, height: 52 },
   collapsed: { width: 212, height: 70 },
@@ -201,7 +202,7 @@ function Stage({
         </text>
         {isCollapsed && (
           <text class="detail" x={PADDING} y="58">
-            {formatCounts(counts, 2)}
+            {formatCounts(counts, MAX_COUNTS_IN_BOX)}
           </text>
         )}
       </g>

@@ -10,7 +10,11 @@ export type { TlsOptions, Trust };
 /** The server name (SNI) for which a manager presents its certificate from the cluster's CA. */
 export const CLUSTER_NAME = 'manager.quorate.internal';
 
-/** Ignores the address, because the cluster's CA issues server certificates only to managers. */
+/**
+ * A `checkServerIdentity` for node:tls. Returns undefined if the certificate is that of a manager,
+ * and otherwise the error. It ignores the host, because the cluster's CA issues server certificates
+ * only to managers.
+ */
 export function isManager(_host: string, certificate: PeerCertificate): Error | undefined {
   if (parseCertificateSubject(certificate.subjectaltname)?.kind === 'manager') return undefined;
   return new QuorateError(

@@ -46,9 +46,13 @@ type RequestKind = 'poll' | 'update';
 class RemoteSet {
   /** Null until the first response. */
   id: string | null = null;
+  /** The waits that the leader has yet to hear of. */
   readonly added: Set<Wait>;
+  /** The keys of the waits that have ended here, and that the leader has yet to remove. */
   readonly removed: number[] = [];
+  /** The requests in flight. */
   readonly open = new Set<RequestKind>();
+  /** Aborts those requests when the client gives up this set. */
   readonly dropped = new AbortController();
 
   constructor(waits: Iterable<Wait>) {
@@ -79,8 +83,10 @@ export class WaitSet<Result = TaskView> {
   readonly #context: RetryContext;
   readonly #waits = new Map<number, Wait>();
   #remote = new RemoteSet([]);
+  /** A *key* identifies a wait in requests and results. Later waits have higher keys. */
   #nextKey = 0;
   #isScheduled = false;
+  /** After the managers have rejected a request, all waits are `refused` until this time. */
   #availableAt = Number.NEGATIVE_INFINITY;
 
   constructor(caller: Caller) {
@@ -95,6 +101,7 @@ export class WaitSet<Result = TaskView> {
     signal: AbortSignal | undefined,
   ): Promise<WaitOutcome<Result>> {
     const { context } = this.#caller;
+    // The clock of a test may let long timers fire late, and then also offers an `exact` clock.
     const clock = context.clock.exact ?? context.clock;
     if (clock.nowMs() < this.#availableAt) return Promise.resolve('refused');
 

@@ -56,6 +56,7 @@ shareAcrossCopies(WaitTimeoutError, 'WaitTimeoutError');
 
 /** Polls are kept short while other waits are queued for a poll, so that each gets its turn. */
 const SHORT_POLL_MS = 1000;
+/** How many separate polls may be open at once. Further waits queue for their turn. */
 const MAX_POLLS = 200;
 /** A round over all waiters takes about POLL_MS at most, so no result expires before its turn. */
 const getPollMs = (waiting: number): number =>
@@ -69,6 +70,7 @@ const TIMED_OUT: ReadonlySet<ErrorCode> = new Set(['noLeader', 'outcomeUnknown',
 /** One step of a wait. It ends at the latest when the task finishes or has new progress to show. */
 interface Poll {
   readonly id: string;
+  /** With `progressAfter`, progress that is newer than this revision also ends the poll. */
   readonly query: { readonly progressAfter?: number };
   readonly deadlineAt: number;
   readonly signal: AbortSignal | undefined;
@@ -88,6 +90,7 @@ export class TaskWaiter {
   readonly #clock: Clock;
   readonly #set: WaitSet;
   readonly #polls: Semaphore;
+  /** Makes a wait throw in an outage instead of polling on. The command line sets this. */
   readonly #endsInOutage: boolean;
   #openWaits = 0;
 
@@ -187,7 +190,7 @@ export class TaskWaiter {
 
 /**
  * Handles the error of a poll. Returns if the cluster has an outage that the caller should wait out
- * by polling again. Otherwise throws.
+ * by polling again. Otherwise throws. With `endsInOutage`, the caller waits out no outage.
  */
 export function throwUnlessOutage(
   error: unknown,

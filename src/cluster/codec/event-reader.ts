@@ -1,6 +1,10 @@
 /*
  * Decodes the records of the event log, which are called packs. event-writer.ts describes the
  * format.
+ *
+ * A pack is a sequence of operations, each with a lead byte. Most operations are events. The others
+ * set the position or the author of the following events. Texts that repeat are *interned*: their
+ * first use gives them a number, and later uses have only that number.
  */
 
 import {
@@ -47,6 +51,7 @@ export class EventReader {
   readonly #strings: (string | null)[] = [null];
   /** The tasks that were queued within this pack, by their ordinal. */
   readonly #submitted: SubmittedTask[] = [];
+  // The position and the author of the next event.
   #revision = 0;
   #at: ClusterTime = 0;
   #index = 0;
@@ -128,6 +133,7 @@ export class EventReader {
       id,
       node,
       handler,
+      // The writer leaves out a queue that is named after the handler.
       queue: queue ?? handler,
       before: STATES.get((opcode >> STATE_BITS) & STATE_MASK) ?? null,
       after: STATES.get(opcode & STATE_MASK) ?? null,
@@ -155,6 +161,7 @@ export class EventReader {
     const interned = this.#strings[number];
     if (interned !== undefined) return interned;
 
+    // The first use of a text has the next free number, followed by the text.
     if (number !== this.#strings.length) throw damaged(this.#bytes);
     const text = this.#readText();
     this.#strings.push(text);
@@ -210,6 +217,7 @@ function readPreamble(bytes: Uint8Array): { end: EventPosition; offset: number }
   return { end: { revision: before.value, index: index.value }, offset: index.end };
 }
 
+/** Reads a LEB128 number: seven bits a byte, lowest first. The top bit says that more follow. */
 function readVarint(
   bytes: Uint8Array,
   from: number,

@@ -49,13 +49,18 @@ const MAX_VARINT_BYTES = 8;
 export class EventWriter {
   #bytes = Buffer.allocUnsafeSlow(INITIAL_BYTES);
   #offset = 0;
+  /** The number of each interned text. */
   readonly #strings = new Map<string, number>();
+  // The position and author in effect, which are written again only when they change.
   #revision = 0;
   #at: ClusterTime = 0;
   #index = 0;
   #actor: string | null = '';
   #action = '';
-  /** The tasks with #firstSeq <= queuedSeq < #nextSeq were submitted in this pack. */
+  /**
+   * The cluster numbers all tasks in the order in which they are queued (`queuedSeq`). The tasks
+   * with #firstSeq <= queuedSeq < #nextSeq were queued within this pack.
+   */
   #firstSeq = 0;
   #nextSeq = 0;
 
@@ -102,6 +107,7 @@ export class EventWriter {
 
   /** Sets the position of the next event. Neither revision nor time may decrease. */
   position(revision: number, at: ClusterTime, index: number): void {
+    // A reader counts the index up by itself, and all events of a revision have the same time.
     if (revision === this.#revision && index === this.#index) return;
 
     this.#reserve(1 + 3 * MAX_VARINT_BYTES);

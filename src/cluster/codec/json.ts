@@ -76,6 +76,8 @@ export function sameJson(a: Json, b: Json): boolean {
   }
 
   if (isArray(b)) return false;
+  // A RawNumber wraps the digits of a number that a double cannot hold. It must not equal a plain
+  // object with the same fields.
   const isOnlyOneRaw = a instanceof RawNumber !== b instanceof RawNumber;
   if (isOnlyOneRaw) return false;
 
@@ -87,6 +89,7 @@ export function sameJson(a: Json, b: Json): boolean {
   return true;
 }
 
+/** The map with its keys sorted. All empty maps share one object. */
 export const sortedStrings = (map: {
   readonly [key: string]: string;
 }): { readonly [key: string]: string } =>

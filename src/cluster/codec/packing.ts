@@ -128,6 +128,10 @@ export function* readSimilarSpecs(
     yield { id: texts.nextId(), run, input: parseValue(texts.next()), options, own };
 }
 
+/**
+ * A spec keeps the options that many tasks share in `options`, and those that tend to differ from
+ * task to task in `own`. Both are packed into one object, or into 0 if all have their defaults.
+ */
 export const packOptions = ({ options, own }: FullSpec): PackedFields =>
   packFields(OWN_OPTIONS, own, packFields(SHARED_OPTIONS, options));
 
@@ -228,6 +232,7 @@ export const stateLetter = (state: State): string => LETTERS[state] ?? state;
 export const stateFromLetter = (letter: unknown): State =>
   STATES.get(letter as string) ?? (letter as State);
 
+/** `payload` and `outputTimes` are optional, so the table NO_RESULT does not cover them. */
 export function packResult(result: AttemptResult | null): PackedFields | null {
   if (result === null) return null;
   const { payload, outputTimes } = result;

@@ -26,6 +26,7 @@ export function toStoredPayload(encoded: EncodedPayload): Payload {
   const { type, encoding, length, sha256 } = encoded;
   const data = toBytes(encoded.data);
   const checksum = crc32(data);
+  // The payload gets its real id when it is stored in the state.
   return { id: 0, storedBytes: data.length, checksum, type, encoding, length, sha256, data };
 }
 

@@ -58,7 +58,7 @@ export const packKey = (first: number, large: boolean): string =>
 /** The key of one task of a pack that has become too large for one record. */
 export const splitKey = (queuedSeq: number): string => `t/${formatSeq(queuedSeq)}-`;
 export const isSplitKey = (key: string): boolean => key.endsWith('-');
-/** The lowest queuedSeq that the pack with this key may hold. */
+/** The lowest queuedSeq that the pack with this key may hold. It is the 16 digits after `t/`. */
 export const parsePackKey = (key: string): number => Number.parseInt(key.slice(2, 18), 16);
 /** The key of a pack of finished tasks. */
 export const finishedKey = (first: number): string => `f/${formatSeq(first)}`;
@@ -222,6 +222,7 @@ export function decodePack(value: Uint8Array): FullTask[] {
     const from = lineFeed + 1;
     lineFeed = value.indexOf(LINE_FEED, from);
     const end = lineFeed < 0 ? value.length : lineFeed;
+    // A slot without a task has an empty line.
     if (end > from) tasks.push(decodeTask(value, from, end));
   }
   return tasks;
@@ -246,6 +247,8 @@ export interface Meta {
   readonly revision: Revision;
   readonly nowMs: ClusterTime;
   readonly clockSegments: readonly ClockSegment[];
+  // These five counters hold the last number that was given to an attempt, a worker's registration,
+  // a queued task, a finished task and a payload.
   readonly epoch: Epoch;
   readonly session: Session;
   readonly queuedSeq: number;
@@ -255,11 +258,11 @@ export interface Meta {
   readonly version: ClusterVersion;
   /** Absent while all settings have their defaults. */
   readonly settings?: ClusterSettings;
-  /** Absent if false. */
+  /** Attempts from before a restore may still have a lease. Absent if false. */
   readonly hasOldLeases?: boolean;
-  /** Absent if null. */
+  /** The original cluster, if this cluster was restored from a backup. Absent if null. */
   readonly originId?: string | null;
-  /** Absent if 0. */
+  /** The last queuedSeq before the rule `textsCountAsPayloads` took effect. Absent if 0. */
   readonly upgradeSeq?: number;
 }
 
@@ -297,6 +300,7 @@ export interface AccessRecord {
   readonly recoveryKey: string | null;
   /** These two need cluster version 5. JSON omits them while they are undefined. */
   readonly backupStore?: BackupStore | undefined;
+  /** For an independent copy, the id of the cluster whose backup was restored. */
   readonly copyOf?: string | undefined;
 }
 
@@ -316,6 +320,7 @@ export const decodeAccess = (value: Uint8Array): AccessRecord =>
 export interface EventLogRecord {
   readonly all: EventLogBounds;
   readonly users: EventLogBounds;
+  /** The revision at which the cluster last began anew from a saved state, or 0. */
   readonly timelineStart: number;
 }
 

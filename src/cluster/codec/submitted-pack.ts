@@ -35,7 +35,7 @@ type Series = readonly [
 
 const OPEN_BRACKET = 0x5b;
 
-/** Any other pack of unfinished tasks begins with a list of strings. */
+/** After its version byte, the short form begins with `[[`, and the general form with `["`. */
 export const isUntouchedPack = (value: Uint8Array): boolean =>
   value[1] === OPEN_BRACKET && value[2] === OPEN_BRACKET;
 
@@ -99,6 +99,7 @@ export function idsInUntouchedPack(value: Uint8Array, version: number): TaskId[]
   for (const [count] of parseSeries(value, texts, version)) {
     for (let remaining = count; remaining > 0; remaining--) {
       ids.push(texts.nextId());
+      // Skip the task's input.
       texts.skip();
     }
   }

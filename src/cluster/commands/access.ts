@@ -56,6 +56,7 @@ export function removeToken({ state, index }: ApplyContext, id: string): Outcome
 
   tokens.delete(id);
   state.recorder.record('token', token.name, token.role, null);
+  // The workers that have joined with this token lose their node names and their certificates.
   for (const owner of nodeOwners.values()) {
     if (owner.token.id === id) releaseName(state, owner.nodeId);
   }
@@ -82,6 +83,7 @@ function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime):
 export function addCa({ state, index }: ApplyContext, { ca, after }: CommandOf<'addCa'>): Outcome {
   const { cas } = state.access;
   const newest = cas.at(-1)?.certificate ?? null;
+  // A repeat of the command finds its own CA.
   if (newest === ca.certificate) return { code: 'ok', revision: index };
   if (newest !== after) return { code: 'stale', reason: 'the CA was rotated concurrently' };
   cas.push(ca);

@@ -48,6 +48,7 @@ export function applyBatch(
   const { recorder } = state;
   recorder.begin(index, state.nowMs, state.queuedSeq, lookup);
 
+  // Time has advanced, so do what has become due before any command sees the state.
   failOverdueTasks(context);
   endDueWaits(context);
   advanceNodes(context);
@@ -61,11 +62,16 @@ export function applyBatch(
   }
   progress.position += 1;
 
+  // Continue the work that is spread over several batches: correcting the dates of tasks, advancing
+  // workflows, and deleting histories.
   correctTasks(context);
   advanceGraph(context);
   deleteDroppedHistories(context);
   if (settleQueues(state.queues, state.nowMs)) context.placeable = true;
+  // Any step sets `placeable` if it may have allowed a task to start. The event wakes the
+  // scheduler.
   if (context.placeable && anyPlaceable(state.queues)) context.events.push({ type: 'placeable' });
+  // This frees the statuses of the tasks that have finished, so it must come last.
   releaseStatuses(context);
 
   return { outcomes, events: context.events };
@@ -79,6 +85,8 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
   const rule = getRule(command);
   recorder.beginCommand(command, rule.actor?.(command));
   const outcome = checkPermission(context, command) ?? rule.apply(context, command);
+  // A refusal has no revision. A caller's accepted command gets an event even if it changed
+  // nothing.
   if ('revision' in outcome && command.actor !== undefined)
     recorder.endCommand(rule.subject(command));
   return outcome;

@@ -3,6 +3,9 @@
  * leader, and every manager checks each pair again here, because the state may have changed between
  * the plan and its commit. An assignment is stored in its task: the task's status names the node
  * and the epoch. Each node also lists its tasks in `assigned`, which is rebuilt after a restart.
+ *
+ * An *epoch* is the number of an assignment, and rises across the cluster. A *prefetched* task is
+ * sent to a node without a free slot, and waits there.
  */
 
 import { hasHistory, MAX_RETAINED_ATTEMPTS } from '../../model/attempts.js';
@@ -108,8 +111,10 @@ function assignOne(
     suspension: null,
     prefetch: isPrefetched ? 'waiting' : endPrefetch(task, null),
     attempts:
+      // Keep the newest MAX_RETAINED_ATTEMPTS, including this attempt.
       attempts.length === 0 ? [attempt] : attempts.slice(1 - MAX_RETAINED_ATTEMPTS).concat(attempt),
   });
+  // A task with stored steps continues its earlier work, and so goes before new tasks.
   if (hasHistory(task)) markInProgress(context, task);
 
   // PERF: a new Map lets old tasks be collected sooner (see state/transient-map.ts).
@@ -121,6 +126,7 @@ function assignOne(
   chargeRateLimits(state, task);
 
   state.queues.observer?.nodeChanged(node);
+  // The instance now uses room that the node may have kept free for its service.
   if (task.options.kind === 'instance') {
     updateKeptRoom(state, node.id);
     state.queues.observer?.exclusionsChanged();

@@ -1,6 +1,10 @@
 /*
  * Keeps the record of a task's current attempt: requests to stop it, its outcome, its output and
  * its use of a node. tasks.ts decides what the end of an attempt means for the task.
+ *
+ * An attempt of an exclusive task can be *revoked* (`status.revocation`): it has been taken off its
+ * node, but stays open because its code may still run. A *prefetched* attempt was sent to a full
+ * node, and is `waiting` there for a slot.
  */
 
 import { getStopCause, type StopCause } from '../../model/attempts.js';
@@ -46,7 +50,11 @@ export const withLastAttempt = (task: TaskEntry, attempt: Attempt): readonly Att
 export const withReason = (task: TaskEntry, reason: string): readonly Attempt[] =>
   withLastAttempt(task, { ...lastAttempt(task), reason });
 
-/** Called when the current attempt uses a step, a wait or children, or continues from a history. */
+/**
+ * Called when the current attempt uses a step, a wait or children, or continues from a history.
+ * Such a task goes before new tasks in its queue. `begunPlace` is its place there, or 0 if it has
+ * none yet.
+ */
 export function markInProgress(context: ApplyContext, task: TaskEntry): void {
   const { inProgress, begunPlace } = task.status;
   if (!inProgress || begunPlace === 0)
@@ -79,6 +87,7 @@ export function requestStop(
   sendStop(context, task, getStopCause(task) as StopCause);
 }
 
+/** Tells the worker to stop the attempt. A revoked attempt has no node that could be told. */
 export function sendStop(
   { events }: ApplyContext,
   task: TaskEntry,
@@ -116,6 +125,7 @@ export function markStuck(
   output: AttemptResult | null,
 ): void {
   const { state } = context;
+  // The output is dropped if the state is full, that is, if not even one more byte fits.
   const keepsOutput = output !== null && checkSpace(state, 1) === null;
   const kept = keepsOutput ? output : task.status.result;
   requestStop(context, task, { stuckAt: task.status.stuckAt || state.nowMs, result: kept });
@@ -190,7 +200,8 @@ const LOG_OVERDRAFT = 0.01;
 
 /**
  * Stores the output of an attempt that has ended. If the cluster state is full, only the id of the
- * node that has the output is stored. If not even that fits, nothing is stored.
+ * node that has the output is stored. If not even that fits, nothing is stored. Neither is anything
+ * stored for a success, or for an empty output.
  */
 export function keepLog(
   state: ClusterState,
@@ -202,6 +213,7 @@ export function keepLog(
   if (outcome === 'succeeded' || result?.output === '' || !mayOverdraw(state, 0, LOG_OVERDRAFT))
     return;
 
+  // `checkSpace` returns null if the bytes fit.
   const hasText = result !== null && checkSpace(state, output.length) === null;
   const times = result?.outputTimes && { outputTimes: result.outputTimes };
   const tail = hasText ? { output, outputOffset, outputSegments, outputBase64, ...times } : null;

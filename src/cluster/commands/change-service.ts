@@ -24,6 +24,7 @@ import {
   withSettings,
 } from './services.js';
 
+/** How many of its latest restarts and rollbacks a service remembers, to recognize repeats. */
 const MAX_REQUEST_IDS = 8;
 
 /**
@@ -77,6 +78,7 @@ function scaleService(context: ApplyContext, existing: Service, replicas: number
   if (replicas > getMaxReplicas(template))
     return conflict(id, 'its volume has one writer, so it can have at most one replica');
 
+  // Scaling applies to all versions, so that a rollback does not undo it. Null means global.
   const isUnchanged = existing.versions.every(
     ({ settings }) => settings.replicas === null || settings.replicas === replicas,
   );
@@ -107,6 +109,7 @@ function restartService(
   const unset = checkSecrets(state, listSecretIds(template.task));
   if (unset !== null) return unset;
 
+  // A `hold` makes the copy wait for a new `beforeRollout` task, while the current version serves.
   const gate = command.migrate && { hold: { previous: current.number, taskId: null } };
   const renewed = { imageDigest: getKeptDigest(current), ...pinSecrets(state, template) };
   putService(context, addVersion(context, service, { ...current, ...renewed, ...gate }));
@@ -153,6 +156,7 @@ function returnToVersion(context: ApplyContext, service: Service, target: Servic
   if (isSame(pins.secrets, target.secrets)) return restored;
 
   const current = getVersion(service);
+  // A twin runs exactly what the copy will run, so its instances are kept instead of replaced.
   const isTwin = runsTheSame(current, target) && isSame(current.secrets, pins.secrets);
   return addVersion(
     context,

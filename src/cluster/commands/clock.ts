@@ -3,6 +3,8 @@
  * cluster's date was an hour wrong, and a task should run at noon. The task stores that date as a
  * cluster time, which must now move by an hour. There can be too many tasks for one batch, so a
  * *sweep* remembers the range of tasks, by `queuedSeq`, that have yet to be corrected.
+ *
+ * The mapping is a list of *clock segments*, with one for each period in which the cluster was up.
  */
 
 import type { CommandOf, Outcome } from '../../model/command.js';
@@ -20,7 +22,8 @@ const MAX_CORRECTED_PER_BATCH = 5000;
 
 /**
  * Starts a new clock segment after the whole cluster was down. If `downtimeMs` is 0, it only
- * corrects the date of the current segment.
+ * corrects the date of the current segment. `aheadMs` is how far the date is ahead of the cluster
+ * time from now on.
  */
 export function setClock(
   { state, index }: ApplyContext,
@@ -28,6 +31,8 @@ export function setClock(
 ): Outcome {
   const { clockSegments } = state;
   const { sweeps = [], ...before } = lastClockSegment(clockSegments);
+  // The sum of all corrections. A task stores the sum that it has seen, and moves by the
+  // difference.
   const correctedMs = getCorrectedMs(clockSegments) + aheadMs - before.aheadMs;
 
   // Only the last segment holds sweeps, so take them off before that segment changes.

@@ -90,6 +90,7 @@ export function decodeBatch(bytes: Uint8Array): CommandBatch {
   for (const packed of value[1] as readonly unknown[])
     commands.push(unpackCommand(packed, inputs.next));
 
+  // The commands hold only the sizes of their payloads. Give each payload its bytes, in order.
   let offset = hasPayloads ? end + 1 : bytes.length;
   for (const payload of listPayloads(commands)) {
     Object.assign(payload, {
@@ -130,6 +131,8 @@ function packCommand(command: Command): unknown {
       return command.volumes === undefined ? packed : [...packed, command.volumes];
     }
     case 'assign': {
+      // `ids` alternates task ids and node ids. `positions` has the indexes of the prefetched
+      // pairs.
       const ids: string[] = [];
       const positions: number[] = [];
       for (const { taskId, nodeId, prefetched } of command.pairs) {

@@ -49,6 +49,8 @@ function missDeadline(context: ApplyContext, id: TaskId): void {
   invariant(task !== undefined && missed !== null, 'a deadline belongs to an unfinished task', id);
 
   const reason = MISSED[missed.deadline];
+  // A handler with stored steps runs on, so that it can undo them. Any other task fails at once if
+  // it is pending, and otherwise when its worker has stopped it.
   if (missed.deadline === 'deadline' && mayUndo(task) && !task.status.cancelRequested)
     beginUndo(context, task, { cancelRequested: false, undoReason: reason });
   else if (task.status.state === 'pending') {

@@ -35,6 +35,8 @@ export function putVolume({ state }: ApplyContext, volume: Volume): void {
 /** Compares the volumes that a worker has declared in its registration with those of the state. */
 export function applyDeclaredVolumes(context: ApplyContext, node: NodeEntry): void {
   const { volumes, nowMs } = context.state;
+  // Complete the creations and deletions that the worker has carried out. `node.volumes` is null if
+  // the worker cannot keep volumes, which proves nothing about its disk.
   for (const volume of node.volumes === null ? [] : volumes.listOn(node.id)) {
     const isThere = node.volumes?.some((declared) => isSameVolume(declared, volume));
     if (volume.state === 'creating' && isThere) putVolume(context, { ...volume, state: 'created' });
@@ -45,6 +47,7 @@ export function applyDeclaredVolumes(context: ApplyContext, node: NodeEntry): vo
   // after its backup.
   for (const { name, id } of node.volumes ?? []) {
     const isKnown = volumes.byName.has(name) || volumes.get({ name, id }) !== undefined;
+    // A directory that belongs to another cluster is declared with FOREIGN_ID.
     if (isKnown || id === FOREIGN_ID) continue;
     if (!inScope(node.queues, name) || volumes.byName.size >= MAX_VOLUMES) continue;
     const found = { name, id, nodeId: node.id, isPinned: false, createdAt: nowMs };

@@ -3,6 +3,8 @@
  * With `haltOnFailure`, the third change must not run. A *halt* records the failed task and its
  * place, and blocks the group until a user retries or deletes that task, or resumes the group after
  * it.
+ *
+ * A task's place in its group is its `groupSeq`. Lower numbers run first.
  */
 
 import type { Outcome } from '../../model/command.js';
@@ -68,6 +70,7 @@ export function waitsForRetry(state: ClusterState, waiter: TaskId, failed: TaskI
   const isBehindHalt = (id: TaskId): boolean => {
     const task = state.tasks.get(id);
     if (task?.status.state !== 'pending' || task.options.kind !== 'job') return false;
+    // If `failed` is a workflow, the halt is that of a member, and names the workflow in `needs`.
     const halt = ownHalt ?? task.schedulingClass.queueEntry.halts.get(task.own.group)?.first?.halt;
     return (
       halt?.queue === queueOf(task) &&
@@ -97,6 +100,7 @@ export function resumeAfter(context: ApplyContext, queue: string | null, id: Tas
   if (entry === undefined && state.tasks.has(id))
     return { code: 'taskNotFinished', taskId: id, state: (task as Task).status.state };
 
+  // The heap has the group's halts, earliest first. Remove them up to and including this task's.
   const heap = entry?.queue.halts.get(entry.halt.group);
   while (heap?.first !== undefined && state.queues.halts.has(id))
     removeHalt(state.queues, heap.first.halt.taskId);

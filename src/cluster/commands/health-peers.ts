@@ -3,6 +3,11 @@
  * fails every resize job while w1 and w2 complete theirs, w3 is probably broken. If no node gets
  * them done, the cause is more likely a bad input or an outage. health.ts explains the rates, and
  * draws the verdicts from this evidence.
+ *
+ * A *rate* holds one node's failures for one kind of work, or for several kinds (MIXED_WORK). A
+ * node that fails clearly more than its peers is an *outlier*. It may then be *slowed*, and finally
+ * *degraded*. Epochs rise with every assignment, so an attempt with an epoch above the rate's
+ * `firstEpoch` has begun after the first failed attempt.
  */
 
 import { isJob } from '../../model/kind.js';
@@ -27,6 +32,7 @@ export const WINDOW_PEERS = 16;
 /** A node stays slowed for this long without a sign that its peers do better. */
 export const REVIEW_MS = 30_000;
 
+/** The same as REVIEW_MS, for a degraded node. */
 const DEGRADED_REVIEW_MS = 300_000;
 
 /** If this many attempts are doing well on peers, that is not considered a coincidence. */
@@ -67,13 +73,16 @@ export function informPeers(
     const share = expectedShare(findRate(peer, work), running - 1, ranMs);
     rate.peerShare += weight * (share - rate.peerShare);
     rate.peerIntervalMs += weight * (ranMs / running - rate.peerIntervalMs);
+    // This counts the peers' successes since the failing node last started such a task.
     rate.passedOver++;
 
     const isPeerHealthy = findOutlier(peer, task) === undefined;
     if (isPeerHealthy) {
       rate.peerSucceededAt = nowMs;
+      // The backlog is the work that began before the failures, or has failed on that node.
       const isOfBacklog = task.status.epoch < rate.firstEpoch || avoidsNode(task, node);
       if (isOfBacklog) rate.backlogProgress = { at: nowMs, ranMs };
+      // A peer has completed work that began after the failures, so they are no general outage.
       if (rate.isOutlier && task.status.epoch > rate.firstEpoch) rate.confirmedAt ||= nowMs;
     }
     save(context, node, rate);

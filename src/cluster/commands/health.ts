@@ -99,6 +99,7 @@ export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEn
   for (const rate of findCounting(node, describeWork(task))) {
     rate.starts = rate.starts * decay + 1;
     rate.failures *= decay;
+    // This counts the peers' successes since the node's last start.
     rate.passedOver = 0;
     save(context, node, rate);
   }
@@ -133,6 +134,8 @@ function countSuccess(
   node: NodeEntry,
   rate: FailureRate,
 ): void {
+  // `likelihood` is the probability of the current run of successes if the node were still broken.
+  // Each failure resets it to 1.
   const successChance = Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
   rate.likelihood *= successChance;
   const hasRecovered = failedShare(rate) < MIN_SHARE || rate.likelihood < MIN_LIKELIHOOD;
@@ -187,6 +190,8 @@ export function advanceRates(context: ApplyContext, node: NodeEntry): void {
     if (rateDueAt(rate) > nowMs) continue;
 
     const { pausedUntil } = rate;
+    // A `reviewAt` of 0 means that the node is not slowed, and a `pausedUntil` of 0 that it has no
+    // pause.
     if (isSlowed(rate) && rate.reviewAt <= nowMs) {
       const staysSlowed = doPeersProgress(state, rate) || isSlowedForMixed(state, node);
       rate.reviewAt = staysSlowed ? nowMs + REVIEW_MS : 0;
@@ -297,6 +302,7 @@ const isConfirmed = (rate: FailureRate, task: TaskEntry): boolean =>
 
 /** Decides whether the node is an outlier. The two thresholds keep the verdict from flapping. */
 function judge(context: ApplyContext, task: TaskEntry, node: NodeEntry, rate: FailureRate): void {
+  // The excess measures how clearly the node fails more often than its peers.
   const minExcess = rate.isOutlier ? EXCESS.stays : EXCESS.becomes;
   const isOutlier = getExcess(rate) >= minExcess;
   if (isOutlier === rate.isOutlier) return;

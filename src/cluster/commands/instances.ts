@@ -30,12 +30,14 @@ export const MAX_FAILURES = 10;
 const MAX_REASON_CHARS = 512;
 const MAX_OUTPUT_CHARS = 4096;
 
+/** Stores the health that a worker reports for an instance, and what that means for its service. */
 export function reportInstance({ state }: ApplyContext, task: Task, status: InstanceStatus): void {
   const { services, recorder, nowMs } = state;
   const instance = services.instances.get(task.id);
   if (instance === undefined || instance.failedAt > 0) return;
 
   const { epoch, nodeId } = task.status;
+  // The status of an earlier attempt (another epoch) says nothing about this attempt.
   const last = instance.status?.epoch === epoch ? instance.status : null;
   const { health, message, host, ports, restarts = 0, imageDigest = null } = status;
   const hasRestarted = restarts > (last?.restarts ?? 0);
@@ -113,6 +115,7 @@ export function onInstanceReleased({ state: { services } }: ApplyContext, task: 
 function withRun(service: Service, { version }: Instance, nodeId: NodeId): Service {
   const { dataNodeIds, replicas, stableVersion } = service;
   const hasUnstableRun = service.hasUnstableRun || version !== stableVersion;
+  // Replicas must return to the nodes with their data. A global service (null) runs everywhere.
   const leavesData =
     replicas !== null && findSingleWriterMount(getVersion(service, version).template.task);
   if (leavesData && !dataNodeIds.includes(nodeId))
@@ -120,6 +123,7 @@ function withRun(service: Service, { version }: Instance, nodeId: NodeId): Servi
   return hasUnstableRun === service.hasUnstableRun ? service : { ...service, hasUnstableRun };
 }
 
+/** Notes progress of a running rollout, from which its progress deadline counts anew. */
 const withProgress = (service: Service, progressAt: ClusterTime): Service =>
   isRollingOut(service) && progressAt > service.rollout.progressAt
     ? { ...service, rollout: { ...service.rollout, progressAt } }
@@ -140,6 +144,7 @@ const toFailure = (
 
 const withFailure = (service: Service, failure: InstanceFailure): Service => ({
   ...service,
+  // Keep more than MAX_FAILURES, so that `reconcileService` still finds the tasks to delete.
   failures: [...service.failures, failure].slice(-2 * MAX_FAILURES),
   failureCount: service.failureCount + 1,
 });
@@ -179,6 +184,7 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const { services, nowMs } = state;
   const instance = services.instances.get(task.id);
   if (instance === undefined) return;
+  // The record is put back below, with `failedAt`, if its replacement must wait for a backoff.
   services.removeInstance(instance);
 
   const attempt = task.status.attempts.at(-1);
@@ -213,10 +219,12 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
 
   const { rollout, update, isRemoving } = service;
   if (rollout.state !== 'progressing' || !isCurrent || isRemoving) return;
+  // A global service's rollout ignores nodes that were broken before it, or have joined since.
   if (isExempt(state, service, nodeId)) return;
 
   service = { ...service, rollout: { ...rollout, failures: rollout.failures + 1 } };
   const output = (task.status.result?.output ?? '').slice(-MAX_OUTPUT_CHARS);
+  // `rollout` still has the count from before this failure.
   if (rollout.failures < update.maxFailures) services.put(service);
   else failRollout(context, service, { ...failure, output });
 }
@@ -268,6 +276,7 @@ export function onPreflightFinished(context: ApplyContext, { id, options, status
 
   if (status.state === 'succeeded') {
     const version = getVersion(service);
+    // A preflight's output names the image that it has found.
     const found = status.result?.output?.match(IMAGE_PIN_PATTERN)?.[0] ?? null;
     const imageDigest = toDigest(found) ?? own.imageDigest;
     services.put({

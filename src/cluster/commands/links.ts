@@ -79,6 +79,7 @@ export function planLinkedTasks(
     members.push(spec);
   }
 
+  // The members become tasks of their own, so the stored workflow keeps only their names.
   if (links.workflow?.members !== undefined) {
     const { members: _, ...workflow } = links.workflow;
     const names = members.map((member) => member.id.slice(id.length + 1));
@@ -100,6 +101,9 @@ export function planLinkedTasks(
   );
 }
 
+/**
+ * Makes the ids absolute. A member takes its unique key only when it is ready, hence `lacksKey`.
+ */
 function toMember(workflowId: TaskId, template: TaskTemplate): FullSpec {
   const { links = NO_LINKS } = template;
   const dependsOn = (links as TaskLinks).dependsOn.map((dependency) => {
@@ -114,6 +118,10 @@ function toMember(workflowId: TaskId, template: TaskTemplate): FullSpec {
   });
 }
 
+/**
+ * With such a member, a task can succeed after another has failed. A retry may then run the
+ * successful task again (`rerunsSuccesses`), so its input must be kept.
+ */
 const toleratesFailure = ({ options, own }: FullSpec): boolean =>
   options.allowFailure ||
   own.links?.dependsOn.some((dependency) => conditionOf(dependency) !== 'succeeded') === true;
@@ -174,6 +182,7 @@ function checkDependencies(
 
 function isVisibleTask(context: CheckContext, id: TaskId, scope: TaskLinks['scope']): boolean {
   const unfinished = context.state.tasks.get(id);
+  // A slot is the record of a finished task. It is null if the id is unknown.
   const slot = unfinished === undefined ? findCachedSlot(context, id) : undefined;
   const exists = slot !== null && slot?.isDeleted !== true;
   return (
@@ -183,7 +192,8 @@ function isVisibleTask(context: CheckContext, id: TaskId, scope: TaskLinks['scop
 
 /**
  * The share by which children may exceed the state's limit. It is half of the share that tasks in
- * progress may add to a full state.
+ * progress may add to a full state. *Children* are the members of a workflow that a running
+ * handler, its `owner`, has submitted.
  */
 const CHILDREN_OVERDRAFT = 0.05;
 
@@ -226,6 +236,7 @@ function checkRoom({ state }: ApplyContext, specs: readonly FullSpec[]): Outcome
   const { settings } = state;
   const fitsAlone =
     bytes <= getStateLimit(settings) && payloadBytes <= settings.maxPayloadStorageBytes;
+  // history/children.ts has allowed these children to exceed the limit of a full state.
   if (specs[0]?.own.links?.isOverdraft && fitsAlone) return null;
 
   const fitsOverdraft = areChildren && mayOverdraw(state, bytes, CHILDREN_OVERDRAFT);
@@ -233,7 +244,10 @@ function checkRoom({ state }: ApplyContext, specs: readonly FullSpec[]): Outcome
   return tooMuch ?? checkTaskSpace(state, fitsOverdraft ? 0 : bytes, payloadBytes, textBytes);
 }
 
-/** PERF: two hash lookups for each element, which is a small part of creating it. */
+/**
+ * Checks the template of each array, and that the ids of its future elements are free. PERF: two
+ * hash lookups for each element, which is a small part of creating it.
+ */
 function checkElements(
   context: ApplyContext,
   specs: readonly FullSpec[],

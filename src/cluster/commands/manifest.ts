@@ -47,6 +47,7 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
     if (rejection !== null) return { code: 'manifestRejected', position, rejection };
   }
 
+  // The node of a `singleNode` application, as it was before the parts change its services.
   const nodeId = state.services.applicationNodes.get(application) ?? null;
   storeLogins(context, command);
   for (const part of parts) {
@@ -63,6 +64,7 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
     context,
     parts.flatMap((part) => (part.type === 'upsertService' ? part.settings.id : [])),
   );
+  // Without `singleNode` this passes undefined, which lets the services run on any node.
   setApplicationNode(context, application, command.singleNode && nodeId);
   return { code: 'ok', revision: index };
 }
@@ -91,6 +93,7 @@ export function createPartCheck(
       : (checkChange(context, command, part) as Rejection | null));
 }
 
+/** Only removals have an `id` of their own. An upsert names its target in another field. */
 const isRemoval = (part: ManifestPart): part is Exclude<ManifestPart, Upsert> => 'id' in part;
 
 /** Whether the part would change nothing. */

@@ -6,6 +6,8 @@
  * ignore`. The second member cannot simply be dropped, because other members depend on it. Instead
  * it *joins* the holder of the key: it waits for the holder, and then *shares* the holder's outcome
  * and result. If the holder is cancelled, the member looks at the key again.
+ *
+ * *Work units* limit how much of this one batch does (members.ts).
  */
 
 import type { TaskId } from '../../model/ids.js';
@@ -33,6 +35,7 @@ function canShare(task: Task, holder: Task): boolean {
   return hasRun && outcome !== 'cancelled' && describeElements(task) === describeElements(holder);
 }
 
+/** A text that is equal for two arrays with the same elements, and for any two plain tasks. */
 function describeElements(task: Task): string {
   const { uses, array, inputs, matrix } = workflowOf(task) ?? {};
   return JSON.stringify([uses, array?.from, array?.to, inputs, matrix]);
@@ -47,6 +50,8 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   const ended = joined === undefined ? null : findEnded(context, joined);
   if (ended !== null && canShare(task, ended)) return shareEnd(context, task, ended);
 
+  // With `replace` or `coalesce`, the newest task wins. A task that was submitted after this member
+  // may have claimed the key while the member was waiting for its dependencies.
   const newerTaskId =
     replacesOthers(unique) && state.uniqueKeys.findLater(task, scopedKey(task, unique.key));
   const rival = findRival(context, task);
@@ -78,6 +83,7 @@ function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): num
   const isKept = onConflict === 'ignore' || (onConflict === 'coalesce' && hasMembers);
   const awaited = findAwaited(context.state, isKept ? [rival.holderId, rival.taskId] : []);
 
+  // `awaited` has everything that the holder waits for, and is null if that is too much to search.
   const mayDeadlock = awaited === null || awaited.ends.has(task.id) || awaited.parents.has(task.id);
   if (mayDeadlock)
     refuse(context, task, rival.taskId, ', and waits for this task or for too many others');

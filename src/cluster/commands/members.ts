@@ -21,18 +21,25 @@ export const MAX_WORK_PER_BATCH = 1000;
 export const EDGES_PER_WORK_UNIT = 32;
 export const BYTES_PER_WORK_UNIT = 4096;
 
-/** The cost in work units of a call of `findAwaited`. */
+/**
+ * The cost in work units of a call of `findAwaited`. Null means that the search was too large and
+ * gave up, which uses up the batch.
+ */
 export const getSearchCost = (awaited: { readonly visits: number } | null): number =>
   awaited === null ? MAX_WORK_PER_BATCH : awaited.visits / EDGES_PER_WORK_UNIT;
 
 /** Ends a pending task, or stops a workflow with all its members. */
 export function endTask(context: ApplyContext, task: TaskEntry, ending: ForcedEnding | Stop): void {
+  // The stop must end even the members that survive a cancel. A forced stop stays forced.
   const level = Math.max('level' in ending ? ending.level : 0, STOP_LEVELS.all);
   if (task.options.kind === 'workflow') stopWorkflow(context, task, { ...ending, level });
   else finishAs(context, task, ending, null);
 }
 
-/** `tally` is null unless the task is a workflow. */
+/**
+ * Finishes a task with an ending that none of its attempts has produced. `tally` counts the
+ * outcomes of a workflow's members, and is null for other tasks.
+ */
 export function finishAs(
   context: ApplyContext,
   task: TaskEntry,

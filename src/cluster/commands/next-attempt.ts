@@ -19,7 +19,11 @@ import { checkSpace } from '../state/usage.js';
 import { releaseUsage } from './attempts.js';
 import { requeue } from './pending-tasks.js';
 
-/** Whether another attempt may follow. Losses and failures have separate budgets. */
+/**
+ * Whether another attempt may follow. Losses and failures have separate budgets. The
+ * `beforeRollout` task of a service is repeated after a loss even if it may not otherwise run
+ * twice.
+ */
 export const hasBudget = (task: TaskEntry, outcome: AttemptOutcome): boolean =>
   outcome === 'lost'
     ? (mayRunAgain(task) || isBeforeRollout(task.options)) &&
@@ -33,6 +37,7 @@ export function scheduleNextAttempt(
   outcome: AttemptOutcome,
   delayMs: number | null,
 ): void {
+  // A free outcome, such as a release, gives back the attempt that the assignment has counted.
   if (isFree(outcome)) {
     changeTask(context, task, { attempt: task.status.attempt - 1 });
     retry(context, task, delayMs ?? 0);
@@ -84,6 +89,7 @@ function computeBackoff({ id, options, status }: TaskEntry, attempt: number): nu
 
 /** Returns the jitter of a backoff: a pseudo-random 0 <= n < 1 that is the same on all managers. */
 function seededRandom(hash: number, seed: Epoch): number {
+  // The constants have no meaning. Multiplying and shifting only mixes the bits, as in MurmurHash.
   let mixed = Math.imul(hash ^ seed, 0x9e3779b1);
   mixed = Math.imul(mixed ^ (mixed >>> 15), 0x85ebca6b);
   return ((mixed ^ (mixed >>> 13)) >>> 0) / 2 ** 32;

@@ -2,10 +2,12 @@ import type { NodeId } from '../../model/ids.js';
 import { markNode } from '../state/dirty-set.js';
 import type { ApplyContext, NodeEntry } from '../state/state.js';
 
+/** Call this after changing a node. It has the node's record written, and announces the change. */
 export function markChanged({ state, index, events }: ApplyContext, node: NodeEntry): void {
   node.updatedAt = state.nowMs;
   node.revision = index;
   markNode(state, node);
+  // The cache of which nodes suit which tasks (queries/avoid.ts) may be outdated now.
   state.health.candidates.clear();
   events.push({ type: 'nodeChanged', nodeId: node.id, session: node.session });
 }

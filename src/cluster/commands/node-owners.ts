@@ -27,7 +27,10 @@ export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialR
  */
 const RESERVATION_MS = 5000;
 
-/** A token keeps a name only once one of its workers has registered under it. */
+/**
+ * A token keeps a name only once one of its workers has registered under it. `isInherited` says
+ * that a worker with an earlier key has done so.
+ */
 const wasUsed = (owner: NodeOwner | undefined): boolean =>
   owner !== undefined && (owner.hasRegistered || owner.isInherited);
 
@@ -40,7 +43,10 @@ export function ownsNode(
   return owner?.key === key && owner.token.id === tokenId;
 }
 
-/** The name of the agent whose token owns this node's name, or undefined. */
+/**
+ * The name of the agent whose token owns this node's name, or undefined. An *agent* is a manager
+ * and a worker in one process, and its token has its name in `manager`.
+ */
 export const findOwningAgent = ({ access }: ClusterState, nodeId: NodeId): string | undefined =>
   access.tokens.get(access.nodeOwners.get(nodeId)?.token.id ?? '')?.manager;
 
@@ -63,6 +69,7 @@ export function checkClaim(
   const token = state.access.tokens.get(claimant.tokenId);
   if (token === undefined) return { code: 'credentialRevoked', nodeId };
 
+  // The worker of an agent without TLS is an admin, and may take any name.
   if (claimant.isAgent && hasRule(state, 'agentsOwnTheirNodes')) return null;
   const owner = state.access.nodeOwners.get(nodeId);
   // An agent with a new token gets its node back at once, and with it its attempts and volumes.
@@ -129,6 +136,7 @@ export function issueCertificate(
 ): Outcome {
   if (worker !== undefined) {
     const { nodeId, key, renewsKey } = worker;
+    // A new worker has authenticated with its join token, and a renewing worker with `renewsKey`.
     if (renewsKey === null) {
       const rejection = claimNode(state, nodeId, worker);
       if (rejection !== null) return rejection;
@@ -140,7 +148,10 @@ export function issueCertificate(
   return { code: 'ok', revision: index };
 }
 
-/** Why a worker may not register, or null. Without TLS, this claims the name for its token. */
+/**
+ * Records that the owner of a name has registered, and returns null. Otherwise returns why the
+ * worker may not register. A worker without TLS has no key, and claims the name here.
+ */
 export function admitWorker(
   state: ClusterState,
   nodeId: NodeId,

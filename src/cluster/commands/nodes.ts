@@ -53,6 +53,8 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
 
   const spec: NodeSpec & Pick<Node, 'queues'> = normalizeSpec(command);
   const existingBytes = existing === undefined ? 0 : nodeBytes(existing);
+  // The join token limits the node's queues, and its labels override those that the worker
+  // declares.
   const applyToken = (): void => {
     const token = state.access.nodeOwners.get(command.nodeId)?.token;
     spec.labels = sortedStrings(token?.labels ?? command.labels);
@@ -113,6 +115,7 @@ export function resumeSession(
   );
   const kept = new Set(keep.map(({ taskId }) => taskId));
   for (const task of node.assigned.values()) {
+    // The worker has lost a running attempt, which only a real registration can record.
     if (task.status.state !== 'assigned' && !kept.has(task.id)) return null;
   }
 
@@ -198,6 +201,7 @@ export function setDraining(
 
   const { nowMs, health } = context.state;
   if (node.draining !== draining || deadlineMs !== undefined) {
+    // A `drainDeadline` of 0 means that there is none.
     node.drainDeadline =
       draining && deadlineMs !== undefined
         ? Math.min(nowMs + deadlineMs, node.drainDeadline || Number.POSITIVE_INFINITY)
@@ -230,6 +234,7 @@ export function advanceNodes(context: ApplyContext): void {
     for (const task of node.assigned.values()) requestStop(context, task, { evicted: true });
   }
 
+  // Compute the next due time afresh. Each `update` can only bring it forward.
   health.dueAt = Number.POSITIVE_INFINITY;
   for (const node of nodes.values()) health.update(node);
 }

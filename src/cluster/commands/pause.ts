@@ -20,6 +20,7 @@ export function pause(
 
   const name = queue ?? ALL_TASKS;
   if (paused.has(name)) return { code: 'ok', revision: index };
+  // Only the restore of a cluster pauses services too, and that pause must never be refused.
   const maxPauses = includesServices ? Number.POSITIVE_INFINITY : MAX_PAUSES;
   if (paused.size >= maxPauses) return { code: 'tooManyPauses' };
 
@@ -34,6 +35,7 @@ export function resume(context: ApplyContext, queue: string | null): Outcome {
   const name = queue ?? ALL_TASKS;
   const entry = state.queues.byName.get(name);
 
+  // A hold until the time 0 is no hold.
   for (const group of entry?.groups.values() ?? []) holdGroup(state.queues, group, 0);
   if (entry !== undefined && entry.heldUntil !== 0) {
     entry.heldUntil = 0;

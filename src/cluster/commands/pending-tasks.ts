@@ -35,7 +35,10 @@ function withApplication({ tasks }: ClusterState, spec: FullSpec): FullSpec {
   return application ? withOptions(spec, { application }) : spec;
 }
 
-/** Creates a task and enqueues it. No unfinished task may have the same id. */
+/**
+ * Creates a task and enqueues it. No unfinished task may have the same id. `carried` is null for a
+ * task that inherits nothing.
+ */
 export function addTask(context: ApplyContext, spec: FullSpec, carried: CarriedOver | null): void {
   const { state, index } = context;
   const created = createTask(
@@ -44,6 +47,8 @@ export function addTask(context: ApplyContext, spec: FullSpec, carried: CarriedO
     carried?.queuedSeq ?? ++state.queuedSeq,
     carried === null ? NEW_STATUS : { ...NEW_STATUS, ...carried.status, revision: index },
   );
+  // If the cluster's date has been corrected since the spec was made, its dates move too
+  // (clock.ts).
   const task = createEntry(state, withCorrection(state, created));
 
   const before = carried?.previousState ?? null;
@@ -77,6 +82,7 @@ export function setKeyClaim(
 ): void {
   const { state } = context;
   const { uniqueKeys } = state;
+  // `release` and `acquire` both go by `lacksKey`, so the flag must change between them.
   uniqueKeys.release(task, state.nowMs);
   changeLinks(context, task, { lacksKey: isClaimed ? undefined : true, joined: undefined });
   uniqueKeys.acquire(task);

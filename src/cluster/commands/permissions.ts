@@ -15,6 +15,7 @@ import { checkApplication } from '../queries/applications.js';
 import { findTask } from '../queries/views.js';
 import type { Reader } from '../queries/workflows.js';
 
+/** A task that does not exist passes, so that the command itself can report that. */
 export function checkTask(
   { state, lookup }: Reader,
   command: Command,
@@ -49,6 +50,7 @@ function checkRun(
   id: string,
 ): Rejection | null {
   const denial = checkRestrictions(command, spec);
+  // All secrets of a task belong to one application, so the first secret tells which.
   const [owner] = listSecretIds(spec.options).map(toSecretOwner);
   if (denial === null) return owner ? checkApplication(state, command.scope, owner) : null;
   return denial.code === 'scope'

@@ -44,6 +44,7 @@ export function preempt(context: ApplyContext, command: CommandOf<'preempt'>): O
       evicted: true,
       preemption: { by, epoch, count, isSecondChoice },
     });
+    // In place of a former state, the event holds the work for which the victim was stopped.
     state.recorder.record(
       'task',
       victim.id,
@@ -69,6 +70,7 @@ function findVictims(
 ): Set<TaskEntry> | null {
   const { nodes, nowMs } = state;
   const node = nodes.get(command.nodeId);
+  // A *surge* is an instance beyond its service's replicas, which is not worth stopping a job for.
   if (node === undefined || !needsOnlyRoom(state, task, nowMs) || isSurge(state, task)) return null;
   if (excludesNode(state, task, node) || !canColocate(state, node, task)) return null;
 
@@ -102,6 +104,8 @@ export function recordSavedWork(
   task: TaskEntry,
   { entries, values }: HistoryWrite<unknown>,
 ): void {
+  // Track the at-most-once steps that have begun and not ended, by the hashes of their names. The
+  // job is not preempted while it has any.
   const onceSteps = [...listOnceSteps(task)];
   for (const entry of entries) {
     if (onceSteps.length === MAX_ONCE_STEPS) break;

@@ -49,6 +49,10 @@ const EMPTY: Tombstone = { state: 'empty', heldUntil: 0, task: null };
 /** How long a retried task's old slot keeps its id, so that a list in progress still finds it. */
 const MAX_LIST_MS = 600_000;
 
+/**
+ * Purges all slots up to the number `upTo`, and those in `seqs`. Tasks that a halted group needs
+ * for its retry are left out.
+ */
 export function purgeTasks(
   context: ApplyContext,
   { upTo, seqs = [], retryWindowMs = 0 }: Extract<Command, { type: 'purge' }>,
@@ -121,8 +125,11 @@ function clearSlots(
     if (slot.state === 'retried') continue;
     if (holdsTask(slot.state) && isJob(slot)) counts[slot.state]--;
     // Once a task's outcome is forgotten, no new task can depend on it, so its early end can go.
+    // An *early end* records that a task has finished before its own dependencies.
     if (graph.earlyEnds.size > 0 && !task?.status.finishedSeq) graph.removeEarlyEnd(slot.id);
 
+    // Large inputs and results (payloads) and histories have records of their own. Delete those
+    // that the tombstone does not keep.
     if (!slot.mayHavePayloads) continue;
     const kept = task === null ? [] : payloadsOf(task).map(({ id }) => id);
     const purged = slot.getTask();
@@ -166,7 +173,10 @@ function reviseTombstone(slot: Slot, needs: Needs, nowMs: ClusterTime): Tombston
 const MIN_HOLD_MS = 60_000;
 const MAX_HOLD_MS = 3_600_000;
 
-/** `since` is the revision at which the workflow was submitted. */
+/**
+ * `since` is the revision at which the workflow was submitted. With `rerunsSuccesses`, its retry
+ * may also run members that have succeeded.
+ */
 type NeededWorkflow = { readonly since: number; readonly rerunsSuccesses: boolean };
 
 /**
@@ -175,6 +185,7 @@ type NeededWorkflow = { readonly since: number; readonly rerunsSuccesses: boolea
 export class Needs {
   readonly #context: Reader;
   readonly #keepsInputs: boolean;
+  /** Caches `#findNeeded`. Null means that the workflow no longer needs its members. */
   readonly #workflows = new Map<TaskId, NeededWorkflow | null>();
 
   /** With `keepsInputs`, members keep their input if a retry of their workflow could run them. */

@@ -38,7 +38,10 @@ export const resolveSettings = (
 ): QueueSettings =>
   patch(QUEUE_SETTINGS, merge ? getQueueSettings(queues, name) : QUEUE_SETTINGS, settings);
 
-/** Returns why the command would be rejected, or null. */
+/**
+ * Returns why the command would be rejected, or null. The commands of one file are checked before
+ * any is stored, so each check adds what it needs to `context.planned`.
+ */
 export function checkQueueSettings(context: CheckContext, command: Upsert): Outcome | null {
   const { state, planned = { bytes: 0, queues: 0 } } = context;
   const { queues } = state;
@@ -97,6 +100,7 @@ function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): nu
     if (!isWaiting) continue;
     const template = node.workflow?.spec?.template;
     const task = template === undefined ? (tasks.get(node.id) as Task) : fromTemplate(template);
+    // An array counts with the elements that it has yet to create, and any other task counts once.
     if (schedulingQueueOf(task) === queue) count += unexpanded || 1;
   }
   return count;
@@ -127,6 +131,7 @@ function patch<Table extends object>(defaults: Table, current: Table, changes: o
   return Object.fromEntries(result) as Table;
 }
 
+/** A *quota* is a rate limit over a long period, such as 1,000 starts a day. */
 const hasQuota = (settings: QueueSettings): boolean =>
   [settings, settings.perGroup, ...Object.values(settings.groupLimits)].some(({ rateLimit }) =>
     isQuota(rateLimit ?? null),
@@ -150,9 +155,11 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
   queues.bytes += groupLimitsBytes(next) - groupLimitsBytes(before);
   if (!hasQuota(next)) queue.countedSince = null;
   const countedSince = getCountedSince(state, queue);
+  // A bucket records the recent starts, which must count towards the new rate limit too.
   queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs, countedSince);
   markQueue(queues, queue);
 
+  // Only an ordered group can halt at a failed task.
   if (!next.ordered) {
     for (const heap of queue.halts.values()) {
       while (heap.first !== undefined) removeHalt(queues, heap.first.halt.taskId);
@@ -187,6 +194,7 @@ function regroup({ queues, tasks, nowMs }: ClusterState, queue: QueueEntry): voi
     const active = task.status.state === 'pending' ? 0 : 1;
 
     if (isDue) dequeue(queues, task);
+    // A task has a `lane` if it is in a group. So it joins if it has none, and otherwise leaves.
     if (task.lane === null) joinGroup(queues, task).active += active;
     else {
       task.lane.group.active -= active;

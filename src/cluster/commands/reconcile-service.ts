@@ -3,6 +3,9 @@
  * The state can change between the plan and its commit. For example, the plan stops one of three
  * healthy instances, and another instance crashes in the meantime. So each stop and start is
  * checked again here, and is left to the next plan if it is no longer safe.
+ *
+ * A *place* is room that a node keeps for a replica (queries/places.ts). A new version may be held
+ * at a *gate* until its dependencies, preflights and `beforeRollout` task allow it to start.
  */
 
 import type { CommandOf, Outcome } from '../../model/command.js';
@@ -89,10 +92,12 @@ function applyChange(context: ApplyContext, before: Service, change: ServiceChan
     const instance = services.instances.get(instanceId);
     if (instance !== undefined) services.removeInstance(instance);
   }
+  // While the desired version is held at its gate, `asRunning` gives the previous settings.
   for (const placement of change.start) startInstance(context, asRunning(service), placement);
 
   deleteOldFailures(context, service);
   storeProgress(context, service, change, brokenNodeIds);
+  // The rollout is over, so old values of the service's secrets may no longer be needed.
   if (change.isDone && !service.isRemoving) dropUnusedValues(state, service);
 
   if (change.hasHoldAction && services.byId.has(id)) {
@@ -154,6 +159,7 @@ function stopInstances(
       if (healthy <= minHealthy || !wasHealthy) continue;
       // Another service of the same `updateGroup` must become available first.
       if (needsGroup && awaitedMember !== undefined) continue;
+      // The replica is stopped in order to move, so its next node must still have room.
       if (nextNodeId !== undefined) {
         if (!hasRoomOn(state, id, nextNodeId)) continue;
         nextNodeIds.push(nextNodeId);

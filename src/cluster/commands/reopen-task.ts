@@ -15,7 +15,7 @@ import { passesKeyHolder, type StepChoices } from './retry-checks.js';
 
 /**
  * Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in work
- * units.
+ * units. Those limit the work of one batch (members.ts). `changes` is added to the task's links.
  */
 export function reopen(
   context: ApplyContext,
@@ -26,8 +26,11 @@ export function reopen(
   const { state } = context;
   const { epoch, attempts, original, history, generation } = finished.status;
   const { links } = finished.own;
+  // If the key's new holder waits for this very retry, the task runs without its unique key.
   const unique = passesKeyHolder(state, finished) ? null : finished.own.unique;
   const workflow = workflowOf(finished);
+  // A task that has halted its ordered group returns to its old place. 0 means the end of the
+  // group.
   const groupSeq = findOwnHalt(state, finished.id)?.groupSeq ?? 0;
 
   removeHalt(state.queues, finished.id);
@@ -38,6 +41,7 @@ export function reopen(
 
   // A member of a workflow takes its unique key only when its dependencies are met.
   const lacksKey = (unique !== null && links?.parent !== undefined) || undefined;
+  // Load the task's input and labels, and apply any correction of the cluster's date to its dates.
   const spec = withOptions(withCorrection(state, readTexts(state, finished)), {
     links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
     unique,

@@ -88,6 +88,7 @@ export function report(
   return writes.length === 0 ? decided : { ...decided, writes };
 }
 
+/** Applies one item and returns its verdict. Appends to `decisions` and `writes`, if it has any. */
 function reportItem(
   context: ApplyContext,
   node: NodeEntry,
@@ -97,6 +98,7 @@ function reportItem(
 ): ReportVerdict {
   const task = node.assigned.get(item.taskId);
   if (task !== undefined && task.status.epoch === item.epoch) {
+    // After a manual retry, a task's children are retried only once the task itself has run again.
     if (task.status.history?.retriesChildren && (item.state === 'running' || item.suspend))
       retryChildren(context, task);
     applyToCurrent(context, node, task, item);
@@ -109,6 +111,8 @@ function reportItem(
     return refusal?.verdict ?? 'accepted';
   }
 
+  // The attempt has ended. But if it has suspended its task, it may still write a note to resume
+  // it.
   if (item.state === 'running' && item.write && resume(context, node, item, item.write))
     return 'accepted';
 
@@ -199,9 +203,12 @@ function applyFailure(
   // If the node is at fault, the task moves to another node without using up an attempt.
   let moves = false;
   if (!wasStopped) {
+    // A non-retryable error is the task's own, so it is not recorded against the node's health.
     const blamesNode = nonRetryable ? false : recordFailure(context, task, node);
     const shouldMove = rejected === true || (blamesNode && task.options.maxAttempts > 1);
     if (shouldMove) {
+      // `rejected` means that the worker refused to run the task. Other workers of the same variant
+      // would probably refuse it too.
       const variant = rejected ? variantOf(node) : null;
       moves = addRejection(context, task, { nodeId: node.id, variant });
     }

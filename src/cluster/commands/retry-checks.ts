@@ -1,6 +1,11 @@
 /*
  * Decides whether a finished task may be retried (retry.ts). Each check returns a refusal or null,
  * and leaves the state unchanged.
+ *
+ * In an ordered queue, a failed task can *halt* its group, so that the tasks behind it wait for its
+ * retry. `graph.targets` has the tasks on which unfinished tasks depend. `findAwaited` collects all
+ * tasks for which some tasks wait (`ends`), or returns null if they are too many, which counts as a
+ * possible deadlock.
  */
 
 import type { Deadline, Outcome } from '../../model/command.js';
@@ -59,6 +64,7 @@ export function checkRetry(
   if (listOpenChildren(state, finished).some(({ status }) => status.cancelRequested))
     return rejected(id, 'its children are still being cancelled: wait for their end');
 
+  // Unless the retry is `fresh`, the stored steps are replayed, and may lead to the same end again.
   const obstacle = fresh ? null : findRetryObstacle(context, finished);
   if (obstacle !== null) return rejected(id, obstacle);
 
@@ -135,6 +141,7 @@ export function checkKey(state: ClusterState, task: Task): Outcome | null {
 export function passesKeyHolder(state: ClusterState, task: Task): boolean {
   const { unique } = task.own;
   const holder = unique && state.uniqueKeys.getHolder(scopedKey(task, unique.key), state.nowMs);
+  // `retained` is null while the holder is unfinished.
   return holder?.retained === null && waitsForRetry(state, holder.taskId, task.id);
 }
 

@@ -38,7 +38,10 @@ import { cancelChildren } from './tasks.js';
 /** Retrying a member costs this many work units, because it rewrites a pack of finished tasks. */
 const WORK_PER_RETRY = 4;
 
-/** From the narrowest selection of members to the widest. */
+/**
+ * From the narrowest selection of members to the widest. The followers of a reopened member run
+ * again in any case, even with `none`.
+ */
 const SELECTIONS = ['none', 'failed', 'all'] as const;
 
 /** If a workflow was skipped, none of its members has run, so a retry selects all of them. */
@@ -46,6 +49,7 @@ export const selectMembers = (task: Task) =>
   getEnding(task).outcome === 'skipped' ? 'all' : 'failed';
 
 interface MemberChoices extends Omit<StepChoices, 'fresh'> {
+  /** Whether followers run again even if they were allowed to go on after the failure. */
   readonly dependents?: boolean;
   /** The index of the first member to visit. */
   readonly fromIndex?: number;
@@ -146,6 +150,7 @@ function planVisit(
 ): Visit {
   const dependencyIds = member === null ? [] : listDependencyIds(member);
   const dependencies = dependencyIds.flatMap((id) => findTaskOrRemains(context, id) ?? []);
+  // A reopened task gets a new `queuedSeq`, and `afterSeq` was the highest when the retry began.
   const reopened = dependencies.filter(
     ({ own, queuedSeq }) => own.links?.parent === workflowId && queuedSeq > retry.afterSeq,
   );
@@ -212,6 +217,7 @@ function tryToReopen(context: ApplyContext, member: Task, visit: Visit, cost: Co
     ({ own, status: { state } }) =>
       own.links?.parent !== workflowId && (state === 'failed' || state === 'cancelled'),
   );
+  // After an allowed failure (`allowFailure`), the outcomes of the followers stay valid.
   const keepsFollowers = getEnding(member).isAllowed && !isOutdated && !retry.dependents;
   const linkState: LinkState = {
     retriedSeq: needsGrace ? context.state.finishedSeq : undefined,

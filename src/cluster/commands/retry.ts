@@ -97,9 +97,12 @@ function reopenOnRequest(context: ApplyContext, task: Task, choices: RetryChoice
 
   retryFollowers(context, task, choices);
 
+  // After an allowed failure (`allowFailure`), the dependents that have succeeded do not run again.
   const keepsFollowers = (getEnding(task).isAllowed && !dependents) || undefined;
+  // `retriedSeq` gives the user some time to retry the task's failed dependencies too.
   reopen(context, task, { retriedSeq: state.finishedSeq, keepsFollowers }, choices);
   const hasDependents = state.graph.targets.has(task.id);
+  // The dependents wait for this task again, which may close a cycle through a unique key.
   if (hasDependents) recheckJoins(context, task.id);
   return null;
 }
@@ -119,6 +122,7 @@ function retryFollowers(
     // the graph, because they too have ended because of this task.
     retryMembers(context, workflowId, 'failed', { abortedSteps });
   } else if (workflow?.names) {
+    // Followers come later in `names`. With `none`, no members but the followers are retried.
     const name = task.id.slice(`${workflowId}:`.length);
     retryMembers(context, workflowId, 'none', { fromIndex: workflow.names.indexOf(name) + 1 });
   }

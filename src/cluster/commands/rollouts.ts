@@ -71,6 +71,8 @@ export function putService(
 ): void {
   const { state, index } = context;
   const before = state.services.byId.get(service.id)?.rollout.state ?? null;
+  // Every change also updates what is derived: the service's claims to its route, the addresses of
+  // other services that it uses, and its places.
   const claimed = hasRule(state, 'routeClaims') ? withRouteClaims(state, service) : service;
   putWithPlaces(context, { ...followReferences(state, claimed, state.nowMs), revision: index });
   if (!isQuiet || before !== service.rollout.state)
@@ -78,7 +80,8 @@ export function putService(
 }
 
 /**
- * Stores a service with the places that it should have now, plus a place on each node of `added`.
+ * Stores a service with the places that it should have now, plus a place on each node of `added`. A
+ * *place* is room that a node keeps for a replica.
  */
 export function putWithPlaces(
   context: ApplyContext,
@@ -173,6 +176,7 @@ export function switchVersion(
     if (instance.version === twin?.number) state.services.putInstance({ ...instance, version });
   }
 
+  // The twin of the stable version is stable too. If it was also desired, nothing needs a rollout.
   const isProven = twin?.number === service.stableVersion;
   const isAtRest = isProven && twin.number === service.version;
   return {
@@ -209,6 +213,7 @@ export function restoreVersion(
     ...settings,
     replicas,
     versions: withVersion(service, { ...target, settings: { ...settings, replicas } }),
+    // A later rollback must not return to the versions that this rollback leaves behind.
     servedVersions: servedVersions.includes(number)
       ? servedVersions.slice(0, servedVersions.indexOf(number) + 1)
       : servedVersions.filter((served) => served !== service.version),
@@ -232,6 +237,8 @@ export function linkVersions(context: ApplyContext, ids: readonly string[]): voi
   for (const id of ids) {
     const service = byId.get(id);
     const gate = service && getVersion(service).hold;
+    // Skip a version without a gate, and a version whose `beforeRollout` task was already
+    // submitted.
     if (service === undefined || gate?.taskId !== null) continue;
 
     const appliedWith = listAwaitedRollouts(context.state, service, inFile);
@@ -252,6 +259,7 @@ function listAwaitedRollouts(
 ) {
   const awaited: { id: string; version: number }[] = [];
   const reached = new Set(service.dependsOn);
+  // The loop also visits the ids that it adds.
   for (const id of reached) {
     const dependency = services.byId.get(id);
     if (dependency === undefined || dependency === service) continue;

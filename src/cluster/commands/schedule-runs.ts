@@ -158,6 +158,7 @@ function storeRound(
   const { state, index } = context;
   const { schedule, waitingRuns, handledRuns, isRejected } = round;
 
+  // If the state was full, the leader plans the remaining runs again.
   const ranOutOfSpace = handledRuns < runs.length && !isRejected;
   const missed = ranOutOfSpace ? 0 : missedRuns;
   skip(context, id, getMissReason(schedule), missed);
@@ -273,6 +274,7 @@ export function triggerSchedule(
   const earlier = findKeylessRuns(state, existing).map((task) => task.id);
   const { unique, links } = existing.task.own;
   const maxReplaced = existing.overlap === 'replace' ? MAX_REPLACED_RUNS : 0;
+  // Keyless runs are a conflict, unless this command can replace them all.
   if (unique !== null && earlier.length > maxReplaced)
     return { code: 'uniqueConflict', taskId, key: unique.key, holder: earlier[0] as TaskId };
 

@@ -22,7 +22,10 @@ import { sameInput, sameSpec } from './spec.js';
 
 type Upsert = CommandOf<'upsertSchedule'>;
 
-/** Returns why the schedule cannot be stored, or null. */
+/**
+ * Returns why the schedule cannot be stored, or null. Adds the schedule's size to
+ * `context.planned`, for the checks of the other parts of its file.
+ */
 export function checkScheduleUpsert(
   context: CheckContext,
   { schedule, dueAt }: Upsert,
@@ -36,6 +39,7 @@ export function checkScheduleUpsert(
     const reason = `it belongs to application ${owner}: change it in the file of that application`;
     return { code: 'ownerConflict', kind: 'schedule', id: spec.id, reason };
   }
+  // A command without a due time relies on the schedule being stored with this trigger already.
   if (dueAt === null && !sameJson(existing?.trigger ?? null, spec.trigger))
     return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
 
@@ -69,6 +73,7 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
   const existing = state.schedules.get(spec.id);
 
   if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
+    // The *backlog* is the missed due times up to `missedUntil`, which have yet to be caught up.
     const keepsBacklog = existing.paused ? spec.catchUp === 'all' : catchesUpSerially(spec);
     state.schedules.put({
       ...existing,
@@ -80,6 +85,7 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
     return { code: 'ok', revision: index };
   }
 
+  // The schedule is new, or has a new trigger. Runs that wait under the old trigger are skipped.
   const before = existing ?? { ...NEW_SCHEDULE, createdAt: state.nowMs };
   const lastDueAt =
     existing === undefined ? before.lastDueAt : convertLastDueAt(state, existing, spec);

@@ -163,6 +163,7 @@ function putSecret(context: ApplyContext, secret: Secret, change: 'set' | 'rever
 
   if (wasAvailable) return;
   // Tasks may have waited for this secret, so the scheduler must look at them again.
+  // Nothing has moved, but this notification has that effect.
   state.queues.observer?.applicationMoved();
   context.placeable = true;
 }
@@ -214,7 +215,11 @@ export function removeSecret(
   return { code: 'ok', revision: index };
 }
 
-/** Applies the changes of a file's `registries`. */
+/**
+ * Applies the changes of a file's `registries`. A login is stored in the secret that is its
+ * password. So each change takes the login out of its old secret, and adds the new login, if there
+ * is one, to its new secret.
+ */
 export function storeLogins({ state }: ApplyContext, command: CommandOf<'applyManifest'>): void {
   const { secrets, recorder } = state;
   const { application, registries = [] } = command;

@@ -98,7 +98,10 @@ export function checkVersionCount({ state }: CheckContext, id: string): Outcome 
       );
 }
 
-/** Returns why the service cannot be stored, or null. */
+/**
+ * Returns why the service cannot be stored, or null. Adds what the service needs to
+ * `context.planned`, for the checks of the other parts of its file.
+ */
 export function checkService(context: CheckContext, command: Upsert): Outcome | null {
   const { settings, template } = command;
   const { state, planned = { bytes: 0, services: 0 } } = context;
@@ -292,6 +295,8 @@ function createGate(
 ): ServiceVersion['hold'] {
   const isMigrating = existing !== undefined && findBeforeRollout(state, existing) !== null;
   const mustWait = settings.dependsOn?.length || findUnresolved(state, { settings, template });
+  // If an old instance must stop before its replacement starts, a *preflight* task first checks
+  // that the node can run the new version.
   const needsPreflight =
     existing !== undefined &&
     observeAll(state, existing.id).some(
@@ -381,7 +386,10 @@ const createService = (context: ApplyContext, settings: ServiceSettings): Servic
   revision: context.index,
 });
 
-/** Adds a version, makes it the desired version, and drops old versions that nothing needs. */
+/**
+ * Adds a version, makes it the desired version, and drops old versions that nothing needs. The new
+ * version takes over the instances of `twin`.
+ */
 export function addVersion(
   context: ApplyContext,
   service: Service,
@@ -393,6 +401,7 @@ export function addVersion(
   const { stableVersion, servedVersions } = service;
 
   const stable = stableVersion === null ? null : getVersion(service, stableVersion);
+  // A *rotation* changes only the values of secrets, which makes a rollback safe (rollouts.ts).
   const isRotation =
     stable !== null &&
     !isSame(stable.secrets, contents.secrets) &&

@@ -60,7 +60,9 @@ export function specFromRequest(
 
   const given: Partial<Mutable<StoredOptions>> = { submittedBy, tokenId, explicitMask: 0 };
   storeOptions(given, REQUEST_ROWS, request, parseTime);
+  // The default queue is stored as an empty name, whether or not the caller has named it.
   if (given.queue === defaultQueue(run)) given.queue = '';
+  // Note the options that were set to their built-in defaults, so that no queue overrides them.
   given.explicitMask = getExplicitMask(given);
   return withOptions(createSpec(id, run, input), given);
 }

@@ -43,6 +43,7 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
   const { state, index } = context;
   const spec = withQueueDefaults(state.queues, requested);
   const unfinished = state.tasks.get(spec.id);
+  // A slot is the record of a finished task. `readTexts` loads an input that is only on disk.
   const slot = unfinished === undefined ? findSlot(state.finished, spec.id, context.lookup) : null;
   const existing = unfinished === undefined ? slot?.getTask() : readTexts(state, unfinished);
 
@@ -64,6 +65,7 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
     checkTaskSpace(state, bytes, payloadBytes(spec), droppableBytes(spec)) ??
     checkQueueSpace(state.queues, queueOf(spec));
 
+  // The *rival* is the task that already has the same unique key, or waits for that key.
   const rival = findRival(context, spec);
   // A pending task that is replaced makes room in its queue.
   const makesRoom =
@@ -93,6 +95,7 @@ function answerRepeat(
 
   if (!sameSpec(submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
     return conflict;
+  // Other bytes may encode the same value. `otherInputAt` lets the API find that out.
   if (!sameInput(context, submitted.input, repeated.input))
     return isDeleted ? conflict : { ...conflict, otherInputAt: revision };
   return { code: 'existing', taskId, state: existing.status.state, revision };
@@ -108,6 +111,7 @@ function submitLinked(context: ApplyContext, requested: FullSpec): Outcome {
   const specs = planLinkedTasks(context, requested, (spec) => checkDeadlines(context, spec));
   if ('code' in specs) return specs;
 
+  // The children of a handler (the `owner`) take its place in the queue, ahead of new tasks.
   const owner = requested.own.links?.owner && state.tasks.get(requested.own.links.owner);
   const inherited = owner ? { status: { begunPlace: owner.status.begunPlace } } : null;
   for (const spec of specs) {
@@ -126,6 +130,7 @@ function submitLinked(context: ApplyContext, requested: FullSpec): Outcome {
  * repeated submit may convert the same date to another cluster time.
  */
 function sameIgnoringDates(context: ApplyContext, existing: FullSpec, spec: FullSpec): boolean {
+  // Both specs must set the same dates, whatever their values. An unset date is 0.
   const alike = TIME_OPTION_NAMES.every(
     (name) => (existing.own[name] === 0) === (spec.own[name] === 0),
   );

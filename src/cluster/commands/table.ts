@@ -280,6 +280,8 @@ const COMMANDS: {
   setVersion: { apply: setVersion, subject: only('version') },
   updateSettings: { apply: updateSettings, subject: only('settings') },
   note: { apply: note, subject: ({ kind, id }) => ({ kind, id }), silent: true },
+  // These two change nothing themselves. `verify` marks the revision at which the managers compare
+  // their states, and `tick` only advances the time, so that due work is done.
   verify: { apply: ok, subject: cluster },
   tick: { apply: ok, subject: cluster, silent: true },
 };
@@ -319,6 +321,7 @@ function updateSettings(context: ApplyContext, { settings }: CommandOf<'updateSe
   return ok(context);
 }
 
+/** Only records an event. For an `exec`, the command line takes the place of the former state. */
 function note(context: ApplyContext, { kind, id, exec }: CommandOf<'note'>): Outcome {
   const { recorder } = context.state;
   if (exec === undefined) recorder.record(kind, id, null, null);
@@ -333,6 +336,7 @@ function note(context: ApplyContext, { kind, id, exec }: CommandOf<'note'>): Out
  */
 export const TIMELINE_GAP = 2 ** 40;
 
+/** A *timeline* begins when a cluster goes on from a saved state, as after a restore. */
 function beginTimeline(
   context: ApplyContext,
   { restoredFrom }: CommandOf<'beginTimeline'>,
@@ -347,6 +351,7 @@ function beginTimeline(
   distrustVolumes(context);
   state.epoch = epoch(state.epoch + TIMELINE_GAP);
   state.session = session(state.session + TIMELINE_GAP);
+  // Exclusive attempts that this state does not know may still run, until `expireOldLeases`.
   state.hasOldLeases = true;
   state.recorder.timelineStart = index;
   return { code: 'ok', revision: index };

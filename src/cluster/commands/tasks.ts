@@ -154,7 +154,8 @@ function cancelThroughWorker(context: ApplyContext, task: TaskEntry, reason: str
 
 /**
  * Cancels a task only if its attempt has not started. Only the worker knows whether a prefetched
- * task has started, so such a task is marked, and `endAttempt` cancels it if it comes back.
+ * task has started, so such a task is marked, and `endAttempt` cancels it if it comes back. (A
+ * *prefetched* task was sent to a full node, and waits there for a slot.)
  */
 export function cancelUnlessStarted(context: ApplyContext, id: TaskId, reason: string): Outcome {
   const task = context.state.tasks.get(id);
@@ -228,6 +229,7 @@ export function stopWorkflow(context: ApplyContext, task: TaskEntry, wanted: Sto
   // Leave the wait for the unique key now: only one task can wait for a key, and another may be
   // submitted before this workflow has finished.
   if (uniqueKeys.getBlocker(task) !== null) setKeyClaim(context, task, { isClaimed: false });
+  // An array that only stops to share the outcome of its key's holder is not being cancelled.
   changeTask(context, task, { cancelRequested: wanted.shares === undefined });
   state.recorder.recordTask(task);
 }
@@ -322,6 +324,7 @@ export function endAttempt(
   } else if (endsUndoAfterCancel) {
     finishTask(context, task, 'cancelled', result && { ...result, error: why }, why);
   } else if (deadlineMissed || endsLate) {
+    // Clear the worker's error, so that the missed deadline becomes the task's error.
     finishTask(context, task, 'failed', result && { ...result, error: null, errors: [] }, why);
   } else if (isFree(outcome) || (!nonRetryable && hasBudget(task, outcome))) {
     scheduleNextAttempt(context, task, outcome, delayMs);
@@ -436,6 +439,7 @@ function archiveTask(
   const { state } = context;
   const { run } = task.schedulingClass;
   if (finalState === 'failed') haltGroup(state, task);
+  // The task's input may be only on disk, and must be read before its entry is removed.
   const finished = readTexts(state, task);
   removeEntry(context, task);
 

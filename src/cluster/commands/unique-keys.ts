@@ -79,6 +79,7 @@ export function findRival(context: ApplyContext, spec: TaskSpec): Rival | null {
   const isLike = (kind: string, handler: string | null): boolean =>
     kind === spec.options.kind && handler === handlerOf(spec.run);
 
+  // The holder has finished, and has retained the key for its `ttl`.
   if (retained !== null) {
     const { state, submittedRevision: revision, kind, handler } = retained;
     const ended = kind === 'workflow' ? findEnded(context, holderId) : null;
@@ -182,6 +183,7 @@ export function addInPlaceOf(context: ApplyContext, spec: FullSpec, rival: Rival
   const debouncedSince = waiting?.status.debouncedSince || (waiting?.submitted.at ?? now);
   const remainingMs = Math.max(0, debouncedSince + unique.maxWait - now);
 
+  // A repeated submit is compared with the options as they were requested.
   const original = { priority: spec.options.priority, runAt, delay };
   const due = { delay: Math.min(delay, remainingMs), runAt: Math.min(runAt, now + remainingMs) };
   addTask(context, withOptions(spec, due), {

@@ -50,6 +50,7 @@ export function updateTask(
       }
     : { priority };
   const newStatus = {
+    // A repeated submit is compared with the options from before the first update.
     original: status.original ?? { priority: options.priority, runAt: own.runAt, delay: own.delay },
     backoffUntil: isRescheduled ? 0 : status.backoffUntil,
   };

@@ -30,6 +30,8 @@ export function setVersion(
 ): Outcome {
   if (number > state.version.number) {
     state.recorder.record('version', String(number), null, null);
+    // A *rule* is a behaviour that begins with a certain version. These two rules must know which
+    // tasks and starts came before them, so this is noted while the old version is still in effect.
     if (!hasRule(state, 'textsCountAsPayloads')) state.upgradeSeq = state.queuedSeq;
     if (!hasRule(state, 'quotas')) beginCountingQuotas(state);
     state.version = { number, release, next: null };
@@ -90,7 +92,10 @@ function valueAt(from: object, path: string): Json | undefined {
   return value as Json | undefined;
 }
 
-/** Returns null if the task or the settings may be written. */
+/**
+ * Finds an option in a task or in settings that the cluster version `number` does not allow, or
+ * returns null. An option with its default value is always allowed.
+ */
 export function findGatedOption(
   request: object,
   number: number,

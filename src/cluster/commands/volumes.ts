@@ -3,6 +3,9 @@
  * commands only change the volume's record. The node's worker then creates or removes the
  * directory, and declares the result (declared-volumes.ts). A volume is *pinned* if a user has
  * chosen its node, and not the leader.
+ *
+ * A directory's *generation* rises when a writer runs, so a lower generation marks an outdated
+ * copy. A *foreign* directory belongs to another cluster.
  */
 
 import type { CommandOf, Outcome } from '../../model/command.js';
@@ -113,6 +116,7 @@ export function moveVolume(
   if (copy === undefined)
     return conflict(name, `node ${nodeId} has no copy of it: copy its directory there first`);
 
+  // A revoked attempt has been taken off its node, but its code may still be running there.
   const attempts = [...(state.nodes.get(volume.nodeId)?.assigned.values() ?? []), ...state.revoked];
   const [user] = attempts
     .filter(({ options }) => mounts(options, name))
@@ -176,6 +180,7 @@ export function deleteVolume(
 export function discard(context: ApplyContext, volume: Volume): void {
   const { volumes } = context.state;
   // Some nodes never return, so these records are limited too.
+  // `byKey` has all records, and `byName` only those that are not being deleted.
   const deletingCount = volumes.byKey.size - volumes.byName.size;
   if (deletingCount >= MAX_VOLUMES) {
     const [oldest] = [...volumes.byKey]
@@ -191,7 +196,8 @@ export function discard(context: ApplyContext, volume: Volume): void {
 /**
  * Called when a new timeline begins, whose state may be older than some volumes. A volume that the
  * state does not know, or was still creating, may have data on a node that is away. So the leader
- * stops creating volumes automatically.
+ * stops creating volumes automatically. (A *timeline* begins when a cluster goes on from a saved
+ * state, as after a restore.)
  */
 export function distrustVolumes(context: ApplyContext): void {
   const { state } = context;

@@ -51,6 +51,7 @@ import { addTask } from './pending-tasks.js';
 import { retryNext } from './retry-members.js';
 import { cancel, finishTask } from './tasks.js';
 
+/** This is never applied. It only gives the events of this work the action `workflow`. */
 const BY_WORKFLOW: Command = { type: 'note', action: 'workflow', kind: '', id: '' };
 
 /** Ends a batch: expands arrays, retries and ends tasks, and queues those that may start now. */
@@ -130,6 +131,7 @@ export function expandIfOrdered(context: ApplyContext, id: TaskId): void {
     expand(context, entry as WorkflowEntry, Number.POSITIVE_INFINITY);
 }
 
+/** Creates as many elements as `budget` allows, and returns their cost in work units. */
 function expand(context: ApplyContext, entry: WorkflowEntry, budget: number): number {
   const { graph } = context.state;
   const { id, unexpanded } = entry.record;
@@ -166,6 +168,7 @@ function findEnding(node: GraphNode): ForcedEnding {
   const { edges } = node;
   const wanted = getWorstEdgeState(node);
   const unmet = edges.filter((edge) => getEdgeState(edge) === wanted);
+  // If no edge is in that state, the task was to run only after a failure, and none has happened.
   const candidates = unmet.length > 0 ? unmet : edges.filter(({ on }) => needsFailure(on));
   const failed = candidates.find(({ target }) => target.end?.outcome === 'failed');
   const { target, on } = failed ?? (candidates[0] as Edge);
@@ -195,6 +198,7 @@ function getWorstEdgeState({ broken, stale }: GraphNode) {
 function finishWorkflow(context: ApplyContext, task: TaskEntry, record: WorkflowRecord): void {
   const tally = pickFields(NO_TALLY, record);
   const { id, stop, succeeded, cancelled, skipped } = record;
+  // The failures of members with `allowFailure` do not fail the workflow.
   const failed = record.failed - record.allowed;
   const isStopped = stop !== null && stop.level > STOP_LEVELS.failFast && stop.shares === undefined;
 
@@ -205,6 +209,7 @@ function finishWorkflow(context: ApplyContext, task: TaskEntry, record: Workflow
     return;
   }
 
+  // A workflow has no attempts, so it counts as having run if any member has.
   changeLinks(context, task, { hasRunElsewhere: tally.ran > 0 });
   if (failed + cancelled === 0) {
     finishTask(context, task, 'succeeded', { ...NO_RESULT, value: tally }, '');

@@ -63,6 +63,7 @@ export function listHosts(state: ClusterState, application: string): HostEntry[]
     );
     if (!hasFixedAddress) continue;
 
+    // On the service's own node, the application's container network already resolves the name.
     const aliasNodeId = joinsNetwork(location.template.task.run) ? location.nodeId : null;
     entries.push({ name: toLocalName(application, service.id), host: location.host, aliasNodeId });
   }
@@ -81,6 +82,7 @@ export function resolveReference(
   ownNodeId: NodeId | null = null,
 ): string | null {
   const target = state.services.byId.get(reference.service);
+  // The target must exist, and still be in the queue that the reference has recorded.
   if (target?.queue !== reference.queue) return null;
 
   const isOwn = target.id === user.id;

@@ -30,6 +30,7 @@ import type { ClusterState, NodeEntry } from '../state/state.js';
 import { listServiceVolumes, listTaskVolumes } from './applications.js';
 import { findMissingFlag, isLeaving } from './services.js';
 
+/** A service of the application, in its desired version. */
 type Member = Pick<ServiceVersion, 'settings' | 'template'>;
 
 /** What an application runs: its services, and the tasks of its schedules, both by id. */
@@ -190,6 +191,7 @@ export function findApplicationMove(
   accepts: (nodeId: NodeId) => boolean,
 ): NodeId | null {
   const { application, applicationNodeId: current } = service;
+  // `current` is undefined without `singleNode`, and null while the node has yet to be chosen.
   if (application === undefined || current === undefined) return null;
 
   const node = current === null ? undefined : state.nodes.get(current);
@@ -205,6 +207,7 @@ export function findApplicationMove(
   if (dataNodeIds.length > 0)
     return dataNodeIds.some((id) => id === current) ? null : (dataNodeIds[0] as NodeId);
 
+  // A worker that only restarts will be back, so the application waits for it.
   if (node?.state === 'ready' && node.restarting) return null;
   const best = listFittingNodes(state, parts).find((id) => id === current || accepts(id));
   return best === undefined || best === current ? null : best;

@@ -60,6 +60,7 @@ export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntr
   const isClosed =
     rate !== undefined &&
     ((isSlowed(rate) && rate.pausedUntil !== 0) || isKeptAway(state, task, node, rate));
+  // While an outlier is open to the task, only rejections make the task wait for another node.
   const rejectionPenalty = penalty & ~(OUTLIER | DEGRADED);
   return hasNodeBelow(state, task, isClosed ? penalty : rejectionPenalty);
 }
@@ -71,6 +72,7 @@ function isKeptAway(
   node: NodeEntry,
   rate: FailureRate,
 ): boolean {
+  // A mere spec has no attempts, so it has not failed.
   if (!('status' in task)) return false;
   // A failure on a degraded node costs no attempt. But a task that has failed elsewhere may have a
   // bad input, and its failure here would hide that the node has been repaired.
@@ -127,6 +129,7 @@ export const findNodesToTry = (
     .filter(({ node, rate }) => findOutlier(node, task) === rate && isTrialDue(rate, nowMs))
     .map(({ node }) => node);
 
+/** `passedOver` counts the peers' successes since the node's last start. */
 function isTrialDue(rate: FailureRate, nowMs: number): boolean {
   const hasSucceededSinceFailure = rate.likelihood < 1;
   if (hasSucceededSinceFailure) return rate.passedOver > 0;

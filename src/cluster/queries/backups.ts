@@ -149,7 +149,7 @@ export const listBusyVolumes = ({ tasks, volumes }: ClusterState, nodeId: NodeId
 export const hasHealthyInstance = (state: ClusterState, serviceId: string): boolean =>
   observeAll(state, serviceId).some((observed) => observed.state === 'healthy');
 
-/** When the next backup of a volume from `listBackedUp` is due. */
+/** When the next backup of a volume from `listBackedUp` is due. 0 means at once. */
 export function getBackupDueAt(state: ClusterState, record: VolumeBackups): ClusterTime {
   const { name, policy, failure, sinceAt } = record;
   const everyMs = policy ? policy.everyMs : Number.POSITIVE_INFINITY;

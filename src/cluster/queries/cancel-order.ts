@@ -11,6 +11,9 @@
  *    must follow them or that wait in a cycle. No order is safe for these, so the caller must
  *    cancel them while nothing starts.
  * 3. The tasks that hold slots, and the children that their parent's cancel has already stopped.
+ *
+ * A *parent* here is a handler that has started children. In a task's links, however, `parent`
+ * names the task's workflow, and that workflow's `owner` is the handler.
  */
 
 import type { TaskId } from '../../model/ids.js';

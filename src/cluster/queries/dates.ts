@@ -27,6 +27,8 @@ export function taskWithDates<View extends TaskSnapshot>(
   view: View,
   clockSegments: readonly ClockSegment[],
 ): View {
+  // `correctedMs` says which corrections of the date the task's options already include. It is
+  // needed for their conversion, and is not shown. Without clock segments, cluster times are dates.
   const { correctedMs = 0 } = view;
   if (correctedMs !== 0) delete view.correctedMs;
   if (clockSegments.length === 0) return view;

@@ -10,6 +10,7 @@ import type { ClusterState } from '../state/state.js';
  * backup, and the operator must be able to send that signal again.
  */
 export function nextWaitEndsAt(state: ClusterState): ClusterTime {
+  // Only a restore pauses all services.
   const isHeld = state.paused.has(ALL_SERVICES) && hasRule(state, 'restoreHoldsWaits');
   return isHeld ? Number.POSITIVE_INFINITY : state.histories.dueAt;
 }

@@ -22,6 +22,8 @@ export function findEndedBy(
   const start = findHead(finished, from, 1)?.first ?? Number.POSITIVE_INFINITY;
   let packs = 0;
 
+  // A *head* summarizes a pack in memory, with hashes of the causes in it. The head of a deleted
+  // pack has no groups.
   for (const head of finished.heads) {
     if (head.first < start || !hasHash(head, hash) || head.groups.length === 0) continue;
     if (packs === MAX_READ_PACKS) return { tasks, next: head.first };

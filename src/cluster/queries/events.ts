@@ -47,6 +47,8 @@ export function packMayMatch(
   { actor, action, task, node, handler, queue }: EventLogFilter,
 ): boolean {
   const bytes = asBuffer(pack);
+  // Only the names of users are sure to be stored as text. The names of workers and managers have a
+  // space, and a worker's name is derived from its node.
   const user =
     actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
   for (const text of [user, action, task, node, handler, queue]) {
@@ -91,6 +93,7 @@ export class EventTail {
   readonly #lookup: RecordLookup;
   readonly #filter: EventLogFilter;
   #position: EventPosition;
+  /** The number of the pack that is being read. */
   #pack: number;
   /** Decodes packs that the log does not share. */
   #reader = new EventReader();
@@ -126,6 +129,7 @@ export class EventTail {
     // The current pack was read and has been deleted since.
     if (this.#pack < log.first)
       this.#enter(findEventPack(log, this.#position.revision, this.#lookup));
+    // Every pack but the last is complete, so the tail can move on when it has read that pack.
     const isComplete = this.#pack < log.last;
     const pack = log.pack(this.#pack, this.#lookup);
     if (pack === null) return [];

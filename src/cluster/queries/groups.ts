@@ -70,6 +70,7 @@ export function collectActiveTasks(
   const found = new Map<GroupEntry | undefined, Task[]>();
   for (const group of groups) if (group.active > 0) found.set(group, []);
   if (found.size === 0) return found;
+  // A revoked attempt has left its node, but still counts, because its code may be running.
   for (const tasks of [revoked, ...Array.from(nodes.values(), ({ assigned }) => assigned)]) {
     for (const task of tasks.values()) found.get(task.lane?.group)?.push(task);
   }

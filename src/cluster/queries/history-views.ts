@@ -69,6 +69,7 @@ export function checkpointViews(reader: Reader, task: Task, limit: number, befor
 /** A wait and its end are one row. Returns null for the entries that only a replay needs. */
 function entryRow(reader: Reader, header: HistoryHeader, index: number): Row | null {
   const { entry, at, until, workflowId, end, isWithdrawn } = readEntry(reader, header, index);
+  // A manual retry has discarded this step's value.
   if (isWithdrawn) return null;
 
   const { kind, name, tries, elapsedMs, error, payload, wasAborted } = entry;
@@ -89,6 +90,7 @@ function valueRow(reader: Reader, header: HistoryHeader, position: number): Row 
   return { kind: 'value', name, at, endedAt: at, payload };
 }
 
+/** Returns null for a signal that a wait has taken, which has no payload any more. */
 function signalRow(reader: Reader, header: HistoryHeader, position: number): Row | null {
   const signal = readRow(reader, header, 'signal', position);
   return signal.payload === undefined ? null : { kind: 'signal', ...signal };
@@ -108,6 +110,7 @@ function toView({ state }: Reader, row: Row) {
     tries,
     elapsedMs,
     error,
+    // The value is still encoded, in `payload`.
     value: null,
     ...(row.wasAborted && { wasAborted: true }),
     ...(payload !== undefined && { payload }),

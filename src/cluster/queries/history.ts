@@ -30,7 +30,8 @@ export function findChildren(reader: Reader, owner: Task, id: TaskId): Task | nu
 
 /**
  * Like `listResults`, for the children with this name. The values never change: a child that had
- * not succeeded when the wait ended has none, even if it was retried since.
+ * not succeeded when the wait ended has none, even if it was retried since. To continue a list,
+ * pass the `position` of a result as the last argument.
  */
 export function* listChildResults(reader: Reader, task: Task, name: string, [from = 0]: number[]) {
   const ended = findRow(reader, task.status.history, 'children', name);
@@ -71,6 +72,7 @@ export function* listChildFailures(
       output: '',
       state: child?.status.state ?? null,
       error,
+      // Leave out the stack frames and the members of each error.
       errors: errors.map(({ frames, members, ...fields }) => fields),
     };
     yield { position: [index], result: hadSucceeded ? null : result };
@@ -86,6 +88,7 @@ export function listUnusedSignals(reader: Reader, task: Task): [name: string, co
   const found: [string, number][] = [];
   const first = Math.max(0, header.counts.inbox - MAX_SEARCHED_NAMES);
   let left = header.unusedSignals;
+  // There is one `inbox` row for each name, which counts its signals.
   for (let at = header.counts.inbox - 1; at >= first && left > 0; at--) {
     const { sent, taken } = readRow(reader, header, 'inbox', at);
     if (sent > taken) found.push([readRowName(reader, header, 'inbox', at), sent - taken]);
@@ -96,7 +99,8 @@ export function listUnusedSignals(reader: Reader, task: Task): [name: string, co
 
 /**
  * The prefix of the idempotency keys of an unfinished task's steps. No task id contains a `~`, so
- * the suffix for the generation cannot cause a collision.
+ * the suffix for the generation cannot cause a collision. The generation rises when a task starts
+ * afresh. A child's key builds on the `stepKey` of its workflow.
  */
 export function getStepKey({ tasks }: ClusterState, { id, own, status }: Task): string {
   const workflow = own.links?.parent && tasks.get(own.links.parent);
@@ -110,6 +114,7 @@ const READ_BYTES = 1024;
 
 /**
  * Entries from index `from` on, then values. The page ends with the record that reaches `maxBytes`.
+ * Without `valuesFrom`, it has no values.
  */
 export function readHistory(
   reader: Reader,

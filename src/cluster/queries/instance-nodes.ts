@@ -38,6 +38,9 @@ export function isLeftByInstance(
   });
 }
 
+/**
+ * Whether the node registered during the task's last attempt, and that attempt has surely ended.
+ */
 function hasEndedWith(state: ClusterState, node: NodeEntry, { status }: Task): boolean {
   const attempt = status.attempts.at(-1);
   if (attempt === undefined || status.finishedAt === null) return false;

@@ -2,6 +2,10 @@
  * Suppose that a task has one attempt left, and the only free node fails most such tasks. The task
  * should then wait for a better node. This file decides how long that *hold* lasts
  * (docs/decisions/attempts.md#last-attempts).
+ *
+ * A *rate* records how one node fails one kind of work, compared with its *peers*, the other nodes.
+ * A node that fails clearly more often is an *outlier*, and may be *slowed* (commands/health.ts).
+ * The *backlog* is the tasks that have failed on that node, or had begun before its failures.
  */
 import { attemptLimit } from '../../model/attempts.js';
 import type { Attempt, Task } from '../../model/model.js';

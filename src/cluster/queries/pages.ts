@@ -143,6 +143,7 @@ export function packMayMatch(
   return hasKindAndQueue && hashes.every((hash) => hasHash(head, hash));
 }
 
+/** A pack's summary has the hashes of its handlers, keys and labels. These must be among them. */
 export function filterHashes({ handler, key, label }: TaskQuery): number[] {
   const hashes: number[] = [];
   if (handler !== null) hashes.push(handlerHash(handler));
@@ -208,6 +209,8 @@ function visitIndex(
     return true;
   }
 
+  // Every unfinished task is in a scheduling class of its queue. Without a matching class, there is
+  // nothing to visit.
   const isQueueEmpty =
     filter.queue !== null && !state.queues.byName.get(filter.queue)?.classes.size;
   if (filter.kind === 'job' && isQueueEmpty) return true;
@@ -229,6 +232,7 @@ function visitIndex(
       for (const task of node.assigned.values()) visit(task);
     }
   }
+  // These attempts have been taken off their nodes, but have not ended yet.
   for (const task of state.revoked) visit(task);
   return true;
 }
@@ -254,6 +258,7 @@ function hasHandler({ queues }: ClusterState, { handler, scope }: TaskQuery): bo
   return false;
 }
 
+/** Keeps the page sorted by submission: ascending if `sign` is 1, and descending if it is -1. */
 function insert(page: Task[], task: Task, sign: 1 | -1): void {
   let low = 0;
   let high = page.length;

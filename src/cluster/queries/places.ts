@@ -76,7 +76,8 @@ function rankBy(...criteria: boolean[]): number {
 
 /**
  * The ready nodes on which the desired version has places, sorted. A held version gets its places
- * too. A surge that finds no room on these nodes may still start on another.
+ * too. A surge that finds no room on these nodes may still start on another. (A version is *held*
+ * while it waits to begin its rollout. A *surge* is an extra instance during an update.)
  */
 export function findVersionNodes(state: ClusterState, service: Service): NodeId[] {
   const open = new Set(findOpenNodes(state, service, getVersion(service)).map(({ id }) => id));
@@ -302,6 +303,7 @@ function countRunning(sites: readonly Site[]): number {
   return running;
 }
 
+/** The higher its rank, the longer a site keeps its vacant places. */
 function rankSite(
   service: Service,
   desired: Need,

@@ -95,6 +95,7 @@ export const declaresPrefetch = ({ capabilities }: NodeEntry): boolean =>
  */
 export function acceptsPrefetched(state: ClusterState, node: NodeEntry): boolean {
   if (!declaresPrefetch(node)) return false;
+  // `kept` is room that the node reserves for the replicas of services.
   if (node.stopping || node.kept !== null) return false;
   if (state.preemptible.size > 0) {
     for (const { options } of node.assigned.values()) if (options.preemptible) return false;

@@ -25,6 +25,7 @@ export const findAddresses = (values: readonly unknown[]): string[] => [
   ...new Set(JSON.stringify(values).match(ADDRESS)),
 ];
 
+/** A service that others connect to, either as a file declares it or as the state stores it. */
 interface Server {
   /** null for a stored global service. */
   readonly replicas?: number | null;

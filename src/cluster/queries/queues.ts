@@ -86,6 +86,7 @@ function countReasons(
   isFeasible: IsFeasible,
 ): ReasonCounts {
   const { pending, scheduled, backoff, suspended } = queue.counts;
+  // No counter has the tasks that wait for other tasks. They are the pending tasks that remain.
   const dependency = pending - scheduled - backoff - suspended - queue.due.size;
   const reasons = { ...NO_REASONS, scheduled, backoff, suspended, dependency };
 
@@ -112,6 +113,7 @@ function countReasons(
   return reasons;
 }
 
+/** Tells `countAllowed` that no planned starts or ends need to be added to the state. */
 const NO_CHANGES = { starts: [], ends: 0 };
 /** Bounds the work of one call. The due tasks of further groups count as if they could start. */
 const MAX_COUNTED_GROUPS = 10_000;

@@ -2,6 +2,8 @@
  * Selects the finished tasks that a `purge` command deletes. Each finished task has a *slot*, which
  * is numbered by its `finishedSeq`. Slots are stored in *packs*, and the *head* of a pack is a
  * summary that stays in memory (state/finished.ts).
+ *
+ * A head has one *group* for each combination of kind, queue and state in its pack.
  */
 
 import { type ClockSegment, downtimeSince } from '../../model/dates.js';

@@ -24,6 +24,8 @@ export function setBackupStore(
     return { code: 'stale', reason: 'the recovery key has just been replaced' };
 
   access.recoveryKey ??= publicKey;
+  // The last backup still counts if the location is the same. `sinceAt` is when that backup began
+  // or, without a backup, since when a backup has been due.
   const before = isSamePlace(settings, access.backupStore) ? access.backupStore : undefined;
   return putStore(context, {
     ...settings,

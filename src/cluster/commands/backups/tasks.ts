@@ -13,6 +13,7 @@ const MAX_REASON_CHARS = 512;
 export function onBackupTaskFinished(context: ApplyContext, task: Task): void {
   const { id, status } = task;
   const { volumes, nowMs } = context.state;
+  // The task may have been the test of a restore. Its queue has the name of its volume.
   volumes.forgetTest(queueOf(task), id);
 
   const error = status.result?.error ?? status.attempts.at(-1)?.reason ?? `it was ${status.state}`;
@@ -24,6 +25,8 @@ export function onBackupTaskFinished(context: ApplyContext, task: Task): void {
     const failure = wasBackup ? backupFailure : record.failure;
     volumes.putBackups({ ...record, taskId: null, restore: null, failure });
     const volume = volumes.byName.get(record.name);
+    // Nothing could start on the volume while it was `loading`, so tell the scheduler and the
+    // worker.
     if (volume !== undefined && record.restore?.phase === 'loading')
       updateNode(context, volume.nodeId);
   }

@@ -81,6 +81,7 @@ export function storePolicies(
 
   for (const { name, policy } of backups) {
     const record = getRecord(state, name);
+    // Backups are due and overdue counting from `sinceAt`, so a first policy sets it to now.
     const sinceAt = record.policy ? record.sinceAt : state.nowMs;
     // New commands may be the repair of a failure, so they are tried at once.
     volumes.putBackups({ ...record, policy, sinceAt, failure: null });
@@ -143,6 +144,7 @@ function addBackupTask(
   } as const;
   const spec = withOptions(createSpec(id, run), {
     kind: 'backup',
+    // A task stores its default queue as an empty name.
     queue: name === 'default' ? '' : name,
     resources: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
     priority: 1000,
@@ -201,6 +203,11 @@ export function recordVolumeBackup(
   return { code: 'ok', revision: index };
 }
 
+/**
+ * Begins a restore, or its test, on the node `nodeId`. The command has one *part* for each volume.
+ * A part's `replacedId` is the id that the volume had when the restore was planned, or null if
+ * there was no such volume.
+ */
 export function restoreVolume(context: ApplyContext, command: CommandOf<'restoreVolume'>): Outcome {
   const { id, nodeId, parts, test } = command;
   const { state, index } = context;

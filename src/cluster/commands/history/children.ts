@@ -46,6 +46,8 @@ export function submitChildren(
 /** Whether a child would wait for `parent`, through its unique key or its ordered group. */
 function wouldWaitFor(context: ApplyContext, children: FullSpec, parent: TaskId): boolean {
   const { queues } = context.state;
+  // The tasks behind which the children would wait: those with their keys, and the last of their
+  // groups.
   const ahead = (workflowOf(children)?.members ?? []).map(fromTemplate).flatMap((child) => {
     const rival = findRival(context, child);
     const group = isInOrderedGroup(queues, child)
@@ -53,6 +55,7 @@ function wouldWaitFor(context: ApplyContext, children: FullSpec, parent: TaskId)
       : undefined;
     return [rival?.holderId, rival?.taskId, group?.last?.id].filter((id) => id !== undefined);
   });
+  // `ends` has all tasks that must end first. If they are too many to search, assume the worst.
   return findAwaited(context.state, ahead)?.ends.has(parent) ?? true;
 }
 

@@ -1,3 +1,8 @@
+/*
+ * A handler that runs forever calls `continueAsNew` now and then, so that its history of steps and
+ * waits does not grow without end. The task then starts over with a new input.
+ */
+
 import type { HistoryHeader, HistoryTables } from '../../../model/stored-history.js';
 import {
   changeHeader,
@@ -37,10 +42,12 @@ export function continueAsNew(context: ApplyContext, task: TaskEntry, index: num
   dropHistory(context, task);
 
   append(context, task, { entry: { kind: 'note', name: '', payload }, at: context.state.nowMs });
+  // The task has made progress, so its lost attempts so far no longer count against its limit.
   changeHeader(context, task, { lostBefore: task.status.lostAttempts });
   if (header.isCancelled) cancelHistory(context, task);
 
   for (const signal of signals) keepSignal(context, task, signal);
+  // The ids of the requests that have sent signals let the task recognize a repeated signal.
   const requests = header.counts.request;
   for (let position = Math.max(0, requests - MAX_KEPT_REQUESTS); position < requests; position++)
     putRow(context, task, 'request', readRowName(context, header, 'request', position), true);
@@ -56,6 +63,7 @@ function* listUnseenSignals(context: ApplyContext, header: HistoryHeader, seen: 
   }
 }
 
+/** The signals that no wait has taken, oldest first. A signal that was taken has no payload. */
 function listUnusedSignals(context: ApplyContext, header: HistoryHeader): Signal[] {
   const signals: Signal[] = [];
   for (let position = header.counts.signal - 1; signals.length < header.unusedSignals; position--) {

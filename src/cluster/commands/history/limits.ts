@@ -3,6 +3,8 @@
  * halfway through their steps. If none could write, none would finish, and the state would stay
  * full. So some tasks may *overdraw*: exceed the limit by a bounded amount.
  *
+ * `mayOverdraw(state, 0)` says that this overdraft is not used up yet.
+ *
  * Rules: docs/internals/history.md#a-full-cluster.
  */
 
@@ -22,10 +24,12 @@ const WAITS_SHARE = 0.1;
 /** A task may always have this many open waits, just as it may always have its attempts. */
 const GUARANTEED_WAITS = 2;
 
+/** Checks the limits of one task. `bytes` are compressed, and `expandedBytes` are not. */
 export const fitsHistory = (header: HistoryHeader, bytes: number, expandedBytes: number): boolean =>
   header.bytes + bytes <= MAX_HISTORY_BYTES &&
   header.expandedBytes + expandedBytes <= MAX_EXPANDED_BYTES;
 
+/** A signal may create a new history only while the overdraft is not used up. */
 export const hasRoomForSignal = (state: ClusterState, task: TaskEntry, bytes: number): boolean =>
   hasRoomForHistory(state, bytes) && (task.status.history !== null || mayOverdraw(state, 0));
 
@@ -62,6 +66,7 @@ export function mayWrite(
   bytes: number,
 ): boolean {
   if (bytes <= 0 || hasRoomForHistory(state, bytes)) return true;
+  // The map has the oldest attempts first. A stuck attempt may never finish, so it does not count.
   for (const other of node.assigned.values()) {
     if (other === task) break;
     if (other.status.inProgress && other.status.stuckAt === 0) return false;
@@ -84,6 +89,8 @@ export function mayOverdrawForChildren(state: ClusterState, task: TaskEntry): bo
   const lineage = new Set<TaskId | undefined>();
   for (let next: TaskEntry | undefined = task; next !== undefined && !lineage.has(next.id); ) {
     lineage.add(next.id);
+    // A member's `parent` is its workflow, and a workflow's `owner` is the task that has started
+    // it.
     const above: TaskId | undefined = next.own.links?.parent ?? next.own.links?.owner;
     next = above && state.tasks.get(above);
   }

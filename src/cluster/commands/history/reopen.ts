@@ -52,6 +52,7 @@ const MAX_CHECKED_DEPTH = 16;
 function findErrors(context: ApplyContext, header: HistoryHeader) {
   const errors: StoredError[] = [];
   let { lastError } = header;
+  // The errors form a chain, newest first. The handler has acted on the entries below `actedOn`.
   while (lastError >= header.actedOn) {
     const { entry, previousError = -1 } = readEntry(context, header, lastError);
     const { payload: _, ...fields } = entry;
@@ -92,6 +93,8 @@ export function findRetryObstacle(
     return `its handler has acted on the cancel, so it would only be cancelled again. ${advice}`;
   if (!mayBeReplayed || state !== 'failed') return null;
 
+  // If only children have failed, the retry succeeds only if the child that caused this can be
+  // retried.
   const [first, second] = withdrawn;
   const hasOnlyFailedChildren = first?.code === 'childFailed' && second === undefined;
   if (hasOnlyFailedChildren) {

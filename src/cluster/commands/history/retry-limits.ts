@@ -29,7 +29,8 @@ const RECHECK_MS = 1000;
 
 /**
  * The limit that delays the task's next start: that of its queue or of its group, whichever opens
- * later. Returns null if both allow a start now.
+ * later. Returns null if both allow a start now. `id` names the limit's line, and `isLong` says
+ * that the wait is too long for the task to keep its slot. A task without a group has no `lane`.
  */
 export function findClosedLimit({ nowMs }: ClusterState, { schedulingClass, lane }: TaskEntry) {
   const { name, heldUntil, bucket, settings } = schedulingClass.queueEntry;
@@ -55,6 +56,8 @@ export function admitRetry(
 ): 'admitted' | 'waiting' | 'held' {
   const { histories, queues, nowMs } = state;
   const { nodeId, revocation } = task.status;
+  // Limits apply only to a backoff that counts towards them (`isPaced`), while its task is on a
+  // node.
   if (!wait.isPaced || nodeId === null || revocation !== null) return 'admitted';
 
   const limit = findClosedLimit(state, task);

@@ -28,6 +28,7 @@ export function signal(context: ApplyContext, command: CommandOf<'signal'>): Out
 
   if (found.run.type !== 'handler') return { code: 'signalRejected', taskId, reason: 'noHandler' };
   const task = state.tasks.get(taskId);
+  // A closing task has its outcome already, and only waits for its children to stop.
   if (task === undefined || closing !== null)
     return { code: 'taskFinished', taskId, state: (closing ?? found.status).state };
 
@@ -38,6 +39,7 @@ export function signal(context: ApplyContext, command: CommandOf<'signal'>): Out
   return { code: 'ok', revision };
 }
 
+/** Delivers or keeps the signal. Returns null on success, and otherwise why it was refused. */
 function accept(
   context: ApplyContext,
   task: TaskEntry,

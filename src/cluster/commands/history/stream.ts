@@ -1,4 +1,11 @@
-/** Appends to the stream of a task. src/model/stream.ts explains positions, segments and parts. */
+/*
+ * Appends to the stream of a task. src/model/stream.ts explains positions, segments and parts.
+ *
+ * The steps of a handler emit chunks. Consecutive chunks of one step are a *segment*, and several
+ * segments are stored in one row, a *part*. When a step is tried again, its worker sends a *reset*.
+ * The chunks of the old try are then *obsolete*, and later writes delete them little by little. The
+ * row `streamedTry` says where a step's latest try begins, and how large it is.
+ */
 import { MAX_EXPANDED_BYTES, MAX_STEPS } from '../../../model/history.js';
 import {
   countPositions,

@@ -61,6 +61,7 @@ export function append(context: ApplyContext, task: TaskEntry, record: EntryReco
     lastError: isError ? length : lastError,
   });
 
+  // Errors are chained, so that a retry finds them without reading the whole history.
   const linked = isError ? { ...record, previousError: lastError } : record;
   putEntry(context, headerOf(task), length, linked);
   return length;
@@ -100,6 +101,7 @@ export const toOpenWait = (
   until,
   workflowId: workflowId ?? null,
   nonCancellable: entry.nonCancellable === true,
+  // By sending `totalDelay`, a worker asks that rate limits pace the next try (retry-limits.ts).
   ...(entry.kind === 'backoff' && entry.totalDelay !== undefined && { isPaced: true }),
   ...(isPostponed && { isPostponed }),
 });
@@ -154,6 +156,7 @@ function takeSignal(
   if (inbox === undefined || inbox.taken === inbox.sent) return undefined;
 
   const key = signalKey(name, inbox.taken);
+  // The signal's row stays, but loses its payload, which marks the signal as taken.
   const { payload, ...taken } = findRow(context, header, 'signal', key) as HistoryTables['signal'];
   putRow(context, task, 'signal', key, taken);
   putRow(context, task, 'inbox', name, { ...inbox, taken: inbox.taken + 1 });
@@ -164,6 +167,9 @@ function takeSignal(
   return payload;
 }
 
+/**
+ * Appends the `end` entry, and links the wait's first entry to it. `{}` is a plain, successful end.
+ */
 export function endWait(context: ApplyContext, task: TaskEntry, wait: OpenWait, how: End): void {
   const { index } = wait;
   context.state.histories.removeWait(wait);

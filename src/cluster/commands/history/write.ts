@@ -74,6 +74,8 @@ export function writeHistory(
 
   if (entries.length > 0) markInProgress(context, task);
   const waits = entries.filter(({ kind }) => isWait(kind)).length;
+  // Only the last entry of a write can start children. They are submitted here, before anything is
+  // stored, because their refusal refuses the whole write.
   const children = entries.at(-1)?.children;
   const refusal = hasRoomForWaits(state, task, waits)
     ? children && submitChildren(context, task, children)
@@ -106,6 +108,9 @@ function releaseBeforeOnceStep(
   return refusal ?? { verdict: 'superseded' };
 }
 
+/**
+ * Each attempt (`epoch`) numbers its writes (`seq`), and the header has the last that was stored.
+ */
 function isRepeat(task: TaskEntry, seq: number): boolean {
   const header = headerOf(task);
   return header.epoch === task.status.epoch && header.seq >= seq;
@@ -184,6 +189,7 @@ function storeEntry(
   if (kind === 'begin' || kind === 'children')
     changeHeader(context, task, { actedOn: Math.max(actedOn, Math.min(seen, length)) });
   else if (kind === 'step' || kind === 'failure') {
+    // A finished step is progress, so the attempts lost so far no longer count against the task.
     const lostBefore = task.status.lostAttempts;
     changeHeader(context, task, { steps: steps + 1, lastStep: name, lostBefore });
   } else if (held !== undefined && delay !== undefined)
@@ -213,6 +219,7 @@ function storeValue(context: ApplyContext, task: TaskEntry, value: CheckpointVal
  */
 function postpone(context: ApplyContext, task: TaskEntry): WriteRefusal {
   const reason = 'the state of the cluster is full';
+  // An exclusive task must not run again before the lease of this attempt has expired.
   if (task.options.exclusive) abandonAttempt(context, task, 'postponed', reason);
   else endAttempt(context, task, 'postponed', reason, null, { delayMs: NO_ROOM_DELAY_MS });
   return { verdict: 'superseded' };
@@ -220,7 +227,8 @@ function postpone(context: ApplyContext, task: TaskEntry): WriteRefusal {
 
 /**
  * Ends the current attempt at no cost. The task is due again when its history is longer than
- * `length`, which is what the attempt has seen.
+ * `length`, which is what the attempt has seen. `place` is the task's next place in its queue,
+ * which by default is at the back.
  */
 export function suspend(
   context: ApplyContext,

@@ -290,6 +290,7 @@ export function triggerSchedule(
 
   const outcome = submit(context, spec);
   if (outcome.code !== 'submitted') return outcome;
+  // Cancel the replaced runs only now that the new run has been accepted.
   awaitKeylessRuns(context, existing);
   recordSubmit(context, id, taskId, existing.lastDueAt);
   return { code: 'scheduleRun', submitted: [spec], revision: context.index };

@@ -131,16 +131,15 @@ function packCommand(command: Command): unknown {
       return command.volumes === undefined ? packed : [...packed, command.volumes];
     }
     case 'assign': {
-      // `ids` alternates task ids and node ids. `positions` has the indexes of the prefetched
-      // pairs.
+      // `ids` alternates task ids and node ids.
       const ids: string[] = [];
-      const positions: number[] = [];
+      const prefetchedIndexes: number[] = [];
       for (const { taskId, nodeId, prefetched } of command.pairs) {
-        if (prefetched) positions.push(ids.length / 2);
+        if (prefetched) prefetchedIndexes.push(ids.length / 2);
         ids.push(taskId, nodeId);
       }
       const packed = [PACKED_TAGS.assign, ids];
-      return positions.length === 0 ? packed : [...packed, positions];
+      return prefetchedIndexes.length === 0 ? packed : [...packed, prefetchedIndexes];
     }
     default:
       assertJson(command, command.type);

@@ -69,10 +69,11 @@ export function applyGenerations(
 
   state.usage.nodeBytes -= nodeBytes(node);
   node.volumes &&= node.volumes.map((declared) => {
-    const now = byName.get(declared.name);
-    if (now?.id !== declared.id || generationOf(now) <= generationOf(declared)) return declared;
-    raiseGeneration(context, node, now);
-    return now;
+    const reported = byName.get(declared.name);
+    if (reported?.id !== declared.id || generationOf(reported) <= generationOf(declared))
+      return declared;
+    raiseGeneration(context, node, reported);
+    return reported;
   });
   state.usage.nodeBytes += nodeBytes(node);
 

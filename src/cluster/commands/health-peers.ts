@@ -85,7 +85,7 @@ export function informPeers(
       // A peer has completed work that began after the failures, so they are no general outage.
       if (rate.isOutlier && task.status.epoch > rate.firstEpoch) rate.confirmedAt ||= nowMs;
     }
-    save(context, node, rate);
+    saveRate(context, node, rate);
   }
 }
 
@@ -158,7 +158,7 @@ function doPeersRun(
 }
 
 /** Marks the node for writing and updates the health index. Unlike markNode, records no event. */
-export function save({ state }: ApplyContext, node: NodeEntry, rate: FailureRate): void {
+export function saveRate({ state }: ApplyContext, node: NodeEntry, rate: FailureRate): void {
   state.health.updateRate(node, rate);
   state.dirty.nodes.set(node.id, node);
 }

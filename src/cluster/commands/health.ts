@@ -72,7 +72,7 @@ import {
   informPeers,
   isSlowedForMixed,
   REVIEW_MS,
-  save,
+  saveRate,
   WINDOW_PEERS,
 } from './health-peers.js';
 
@@ -96,12 +96,12 @@ export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEn
     pause(context, node, findOutlier(node, task) as FailureRate);
 
   const decay = 1 - 1 / (WINDOW_STARTS + 2 * node.assigned.size);
-  for (const rate of findCounting(node, describeWork(task))) {
+  for (const rate of listCountingRates(node, describeWork(task))) {
     rate.starts = rate.starts * decay + 1;
     rate.failures *= decay;
     // This counts the peers' successes since the node's last start.
     rate.passedOver = 0;
-    save(context, node, rate);
+    saveRate(context, node, rate);
   }
 }
 
@@ -121,10 +121,10 @@ export function recordSuccess(context: ApplyContext, task: TaskEntry, node: Node
   if (outlierBefore !== undefined && failsMost(outlierBefore)) {
     // An attempt that began before the failures does not show that they are over.
     if (!beganAfterFault) return;
-    notify(context, node);
+    notifyScheduler(context, node);
   }
 
-  for (const rate of findCounting(node, work)) countSuccess(context, task, node, rate);
+  for (const rate of listCountingRates(node, work)) countSuccess(context, task, node, rate);
   if (findOutlier(node, task) !== outlierBefore) rankAgain(context, node);
 }
 
@@ -152,7 +152,7 @@ function countSuccess(
   if (rate.isOutlier) judge(context, task, node, rate);
   // A success can shorten the current pause, but never extends it.
   if (rate.pausedUntil > 0) pause(context, node, rate, rate.pausedUntil);
-  save(context, node, rate);
+  saveRate(context, node, rate);
 }
 
 /** Notes a success after failures, which can end the holds of queries/last-attempts.ts. */
@@ -205,7 +205,7 @@ export function advanceRates(context: ApplyContext, node: NodeEntry): void {
     // costs no attempt, so tasks on their last attempt may now go there.
     const isSame = isSlowed(rate) && rate.pausedUntil === pausedUntil && !isDegradable(rate);
     if (isSame) state.dirty.nodes.set(node.id, node);
-    else notify(context, node);
+    else notifyScheduler(context, node);
   }
 }
 
@@ -230,7 +230,7 @@ export function removeRates(
  * The rates in which an attempt counts. If the node is an outlier for this work alone, the attempt
  * is left out of the mixed rate.
  */
-function findCounting(node: NodeEntry, work: string): FailureRate[] {
+function listCountingRates(node: NodeEntry, work: string): FailureRate[] {
   const own = findRate(node, work);
   if (own?.isOutlier) return [own];
   return [own, findRate(node, MIXED_WORK)].filter((rate) => rate !== undefined);
@@ -263,7 +263,7 @@ function countFailure(
     regroupCandidate(state, node);
     escalate(context, task, node, rate);
   }
-  save(context, node, rate);
+  saveRate(context, node, rate);
 }
 
 /** Slows or degrades an outlier that has just failed, if the evidence is sufficient. */
@@ -372,17 +372,17 @@ function pause(
   const { nowMs } = context.state;
   const pauseMs = getPauseMs(rate);
   rate.pausedUntil = Math.min(latestAt, nowMs + Math.max(1, Math.floor(pauseMs)));
-  notify(context, node);
+  notifyScheduler(context, node);
 }
 
 /** Called when the node has become better or worse than others for some work. */
 function rankAgain(context: ApplyContext, node: NodeEntry): void {
   regroupCandidate(context.state, node);
-  notify(context, node);
+  notifyScheduler(context, node);
 }
 
 /** Marks the node for writing, and makes the scheduler look at the node again. */
-function notify(context: ApplyContext, node: NodeEntry): void {
+function notifyScheduler(context: ApplyContext, node: NodeEntry): void {
   context.state.dirty.nodes.set(node.id, node);
   node.revision = context.index;
   context.state.queues.observer?.nodeChanged(node);

@@ -47,16 +47,16 @@ export function finishAs(
   tally: Tally | null,
 ): void {
   const { outcome, cause, reason } = ending;
-  const isCaused = cause !== task.id;
-  const name = isCaused ? 'DependencyError' : 'Error';
-  const code = isCaused ? ENDING_CODES[outcome] : ending.code;
+  const isCausedByOther = cause !== task.id;
+  const name = isCausedByOther ? 'DependencyError' : 'Error';
+  const code = isCausedByOther ? ENDING_CODES[outcome] : ending.code;
 
   const result: AttemptResult = {
     ...NO_RESULT,
-    value: tally && { ...tally, causedBy: isCaused ? cause : null },
+    value: tally && { ...tally, causedBy: isCausedByOther ? cause : null },
     ...(code && { error: `${code}: ${reason}`, errors: [{ name, message: reason, code }] }),
   };
 
-  if (isCaused) changeLinks(context, task, { causedBy: cause });
+  if (isCausedByOther) changeLinks(context, task, { causedBy: cause });
   finishTask(context, task, outcome === 'failed' ? 'failed' : 'cancelled', result, reason);
 }

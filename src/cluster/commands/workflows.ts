@@ -85,14 +85,26 @@ function advanceNode(context: ApplyContext, node: GraphNode, budget: number): nu
   const task = tasks.get(id) as TaskEntry;
   const stop = getStop(node);
 
-  if (node.isEarlyEnd) graph.removeEarlyEnd(id);
-  else if (node.isActive) return stopAttempt(context, node, task) ? cost : 0;
-  else if (needsKeyCheck(node)) return cost + resolveKey(context, task);
-  else if (workflow !== null && isDone(node)) finishWorkflow(context, task, workflow.record);
-  else if (stop?.shares !== undefined)
+  if (node.isEarlyEnd) {
+    // The task had finished before its dependencies. Its node only stayed to hold its dependents.
+    graph.removeEarlyEnd(id);
+  } else if (node.isActive) {
+    return stopAttempt(context, node, task) ? cost : 0;
+  } else if (needsKeyCheck(node)) {
+    // The member is ready, and can now claim its unique key.
+    return cost + resolveKey(context, task);
+  } else if (workflow !== null && isDone(node)) {
+    finishWorkflow(context, task, workflow.record);
+  } else if (stop?.shares !== undefined) {
+    // Another array with the same unique key has done this element's work.
     return cost + finishLike(context, task, findTwin(context, id, stop.cause), stop.shares);
-  else if (getEndAt(node) <= nowMs) endTask(context, task, stop ?? findEnding(node));
-  else changeLinks(context, task, { isDelayed: undefined });
+  } else if (getEndAt(node) <= nowMs) {
+    // The task will never run, because of its workflow's stop or an unmet dependency.
+    endTask(context, task, stop ?? findEnding(node));
+  } else {
+    // The delay of an array's element is over, so the element competes for `maxParallel` again.
+    changeLinks(context, task, { isDelayed: undefined });
+  }
   return cost;
 }
 

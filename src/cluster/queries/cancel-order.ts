@@ -195,12 +195,13 @@ export class CancelOrder {
     if (hasFinished) return [];
 
     const node = graph.nodes.get(task.id);
-    const ids = [...this.#awaitEndOf(task)];
+    const ids = [...this.#listDirectWaiterIds(task)];
     for (const { id } of node?.workflow?.members ?? []) ids.push(id);
     // A workflow ends with its last member, so the workflow's waiters wait for this task too.
     for (let entry = node?.parent; entry && !this.#listed.has(entry); entry = entry.node?.parent) {
       this.#listed.add(entry);
-      for (const id of this.#awaitEndOf(tasks.get(entry.record.id) as TaskEntry)) ids.push(id);
+      for (const id of this.#listDirectWaiterIds(tasks.get(entry.record.id) as TaskEntry))
+        ids.push(id);
     }
     const waiters = ids.flatMap((id) => tasks.get(id) ?? []);
 
@@ -230,7 +231,7 @@ export class CancelOrder {
    * The tasks that wait for this task to end: the next in its group, the waiter for its key, its
    * dependents and its parent.
    */
-  *#awaitEndOf(task: TaskEntry): Generator<TaskId> {
+  *#listDirectWaiterIds(task: TaskEntry): Generator<TaskId> {
     const { queues, uniqueKeys, graph } = this.#state;
     const { unique, links } = task.own;
     if (task.next !== null && isInOrderedGroup(queues, task)) yield task.next.id;

@@ -6,6 +6,8 @@ import { causeHash, hasHash } from '../state/pack-header.js';
 import type { Reader } from './workflows.js';
 
 const MAX_READ_PACKS = 16;
+/** If no pack has the wanted task, `findHead` returns the next newer pack. */
+const OR_NEWER = 1;
 
 /**
  * Finds the tasks that have ended because of the task `cause`, such as the dependents of a failed
@@ -19,7 +21,7 @@ export function findEndedBy(
 ): { tasks: Task[]; next: number | null } {
   const hash = causeHash(cause);
   const tasks: Task[] = [];
-  const start = findHead(finished, from, 1)?.first ?? Number.POSITIVE_INFINITY;
+  const start = findHead(finished, from, OR_NEWER)?.first ?? Number.POSITIVE_INFINITY;
   let packs = 0;
 
   // A *head* summarizes a pack in memory, with hashes of the causes in it. The head of a deleted

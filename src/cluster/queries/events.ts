@@ -93,19 +93,18 @@ export class EventTail {
   readonly #lookup: RecordLookup;
   readonly #filter: EventLogFilter;
   #position: EventPosition;
-  /** The number of the pack that is being read. */
-  #pack: number;
+  #packNumber: number;
   /** Decodes packs that the log does not share. */
   #reader = new EventReader();
   /** How many events of a shared pack were read. */
-  #read = 0;
+  #readCount = 0;
 
   constructor(log: EventLog, from: EventPosition, filter: EventLogFilter, lookup: RecordLookup) {
     this.log = log;
     this.#lookup = lookup;
     this.#filter = filter;
     this.#position = from;
-    this.#pack = findEventPack(log, from.revision, lookup);
+    this.#packNumber = findEventPack(log, from.revision, lookup);
   }
 
   /** The position of the next event to read. */
@@ -127,15 +126,15 @@ export class EventTail {
   next(max: number): Event[] {
     const { log } = this;
     // The current pack was read and has been deleted since.
-    if (this.#pack < log.first)
+    if (this.#packNumber < log.first)
       this.#enter(findEventPack(log, this.#position.revision, this.#lookup));
     // Every pack but the last is complete, so the tail can move on when it has read that pack.
-    const isComplete = this.#pack < log.last;
-    const pack = log.pack(this.#pack, this.#lookup);
+    const isComplete = this.#packNumber < log.last;
+    const pack = log.pack(this.#packNumber, this.#lookup);
     if (pack === null) return [];
 
     const read = this.#readEvents(pack, isComplete, max);
-    this.#read += read.length;
+    this.#readCount += read.length;
     const found = read.filter(
       (event) => !isBefore(event, this.#position) && matchesEvent(event, this.#filter),
     );
@@ -144,9 +143,9 @@ export class EventTail {
     if (last !== undefined && !isBefore(last, this.#position))
       this.#position = { revision: last.revision, index: last.index + 1 };
     if (read.length < max && isComplete) {
-      this.#enter(this.#pack + 1);
+      this.#enter(this.#packNumber + 1);
       // If the last pack was skipped unread, the position must still advance to its end.
-      const next = log.pack(this.#pack, this.#lookup);
+      const next = log.pack(this.#packNumber, this.#lookup);
       const { end } = next === null ? log : readEventPackHeader(next);
       if (isBefore(this.#position, end)) this.#position = end;
     }
@@ -154,15 +153,15 @@ export class EventTail {
   }
 
   #readEvents(pack: Uint8Array, isComplete: boolean, max: number): readonly Event[] {
-    const shared = this.log.shared(this.#pack);
-    if (shared) return shared.slice(this.#read, this.#read + max);
+    const shared = this.log.shared(this.#packNumber);
+    if (shared) return shared.slice(this.#readCount, this.#readCount + max);
     const canSkip = isComplete && !packMayMatch(pack, this.#filter);
     return canSkip ? [] : this.#reader.read(pack, max);
   }
 
   #enter(pack: number): void {
-    this.#pack = pack;
+    this.#packNumber = pack;
     this.#reader = new EventReader();
-    this.#read = 0;
+    this.#readCount = 0;
   }
 }

@@ -16,9 +16,11 @@ import {
 } from '../../model/service.js';
 import type { ClusterState } from '../state/state.js';
 
-/** In JSON: `db:5432`, the host of a URL, or the whole value of a variable such as `DB_HOST`. */
-const ADDRESS =
-  /(?<![\w.-])[\w-]{1,63}:\d{1,5}(?![\w.@])|(?<=@|:\/\/|(?:host|hostname|server)":")[\w-]{1,63}(?=[/?";])/gi;
+/** `db:5432`, but not the end of `example.com:80`, or the login in `user:1234@db`. */
+const HOST_WITH_PORT = /(?<![\w.-])[\w-]{1,63}:\d{1,5}(?![\w.@])/;
+/** In JSON, the `db` of `redis://db/0`, of `user@db/app`, or of `"DB_HOST":"db"`. */
+const HOST_ALONE = /(?<=@|:\/\/|(?:host|hostname|server)":")[\w-]{1,63}(?=[/?";])/;
+const ADDRESS = new RegExp(`${HOST_WITH_PORT.source}|${HOST_ALONE.source}`, 'gi');
 
 /** The texts in these values that look like `HOST` or `HOST:PORT`. */
 export const findAddresses = (values: readonly unknown[]): string[] => [

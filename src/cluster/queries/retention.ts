@@ -25,6 +25,10 @@ export const MAX_PURGED_TASKS = 1000;
 const MAX_READ_PACKS = 64;
 const MAX_CHECKED_GROUPS = 5000;
 
+const FIRST_SEQ = 1;
+/** If no pack has the wanted slot, `findHead` returns the next newer pack. */
+const OR_NEWER = 1;
+
 /** The slots for one `purge` command. */
 export interface PurgeSlice {
   /** All slots up to this finishedSeq are selected. */
@@ -50,11 +54,15 @@ export function selectPurge(
   accept: (slot: Slot) => boolean = () => true,
 ): PurgeSlice {
   const slice: PurgeSlice = { upTo: 0, seqs: [], slots: 0, next: null };
-  let head = findHead(finished, from, 1);
+  let head = findHead(finished, from, OR_NEWER);
   // As long as no slot is left out, `upTo` alone describes the selection.
-  let isPrefix = head === findHead(finished, 1, 1);
+  let isPrefix = head === findHead(finished, FIRST_SEQ, OR_NEWER);
 
-  for (let packs = 0, groups = 0; head !== null; head = findHead(finished, head.last + 1, 1)) {
+  for (
+    let packs = 0, groups = 0;
+    head !== null;
+    head = findHead(finished, head.last + 1, OR_NEWER)
+  ) {
     if (slice.slots >= MAX_PURGED_TASKS || packs >= MAX_READ_PACKS || groups >= MAX_CHECKED_GROUPS)
       return { ...slice, next: head.first };
     groups += head.groups.length;

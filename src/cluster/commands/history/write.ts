@@ -85,7 +85,7 @@ export function writeHistory(
   if (task.options.preemptible) recordSavedWork(context, task, write);
   changeHeader(context, task, { epoch, seq });
   // If the waits find no room, the rest is still stored, so that no finished step runs again.
-  store(context, task, refusal ? entries.filter(({ kind }) => !isWait(kind)) : entries);
+  storeEntries(context, task, refusal ? entries.filter(({ kind }) => !isWait(kind)) : entries);
   for (const value of write.values) storeValue(context, task, value);
   if (write.segments !== undefined) storeSegments(context, task, write.segments);
   return refusal ? postpone(context, task) : null;
@@ -149,7 +149,7 @@ function measureGrowth(context: ApplyContext, task: TaskEntry, write: Write): nu
  * The entries of a write must get consecutive indexes. So all entries are stored before any wait is
  * opened, because a wait that is over at once appends an `end` entry.
  */
-function store(context: ApplyContext, task: TaskEntry, entries: Write['entries']): void {
+function storeEntries(context: ApplyContext, task: TaskEntry, entries: Write['entries']): void {
   const first = headerOf(task).length;
   const records = entries.map((entry) => storeEntry(context, task, entry));
 
@@ -167,13 +167,19 @@ function storeEntry(
   task: TaskEntry,
   write: EntryWrite<TaskTemplate>,
 ): EntryRecord {
-  const { delay, postpone: held, isPostponed: isDeclared, children, ...entry } = write;
+  const {
+    delay,
+    postpone: heldScope,
+    isPostponed: isDeclaredPostponed,
+    children,
+    ...entry
+  } = write;
   const at = context.state.nowMs;
   const { kind, name, seen = 0 } = entry;
   const { actedOn, steps, length } = headerOf(task);
 
   const isPostponed =
-    kind === 'backoff' && (isDeclared === true || isPostponement(context, task, entry));
+    kind === 'backoff' && (isDeclaredPostponed === true || isPostponement(context, task, entry));
   if (!isPostponed) countStepTry(context, task, entry);
 
   const record: EntryRecord = {
@@ -192,8 +198,12 @@ function storeEntry(
     // A finished step is progress, so the attempts lost so far no longer count against the task.
     const lostBefore = task.status.lostAttempts;
     changeHeader(context, task, { steps: steps + 1, lastStep: name, lostBefore });
-  } else if (held !== undefined && delay !== undefined)
-    applyDelay(context, task, { delay, queue: held === 'queue', group: held === 'group' });
+  } else if (heldScope !== undefined && delay !== undefined)
+    applyDelay(context, task, {
+      delay,
+      queue: heldScope === 'queue',
+      group: heldScope === 'group',
+    });
   return record;
 }
 

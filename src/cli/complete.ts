@@ -20,7 +20,8 @@ const WORD = /(?:'[^']*'?|"(?:\\.|[^"])*"?|\\.|[^\s'"])+/gs;
  * the values.
  */
 export async function complete(line: string): Promise<string> {
-  // The appended `x` ensures that there is a last word even if the line ends with a space.
+  // The appended `x` ensures that there is a last word even if the line ends with a space, and is
+  // removed again from `current`. The first word, `quorate`, is dropped.
   const words = (`${line}x`.match(WORD) ?? []).slice(1);
   const current = words.pop()?.slice(0, -1) ?? '';
   const top = await program(words);
@@ -101,6 +102,7 @@ function valuesOf(target: Argument | Option | undefined, prefix: string): Candid
   if (target === undefined) return [];
   if (target.argChoices !== undefined)
     return target.argChoices.filter((word) => word.startsWith(prefix)).map((word) => ({ word }));
+  // For the option `--out <file>`, the placeholder is `<file>`.
   const placeholder = 'flags' in target ? /[<[].*/.exec(target.flags)?.[0] : target.name();
   return PATH.test(placeholder ?? '') ? [FILES] : [];
 }

@@ -18,6 +18,8 @@ export async function program(argv: readonly string[]): Promise<Command> {
   const top = new Command('quorate')
     .description(DESCRIPTION)
     .option('-V, --version', VERSION_HELP)
+    // Commander ends a successful --version by throwing an error with exit code 0, so this does
+    // too.
     .on('option:version', () => {
       process.stdout.write(`${packageVersion()}\n`);
       throw new CommanderError(0, 'commander.version', '');
@@ -85,6 +87,8 @@ function suggestSubcommand(command: Command): void {
 
     const names = command.commands.map((child) => child.name());
     const suggestion = formatUnknownCommand(arg, names);
+    // If the command takes arguments, the word may have been one. Unless it resembles a subcommand,
+    // the error then keeps commander's complaint, and adds the list of subcommands.
     if (command.registeredArguments.length === 0 || suggestion.includes('Did you mean'))
       return fail(suggestion, options);
     return fail(

@@ -49,6 +49,7 @@ const getFullName = (command: Command): string =>
 /** If the command is listed in `MAIN_FLAGS`, shortens its help and adds the flag `--help-all`. */
 export function shortenHelp(command: Command): void {
   const mainFlags = MAIN_FLAGS[getFullName(command)];
+  // The commands that the user has not named are only placeholders without options (program.ts).
   const isLoaded = command.options.length > 0;
   if (mainFlags === undefined || !isLoaded) return;
 

@@ -28,6 +28,7 @@ export interface ClientOptions {
   readonly random?: Random;
 }
 
+/** The bodies of these routes contain tasks, whose inputs must be serialized before sending. */
 const ROUTES_WITH_TASKS: readonly RouteName[] = ['submitWorkflow', 'upsertSchedule', 'apply'];
 
 /** The number of items that a list requests at a time. Other routes use the manager's default. */
@@ -96,7 +97,10 @@ export class Caller {
     return result.response;
   }
 
-  /** The items of all pages of a route. A `limit` in the query applies to the whole list. */
+  /**
+   * The items of all pages of a route. A `limit` in the query applies to the whole list. `keyOf`
+   * identifies items that can appear on two pages, so that the awaited list has each only once.
+   */
   list<Name extends RouteName, Item>(
     name: Name,
     input: CallInput<Name>,

@@ -5,6 +5,7 @@ export class AddressError extends TypeError {
   /** A stable code that programs can check, like the `code` of a QuorateError. */
   readonly code = 'invalidConfig';
 }
+// This makes `instanceof` work even if a program has loaded two copies of the package.
 shareAcrossCopies(AddressError, 'AddressError');
 
 function isBaseUrl({ protocol, pathname, search, hash }: URL): boolean {

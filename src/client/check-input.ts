@@ -35,6 +35,8 @@ export function findNonJson(value: unknown, levels: number): { path: string; kin
 
   for (const key in value) {
     const part = (value as Record<string, unknown>)[key];
+    // JSON drops a field that is undefined, but the handler reads the same value from a missing
+    // field.
     if (part === undefined || isJsonPrimitive(part) || !Object.hasOwn(value, key)) continue;
     const found = findNonJson(part, levels - 1);
     if (found !== null) return { ...found, path: `.${key}${found.path}` };

@@ -3,7 +3,10 @@ import { QuorateError } from '../protocol/errors.js';
 /** The names of all options. The compiler keeps such a table complete. */
 export type OptionNames<Options> = { readonly [Name in keyof Options]-?: true };
 
-/** Throws `invalidRequest` for an unknown option, which callers without TypeScript can pass. */
+/**
+ * Throws `invalidRequest` for an unknown option, which callers without TypeScript can pass. `owner`
+ * is the name of the method or class, for the message.
+ */
 export function checkOptions<Options extends object>(
   owner: string,
   options: Options,

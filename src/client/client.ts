@@ -153,7 +153,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /**
    * With `awaitsResult`, the manager may delay its response briefly, so that the response can
-   * include the `result` of a task that finishes quickly. Tasks with the same `list` stay in order.
+   * include the `result` of a task that finishes quickly. `list` identifies the call of
+   * `submitMany` that the task belongs to. The tasks of one such call stay in order.
    */
   protected submitOne(
     task: TaskWithId<Run>,
@@ -489,6 +490,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   listCheckpoints(id: string): List<CheckpointView> {
     return createList(
+      // The manager returns the newest page first.
       () => reversed(this.caller.pages('listCheckpoints', { params: { id } })),
       (page) => page.checkpoints,
     );
@@ -658,6 +660,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.caller.context.managers.close();
   }
 
+  /**
+   * Hands a task to the batcher. `settle` gets the task's result, which may be a rejection. `fail`
+   * gets the error if there is no result, as when no manager responds. For `awaitsResult` and
+   * `list`, see `submitOne`.
+   */
   #enqueue(
     task: TaskWithId,
     settle: (result: SubmitResult) => void,

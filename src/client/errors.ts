@@ -41,6 +41,7 @@ export class TasksRejectedError extends QuorateError {
 
     const name = first.id || 'without an id';
     const message = `${rejected.length} of ${results.length} tasks were rejected. The first, ${name}: ${detail}`;
+    // The path of an invalid field begins with the index of its task, such as `[3, 'timeout']`.
     const field =
       path === undefined ? undefined : { path: [results.indexOf(first), ...path], reason };
     super(toErrorCode(error), message, null, field);
@@ -48,6 +49,7 @@ export class TasksRejectedError extends QuorateError {
     this.results = results;
   }
 }
+// This makes `instanceof` work even if a program has loaded two copies of the package.
 shareAcrossCopies(TasksRejectedError, 'TasksRejectedError');
 
 /**

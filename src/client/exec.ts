@@ -113,6 +113,7 @@ export async function runCommand(
 
   const [stdout, stderr] = [new Collector('stdout'), new Collector('stderr')];
   const writers = { stdout: options.stdout ?? stdout, stderr: options.stderr ?? stderr };
+  // The resizes form a chain, so that an older size cannot overtake a newer one.
   let resized: Promise<unknown> = Promise.resolve();
   try {
     if (created.hasTerminal)
@@ -152,6 +153,7 @@ async function copyInput(send: Send, source: NonNullable<ExecOptions['stdin']>):
   const sendAll = async (): Promise<void> => {
     while (unsent.length > 0) {
       const data = unsent.toString('base64', 0, EXEC_CHUNK_BYTES);
+      // `stdinBytes` is how much of the whole input the worker has accepted so far.
       const { stdinBytes } = await send({ stdin: { from, data } });
       unsent = unsent.subarray(stdinBytes - from);
       from = stdinBytes;
@@ -164,6 +166,7 @@ async function copyInput(send: Send, source: NonNullable<ExecOptions['stdin']>):
     unsent = Buffer.concat([unsent, typeof chunk === 'string' ? Buffer.from(chunk) : chunk]);
     if (isIdle) {
       sending = sendAll();
+      // The error is thrown later, where `sending` is awaited.
       sending.catch(() => {});
     }
     if (unsent.length >= EXEC_CHUNK_BYTES) await sending;

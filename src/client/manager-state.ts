@@ -1,4 +1,7 @@
-/* What a client knows about one manager. managers.ts explains probes, and keeps these records. */
+/*
+ * What a client knows about one manager. managers.ts keeps these records, and updates them after
+ * calls and probes. A probe is a request that asks a manager who the leader is.
+ */
 
 import type { Problem } from '../protocol/errors.js';
 import { getSocketPath } from './unix-socket.js';
@@ -49,6 +52,7 @@ export class ManagerState {
     return this.isGiven || this.hasAnswered;
   }
 
+  /** Whether the last request ended without a response. */
   get isSilent(): boolean {
     return this.unreachableAt !== NEVER;
   }
@@ -57,6 +61,7 @@ export class ManagerState {
     return this.hasAnswered && !this.isSilent;
   }
 
+  /** A network address that no manager has named as a member's may be that of a load balancer. */
   get mayBeProxy(): boolean {
     return !this.isNamed && getSocketPath(this.address) === null;
   }

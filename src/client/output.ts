@@ -21,7 +21,11 @@ export type EncodedOutput = Pick<
   'output' | 'outputSegments' | 'outputBase64' | 'outputTimes'
 >;
 
-/** `segments` has the lengths in bytes of alternating parts: stdout, stderr, stdout... */
+/**
+ * `segments` has the lengths in bytes of alternating parts: stdout, stderr, stdout... They are
+ * stored as an empty list if everything is stdout. `outputBase64` is set only if the bytes are not
+ * valid UTF-8, because `output` then loses some of them.
+ */
 export const encodeOutput = (
   bytes: Buffer,
   segments: readonly number[],

@@ -147,6 +147,7 @@ class CopiedRequest {
 
   #onResult(copy: AbortController, result: Result): void {
     const index = this.#open.indexOf(copy);
+    // This copy was aborted, or the request has already ended.
     if (index < 0) return;
 
     const overtaken = this.#open.slice(0, index);

@@ -111,6 +111,7 @@ export function parseResponse<Name extends RouteName>(
 
   const isFromProxy = readProblemDocument(text) === null;
   if (isFromProxy) {
+    // A 404 from an address that has worked before comes from a proxy that is restarting.
     const isRouteMissing = status === 404 && hasServed;
     // The proxy may have passed the request on before it failed.
     if (isTemporaryProxyStatus(status) || isRouteMissing)

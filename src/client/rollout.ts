@@ -68,6 +68,7 @@ export async function waitForRollout(
     onProgress?.(service);
 
     if (checkRollout(service, version) === 'complete') return service;
+    // Only failures during this wait count. Earlier ones may have been repaired since.
     if (service.failureCount > failuresAtStart) throwIfCrashLooping(service);
     if (clock.nowMs() >= deadlineAt) throw toTimeoutError(service);
 

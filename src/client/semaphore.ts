@@ -1,6 +1,7 @@
 import type { Clock } from '../shared/clock.js';
 
 interface Waiter {
+  /** A waiter that has given up stays in the list, until `release` skips it. */
   isSettled: boolean;
   readonly admit: () => void;
 }
@@ -49,6 +50,7 @@ export class Semaphore {
   release(): void {
     let next = this.#waiters.shift();
     while (next?.isSettled === true) next = this.#waiters.shift();
+    // The place passes directly to the next waiter, so the count falls only if nobody waits.
     if (next === undefined) this.#acquired--;
     else next.admit();
   }

@@ -32,7 +32,9 @@ export type StreamEvent<Chunk = unknown> =
  */
 export class StreamReader {
   readonly #caller: Caller;
+  /** Limits the long polls of readers that cannot use the wait set. */
   readonly #followers: Followers;
+  /** If set, a reader throws when no manager responds in time, instead of trying again. */
   readonly #endsInOutage: boolean;
   /** `waitFor` has another set, so that its results never queue behind chunks. */
   readonly #waits: WaitSet<StreamPage>;
@@ -49,6 +51,7 @@ export class StreamReader {
     // A program can use one signal for many readers, which is not a leak.
     if (signal instanceof AbortSignal) setMaxListeners(Number.MAX_SAFE_INTEGER, signal);
     const stepsWithChunks = new Set<string>();
+    // Only the last page of a stream has `task`, which is the finished task.
     let page: StreamPage | null = null;
 
     do {
@@ -96,6 +99,7 @@ export class StreamReader {
 
 /** A reader only gets a reset for the steps of which it has chunks. Updates `stepsWithChunks`. */
 function* toEvents(page: StreamPage, stepsWithChunks: Set<string>): Generator<StreamEvent> {
+  // The stream has begun anew, as after `continueAsNew`, so all earlier chunks are withdrawn.
   if (page.isRestarted) {
     for (const step of stepsWithChunks) yield { type: 'reset', step };
     stepsWithChunks.clear();

@@ -106,6 +106,7 @@ async function show(client: Client, id: string, max: number, flags: Flags): Prom
     formatItems(tasks, [
       column('ID', formatMemberId),
       column('STATE', formatMemberState),
+      // The cell depends only on why the task waits, and not on `state`.
       column('NODE', (task) => task.nodeId ?? formatNoNode({ ...task, state: 'pending' })),
       numberColumn('TOOK', ({ startedAt, finishedAt }) =>
         startedAt === null ? '-' : formatDuration((finishedAt ?? clusterNowMs()) - startedAt),

@@ -40,10 +40,12 @@ export const formatTaskTable = (tasks: readonly TaskView[], wallMs: WallTime): s
     column('RUN', (task) => formatRun(task.run), { shrinks: true, maxWidth: 200 }),
   ]);
 
+/** The note after a task's state, such as ` (stuck)`. If several apply, the first one is shown. */
 function formatStateNote(task: TaskView): string {
   if (task.revocation) return ' (lease revoked)';
   if (task.stuckAt > 0) return ' (stuck)';
   if (task.cancelRequested && task.finishedAt === null) return ' (cancel requested)';
+  // An epoch identifies one run of a task on a node. The preemption may be that of an earlier run.
   if (task.evicted && task.preemption?.epoch === task.epoch) return ' (preempted)';
   return task.deadlineMissed ? ' (deadline missed)' : formatConditionNote(task);
 }
@@ -64,6 +66,7 @@ export function formatConditionNote(task: Parameters<typeof getCondition>[0]): s
 export const formatNoNode = (task: Parameters<typeof getCondition>[0]): string =>
   formatConditionNote(task) === '' ? '-' : '';
 
+/** A slot is a node's room for one task. A task can take several. */
 const formatSlots = (slots: number): string => (slots === 1 ? '1 slot' : `${slots} slots`);
 
 const formatResources = ({ cpuMillis, memoryMiB, slots }: TaskView['resources']): string =>
@@ -118,6 +121,7 @@ export function formatTaskDetail(
   const parts = [formatFields(rows.filter(([label]) => !omitted.includes(label)))];
 
   if (task.attempts.length > 0) parts.push(formatAttemptTable(task));
+  // `task.attempts` has an entry for each run, and one attempt can consist of several runs.
   if (groupRuns(task).length < task.attempts.length)
     parts.push('Rows with the same number are runs of one attempt.');
 
@@ -169,6 +173,7 @@ function describeRelations(task: TaskView): Row[] {
     const { count, by } = task.preemption;
     rows.push(['preempted', `${pluralize(count, 'time')}, last for ${formatPreemptor(by)}`]);
   }
+  // `joined` is the task that already held this task's unique key, and whose outcome it shares.
   if (task.joined !== undefined) rows.push(['ends as', task.joined]);
   return rows;
 }

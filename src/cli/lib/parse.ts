@@ -51,6 +51,7 @@ export const parseSizeBytes = (text: string, flag: string): number =>
 
 /** Parses cores as in Docker and Kubernetes (2, 0.5 or 500m), and also 2cores, into millicores. */
 export function parseCpuMillis(text: string, flag: string): number {
+  // Either cores with up to three decimals, or a whole number followed by `m`.
   const [, cores, millis] = /^(?:(\d+(?:\.\d{1,3})?)(?:cores?)?|(\d+)m)$/.exec(text) ?? [];
   if (cores !== undefined) return Math.round(Number(cores) * 1000);
   if (millis !== undefined) return Number(millis);

@@ -92,6 +92,7 @@ export function parseFilter(
     throw new UsageError(
       `${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`,
     );
+  // This only checks the form. The manager takes the label as one text.
   if (label !== undefined) parsePair(label, '--label');
 
   return omitUndefined({

@@ -143,7 +143,10 @@ function parseArray({
   };
 }
 
-/** Throws UsageError for a flag that --file cannot take as a default, or for one of `more`. */
+/**
+ * Throws UsageError for a flag that --file cannot take as a default, or for one of the flags named
+ * in `more`. `place` tells the user where to set the value instead, such as `each line`.
+ */
 export function rejectSingleTaskFlags(
   flags: TaskFlags,
   more: readonly string[],

@@ -63,9 +63,11 @@ export function parseTaskLine(
     );
   }
 
+  // Only the output of `quorate tasks --json` has this field.
   const isListedTask = 'submittedRevision' in value;
   const task = isListedTask ? toRequest(value as TaskView) : (value as TaskRequest);
   const run = withCommandDefaults(task.run, runDefaults);
+  // Only a map is merged with the defaults. Any other value goes to the manager as it is.
   const hasOwnBackoff = task.backoff?.constructor === Object;
   return {
     ...defaults,
@@ -79,6 +81,7 @@ export function parseTaskLine(
 /** Turns a line of `quorate tasks --json` back into the request, without the results. */
 function toRequest(view: TaskView): TaskRequest {
   const options = Object.entries(view).filter(([name]) => Object.hasOwn(REQUEST_ROWS, name));
+  // A listed task has null for a missing `cwd`, where a request leaves the field out.
   const { cwd, ...run } = view.run as ExecRun;
 
   if (view.kind === 'instance')

@@ -98,6 +98,7 @@ function checkReadable(directory: string, flag: string): string {
 
 function checkExecUser(user: string, flag: string): string {
   try {
+    // This throws if the user cannot be used. The second argument only affects the default user.
     chooseExecUser(user, false);
     return user;
   } catch (error) {
@@ -119,6 +120,7 @@ function findJoinedManagers(flags: Flags, node: string): string[] | null {
 
 /** Checks the flags without starting anything. Throws UsageError. */
 export function parseWorkerFlags(flags: Flags) {
+  // A worker that runs as an instance of a service names its node after that instance.
   const given = flags.node ?? findOwnInstance()?.nodeId ?? hostname();
   const node = parseId(given, nameOf(flags, '--node'));
 
@@ -127,6 +129,7 @@ export function parseWorkerFlags(flags: Flags) {
   const managers =
     joined ??
     parseManagerAddresses(flags.managers, nameOf(flags, '--managers'), (address) => {
+      // An address without a scheme gets TLS, unless it is on loopback or --insecure is given.
       const url = baseUrlFor(credentials)(address);
       return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
     });
@@ -210,6 +213,7 @@ function parseHandlerFlags(flags: NodeFlags) {
     python,
   });
 
+  // `every` is also true if there are no files.
   if (threads !== undefined && files.every(runsInProcesses))
     throw invalidConfig(
       files.length === 0

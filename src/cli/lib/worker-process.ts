@@ -31,11 +31,13 @@ type Report =
 
 /** The agent's handle on its worker process. `serveAgent` runs at the other end. */
 export class WorkerProcess<Flags> implements AgentWorker {
+  /** Empty until the worker has registered. */
   nodeId = '';
   /** Resolves whenever the process has ended, even after `close`. */
   readonly failed: Promise<Error>;
   readonly #child: ChildProcess;
   readonly #registered: Promise<null>;
+  /** How long the worker's tasks may take to stop after the drain, as the worker has reported. */
   #stopTimeoutMs = 0;
   #closing: Promise<void> | null = null;
 
@@ -116,6 +118,8 @@ export class WorkerProcess<Flags> implements AgentWorker {
  * could not notice by itself that its agent was killed.
  */
 function killWithThisProcess(child: ChildProcess): void {
+  // Nothing is ever written to the shell's stdin, so `read` fails when this process ends and the
+  // pipe closes. `$0` is the child's pid.
   const shell = spawn('/bin/sh', ['-c', 'read -r line || kill -9 "$0"', String(child.pid)], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],
@@ -135,6 +139,7 @@ export function serveAgent<Flags>(
   const report = (quorate: Report) =>
     new Promise((resolve) => process.send?.({ quorate }, resolve));
   let worker: InProcessWorker | null = null;
+  // A token can arrive while the worker is still being created.
   let token: string | null = null;
   let isClosing = false;
 
@@ -148,6 +153,7 @@ export function serveAgent<Flags>(
 
   const fail = async (error: Error): Promise<void> => {
     if (isClosing) return;
+    // The containers keep running, so that the next worker can adopt them.
     await worker?.close({ timeout: 0, keepContainers: true });
     await report({
       type: 'failed',
@@ -172,6 +178,7 @@ export function serveAgent<Flags>(
   raiseOomScore();
   // By default, systemd signals all processes of a unit. The agent must get to drain its tasks.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {});
+  // The channel closes when the agent has ended.
   process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
   process.on('message', (request: Request<Flags>) => {
     if (request.type === 'start') run(request.setup, request.flags).catch(fail);

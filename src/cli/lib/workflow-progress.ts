@@ -35,9 +35,14 @@ export function formatCounts({
   return parts.join(', ') || 'no tasks';
 }
 
+/**
+ * A member is `allowed` if it has failed without failing the workflow. Its state is null once the
+ * cluster has purged the task.
+ */
 export function formatMemberState(task: WorkflowTask): string {
   const { state, skipped, allowed, pendingReason, retrying } = task;
   if (skipped) return 'skipped';
+  // A note such as ` (retrying)` depends only on why the task waits, and not on `state`.
   const note = allowed
     ? ' (allowed)'
     : formatConditionNote({ state: 'pending', pendingReason, retrying });
@@ -57,6 +62,7 @@ function formatMember(task: WorkflowTask): string {
       line += ` after ${formatDuration(finishedAt - startedAt)}`;
   }
 
+  // `joined` is the task that already held this member's unique key, and whose outcome it shares.
   if (joined !== null) return `${line} as ${joined} did`;
   const hasOwnError = task.state === 'failed' && causedBy === null && error !== null;
   const firstErrorLine = error?.split(/\p{Cc}/u)[0];

@@ -74,7 +74,9 @@ export class ApplicationsApi {
    * @throws QuorateError applicationNotFound, permissionDenied.
    */
   async delete(name: string): Promise<void> {
+    // This throws if there is no such application.
     await this.get(name);
+    // Applying an empty manifest with `prune` removes what the application has declared.
     await this.#caller.request('apply', { query: { prune: 'true' }, body: { name } });
   }
 

@@ -64,6 +64,7 @@ export class BackupsApi {
    * invalidRequest; upgradeUnfinished.
    */
   async setStore({ recoveryKey, ...settings }: BackupStoreOptions): Promise<SetBackupStoreResult> {
+    // This throws for temporary credentials, which would expire while the cluster still needs them.
     if (settings.credentials != null) requirePermanent(settings.credentials);
     const { toPublicKey } = await import('../../backups/keys.js');
     const body = {
@@ -93,6 +94,7 @@ export class BackupsApi {
     const limits = this.#caller.limitsFor(POLL_WAIT);
     // The first request does not wait, so that its retry cannot ask for a second backup.
     let response = await this.#caller.request('createBackup', {});
+    // The later requests wait for a backup that includes the revision of the first response.
     while (response.backup === null) {
       const query = { revision: response.revision, wait: POLL_WAIT };
       response = await this.#caller.request('createBackup', { query }, limits);

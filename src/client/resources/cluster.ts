@@ -29,6 +29,8 @@ export class ClusterApi {
    * there is one, and otherwise any manager does.
    */
   async get(): Promise<ClusterView> {
+    // `managers.target` is the manager that gets this client's calls, or null if no leader is
+    // known.
     const managers = this.#caller.context.managers;
     if (managers.target === null)
       await managers.find(Math.min(FIND_LEADER_MS, this.#caller.timeoutMs));
@@ -64,6 +66,7 @@ export class ClusterApi {
   }
 
   async #askLeader<Name extends 'getCluster' | 'getAlerts'>(name: Name): Promise<ResponseOf<Name>> {
+    // The compiler can check the input for this union, but not for the type parameter.
     const route: 'getCluster' | 'getAlerts' = name;
     const result = await this.#caller.execute(route, { query: { view: 'leader' } });
     // If the leader's view is not available, any manager's view will do.
@@ -106,6 +109,8 @@ export class ClusterApi {
    */
   async getLeader(): Promise<LeaderResponse> {
     this.#checkOpen();
+    // `usable` has the addresses that the user has given, or that have answered before. The others
+    // may be unreachable from this network, so they are asked only if necessary.
     const { addresses, usable } = this.#caller.context.managers;
     const timeoutMs = Math.min(this.#caller.limitsFor().attemptMs, FIND_LEADER_MS);
 

@@ -13,7 +13,7 @@ export class ManagersApi {
 
   /**
    * The managers as the leader knows them: each with its role, its addresses, its `lag` in log
-   * entries, and `silentMs`.
+   * entries, and in `silentMs` how long the leader has had no connection to it (0 if connected).
    */
   list(): List<ManagerView> {
     return this.#caller.list('listManagers', {}, (page) => page.managers);

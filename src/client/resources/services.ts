@@ -71,6 +71,7 @@ export class ServicesApi {
   async restart(id: string, options: { readonly migrate?: boolean } = {}): Promise<ServiceView> {
     checkOptions('services.restart', options, { migrate: true });
     const requestId = randomString(this.#caller.context.random, 16);
+    // The id keeps a retried request from starting a second rollout.
     const body = { requestId, ...(options.migrate && { migrate: true }) };
     return this.#caller.request('restartService', { params: { id }, body });
   }

@@ -47,6 +47,7 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
     if (result.kind === 'ok') return result.response;
     if (!isCallerIdUnknown(result.problem)) throw fromProblem(result.problem);
 
+    // An older manager has rejected the optional field `callerId`, so try again without it.
     return this.#caller.request('submitWorkflow', { body: withoutCallerId(body) });
   }
 

@@ -46,7 +46,8 @@ export class DefinitionFile {
     this.content = this.#filler?.fill() ?? template;
 
     this.takenFromDotEnv = this.#filler?.takenFromDotEnv ?? new Set();
-    // An env file may contain the text of the variable, which `setManagers` will have to escape.
+    // A value from an env file may contain `${cluster.managers}` as plain text. `setManagers` is
+    // then needed too, to escape that text so that the leader does not fill it in.
     this.needsManagers = this.#filler?.usesManagers || mentionsManagers(this.content);
   }
 

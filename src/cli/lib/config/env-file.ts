@@ -13,6 +13,9 @@ const QUOTED = /(['"])((?:\\[\s\S]|(?!\1)[^\\])*)\1(?=[ \t]*(?:#|$))/my;
 const UNQUOTED = /(?!['"]).*/y;
 /** Matches a `$` that will be replaced, as in `$NAME`, `${NAME}` or `$$`. */
 const EXPANDED = /\$[${A-Za-z_]/;
+/**
+ * What follows a backslash in double quotes. `fillVariables` later turns `$$` into a literal `$`.
+ */
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', $: '$$' };
 
 /**
@@ -58,7 +61,7 @@ export function parseEnvFile(
         (_, letter: string) => ESCAPES[letter] ?? letter,
       );
       const filled = fillVariables(unescaped, scope);
-      // Somebody who writes \$ between double quotes knows what will happen.
+      // An escaped `\$` stays a dollar sign, so it does not count as expanded.
       const withoutEscapes = inner.replace(/\\./gs, ' ');
       if (EXPANDED.test(withoutEscapes)) onExpanded(name);
       return filled;

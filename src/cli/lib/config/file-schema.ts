@@ -33,6 +33,7 @@ function widenKeyword(keyword: string, value: unknown): unknown {
 }
 
 function widenProperties(properties: Fields): Fields {
+  // An entry in the `files` of a service may name a `source` from which its content is read.
   const isFileOfService = 'target' in properties && 'content' in properties;
   if (isFileOfService) return { source: { type: 'string' }, ...properties };
 

@@ -65,6 +65,7 @@ export class ShortForms {
     if (isFields(value) && 'run' in value && RUN_AS_COMMAND.test(path.join('/')))
       return this.#renameRunToCommand(value, path);
 
+    // A task has no `command`. The error shows the `run` that the user has meant.
     const isTask = path.at(-1) === 'task' || path.at(-2) === 'tasks';
     const hasCommand = isFields(value) && 'command' in value;
     if (isTask && hasCommand && path[0] !== 'services') {
@@ -145,6 +146,7 @@ export class ShortForms {
       );
     if (this.#kind === 'manifest') return;
 
+    // `findDeferred` expects the workflow inside a larger file, as in a schedule, so it is wrapped.
     const isParameter = findDeferred({ workflow: this.#source.written }, ['workflow', ...path]);
     for (const [, name = ''] of line.matchAll(PARAMETER)) {
       if (!isParameter(name))

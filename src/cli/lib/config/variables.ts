@@ -38,6 +38,7 @@ export interface Scope {
 const PLAIN = /\$?\$\{([\w.-]+)\}/y;
 /** `${NAME`, and then its end or an operator. */
 const OPENING = /\$\{([A-Za-z_]\w*)(\}|:?[-+?])/y;
+/** `$NAME`, without braces. */
 const BARE = /\$([A-Za-z_]\w*)/y;
 const MAX_NESTING = 32;
 

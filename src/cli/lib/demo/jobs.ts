@@ -31,6 +31,7 @@ class HttpError extends Error {
   }
 }
 
+/** The URL of the server that receives the webhooks. The first webhook starts that server. */
 let receiver: Promise<string> | null = null;
 
 /** Starts the customers' end of the webhooks, which responds to `/404` with that status. */
@@ -115,6 +116,7 @@ export const createHandlers = ({ isDiskFull }: { readonly isDiskFull: boolean })
     { arrayIndex, signal }: HandlerContext,
   ) {
     await pause(ms, undefined, { signal });
+    // The decimal comma of a broken row makes JSON.parse throw a real SyntaxError.
     const isBroken = brokenRows.includes(arrayIndex ?? 0);
     return JSON.parse(`{"row":${arrayIndex},"price":${isBroken ? '19,90' : '19.90'}}`) as unknown;
   },

@@ -80,9 +80,11 @@ export async function* follow(
       });
 
       if (result.kind === 'ok') {
+        // Learn the other managers now, so that the stream can continue if this one fails.
         if (managers.addresses.length === 1) void managers.discover(address, SILENCE_MS);
         for await (const line of result.lines) {
           servedAt = clock.nowMs();
+          // Lines that are not events have a cursor too, and show that the manager is alive.
           cursor = line.cursor;
           if (isEvent(line)) yield line;
           else if (line.type === 'end' && line.reason === 'upToDate') return;
@@ -90,7 +92,7 @@ export async function* follow(
         }
         status = `the stream from ${address} ended`;
       } else {
-        status = recordFailure(managers, address, result);
+        status = recordFailureOrThrow(managers, address, result);
         const permanent = managers.permanentErrorSince(servedAt);
         if (permanent !== null) throw fromProblem(permanent);
         if (result.kind === 'unreachable')
@@ -112,7 +114,7 @@ function toStart(cursor: EventOptions['after'], since: EventOptions['since']) {
 }
 
 /** Returns the status of the manager, for an error message. Throws if a retry cannot help. */
-function recordFailure(
+function recordFailureOrThrow(
   managers: RetryContext['managers'],
   address: string,
   failure: Exclude<StreamResult<EventLine>, { readonly kind: 'ok' }>,

@@ -56,7 +56,7 @@ export async function fetchCa(
   const certificates: unknown = result.response?.certificates;
   const candidates = Array.isArray(certificates) ? certificates : [];
   const found = candidates.find(
-    (pem) => isCertificate(pem) && computeFingerprint(pem) === fingerprint,
+    (pem) => isCaCertificate(pem) && computeFingerprint(pem) === fingerprint,
   );
   // Return only the certificate that was checked, because the text could contain further ones.
   if (found !== undefined) return parseCertificate(found).toString();
@@ -78,6 +78,7 @@ export async function callUnverified<Name extends 'getCa' | 'getLeader'>(
 ): Promise<RequestResult<Name>> {
   const transport = new HttpTransport(
     { maxResponseBytes: MAX_BYTES, connectTimeout: TIMEOUT_MS, redirect },
+    // These are the TLS options for every connection: accept any certificate.
     () => async () => ({ rejectUnauthorized: false }),
   );
   const result = await transport.call(
@@ -90,7 +91,7 @@ export async function callUnverified<Name extends 'getCa' | 'getLeader'>(
   return result;
 }
 
-function isCertificate(text: string): boolean {
+function isCaCertificate(text: string): boolean {
   try {
     return parseCertificate(text).ca;
   } catch {

@@ -25,7 +25,7 @@ const isInUnqueuedSubmit = (): boolean => inMiddleware.getStore()?.isQueued === 
  */
 export class GroupOrder {
   /** For each key with pending submits, resolves when the last submit is queued or refused. */
-  readonly #last = new Map<string, Promise<void>>();
+  readonly #lastQueuedByKey = new Map<string, Promise<void>>();
   readonly #hasMiddleware: boolean;
 
   constructor(hasMiddleware: boolean) {
@@ -33,7 +33,7 @@ export class GroupOrder {
   }
 
   get isEmpty(): boolean {
-    return this.#last.size === 0;
+    return this.#lastQueuedByKey.size === 0;
   }
 
   /**
@@ -44,22 +44,23 @@ export class GroupOrder {
     // A middleware that submits a task of its own would otherwise wait for itself.
     if (key === null || isInUnqueuedSubmit()) return submit(() => {});
 
-    const previous = this.#last.get(key);
+    const previous = this.#lastQueuedByKey.get(key);
     const turn = { isQueued: false };
     let release!: () => void;
     const queued = new Promise<void>((resolve) => {
       release = () => {
         turn.isQueued = true;
-        if (this.#last.get(key) === queued) this.#last.delete(key);
+        if (this.#lastQueuedByKey.get(key) === queued) this.#lastQueuedByKey.delete(key);
         resolve();
       };
     });
-    this.#last.set(key, queued);
+    this.#lastQueuedByKey.set(key, queued);
 
     // PERF: the first use of an AsyncLocalStorage slows all promises of the process.
     const start = () =>
       this.#hasMiddleware ? inMiddleware.run(turn, submit, release) : submit(release);
     const result = previous === undefined ? start() : previous.then(start);
+    // The task was queued synchronously, so its turn has already ended.
     if (turn.isQueued) return result;
     // A task that is refused never reaches the batcher, but must end its turn too.
     return Promise.resolve(result).finally(release);

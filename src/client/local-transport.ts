@@ -18,10 +18,15 @@ import { unreachable } from './response.js';
 
 type Result = RequestResult<RouteName>;
 
+/** Whether a request that has failed may have reached the manager. */
+const SENT = true;
+const NOT_SENT = false;
+
 /** Calls a manager in this process (src/manager/api/local.ts), whatever the address is. */
 export class LocalTransport implements Transport {
-  readonly #post: (request: LocalRequest) => void;
+  readonly #postToManager: (request: LocalRequest) => void;
   readonly #clock: Clock | null;
+  /** For each request without a response, by its id, the function that settles the request. */
   readonly #pending = new Map<number, (result: Result) => void>();
   #authorization: string | undefined;
   #lastId = 0;
@@ -29,7 +34,7 @@ export class LocalTransport implements Transport {
 
   /** Without a clock, no call times out. */
   constructor(post: (request: LocalRequest) => void, clock: Clock | null) {
-    this.#post = post;
+    this.#postToManager = post;
     this.#clock = clock;
   }
 
@@ -38,6 +43,7 @@ export class LocalTransport implements Transport {
     this.#authorization = bearer(token);
   }
 
+  /** The owner of this transport calls this with each message from the manager. */
   onResponse(response: LocalResponse): void {
     this.#pending.get(response.id)?.(
       'text' in response
@@ -53,7 +59,8 @@ export class LocalTransport implements Transport {
     options: RequestOptions,
   ): Promise<RequestResult<Name>> {
     const result = await this.#open(++this.#lastId, route, input, options);
-    // A worker decodes results and histories where the attempt runs.
+    // Turn the serialized inputs and results in the response into values. The routes of workers are
+    // exempt, because a worker decodes them in the thread or process that runs the task.
     if (result.kind === 'ok' && routes[route].role !== 'worker') decodeToValues(result.response);
     return result as RequestResult<Name>;
   }
@@ -76,7 +83,7 @@ export class LocalTransport implements Transport {
 
   async close(): Promise<void> {
     this.#isClosed = true;
-    for (const settle of this.#pending.values()) settle(unreachable(true, 'closed'));
+    for (const settle of this.#pending.values()) settle(unreachable(SENT, 'closed'));
   }
 
   async #stream<Name extends RouteName, Line>(
@@ -90,8 +97,9 @@ export class LocalTransport implements Transport {
     return opened.kind === 'ok' ? { kind: 'ok', lines: this.#readLines(id, options) } : opened;
   }
 
+  /** A stream is pulled: each `next` message is answered with some more lines. */
   async *#readLines<Line>(id: number, options: RequestOptions): AsyncGenerator<Line> {
-    const cancel = (): void => this.#post({ type: 'cancel', id });
+    const cancel = (): void => this.#postToManager({ type: 'cancel', id });
     options.signal?.addEventListener('abort', cancel);
     try {
       for (;;) {
@@ -130,25 +138,25 @@ export class LocalTransport implements Transport {
   #exchange(request: LocalRequest, options: RequestOptions): Result | Promise<Result> {
     const { id } = request;
     const { signal, timeoutMs } = options;
-    if (this.#isClosed) return unreachable(false, 'closed');
-    if (signal?.aborted === true) return unreachable(false, 'aborted');
+    if (this.#isClosed) return unreachable(NOT_SENT, 'closed');
+    if (signal?.aborted === true) return unreachable(NOT_SENT, 'aborted');
 
     return new Promise((resolve) => {
       const settle = (result: Result): void => {
         this.#pending.delete(id);
         timer?.cancel();
         signal?.removeEventListener('abort', onAbort);
-        if (result.kind === 'unreachable') this.#post({ type: 'cancel', id });
+        if (result.kind === 'unreachable') this.#postToManager({ type: 'cancel', id });
         resolve(result);
       };
-      const onAbort = (): void => settle(unreachable(true, 'aborted'));
+      const onAbort = (): void => settle(unreachable(SENT, 'aborted'));
       const timer = this.#clock?.after(timeoutMs, () =>
-        settle(unreachable(true, `no response within ${Math.round(timeoutMs)} ms`)),
+        settle(unreachable(SENT, `no response within ${Math.round(timeoutMs)} ms`)),
       );
 
       signal?.addEventListener('abort', onAbort);
       this.#pending.set(id, settle);
-      this.#post(request);
+      this.#postToManager(request);
     });
   }
 }

@@ -75,7 +75,10 @@ function toMilliseconds(since: Date | number): number {
   );
 }
 
-/** Only the first page needs the leader, to find the latest attempt. */
+/**
+ * Only the first page needs the leader, to find the latest attempt. Any manager can serve the later
+ * pages (`stale`). A negative `from` counts from the end of the output.
+ */
 function toStartQuery(position: LogOffset | null, last: number | undefined): QueryOf<'getLog'> {
   if (position !== null) return { ...position, consistency: 'stale' };
   return last === undefined ? {} : { from: -last };
@@ -109,13 +112,15 @@ export async function* readLog(
     if (hasNewNotice) yield toNotice(page, position);
     lastNotice = missing;
 
-    // Everything after the first line that is new enough is wanted.
+    // A page with recorded times has a line that has passed `since`. Everything after that line is
+    // wanted, so the filter is no longer sent.
     if (page.outputTimes !== undefined) filter = null;
     for (const chunk of toChunks(page, countSkipped(page, position, last), timestamps)) yield chunk;
 
     if (next === null) return;
     if (!hasMoved(page)) {
       if (!follow) return;
+      // The output is unavailable for now, so pause before asking again.
       if (missing !== null) await sleep(clock, RETRY_MS);
     }
     position = next;
@@ -129,10 +134,11 @@ function countSkipped(page: LogPage, position: LogOffset | null, last: number | 
   if (page.epoch === position?.epoch) wantedFrom = position.from;
   else if (wantsOnlyTail) wantedFrom = page.from;
 
+  // The bytes before `sinceOffset` are older than `since`, so the reader has not asked for them.
   return page.from - Math.max(wantedFrom, page.sinceOffset ?? 0);
 }
 
-const getSource = ({ attempt, epoch, nodeId, continues }: LogPage) => ({
+const getAttemptFields = ({ attempt, epoch, nodeId, continues }: LogPage) => ({
   attempt,
   epoch,
   nodeId,
@@ -143,14 +149,14 @@ const getSource = ({ attempt, epoch, nodeId, continues }: LogPage) => ({
 const toNotice = (page: LogPage, position: LogOffset | null): LogChunk => ({
   stream: 'stdout',
   bytes: Buffer.alloc(0),
-  ...getSource(page),
+  ...getAttemptFields(page),
   skipped: 0,
   missing: page.missing,
   next: position ?? { epoch: page.epoch, from: 0 },
 });
 
 function* toChunks(page: LogPage, skippedBytes: number, timestamps: boolean): Generator<LogChunk> {
-  const source = getSource(page);
+  const source = getAttemptFields(page);
   const pieces = timestamps ? splitByTime(page) : splitByStream(page);
   let { from } = page;
   let skipped = skippedBytes;

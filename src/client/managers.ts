@@ -87,9 +87,12 @@ export class Managers {
   /** When the search for a leader began. It is reset to null when a call succeeds. */
   #leaderLostAt: number | null = null;
   #isSearchRunning = false;
+  /** Whether `discoverOnce` has succeeded, or is under way. */
   #hasDiscovered = false;
+  /** The position of `next`. It starts at random, so that clients spread over the managers. */
   #nextIndex = 0;
   #busyUntil = NEVER;
+  /** The round of `check` that is under way, which concurrent callers share. */
   #checking: Promise<void> | null = null;
 
   constructor(options: {
@@ -237,6 +240,7 @@ export class Managers {
       return;
     }
 
+    // `failed` resets `unreachableAt`, so it must come first.
     this.failed(address, manager.status);
     manager.unreachableAt = this.#clock.nowMs();
     manager.permanentError = permanent ?? null;
@@ -332,7 +336,7 @@ export class Managers {
 
   close(): void {
     this.closed = true;
-    this.#wake(null);
+    this.#resolveWaiters(null);
   }
 
   #listUsable(): ManagerState[] {
@@ -356,6 +360,7 @@ export class Managers {
     this.#clock.after(jitter(this.#random, pauseMs), () => this.#search());
   }
 
+  /** Probes the learned addresses that have never answered, so that they can become usable. */
   #probeLearned(): void {
     for (const manager of this.#managers.values()) {
       if (!manager.isUsable) void this.#probe(manager);
@@ -419,7 +424,8 @@ export class Managers {
   #onProbeUnanswered(manager: ManagerState, result: Unreachable): void {
     manager.status = `not reached (${result.reason})`;
     manager.permanentError = result.permanent ?? null;
-    this.#wake(null, ({ startedAt }) => this.permanentErrorSince(startedAt) !== null);
+    // Stop the calls of `find` for which no retry can help any more.
+    this.#resolveWaiters(null, ({ startedAt }) => this.permanentErrorSince(startedAt) !== null);
 
     // If no manager is listening there, pause the probes. A manager needs time to start, and failed
     // connects are expensive.
@@ -449,6 +455,8 @@ export class Managers {
       manager.status = `says ${leader.address} leads term ${term}`;
       this.#onLeaderNamed(leader.address, term, manager);
     }
+    // This comes last, because `#forwardThrough` must see whether this is the manager's first
+    // answer.
     manager.hasAnswered = true;
   }
 
@@ -527,10 +535,11 @@ export class Managers {
 
   #setTarget(address: string): void {
     this.target = address;
-    this.#wake(address);
+    this.#resolveWaiters(address);
   }
 
-  #wake(address: string | null, matches = (_waiter: Waiter): boolean => true): void {
+  /** Ends the waiting calls of `find` that match, with the new target or with null for none. */
+  #resolveWaiters(address: string | null, matches = (_waiter: Waiter): boolean => true): void {
     for (const waiter of [...this.#waiters].filter(matches)) {
       this.#waiters.delete(waiter);
       waiter.timer?.cancel();
@@ -538,6 +547,7 @@ export class Managers {
     }
   }
 
+  /** Records an address that a manager has named as that of a member of the cluster. */
   #learnNamed(address: string): ManagerState | null {
     const manager = this.#findOrAdd(address);
     if (manager !== null) manager.isNamed = true;

@@ -37,6 +37,7 @@ export interface PoolOptions {
   readonly awaitsSlowHandshakes: boolean;
   readonly clock: Clock;
   readonly trust: Trust;
+  /** Called for each new connection. Returns why it must not be used, or null if it may be. */
   readonly checkServer?: (address: string) => string | null;
   readonly redirect?: Redirect | undefined;
 }
@@ -45,6 +46,7 @@ export interface PoolOptions {
 const MAX_IDLE_MS = 30_000;
 /** How much longer a slow handshake may take. */
 const LATE_HANDSHAKE_MS = 8000;
+/** How long a request that has timed out keeps its connection to a slow manager: see `giveUp`. */
 const LINGER_MS = 5000;
 const SLOW_HANDSHAKE_MS = 1000;
 
@@ -59,10 +61,13 @@ export class ConnectionPool {
   readonly #socketPath: string | null;
   readonly #options: PoolOptions;
   readonly #sockets = new Set<Socket>();
+  /** The `start` callbacks of the requests that wait for a connection, oldest first. */
   readonly #waiting = new Set<() => void>();
+  /** False if the pool serves long polls or streams. */
   readonly #hasShortCalls: boolean;
   /** How many more requests may start before the limit of connections is reached. */
-  #free: number;
+  #freeSlots: number;
+  /** How many connections are being opened. */
   #connecting = 0;
   /** Whether the latest TLS handshake has taken longer than SLOW_HANDSHAKE_MS. */
   #isSlow = false;
@@ -84,7 +89,7 @@ export class ConnectionPool {
     if (!/^https?:$/.test(this.url.protocol))
       throw new Error(`${address} must begin with http:// or https://`);
     this.#options = options;
-    this.#free = maxConnections ?? Number.POSITIVE_INFINITY;
+    this.#freeSlots = maxConnections ?? Number.POSITIVE_INFINITY;
 
     // PERF: without a server name, the agent tests whether the host is an IPv6 address, and
     // compiling that pattern takes a tenth of a short command's time. `#connect` sets the real
@@ -113,10 +118,10 @@ export class ConnectionPool {
 
   /** Calls `start` when a connection is available. The caller must then call release() once. */
   acquire(start: () => void): void {
-    if (this.#waiting.size > 0 || !this.#canStart()) {
+    if (this.#waiting.size > 0 || !this.#canStartOrSetTimer()) {
       this.#waiting.add(start);
     } else {
-      this.#free -= 1;
+      this.#freeSlots -= 1;
       start();
     }
   }
@@ -129,7 +134,7 @@ export class ConnectionPool {
   // Deferred, because a request emits `close` just before the agent gets its socket back.
   readonly release = (): void =>
     queueMicrotask(() => {
-      this.#free += 1;
+      this.#freeSlots += 1;
       this.#startWaiting();
     });
 
@@ -137,19 +142,20 @@ export class ConnectionPool {
     this.#wakeTimer?.cancel();
     this.#wakeTimer = null;
     for (const start of this.#waiting) {
-      if (!this.#canStart()) return;
+      if (!this.#canStartOrSetTimer()) return;
       this.#waiting.delete(start);
-      this.#free -= 1;
+      this.#freeSlots -= 1;
       start();
     }
   }
 
   /**
    * Whether a request may start now. If a manager's TLS handshakes are slow, new connections to it
-   * are opened one at a time, with pauses in between.
+   * are opened one at a time, with pauses in between. If only such a pause is in the way, this sets
+   * a timer that starts the waiting requests at its end.
    */
-  #canStart(): boolean {
-    if (this.#free === 0) return false;
+  #canStartOrSetTimer(): boolean {
+    if (this.#freeSlots === 0) return false;
     // Long polls and streams hold their connections, so they cannot take turns.
     const mustTakeTurns = this.#isSlow && this.#hasShortCalls;
     if (!mustTakeTurns) return true;
@@ -204,6 +210,7 @@ export class ConnectionPool {
     const redirected = redirect && (await redirect(this.url.origin));
     if (this.#closed) throw new Error('closed');
 
+    // A URL has an IPv6 address in brackets.
     const host = this.url.hostname.replace(/^\[|\]$/g, '');
     const port = Number(this.url.port || (tls === null ? 80 : 443));
     const target = redirected ?? { host, port };

@@ -106,7 +106,7 @@ export class QuorateClient<
 > extends Client<NameOf<HandlerMap>, Run> {
   /** Tasks and workflows that are submitted at certain times. */
   override readonly schedules: SchedulesApi<Run> = new SchedulesApi(this.caller, (task) =>
-    this.#check(task),
+    this.#checkInputs(task),
   );
   /** Graphs and arrays of tasks. */
   override readonly workflows: WorkflowsApi<Run> = new WorkflowsApi(this.caller, (workflow, send) =>
@@ -118,6 +118,9 @@ export class QuorateClient<
   readonly #handlers: HandlerMap | null;
   readonly #middleware: readonly ClientMiddleware[];
   readonly #groupOrder: GroupOrder;
+  /**
+   * The millisecond of the latest id, and a counter that orders the ids within that millisecond.
+   */
   #lastIdAt = 0;
   #idSeq = 0;
 
@@ -180,6 +183,7 @@ export class QuorateClient<
     options?: unknown,
   ): Promise<SubmitResult[]> {
     if (isOptions(options)) return rejectOptions('submitMany', options);
+    // The base class has the error for this mistake.
     if (!Array.isArray(tasks)) return super.submitMany(tasks as never);
 
     const list = tasks.map((task) => this.#withId(task));
@@ -244,13 +248,15 @@ export class QuorateClient<
     const request = {
       ...rest,
       id: rest.id ?? this.#newId(),
+      // With this id, the managers know whether another caller shares the task (join.ts).
       ...(signal && { callerId: this.#newId() }),
     };
     // Cancelling, progress and middleware all need to know at once that the task is committed.
     // Without them, the manager may hold its response until the task has a result.
     const isObserved =
       signal !== undefined || onProgress !== undefined || this.#middleware.length > 0;
-    const submitted = await this.#submitHandler(name, input, request, !isObserved);
+    const awaitsResult = !isObserved;
+    const submitted = await this.#submitHandler(name, input, request, awaitsResult);
     if (submitted.state === 'succeeded' && submitted.result !== undefined)
       return submitted.result.value as ResultOf<HandlerMap, Name>;
 
@@ -332,7 +338,7 @@ export class QuorateClient<
 
     const collect = async (task: TaskWithId): Promise<void> => {
       if (this.#middleware.length === 0) {
-        await this.#check(task);
+        await this.#checkInputs(task);
         tasks.push(task as TaskWithId<Run>);
         return;
       }
@@ -388,9 +394,15 @@ export class QuorateClient<
   #submit(
     task: TaskWithId,
     options: {
+      /**
+       * Called when the task has passed the middleware and the checks, just before it is queued.
+       */
       readonly onQueued?: (task: TaskWithId) => void;
+      /** Lets the manager hold its response briefly, to include the result of a quick task. */
       readonly awaitsResult?: boolean;
+      /** Identifies the call of `submitMany`, whose tasks must stay in order. */
       readonly list?: object;
+      /** Takes the task in place of the batcher, for a task of a workflow. */
       readonly deliver?: (task: TaskWithId) => Promise<SubmitResult>;
     } = {},
     index = 0,
@@ -405,7 +417,7 @@ export class QuorateClient<
         if (options.deliver !== undefined) return options.deliver(task);
         return this.submitOne(task as TaskWithId<Run>, options.awaitsResult, options.list);
       };
-      const checking = this.#check(task);
+      const checking = this.#checkInputs(task);
       return checking === null ? send() : checking.then(send);
     } catch (error) {
       return Promise.reject(error);
@@ -413,7 +425,7 @@ export class QuorateClient<
   }
 
   /** Throws for an input that the worker would reject. An asynchronous schema gives a promise. */
-  #check(task: Pick<TaskRequest, 'run' | 'array'> | undefined): Promise<unknown> | null {
+  #checkInputs(task: Pick<TaskRequest, 'run' | 'array'> | undefined): Promise<unknown> | null {
     if (task?.run?.type !== 'handler') return null;
     const { run, array } = task;
     return Array.isArray(array?.inputs)
@@ -427,6 +439,8 @@ export class QuorateClient<
 
     const handler = this.#handlers[name];
     if (typeof handler !== 'object' || handler.input === undefined) return null;
+    // Validate the input against the handler's schema, in the form in which the worker will get it.
+    // The callback would get the validated value, which is not needed here.
     return withInput(name, handler.input, asJson(input), () => null) as Promise<null> | null;
   }
 
@@ -489,7 +503,7 @@ async function rejectOptions(method: string, options: object): Promise<never> {
   throw new QuorateError('invalidRequest', detail);
 }
 
-/** Whether the input is valid JSON. An array with `inputs` gives false, as it needs `#check`. */
+/** Whether the input is valid JSON. An array with `inputs` needs a full check, and gives false. */
 function hasJsonInput(task: TaskWithId): boolean {
   try {
     if (task.run.type === 'handler') checkJsonInput(task.run.name, task.run.input);

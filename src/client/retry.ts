@@ -64,7 +64,7 @@ const REFUSAL_MS = 1000;
  * An overloaded manager lets a call wait this long before it refuses the call. A quicker refusal
  * comes from a limit that an idle cluster has too, such as the number of readers of logs.
  */
-const MIN_SHED_MS = 500;
+const MIN_OVERLOAD_REFUSAL_MS = 500;
 /** With less time left than this, a missing response does not mean that the manager failed. */
 const FAIR_ATTEMPT_MS = 250;
 /**
@@ -174,7 +174,11 @@ class Operation<Name extends RouteName> {
   readonly #input: RequestInput<Name>;
   readonly #limits: RetryLimits;
   readonly #isLongPoll: boolean;
+  /** Moves only if the process was stopped during a long poll. */
   #deadlineAt: number;
+  /**
+   * When the first ambiguous attempt was sent, which may be that of an earlier operation.
+   */
   #ambiguousSince: number | undefined;
   #attempts = 0;
   /** How often the operation has backed off. Each backoff doubles the next one. */
@@ -216,6 +220,7 @@ class Operation<Name extends RouteName> {
   /** Throws `outcomeUnknown` if it is too late to repeat a submit safely. */
   beginAttempt(address: string, leftMs: number): Attempt<Name> {
     const { managers } = this.#context;
+    // This is the time at which `leftMs` was computed.
     const sentAt = this.#deadlineAt - leftMs;
     if (this.mayHaveSubmittedAt !== undefined)
       checkRetryWindow(sentAt - this.mayHaveSubmittedAt, managers.retryWindowMs);
@@ -299,7 +304,7 @@ class Operation<Name extends RouteName> {
     const { managers, clock, random } = this.#context;
     this.#timeoutCode = 'overloaded';
     const tookMs = clock.nowMs() - sentAt;
-    if (SUBMITS.has(this.#name) || tookMs >= MIN_SHED_MS) managers.markBusy();
+    if (SUBMITS.has(this.#name) || tookMs >= MIN_OVERLOAD_REFUSAL_MS) managers.markBusy();
 
     // A last attempt without the time for a response would turn this refusal into an unknown
     // outcome, so the call lets its time run out instead.
@@ -319,6 +324,7 @@ class Operation<Name extends RouteName> {
     const lateMs = clock.nowMs() - attempt.sentAt - attempt.timeoutMs;
     if (this.#isLongPoll && lateMs > STOPPED_MS) this.#deadlineAt += lateMs + STOPPED_MS;
 
+    // A retry that the deadline has cut short says nothing about its manager.
     const isLastMomentRetry = this.#attempts > 1 && attempt.leftMs < FAIR_ATTEMPT_MS;
     const wasCutShort = isLastMomentRetry && this.getLeftMs() <= 0;
     if (!wasCutShort) {

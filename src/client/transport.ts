@@ -85,7 +85,7 @@ export class HttpTransport implements Transport {
    * The addresses that have served a call. At these addresses, a proxy's untrusted certificate or
    * 404 counts as temporary, because a restarting proxy may briefly lack its certificate or route.
    */
-  readonly #served = new Set<string>();
+  readonly #servedAddresses = new Set<string>();
 
   /** The signal that `createTrust` receives is aborted by close(). */
   constructor(options: HttpTransportOptions, createTrust: (signal: AbortSignal) => Trust) {
@@ -197,7 +197,10 @@ export class HttpTransport implements Transport {
 
     let pool: ConnectionPool;
     try {
-      pool = this.#pool(address, stream !== null ? 'stream' : getPoolKind(name, input.query));
+      pool = this.#getOrCreatePool(
+        address,
+        stream !== null ? 'stream' : getPoolKind(name, input.query),
+      );
     } catch (error) {
       return Promise.resolve(toUnreachable(false, error, address));
     }
@@ -225,6 +228,7 @@ export class HttpTransport implements Transport {
       };
 
       const fail = (error: unknown, cause?: 'timeout'): void => {
+        // The pool gives a request its socket only after the handshake.
         const wasSent = request?.socket != null;
         resolve(this.#toFailure(wasSent, error, address));
         cleanUp();
@@ -238,7 +242,7 @@ export class HttpTransport implements Transport {
 
       const onResponse = (response: IncomingMessage): void => {
         const isSuccess = (response.statusCode ?? 0) < 300;
-        if (isSuccess) this.#served.add(address);
+        if (isSuccess) this.#servedAddresses.add(address);
         onDate?.(response.headers.date);
         response.on('error', fail).on('close', cleanUp);
 
@@ -270,10 +274,10 @@ export class HttpTransport implements Transport {
     });
   }
 
-  /** `#served` explains why an untrusted certificate is not always a permanent error. */
+  /** `#servedAddresses` explains why an untrusted certificate is not always a permanent error. */
   #toFailure(wasSent: boolean, error: unknown, address: string): Failure {
     const failure = toUnreachable(wasSent, error, address);
-    const isKnownProxy = this.usesSystemCas && this.#served.has(address);
+    const isKnownProxy = this.usesSystemCas && this.#servedAddresses.has(address);
     const isTemporary = isKnownProxy && failure.permanent?.code === 'certificateUntrusted';
     return isTemporary ? unreachable(failure.sent, failure.reason) : failure;
   }
@@ -306,7 +310,7 @@ export class HttpTransport implements Transport {
     response.on('end', () => {
       const result = parseResponse(label, response.statusCode ?? 0, chunks, bytes, {
         retryAfter: response.headers['retry-after'],
-        hasServed: this.#served.has(address),
+        hasServed: this.#servedAddresses.has(address),
       });
       if (result.kind === 'ok') decodePayloads(result.response, parseNumber);
       const isBusy = result.kind === 'ok' && response.headers[BUSY_HEADER] === '1';
@@ -335,7 +339,7 @@ export class HttpTransport implements Transport {
     return httpRequest({ agent, method, path: target, headers }).end(body);
   }
 
-  #pool(address: string, kind: PoolKind): ConnectionPool {
+  #getOrCreatePool(address: string, kind: PoolKind): ConnectionPool {
     const key = `${this.#generation} ${kind} ${address}`;
     let pool = this.#pools.get(key);
     if (pool === undefined) {
@@ -397,6 +401,7 @@ function readLines<Line>(
   response.on('data', (chunk: Buffer) => {
     activeAt = clock.nowMs();
     try {
+      // A line that is too long has no text, so parsing it throws as for any invalid line.
       for (const { text } of splitter.push(chunk)) lines.push(JSON.parse(text ?? '') as Line);
     } catch {
       // End the queue at once, so that the reader gets no line from after the invalid line.

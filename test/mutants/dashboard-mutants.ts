@@ -6,8 +6,8 @@ export const DASHBOARD: readonly Mutant[] = [
     'doorway-without-a-login',
     'any local user can use the token of the user who runs quorate dashboard',
     'src/cli/lib/dashboard-proxy.ts',
-    'headers.authorization === loginHeader(this.#secret)',
-    'headers.authorization !== loginHeader(this.#secret.slice(1))',
+    'headers.authorization === loginHeader(this.#credential)',
+    'headers.authorization !== loginHeader(this.#credential.slice(1))',
     unit('the dashboard proxy admits only the browser that opened its link'),
   ),
   mutant(

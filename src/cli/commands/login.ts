@@ -15,7 +15,7 @@ import {
   tokenFileOption,
 } from '../../terminal/token-file.js';
 import { jsonOption, requestTimeoutOption } from '../lib/command.js';
-import { isDirectory, requireAccess } from '../lib/config/agents.js';
+import { isDataDirectory, requireAccess } from '../lib/config/agents.js';
 import { ListCommand } from '../lib/list-command.js';
 import { findOtherManagers } from '../lib/other-managers.js';
 import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
@@ -50,7 +50,7 @@ export const command = (): Command =>
 
 async function login(addresses: string | undefined, flags: Flags): Promise<void> {
   const before = readContexts();
-  if (addresses !== undefined && isDirectory(addresses)) addAgent(before, addresses, flags);
+  if (addresses !== undefined && isDataDirectory(addresses)) addAgent(before, addresses, flags);
   else if (addresses !== undefined) await addContext(before, addresses, flags);
   else if (flags.context !== undefined) useContext(before, flags.context);
   else list(before, flags.json === true);
@@ -118,6 +118,7 @@ async function addContext(
     const listed = found.map(({ api }) => new URL(api).origin);
     const others = await findOtherManagers(client, provided, credentials.token, listed);
     const managers = [...new Set([...provided, ...others])];
+    // An alias is an address that no manager advertises, such as the address of a proxy.
     const aliases = provided.filter((address) => !listed.includes(address));
 
     const stored = {

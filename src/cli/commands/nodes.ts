@@ -1,6 +1,6 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
-import { findWriter, waitUntilDrained } from '../../client/drain.js';
+import { describeImmovableInstance, waitUntilDrained } from '../../client/drain.js';
 import { pluralize } from '../../model/counts.js';
 import { NODE_ORDERS, type NodeOrder } from '../../model/node-order.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
@@ -119,7 +119,8 @@ async function beginDrain(
   for (const { name } of volumes.filter((volume) => volume.nodeId === nodeId))
     printStderr(`volume ${name} stays on ${nodeId}: what needs it waits for the node`);
 
-  const obstacle = flags.wait === true ? null : await findWriter(client, node);
+  // With --wait, `awaitDrain` reports a task that would stay on the node forever.
+  const obstacle = flags.wait === true ? null : await describeImmovableInstance(client, node);
   if (obstacle !== null) printStderr(obstacle);
 }
 

@@ -62,8 +62,13 @@ interface LogOptions {
   readonly json: boolean;
 }
 
-const NEW_INSTANCES_MS = 1000;
+/** How often --follow looks for new instances. */
+const POLL_MS = 1000;
 
+/**
+ * Prints the log of each instance once. That includes the service's beforeRollout task, such as a
+ * migration, and with --since the instances that have ended since that time.
+ */
 async function printLogs(client: Client, id: string, options: LogOptions): Promise<void> {
   const seen = new Set<string>();
   let { lines } = options;
@@ -90,7 +95,7 @@ async function printLogs(client: Client, id: string, options: LogOptions): Promi
     // An instance that starts from now on is printed from its first line.
     lines = null;
     ended = [];
-    await sleep(systemClock, NEW_INSTANCES_MS);
+    await sleep(systemClock, POLL_MS);
   }
 }
 

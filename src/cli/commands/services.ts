@@ -1,3 +1,7 @@
+/**
+ * `quorate services`. A service keeps several copies of a program running, which are called its
+ * instances. A rollout replaces the instances with those of another version.
+ */
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { formatDifference, formatRelease } from '../../model/differences.js';
@@ -53,34 +57,36 @@ export const command = (): Command =>
       ),
     )
     .addCommand(
-      createChange('scale', 'Set the number of instances.')
+      createRolloutCommand('scale', 'Set the number of instances.')
         .argument('<replicas>', 'how many')
         .action((name: string, text: string, flags: ChangeFlags) => {
           const replicas = parseInteger(text, 'replicas', 0, MAX_REPLICAS);
-          return change(name, flags, (client, id) => client.services.scale(id, replicas));
+          return changeAndFollow(name, flags, (client, id) => client.services.scale(id, replicas));
         }),
     )
     .addCommand(
-      createChange('restart', 'Replace all instances, as an update does.')
+      createRolloutCommand('restart', 'Replace all instances, as an update does.')
         .option(
           '--migrate',
           "first run the service's beforeRollout again, for example after you have restored its database",
         )
         .action((name: string, flags: ChangeFlags & { migrate?: boolean }) =>
-          change(name, flags, (client, id) =>
+          changeAndFollow(name, flags, (client, id) =>
             client.services.restart(id, { migrate: flags.migrate === true }),
           ),
         ),
     )
     .addCommand(
-      createChange('rollback', 'Roll out an earlier version.')
+      createRolloutCommand('rollback', 'Roll out an earlier version.')
         .option(
           '--to <version>',
           'the version to roll out (default: the most recent other version that has served)',
         )
         .action((name: string, flags: ChangeFlags & { to?: string }) => {
           const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
-          return change(name, flags, (client, id) => client.services.rollback(id, version));
+          return changeAndFollow(name, flags, (client, id) =>
+            client.services.rollback(id, version),
+          );
         }),
     )
     .addCommand(
@@ -93,6 +99,7 @@ export const command = (): Command =>
 
 async function listServices(client: Client, flags: ClusterFlags): Promise<void> {
   const services = await client.services.list();
+  // The table needs only the totals of each service, so no single instances are requested.
   const usage = flags.json ? null : await tryGetUsage(client, { kind: 'instance', limit: 0 });
   const ifEmpty = 'no services yet: quorate apply FILE creates them';
   printList(flags, services, () => formatServices(services, usage), ifEmpty);
@@ -108,10 +115,13 @@ async function showService(client: Client, name: string, flags: ShowFlags): Prom
   printResult(flags, service, () => formatService(service, usage));
 }
 
-const createChange = (name: string, description: string): Command =>
+const createRolloutCommand = (name: string, description: string): Command =>
   addRolloutOptions(createClusterCommand(name, description).argument('<name>', 'the service'));
 
-function change(
+/**
+ * Calls `act` to change the service, and then waits for the rollout unless the flags say not to.
+ */
+function changeAndFollow(
   name: string,
   flags: ChangeFlags,
   act: (client: Client, id: string) => Promise<ServiceView>,
@@ -135,13 +145,15 @@ function change(
 const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
   withClient(flags, (client) =>
     forEachId(ids, async (id) => {
-      const isRemoval = true;
-      await client.services.delete(await resolveId(client, 'service', id, isRemoval));
+      await client.services.delete(
+        await resolveId(client, 'service', id, { requiresFullId: true }),
+      );
       const text = `service ${id} is deleted when its instances have ended`;
       printResult(flags, { id, state: 'removing' }, text);
     }),
   );
 
+/** The most important problem of a service, for its row in the list. */
 function formatProblem({ blocked, warnings, rollout: { failure } }: ServiceSummary): string {
   const failed = failure && `version ${failure.version} failed: ${failure.reason}`;
   const urgent = ['routeConflict', 'routeInvalid', 'secretOutdated'];
@@ -162,6 +174,7 @@ const formatServices = (services: readonly ServiceSummary[], usage: Usage | null
     column('DETAIL', formatProblem, { shrinks: true }),
   ]);
 
+/** For example `http=10.0.0.5:20001 admin=127.0.0.1:20002`. An IPv6 host gets brackets. */
 function formatAddresses({ host, ports, loopbackPorts }: InstanceView): string {
   const prefix = host?.includes(':') ? `[${host}]` : host;
   return Object.entries(ports)
@@ -174,6 +187,7 @@ function formatAddresses({ host, ports, loopbackPorts }: InstanceView): string {
 
 /** Says how the largest instance has grown, and why figures are missing. */
 function describeMemory({ tasks }: Usage): (readonly [string, string])[] {
+  // The manager lists the instance with the most memory first.
   const growth = tasks[0] && describeGrowth(tasks[0]);
   const reasons = new Set(tasks.flatMap(({ unavailable }) => unavailable ?? []));
   reasons.delete('notMeasuredYet');

@@ -4,7 +4,7 @@ import { type ClusterFlags, createClusterCommand, withClient } from '../lib/comm
 import { omitUndefined, parseOptional, parseSizeBytes } from '../lib/parse.js';
 
 const MIB = 1 << 20;
-const size = (bytes: number): string => formatMemory(Math.round(bytes / MIB));
+const formatSize = (bytes: number): string => formatMemory(Math.round(bytes / MIB));
 
 type Flags = ClusterFlags & {
   readonly name?: string;
@@ -51,14 +51,14 @@ export const command = (): Command =>
 
         if (Object.keys(changes).length > 0) print(`${describeChanges(flags)}\n`);
         if (view.name) print(`name            ${view.name}`);
-        print(`max-state-size  ${size(view.maxStateBytes)}`);
+        print(`max-state-size  ${formatSize(view.maxStateBytes)}`);
         if (view.stateLimitBytes < view.maxStateBytes)
           print(
-            `in effect       ${size(view.stateLimitBytes)}, which the smallest heap of the managers holds: raise --max-old-space-size in their NODE_OPTIONS`,
+            `in effect       ${formatSize(view.stateLimitBytes)}, which the smallest heap of the managers holds: raise --max-old-space-size in their NODE_OPTIONS`,
           );
-        print(`used            ${size(view.stateBytes)}`);
-        print(`\nmax-payload-storage  ${size(view.maxPayloadStorageBytes)}`);
-        print(`used                 ${size(view.payloadStorageBytes)}`);
+        print(`used            ${formatSize(view.stateBytes)}`);
+        print(`\nmax-payload-storage  ${formatSize(view.maxPayloadStorageBytes)}`);
+        print(`used                 ${formatSize(view.payloadStorageBytes)}`);
         print(`\nauto-create-volumes  ${view.autoCreateVolumes}`);
       });
     });

@@ -54,7 +54,7 @@ export const command = (): Command =>
       });
     });
 
-const formatShare = ({ memoryMiB, memoryLimitMiB }: TaskUsage): string =>
+const formatMemoryPercent = ({ memoryMiB, memoryLimitMiB }: TaskUsage): string =>
   memoryMiB === null || memoryLimitMiB === null
     ? '-'
     : `${Math.round((100 * memoryMiB) / memoryLimitMiB)}%`;
@@ -70,6 +70,6 @@ const formatTasks = (tasks: readonly TaskUsage[]): string =>
     column('SERVICE/QUEUE', ({ serviceId, queue }) => serviceId ?? queue),
     column('NODE', ({ nodeId }) => nodeId),
     ...usageColumns((usage: TaskUsage) => usage),
-    numberColumn('MEMORY%', formatShare),
+    numberColumn('MEMORY%', formatMemoryPercent),
     column('DETAIL', formatDetail, { shrinks: true }),
   ]);

@@ -46,6 +46,7 @@ interface ManagerStatus {
   readonly error: string | null;
 }
 
+/** `cause` is what the request has thrown, and `error` is its text. Both are null on success. */
 type StatusResult = ManagerStatus & { readonly alerts: readonly Alert[]; readonly cause: unknown };
 
 export const command = (): Command =>
@@ -64,6 +65,7 @@ async function showStatus(client: Client, flags: Flags): Promise<void> {
 
   const answered = direct.flatMap(({ address, view }) => (view === null ? [] : address));
   const best = bestView(statuses);
+  // Keep the addresses of the stored login up to date, because managers come and go.
   if (best !== null)
     updateContextManagers(
       best.managers.map(({ address }) => address),
@@ -79,6 +81,7 @@ async function showStatus(client: Client, flags: Flags): Promise<void> {
   }
 
   if (best === null) {
+    // An error such as an invalid token explains more than "no manager responded".
     const rejected = statuses.find(({ cause }) => isPermanent(toErrorCode(cause)));
     if (rejected !== undefined) throw rejected.cause;
 
@@ -166,12 +169,15 @@ function oncePerManager(statuses: readonly StatusResult[]): StatusResult[] {
   for (const status of byAddress.values())
     byServer.set(status.view?.serverId ?? status.address, status);
 
-  const rankOfSilentManager = 99;
-  const rank = ({ view }: StatusResult): number => view?.serverId ?? rankOfSilentManager;
+  const rankAfterAllOthers = 99;
+  const rank = ({ view }: StatusResult): number => view?.serverId ?? rankAfterAllOthers;
   return [...byServer.values()].sort((a, b) => rank(a) - rank(b));
 }
 
-/** Returns the view of the leader, or without one the view with the highest term and revision. */
+/**
+ * Returns the view of the leader, or without one the view with the highest term and revision. A
+ * manager whose state has diverged from that of the others comes last.
+ */
 function bestView(statuses: readonly ManagerStatus[]): ClusterView | null {
   const isLeader = ({ role }: ClusterView): number => Number(role === 'leader');
   const views = statuses.flatMap(({ view }) => (view === null ? [] : [view]));
@@ -207,8 +213,9 @@ function formatStatus(
   alerts: readonly Alert[],
   members: readonly ManagerView[],
 ): string {
-  // A manager that has not answered this command may still be connected to the leader.
-  const roles = new Map(
+  // A manager that has not answered this command may still be connected to the leader, which then
+  // knows its role. `silentMs` is how long the leader has had no connection to the manager.
+  const rolesFromLeader = new Map(
     members.filter(({ silentMs }) => silentMs === 0).map(({ serverId, role }) => [serverId, role]),
   );
   const leader =
@@ -236,7 +243,7 @@ function formatStatus(
       column('MANAGER', ({ name }) => name),
       column('ADDRESS', ({ address }) => address, { shrinks: true }),
       column('ROLE', ({ view, serverId }) =>
-        colorizeState(view?.role ?? roles.get(serverId) ?? 'unreachable'),
+        colorizeState(view?.role ?? rolesFromLeader.get(serverId) ?? 'unreachable'),
       ),
       viewColumn('TERM', ({ term }) => formatCount(term)),
       viewColumn('COMMIT', ({ commit }) => formatCount(commit)),

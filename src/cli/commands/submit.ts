@@ -82,6 +82,7 @@ export const command = (): Command =>
       if (isWorkflowFile(flags.file)) {
         const { workflow, file } = await readWorkflowFile(flags.file, flags, argv);
         return submitWorkflow(workflow, flags).catch((error: unknown) => {
+          // This adds the line of the file to an error about one of its fields.
           throw file.locate(error);
         });
       }
@@ -93,7 +94,7 @@ export const command = (): Command =>
       return new FileSubmission(flags).run(flags.file);
     });
 
-const formatEnd = ({ id, state }: { id: string; state: string }): string =>
+const formatFinalState = ({ id, state }: { id: string; state: string }): string =>
   `${id}  ${colorizeState(state)}`;
 
 async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void> {
@@ -114,7 +115,7 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
       bar.stop();
     });
 
-    printResult(flags, task, formatEnd);
+    printResult(flags, task, formatFinalState);
     if (task.state !== 'succeeded') throw new ExitError(EXIT.failed);
   });
 }
@@ -134,7 +135,7 @@ async function waitForWorkflow(client: Client, id: string, { json = false }: Fla
     () => `${id} continues: 'quorate workflows ${id}' shows it, 'quorate cancel ${id}' stops it`,
   );
   const view = await followWorkflow(client, id, { isQuiet: json }).finally(removeListeners);
-  printResult({ json }, view, formatEnd);
+  printResult({ json }, view, formatFinalState);
   if (view.state !== 'succeeded') throw new ExitError(EXIT.failed);
 }
 
@@ -150,6 +151,7 @@ function onInterrupt(bar: ProgressBar | null, text: () => string): () => void {
     removeListeners();
     bar?.stop();
     printStderr(text());
+    // Without our listeners, the same signal now ends the process, as the shell expects.
     process.kill(process.pid, signal);
   };
 
@@ -172,6 +174,7 @@ class FileSubmission {
   readonly #tally = {
     read: 0,
     accepted: 0,
+    /** Tasks that the cluster already had, for example from an earlier submit of the same file. */
     existing: 0,
     rejected: 0,
     finished: 0,
@@ -315,7 +318,7 @@ class FileSubmission {
       const task = await client.waitForLatest(taskId);
       tally.finished += 1;
       if (task.state !== 'succeeded') tally.unsuccessful += 1;
-      printResult(this.#flags, task, formatEnd);
+      printResult(this.#flags, task, formatFinalState);
     }).finally(() => {
       removeListeners();
       bar.stop();

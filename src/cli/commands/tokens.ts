@@ -98,14 +98,14 @@ const create = (): Command =>
       const { role, ttl, label, queue, host } = flags;
       const expiresAt =
         ttl === undefined ? null : Math.round(clusterNowMs() + parseDurationFlag(ttl, '--ttl'));
-      const fixed = label === undefined ? {} : { labels: parsePairs(label, '--label') };
+      const nodeLabels = label === undefined ? {} : { labels: parsePairs(label, '--label') };
 
       const requestToken = async (client: Client, secret: string): Promise<CreatedToken> => {
         const created = await client.tokens.create({
           name: parseId(name, 'token'),
           role,
           expiresAt,
-          ...fixed,
+          ...nodeLabels,
           ...(queue && { queues: queue }),
           ...(host && { hosts: host }),
           secret,
@@ -113,6 +113,8 @@ const create = (): Command =>
         return flags.systemCa ? { ...created, token: withSystemCa(created.token) } : created;
       };
 
+      // The command chooses the token's secret, and keeps it on disk until the outcome is known. If
+      // the response is lost, repeating the same command therefore gets the same token.
       const commandIdentity = [flags.managers, name, role, ttl, label, queue, host];
       await withPendingSecret(commandIdentity, (secret) =>
         withClient(flags, (client) => deliverToken(flags, () => requestToken(client, secret))),
@@ -177,6 +179,7 @@ const reset = (): Command =>
       });
 
       try {
+        // The client would go on to the leader, so the transport asks this manager directly.
         const own = await transport.call(
           key.address,
           'getManager',
@@ -202,8 +205,8 @@ const reset = (): Command =>
     });
 
 /**
- * Creates a token, and prints it or writes it to --out. The file is opened first, in case that
- * fails.
+ * Creates a token, and prints it or writes it to --out. A token is shown only once, so the file is
+ * opened first: if that fails, no token is created and then lost.
  */
 async function deliverToken(
   { json, out }: Pick<CreateFlags, 'json' | 'out'>,

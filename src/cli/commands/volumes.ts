@@ -45,6 +45,7 @@ export const command = (): Command =>
 async function listVolumes(client: Client, flags: ClusterFlags): Promise<void> {
   printList(flags, await client.volumes.list(), formatVolumes, 'no volumes');
 
+  // When the data of a volume is replaced, as by a restore, its node sets the old copy aside.
   const copies = await client.volumes.listSetAside();
   const rows = copies.map((copy) => ({ ...copy, state: 'setAside' }));
   if (rows.length > 0) printList(flags, rows, formatCopies, '');
@@ -77,9 +78,12 @@ async function deleteVolumeOrCopy(
   const [volume = '', copyId] = name.split('@');
   const { data, detail } =
     copyId === undefined
-      ? await client.volumes.delete(await resolveId(client, 'volume', name, true))
+      ? await client.volumes.delete(
+          await resolveId(client, 'volume', name, { requiresFullId: true }),
+        )
       : await client.volumes.deleteCopy(volume, copyId);
 
+  // `data` says what has happened to the files on the node.
   const messages = {
     removed: `${name} is deleted`,
     pending: `${name} is being deleted: ${detail}`,
@@ -89,6 +93,7 @@ async function deleteVolumeOrCopy(
   if (data === 'left') throw new ExitError(EXIT.failed);
 }
 
+/** Both `create` and `move` take a volume and the node on which it will be. */
 const placementCommand = (verb: 'create' | 'move', description: string): Command =>
   createClusterCommand(verb, description)
     .argument('<name>', 'the volume')

@@ -183,6 +183,8 @@ export function createCommand(): Command {
     .option(
       '--drain-timeout <duration>',
       'how long running tasks may continue after SIGTERM. Tasks that are still unfinished then go back to the cluster',
+      // A worker that runs as an instance of a service must drain within that instance's stop
+      // timeout.
       `${(findOwnInstance()?.timeout ?? 10_000) / 1000}s`,
     );
   return addServiceOptions(worker);
@@ -248,7 +250,9 @@ async function createWorker(flags: Flags, { options, files }: ReturnType<typeof 
   // The worker's code takes a while to load, so import it only after the flags have been checked.
   const { Worker } = await import('../../worker/index.js');
   const handlers = await loadHandlerFiles(files, flags);
-  // This must come after the handlers have loaded, because they may set `process.title`.
+  // If this worker runs as an instance of a service, the instance's stop signal must not reach the
+  // worker's own tasks. The claim sets the name of the process, so it must come after the handlers
+  // have loaded, because they may set `process.title`.
   if (findOwnInstance() !== null) claimDescendants();
 
   const { stderrLogger, withCurrentFields } = await import('../../shared/logger.js');
@@ -291,11 +295,16 @@ function announceReady(
   );
 }
 
+/**
+ * Runs the worker until `stopped` resolves or the worker fails. Either can happen before the worker
+ * has registered. Until `onStarted` is called, a signal simply ends the process.
+ */
 async function serve(
   flags: Flags,
   stopped: Promise<ShutdownReason>,
   onStarted: () => void,
 ): Promise<void> {
+  // With 'own', a broken stdout does not change the exit code.
   continueOnOutputError('the worker keeps running', 'own');
   const parsed = parseWorkerFlags(flags);
   const { drainTimeoutMs } = parsed;
@@ -308,22 +317,23 @@ async function serve(
     { event: 'starting', node, pid: process.pid },
     `worker ${node} connects to ${managers.join(', ')}`,
   );
-  const service = serviceManager();
-  service.status(`connects to ${managers.join(', ')}`);
+  const systemd = serviceManager();
+  systemd.status(`connects to ${managers.join(', ')}`);
 
   // From now on the worker may adopt containers, so a signal must stop it in an orderly way.
   onStarted();
   const started = worker.start().then(() => 'started' as const);
   const first = await Promise.race([started, stopped, worker.failed]);
   if (first === 'started') {
-    service.status(`registered as ${worker.nodeId}`);
+    systemd.status(`registered as ${worker.nodeId}`);
     announceReady(flags, created, exec);
   }
 
   const reason = first === 'started' ? await Promise.race([stopped, worker.failed]) : first;
-  service.stopping();
+  systemd.stopping();
   stopWithin(() => drainTimeoutMs + worker.stopTimeoutMs + STOP_EXTRA_MS, `worker ${node}`);
   if (reason instanceof Error) printStderr(formatError(reason));
+  // A start that is still under way may reject when the worker closes.
   started.catch(() => {});
   await worker.close({
     timeout: drainTimeoutMs,

@@ -34,9 +34,10 @@ export class Child {
    */
   readonly ready: Promise<Record<string, unknown>>;
   readonly exited: Promise<ChildExit>;
+  /** Null while the process runs. */
   exit: ChildExit | null = null;
   readonly #process: ChildProcess;
-  readonly #lines: string[] = [];
+  readonly #recentLines: string[] = [];
 
   constructor(
     name: string,
@@ -62,11 +63,12 @@ export class Child {
         `${name}: ${process.execPath} could not be started; is the machine out of processes?`,
       );
     this.pid = this.#process.pid;
+    // The pipe breaks if the child has ended, which `exited` reports.
     this.#process.stdin?.on('error', () => {});
 
     const keep = (line: string): void => {
-      this.#lines.push(line);
-      if (this.#lines.length > MAX_STDERR_LINES) this.#lines.shift();
+      this.#recentLines.push(line);
+      if (this.#recentLines.length > MAX_STDERR_LINES) this.#recentLines.shift();
       options.onLog?.(line);
     };
     createInterface({ input: this.#process.stderr as NodeJS.ReadableStream }).on('line', keep);
@@ -92,12 +94,13 @@ export class Child {
         ),
       );
     });
+    // Not every caller awaits `ready`, and an unhandled rejection would end this process.
     this.ready.catch(() => {});
   }
 
   /** The last lines of its stderr, indented. */
   lastLines(max = 5): string {
-    return this.#lines
+    return this.#recentLines
       .slice(-max)
       .map((line) => `\n    ${line}`)
       .join('');
@@ -223,7 +226,8 @@ export async function allocateManagers(
 
 /**
  * Returns `requested` if that port is free, and otherwise a free port below the ephemeral range. An
- * outgoing connection could take an ephemeral port while its manager restarts.
+ * outgoing connection could take an ephemeral port while its manager restarts. Skips the ports in
+ * `taken`, and adds each port that it tries.
  */
 export async function freePort(taken: Set<number>, requested: number | null): Promise<number> {
   for (let round = 0; round < 200; round += 1) {

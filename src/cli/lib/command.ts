@@ -32,14 +32,14 @@ import {
   findAgents,
   findRunningAgents,
   guardAgentPort,
-  isDirectory,
+  isDataDirectory,
   isListening,
-  refuseStoppedAgent,
   requireAccess,
+  throwIfAgentStopped,
   waitForAgent,
 } from './config/agents.js';
 import { findPeers } from './config/local-peers.js';
-import { readDate } from './date.js';
+import { updateClusterClock } from './date.js';
 import { ListCommand } from './list-command.js';
 import { resolveId } from './names.js';
 import { parseDurationFlag, parseId, parseManagerAddresses } from './parse.js';
@@ -100,6 +100,8 @@ function addClusterOptions(command: Command): Command {
  * the current folder.
  */
 function preferLocalAgent(self: Command, acting: Command): void {
+  // `self` has the hook. `acting` is the command that will run, which may be a subcommand of
+  // `self`.
   const hasNamedManagers = [self, acting].some(
     (command) => command.getOptionValueSource('managers') !== 'default',
   );
@@ -133,7 +135,7 @@ export async function forEachId(
   ids: readonly string[],
   act: (id: string) => Promise<void>,
 ): Promise<void> {
-  let first: number | null = null;
+  let firstExitCode: number | null = null;
   for (const id of ids) {
     try {
       await act(id);
@@ -143,10 +145,10 @@ export async function forEachId(
 
       const code = toExitCode(error);
       if (code === EXIT.unreachable) throw new ExitError(code);
-      first ??= code;
+      firstExitCode ??= code;
     }
   }
-  if (first !== null) throw new ExitError(first);
+  if (firstExitCode !== null) throw new ExitError(firstExitCode);
 }
 
 const MAX_CONCURRENT_REQUESTS = 64;
@@ -183,10 +185,11 @@ export const createChangeCommand = <Response>(
     .action(async (ids: string[], flags: ClusterFlags) => {
       continueOnOutputError(CHANGES_STAY);
       const requested = ids.map((id) => parseId(id, noun));
-      const isRemoval = name === 'remove';
+      const requiresFullId = name === 'remove';
       await withClient(flags, (client) =>
         forEachId(requested, async (given) => {
-          const id = noun === 'node' ? given : await resolveId(client, noun, given, isRemoval);
+          const id =
+            noun === 'node' ? given : await resolveId(client, noun, given, { requiresFullId });
           const response = await act(client, id);
           const text = typeof done === 'string' ? done : done(response);
           printResult(flags, response ?? { id }, `${id} ${text}`);
@@ -198,7 +201,7 @@ const START_HINT =
   'Start a cluster with quorate agent --data-dir ./data, or name the managers of yours (or the dataDir of startAgent) with --managers';
 
 /** The user is notified after this many milliseconds without a leader. */
-const SILENT_MS = 3000;
+const NO_LEADER_NOTICE_MS = 3000;
 
 interface Target {
   readonly managers: string[];
@@ -281,7 +284,7 @@ function resolveCredentials({ managers, tokenFile }: ClusterFlags): Target {
   });
 
   const provided = readCredentials(tokenFile);
-  if (isDirectory(managers)) {
+  if (isDataDirectory(managers)) {
     const { address, token } = requireAccess(managers);
     const checkServer = guardAgentPort(managers, address);
     return {
@@ -316,7 +319,7 @@ export async function replaceStoppedDefault(flags: ClusterFlags): Promise<void> 
   const isDefault = flags.isDefaultCluster === true && flags.managers === DEFAULT_MANAGERS;
   if (!isDefault || (await isListening(DEFAULT_MANAGERS))) return;
   const peers = await findPeers(DEFAULT_MANAGERS, DEFAULT_PEERS);
-  if (peers.length === 0) await refuseStoppedAgent(DEFAULT_MANAGERS);
+  if (peers.length === 0) await throwIfAgentStopped(DEFAULT_MANAGERS);
   else flags.managers = [...peers, DEFAULT_MANAGERS].join(',');
 }
 
@@ -333,16 +336,17 @@ export async function withClient<T>(
   const tunnel = await openTunnel(target, timeoutMs);
 
   const getHint = (): string =>
-    isDirectory(flags.managers)
+    isDataDirectory(flags.managers)
       ? `Start the agent of ${flags.managers}, or the program that contains it`
       : (tunnel?.advice ?? getDirectHint(managers));
 
   let hasResponded = false;
   const transport = createHttpTransport({
     ...credentials,
+    // Every response of a manager has a `date` header.
     onDate: (date) => {
       hasResponded = true;
-      readDate(date);
+      updateClusterClock(date);
     },
     decodePayloads: decodeToJson,
   });
@@ -351,7 +355,7 @@ export async function withClient<T>(
     { waitsEndInOutage: true },
   );
 
-  const notice = systemClock.after(SILENT_MS, () => {
+  const notice = systemClock.after(NO_LEADER_NOTICE_MS, () => {
     const status = client.withoutLeader;
     if (status === null) return;
     const hint = hasResponded ? '' : `. ${getHint()}`;

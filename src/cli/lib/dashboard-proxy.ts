@@ -45,22 +45,27 @@ interface Failure {
  */
 export class DashboardProxy {
   readonly #managers: readonly string[];
-  readonly #authorization: string | null;
+  /** The authorization header for the managers, or null if the login has no token. */
+  readonly #tokenHeader: string | null;
+  /** Returns the TLS options with which a manager's certificate is verified. */
   readonly #trust: Trust;
+  /** Called once connected. Returns a reason if that server must not receive the token. */
   readonly #checkServer: Credentials['checkServer'];
+  /** Returns the local end of an SSH tunnel to a manager, if the login uses one. */
   readonly #redirect: Credentials['redirect'];
   readonly #server: Server;
   /** The credential that a page must send. */
-  #secret = randomString(systemRandom, KEY_LENGTH);
+  #credential = randomString(systemRandom, KEY_LENGTH);
   /** The authorization headers that are exchanged for this credential. Some work only once. */
   readonly #keys = new Map<string, 'reusable' | 'once'>();
+  /** Selects the manager that gets the requests. Each failure moves on to the next manager. */
   #managerIndex = 0;
 
   constructor(managers: readonly string[], { token, checkServer, redirect }: Credentials) {
     this.#redirect = redirect;
     this.#checkServer = checkServer;
     this.#managers = managers;
-    this.#authorization = token === undefined ? null : bearer(token);
+    this.#tokenHeader = token === undefined ? null : bearer(token);
     this.#trust = createTrust(token, undefined, redirect);
     this.#server = createServer((request, reply) => {
       this.#serve(request, reply).catch((error: Error) =>
@@ -95,6 +100,7 @@ export class DashboardProxy {
 
   async #serve(request: IncomingMessage, reply: ServerResponse): Promise<void> {
     const { url = '/', method, headers } = request;
+    // A foreign page could point its own host name at 127.0.0.1 (DNS rebinding).
     if (headers.host !== this.#host)
       return sendError(reply, 'invalidRequest', `header host: this is http://${this.#host}`);
     if (!ORIGIN_FORM.test(url))
@@ -106,12 +112,12 @@ export class DashboardProxy {
 
     const isRoute = (route: Route): boolean => method === route.method && url === route.path;
     if (isRoute(routes.createLogin)) return this.#logIn(headers.authorization ?? '', reply);
-    const isLoggedIn = headers.authorization === loginHeader(this.#secret);
+    const isLoggedIn = headers.authorization === loginHeader(this.#credential);
     const isAllowed = isLoggedIn || (method === 'GET' && isPageFile(url));
     if (!isAllowed) return sendNotLoggedIn(reply);
     if (isRoute(routes.deleteLogin)) return this.#logOut(reply);
 
-    const authorization = isLoggedIn ? this.#authorization : null;
+    const authorization = isLoggedIn ? this.#tokenHeader : null;
     const body = isLoggedIn ? await readBody(request) : Buffer.alloc(0);
     if (body === null)
       return sendError(reply, 'bodyTooLarge', `the body is larger than ${MAX_BODY_BYTES} bytes`);
@@ -144,12 +150,12 @@ export class DashboardProxy {
     if (validity === 'once') this.#keys.delete(authorization);
     reply
       .writeHead(200, { 'content-type': 'application/json', 'cache-control': 'no-store' })
-      .end(JSON.stringify({ credential: this.#secret }));
+      .end(JSON.stringify({ credential: this.#credential }));
   }
 
   /** Invalidates the credential, and ends the streams that were opened with it. */
   #logOut(reply: ServerResponse): void {
-    this.#secret = randomString(systemRandom, KEY_LENGTH);
+    this.#credential = randomString(systemRandom, KEY_LENGTH);
     reply
       .writeHead(200, { 'content-type': 'application/json', connection: 'close' })
       .end('{}', () => this.#server.closeAllConnections());
@@ -164,8 +170,8 @@ export class DashboardProxy {
     reply: ServerResponse,
   ): Promise<Failure | null> {
     // The request supplies only the path, so it cannot choose the host that receives the token.
-    const path = getSocketPath(manager);
-    const target = new URL(path === null ? manager : 'http://localhost');
+    const socketPath = getSocketPath(manager);
+    const target = new URL(socketPath === null ? manager : 'http://localhost');
     const secure = target.protocol === 'https:';
 
     const names = FORWARDED.filter((name) => request.headers[name] !== undefined);
@@ -188,7 +194,7 @@ export class DashboardProxy {
     const createRequest = secure ? secureRequest : plainRequest;
     const upstream = createRequest(target, {
       ...connection,
-      ...toRequestOptions(path),
+      ...toRequestOptions(socketPath),
       method: request.method,
       path: request.url,
       headers,
@@ -207,13 +213,13 @@ export class DashboardProxy {
   ): Promise<Failure | null> {
     const connectEvent = target.protocol === 'https:' ? 'secureConnect' : 'connect';
     return new Promise((resolve) => {
-      let connected = false;
+      let wasSent = false;
       const timer = systemClock.after(HEADERS_MS, () =>
         upstream.destroy(new Error(`no response within ${HEADERS_MS} ms`)),
       );
       const send = (): void => {
         const refusal = this.#checkServer?.(target.origin) ?? null;
-        connected = refusal === null;
+        wasSent = refusal === null;
         if (refusal === null) upstream.end(body);
         else upstream.destroy(new Error(refusal));
       };
@@ -232,7 +238,7 @@ export class DashboardProxy {
       });
       upstream.on('error', (error) => {
         timer.cancel();
-        resolve({ mayHaveArrived: connected, reason: error.message });
+        resolve({ mayHaveArrived: wasSent, reason: error.message });
       });
       reply.on('close', () => upstream.destroy());
     });

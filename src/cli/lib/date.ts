@@ -11,7 +11,7 @@ const TOLERANCE_MS = 3000;
 let aheadMs = 0;
 
 /** Reads the `date` header, which every response of a manager has (RFC 9110, section 6.6.1). */
-export function readDate(header: string | undefined): void {
+export function updateClusterClock(header: string | undefined): void {
   const offsetMs = Date.parse(header ?? '') - systemClock.wallMs();
   if (Number.isNaN(offsetMs)) return;
   aheadMs = Math.abs(offsetMs) < TOLERANCE_MS ? 0 : offsetMs;
@@ -24,6 +24,7 @@ export function readDate(header: string | undefined): void {
 export const clusterNowMs = (): WallTime => systemClock.wallMs() + aheadMs;
 
 const TIME_OF_DAY = /^([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?$/;
+/** A day, then an optional time and an optional zone: `2026-03-01T14:05:00+01:00`. */
 const DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?(Z|[+-]\d\d:\d\d)?$/i;
 const UNIX_SECONDS = /^(0|\d{9,10})(\.\d+)?$/;
 
@@ -41,6 +42,7 @@ export function parseSince(text: string): WallTime {
   return Math.max(0, Math.round(time));
 }
 
+/** Returns NaN if the text has none of the forms that `parseSince` accepts. */
 function toTime(text: string): number {
   if (UNIX_SECONDS.test(text)) return Number(text) * 1000;
 

@@ -29,16 +29,17 @@ export async function withFirstCredentials<
       files.push(path === undefined ? null : createTokenFile(path));
     created = await create();
   } catch (error) {
+    // Remove the empty files again.
     for (const file of files) file?.drop();
     throw error;
   }
 
   const { directory, clusterId } = created;
-  const ca = computeFingerprint(readKeyring(directory)?.cas[0]?.certificate as string);
+  const caFingerprint = computeFingerprint(readKeyring(directory)?.cas[0]?.certificate as string);
   const token = createInitialToken(
     systemRandom,
     directory,
-    { clusterId, caFingerprint: ca },
+    { clusterId, caFingerprint },
     Math.round(systemClock.wallMs()),
   );
   const recovery = createRecoveryKey();

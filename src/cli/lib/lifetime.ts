@@ -48,6 +48,7 @@ export function untilStopped(withParent = false): Promise<ShutdownReason> {
       process.on(signal, () => {
         if (signal === 'SIGHUP' && !onTerminal) return;
         if (isDuplicate(signal)) return;
+        // Closing the terminal during a stop is no request to hurry, so SIGHUP does not count here.
         if (stopping && signal !== 'SIGHUP') process.exit(EXIT.cancelled);
         stopping = true;
         resolve(signal);
@@ -79,20 +80,20 @@ export async function runService(
 ): Promise<void> {
   const stopped = untilStopped(withParent);
   let isStarting = true;
-  let interruption: NodeJS.Timeout | undefined;
+  let exitTimer: NodeJS.Timeout | undefined;
   void stopped.then(() => {
-    if (isStarting) interruption = exitSoon(EXIT.ok);
+    if (isStarting) exitTimer = exitSoon(EXIT.ok);
   });
 
   try {
     await serve(stopped, () => {
       isStarting = false;
-      clearTimeout(interruption);
+      clearTimeout(exitTimer);
     });
     // Output that nobody reads, such as a handler's console.log, must not keep the process alive.
     if (process.stdout.writableLength > 0) exitSoon(EXIT.ok);
   } catch (error) {
-    const wasStoppedWhileStarting = isStarting && interruption !== undefined;
+    const wasStoppedWhileStarting = isStarting && exitTimer !== undefined;
     if (wasStoppedWhileStarting) return;
     exitSoon(toExitCode(error));
     throw error;
@@ -114,7 +115,8 @@ export const STOP_EXTRA_MS = 15_000;
 
 /**
  * Ends the process if it has not stopped after `limit` milliseconds. If `limit` is a function, it
- * is called again at the deadline, and can extend the wait by returning a higher limit.
+ * is called again at the deadline, and can extend the wait by returning a higher limit. Only such
+ * an extension passes `elapsedMs`, the time that has already been waited.
  */
 export function stopWithin(limit: number | (() => number), what: string, elapsedMs = 0): void {
   const ms = typeof limit === 'number' ? limit : limit();

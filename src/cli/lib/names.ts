@@ -10,16 +10,14 @@ import { column, formatItems } from './table.js';
 /**
  * Returns the id for a name on the command line. If something has exactly that id, the name is
  * returned. Otherwise `db` means `shop.db`, provided that only one application has a `db`. An
- * unknown name is returned as it is.
- *
- * With `isRemoval`, the application must be named. Otherwise a removal of `db` that is run twice
- * would also remove `shop.db`.
+ * unknown name is returned as it is. Destructive commands set `requiresFullId`, which rejects the
+ * short name. Otherwise a removal of `db` that is run twice would also remove `shop.db`.
  */
 export async function resolveId(
   client: Client,
   kind: OwnedKind,
   text: string,
-  isRemoval = false,
+  { requiresFullId = false } = {},
 ): Promise<string> {
   const name = parseId(text, kind);
   const api = client[`${kind}s`];
@@ -34,11 +32,12 @@ export async function resolveId(
   const found: string[] = [];
   for await (const item of api.list()) {
     const id = 'id' in item ? item.id : item.name;
+    // An item can belong to `shop` although its id is only `db`. It answers to `shop.db` too.
     if (qualify(item.application, id) === name) return id;
     if (toLocalName(item.application, id) === name) found.push(id);
   }
 
-  const needsApplication = isRemoval ? found.length > 0 : found.length > 1;
+  const needsApplication = requiresFullId ? found.length > 0 : found.length > 1;
   if (needsApplication)
     throw new UsageError(`${kind} ${name} needs its application: write ${found.join(' or ')}`);
   return found[0] ?? name;

@@ -1,3 +1,4 @@
+/** Prints the stream of a task: the chunks that the steps of its handler emit while they run. */
 import type { StreamEvent } from '../../client/stream.js';
 import { colorize, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
@@ -8,13 +9,13 @@ import { sanitize } from '../../terminal/text.js';
  */
 export async function printStream(id: string, events: AsyncIterable<StreamEvent>): Promise<void> {
   let currentStep: string | null = null;
-  let isInLine = false;
+  let hasOpenLine = false;
 
   const write = (text: string): void => {
     process.stdout.write(text);
-    if (text !== '') isInLine = !text.endsWith('\n');
+    if (text !== '') hasOpenLine = !text.endsWith('\n');
   };
-  const endLine = (): void => write(isInLine ? '\n' : '');
+  const endLine = (): void => write(hasOpenLine ? '\n' : '');
   const notify = (text: string): void => {
     endLine();
     printStderr(colorize(process.stderr, 'dim', `${id}: ${sanitize(text)}`));

@@ -35,8 +35,9 @@ export class ProgressBar {
   readonly #snapshot: () => ProgressSnapshot;
   readonly #stream = process.stderr;
   readonly #startedAt = systemClock.nowMs();
+  /** Null after `stop`. */
   #timer: Timer | null = null;
-  #drawn = false;
+  #isOnScreen = false;
 
   constructor(label: string, snapshot: () => ProgressSnapshot) {
     this.#label = label;
@@ -80,13 +81,13 @@ export class ProgressBar {
       return;
     }
     this.#stream.write(CLEAR_LINE + colorize(this.#stream, 'cyan', line));
-    this.#drawn = true;
+    this.#isOnScreen = true;
   }
 
   #clear(): void {
-    if (!this.#drawn) return;
+    if (!this.#isOnScreen) return;
     this.#stream.write(CLEAR_LINE);
-    this.#drawn = false;
+    this.#isOnScreen = false;
   }
 }
 

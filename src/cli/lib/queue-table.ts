@@ -15,21 +15,21 @@ export const formatOldest = ({ backlog, oldestDueAgeMs }: QueueView): string =>
 export const formatPercent = (share: number): string =>
   share > 0 && share < 0.01 ? '<1%' : `${Math.round(share * 100)}%`;
 
-const count = (title: string, get: (queue: QueueView) => number): ItemColumn<QueueView> =>
+const countColumn = (title: string, get: (queue: QueueView) => number): ItemColumn<QueueView> =>
   numberColumn(title, (queue) => formatCount(get(queue)));
 
-const countPending = (condition: Condition): ItemColumn<QueueView> =>
-  count(condition.toUpperCase(), (queue) => countCondition(queue, condition));
+const pendingColumn = (condition: Condition): ItemColumn<QueueView> =>
+  countColumn(condition.toUpperCase(), (queue) => countCondition(queue, condition));
 
 const COLUMNS: readonly ItemColumn<QueueView>[] = [
   column('QUEUE', ({ name }) => name),
   column('STATE', formatState),
-  count('RUNNING', ({ counts }) => counts.assigned + counts.running),
-  countPending('backlog'),
-  countPending('delayed'),
-  countPending('blocked'),
-  count('SUCCEEDED', ({ counts }) => counts.succeeded),
-  count('FAILED', ({ counts }) => counts.failed),
+  countColumn('RUNNING', ({ counts }) => counts.assigned + counts.running),
+  pendingColumn('backlog'),
+  pendingColumn('delayed'),
+  pendingColumn('blocked'),
+  countColumn('SUCCEEDED', ({ counts }) => counts.succeeded),
+  countColumn('FAILED', ({ counts }) => counts.failed),
   numberColumn('PER MIN', ({ recent }) => (recent ? formatCount(recent.perMinute) : '-')),
   numberColumn('FAILING', ({ recent }) =>
     recent?.failureRate == null ? '-' : formatPercent(recent.failureRate),
@@ -37,8 +37,8 @@ const COLUMNS: readonly ItemColumn<QueueView>[] = [
   numberColumn('OLDEST', formatOldest),
   // These are the last of the numeric columns, because scripts read the earlier columns by their
   // positions.
-  countPending('suspended'),
-  countPending('retrying'),
+  pendingColumn('suspended'),
+  pendingColumn('retrying'),
   numberColumn('ATTEMPTS FAILING', ({ recent }) =>
     recent?.attemptFailureRate == null ? '-' : formatPercent(recent.attemptFailureRate),
   ),

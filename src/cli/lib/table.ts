@@ -97,11 +97,11 @@ function pad(cell: string, width: number, { align }: Column, isLast: boolean): s
 /** Formats names and values in two columns. A value can have several lines. */
 export function formatFields(entries: readonly (readonly [string, string])[]): string {
   const widest = Math.max(...entries.map(([name]) => name.length));
-  const below = `\n${' '.repeat(widest + 2)}`;
+  const indentedNewline = `\n${' '.repeat(widest + 2)}`;
   return entries
     .map(([name, value]) => {
       const lines = value.split(/\r?\n/).map((line) => line.replace(CONTROL, ' '));
-      return `${colorize(process.stdout, 'bold', name.padEnd(widest))}  ${lines.join(below)}`;
+      return `${colorize(process.stdout, 'bold', name.padEnd(widest))}  ${lines.join(indentedNewline)}`;
     })
     .join('\n');
 }
@@ -110,6 +110,7 @@ export function formatFields(entries: readonly (readonly [string, string])[]): s
 const COLOUR = /\u001b\[[0-9;]*m/g;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what must not reach the terminal
 const CONTROL = /[\u0000-\u001a\u001c-\u001f\u007f-\u009f]|\u001b(?!\[[0-9;]*m)/g;
+/** Text in which each character is one cell wide: printable ASCII, and the ellipsis of `cut`. */
 const ASCII = /^[ -~…]*$/;
 /** Splitting text into graphemes is slow, so only this many code units of a cell are measured. */
 const MAX_MEASURED_LENGTH = 2048;

@@ -52,6 +52,7 @@ async function findUnmetRequirement(
 ): Promise<string | null> {
   const { type, name } = run as { readonly type: string; readonly name?: string };
   const requested = Object.entries(devices).map(([kind, count]) => `${count} ${kind}`);
+  // None of the reasons below can apply to such a task, so no request is needed.
   const isPlainProgram = type === 'exec' && requested.length === 0 && secrets.length === 0;
   if (isPlainProgram) return null;
 
@@ -77,15 +78,15 @@ export function formatTaskState(task: TaskView): string {
     return `${task.id} running ${where}${progress}`;
   }
 
-  const before = task.attempts.at(-1);
+  const lastAttempt = task.attempts.at(-1);
   if (task.pendingReason === 'dependency' && task.dependsOn !== undefined)
     return `${task.id} waits for ${formatDependencies(task.dependsOn)}`;
   if (task.pendingReason === 'suspended') {
-    const reason = before?.reason ? `: ${formatErrorLine(before.reason)}` : '';
+    const reason = lastAttempt?.reason ? `: ${formatErrorLine(lastAttempt.reason)}` : '';
     return `${task.id} pending (suspended)${reason}`;
   }
-  if (before === undefined || before.outcome === null) return formatPending(task.id);
+  if (lastAttempt === undefined || lastAttempt.outcome === null) return formatPending(task.id);
 
-  const reason = before.reason === null ? '' : ` (${formatErrorLine(before.reason)})`;
-  return `${task.id} pending again: attempt ${before.attempt} ended as ${before.outcome}${reason}`;
+  const reason = lastAttempt.reason === null ? '' : ` (${formatErrorLine(lastAttempt.reason)})`;
+  return `${task.id} pending again: attempt ${lastAttempt.attempt} ended as ${lastAttempt.outcome}${reason}`;
 }

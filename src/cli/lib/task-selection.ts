@@ -127,7 +127,7 @@ export async function applyToMatches<Flags extends SelectionFlags>(
   if (flags.dryRun === true) printDryRun(tasks, action.done, flags);
   else {
     continueOnOutputError(CHANGES_STAY);
-    await applyToAll(client, tasks, action, flags);
+    await applyToEach(client, tasks, action, flags);
   }
   return tasks.length;
 }
@@ -138,7 +138,7 @@ async function findTasks(
   { withInputs }: { readonly withInputs: boolean },
 ): Promise<TaskView[]> {
   const found: TaskView[] = [];
-  // Results and inputs can be large.
+  // All tasks are held in memory, so their results and inputs, which can be large, are dropped.
   for await (const task of search(client, { ...filter, order: 'oldest' }))
     found.push({ ...task, result: null, run: withInputs ? task.run : null });
   return found;
@@ -163,7 +163,9 @@ async function followBulk(
   let bar: ProgressBar | undefined;
   const result = await change((progress) => {
     latest = progress;
-    bar ??= new ProgressBar(done, () => toBar(latest.changed, latest.total, latest.rejectedCount));
+    bar ??= new ProgressBar(done, () =>
+      toProgress(latest.changed, latest.total, latest.rejectedCount),
+    );
   }).finally(() => bar?.stop());
 
   for (const { error } of result.rejected.slice(0, MAX_ERRORS_SHOWN))
@@ -174,22 +176,22 @@ async function followBulk(
     detail: error.message,
   }));
   if (flags.json === true) printJson({ ...result, rejected });
-  summarize(done, result.changed, result.rejectedCount);
+  printSummaryAndFailIfRejected(done, result.changed, result.rejectedCount);
   return result.total;
 }
 
-const toBar = (done: number, total: number, rejected: number) => ({
+const toProgress = (done: number, total: number, rejected: number) => ({
   done,
   total,
   note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
 });
 
-function summarize(done: string, changed: number, rejected: number): void {
+function printSummaryAndFailIfRejected(done: string, changed: number, rejected: number): void {
   printStderr(`${pluralize(changed, 'task')} ${done}, ${formatCount(rejected)} rejected`);
   if (rejected > 0) throw new ExitError(EXIT.failed);
 }
 
-async function applyToAll<Flags extends SelectionFlags>(
+async function applyToEach<Flags extends SelectionFlags>(
   client: Client,
   tasks: readonly TaskView[],
   action: TaskAction<Flags>,
@@ -197,7 +199,7 @@ async function applyToAll<Flags extends SelectionFlags>(
 ): Promise<void> {
   let done = 0;
   let rejected = 0;
-  const bar = new ProgressBar(action.done, () => toBar(done, tasks.length, rejected));
+  const bar = new ProgressBar(action.done, () => toProgress(done, tasks.length, rejected));
 
   await forEachConcurrently(tasks, async (task) => {
     try {
@@ -209,5 +211,5 @@ async function applyToAll<Flags extends SelectionFlags>(
       if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
     }
   }).finally(() => bar.stop());
-  summarize(action.done, done, rejected);
+  printSummaryAndFailIfRejected(action.done, done, rejected);
 }

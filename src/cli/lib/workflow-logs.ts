@@ -44,9 +44,10 @@ export interface WorkflowLogOptions {
 
 /** How far the log of a task has been read. */
 interface Position {
+  /** Where the next read continues. Null until a chunk has been read. */
   next: LogOffset | null;
   /** Whether the task had already started at the first call of `print`. */
-  readonly isEarlier: boolean;
+  readonly hadStartedAtFirstRound: boolean;
   /** Null before the task's output is first printed, and again once the task has ended. */
   printer: LogPrinter | null;
 }
@@ -78,8 +79,9 @@ export class WorkflowLogs {
   readonly #id: string;
   readonly #options: WorkflowLogOptions;
   readonly #positions = new Map<string, Position>();
+  /** The result of `toMark` for each task, as of the latest round. */
   readonly #marks = new Map<string, string>();
-  #isFirst = true;
+  #isFirstRound = true;
 
   constructor(client: LogSource, id: string, options: WorkflowLogOptions) {
     this.#client = client;
@@ -113,7 +115,7 @@ export class WorkflowLogs {
     }
     while (ahead.length > 0) await printNext();
 
-    this.#isFirst = false;
+    this.#isFirstRound = false;
     return count;
   }
 
@@ -129,6 +131,7 @@ export class WorkflowLogs {
           ? !task.dependsOn.some(({ id }) => unfinished.has(id))
           : this.#marks.get(task.id) !== toMark(task);
       if (task.isArray && hasNews) yield* this.#list(task.id);
+      // A task without a state has been purged, so nothing waits for it.
       if (task.finishedAt === null && task.state !== null) unfinished.add(task.id);
       yield task;
     }
@@ -137,9 +140,10 @@ export class WorkflowLogs {
   #openLog({ id, finishedAt }: WorkflowTask, position: Position): AsyncIterable<LogChunk> {
     const { follow, readEarlier, times, signal } = this.#options;
     const isUnread = position.next === null;
-    if (isUnread && position.isEarlier && readEarlier) return readEarlier(id);
+    if (isUnread && position.hadStartedAtFirstRound && readEarlier) return readEarlier(id);
 
     return this.#client.logs(id, {
+      // An epoch identifies a run of the task. Epoch 0 comes before the first run.
       after: position.next ?? { epoch: 0, from: 0 },
       // This is the last read of an ended task, so it waits for a manager that is behind.
       follow: follow && finishedAt !== null,
@@ -153,7 +157,7 @@ export class WorkflowLogs {
     const { id } = task;
     const position = this.#positions.get(id) ?? {
       next: null,
-      isEarlier: this.#isFirst,
+      hadStartedAtFirstRound: this.#isFirstRound,
       printer: null,
     };
     this.#positions.set(id, position);

@@ -16,7 +16,11 @@ export interface VolumeTaskOptions {
 /** How much longer than other calls a manager may take if it has to ask the store. */
 const STORE_WAIT = '15s';
 
-/** Opens the key of each backup in a plan. Throws recoveryKeyWrong or backupDamaged. */
+/**
+ * Builds the request that carries out a plan. Each backup is encrypted with its own file key, which
+ * its header holds in encrypted form. This decrypts those keys, so that the recovery keys need not
+ * be sent. Throws recoveryKeyWrong or backupDamaged.
+ */
 export async function toRestoreRequest(
   plan: RestorePlan,
   recoveryKeys: readonly string[],
@@ -116,13 +120,11 @@ export class VolumesApi {
    */
   async delete(name: string): Promise<VolumeDeletion> {
     const result = await this.#caller.execute('deleteVolume', { params: { id: name } });
-    if (result.kind !== 'ok') {
-      // If an earlier request had no response, "not found" means that it has deleted the volume.
-      const wasDeletedEarlier = result.ambiguous && result.problem.code === 'volumeNotFound';
-      if (!wasDeletedEarlier) throw fromProblem(result.problem);
-    }
-
     if (result.kind === 'ok') return { data: result.response.data, detail: result.response.detail };
+
+    // If an earlier request had no response, "not found" means that it has deleted the volume.
+    const wasDeletedEarlier = result.ambiguous && result.problem.code === 'volumeNotFound';
+    if (!wasDeletedEarlier) throw fromProblem(result.problem);
     return { data: 'pending', detail: 'its worker has not confirmed that the files are removed' };
   }
 
@@ -159,7 +161,7 @@ export class VolumesApi {
       task = await submit();
     }
 
-    await this.#follow(task.taskId, options);
+    await this.#waitForSuccess(task.taskId, options);
     const last = (await this.get(name)).backup?.last;
     if (last == null)
       throw new QuorateError(
@@ -225,10 +227,10 @@ export class VolumesApi {
       input,
       this.#caller.limitsFor(STORE_WAIT),
     );
-    return { warnings: listRestoreWarnings(await this.#follow(taskId, options)) };
+    return { warnings: listRestoreWarnings(await this.#waitForSuccess(taskId, options)) };
   }
 
-  async #follow(taskId: string, { onTask }: VolumeTaskOptions): Promise<TaskView> {
+  async #waitForSuccess(taskId: string, { onTask }: VolumeTaskOptions): Promise<TaskView> {
     onTask?.(taskId);
     const task = await this.#waitFor(taskId);
     if (task.state === 'succeeded') return task;

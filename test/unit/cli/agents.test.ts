@@ -19,9 +19,9 @@ import { resolveTarget } from '../../../src/cli/lib/command.js';
 import {
   chooseLocalAgent,
   findAgents,
-  refuseStoppedAgent,
   registerAgent,
   requireAccess,
+  throwIfAgentStopped,
   waitForAgent,
 } from '../../../src/cli/lib/config/agents.js';
 import { findPeers } from '../../../src/cli/lib/config/local-peers.js';
@@ -90,7 +90,7 @@ t.test('a command finds the agent that runs in its folder', async (t) => {
   t.teardown(() => rmSync(folder, { recursive: true }));
   const port = await freePort(new Set(), null);
   const address = `http://127.0.0.1:${port}`;
-  await t.resolves(refuseStoppedAgent(address, folder), 'a manager may still be starting');
+  await t.resolves(throwIfAgentStopped(address, folder), 'a manager may still be starting');
 
   const [near, deep] = [`${folder}/jobs`, `${folder}/var/jobs`];
   for (const dataDir of [near, deep]) {
@@ -98,11 +98,11 @@ t.test('a command finds the agent that runs in its folder', async (t) => {
     writeAccess(dataDir, { address: 'http+unix://socket', token: undefined });
   }
   t.equal(chooseLocalAgent(folder), undefined);
-  await t.rejects(refuseStoppedAgent(address, folder), /jobs is not running/);
+  await t.rejects(throwIfAgentStopped(address, folder), /jobs is not running/);
 
   const server = createServer((socket) => socket.destroy()).listen(port, '127.0.0.1');
   t.teardown(() => server.close());
-  await t.resolves(refuseStoppedAgent(address, folder), 'a stopped agent hides no cluster');
+  await t.resolves(throwIfAgentStopped(address, folder), 'a stopped agent hides no cluster');
 
   for (const dataDir of [near, deep]) markServing(dataDir);
   t.same([chooseLocalAgent(folder), chooseLocalAgent(near)], [near, near]);

@@ -2,7 +2,7 @@
  * Where volumes are created, who may write to them, and how they are moved and deleted.
  * `cluster.disks` holds the volumes that each fake worker reports when it joins.
  */
-import { findWriter } from '../../../src/client/drain.js';
+import { describeImmovableInstance } from '../../../src/client/drain.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
@@ -185,7 +185,10 @@ t.test('a drain names the instances with a volume, and leaves them', async (t) =
       yield* (await cluster.call('listTasks', { query })).tasks;
     },
   };
-  t.match(await findWriter(source, node), /has volume db, and does not move from node w1/);
+  t.match(
+    await describeImmovableInstance(source, node),
+    /has volume db, and does not move from node w1/,
+  );
 });
 
 t.test('a volume moves to its copy, once nothing runs on it', async (t) => {

@@ -90,7 +90,7 @@ export const restoreCommand = (): Command =>
 
 async function restore(client: Client, name: string, flags: RestoreFlags): Promise<void> {
   const recoveryKeys = readGivenOrSavedKeys(flags.recoveryKeyFile ?? []);
-  const id = await resolveId(client, 'volume', name, true);
+  const id = await resolveId(client, 'volume', name, { requiresFullId: true });
   const plan = await client.volumes.planRestore(
     id,
     omitUndefined({ nodeId: flags.node, backup: flags.backup, test: flags.test }),

@@ -30,11 +30,14 @@ import { printStderr } from '../../../terminal/output.js';
 const REGISTRATION_MS = 1000;
 const POLL_MS = 50;
 
-/** For each `quorate agent` of this user, a link from its process to its data directory. */
-const getFolder = (): string => join(configDirectory(), 'agents');
+/**
+ * This folder has a link for each `quorate agent` of this user. The link's name identifies the
+ * process, and its target is the agent's data directory.
+ */
+const getRegistryFolder = (): string => join(configDirectory(), 'agents');
 
 /** Whether the value of --managers is the data directory of an agent, and not addresses. */
-export function isDirectory(managers: string): boolean {
+export function isDataDirectory(managers: string): boolean {
   // For example `.`, `./data`, `../data`, `/data` or `C:\data`.
   const looksLikePath = /^((\.{0,2}|[a-z]:)[\\/]|\.$)/i.test(managers);
   if (looksLikePath) return true;
@@ -59,7 +62,8 @@ export function requireAccess(dataDir: string): AgentAccess {
 /**
  * Returns a check that a command runs for each new connection to this agent. While the agent
  * restarts, another user can take its port and would receive the token. Without TLS, only the data
- * directory shows whether the agent still owns the port.
+ * directory shows whether the agent still owns the port. The check returns why the connection must
+ * not be used, or null if it may be.
  */
 export const guardAgentPort =
   (dataDir: string, address: string) =>
@@ -72,11 +76,11 @@ export const guardAgentPort =
 
 /** Makes this process known to its user's commands, until it ends. Warns if that is impossible. */
 export function registerAgent(dataDir: string): void {
-  const link = join(getFolder(), identifyProcess(process.pid));
+  const link = join(getRegistryFolder(), identifyProcess(process.pid));
   try {
-    mkdirSync(getFolder(), { recursive: true, mode: 0o700 });
-    for (const name of readdirSync(getFolder())) {
-      const path = join(getFolder(), name);
+    mkdirSync(getRegistryFolder(), { recursive: true, mode: 0o700 });
+    for (const name of readdirSync(getRegistryFolder())) {
+      const path = join(getRegistryFolder(), name);
       const isStale = path === link || !isRunning(name);
       if (isStale) rmSync(path, { force: true });
     }
@@ -92,9 +96,9 @@ export function registerAgent(dataDir: string): void {
 /** The data directories of this user's agents. Those that are still starting come last. */
 export function findAgents(): string[] {
   try {
-    return readdirSync(getFolder())
+    return readdirSync(getRegistryFolder())
       .filter(isRunning)
-      .map((name) => readLinkText(join(getFolder(), name)))
+      .map((name) => readLinkText(join(getRegistryFolder(), name)))
       .sort((a, b) => Number(isServing(b)) - Number(isServing(a)));
   } catch {
     return [];
@@ -169,7 +173,7 @@ export function chooseLocalAgent(folder = '.'): string | undefined {
  * Throws QuorateError noLeader if nothing listens at `address`, and an agent of `folder` has
  * stopped.
  */
-export async function refuseStoppedAgent(address: string, folder = '.'): Promise<void> {
+export async function throwIfAgentStopped(address: string, folder = '.'): Promise<void> {
   const stopped = findLocalAgents(folder).filter((dataDir) => !isServing(dataDir));
   if (stopped.length === 0 || (await isListening(address))) return;
   throw new QuorateError(

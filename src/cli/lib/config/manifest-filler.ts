@@ -70,7 +70,10 @@ export class ManifestFiller {
     this.#isApplication = 'name' in template;
   }
 
-  /** Takes effect at the next call of `fill`. */
+  /**
+   * Takes effect at the next call of `fill`. With `leaderFills`, the variable stays in the fields
+   * that the leader can fill in, and `addresses` go only into the other fields.
+   */
   setManagers(addresses: readonly string[], leaderFills: boolean): void {
     this.#managers = formatManagers(addresses.map((api) => ({ api })));
     this.#leaderFillsManagers = leaderFills;
@@ -107,6 +110,7 @@ export class ManifestFiller {
       lookUp: (name) => this.#lookUp(name),
       fillBare: (name) => this.#keepBareVariable(name, path),
       getManagers: () => this.#useManagers(path),
+      // Deferred names, such as `${secrets.KEY}`, stay in the text for the cluster to fill in.
       isDeferred: findDeferred(this.#template, path),
       fail: (reason) => {
         throw this.#source.errorAt(path, reason);
@@ -153,14 +157,14 @@ export class ManifestFiller {
     try {
       if ('content' in file || 'secret' in file)
         throw new Error('give only one of source, content and secret');
-      return { ...file, content: this.#readBeside(String(source)) };
+      return { ...file, content: this.#readRelativeFile(String(source)) };
     } catch (error) {
       throw this.#source.errorAt(path, (error as Error).message);
     }
   }
 
   /** The text of a file whose path is relative to the manifest. */
-  #readBeside(source: string): string {
+  #readRelativeFile(source: string): string {
     const absolute = resolve(dirname(this.#source.name), source);
     const stats = statSync(absolute);
     const isSmallFile = stats.isFile() && stats.size <= MAX_SOURCE_BYTES;
@@ -178,7 +182,9 @@ export class ManifestFiller {
     const path = resolve(dirname(this.#source.name), '.env');
     try {
       const exists = statSync(path, { throwIfNoEntry: false })?.isFile();
-      this.#dotEnv = exists ? parseEnvFile(this.#readBeside(path), this.#context.variables) : {};
+      this.#dotEnv = exists
+        ? parseEnvFile(this.#readRelativeFile(path), this.#context.variables)
+        : {};
       return this.#dotEnv;
     } catch (error) {
       throw new UsageError(`${path}: ${(error as Error).message}`, 'invalidRequest');
@@ -194,14 +200,20 @@ export class ManifestFiller {
       if (typeof source !== 'string')
         throw this.#source.errorAt(path, 'expected a path, or a list of paths');
       try {
-        Object.assign(merged, parseEnvFile(this.#readBeside(source), { ...merged, ...variables }));
+        Object.assign(
+          merged,
+          parseEnvFile(this.#readRelativeFile(source), { ...merged, ...variables }),
+        );
       } catch (error) {
         throw this.#source.errorAt(path, `${source}: ${(error as Error).message}`);
       }
     }
 
+    // A value from an env file is plain text, even if it looks like a name that the cluster fills
+    // in.
     const isDeferred = findDeferred(this.#source.written, [...parent, 'env']);
     const escaped = mapFields(merged, (text) => escapeDeferred(text as string, isDeferred));
+    // An `env` that is not a map is passed on, so that the manager reports the mistake.
     return { ...service, env: isFields(env) ? { ...(escaped as Fields), ...env } : env };
   }
 }

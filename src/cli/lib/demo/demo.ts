@@ -28,7 +28,7 @@ export async function runDemo(
   onError: (error: Error) => void,
 ): Promise<void> {
   const wait = (ms: number) => pause(ms, undefined, { signal }).catch(() => {});
-  const persist = async (action: () => Promise<unknown>): Promise<void> => {
+  const retryUntilDone = async (action: () => Promise<unknown>): Promise<void> => {
     while (!signal.aborted) {
       try {
         await action();
@@ -41,18 +41,19 @@ export async function runDemo(
   };
   const repeat = async (everyMs: number, action: () => Promise<unknown>): Promise<void> => {
     while (!signal.aborted) {
-      await persist(action);
+      await retryUntilDone(action);
       await wait(everyMs);
     }
   };
 
-  await persist(() => configure(client));
+  await retryUntilDone(() => configure(client));
   const nextImport = workflowSeries(client, 'import', importRows);
   await Promise.all([
     repeat(ROUND_MS, taskRounds(client)),
     repeat(5 * MINUTE_MS, workflowSeries(client, 'release', release)),
-    persist(nextImport).then(() => repeat(20 * MINUTE_MS, nextImport)),
-    // The alert about a rollback lasts an hour.
+    // Two imports start at once: the first ends quickly, and the second shows work in progress.
+    retryUntilDone(nextImport).then(() => repeat(20 * MINUTE_MS, nextImport)),
+    // The alert about a rollback lasts an hour, so this keeps one on display.
     repeat(45 * MINUTE_MS, () => deployCrashingVersion(client, signal)),
   ]);
 }

@@ -34,7 +34,9 @@ export interface Api {
   readonly shared: LocalServerOptions;
   /** Serves clients in this process. */
   readonly local: LocalServer;
+  /** Serves the connections of workers. */
   readonly gateway: WorkerGateway;
+  /** An admin token for whoever can read this manager's files. */
   readonly consoleKey: ReturnType<typeof newConsoleKey>;
   /** Each HTTP server adds its counts here, for the metrics. */
   readonly servers: HttpStats[];
@@ -164,6 +166,7 @@ function connectToManagers(
 ) {
   const call = createHttpTransport({
     clock,
+    // Responses are passed on to clients, so their payloads must stay encoded.
     decodePayloads: () => {},
     // Each waiting client has a long poll, which must not queue behind the polls of other clients.
     maxPollConnections: config.limits.maxConnections,

@@ -74,6 +74,7 @@ export function trimHeap(user: HeapUser, clock: Clock, heap = ownHeap): () => vo
   let period = { startedAt: clock.nowMs(), applied: user.commandsApplied() };
   /** The lowest `oldBytes` since the last collection, and `sizeBytes` since the last shrinking. */
   let leastOldBytes = Number.POSITIVE_INFINITY;
+  // This begins at 0, so that the first rest also frees what the start has left behind.
   let leastSizeBytes = 0;
   let isTrimming = false;
 

@@ -61,6 +61,7 @@ export type ManagerOptions = NamedFlags & {
   readonly disableController?: readonly string[] | undefined;
   /** Require a token from every caller of the API. */
   readonly tokens?: boolean | undefined;
+  /** How long a manager must be silent before a new disk may take over its name. */
   readonly replaceAfter?: string | undefined;
   /** A duration, such as 1h. */
   readonly backupEvery?: string | undefined;
@@ -352,6 +353,7 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
     throw new ConfigError('--backup-every and --backup-to belong together: give both');
 
   const everyMs = parseDurationMs(backupEvery);
+  // The negation also rejects NaN, which stands for an invalid text.
   if (!(everyMs >= MIN_BACKUP_INTERVAL_MS))
     throw new ConfigError(
       `${nameOf(options, '--backup-every')} ${quote(backupEvery)}: expected a duration of at least a second, such as 1h`,
@@ -370,6 +372,7 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
 function parseRetention(flag: string, text: string): Retention {
   let retention = DEFAULT_EVENT_RETENTION;
   for (const part of text.split(',')) {
+    // Each parser returns NaN if the part is not of its kind.
     const maxBytes = parseBytes(part.trim());
     const ageMs = parseDurationMs(part.trim());
     if (!(ageMs > 0 || maxBytes >= MIB))

@@ -110,6 +110,7 @@ export async function openBackup(
   }
 
   const isValid = check.isValid();
+  // Decryption has authenticated every byte, so a wrong checksum cannot mean damage here.
   if (!isValid && file.isEncrypted)
     throw new BackupError(
       'backupFormat',
@@ -200,6 +201,7 @@ function parseHeader(path: string, line: string): BackupHeader {
 /** Reads lines and blocks of bytes from a stream. */
 class ByteReader {
   readonly #source: AsyncIterator<Buffer>;
+  /** The unread part of the current chunk. */
   #rest: Buffer = Buffer.alloc(0);
 
   constructor(source: AsyncIterable<Buffer>) {
@@ -236,6 +238,7 @@ class ByteReader {
     await this.#source.return?.();
   }
 
+  /** Replaces `#rest` by the source's next chunk. Returns false at the end of the source. */
   async #fill(): Promise<boolean> {
     const { done, value } = await this.#source.next();
     this.#rest = done === true ? Buffer.alloc(0) : value;

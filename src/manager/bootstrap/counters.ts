@@ -1,5 +1,9 @@
 /*
- * Where the epochs and sessions of a new timeline begin. Suppose that a backup is restored at noon,
+ * Every restore or recovery begins a new *timeline*, which is a period of the cluster's life. Two
+ * counters must keep rising across timelines: *epochs* number the attempts of tasks, and *sessions*
+ * number the registrations of workers.
+ *
+ * This file chooses where a timeline's counters begin. Suppose that a backup is restored at noon,
  * and the same file is restored again in the evening. The epochs of the evening must be higher than
  * those of the afternoon, but the file knows nothing about the afternoon. Only the clock can tell
  * the two restores apart, so a timeline begins at

@@ -12,6 +12,7 @@ export interface DiscoveryOptions {
   readonly addresses: readonly string[];
   readonly clusterId: string;
   readonly members: Members;
+  /** For how long a manager has been disconnected; 0 while it is connected. */
   readonly silentMs: (server: ReturnType<typeof serverId>) => number;
   readonly transport: Transport;
   readonly clock: Clock;

@@ -11,7 +11,10 @@ const CALL_OPTIONS = { timeoutMs: 5000 };
 const LEADER_WAIT_MS = 10_000;
 const LEADER_POLL_MS = 200;
 
-/** Creates the intent to join the cluster at `address`. Rejects with a QuorateError. */
+/**
+ * Creates the *intent* to join the cluster at `address`: a record that is saved in the data
+ * directory, and carried out at the manager's first start. Rejects with a QuorateError.
+ */
 export async function createJoinIntent(
   transport: Transport,
   address: string,
@@ -60,6 +63,7 @@ async function checkToken(transport: Transport, address: string): Promise<void> 
 
   if (result.kind !== 'ok') return;
   const { name, role } = result.response;
+  // The role is null in a cluster that requires no tokens.
   const mayJoin = role === null || role === 'manager' || role === 'admin';
   if (!mayJoin)
     throw new QuorateError(

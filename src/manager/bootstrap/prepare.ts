@@ -78,6 +78,7 @@ export async function ensureEmptyDirectory(path: string): Promise<string> {
   return directory;
 }
 
+/** If the server id cannot be read, the name of the subfolder for retired data gives the reason. */
 const UNREADABLE: Partial<Record<StorageError['code'], string>> = {
   storageDamaged: 'damaged',
   formatVersion: 'other-version',
@@ -104,6 +105,8 @@ export async function retireDirectory(path: string): Promise<string | null> {
   if (existsSync(retiredPath)) retiredPath += `-${randomString(systemRandom, 6)}`;
   await fsp.mkdir(retiredPath);
 
+  // The storage ignores the files that are not its own. Of those, the address book, the history of
+  // starts and the keys belong to the server too.
   const names = (await fsp.readdir(directory)).filter(
     (name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name),
   );

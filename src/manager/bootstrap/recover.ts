@@ -50,6 +50,7 @@ export interface Survivor {
   readonly rejection: DiskRejection | null;
   /** Set if its state differed from that of a majority. */
   readonly divergence: Divergence | null;
+  /** The commands that the operator has chosen to void, in the order of the log. */
   readonly voided: readonly ListedCommand[];
   /** The commands that follow a voided command and are rejected, in whole or in part. */
   readonly rejected: readonly RejectedCommand[];
@@ -72,6 +73,7 @@ export class Recovery {
   readonly #directory: string;
   readonly #storage: Storage;
   readonly #replay: Replay;
+  /** Null if no command is to be voided. */
   readonly #plan: VoidPlan | null;
 
   private constructor(
@@ -107,6 +109,7 @@ export class Recovery {
 
       const [firstVoided] = voided;
       let plan: VoidPlan | null = null;
+      // If the replay has failed, `begin` rejects, so no plan is needed.
       if (firstVoided !== undefined && failure === null) {
         const effects = await findEffects(storage, entries, firstVoided);
         plan = { original, rewritten: entries, ...effects };
@@ -152,7 +155,8 @@ export class Recovery {
     if (plan !== null)
       await copyStopped(this.#directory, this.#storage, plan.original, this.backup as string);
 
-    // An empty log cannot be replaced by a snapshot, so it keeps its counters.
+    // The checkpoint replaces the log by the replayed state, with higher counters for epochs and
+    // sessions. An empty log cannot be replaced, so such a disk keeps its counters.
     const hasEntries = this.survivor.lastIndex > 0;
     const { timeline, known } = await beginTimeline(this.#storage, random, {
       ...(plan !== null && { rewritten: plan.rewritten, commands: plan.releases }),

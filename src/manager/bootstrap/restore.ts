@@ -121,7 +121,9 @@ export interface RestoreFindings {
   readonly missingSecrets: string[];
   /** The notification channels that are switched off, because they have no URL. */
   readonly offChannels: string[];
-  /** How many unfinished tasks have `maxAttempts: 1`. */
+  /**
+   * How many unfinished tasks have `maxAttempts: 1`. They may have run after the backup was made.
+   */
   readonly atMostOnce: AtMostOnceCounts;
 }
 
@@ -155,6 +157,7 @@ export async function restore(
 
   const clusterId = isIndependent ? randomString(random, 20) : originId;
   const cas = takeOver?.cas ?? null;
+  // An independent copy remembers the original's addresses, so that it never advertises them.
   const addresses = parseAddressBook(meta.configuration).managers.flatMap(({ api, peer }) => [
     api,
     peer,
@@ -188,7 +191,9 @@ type TimelineOptions = Omit<RestoreOptions, 'directory' | 'onReplaced'>;
 interface TimelinePlan {
   readonly self: ServerId;
   readonly timeline: string;
+  /** The new address book, with the index of the log entry that contains it. */
   readonly known: KnownBook;
+  /** The backup's records, and the first write of the log. */
   readonly state: InitialState;
   /** Complete only after the chunks of `state` have been stored. */
   readonly findings: RestoreFindings;
@@ -226,6 +231,7 @@ export function planTimeline(
     meta,
     source: { clusterId: originId, filter, mapValue },
     chunks: backup.chunks(),
+    // This is called after all chunks have passed through `filter`, so `commands` is complete.
     createWrite: () => ({
       seq: 1 as WriteSeq,
       hardState: { term: newTerm, vote: self, commit: meta.index },
@@ -260,6 +266,7 @@ function createRecordEditor({ takeOver, secrets, wallMs }: TimelineOptions) {
   }
 
   const filter = (key: string, value: Uint8Array): boolean => {
+    // Unfinished tasks are stored in *packs* of many tasks, whose keys all have this prefix.
     if (key.startsWith(UNFINISHED_RANGE.gte)) countAtMostOnce(atMostOnce, value);
 
     const kind = findEntityKind(key);
@@ -285,6 +292,7 @@ function createRecordEditor({ takeOver, secrets, wallMs }: TimelineOptions) {
   const missingSecrets: string[] = [];
   const offChannels: string[] = [];
   const mapValue = (key: string, value: Uint8Array): Uint8Array => {
+    // Raise the counters of epochs and sessions above any that the old cluster may have used since.
     if (key === META_KEY) return encodeTimelineCounters(decodeMeta(value), wallMs);
 
     const credentials = key === ACCESS_KEY ? findCredentials(secrets) : null;

@@ -78,6 +78,7 @@ export async function openSalvage(directory: string): Promise<Salvage> {
   const meta = { index: logIndex(summary.lastIndex), term: term(remains.term), configuration };
 
   const tls = self.api.startsWith('https:');
+  // Tokens are revoked if changes of the access record may be lost. That record has the CAs too.
   const cas = chooseCas(directory, access.cas, summary.hasRevokedTokens);
   // As in a backup, the CAs are passed beside the records.
   const record = records.get(ACCESS_KEY);
@@ -127,6 +128,7 @@ export async function openSalvage(directory: string): Promise<Salvage> {
 
 /** The address book as JSON, from the database or from the file of peers, whichever is newer. */
 function readNewestBook(directory: string, remains: Remains): string {
+  // Each write to the database has a *head*, which names the last applied entry. Take the newest.
   const { head } = remains.batches.at(-1) ?? remains;
   const stored = head?.applied;
   const known = new PeerStore(directory).book;

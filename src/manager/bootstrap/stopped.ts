@@ -36,6 +36,7 @@ export async function openStopped(
     // No peer will repair a damaged database, so it must be rejected instead of moved aside.
     bootstrap: plainConfiguration([serverId]),
     maxTailBytes: 0,
+    // Only a new directory needs an incarnation (the random id of a disk), and this one exists.
     randomIncarnation: () => 'none',
   });
 
@@ -71,6 +72,7 @@ export async function copyStopped(
         directory: target,
         clusterId,
         serverId,
+        // A snapshot brings its own configuration. Without one, the copy begins like the original.
         bootstrap: hasState ? UNKNOWN_CLUSTER : applied.configuration,
         randomIncarnation: () => incarnation,
       },

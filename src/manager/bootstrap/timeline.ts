@@ -101,6 +101,7 @@ export async function beginTimeline(
   const book = encodeAddressBook({
     ...inspected.book,
     timeline,
+    // Accept writes at once, without waiting for more managers.
     minVoters: 0,
     managers: [{ ...self, votes: true, replaces: 0 }],
   });
@@ -157,6 +158,7 @@ export function createTimelineEntries(
       term: entryTerm,
       kind: 'command',
       data: encodeBatch({
+        // The cluster's time never runs backwards, so 0 leaves it unchanged.
         at: 0,
         commands: [
           { type: 'beginTimeline', actor: CONSOLE, ...(restoredFrom && { restoredFrom }) },

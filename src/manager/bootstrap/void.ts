@@ -113,6 +113,7 @@ export async function findEffects(
 
 /** Returns null if the whole command had its effect. */
 function explainRejection(command: Command, outcome: Outcome): string | null {
+  // Each assignment that takes effect gets an *epoch*, which numbers the attempt. The others get 0.
   if (command.type === 'assign' && outcome.code === 'assigned')
     return nameIgnored(command.pairs.filter((_, index) => outcome.epochs[index] === 0));
   if (command.type === 'report' && outcome.code === 'reported')

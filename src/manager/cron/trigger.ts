@@ -35,7 +35,11 @@ export interface Occurrences {
   readonly nextDueAt: number | null;
 }
 
-/** The runs of a schedule that are due at `at`. Throws TriggerError. */
+/**
+ * The runs of a schedule that are due at `at`. `dueAt` is its oldest unhandled due time, or null if
+ * none is left. Due times also pass while a schedule is paused. They are returned as usual, and the
+ * state machine skips them. Throws TriggerError.
+ */
 export function getDueOccurrences(
   {
     trigger,
@@ -50,6 +54,8 @@ export function getDueOccurrences(
   // The only run of a `once` trigger is never skipped, however late it is.
   if (trigger.type === 'once') return { runs: [trigger.at], missedRuns: 0, nextDueAt: null };
 
+  // List the oldest due times. Those of a cron pattern can be counted only by listing them, so
+  // their limit is different.
   const oldest: number[] = [];
   const runsAll = catchUp === 'all' && !paused;
   const max = runsAll || trigger.type === 'every' ? MAX_CATCH_UP_RUNS : MAX_COUNTED_RUNS;
@@ -62,6 +68,7 @@ export function getDueOccurrences(
   // Further missed runs stay due.
   if (runsAll) return { runs: oldest, missedRuns: 0, nextDueAt };
 
+  // Otherwise the schedule moves past `at` in one step, even if the list has been cut off.
   let latest = oldest.at(-1) as number;
   if (nextDueAt !== null && nextDueAt <= at) {
     latest = findLatest(trigger, nextDueAt, at);
@@ -72,6 +79,7 @@ export function getDueOccurrences(
     trigger.type === 'every' ? Math.round((latest - dueAt) / trigger.everyMs) + 1 : oldest.length;
   const isRecent = !startWithin || at - latest <= startWithin;
 
+  // With `catchUp: 'all'`, only a paused schedule gets here.
   let runs: number[] = [];
   if (catchUp === 'all') runs = oldest.slice(0, MAX_CATCH_UP_RUNS);
   else if (isRecent) runs = [latest];

@@ -234,6 +234,7 @@ const commonName = (text: string): Name =>
 function serial(random: Random): ArrayBuffer {
   const bytes = Buffer.alloc(16);
   for (let index = 0; index < 16; index += 4) bytes.writeUInt32BE(random.uint32(), index);
+  // Clear the sign bit, and set the next bit, so that the first byte is never zero.
   bytes[0] = ((bytes[0] as number) & 0x3f) | 0x40;
   return toArrayBuffer(bytes);
 }

@@ -12,7 +12,10 @@ export interface ConsoleKey {
 }
 const CONSOLE = 'console';
 
-/** Creates a key per start. Call `write` once the address is known, and when the CA changes. */
+/**
+ * Creates a key per start. Call `write` once the address is known, and when the CA changes. Its
+ * argument `ca` is the CA's fingerprint, or null without TLS.
+ */
 export function newConsoleKey(
   random: Random,
   clusterId: string,

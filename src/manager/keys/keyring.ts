@@ -15,7 +15,10 @@ import { isSecretDamaged, readSecret, writeSecret } from './secrets.js';
 
 /** The contents of the file `keys/ring`. */
 export interface StoredKeyring {
-  /** Trusted CAs, newest last. Newly joined managers lack their private keys. */
+  /**
+   * The trusted certificate authorities (CAs), newest last. A manager that has just joined lacks
+   * their private keys, so each `key` is empty.
+   */
   readonly cas: readonly CertificateAuthority[];
   /** This manager's own certificate, PEM; null if it has none yet. */
   readonly own: {
@@ -29,6 +32,7 @@ export interface StoredKeyring {
 
 export interface KeyringOptions {
   readonly directory: string;
+  /** Who this manager is, as its certificate must state it. */
   readonly holder: CertificateSubject;
   /** Names and addresses at which this manager is reached. */
   readonly hosts: readonly string[];

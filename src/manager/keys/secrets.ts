@@ -1,3 +1,7 @@
+/**
+ * Keeps a manager's own keys and tokens in files, in the folder `keys` of its data directory.
+ * `readChecksummed` returns undefined for a missing file, and null for a damaged file.
+ */
 import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import {

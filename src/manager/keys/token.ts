@@ -28,6 +28,7 @@ export function newToken(
   const digest = createHash('sha256')
     .update([token.name, token.role, secret, ...limits].join(' '))
     .digest();
+  // Five bytes are 40 bits, which make ID_LENGTH digits in base 32.
   const id = digest.readUIntBE(0, 5).toString(32).padStart(ID_LENGTH, '0');
   return {
     text: formatToken({
@@ -45,7 +46,10 @@ export function newToken(
 export const hashSecret = (secret: string): string =>
   createHash('sha256').update(secret).digest('base64url');
 
-/** A disk's key in the address book. Hashed, because any manager token can read the book. */
+/**
+ * Turns the secret with which a new manager joins into the key that identifies its disk in the
+ * managers' address book. The secret is hashed, because any manager token can read that book.
+ */
 export const deriveJoinKey = (secret: string): string =>
   createHash('sha256').update(secret).digest('hex').slice(0, 32);
 

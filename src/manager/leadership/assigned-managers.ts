@@ -1,4 +1,8 @@
-/** Fills the managers' current addresses into an assignment (model/cluster-managers.ts). */
+/**
+ * Services and schedules can use the variable `${cluster.managers}` (model/cluster-managers.ts).
+ * They may outlive the managers' addresses, so the leader fills in the current addresses whenever
+ * it sends one of their tasks to a worker.
+ */
 import type { ClusterState } from '../../cluster/state/state.js';
 import { fillManagers, rebindManagers } from '../../model/cluster-managers.js';
 import type { Task } from '../../model/model.js';
@@ -19,6 +23,7 @@ export function withManagers(assignment: Assignment, task: Task, source: Source)
   if (task.options.serviceId !== null) return withServiceManagers(assignment, task, source);
 
   const { state } = source;
+  // Before the cluster's version has this rule, schedules do not store the variable.
   if (!isScheduled(state, task) || !hasRule(state, 'managersFilledAtStart')) return assignment;
   const addresses = source.formatManagers();
   return { ...assignment, run: mapRunTexts(run, (text) => fillManagers(text, addresses)) };
@@ -31,12 +36,17 @@ function isScheduled(state: ClusterState, { options, own }: Task): boolean {
   return parent ? isScheduled(state, parent) : false;
 }
 
+/**
+ * A task of a service is an instance, a *preflight* (which checks whether an instance could run on
+ * a node), or the task that runs before a rollout. The first two use the instance's definition.
+ */
 function withServiceManagers(assignment: Assignment, task: Task, source: Source): Assignment {
   const { instance, preflight, config } = assignment;
   const service = source.state.services.byId.get(task.options.serviceId as string) as Service;
   const version = instance
     ? getVersion(service, instance.version)
     : getRolloutVersion(service, task.id);
+  // This field says where the version uses the variable, if it does.
   if (version.managers === undefined) return assignment;
 
   const template = rebindManagers(version, source.formatManagers());

@@ -15,6 +15,7 @@ export function withSecrets(
   { secrets, nodes }: ClusterState,
   pins: SecretPins = {},
 ): Assignment {
+  // Secrets belong to applications, so a task outside of an application has none.
   if (options.application === '') return assignment;
   // An older worker would copy fields that it does not know into the labels of a container.
   const features = nodes.get(status.nodeId as NodeId)?.capabilities?.features;

@@ -37,7 +37,9 @@ function getRunConfig(
 ): RunConfig {
   const { secretEnv, files, addresses } = version.template;
   const references = addresses?.map((reference) => {
-    // The stored text decides when an instance is outdated, so the instance must get that text.
+    // A reference is a variable that holds the addresses of a service. The version's stored text
+    // decides when an instance is outdated, so the instance must get that text. Only a reference to
+    // the service itself is resolved again, because its value can depend on the instance's node.
     const stored = version.references?.[reference.name]?.text;
     const refersToOwnService = reference.service === version.settings.id;
     const mustResolve = stored === undefined || refersToOwnService;
@@ -52,7 +54,10 @@ function getRunConfig(
   };
 }
 
-/** The task's devices include its static ports, so the template's devices take their place. */
+/**
+ * Completes the assignment of an instance. The scheduler treats static ports as devices of the
+ * task. The worker needs only the real devices, so it gets those of the template instead.
+ */
 export function withInstance(
   { devices: _withPorts, ...assignment }: Assignment,
   spec: Task,
@@ -71,6 +76,7 @@ export function withInstance(
   const staticPorts = hasDynamicPort ? services.listStaticPorts() : [];
   const stopsFirst = template.isInApplication && service.update.maxUnavailable > 0;
   const options = {
+    // Ports with a `bind` address appear only in `allPorts`, which older workers do not read.
     ports: ports.filter(({ bind }) => !bind),
     ...(ports.some(({ bind }) => bind) && { allPorts: ports }),
     healthCheck,
@@ -80,6 +86,7 @@ export function withInstance(
     ...(service.dependsOn?.length ? { dependsOn: service.dependsOn } : null),
   };
 
+  // An image that comes from no registry has no digest, and is pinned on each node instead.
   const imageDigest = instance.imageDigest ?? findLocalImage(version, status.nodeId);
   const healthyDeadline = getStartDeadline(service, version);
 
@@ -102,6 +109,7 @@ export function withInstance(
 
 /** The version for which a preflight or a `beforeRollout` task runs. */
 export const getRolloutVersion = (service: Service, id: TaskId): ServiceVersion =>
+  // A version has a `hold` while it waits for its `beforeRollout` task.
   service.versions.find(({ hold }) => hold?.taskId === id) ??
   getVersion(service, service.preflights?.find(({ taskId }) => taskId === id)?.version);
 
@@ -176,6 +184,7 @@ function getPreflightOptions(
   return {
     service: service.id,
     ports: ports.filter((port) => port.static && mustBeFree(port)),
+    // The program of the health check, and the paths at which volumes and files will be mounted.
     programs: healthCheck?.type === 'command' ? healthCheck.argv.slice(0, 1) : [],
     targets: [...volumesOf(task), ...files].flatMap(({ target }) => target ?? []),
     maxWait: service.update.healthyDeadline,

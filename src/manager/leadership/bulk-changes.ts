@@ -6,8 +6,8 @@ export interface OpenChange {
   /** How many tasks the change holds in memory. */
   readonly size: number;
   /**
-   * Whether a slice is waiting to be proposed again. Without such a slice, the change cannot
-   * continue after an error.
+   * A change proposes its tasks in parts, called *slices*. This says whether a slice is waiting to
+   * be proposed again. Without such a slice, the change cannot continue after an error.
    */
   readonly hasSlice: boolean;
   advance(isDryRun: boolean): Promise<BulkProgress>;

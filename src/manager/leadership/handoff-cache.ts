@@ -19,6 +19,7 @@ export class HandoffCache {
   /** A handoff state of an older term than the last one is ignored. */
   receive(handoff: HandoffState, nowMs: MonotonicTime): void {
     if (this.#last !== null && handoff.term < this.#last.term) return;
+    // This measures the gap since the previous handoff, so it must come before the updates below.
     this.#outageEndedAt = this.outageEndedAt(nowMs, handoff.at);
     this.#last = handoff;
     this.#receivedAt = nowMs;
@@ -38,6 +39,7 @@ export class HandoffCache {
     return this.#last === null ? null : this.#last.at + (nowMs - this.#receivedAt);
   }
 
+  /** The queues whose hung attempts kept other tasks from starting, as the last leader saw them. */
   get blockingQueues(): readonly string[] {
     return this.#last?.blockingQueues ?? [];
   }

@@ -16,6 +16,7 @@ export const MAX_QUEUE_LABELS = 100;
  * manager catches up.
  */
 export class LeaderCounts {
+  /** Finished jobs, by handler. */
   readonly ends = new OutcomeCounts({ succeeded: 0, failed: 0, cancelled: 0 });
   /** By queue: attempts and tries of steps (cluster/commands/tries.ts). */
   readonly attempts = new OutcomeCounts({ succeeded: 0, failed: 0 }, MAX_QUEUE_LABELS);
@@ -31,7 +32,9 @@ export class LeaderCounts {
   );
   readonly workflows = { succeeded: 0, failed: 0, cancelled: 0 };
   nodesLost = 0;
+  /** Tasks that were sent to a worker before it had a free slot. */
   prefetched = 0;
+  /** Prefetched tasks that their workers returned without starting them. */
   handedBack = 0;
   readonly skippedRuns = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<
     SkipReason,

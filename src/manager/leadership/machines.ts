@@ -46,6 +46,10 @@ export class Machines {
     return this.#reports.get(server)?.status.flags ?? null;
   }
 
+  /**
+   * The last log index that the manager has synced and applied. 0 if it is unknown, or if the
+   * manager is repairing, stopping or out of space.
+   */
   getReadyIndex(server: ServerId): number {
     return this.#reports.get(server)?.status.readyIndex ?? 0;
   }
@@ -66,9 +70,11 @@ export class Machines {
     nowMs: MonotonicTime,
   ): { level: DiskLevel; writeRate: number; capacityBytes: number } {
     const running = voters.flatMap((server) => this.getStatus(server, nowMs) ?? []);
+    // A manager that cannot take the snapshot, or whose state differs, is no part of any quorum.
     const following = running.filter(
       ({ snapshotTooLarge, verification }) => !snapshotTooLarge && !verification?.hasDiverged,
     );
+    // `disk` is null if the space is unknown. Such a disk counts as having plenty.
     const bestFirst = following
       .map(({ disk }) => ({
         level: disk === null ? 'ample' : getDiskLevel(disk),
@@ -88,6 +94,7 @@ export class Machines {
 
     return {
       level,
+      // The rate for an unknown disk is the upper limit.
       writeRate: Math.min(safeWriteRate(null), ...paced.map(({ rate }) => rate)),
       capacityBytes: Math.min(...quorum.map(({ capacity }) => capacity)),
     };

@@ -19,7 +19,9 @@ const REUSE_MS_PER_SLICE = 100;
 /** The images of unfinished tasks, of schedules, and of the versions that services keep. */
 export class NeededImages {
   readonly #host: Pick<LeadershipHost, 'state' | 'clock'>;
+  /** The latest search through the tasks, which may still be running. Null before the first. */
   #names: Promise<ImageNames> | null = null;
+  /** When that search must be repeated. Infinite while it runs, so that callers share it. */
   #expiresAt = 0;
 
   constructor(host: Pick<LeadershipHost, 'state' | 'clock'>) {
@@ -96,6 +98,7 @@ function listVersionsInUse({ services }: ClusterState, service: Service) {
     service.version,
     service.stableVersion,
     findRollbackTarget(service)?.number,
+    // `failedAt` is 0 unless the instance has failed.
     ...instances.filter(({ failedAt }) => failedAt === 0).map(({ version }) => version),
   ]);
 }
@@ -114,6 +117,7 @@ class ImageNames {
   readonly #prefixes = new Set<string>();
 
   add(run: StoredRun, workflow?: WorkflowSpec): void {
+    // An array has one template for all its elements, and a workflow has a list of members.
     const members = workflow?.template ? [workflow.template] : workflow?.members;
     for (const member of members ?? []) this.add(member.run, member.links?.workflow);
 

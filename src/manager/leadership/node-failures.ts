@@ -56,6 +56,8 @@ export class NodeFailures {
     if (last.length > MAX_KEPT_FAILURES) last.pop();
 
     if (error === null) return;
+    // The state has a failure rate for each kind of *work* on the node, such as a handler. The rate
+    // for MIXED_WORK pools the kinds that have too few failures to be judged alone.
     for (const rate of node.failureRates) {
       if (rate.work === work || rate.work === MIXED_WORK) this.#rateErrors.set(rate, error);
     }

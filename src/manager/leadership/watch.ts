@@ -74,18 +74,21 @@ export class Watch
    * changes makes a worker scan its volumes.
    */
   isScanDue = false;
-  /** The next set asks the worker to delete these copies, which it has set aside. */
+  /** The next set asks the worker to delete these old copies of volumes, which it has set aside. */
   readonly copiesToDelete: VolumeRef[] = [];
   /** When the next heartbeat update is due, on the monotonic clock. */
   nextHeartbeatAt = 0;
+  /** The host names that the worker was sent for its containers. */
   readonly hosts = new SentHosts();
   readonly #source: WatchSource;
   readonly #onClosed: (watch: Watch) => void;
   readonly #onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
+  /** The attempts to start. An *epoch* is the number that identifies an attempt. */
   readonly #starts = new TransientMap<TaskId, Epoch>();
   readonly #stops: StopRequest[] = [];
-  /** The tasks whose histories have grown. */
+  /** The tasks whose histories of steps have grown. The worker is told the new lengths. */
   readonly #appended = new Set<TaskId>();
+  /** While a set is due, single changes are not noted, because the set will include them. */
   #setDue = true;
   #heartbeatDue = false;
   /** The `end` update, from the end of the watch until the reader takes it. */
@@ -93,6 +96,7 @@ export class Watch
   #ended = false;
   /** The epochs of each unconfirmed update. PERF: whole updates would survive young collections. */
   readonly #sent: (readonly number[])[] = [];
+  /** Resolves the reader's call of `next`. Null unless the reader is waiting for an update. */
   #pendingRead: ((result: IteratorResult<AssignmentUpdate, undefined>) => void) | null = null;
 
   constructor(
@@ -174,6 +178,7 @@ export class Watch
     if (this.#setDue) return;
 
     const taskId = request.taskId as TaskId;
+    // `superseded` means that the cluster has already ended the attempt, and needs no report.
     const cancelsUnsentStart =
       request.reason === 'superseded' && this.#starts.get(taskId) === request.epoch;
     if (cancelsUnsentStart) this.#starts.delete(taskId);
@@ -263,6 +268,7 @@ export class Watch
     const volumes = this.#takeVolumeChanges();
     const attempts = this.#listAttempts(node);
     const histories = this.#listHistories(node?.assigned.keys() ?? []);
+    // This must follow `#listAttempts`, which notes the names that the attempts need.
     const hosts = this.hosts.take(state);
 
     return {
@@ -382,6 +388,7 @@ export class Watch
   }
 }
 
+/** A preemption is sent as a drain with a flag, so that older workers understand it too. */
 export const toStopRequest = (
   taskId: TaskId,
   epoch: Epoch,

@@ -34,6 +34,7 @@ const areSame = (a: Addresses, b: Addresses): boolean => a.peer === b.peer && a.
 export class Members {
   #known: KnownBook;
   #book: AddressBook;
+  /** The addresses that managers have reported of themselves, where they differ from the book. */
   readonly #moved = new Map<ServerId, Addresses>();
   /** Moved managers whose next connection attempt uses the address in the book. */
   readonly #useBook = new Set<ServerId>();

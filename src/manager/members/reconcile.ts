@@ -80,6 +80,7 @@ function withNewVoters(
 /** Removes replaced servers, and clears `minVoters` once the cluster has that many. */
 function withoutReplaced({ voters, next }: Configuration, book: AddressBook): AddressBook {
   const { managers, minVoters } = book;
+  // `next` is the goal of a change in progress. The old server stays until that change is over.
   const isReplaced = (id: ServerId): boolean =>
     next === null && !voters.includes(id) && managers.some(({ replaces }) => replaces === id);
   const remaining = managers.filter(({ id }) => !isReplaced(id));
@@ -104,6 +105,7 @@ function isCurrent(
   { voters, learners, next, book }: Configuration,
   target: TargetMembership,
 ): boolean {
+  // During a change, compare with the goal of that change.
   const current = next ?? { voters, learners };
   return (
     sameSet(current.voters, target.voters) &&

@@ -26,6 +26,7 @@ function addTasksAndWorkflows({ counter, gauge, register }: MetricsPage, replica
     'Tasks that finished while this manager was the leader, by outcome and handler',
     ['handler', 'outcome'],
     () => {
+      // Begin each series at zero, so that Prometheus sees the first task as an increase.
       leaderCounts.ends.declare(listHandlers(replica.state));
       return [...leaderCounts.ends.byHandler].flatMap(([handler, ends]) =>
         Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count]),

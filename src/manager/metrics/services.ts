@@ -37,6 +37,7 @@ export function addServiceMetrics(page: MetricsPage, replica: Replica): void {
     'service_blocked',
     '1 while a service cannot start an instance that it needs; on the leader only',
     ['service'],
+    // A rollout that is `held` waits on purpose, so it does not count as blocked.
     byService(({ blocked, held }) => (blocked === null || held ? 0 : 1)),
   );
   gauge(

@@ -1,3 +1,7 @@
+/**
+ * The gauges that describe the replicated state. A gauge that returns `[]` exports no sample. Most
+ * do that while this manager's copy of the state may be outdated or wrong (`lacksState`).
+ */
 import {
   findDegradedNodes,
   findFailingNodes,

@@ -11,11 +11,15 @@ import { FIRST_INCIDENT, type Problem } from '../../model/channel.js';
 import { getAnnounced, type Report, toProblemKey } from './problems.js';
 
 /**
- * The slowest direct effect of a machine's death is `proxySilent`, which appears after a minute.
+ * Problems that begin within this time probably have one cause. The slowest direct effect of a
+ * machine's death is the alert `proxySilent`, which appears after a minute.
  */
 const SAME_OUTAGE_MS = 90_000;
 
-/** Gives an incident to each outage that is about to be announced. */
+/**
+ * Gives an incident to each *outage* that is about to be announced. An outage is a problem of the
+ * level `bad` that has lasted long enough to leave the phase `pending`.
+ */
 export function assignIncidents(problems: readonly Problem[]): Problem[] {
   const isOutage = ({ phase, alert }: Problem): boolean =>
     phase !== 'pending' && alert.level === 'bad';

@@ -40,6 +40,7 @@ export class LeaderlessNotifier {
   readonly #startedAt: number;
   /** Added to the monotonic clock, this gives a date that never jumps. */
   readonly #offsetMs: number;
+  /** The contents of the store. Null until the first outbox needs them. */
   #saved: Notices | null = null;
 
   constructor(context: NotifierContext, store: NoticeStore) {
@@ -72,6 +73,7 @@ export class LeaderlessNotifier {
       const key = `${channel.name} ${channel.revision}`;
       const outbox = this.#getOutbox(channel, key);
       await outbox.update(channel, observation, (reports) => {
+        // The times in these problems are dates already, so they need no conversion.
         const items = reports.map((report) => toItem(report, (at: number): number => at));
         return { ...createMessage(this.#context, items), manager: config.name };
       });

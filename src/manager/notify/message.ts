@@ -22,6 +22,7 @@ export interface Message {
 }
 
 export interface MessageItem extends Pick<Alert, 'level' | 'text'> {
+  /** What has changed since the last message, such as `new`, `worse` or `ended`. */
   readonly news: News;
   /** Identifies the problem for as long as it lasts. */
   readonly key: string;
@@ -41,6 +42,7 @@ export function toItem(report: Report, toDate: (at: ClusterTime) => WallTime): M
   const { key, alert, since, phase, quietSince, incident } = report.problem;
   const kind = alert.facts?.queue === undefined ? ALERT_KINDS[alert.code].subject : 'queue';
   const subject = getLastingSubject(alert);
+  // A problem that stands for many alerts has no subject in its key, and gets no label.
   const hasSubject = kind !== null && subject !== null && key.endsWith(` ${subject}`);
   const prefix = key.endsWith(OVERFLOW_KEY) ? 'There are too many problems to list, such as: ' : '';
   return {

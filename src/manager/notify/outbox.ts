@@ -22,6 +22,7 @@ const MIN_INTERVAL_MS = 30_000;
 export class Outbox {
   problems: readonly Problem[];
   readonly courier: Courier;
+  /** Since when there has been something to announce, or null if there is nothing. */
   #dueSince: ClusterTime | null = null;
   #sentAt: ClusterTime = Number.NEGATIVE_INFINITY;
 

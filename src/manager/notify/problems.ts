@@ -12,6 +12,15 @@
  *
  * An open or ended problem stays in the list until the receiver has accepted a message about its
  * end. So if a receiver is down during a whole incident, it will hear of the incident afterwards.
+ *
+ * An alert of the level `bad` is an *outage*, and any other is a warning. A problem remembers:
+ *
+ *   quietSince  Since when its alert has been absent. Null while the alert is present.
+ *   badSince    Since when it has been an outage, or null. `warnSince` is the same for a warning.
+ *   appearedAt  When its alert last appeared, up to three times.
+ *   earlierMs   How long the appearances before the current one have lasted in total.
+ *   announced   What the receiver was last told, and when. Null before the first message.
+ *   down        The *downtime*, in which its subject does not work at all, if there is one.
  */
 import { type Alert, type DetailedAlert, withoutFacts } from '../../model/alert.js';
 import { ALERT_KINDS } from '../../model/alert-kinds.js';
@@ -144,6 +153,7 @@ function separateDowntimes(problems: readonly Problem[], alerts: Map<string, Det
     if (key.startsWith(DOWN_PREFIX)) continue;
 
     alerts.set(DOWN_PREFIX + key, alert);
+    // The original problem stays open, but without the fact that its subject is down.
     alerts.set(key, withoutFacts(alert));
   }
 }
@@ -152,6 +162,7 @@ function separateDowntimes(problems: readonly Problem[], alerts: Map<string, Det
  * An announced downtime outlasts a short recovery, so that a service which flaps is announced once.
  */
 function updateDowntime({ alert, quietSince, down }: Problem, nowMs: ClusterTime): Downtime | null {
+  // Begin a downtime, or continue the known downtime with its `since` and `isAnnounced`.
   if (quietSince === null && isDown(alert))
     return { since: nowMs, isAnnounced: false, ...down, endedAt: null };
   if (down?.isAnnounced !== true) return null;
@@ -268,6 +279,7 @@ export function listReports(problems: readonly Problem[], nowMs: ClusterTime): R
       quietSince === null && announced !== null && nowMs - announced.at >= REPEAT_MS,
   );
 
+  // Order by the news, and for the same news put outages before warnings.
   const rank = ({ news, problem }: Report): number =>
     2 * ORDER.indexOf(news) + Number(problem.alert.level === 'warn');
   const reports = problems

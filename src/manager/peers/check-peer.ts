@@ -72,6 +72,7 @@ function checkTimeline(
       'staleTimeline',
       `timeline ${theirs} of this cluster is over: it was recovered or restored, and is now in timeline ${ours}. ${HOW_TO_REJOIN}`,
     ];
+  // The timelines have the same number, but come from different recoveries.
   if (peerIs === 'stranger')
     return [
       'timelineConflict',
@@ -97,7 +98,11 @@ function checkTimeline(
   ];
 }
 
-/** Rejects a peer that runs on a copy of its disk (starts.ts). */
+/**
+ * Rejects a peer that runs on a copy of its disk, which may have forgotten votes or entries. Each
+ * start of a manager (a *boot*) is numbered on its disk. `boots` has the newest known boot of each
+ * peer, and `handshake.start` is the boot that this peer claims (starts.ts).
+ */
 function checkBoot({ self, members, boots }: CheckContext, handshake: Handshake): Rejection | null {
   const { serverId: server, name } = handshake;
   switch (boots.check(server, handshake.start)) {

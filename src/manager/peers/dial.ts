@@ -56,7 +56,10 @@ class OutgoingConnection {
   readonly #handshakeTimer: Timer;
   #isWelcomed = false;
   #isRejected = false;
-  /** Records that this boot of the peer has one connection fewer (starts.ts). */
+  /**
+   * Open connections are counted for each start (*boot*) of a peer, to detect two running copies of
+   * its disk (starts.ts). This ends the count of this connection. Null until the welcome.
+   */
   #releaseBoot: (() => void) | null = null;
 
   constructor(context: PeerContext, to: ServerId, endpoint: Endpoint, events: DialEvents) {
@@ -120,6 +123,7 @@ class OutgoingConnection {
   #onRejection(payload: Uint8Array): void {
     const { code, text } = decodeRejection(payload);
     this.#reject(code, text);
+    // The peer says that this manager must stop for good, for example because it was removed.
     if (isFatal(code)) this.#context.onRetired(code, text);
   }
 

@@ -6,7 +6,7 @@ import { crc32 } from 'node:zlib';
  *   u32 length of the payload | u32 CRC-32 of the type and the payload | u8 type | payload
  *
  * Numbers are big-endian. The length is checked before memory is allocated. The payload is copied
- * once, so that decoded values never alias a socket's buffer (docs/internals/raft-traps.md, A51).
+ * once, so that decoded values never alias a socket's buffer.
  */
 export const PROTOCOL_VERSION = 4;
 const MAGIC = 'QUORATE';
@@ -41,6 +41,7 @@ export const HEADER_BYTES = 9;
 export const MAX_HANDSHAKE_BYTES = 20_480;
 export const MAX_FRAME_BYTES = 64 << 20;
 
+/** On the wire, types are numbered from 1 in the order of FRAME_TYPES, which must not change. */
 const TYPE_NUMBER = Object.fromEntries(
   FRAME_TYPES.map((type, index) => [type, index + 1]),
 ) as Record<FrameType, number>;

@@ -18,6 +18,10 @@ export interface Handshake {
   readonly clusterId: string;
   readonly serverId: ServerId;
   readonly name: string;
+  /**
+   * The sender's current *boot*. Each start of a manager has a rising number and a random nonce, by
+   * which peers recognize an old copy of its disk. `earlier` has the nonces of previous boots.
+   */
   readonly start: BootRecord;
   /** The newest cluster version that the sender's build knows. */
   readonly maxVersion: number;
@@ -153,6 +157,7 @@ function asKnownBook(value: unknown): KnownBook | null {
   const text = raw?.text;
   if (index === null || typeof text !== 'string') return null;
 
+  // The text is empty if the sender knows no address book yet.
   const isValid = text === '' || isAddressBook(decodeJson(Buffer.from(text)));
   return isValid ? { index: index as LogIndex, text } : null;
 }
@@ -193,6 +198,7 @@ export function decodeBoots(payload: Uint8Array): SeenBoots | null {
   const seen = new Map<ServerId, BootRecord>();
   for (const [key, value] of Object.entries(raw)) {
     const server = asServer(Number(key));
+    // Here the nonce may also be the mark for a copied disk (DIVERGED in starts.ts).
     const start = asBoot(value, asShortString);
     if (server === null || start === null) return null;
     seen.set(server, start);

@@ -68,6 +68,7 @@ export interface PeerContext {
   readonly log: LimitedLog;
   readonly limits: PeerLimits;
   readonly stats: PeerStats;
+  /** The newest known start of each manager, by which an old copy of a disk is recognized. */
   readonly boots: BootCounters;
   /** Null for plain TCP. */
   readonly keys: PeerKeys | null;

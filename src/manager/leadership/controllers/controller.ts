@@ -74,22 +74,29 @@ export interface ControllerContext {
   readonly term: Term;
   readonly startedAt: MonotonicTime;
   readonly time: ClusterClock;
+  /** The leases by which the leader decides that a node is lost. */
   readonly liveness: Liveness;
+  /** The streams through which connected workers get their assignments. */
   readonly watches: Watches;
+  /** Finds the queues that are blocked by hung attempts. */
   readonly stalls: StallWatch;
   /** The last measurement of each node that is not lost. Workers send one when they register. */
   readonly usage: ReadonlyMap<NodeId, NodeUsage>;
+  /** What the latest leader has told its successors outside of the log, such as the time. */
   readonly handoffCache: HandoffCache;
   readonly stats: LeadershipStats;
   /** The level that the disks of most managers have reached. Set by the disk controller. */
   diskLevel: DiskLevel;
   /** Runs the controllers with the trigger `iteration` now. */
   iterate(): void;
+  /** Returns the commands that release the attempts which the node's worker never received. */
   releaseUnsent(nodeId: NodeId): Command[];
 }
 
 export interface LeadershipStats {
+  /** The assignments that the scheduler has planned. */
   planned: number;
+  /** The `tick` commands that the timer controller has proposed. */
   ticks: number;
 }
 
@@ -100,6 +107,7 @@ export interface LeadershipHost {
   readonly logger: Logger;
   readonly storage: Storage;
   readonly state: ClusterState;
+  /** The recent activity of each queue. */
   readonly recorder: QueueRecorder;
   readonly readPayload: PayloadReader;
   readonly readTexts: TextReader;
@@ -110,9 +118,11 @@ export interface LeadershipHost {
   /** Proposes commands of the leader itself, which no limit rejects. */
   proposeInternal(commands: readonly Command[], bytes: number): Promise<Outcome[]>;
 
+  /** The clocks and disks that the managers report. */
   readonly machines: Machines;
   /** The state size that each manager's heap holds; null if it is not reported yet. */
   heaps(): readonly { readonly name: string; readonly capacityBytes: number | null }[];
+  /** Each manager's command-line flags that matter to the whole cluster, such as retention. */
   flags(): readonly ManagerFlags[];
   voters(): readonly ServerId[];
   nameOf(server: ServerId): string;

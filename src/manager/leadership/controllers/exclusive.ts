@@ -32,6 +32,7 @@ const MAX_EXPIRED_PER_TICK = 1000;
 
 /** Ends revoked attempts when their leases have run out. */
 export function revocationController({ host, startedAt }: ControllerContext): Controller {
+  /** When each revoked lease runs out, by the epoch that identifies its attempt. */
   const expiries = new Map<Epoch, MonotonicTime>();
   return {
     idleMs: ({ revoked }) => (revoked.size > 0 ? 0 : Number.POSITIVE_INFINITY),
@@ -51,6 +52,7 @@ export function revocationController({ host, startedAt }: ControllerContext): Co
         }
       }
 
+      // After a restore or recovery, attempts that this state does not know may still hold leases.
       if (hasOldLeases && nowMs - startedAt >= leaseWaitMs(MAX_LEASE_DURATION_MS))
         commands.push({ type: 'expireOldLeases' });
       if (commands.length === 0) return;

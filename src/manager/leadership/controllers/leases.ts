@@ -20,6 +20,7 @@ export function leaseController(context: ControllerContext): Controller {
         });
         yield {
           commands: [
+            // First release the attempts that the worker never got, so they do not count as lost.
             ...context.releaseUnsent(nodeId),
             { type: 'loseNode', nodeId, session, reason },
           ],

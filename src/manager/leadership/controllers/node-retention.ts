@@ -49,6 +49,7 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
       const expired: NodeEntry[] = [];
       const leftBehind: NodeEntry[] = [];
       for (const node of scanLostNodes(state, now.monotonic)) {
+        // The time during which all managers were down does not count.
         const lostAt = node.updatedAt + downtimeSince(clockSegments, node.updatedAt);
         const isLostTooLong = lostAt + host.config.limits.lostNodeRetentionMs <= now.cluster;
         if (isLostTooLong && !hasReplica(services, node)) expired.push(node);
@@ -75,5 +76,6 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
  */
 const hasReplica = (services: ClusterState['services'], { assigned }: NodeEntry): boolean =>
   [...assigned.values()].some(
+    // `replicas` is null for a service that runs on every node, whose instances do not count.
     ({ options }) => services.byId.get(options.serviceId ?? '')?.replicas !== null,
   );

@@ -34,6 +34,7 @@ export class PlacementController implements Controller {
   /** Whether the last pass has placed every task that could start. */
   #isPassComplete = false;
   #sweepAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+  /** Where the next sweep continues among the nodes. Null if it begins with the first node. */
   #unswept: Iterator<NodeEntry> | null = null;
 
   constructor(context: ControllerContext, iterateSoon: () => void) {
@@ -43,6 +44,7 @@ export class PlacementController implements Controller {
     this.scheduler = new Scheduler(context.host.state, { isConnected }).attach();
   }
 
+  /** False during `holdDuring`, and while the managers' disks are out of space. */
   get mayAssign(): boolean {
     return this.#holds === 0 && !isAtLeast(this.#context.diskLevel, 'out');
   }
@@ -87,6 +89,7 @@ export class PlacementController implements Controller {
         // wait for an event, or for REPLAN_MS.
         const outcome = outcomes?.[0];
         const isAnyAccepted =
+          // A rejected pair gets the epoch 0.
           outcome?.code === 'assigned' && outcome.epochs.some((epoch) => epoch > 0);
         if (isAnyAccepted) this.wake();
       },
@@ -101,6 +104,8 @@ export class PlacementController implements Controller {
   complete({ at, commands }: CommandBatch, maxBytes: number): Command | null {
     const { host, diskLevel } = this.#context;
     const { state } = host;
+    // `inFlight` predicts the effects of the batches that are proposed but not applied. It must
+    // learn of every batch, and of every pair that is added below.
     const mayPlace = this.scheduler.inFlight.add(state, commands, at);
     if (!mayPlace || isAtLeast(diskLevel, 'out')) return null;
 
@@ -109,7 +114,8 @@ export class PlacementController implements Controller {
     const { inFlight, prefetcher } = this.scheduler;
     inFlight.complete(state, pairs);
 
-    // Prefetch only after a complete pass. Until then, a remaining task may still find a free slot.
+    // Prefetching sends tasks to workers that have no free slot yet. It needs a complete pass,
+    // because until then a remaining task may still find a free slot elsewhere.
     const prefetched = this.#isPassComplete
       ? prefetcher.plan(commands, pairs, maxPairs - pairs.length, at)
       : [];
@@ -124,12 +130,15 @@ export class PlacementController implements Controller {
   /** Called when a batch that went through `complete` was applied. */
   applied(commands: readonly Command[]): void {
     this.scheduler.inFlight.remove(commands);
-    // The holder of a reservation may have been cancelled or paused, which causes no event.
+    // A reservation keeps room free for a waiting task. That task may have been cancelled or
+    // paused, which causes no event.
     const { reservations } = this.scheduler;
     if (reservations.all.length > 0 || !reservations.firm.isEmpty) this.wake();
+    // Nor is there an event when a task may return to a failing node that it had to avoid.
     if (this.scheduler.exclusionEndsAt <= this.scheduler.state.nowMs) this.wake();
   }
 
+  /** Runs a pass, and sets `#isPassComplete`. If work is left, asks for another pass soon. */
   #plan(...args: Parameters<Scheduler['plan']>): ReturnType<Scheduler['plan']> {
     this.#isPassComplete = false;
     if (this.#holds > 0) return [];

@@ -3,7 +3,9 @@ import type { PlacementController } from './placement.js';
 
 /** A generous estimate of the size of a command without its victims, and of each victim. */
 const PART_BYTES = 256;
-/** The pause after a plan, per thousand visits that the plan made. This bounds the use of CPU. */
+/**
+ * The planner counts its work in *visits*. It pauses this long per thousand, to bound its CPU use.
+ */
 const PAUSE_MS = 10;
 
 /** Stops preemptible jobs for work that finds no room. */
@@ -22,6 +24,8 @@ export function preemptionController({
     *reconcile(_, now) {
       if (!placement.mayAssign || now.monotonic < nextAt) return;
 
+      // A *firm reservation* keeps the freed room for the task that needs it. Planning may create
+      // or drop such reservations, so placement must look again if any exist before or after.
       const hadReservations = !reservations.firm.isEmpty;
       const commands = preemptions.plan(now.cluster);
       nextAt = now.monotonic + PAUSE_MS * Math.floor(preemptions.visits / 1000);

@@ -79,6 +79,8 @@ class TaskRetention implements Controller {
       this.#reduceExcess(slot);
       return true;
     };
+    // This selects all tasks up to the number `upTo`, and those in `seqs`: `slots` tasks in total.
+    // `next` is where the pass continues, or null at its end.
     const { upTo, seqs, slots, next } = selectPurge(
       state,
       this.#lookup,
@@ -123,6 +125,7 @@ class TaskRetention implements Controller {
   }
 
   #updateExcess(state: ClusterState, maxFinishedTasks: number): void {
+    // `internal` counts the tasks that are not jobs, such as the instances of services.
     const { byQueue, internal } = state.finished;
     if (countFinished(state) <= maxFinishedTasks) this.#excess = null;
     else if (this.#isAtStart)
@@ -141,6 +144,7 @@ class TaskRetention implements Controller {
     nowMs: ClusterTime,
   ): boolean {
     const { state: outcome, finishedAt, heldUntil } = slot;
+    // The task of such a slot is already gone, and only its id is reserved.
     if (!holdsTask(outcome)) return heldUntil <= nowMs;
     if (this.#isFreeingHeap) return true;
 

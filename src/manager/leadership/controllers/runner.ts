@@ -35,6 +35,7 @@ interface Slot extends NamedController {
 export class ControllerRunner {
   readonly #context: ControllerContext;
   readonly #slots: readonly Slot[];
+  /** Set by the leadership when it ends. */
   stopped = false;
 
   constructor(context: ControllerContext, controllers: readonly NamedController[]) {
@@ -75,6 +76,7 @@ export class ControllerRunner {
     return idleMs;
   }
 
+  /** Runs the controllers that react to applied entries, without waiting for the next tick. */
   iterate(): void {
     for (const slot of this.#slots) {
       if (slot.controller.trigger === 'iteration')

@@ -23,7 +23,9 @@ import { planService } from '../../../scheduler/services/reconcile.js';
 import type { ServiceContext } from '../../../scheduler/services/spread.js';
 import type { Controller, ControllerContext, Decision, Now } from './controller.js';
 
-/** A pass ends once it has looked at this many instances and nodes. The next one continues. */
+/**
+ * Work is counted in *visits*, each a look at one instance or node. A pass ends after this many.
+ */
 const MAX_VISITS = 5000;
 /** The fixed cost of planning one service, or of placing one instance. */
 const OVERHEAD_VISITS = 10;
@@ -57,6 +59,7 @@ class ServiceController implements Controller {
   readonly #restsUntil = new Map<string, ClusterTime>();
   /** The earliest end of a rest among the services that the current round has passed. */
   #earliestRestEnd: ClusterTime = NOT_RESTING;
+  /** No service needs planning before this time. Set at the end of each round. */
   #allRestUntil: ClusterTime = NOT_RESTING;
 
   /** The revision and the `services.changeCount` for which the rests hold. Null at first. */
@@ -142,6 +145,7 @@ class ServiceController implements Controller {
 
       const change = this.#plan(context, service);
       const { id, revision, replicas } = service;
+      // `replicas` is null for a service that runs on every node.
       const visitsNodes = replicas === null || isRollingOut(service) || change !== null;
       visits += OVERHEAD_VISITS + services.instancesOf(id).size + (visitsNodes ? nodes.size : 0);
       if (change === null) continue;

@@ -1,3 +1,8 @@
+/**
+ * The cluster's *version* selects the rules by which all managers apply commands, so it may rise
+ * only as far as every manager's build allows. A new cluster begins at version 1, which is below
+ * the oldest supported version (`isBeforeOldest`), and must be raised at once.
+ */
 import {
   nextVersionCommand,
   raiseVersion,

@@ -35,6 +35,7 @@ function* planBackups(state: ClusterState, nowMs: ClusterTime): Iterable<Command
   // A cluster that was just restored may not know yet which data is the newest.
   if (state.paused.has(ALL_SERVICES)) return;
 
+  // The volume that has waited longest for a backup comes first.
   const records = listBackedUp(state).sort((a, b) => a.sinceAt - b.sinceAt);
   const { byName } = state.volumes;
   // A node appears here once for each backup that it runs. A task that waits for a missing volume
@@ -44,6 +45,7 @@ function* planBackups(state: ClusterState, nowMs: ClusterTime): Iterable<Command
   for (const record of records) {
     const { name, taskId } = record;
     const volume = byName.get(name);
+    // A volume has a `taskId` while a backup or restore of it is unfinished.
     if (volume === undefined || taskId !== null) continue;
     if (getBackupDueAt(state, record) > nowMs) continue;
     if (findVolumeProblem(state, volume) !== null) continue;
@@ -56,9 +58,10 @@ function* planBackups(state: ClusterState, nowMs: ClusterTime): Iterable<Command
 }
 
 /**
- * A dump needs a healthy instance. The first archive of a volume waits for the volume's writers
- * too, because it would otherwise be empty. A writer may never start, so that wait ends after one
- * interval.
+ * A backup is either a *dump*, which the policy's commands make in an instance of a service, or an
+ * *archive* of the volume's files. A dump needs a healthy instance. The first archive of a volume
+ * waits for the volume's writers too, because it would otherwise be empty. A writer may never
+ * start, so that wait ends after one interval.
  */
 function waitsForService(
   state: ClusterState,
@@ -83,6 +86,7 @@ function isStarting(state: ClusterState, service: Service): boolean {
   return isFirstRollout || !hasHealthyInstance(state, service.id);
 }
 
+/** Cancels the restores that have been pending for too long, including those that test a backup. */
 function* planCancels({ volumes, tasks }: ClusterState, nowMs: ClusterTime): Iterable<Command> {
   const records = [...volumes.backups.values()];
   const restores = records

@@ -16,6 +16,7 @@ export function volumeController({
   let pass = 0;
   return {
     intervalMs: 100,
+    // `turns` has the writers for which room is reserved while their volumes are being created.
     idleMs: () => (firstWriters.turns.size > 0 ? 0 : Number.POSITIVE_INFINITY),
     *reconcile(state, now) {
       const hadWriters = firstWriters.waiting.size > 0;

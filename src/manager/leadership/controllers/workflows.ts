@@ -1,8 +1,8 @@
 import type { Controller } from './controller.js';
 
 /**
- * Proposes one `tick` after another while arrays are expanding or cascades are running, because
- * each batch does only a part of that work.
+ * Proposes one `tick` after another while the elements of arrays are being created, or while the
+ * end of a task is spreading to its dependents. Each batch does only a part of that work.
  */
 export const workflowController = (): Controller => ({
   trigger: 'iteration',

@@ -33,10 +33,12 @@ export function findBottleneck(
     const detail = `postponed by a handler for another ${formatDuration(queue.heldUntil - nowMs)}`;
     return { code: 'postponed', detail };
   }
+  // An ordered group can be *halted*: it starts nothing more after one of its tasks has failed.
   if (halted !== undefined) return { code: 'halted', detail: formatHalts(halted) };
   if (backlog === 0) return null;
 
   const { concurrency, rateLimit } = settings;
+  // A *quota* is a rate limit over a long period, such as a day, which can be used up early.
   const spentUntil = quotaSpentUntil(queue.bucket, rateLimit, nowMs);
   if (spentUntil !== null)
     return {
@@ -53,6 +55,8 @@ export function findBottleneck(
   if (noSuchNode > Math.max(heldByLimit, lackingRoom))
     return { code: 'noSuchNode', detail: 'no node can run its tasks' };
 
+  // A busy queue's rate limit opens and closes all the time. While it is briefly open, the tasks
+  // are counted as lacking room, although the limit is what holds them back.
   const opensAt = rateOpensAt(queue.bucket, rateLimit);
   const wasRateClosedLately = opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS;
   const isThrottled = wasRateClosedLately && lackingRoom >= heldByLimit;

@@ -5,7 +5,7 @@ import type { ClusterState } from '../../../cluster/state/state.js';
 import { ANONYMOUS_ACTOR } from '../../../model/event.js';
 import type { ClusterTime } from '../../../model/time.js';
 
-/** PERF: a pack has up to 128 KiB of events, and a thousand queues can be paused. */
+/** PERF: events are stored in *packs* of up to 128 KiB, and a thousand queues can be paused. */
 const MAX_PACKS_PER_SECOND = 32;
 
 /** Finds in the event log who paused a queue. The state has only the time of a pause. */
@@ -25,6 +25,7 @@ export class PauseActors {
 
     if (this.#known.get(queue)?.at !== at && this.#mayRead(nowMs)) {
       for (const name of this.#known.keys()) if (!state.paused.has(name)) this.#known.delete(name);
+      // If the event is not found, this entry prevents another search.
       this.#known.set(queue, { at, actor: null });
       this.#readAround(state, lookup, at);
     }

@@ -10,7 +10,9 @@ import type { ClusterTime } from '../../../model/time.js';
 import { findStalls, type Stall } from './stalls.js';
 import { UsualDurations } from './usual-durations.js';
 
+/** An attempt is *quiet* while it shows no progress. It is never hung before this time. */
 const MIN_QUIET_MS = 30 * 60_000;
+/** A hung attempt must also have been quiet for this many times its queue's usual duration. */
 const USUAL_DURATION_FACTOR = 3;
 /** For a program whose use of CPU cannot be measured, in a queue without any known success. */
 const UNMEASURED_QUIET_MS = 6 * 3_600_000;
@@ -33,11 +35,13 @@ export class StallWatch {
   readonly #watchingSince: ClusterTime;
   readonly #durations: UsualDurations;
   readonly #progressAt = new WeakMap<TaskEntry, ClusterTime>();
+  /** The attempts whose use of CPU the worker cannot measure. */
   readonly #unmeasured = new WeakSet<TaskEntry>();
   /**
    * The queues whose attempts cause stalls, as this leader or the previous leader last saw them.
    */
   #blockingQueues: ReadonlySet<string>;
+  /** The result of the latest search, or null before the first. */
   #stalls: readonly Stall[] | null = null;
   #searchedAt: ClusterTime;
 
@@ -120,6 +124,8 @@ export class StallWatch {
     if (quietMs < (settings.defaults.timeout ?? 0)) return false;
 
     const usualMs = this.#durations.get(state, name, nowMs);
+    // If this search may read no more from disk, the previous verdict stands. If `usualMs` is null,
+    // the queue has no known success to compare with.
     if (usualMs === 'unread') return this.#blockingQueues.has(name);
     if (usualMs !== null) return quietMs >= USUAL_DURATION_FACTOR * usualMs;
     return !this.#unmeasured.has(task) || quietMs >= UNMEASURED_QUIET_MS;
@@ -146,8 +152,11 @@ function findCurrent(node: NodeEntry, attempt: AttemptRef): TaskEntry | null {
  * After a restart of all managers there is no handoff, but the channels remember the open stalls.
  */
 export function listStoredBlockingQueues({ notifications }: ClusterState): string[] {
-  return [...notifications.channels.values()]
-    .flatMap(({ problems }) => problems)
-    .filter(({ alert, quietSince }) => alert.code === 'queueStalled' && quietSince === null)
-    .flatMap(({ alert }) => alert.facts?.blockingQueues ?? []);
+  return (
+    [...notifications.channels.values()]
+      .flatMap(({ problems }) => problems)
+      // A problem's `quietSince` is null for as long as its alert is present.
+      .filter(({ alert, quietSince }) => alert.code === 'queueStalled' && quietSince === null)
+      .flatMap(({ alert }) => alert.facts?.blockingQueues ?? [])
+  );
 }

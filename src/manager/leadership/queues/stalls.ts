@@ -37,7 +37,8 @@ import type { ClusterTime } from '../../../model/time.js';
 /** The scheduler may not have looked at a task yet that has waited for less than this. */
 const MIN_WAIT_MS = 30_000;
 /**
- * PERF: once a search has visited this many nodes, it leaves out the remaining scheduling classes.
+ * PERF: once a search has visited this many nodes, it leaves out the remaining *scheduling
+ * classes*. Such a class holds the tasks of a queue that have the same needs.
  */
 const MAX_NODE_VISITS = 20_000;
 
@@ -76,6 +77,7 @@ export function findStalls(
     });
 }
 
+/** Epochs number all attempts in the order of their assignment. */
 const pickOlder = (a: TaskEntry, b: TaskEntry): TaskEntry =>
   a.status.epoch < b.status.epoch ? a : b;
 
@@ -98,6 +100,7 @@ class BlockerSearch {
 
     for (const task of hung) {
       this.#getHung(task.schedulingClass.queueEntry).push(task);
+      // A lane links a task to its group within the queue.
       if (task.lane !== null) this.#getHung(task.lane.group).push(task);
     }
   }
@@ -112,6 +115,7 @@ class BlockerSearch {
     if (inGroup.length > 0) return inGroup;
 
     for (const schedulingClass of queue.classes) {
+      // Some due tasks of the class are not held back by the limits of their groups.
       const needsOnlyRoom = schedulingClass.placeable > schedulingClass.heldByGroup;
       if (!needsOnlyRoom || this.#nodeVisits >= MAX_NODE_VISITS) continue;
       const onNodes = this.#listOnNodes(schedulingClass);
@@ -158,6 +162,7 @@ class BlockerSearch {
    */
   #findOnNode(node: NodeEntry, waiting: SchedulingClass): TaskEntry[] | null {
     for (const [key, amount] of this.#getAmounts(waiting)) {
+      // `getKeptFrom` is the room that the node keeps free for services.
       const free =
         getCapacity(node, key) - getUsed(node, key) - getKeptFrom(node, waiting, key, amount);
       if (amount <= free) continue;
@@ -168,6 +173,7 @@ class BlockerSearch {
       if (users !== null) return users;
     }
 
+    // A worker can also limit how many tasks of one handler it runs at a time.
     if (waiting.run.type !== 'handler' || !isHandlerBusy(node, waiting, node)) return null;
     const { name } = waiting.run;
     return this.#findIfAllHung(node, ({ run }) => run.type === 'handler' && run.name === name);
@@ -202,5 +208,6 @@ function waitsForOwnAttempts(group: GroupEntry, nowMs: ClusterTime): boolean {
   return limit === 'ordered' || (concurrency !== null && group.active >= concurrency);
 }
 
+/** A prefetched task is already on its node, but still waits there for a slot. */
 const usesRoom = ({ options, status }: TaskEntry): boolean =>
   isJob(options) && status.prefetch !== 'waiting';

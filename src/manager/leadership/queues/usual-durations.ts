@@ -5,6 +5,10 @@ import type { Attempt } from '../../../model/model.js';
 import type { ClusterTime } from '../../../model/time.js';
 
 const MAX_SAMPLES = 100;
+/**
+ * Finished tasks are stored in *packs*, with a *slot* for each task. Each pack has a *head* in
+ * memory, which summarizes its slots. At most this many packs are read for a queue.
+ */
 const MAX_PACKS = 20;
 /**
  * The longest runs are ignored, because an attempt that hung for a day may have succeeded in the
@@ -43,6 +47,7 @@ export class UsualDurations {
     this.#readings.delete(queue);
   }
 
+  /** Renews the budget of disk reads. Called before each search for hung attempts. */
   beginSearch(): void {
     this.#readsLeft = MAX_READS_PER_SEARCH;
   }

@@ -52,11 +52,13 @@ export interface HeapSizes {
 
 interface Flag {
   readonly name: string;
+  /** V8's default value. */
   readonly initial: number;
+  /** The value while `needsLimit` is true. */
   readonly limited: number;
   /** If the user has set a flag that matches this pattern, we leave this V8 flag alone. */
   readonly overriddenBy: RegExp;
-  isDue(heap: HeapSizes): boolean;
+  needsLimit(heap: HeapSizes): boolean;
 }
 
 const FLAGS: readonly Flag[] = [
@@ -65,7 +67,7 @@ const FLAGS: readonly Flag[] = [
     initial: 2,
     limited: 1,
     overriddenBy: /-(?:semi-space|new-space|minor-m[cs]|freeze-flags)/,
-    isDue: (heap) =>
+    needsLimit: (heap) =>
       heap.semiSpaceBytes > Math.max(MAX_DOUBLED_BYTES, (heap.liveBytes - BASE_BYTES) / 2),
   },
   {
@@ -73,7 +75,7 @@ const FLAGS: readonly Flag[] = [
     initial: 0,
     limited: GROWING_PERCENT,
     overriddenBy: /-(?:heap-growing|optimize-for-size|lite-mode|predictable|freeze-flags)/,
-    isDue: (heap) =>
+    needsLimit: (heap) =>
       heap.peakOldBytes > BASE_BYTES &&
       heap.liveBytes <= LARGE_STATE_BYTES &&
       heap.oldLimitBytes > SMALL_LIMIT_BYTES,
@@ -93,7 +95,7 @@ export function createFlagChooser(
   return (heap) => {
     const changed: string[] = [];
     for (const flag of flags) {
-      const value = flag.isDue(heap) ? flag.limited : flag.initial;
+      const value = flag.needsLimit(heap) ? flag.limited : flag.initial;
       if (values.get(flag) === value) continue;
       values.set(flag, value);
       changed.push(`${flag.name}=${value}`);

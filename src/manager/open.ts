@@ -36,8 +36,11 @@ export async function openManager(
 ): Promise<RunningManager | null> {
   const { settings: configured, expected } = parseManagerOptions(flags);
   requireOwner(configured.directory);
+  // If the disk is full, give up the file that reserves space, so that the manager can start.
   await releaseReserveForStartup(configured.directory);
 
+  // A copy that was restored from a backup must not use the original cluster's addresses. `hints`
+  // are the remaining addresses of --initial-cluster, at which other managers are looked for.
   const { settings, hints } = await isolateFromOrigin(
     configured,
     expected.map(({ api }) => api),
@@ -54,11 +57,11 @@ export async function openManager(
     onWait: () => onWait?.(settings),
   });
   if (entered === null) return null;
-  const { config, newIdentity: first } = entered;
+  const { config, newIdentity } = entered;
 
   // Certificate renewals must reach the leader, which may have joined after this manager. So the
-  // addresses come from the current address book.
-  let unsavedBook = first?.known.text;
+  // addresses come from the current address book. At the first start, that is not on disk yet.
+  let unsavedBook = newIdentity?.known.text;
   const listOtherManagers = (): string[] => {
     const book = unsavedBook ?? new PeerStore(config.directory).book.text;
     const joined = parseAddressBook({ book }).managers.filter(hasJoined);
@@ -81,7 +84,7 @@ export async function openManager(
     clock,
     hints,
     ring: keyring,
-    ...(first === null ? {} : { first }),
+    ...(newIdentity === null ? {} : { first: newIdentity }),
   });
 
   // The running manager keeps the address book on disk up to date.

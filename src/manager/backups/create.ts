@@ -53,6 +53,7 @@ export async function createBackup({
   clock,
   version,
 }: BackupContext): Promise<AsyncIterable<Uint8Array>> {
+  // Wait until all committed entries are applied, and then until their changes are on disk.
   await replica.read();
   await replica.flush();
   const { clusterId, name } = replica.config;
@@ -65,13 +66,16 @@ interface BackupOrigin extends Omit<BackupContext, 'replica'> {
   readonly name: string;
 }
 
-/** Returns the bytes of a backup of the stored state, or of that state with an overlay. */
+/**
+ * Returns the bytes of a backup of the stored state. `overlay` adds changes that exist only in
+ * memory, such as the replayed log of a stopped manager.
+ */
 export async function packStorage(
   storage: Storage,
   { clusterId, name, clock, version }: BackupOrigin,
   options: Pick<SnapshotOptions, 'overlay'> = {},
 ): Promise<AsyncIterable<Uint8Array>> {
-  const snapshot = await storage.openSnapshot({ ...options, mapValue: withoutKeys });
+  const snapshot = await storage.openSnapshot({ ...options, mapValue: withoutSecrets });
   try {
     return packBackup(
       await createHeader(snapshot, {
@@ -93,6 +97,7 @@ async function createHeader(
   origin: Pick<BackupHeader, 'clusterId' | 'createdBy' | 'createdAt' | 'version'>,
 ): Promise<BackupHeader> {
   const { meta } = snapshot;
+  // A new cluster may not have stored these records yet. They then have their initial values.
   const counters = snapshot.get(META_KEY);
   const record = snapshot.get(ACCESS_KEY);
   const { counts, version } = counters === undefined ? createState() : decodeMeta(counters);
@@ -117,7 +122,7 @@ async function createHeader(
  * Removes the CAs, the store's credentials, the values of secrets and the URLs of channels. The
  * header has them encrypted.
  */
-function withoutKeys(key: string, value: Uint8Array): Uint8Array {
+function withoutSecrets(key: string, value: Uint8Array): Uint8Array {
   if (key === ACCESS_KEY)
     return encodeAccess({ ...withCredentials(decodeAccess(value), null), cas: [] });
   if (isChannelKey(key)) return withoutTarget(value);

@@ -117,7 +117,7 @@ export function scheduleBackups(
   };
 
   const run = async (): Promise<void> => {
-    let retryMs = Math.min(CHECK_INTERVAL_MS, plan.everyMs);
+    let nextCheckMs = Math.min(CHECK_INTERVAL_MS, plan.everyMs);
     try {
       await backUpIfDue();
       stats.error = null;
@@ -125,24 +125,24 @@ export function scheduleBackups(
       if (!stopping) {
         stats.failed += 1;
         stats.error = (error as Error).message;
-        retryMs = Math.min(RETRY_MS, plan.everyMs);
+        nextCheckMs = Math.min(RETRY_MS, plan.everyMs);
         logger.log(
           'error',
           `the backup failed, and will be tried again: ${(error as Error).message}`,
-          { directory: plan.directory, againMs: retryMs },
+          { directory: plan.directory, againMs: nextCheckMs },
         );
       }
     }
 
     replica.monitor.isBackupFailing = stats.error !== null;
-    if (!stopping) timer = clock.after(retryMs, next);
+    if (!stopping) timer = clock.after(nextCheckMs, startCheck);
   };
 
   let running = Promise.resolve();
-  const next = (): void => {
+  const startCheck = (): void => {
     running = run();
   };
-  next();
+  startCheck();
 
   return {
     stats,
@@ -171,6 +171,7 @@ async function listBackupFiles(
   const all: { readonly name: string; readonly at: WallTime }[] = [];
   for (const name of (await fsp.readdir(directory)).sort()) {
     if (!name.startsWith(prefix) || !name.endsWith(`${SUFFIX}${extraSuffix}`)) continue;
+    // This reverses `formatTimestamp`. Files with other names are ignored.
     const [, day, hours, minutes, seconds] =
       /^(\d{4}-\d\d-\d\d)T(\d\d)-(\d\d)-(\d\d)Z\./.exec(name.slice(prefix.length)) ?? [];
     if (day !== undefined)

@@ -29,6 +29,7 @@ import { type BackupContext, createBackup } from './create.js';
 
 const CHECK_MS = 10_000;
 const RETRY_MS = 60_000;
+/** The estimated size of the command `recordBackup`. */
 const RECORD_BYTES = 1024;
 
 export interface StoreBackupsOptions extends BackupContext {
@@ -79,6 +80,7 @@ export class StoreBackups {
   get error(): Error | null {
     const { backupStore } = this.#options.replica.state.access;
     const failure = this.#failure;
+    // The state replaces the object with each change, so the same object means the same settings.
     return failure !== null && failure.store === backupStore ? failure.error : null;
   }
 
@@ -109,6 +111,7 @@ export class StoreBackups {
     this.#timer?.cancel();
     if (this.#isStopping) return;
 
+    // Only the leader makes backups, so a follower behaves as if the cluster had no store.
     const store = replica.isLeader ? replica.state.access.backupStore : undefined;
     if (store === undefined) {
       this.#failure = null;
@@ -118,9 +121,9 @@ export class StoreBackups {
     if (this.#attempt !== null && !isSameAccess(this.#attempt.store, store))
       this.#attempt.controller.abort();
 
-    const isIdle = store !== undefined && !store.isReadOnly && this.#attempt === null;
-    const waitMs = isIdle ? this.#getWaitMs(store) : CHECK_MS;
-    if (isIdle && waitMs <= 0) this.#begin(store);
+    const mayBegin = store !== undefined && !store.isReadOnly && this.#attempt === null;
+    const waitMs = mayBegin ? this.#getWaitMs(store) : CHECK_MS;
+    if (mayBegin && waitMs <= 0) this.#begin(store);
 
     const wake = () => this.wake();
     const isDueSoon = waitMs > 0 && waitMs < CHECK_MS;
@@ -155,6 +158,7 @@ export class StoreBackups {
     const isUsable =
       last?.source.timeline === formatTimeline(replica.members.book.timeline) &&
       last.recipient === toRecipient(replica.state.access.recoveryKey ?? '');
+    // `sinceAt` is when the last backup began.
     return isUsable ? store.sinceAt + store.everyMs - replica.clusterMs() : 0;
   }
 

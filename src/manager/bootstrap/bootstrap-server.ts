@@ -5,6 +5,9 @@ import { sendProblem } from '../api/http/errors.js';
 import type { Endpoint } from '../shared/config.js';
 import type { Bootstrapper } from './bootstrapper.js';
 
+/** The id comes from an unauthenticated request, and ends up in log messages. */
+const MAX_CLUSTER_ID_LENGTH = 128;
+
 /**
  * Serves the API port while this manager belongs to no cluster. It reports the manager's identity
  * and what it is waiting for, and rejects everything else. Rejects with the socket's error. The
@@ -30,7 +33,8 @@ export async function serveBootstrap(
     // Clients and workers that know a cluster name it when they look for its leader.
     const clusterId = new URLSearchParams(query).get('cluster');
     const looksForLeader = path === routes.getLeader.path || path === WORKER_CONNECT_PATH;
-    if (looksForLeader && clusterId) bootstrapper.clusterRequested(clusterId.slice(0, 128));
+    if (looksForLeader && clusterId)
+      bootstrapper.clusterRequested(clusterId.slice(0, MAX_CLUSTER_ID_LENGTH));
 
     // The real server takes over this port soon.
     reply.header('connection', 'close');

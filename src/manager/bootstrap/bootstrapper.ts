@@ -30,7 +30,10 @@ export interface BootstrapIntent {
   readonly newClusterId: string | null;
   /** The cluster to join, and the API addresses of its managers (`quorate join`). */
   readonly joinTarget: { readonly clusterId: string; readonly addresses: readonly string[] } | null;
-  /** The accepted seed manager. Once set, this manager never bootstraps a cluster itself. */
+  /**
+   * The name of the manager in --initial-cluster that will create the cluster (the *seed*). Once
+   * this is set, this manager never creates a cluster itself.
+   */
   readonly bootstrapper: string | null;
   /**
    * Set if this disk was about to bootstrap a cluster, but found a manager that already had a
@@ -50,6 +53,7 @@ export interface ClusterIdentity {
   readonly serverId: ServerId;
   /** The Raft configuration for the first start. */
   readonly bootstrap: Configuration;
+  /** The address book of the managers, with the log index at which it was committed. */
   readonly known: KnownBook;
 }
 
@@ -71,7 +75,7 @@ export interface BootstrapperOptions {
 export const JOIN_KEY_LENGTH = 24;
 export const CLUSTER_ID_LENGTH = 20;
 const RETRY_MS = 300;
-const RETRY_AFTER_MS = 1000;
+const CLIENT_RETRY_AFTER_MS = 1000;
 const REQUEST_TIMEOUT_MS = 1000;
 const JOIN_TIMEOUT_MS = 12_000;
 
@@ -118,7 +122,7 @@ export class Bootstrapper {
     return problem(
       'notBootstrapped',
       `this manager belongs to no cluster yet: ${this.#waitsFor}. The request had no effect`,
-      RETRY_AFTER_MS,
+      CLIENT_RETRY_AFTER_MS,
     );
   }
 
@@ -142,6 +146,7 @@ export class Bootstrapper {
     return null;
   }
 
+  /** Returns null if the disk has no identity yet, and the caller must try again. */
   async #attempt(): Promise<ClusterIdentity | null> {
     const { newClusterId, joinTarget } = this.#intent;
     const { settings, expected, random } = this.#options;
@@ -170,6 +175,7 @@ export class Bootstrapper {
 
     switch (decision.action) {
       case 'join': {
+        // Ask the known member first. `#joinCluster` skips the repetition of its address.
         const via = others.findIndex(({ name }) => name === decision.via);
         return this.#joinCluster(
           [others[via]?.api as string, ...others.map(({ api }) => api)],
@@ -183,6 +189,7 @@ export class Bootstrapper {
         // After a crash during bootstrapping, continue with the same cluster id.
         return this.#createCluster(
           newClusterId ?? randomString(random, CLUSTER_ID_LENGTH),
+          // This decision means that every manager has responded.
           identities as ManagerIdentity[],
         );
       case 'wait':

@@ -42,12 +42,14 @@ export interface EnterResult {
 }
 
 type DiskOptions = Pick<BootstrapperOptions, 'expected'> & {
+  /** Returns the token that the user has given for this start, if any. */
   readonly token: () => string | undefined;
 };
 
 interface EnterOptions extends DiskOptions, Pick<BootstrapperOptions, 'version' | 'logger'> {
   /** When this promise resolves, the manager stops waiting for an identity. */
   readonly stop: Promise<unknown>;
+  /** Called when a blank disk has passed its checks, before it begins to wait for an identity. */
   readonly onWait?: () => void;
 }
 
@@ -72,21 +74,21 @@ export async function inspectDirectory(
   const { directory, tls } = settings;
   const identity = await readIdentity(directory);
   if (identity !== null) {
-    const config = withIdentity(settings, { ...identity, known: new PeerStore(directory).book });
+    const config = toCheckedConfig(settings, { ...identity, known: new PeerStore(directory).book });
     if (tls === true) requireKeyring(directory, () => token() ?? readJoinToken(directory));
     return { config };
   }
 
   const intent = readIntent(directory);
   if (intent?.existing !== undefined) throw new ClusterExistsError(directory, intent.existing);
-  rejectDowngrade(settings, intent?.joinTarget?.addresses[0]);
-  if (intent?.joinTarget != null) requirePeerPort(settings);
+  requireNoTlsDowngrade(settings, intent?.joinTarget?.addresses[0]);
+  if (intent?.joinTarget != null) requirePeersAllowed(settings);
   if (intent === null && expected.length === 0) throw new ConfigError(formatUnprepared(directory));
 
   const createsCluster = intent?.newClusterId != null;
   const joinToken = createsCluster ? undefined : (token() ?? readJoinToken(directory));
   if (tls === true) {
-    if (hasNoCluster(intent) && joinToken === undefined)
+    if (namesNoCluster(intent) && joinToken === undefined)
       throw new ConfigError(formatTokenRequired(directory));
     requireKeyring(directory, () => joinToken);
   }
@@ -94,7 +96,7 @@ export async function inspectDirectory(
   return { config: null, intent, token: joinToken };
 }
 
-const hasNoCluster = (intent: BootstrapIntent | null): boolean =>
+const namesNoCluster = (intent: BootstrapIntent | null): boolean =>
   intent === null || (intent.newClusterId === null && intent.joinTarget === null);
 
 /**
@@ -134,7 +136,7 @@ async function enterWithBlankDisk(
   ignoreInGit(settings.directory);
 
   if (intent?.newClusterId != null && settings.tls === true)
-    await refuseSecondCluster(settings, intent, options.expected);
+    await requireNoExistingCluster(settings, intent, options.expected);
   options.onWait?.();
 
   const transport = createHttpTransport({
@@ -142,7 +144,7 @@ async function enterWithBlankDisk(
     ...(token === undefined ? {} : { token }),
   });
   // With TLS, blank managers cannot authenticate each other, so they can only join a cluster.
-  if (hasNoCluster(intent) && settings.tls === true) {
+  if (namesNoCluster(intent) && settings.tls === true) {
     intent = await findCluster(transport, settings, options);
     if (intent === null) return null;
   }
@@ -166,7 +168,7 @@ async function enterWithBlankDisk(
     const identity = await bootstrapper.acquireIdentity();
     return identity === null
       ? null
-      : { config: withIdentity(settings, identity), newIdentity: identity };
+      : { config: toCheckedConfig(settings, identity), newIdentity: identity };
   } finally {
     await closeServer();
     await transport.close();
@@ -193,7 +195,7 @@ async function serveWhileWaiting(
  * Only the other managers know better. The refusal is recorded, because those managers might be
  * down when this one is started again. Without TLS, the bootstrapper joins their cluster instead.
  */
-async function refuseSecondCluster(
+async function requireNoExistingCluster(
   { name, directory }: ManagerSettings,
   intent: BootstrapIntent,
   expected: DiskOptions['expected'],
@@ -205,7 +207,7 @@ async function refuseSecondCluster(
 }
 
 /** A forgotten flag must not open a cluster that uses TLS to everybody. Throws ConfigError. */
-function rejectDowngrade(
+function requireNoTlsDowngrade(
   { tls, insecure, directory, listen }: ManagerSettings,
   api: string | undefined,
 ): void {
@@ -217,22 +219,26 @@ function rejectDowngrade(
   );
 }
 
-function requirePeerPort({ isAlone, directory }: ManagerSettings): void {
+/** Throws ConfigError if this manager runs alone, which means that it opens no port for peers. */
+function requirePeersAllowed({ isAlone, directory }: ManagerSettings): void {
   if (isAlone === true)
     throw new ConfigError(
       `${directory} belongs to a cluster of several managers without TLS, which an agent serves only with --insecure`,
     );
 }
 
-/** The name comes from the address book, not from the flags. */
-function withIdentity(
+/**
+ * Combines the settings with the disk's identity. The name comes from the address book, not from
+ * the flags. Throws ConfigError if the settings do not suit the cluster in that book.
+ */
+function toCheckedConfig(
   settings: ManagerSettings,
   { clusterId, serverId, known }: Pick<ClusterIdentity, 'clusterId' | 'serverId' | 'known'>,
 ): ManagerConfig {
   const book = parseAddressBook({ book: known.text });
   const local = findManager(book, serverId);
-  rejectDowngrade(settings, local?.api);
-  if (book.managers.length > 1) requirePeerPort(settings);
+  requireNoTlsDowngrade(settings, local?.api);
+  if (book.managers.length > 1) requirePeersAllowed(settings);
   return {
     ...settings,
     name: local?.name ?? settings.name,
@@ -300,6 +306,7 @@ export const readJoinToken = (directory: string): string | undefined =>
 /** Returns null if the directory has no intent. */
 export function readIntent(directory: string): BootstrapIntent | null {
   const path = join(directory, JOINING);
+  // The result is undefined if the file is missing, and null if it is damaged.
   const stored = readChecksummed(path);
   if (stored === undefined) return null;
   if (stored === null)

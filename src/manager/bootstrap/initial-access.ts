@@ -60,6 +60,8 @@ export function commitInitialAccess(
   const publicKey = readSecret<string>(directory, FIRST_RECOVERY_KEY);
 
   const commands: Command[] = [];
+  // The token's file exists only until the commit, so it also shows that the CA is uncommitted.
+  // `after` names the previous CA, and the first CA has none.
   if (token !== null && ca !== undefined) commands.push({ type: 'addCa', ca, after: null });
   if (token !== null) commands.push({ type: 'putToken', token });
   if (publicKey !== null) commands.push({ type: 'setRecoveryKey', publicKey });
@@ -67,7 +69,8 @@ export function commitInitialAccess(
   const poll = async (): Promise<void> => {
     if (replica.leadership !== null) {
       const outcomes = await replica.propose(commands, COMMAND_BYTES).catch(() => []);
-      if (outcomes.length > 0) {
+      const isCommitted = outcomes.length > 0;
+      if (isCommitted) {
         removeSecret(directory, FIRST_TOKEN);
         removeSecret(directory, FIRST_RECOVERY_KEY);
         token = null;

@@ -54,6 +54,7 @@ export interface KeyringSource {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
+  /** When this promise resolves, the manager stops waiting for its first certificate. */
   readonly stop: Promise<unknown>;
 }
 
@@ -136,6 +137,7 @@ function listCertificateHosts({ listen, at, allowHosts = [] }: ManagerConfig): s
     ...aliases,
   ]);
 
+  // URLs put IPv6 addresses in brackets, but certificates do not. Wildcard addresses name no host.
   const withoutBrackets = [...hosts].map((host) => host.replace(/^\[|\]$/g, ''));
   return withoutBrackets.filter((host) => host !== '0.0.0.0' && host !== '::');
 }
@@ -243,10 +245,10 @@ export function syncCas(
   const sync = async (): Promise<void> => {
     const { cas } = replica.state.access;
     const [initialCa] = keyring.cas;
-    const ownsInitialCa = initialCa !== undefined && initialCa.key !== '';
+    const hasPrivateKey = initialCa !== undefined && initialCa.key !== '';
     if (cas.length > 0) {
       await keyring.updateCas(cas);
-    } else if (ownsInitialCa && replica.leadership !== null) {
+    } else if (hasPrivateKey && replica.leadership !== null) {
       // The cluster is new, and its CA exists only on this disk so far.
       await replica.propose([{ type: 'addCa', ca: initialCa, after: null }], ADD_CA_COMMAND_BYTES);
     }

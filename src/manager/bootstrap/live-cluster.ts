@@ -27,6 +27,8 @@ import type { ExistingMember } from './bootstrapper.js';
 
 const QUORUM_TIMEOUT_MS = 5000;
 const ADVERTISE_TIMEOUT_MS = 1000;
+/** The id in an unauthenticated response is cut to this length before it is stored or shown. */
+const MAX_CLUSTER_ID_LENGTH = 128;
 const ORIGIN_FILE = 'restored-from';
 
 /** The cluster that was to be replaced still works. */
@@ -68,7 +70,13 @@ export async function findExistingMember(
     managers.flatMap(({ name, api }) =>
       [api, api.replace(/^https:/, 'http:')].map(async (address) => {
         const found = await probe(address, QUORUM_TIMEOUT_MS);
-        return found && { name, api: address, clusterId: found.clusterId.slice(0, 128) };
+        return (
+          found && {
+            name,
+            api: address,
+            clusterId: found.clusterId.slice(0, MAX_CLUSTER_ID_LENGTH),
+          }
+        );
       }),
     ),
   );
@@ -104,11 +112,13 @@ export async function requireNoQuorum(
 /** The cluster from whose backup an independent copy was restored. */
 export interface RestoreOrigin {
   readonly clusterId: string;
+  /** The id of the copy. */
   readonly restoredClusterId: string;
-  /** The API and peer addresses of its managers. */
+  /** The API and peer addresses of the original cluster's managers. */
   readonly addresses: readonly string[];
 }
 
+/** Marks the directory as an independent copy of `origin`. Null removes the mark. */
 export function writeOrigin(directory: string, origin: RestoreOrigin | null): void {
   if (origin === null) removeSecret(directory, ORIGIN_FILE);
   else writeSecret(directory, ORIGIN_FILE, origin);
@@ -133,7 +143,7 @@ export async function isolateFromOrigin(
 
   const isLive = (address: string): boolean =>
     origin.addresses.map(withoutScheme).includes(withoutScheme(address));
-  const ownAddress = async (port: 'api' | 'peer', flag: string): Promise<string> => {
+  const chooseAdvertised = async (port: 'api' | 'peer', flag: string): Promise<string> => {
     const address = settings.at[port];
     const listen = settings.listen[port];
     if (!isLive(address) || (await listensOn(address, listen))) return address;
@@ -147,8 +157,8 @@ export async function isolateFromOrigin(
   let isolated: ManagerSettings = {
     ...settings,
     at: {
-      api: await ownAddress('api', '--advertise'),
-      peer: await ownAddress('peer', '--advertise-peer'),
+      api: await chooseAdvertised('api', '--advertise'),
+      peer: await chooseAdvertised('peer', '--advertise-peer'),
     },
   };
 
@@ -170,7 +180,10 @@ async function holdsBackupsOf(directory: string, clusterId: string): Promise<boo
   return names.some((name) => name.startsWith(`${clusterId}-`));
 }
 
-/** Call before listening. Rejects with ListenError if another manager has the address. */
+/**
+ * Rejects with ListenError if another manager responds at the advertised address (`at.api`). Call
+ * this before listening, or this manager would find itself.
+ */
 export async function requireOwnAddress({ at, listen }: ManagerSettings): Promise<void> {
   if (await listensOn(at.api, listen.api)) return;
   const other = await probe(at.api, ADVERTISE_TIMEOUT_MS);

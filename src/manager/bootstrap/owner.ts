@@ -10,8 +10,9 @@ const ROOT_UID = 0;
  * could not open the new files. A directory without data may be a new mount, so it passes.
  */
 export function requireOwner(directory: string): void {
+  // Every directory with data has the file POSITION, so that file's owner stands for the data.
   if (process.geteuid?.() === ROOT_UID)
-    requireRoot(directory, findOwner(join(directory, POSITION)));
+    requireOwnedByRoot(directory, findOwner(join(directory, POSITION)));
 }
 
 /**
@@ -20,13 +21,14 @@ export function requireOwner(directory: string): void {
  */
 export function requireOwnerOfEmpty(directory: string): void {
   if (process.geteuid?.() !== ROOT_UID) return;
+  // The data of an earlier manager is kept in a subfolder whose name begins with RETIRED.
   const hasRunAsRoot = readdirSync(directory).some(
     (name) => name.startsWith(RETIRED) && findOwner(join(directory, name)) === ROOT_UID,
   );
-  if (!hasRunAsRoot) requireRoot(directory, findOwner(directory));
+  if (!hasRunAsRoot) requireOwnedByRoot(directory, findOwner(directory));
 }
 
-function requireRoot(directory: string, uid: number | null): void {
+function requireOwnedByRoot(directory: string, uid: number | null): void {
   if (uid === null || uid === ROOT_UID) return;
   throw new ConfigError(
     `${directory} belongs to user ${uid}, whose manager could not open the files that root writes: run this with sudo -u '#${uid}'. If the manager runs as root, chown -R root the directory first`,

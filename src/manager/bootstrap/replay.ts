@@ -38,7 +38,7 @@ export interface AppliedEntry {
   readonly index: LogIndex;
   readonly commands: readonly Command[];
   readonly outcomes: readonly Outcome[];
-  /** The highest epoch before the entry. */
+  /** The highest epoch before the entry. Epochs number the attempts of all tasks. */
   readonly epochBefore: Epoch;
 }
 
@@ -80,27 +80,32 @@ export async function replayLog(
     tryReplay(storage, entries.slice(0, count)),
   );
   const before = entries.slice(0, found.count - 1);
-  const failure = await findCommand(storage, before, entries[before.length] as Entry, found.error);
+  const failure = await findFailingCommand(
+    storage,
+    before,
+    entries[before.length] as Entry,
+    found.error,
+  );
   return { ...(await replay(storage, before)), failure };
 }
 
-async function findCommand(
+async function findFailingCommand(
   storage: StoredState,
   before: readonly Entry[],
   entry: Entry,
   entryError: FatalError,
 ): Promise<ReplayFailure> {
   const { index } = entry;
-  const withFirst = (count: number) =>
+  const replayFirstCommands = (count: number) =>
     tryReplay(storage, [...before, entry], {
       edit: (batch, at) =>
         at === index ? { ...batch, commands: batch.commands.slice(0, count) } : batch,
     });
-  if ((await withFirst(0)) instanceof FatalError)
+  if ((await replayFirstCommands(0)) instanceof FatalError)
     return { index, position: null, error: entryError };
 
   const { commands } = readBatch(entry);
-  const { count: position, error } = await bisect(commands.length, entryError, withFirst);
+  const { count: position, error } = await bisect(commands.length, entryError, replayFirstCommands);
   const command = formatCommand(index, commands, position);
   const what =
     error.code === 'applyFailed'

@@ -49,6 +49,7 @@ export interface SalvagedState extends Reconciliation {
 /** The stored state, as far as it can be read or rebuilt from the log. */
 interface Merged {
   readonly records: Records;
+  /** The last log entry that the records include. */
   readonly appliedIndex: number;
   /** Whether records may be missing, so that the others may contradict each other. */
   readonly needsReconciling: boolean;
@@ -70,7 +71,8 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
 
   const lastIndex = Math.max(remains.lastIndex, appliedIndex);
   const { entries, gaps } = readEntries(remains, appliedIndex, lastIndex);
-  if (records.get(META_KEY) === undefined && hasLostFirstRaise(entries, gaps[0]?.from))
+  // The meta record holds the cluster's version, without which the replay would reject the log.
+  if (records.get(META_KEY) === undefined && mayHaveLostInitialVersion(entries, gaps[0]?.from))
     records.set(META_KEY, encodeDefaultMeta());
 
   const { state, changes, failure } = await replayLog(
@@ -92,7 +94,9 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   const access = records.get(ACCESS_KEY);
   if (hasRevokedTokens && access !== undefined)
     records.set(ACCESS_KEY, encodeAccess({ ...decodeAccess(access), tokens: [] }));
-  // The owner of a node's name has a valid certificate, even without a token.
+
+  // A worker that owns a node's name is admitted by its certificate, even without a token. So the
+  // records of these owners are deleted too, unless they can be trusted.
   const hasLostOwners = !merged.isExact && remains.hasLostRecords(NODE_OWNERS.range);
   if (hasRevokedTokens || hasLostOwners) {
     for (const key of records.keys(NODE_OWNERS.range)) records.set(key, null);
@@ -105,6 +109,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
     isComplete: merged.isExact && lostCommands.length === 0 && reconciled.losses.length === 0,
     hasRevokedTokens,
     losses: reconciled.losses,
+    // These tasks had finished, but are unfinished again. The replay may have finished some anew.
     returned: reconciled.returned.filter((id) => state.tasks.has(id)),
     findings: [
       ...remains.findings,
@@ -116,12 +121,23 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   };
 }
 
-/** Whether the entry that raised a new cluster from version 1 may be in the log's first gap. */
-function hasLostFirstRaise(entries: readonly Entry[], gapIndex: number | undefined): boolean {
+/**
+ * A new cluster begins at version 1, and one of its first log entries sets the real version.
+ * Returns whether that entry may be in the log's first gap.
+ */
+function mayHaveLostInitialVersion(
+  entries: readonly Entry[],
+  gapIndex: number | undefined,
+): boolean {
   if (gapIndex === undefined) return false;
+  // `open` means that these entries neither set a version nor assign a task.
   return getAgeOfEntries(entries.filter(({ index }) => index < gapIndex)) === 'open';
 }
 
+/**
+ * Writes the batches over the records, in order, and redoes missing batches from the log. If
+ * anything is lost but the log is whole, returns no records, so that the whole log is replayed.
+ */
 async function mergeBatches(remains: Remains): Promise<Merged> {
   const { batches } = remains;
   const findings: string[] = [];
@@ -139,7 +155,8 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
   const records = new Records(remains.records);
   let appliedIndex = findAppliedIndex(remains, records);
   let sequence = remains.head?.sequence ?? 0;
-  let hasExactAccess = !remains.hasLostRecords({ gte: ACCESS_KEY, lt: `${ACCESS_KEY}\0` });
+  const onlyAccessKey = { gte: ACCESS_KEY, lt: `${ACCESS_KEY}\0` };
+  let hasExactAccess = !remains.hasLostRecords(onlyAccessKey);
   for (const { head, changes } of batches) {
     const { index } = head.applied;
     const followsMissingBatch = head.sequence !== sequence + 1;
@@ -175,7 +192,8 @@ function findAppliedIndex({ head, batches, lastIndex }: Remains, records: Record
   const meta = records.get(META_KEY);
   const indexByMeta = meta === undefined ? 0 : decodeMeta(meta).revision;
   const index = Math.max(head?.applied.index ?? 0, indexByMeta);
-  if (index > 0 || records.readers.size === 0) return index;
+  const hasNoRecords = records.readers.size === 0;
+  if (index > 0 || hasNoRecords) return index;
 
   // If neither the head nor the meta record has survived, we cannot tell which log entries the
   // records already include, so those entries must not be applied again.
@@ -200,6 +218,7 @@ function canRebuildFromLog(remains: Remains): boolean {
   return wasNeverCompacted || ![...entries.values()].some((read) => namesLaterTimeline(read()));
 }
 
+/** Whether the entry shows that a recovery or restore has happened. Each begins a new timeline. */
 const namesLaterTimeline = ({ kind, data }: Entry): boolean =>
   kind === 'configuration' && parseAddressBook(decodeConfiguration(data)).timeline.number > 1;
 
@@ -263,6 +282,7 @@ function readEntries(remains: Remains, after: number, to: number) {
   return { entries, gaps: findGaps(remains, after, to) };
 }
 
+/** Presents the records as a storage that has applied the log up to `index`, for a replay. */
 export function toStoredState(records: Records, index: number): StoredState {
   const applied: SnapshotMeta = {
     index: logIndex(index),

@@ -103,7 +103,8 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
  */
 export function refuseAmbiguousWeekday(pattern: string): void {
   const [day, , weekday = ''] = pattern.trim().split(/\s+/).slice(-3);
-  if (day === '?' && /(^|[,-])\d/.test(weekday))
+  const hasNumericWeekday = /(^|[,-])\d/.test(weekday);
+  if (day === '?' && hasNumericWeekday)
     throw new TriggerError(
       'cron',
       `${JSON.stringify(pattern)} is ambiguous, because day 1 of the week is Sunday in Quartz and Monday in cron: name the days (MON), or write * instead of ? if 1 means Monday`,
@@ -148,7 +149,7 @@ function parsePattern(pattern: string): ParsedPattern {
       `${JSON.stringify(pattern)} seems to end with a year, but six fields begin with the second: leave out the year, and name the days of the week (MON)`,
     );
 
-  // In the time of day, `0/5` means the same as a star with that step.
+  // Matches a field that begins with `*` or `?`, or a step from zero such as `/5` or `0/5`.
   const followsClock = [minute, hour].some((field) => /^([*?]|0?\/)/.test(field));
   // If both the day of the month and the weekday are given, either may match. Otherwise both must.
   const domAndDow = [day, weekday].some((field) => /^[*?]/.test(field));
@@ -190,6 +191,7 @@ function readPeriod(timeZone: string, at: number): Period {
   }
 
   const offsetAt = (time: Temporal.ZonedDateTime): number => time.offsetNanoseconds / 1e6;
+  // The search excludes its starting point, but a change at exactly `at` must be found.
   const since = current.add({ milliseconds: 1 }).getTimeZoneTransition('previous');
   const until = current.getTimeZoneTransition('next');
   return {

@@ -1,8 +1,8 @@
 /**
  * An *assignment* tells a worker everything that it needs to run one attempt of a task. The state
  * does not store assignments, so the leader builds each from the task and its surroundings when
- * sending it. A function named `with…` returns the extended assignment, and `add…` changes it in
- * place.
+ * sending it. A function named `with…` returns the extended assignment, which may be the same
+ * object. A function named `add…` only changes the assignment in place.
  */
 import { sameJson } from '../../cluster/codec/json.js';
 import { getApplication } from '../../cluster/queries/applications.js';
@@ -48,12 +48,14 @@ export function withContext(
   const assignment = spec.options.volumes.length === 0 ? given : withVolumes(given, spec, state);
 
   if (spec.options.kind === 'instance') return withInstance(assignment, spec, state);
+  // Backups and restores of volumes share this kind. Only a restore is pinned to a node.
   if (spec.options.kind === 'backup')
     return { ...assignment, volumeTask: spec.options.pinnedNodeId === null ? 'backup' : 'restore' };
   if (spec.options.serviceId !== null) return withRollout(assignment, spec, state);
 
   const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state);
   if (spec.run.type === 'handler') addHistory(limited, spec, { state, lookup });
+  // Only a task with dependencies, or in a workflow or array, has links.
   if (spec.own.links === null) return withSecrets(limited, spec, state);
 
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
@@ -66,8 +68,9 @@ export function withContext(
 }
 
 /**
- * Marks a prefetched task, and says how many slots the task needs, because a worker that prefetches
- * counts its own slots. PERF: modifies the assignment in place, as `withSubmit` does.
+ * Marks a *prefetched* task, which is sent before its worker has a free slot. Also says how many
+ * slots the task needs, because a worker that prefetches counts its own slots. PERF: changes the
+ * assignment in place.
  */
 function addPrefetch(assignment: Assignment, { options, status }: Task, state: ClusterState): void {
   if (status.prefetch === 'waiting') Object.assign(assignment, { prefetched: true });
@@ -86,7 +89,10 @@ const FIRST_PAGE_BYTES = 32 << 10;
  */
 const MAX_INLINE_ENTRIES = 32;
 
-/** Adds what the steps of a handler need. PERF: changes the assignment, as `withSubmit` does. */
+/**
+ * Adds what the steps of a handler need, above all the *history*, which records the steps that
+ * earlier attempts have run. PERF: changes the assignment in place.
+ */
 function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   const { backoff } = task.options;
   const stepKey = getStepKey(reader.state, task);
@@ -99,7 +105,8 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   if (hasRule(reader.state, 'streams'))
     Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });
 
-  if (header === null || header.length + header.counts.value === 0) return;
+  const isEmpty = header === null || header.length + header.counts.value === 0;
+  if (isEmpty) return;
   // The worker of a running attempt has its history already.
   const maxBytes = state === 'running' || header.length > MAX_INLINE_ENTRIES ? 0 : FIRST_PAGE_BYTES;
   const history = readHistory(reader, task, { from: 0, valuesFrom: 0 }, maxBytes);
@@ -146,6 +153,7 @@ function withParents(assignment: Assignment, spec: TaskSpec, { tasks }: ClusterS
   const hasValues = Object.keys(values).length > 0;
   const extended = {
     ...assignment,
+    // A member's id consists of the workflow's id, one separator, and the member's name.
     ...(workflow && { workflowId: workflow.id, member: member.id.slice(workflow.id.length + 1) }),
     ...(array && { arrayIndex: arrayIndex as number, arraySize: arraySize(array) }),
   };
@@ -164,14 +172,16 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
   const groupLimit = getGroupLimits(settings, spec.own.group).rateLimit;
   if (settings.rateLimit === null && groupLimit === null) return assignment;
 
+  // The cluster counts the starts of a quota, such as 1,000 a day, so the worker only paces them.
+  const isCounted = true;
   const rateLimits = [
     settings.rateLimit && {
       key: name,
-      ...toTokenBucket(paceOf(settings.rateLimit, true)),
+      ...toTokenBucket(paceOf(settings.rateLimit, isCounted)),
     },
     groupLimit && {
       key: `${name}/${spec.own.group}`,
-      ...toTokenBucket(paceOf(groupLimit, true)),
+      ...toTokenBucket(paceOf(groupLimit, isCounted)),
     },
   ].filter((limit) => limit !== null);
   return { ...assignment, rateLimits };

@@ -59,13 +59,16 @@ export class ClusterClock {
 
   /** Whole milliseconds, never less than before. */
   nowMs(): ClusterTime {
-    this.#read();
+    this.#advance();
     return Math.floor(this.#time);
   }
 
-  /** Returns a command that corrects the offset to the agreed date, or null if slewing will do. */
+  /**
+   * Returns a command that corrects the offset to the agreed date, or null if *slewing* (running
+   * slightly faster or slower) will do. `aheadMs` is the current offset of the date from the time.
+   */
   synchronize(dateMs: WallTime, { aheadMs }: ClockSegment): SetClock | null {
-    this.#read();
+    this.#advance();
     const errorMs = (dateMs as number) - aheadMs - this.#time;
     const coldStart = this.#coldStart;
     this.#coldStart = false;
@@ -83,7 +86,7 @@ export class ClusterClock {
     return { type: 'setClock', downtimeMs: Math.round(errorMs), aheadMs };
   }
 
-  #read(): void {
+  #advance(): void {
     const nowMs = this.#clock.nowMs();
     const passedMs = Math.max(0, nowMs - this.#readAt);
     this.#readAt = nowMs;

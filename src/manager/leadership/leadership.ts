@@ -62,6 +62,7 @@ import { Watches } from './watches.js';
 
 /** The most assignment updates per iteration, so that commits can proceed in between. */
 const MAX_UPDATES = 64;
+/** The limit instead, while the calls of workers wait for longer than MAX_REPORT_DELAY_MS. */
 const MIN_UPDATES = 4;
 const MAX_REPORT_DELAY_MS = 100;
 
@@ -114,14 +115,21 @@ const toWatchSource = (host: LeadershipHost, term: Term): WatchSource => ({
 export class Leadership implements ControllerContext {
   readonly term: Term;
   readonly startedAt: MonotonicTime;
+  /** The leases by which this leader decides that a node is lost. */
   readonly liveness: Liveness;
+  /** The streams through which connected workers get their assignments. */
   readonly watches: Watches;
+  /** What the latest leader has told its successors outside of the log, such as the time. */
   readonly handoffCache: HandoffCache;
+  /** The cancels and retries by filter that are in progress. */
   readonly bulkChanges = new BulkChanges();
+  /** The tasks for which clients are waiting. */
   readonly waitSets = new WaitSets();
+  /** The nodes whose worker is blocked by a handler. */
   readonly busy = new BusyNodes();
   readonly usage = new Map<NodeId, NodeUsage>();
   readonly taskUsage = new TaskUsages();
+  /** Finds the queues that are blocked by hung attempts. (`onStall` is about the event loop.) */
   readonly stalls: StallWatch;
   /** The `bindAddress` in the last registration of each node with this leader. */
   readonly bindAddresses = new Map<NodeId, string | null | undefined>();
@@ -150,6 +158,7 @@ export class Leadership implements ControllerContext {
   readonly #controllers: readonly NamedController[];
   /** PERF: the controllers with `onEvent`. Each task causes several events. */
   readonly #listeners: readonly NamedController[];
+  /** False if the operator has disabled the placement controller. */
   readonly #isPlacing: boolean;
   readonly #runner: ControllerRunner;
   #isIterationScheduled = false;
@@ -190,12 +199,14 @@ export class Leadership implements ControllerContext {
       name,
       controller: callController(name, () => CONTROLLERS[name](this)),
     }));
+    // Even without upgrades, a new cluster must get a version at which it can run tasks.
     if (!enabled.includes('version'))
       controllers.unshift({ name: 'version', controller: oldestVersionController(this) });
     this.#controllers = controllers;
     this.#listeners = this.#controllers.filter(
       ({ controller }) => controller.onEvent !== undefined,
     );
+    // This must come last, because the runner runs some controllers at once.
     this.#runner = new ControllerRunner(this, this.#controllers);
   }
 
@@ -340,6 +351,7 @@ export class Leadership implements ControllerContext {
     for (const { controller } of this.#controllers) controller.onStall?.(ms, nowMs);
   }
 
+  /** Opens the stream of assignments for a worker that has connected. */
   watch(nodeId: NodeId, session: Session): Watch {
     const nowMs = this.host.clock.nowMs();
     this.liveness.recordHeartbeat(nodeId, session, nowMs);
@@ -380,6 +392,7 @@ export class Leadership implements ControllerContext {
     for (const [epoch, taskId] of this.watches.getUnconfirmed(nodeId)) {
       const task = node.assigned.get(taskId);
       if (task?.status.epoch !== epoch || task.status.state !== 'assigned') continue;
+      // `rejected` promises that the attempt never began, so even such a task may run again.
       const hints = isAtMostOnce(task) && { rejected: true };
       const item = { taskId, epoch, state: 'released', result: NEVER_SENT, ...hints } as const;
       // The worker may have the attempt, with only its confirmation missing, so the lease is held.
@@ -413,7 +426,8 @@ export class Leadership implements ControllerContext {
       const node = incarnation === undefined ? undefined : this.host.state.nodes.get(nodeId);
       const isRegistering = node !== undefined && node.incarnation === incarnation;
       const session = isRegistering ? node.session : (heartbeat.session as Session);
-      if (session === 0) continue;
+      const hasSession = session !== 0;
+      if (!hasSession) continue;
 
       this.liveness.recordHeartbeat(nodeId, session, nowMs);
       this.busy.recordHeartbeat(nodeId, session, blockedMs, nowMs);

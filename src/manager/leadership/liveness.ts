@@ -49,6 +49,7 @@ interface Lease {
 /** A node that was declared lost, until that is committed. */
 interface Declaration {
   readonly session: Session;
+  /** Whether a heartbeat has arrived since the declaration. */
   seenSince: boolean;
   /** In lease time; infinite while the declaration is being proposed. */
   retryAt: number;
@@ -92,6 +93,7 @@ export class Liveness {
   readonly #options: LivenessOptions;
   readonly #leases = new Map<NodeId, Lease>();
   readonly #declared = new Map<NodeId, Declaration>();
+  /** The total length of this leader's stalls. Lease time is the monotonic time minus this. */
   #stalledMs = 0;
   /** The latest outage, until every node has either returned or been declared lost. */
   #outage: Outage | null = null;
@@ -151,7 +153,7 @@ export class Liveness {
     this.#declared.delete(nodeId);
   }
 
-  /** Renews the lease of a node that was seen. PERF: two map operations. */
+  /** Renews a node's lease, and inserts it again to move it to the end of the ordered map. */
   recordHeartbeat(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const lease = this.#leases.get(nodeId);
     if (lease === undefined) {
@@ -198,7 +200,7 @@ export class Liveness {
    */
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
     const leaseTime = nowMs - this.#stalledMs;
-    const lost = this.#newlyLost(leaseTime);
+    const lost = this.#checkLeases(leaseTime);
     for (const [nodeId, declaration] of this.#declared) {
       if (declaration.retryAt <= leaseTime && lost.length < MAX_LOSSES_AT_ONCE)
         lost.push({ nodeId, session: declaration.session });
@@ -215,7 +217,8 @@ export class Liveness {
     return lost;
   }
 
-  #newlyLost(leaseTime: number): { nodeId: NodeId; session: Session }[] {
+  /** Returns the nodes whose leases have expired. Also updates `#outage` and `#inOutageGrace`. */
+  #checkLeases(leaseTime: number): { nodeId: NodeId; session: Session }[] {
     const { leaseMs, outageGraceMs } = this.#options;
     const cutoff = leaseTime - leaseMs * OUTAGE_SILENCE;
     this.#inOutageGrace = false;

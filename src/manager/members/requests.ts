@@ -2,6 +2,10 @@
  * The changes of membership that an operator or a new manager can ask for: to join, remove,
  * promote, demote or move a manager. A request may have to wait for another change, so each is a
  * function, which replica/membership.ts calls with the newest configuration when its turn has come.
+ *
+ * A configuration has the current `voters`, and the *address book*, with an entry for the disk of
+ * each manager. During a change, `next` is the membership that the change aims at, and `outgoing`
+ * has the old voters while Raft needs a majority of both sets.
  */
 import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
@@ -73,6 +77,7 @@ const MAX_MANAGERS = 15;
 /** What a disk sends when it asks for a cluster identity. */
 export interface JoinRequest {
   readonly name: string;
+  /** Identifies the disk, so that a repeated request gets the same id. */
   readonly key: string;
   readonly peer: string;
   readonly api: string;
@@ -150,6 +155,7 @@ function addManager(
   return { manager, newBook: { ...book, nextId, managers: [...book.managers, manager] } };
 }
 
+/** Returns why a new disk may not take the place of `holder` now, or null if it may. */
 function checkReplace(
   configuration: Configuration,
   book: AddressBook,
@@ -159,7 +165,8 @@ function checkReplace(
 ): MembershipRejection | null {
   const { name, id, api } = holder;
   const silentMs = health.silentMs(id);
-  if (silentMs === 0)
+  const isConnected = silentMs === 0;
+  if (isConnected)
     return rejected(
       'nameConflict',
       `${name} is alive at ${api}, connected for ${formatSeconds(health.connectedMs(id))}. Give this manager another --name, or stop the other one permanently first`,
@@ -174,9 +181,11 @@ function checkReplace(
     );
 
   if (silentMs < replaceAfterMs) {
+    // `formatSeconds` rounds down, but a time to wait must be rounded up.
+    const waitMs = replaceAfterMs - silentMs + 999;
     return rejected(
       'nameConflict',
-      `the manager at ${api} has the name ${name}. It has been silent for ${formatSeconds(silentMs)}; in ${formatSeconds(replaceAfterMs - silentMs + 999)} it can be replaced`,
+      `the manager at ${api} has the name ${name}. It has been silent for ${formatSeconds(silentMs)}; in ${formatSeconds(waitMs)} it can be replaced`,
       TEMPORARY,
     );
   }
@@ -253,7 +262,10 @@ export const moveDisconnected =
     if (entry === null) return notFound(name, book);
 
     const decision = move(entry.id, to)(configuration, health);
-    if (decision.code !== 'target' || health.silentMs(entry.id) > 0) return decision;
+    if (decision.code !== 'target') return decision;
+
+    const isDisconnected = health.silentMs(entry.id) > 0;
+    if (isDisconnected) return decision;
     return rejected(
       'invalidRequest',
       `${name} is connected and reports its own addresses (${entry.api}, ${entry.peer}): to change them, start it with --advertise and --advertise-peer`,
@@ -373,6 +385,7 @@ export function createAddressBook(
         ...other,
         labels: {},
         votes: true,
+        // An empty key marks the entry as reserved for a manager that has not joined yet.
         key: '',
         replaces: 0,
       }),
@@ -381,6 +394,7 @@ export function createAddressBook(
   return {
     timeline,
     nextId: serverId(managers.length + 1),
+    // Writes are rejected until this many managers vote, so that no data lives on one disk only.
     minVoters: expected.length <= 1 ? 0 : Math.min(3, expected.length),
     managers,
   };

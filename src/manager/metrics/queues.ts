@@ -62,6 +62,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
     () => {
       const { attempts } = replica.role.counts;
       attempts.declare([...replica.state.queues.byName.keys(), ...listServedQueues(replica.state)]);
+      // These counts are kept by queue, although the shared class calls its keys handlers.
       return [...attempts.byHandler].flatMap(([queue, counts]) =>
         Object.entries(counts).map(([outcome, count]): Sample => [{ queue, outcome }, count]),
       );
@@ -132,10 +133,9 @@ function listServedQueues({ nodes }: ClusterState): Set<string> {
 /** The queues under each label. Queues with settings get a label first, then the fullest queues. */
 function readQueues({ leadership, state }: Replica): (readonly [string, QueueView[]])[] {
   if (leadership === null) return [];
+  const hasDefaults = (settings: QueueView['settings']): boolean => settings === QUEUE_SETTINGS;
   const rank = ({ settings, counts }: QueueView): number =>
-    settings === QUEUE_SETTINGS
-      ? counts.pending + counts.assigned + counts.running
-      : Number.MAX_VALUE;
+    hasDefaults(settings) ? counts.pending + counts.assigned + counts.running : Number.MAX_VALUE;
 
   const names = new Set(listQueueNames(state));
   for (const name of listServedQueues(state)) if (names.size < MAX_QUEUE_LABELS) names.add(name);

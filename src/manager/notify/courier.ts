@@ -22,6 +22,7 @@ export interface CourierContext {
 
 /** Makes the requests to one receiver, and knows when the receiver may be tried again. */
 export class Courier {
+  /** The outcome of the latest attempt, or null if there was none. */
   last: Delivery | null;
   readonly #context: CourierContext;
   readonly #channel: string;
@@ -99,7 +100,7 @@ export class Courier {
 
     try {
       const response = await send(this.#target, request, abort.signal);
-      return { response, error: describeStatus(response.status) };
+      return { response, error: toStatusError(response.status) };
     } catch (error) {
       if (this.#isClosed) return { error: 'the request was interrupted' };
       if (abort.signal.aborted)
@@ -113,7 +114,7 @@ export class Courier {
   }
 }
 
-function describeStatus(status: number): string | null {
+function toStatusError(status: number): string | null {
   if (status >= 200 && status < 300) return null;
   const text = `the receiver responded with status ${status}`;
   return status >= 300 && status < 400 ? `${text}, and redirects are not followed` : text;

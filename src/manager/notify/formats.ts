@@ -54,16 +54,21 @@ const toJson = (value: unknown): OutgoingRequest => ({
   body: JSON.stringify(value),
 });
 
+/** A run of terminal colours (such as ESC[31m), white space, controls and invisible characters. */
+const NOT_PRINTABLE = /(?:\p{Cc}\[[\d;]*m|[\s\p{Cc}\p{Cf}\p{Cs}])+/gu;
+/** An `@` that follows no letter or digit, or that begins `@everyone` or `@here`. */
+const MENTION = /(?<![\p{L}\p{N}])@|@(?=everyone|here)/gu;
+const PRINTABLE_ASCII = /^[ -~]*$/;
+
 /** Removes line breaks, the colours of terminals, and invisible characters that reorder a text. */
-const toLine = (text: string): string =>
-  text.replace(/(?:\p{Cc}\[[\d;]*m|[\s\p{Cc}\p{Cf}\p{Cs}])+/gu, ' ').trim();
+const toLine = (text: string): string => text.replace(NOT_PRINTABLE, ' ').trim();
 
 /**
  * A backtick could end the code block. Some services that imitate Slack look for mentions even in
  * a code block, so a space without width is put after an `@` that begins a word.
  */
-const defuse = (text: string): string =>
-  text.replaceAll('`', "'").replace(/(?<![\p{L}\p{N}])@|@(?=everyone|here)/gu, '@\u200b');
+const disableMarkup = (text: string): string =>
+  text.replaceAll('`', "'").replace(MENTION, '@\u200b');
 
 const escapeSlack = (text: string): string =>
   text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;');
@@ -144,7 +149,7 @@ function takeWithin(texts: readonly string[], maxBytes: number): readonly string
 }
 
 function formatChat(message: Message, maxBytes: number, encode: (text: string) => string): string {
-  const toSafe = (text: string): string => encode(defuse(text));
+  const toSafe = (text: string): string => encode(disableMarkup(text));
   const start = `${toSafe(formatTitle(message))}\n\`\`\`\n`;
   const end = '\n```';
   return start + formatBody(message, maxBytes - Buffer.byteLength(start + end), toSafe) + end;
@@ -158,7 +163,7 @@ function toNtfy(message: Message): OutgoingRequest {
     headers: {
       'content-type': 'text/plain; charset=utf-8',
       // A header can carry other characters than ASCII only in the encoding of RFC 2047.
-      title: /^[ -~]*$/.test(title)
+      title: PRINTABLE_ASCII.test(title)
         ? title
         : `=?UTF-8?B?${Buffer.from(title).toString('base64')}?=`,
       priority: isUrgent ? 'high' : 'default',
@@ -198,7 +203,8 @@ function toAlertmanager(message: Message, receiver: string): OutgoingRequest {
     status: isOver(item) ? 'resolved' : 'firing',
     labels: { alertname: item.code, ...item.labels, ...groupLabels },
     annotations: {
-      summary: defuse(toLine(item.text)).replaceAll('<', '‹'),
+      // A receiver may pass this on to a chat, where `<` would begin a link or a mention.
+      summary: disableMarkup(toLine(item.text)).replaceAll('<', '‹'),
       description: `Run this command next: ${item.command}`,
     },
     startsAt: new Date(item.since).toISOString(),

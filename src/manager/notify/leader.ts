@@ -53,11 +53,13 @@ const PROBLEM_BYTES = 400;
 
 /** What the leader knows about one channel. The replicated state catches up after a short delay. */
 interface Sender {
+  /** The revision of the channel's settings. If they change, the sender is replaced. */
   readonly revision: Channel['revision'];
   readonly outbox: Outbox;
   /** The result of `summarize` for the problems and the delivery that were last committed. */
   stored: string;
   isStoring: boolean;
+  /** When the last successful heartbeat was begun. */
   heartbeatAt: MonotonicTime;
   isSendingHeartbeat: boolean;
 }
@@ -68,6 +70,7 @@ export class LeaderNotifier {
   readonly #context: NotifierContext;
   readonly #senders = new Map<string, Sender>();
   readonly #startedAt: ClusterTime;
+  /** The alerts are not computed again before this time. */
   #observeAt: MonotonicTime = Number.NEGATIVE_INFINITY;
 
   constructor(context: NotifierContext, leadership: Leadership) {
@@ -126,6 +129,7 @@ export class LeaderNotifier {
     const item = createTestItem(channel.name, this.#context.dateMs());
     const message = { ...createMessage(this.#context, [item]), isTest: true };
     const delivery = await sender.outbox.courier.deliver(formatRequest(channel, message));
+    // Store the test's delivery even if it has the same outcome as the delivery before.
     sender.stored = NOT_STORED;
     void this.#store(channel.name, sender);
     return delivery;
@@ -288,13 +292,16 @@ function isHidden(
   }
 
   const kind = ALERT_KINDS[code].subject;
+  // A silent manager reports nothing about itself. Failing backups are a problem of the whole
+  // cluster, whichever manager makes them.
   if (kind === 'manager' && code !== 'backupFailing')
     return current.has(toProblemKey({ code: 'managerSilent', subject }));
 
   const service = kind === 'service' ? state.services.byId.get(subject ?? '') : undefined;
   if (service === undefined || service.replicas === 0) return false;
   // The dead node of a global service is removed after a day, but that does not repair the service.
-  const hasNoNodeLeft = service.replicas === null && listSuitableNodes(state, service).length === 0;
+  const isGlobal = service.replicas === null;
+  const hasNoNodeLeft = isGlobal && listSuitableNodes(state, service).length === 0;
   // A service has no alert at the start of an update, although the update may not repair the
   // service.
   return isRollingOut(service) || (hasNoNodeLeft && alert.facts?.isDown === true);

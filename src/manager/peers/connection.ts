@@ -36,10 +36,11 @@ export class PeerConnection {
   #queueBytes = PREAMBLE.length;
   #isFlushScheduled = false;
   #wroteSinceTick = false;
+  /** The calls of `tick` since anything was last received. */
   #idleTicks = 0;
   /** Set as soon as the connection begins to close. */
   #closeReason: string | null = null;
-  #closed = false;
+  #isSocketClosed = false;
 
   constructor(socket: Socket, events: PeerConnectionEvents) {
     this.#socket = socket;
@@ -50,7 +51,7 @@ export class PeerConnection {
       this.#closeReason ??= error.code ?? 'error';
     });
     socket.on('close', () => {
-      this.#closed = true;
+      this.#isSocketClosed = true;
       this.#reader.stop();
       this.#queue = [];
       this.#queueBytes = 0;
@@ -94,7 +95,7 @@ export class PeerConnection {
    * ticks instead of time, so that a stall of this process is not blamed on the peer.
    */
   tick(): void {
-    if (this.#closed) return;
+    if (this.#isSocketClosed) return;
     this.#idleTicks += 1;
     if (this.#idleTicks > MAX_IDLE_TICKS) {
       this.close('silent');
@@ -135,7 +136,7 @@ export class PeerConnection {
   }
 
   get #isClosing(): boolean {
-    return this.#closeReason !== null || this.#closed;
+    return this.#closeReason !== null || this.#isSocketClosed;
   }
 
   #onData(bytes: Uint8Array): void {

@@ -18,13 +18,14 @@ export class PeerLink {
   readonly server: ServerId;
   /** Null while waiting for the next attempt. */
   #connection: PeerConnection | null = null;
+  /** Whether the handshake on `#connection` has succeeded. */
   #isConnected = false;
   #backoffMs: number;
   #redial: Timer | null = null;
   /** Messages to send after the handshake. */
   #waiting: (readonly Uint8Array[])[] = [];
   #waitingBytes = 0;
-  #unreachableDue = false;
+  #isReportScheduled = false;
   #closed = false;
   connectedAt = 0;
   /** When the last connection broke; null if there was none. */
@@ -47,11 +48,12 @@ export class PeerLink {
     this.#redial = null;
     this.#connection = dial(this.#context, this.server, 'messages', {
       connected: (connection) => this.#onConnected(connection),
+      // This connection only sends. The peer answers over a connection of its own.
       frame: (type) =>
         this.#connection?.close(type === 'rejection' ? 'rejected' : 'unexpectedFrame'),
       ended: (reason, rejected) => this.#onClosed(reason, rejected),
     });
-    if (this.#connection === null) this.#onClosed('noAddress', false);
+    if (this.#connection === null) this.#onClosed('noAddress');
   }
 
   send(message: Message): void {
@@ -99,7 +101,7 @@ export class PeerLink {
     return queuedBytes > this.#context.limits.maxQueueBytes;
   }
 
-  /** Sends the newest known boot of each server. */
+  /** Sends the newest known start (*boot*) of each manager, which exposes old copies of disks. */
   sendBoots(): void {
     if (this.#isConnected)
       this.#connection?.write('boots', [encodeBoots(this.#context.boots.seen)]);
@@ -134,7 +136,7 @@ export class PeerLink {
     for (const chunks of waiting) connection.write('message', chunks);
   }
 
-  #onClosed(reason: string, rejected: boolean): void {
+  #onClosed(reason: string, rejected = false): void {
     const { limits, log, clock, members } = this.#context;
     const wasStable = this.#isConnected && clock.nowMs() - this.connectedAt > limits.minBackoffMs;
     const mayHaveLostMessages = this.#isConnected || this.#waiting.length > 0;
@@ -176,10 +178,10 @@ export class PeerLink {
 
   /** Reports once for all messages dropped in this iteration, and never from within `send`. */
   #reportUnreachable(): void {
-    if (this.#unreachableDue) return;
-    this.#unreachableDue = true;
+    if (this.#isReportScheduled) return;
+    this.#isReportScheduled = true;
     this.#context.clock.soon(() => {
-      this.#unreachableDue = false;
+      this.#isReportScheduled = false;
       if (!this.#closed) this.#context.events.unreachable(this.server);
     });
   }

@@ -45,7 +45,10 @@ interface Incoming {
 
 interface WelcomedPeer {
   readonly hello: Hello;
-  /** Records that this boot of the peer has one connection fewer (starts.ts). */
+  /**
+   * Open connections are counted for each start (*boot*) of a peer, to detect two running copies of
+   * its disk (starts.ts). This ends the count of this connection.
+   */
   readonly releaseBoot: () => void;
   /** Null on a connection for messages. */
   readonly receiver: SnapshotReceiver | null;
@@ -75,6 +78,7 @@ export class PeerServer {
     const { limits } = this.#context;
     const options = {
       requestCert: true,
+      // `#onHello` checks the certificate, so that the peer can be told why it is rejected.
       rejectUnauthorized: false,
       minVersion: MIN_TLS_VERSION,
       handshakeTimeout: limits.handshakeMs,
@@ -146,6 +150,7 @@ export class PeerServer {
     this.#snapshots.get(from)?.close(reason);
   }
 
+  /** The number of peers that have a connection for messages to this manager. */
   get connected(): number {
     return this.#messages.size;
   }
@@ -170,7 +175,7 @@ export class PeerServer {
       closed: (reason) => this.#onClosed(incoming, reason),
     });
     const handshakeTimer = context.clock.after(context.limits.handshakeMs, () =>
-      this.#end(connection, 'handshakeTimeout', 'no handshake arrived in time'),
+      this.#abort(connection, 'handshakeTimeout', 'no handshake arrived in time'),
     );
     const progress = new FrameProgress();
     const incoming: Incoming = { socket, connection, handshakeTimer, progress, peer: null };
@@ -235,20 +240,20 @@ export class PeerServer {
         this.#onBoots(connection, from, payload);
         return;
       default:
-        this.#end(connection, 'unexpectedFrame', `a ${type} frame where messages are expected`);
+        this.#abort(connection, 'unexpectedFrame', `a ${type} frame where messages are expected`);
     }
   }
 
   #onFault({ connection, peer }: Incoming, fault: FrameFault): void {
     if (peer !== null) {
-      this.#end(connection, fault, `from manager ${peer.hello.name}`);
+      this.#abort(connection, fault, `from manager ${peer.hello.name}`);
     } else if (fault === 'version') {
       this.#reject(connection, fault, 'another version of the peer protocol is spoken here');
     } else if (fault === 'badMagic') {
       const text = 'this is the peer port of a quorate manager; the API is on another port';
       this.#reject(connection, fault, text);
     } else {
-      this.#end(connection, fault, 'in its handshake');
+      this.#abort(connection, fault, 'in its handshake');
     }
   }
 
@@ -315,7 +320,7 @@ export class PeerServer {
     try {
       message = decodeMessage(payload);
     } catch (error) {
-      this.#end(
+      this.#abort(
         connection,
         'badMessage',
         `${this.#describe(from)} sent an invalid message: ${(error as Error).message}`,
@@ -324,7 +329,7 @@ export class PeerServer {
     }
 
     if (message.from !== from || message.to !== self) {
-      this.#end(
+      this.#abort(
         connection,
         'wrongSender',
         `${this.#describe(from)} sent a message from ${this.#describe(message.from)} to ${this.#describe(message.to)}`,
@@ -339,14 +344,18 @@ export class PeerServer {
   #onHandoff(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const handoff = decodeHandoff(payload);
     if (handoff === null)
-      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid handoff state`);
+      this.#abort(
+        connection,
+        'badMessage',
+        `${this.#describe(from)} sent an invalid handoff state`,
+      );
     else this.#context.events.handoff(handoff);
   }
 
   #onMachineStatus(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const status = decodeMachineStatus(payload);
     if (status === null)
-      this.#end(
+      this.#abort(
         connection,
         'badMessage',
         `${this.#describe(from)} sent an invalid status of its machine`,
@@ -357,7 +366,11 @@ export class PeerServer {
   #onBoots(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const reported = decodeBoots(payload);
     if (reported === null)
-      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid list of boots`);
+      this.#abort(
+        connection,
+        'badMessage',
+        `${this.#describe(from)} sent an invalid list of boots`,
+      );
     else recordBoots(this.#context, () => this.#context.boots.learn(reported));
   }
 
@@ -374,7 +387,7 @@ export class PeerServer {
   }
 
   /** Closes the connection without telling the peer why. */
-  #end(connection: PeerConnection, reason: string, text: string): void {
+  #abort(connection: PeerConnection, reason: string, text: string): void {
     this.#recordRejection(reason, connection.remote, text);
     connection.close(reason);
   }

@@ -52,6 +52,7 @@ export function scheduleController(context: ControllerContext): Controller {
       // No runs are submitted while disks are short. They are caught up later, by each `catchUp`
       // rule.
       while (!isAtLeast(context.diskLevel, 'short')) {
+        // Array elements that are accepted but not created yet will need space too.
         const diskBytes = capacityBytes - unexpandedBytes(state) - inFlightBytes;
         const batch = due.take(state, now.cluster, diskBytes);
         if (batch.commands.length === 0) return;
@@ -115,25 +116,28 @@ export class DueSchedules {
     const batch: ScheduleBatch = { commands: [], schedules: [], full: false, storedBytes: 0 };
     const { commands } = batch;
     const cost = new BatchCost();
-    let waiting = 0;
+    let blockedCount = 0;
     // The pause after a restore counts as downtime, so `catchUp` decides what runs at the resume.
     const isPausedByRestore = state.paused.has(ALL_SERVICES);
 
     for (const schedule of schedules.due(at, toWallTime(clockSegments, at))) {
       const submits = submitsTasks(schedule);
       const runBytes = submits ? storedBytes(schedule.task) : 0;
+      // The runs must fit on the disks (`maxRuns`) and into the state (`checkRunSpace`).
       const maxRuns = submits
         ? Math.floor((diskBytes - batch.storedBytes) / runBytes)
         : Number.POSITIVE_INFINITY;
       const staysDue =
         submits && (isPausedByRestore || maxRuns < 1 || checkRunSpace(state, schedule) !== null);
       if (staysDue) {
-        waiting += 1;
-        if (waiting >= MAX_TASKS) break;
+        // Bound the work of one call, even if no schedule can run.
+        blockedCount += 1;
+        if (blockedCount >= MAX_TASKS) break;
         continue;
       }
 
       if (this.#inFlight.has(schedule)) continue;
+      // Intervals follow the cluster's time, and other triggers follow the date.
       const triggerTime = toTriggerTime(schedule.trigger, clockSegments, at);
       const command = this.#createCommand(schedule, triggerTime, maxRuns);
       if (command === null) continue;
@@ -156,11 +160,14 @@ export class DueSchedules {
     for (const schedule of schedules) this.#inFlight.delete(schedule);
   }
 
+  /** Returns null if this manager cannot evaluate the schedule's trigger. */
   #createCommand(schedule: Schedule, at: number, maxRuns: number): Command | null {
     const { id, revision, exhaustedAt, trigger } = schedule;
+    // A missed run that has waited for the previous run to finish comes first.
     const waitingRun = getWaitingRun(schedule);
     if (waitingRun !== undefined)
       return { type: 'catchUpSchedule', id, run: toRun(id, waitingRun) };
+    // A schedule is *exhausted* if its trigger has no further due time.
     if (exhaustedAt !== null) return { type: 'removeSchedule', id, revision };
 
     const nowMs = this.#clock.nowMs();

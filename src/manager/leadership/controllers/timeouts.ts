@@ -25,6 +25,7 @@ const MARGIN_MS = 5000;
 const NO_TIMEOUT = 0;
 /** The timeout of an attempt that should stop now. */
 const AT_ONCE_MS = 1;
+const NO_TIME_TO_STOP = 0;
 const MIN_SWEEP_SIZE = 1024;
 const MAX_TIMEOUTS_PER_TICK = 1000;
 
@@ -75,14 +76,24 @@ export function timeoutController({ host }: ControllerContext): Controller {
           if (outcomes !== null) return;
           // The proposal has failed, so it is repeated after MARGIN_MS.
           for (const { taskId, epoch } of due)
-            timeouts.add(taskId, epoch, AT_ONCE_MS, 0, host.clock.nowMs(), host.state);
+            timeouts.add(
+              taskId,
+              epoch,
+              AT_ONCE_MS,
+              NO_TIME_TO_STOP,
+              host.clock.nowMs(),
+              host.state,
+            );
         },
       };
     },
   };
 }
 
-/** How long the worker may put off the stop of an instance. PERF: O(tasks of its node). */
+/**
+ * A worker stops an instance only after the instances that depend on it. Returns how long that may
+ * take. PERF: O(tasks of its node).
+ */
 function getWaitForDependents(
   { nodes, services }: ClusterState,
   { options, status }: Task,
@@ -132,7 +143,10 @@ export class AttemptTimeouts {
     this.#heap.push({ at: nowMs + timeoutMs + stopTimeoutMs + MARGIN_MS, taskId, epoch });
   }
 
-  /** A new history entry may end a step's backoff, and the retry gets the whole timeout again. */
+  /**
+   * Called when an entry was added to the task's history of steps. The entry may end the backoff of
+   * a failed step, whose retry gets the whole timeout again.
+   */
   onAppended(task: Task | undefined): void {
     if (task?.options.timeout) this.#renewed.add(task);
   }
@@ -149,7 +163,7 @@ export class AttemptTimeouts {
       const due = this.#heap.first;
       if (due === undefined || due.at > nowMs) break;
       this.#heap.remove();
-      if (!isRunning(due, state)) continue;
+      if (!needsDeadline(due, state)) continue;
 
       const { taskId, epoch } = due;
       const task = state.tasks.get(taskId) as Task;
@@ -171,7 +185,7 @@ export class AttemptTimeouts {
   #sweep(state: ClusterState): void {
     const { items } = this.#heap;
     this.#heap = new Heap(soonerFirst);
-    for (const due of items) if (isRunning(due, state)) this.#heap.push(due);
+    for (const due of items) if (needsDeadline(due, state)) this.#heap.push(due);
     this.#sweepThreshold = Math.max(MIN_SWEEP_SIZE, this.size * 2);
   }
 }
@@ -182,7 +196,8 @@ const mayAwaitRetry = ({ id }: Task, { histories, nowMs }: ClusterState): boolea
     .listWaits(id)
     .some(({ isPaced, until }) => isPaced && until <= nowMs + MAX_WAIT_IN_SLOT_MS);
 
-function isRunning(due: TimeoutEntry, state: ClusterState): boolean {
+/** Whether the entry's attempt is still on its node, and has not been marked as stuck. */
+function needsDeadline(due: TimeoutEntry, state: ClusterState): boolean {
   const task = state.tasks.get(due.taskId);
   return (
     task !== undefined &&

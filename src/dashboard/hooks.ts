@@ -31,6 +31,9 @@ export function usePolling(work: () => Promise<unknown>, everyMs: number): void 
     const poll = async (): Promise<void> => {
       clearTimeout(timer);
       if (!document.hidden) await work();
+
+      // If the tab became visible during the request, a second poll may have set the timer.
+      clearTimeout(timer);
       if (!stopped && everyMs > 0) timer = window.setTimeout(poll, everyMs);
     };
     const onVisible = (): void => {

@@ -13,14 +13,7 @@ import { watchDirectory } from './directory-watch.js';
 import { getApiSocket, toRealPath, unmarkServing } from './files.js';
 import { recordInstallation } from './installed.js';
 import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './lock.js';
-import type { AgentManagerOptions } from './manager.js';
-import type {
-  AgentMessage,
-  ManagerInfo,
-  ManagerMessage,
-  ThreadSetup,
-  VolumePlan,
-} from './messages.js';
+import type { AgentMessage, ManagerMessage, ThreadSetup, VolumePlan } from './messages.js';
 import { differentAgent } from './messages.js';
 import { toAgentFlags } from './settings.js';
 import { StoredFlags } from './stored-flags.js';
@@ -30,46 +23,71 @@ import { recordMount } from './volumes-dir.js';
 const SCRAPE_RETRIES = 29;
 const SCRAPE_RETRY_MS = 1000;
 
+/** What follows from the given flags. It is computed once, before the first phase. */
+interface ParsedSetup {
+  /** The given flags, completed with an agent's defaults and with absolute paths. */
+  readonly completedFlags: ManagerOptions;
+  /** The URL at which this agent expects the manager's API. */
+  readonly address: string;
+  readonly hasPeers: boolean;
+  /** The path of the data directory, which may lead through links. */
+  readonly directory: string;
+  /** Where `directory` led when this thread started. */
+  readonly realDirectory: string;
+}
+
+/** Each agent of a data directory serves one node of the cluster, and holds that node's lock. */
+interface OwnNode {
+  /** The nodes of a directory are numbered from 1. */
+  readonly number: number;
+  /** Throws if the data directory was deleted or replaced after the node was locked. */
+  readonly checkDirectory: () => void;
+}
+
 /**
- * The work of an agent's thread. Several processes can start an agent on one data directory, but
- * only the holder of the directory's lock runs the manager (lock.ts). A thread has two phases:
- * - While another agent holds the lock, this thread joins that holder, and passes the holder's
- *   messages on to the application.
- * - Once this thread gets the lock, it runs the manager, and accepts other agents as joiners.
+ * The work of an agent's thread. Several applications can embed an agent on one data directory.
+ * Only the *holder* of the directory's lock runs the manager, and the other agents are *joiners*
+ * (lock.ts). A thread goes through two phases, and never goes back:
+ * 1. While another agent holds the lock, this thread is a joiner, and passes the holder's messages
+ *    on to the application (`#onHolderMessage`). The first agent of a directory skips this phase.
+ * 2. Once this thread gets the lock, it runs the manager and serves the joiners (`#runManager`).
+ *    If it was a joiner before, this is called a *takeover*.
  */
 export class AgentThread {
   readonly #setup: ThreadSetup;
   readonly #port: MessagePort;
-  /** Null for `quorate agent`, which has only its own flags. */
-  readonly #stored: StoredFlags | null;
-  /** The given flags, and later also the stored ones. */
-  #flags: ManagerOptions;
+  /** The manager's flags that the user gave to this agent. */
+  readonly #givenFlags: ManagerOptions;
+  /** The flags for backups and retention in the data directory. Only embedded agents have them. */
+  readonly #storedFlags: StoredFlags | null;
+  /** Resolves with null when the application sends `stop`. */
   readonly #stop: Promise<null>;
+  readonly #logger = this.#createLogger({});
   readonly #dialer = new AgentDialer();
-  readonly #joiners = new Set<Socket>();
-  /** The connection to the holder that this agent has joined most recently. */
-  #holder: Socket | null = null;
-  #manager: RunningManager | null = null;
-  /** Null until this thread's own manager serves. */
-  #info: ManagerInfo | null = null;
-  #nodeNumber: number | null = null;
-  /** The directory for volumes that the agent with the manager has chosen or inherited. */
-  #volumes: string | undefined;
-  #onJoiner = (): void => {};
-  #checkDirectory = (): void => {};
-  /** Whether the application waits for metrics. The request is repeated after a takeover. */
-  #wantsMetrics = false;
+  readonly #metrics = new MetricsRelay(this.#logger, (text) =>
+    this.#post({ type: 'metrics', text }),
+  );
+  readonly #joiners = new JoinerConnections(this.#metrics);
+
+  /** Whether this thread has ever been a joiner. */
+  #hasJoined = false;
+  /** Set by whichever phase comes first. An agent keeps its node through a takeover. */
+  #node: OwnNode | null = null;
+  /**
+   * The directory for volumes, if a user has chosen one. A joiner uses the holder's choice, and
+   * keeps that choice after a takeover unless it has its own.
+   */
+  #volumesDir: string | undefined;
 
   constructor(setup: ThreadSetup, port: MessagePort) {
     this.#setup = setup;
     this.#port = port;
-    this.#stored = setup.embedded && new StoredFlags(setup.flags);
-    this.#flags = this.#stored?.own ?? setup.flags;
+    this.#storedFlags = setup.embedded && new StoredFlags(setup.flags);
+    this.#givenFlags = this.#storedFlags?.own ?? setup.flags;
     this.#stop = new Promise((resolve) =>
       port.on('message', (message: AgentMessage) => {
-        if (message === 'stop') return resolve(null);
-        this.#wantsMetrics = true;
-        this.#requestMetrics();
+        if (message === 'stop') resolve(null);
+        else this.#metrics.onRequest();
       }),
     );
   }
@@ -81,79 +99,78 @@ export class AgentThread {
   }
 
   async #serve(): Promise<void> {
-    const { flags, settings, hasPeers } = this.#parseFlags();
-    const { directory } = settings;
-    // Resolve the path now. Before a takeover happens, the working directory may change, or a
-    // deployment may remove a link.
-    const realPath = toRealPath(directory);
+    const parsed = this.#parseSetup();
     const { embedded } = this.#setup;
 
     // This thread hosts the worker's connections only if the manager runs alone. With peers, the
     // connections keep their own thread, so that this manager cannot delay heartbeats to a leader.
-    if (embedded !== null && flags.isAlone === true)
+    if (embedded !== null && parsed.completedFlags.isAlone === true)
       hostConnections(embedded.connections, this.#dialer.open);
 
     const sharing = embedded && {
-      accept: (joiner: Socket) => this.#accept(joiner),
-      beforeTakeover: () => this.#checkDirectory(),
+      accept: (joiner: Socket) => this.#joiners.accept(joiner),
+      beforeTakeover: () => this.#node?.checkDirectory(),
       onMessage: (message: HolderMessage, holder: Socket) =>
-        this.#onHolderMessage(message, holder, settings.at.api, directory),
+        this.#onHolderMessage(message, holder, parsed),
     };
-    const isStopped =
-      (await Promise.race([lockDirectory(directory, sharing), this.#stop])) === null;
-    if (!isStopped) await this.#runManager(flags, hasPeers, directory, realPath);
+    // The whole first phase happens inside `lockDirectory`.
+    const locked = lockDirectory(parsed.directory, sharing);
+    const isStopped = (await Promise.race([locked, this.#stop])) === null;
+    if (!isStopped) await this.#runManager(parsed);
   }
 
   /**
    * The second phase, in which this thread holds the lock. Resolves when the manager has stopped.
    */
-  async #runManager(
-    flags: ManagerOptions,
-    hasPeers: boolean,
-    directory: string,
-    realPath: string,
-  ): Promise<void> {
+  async #runManager(parsed: ParsedSetup): Promise<void> {
+    const { completedFlags, hasPeers, directory, realDirectory } = parsed;
     const { embedded, token } = this.#setup;
-    const isTakeover = this.#holder !== null;
-    const dataDir = isTakeover ? realPath : directory;
+    const isTakeover = this.#hasJoined;
+    // By the time of a takeover, the working directory may have changed, or a deployment may have
+    // removed a link.
+    const managerDirectory = isTakeover ? realDirectory : directory;
     const onStarted = this.#dialer.expectManager();
-    recordMount(realPath);
+    recordMount(realDirectory);
     this.#post({ type: 'locked' });
 
-    this.#nodeNumber ??= await this.#takeNode(directory);
-    const nodeNumber = this.#nodeNumber;
-    this.#volumes = this.#setup.volumes ?? this.#volumes;
-    const stored = this.#stored?.merge(realPath);
-    this.#flags = { ...this.#flags, ...stored };
+    this.#node ??= await this.#takeNode(directory);
+    const nodeNumber = this.#node.number;
+    this.#volumesDir = this.#setup.volumes ?? this.#volumesDir;
+    const storedFlags = this.#storedFlags?.merge(realDirectory);
 
     // A process that has only joined does not load the manager.
     const { startAgentManager } = await import('./manager.js');
     const manager = await startAgentManager({
-      flags: { ...flags, ...stored, dataDir },
-      directory: dataDir,
+      flags: { ...completedFlags, ...storedFlags, dataDir: managerDirectory },
+      directory: managerDirectory,
       hasPeers,
       token,
       nodeNumber,
-      joiners: this.#describeJoiners(),
+      joiners: {
+        isEmpty: () => this.#joiners.isEmpty(),
+        next: () => this.#joiners.waitForNext(),
+        announce: (plan) => this.#announcePlan(plan),
+      },
       isTakeover,
       stop: this.#stop,
-      logger: this.#createLogger({}),
+      logger: this.#logger,
       onFailed: this.#fail,
       onReady: (info) => {
-        this.#info = info;
         this.#post({ type: 'ready', info, nodeNumber });
-        for (const joiner of this.#joiners) this.#sendReady(joiner, info);
+        // The joiners need these flags only for `#warnOfOtherFlags`.
+        const flags = { ...this.#givenFlags, ...storedFlags };
+        this.#joiners.setGreeting({ type: 'ready', info, flags, volumes: this.#volumesDir });
       },
     });
     if (manager === null) return;
 
-    this.#manager = manager;
+    this.#metrics.useManager(manager);
     onStarted(manager);
     embedded?.calls.on(
       'message',
       manager.local.connect((response) => embedded.calls.postMessage(response)),
     );
-    this.#requestMetrics();
+    this.#metrics.forwardRequest();
 
     await this.#stop;
     try {
@@ -163,24 +180,14 @@ export class AgentThread {
     }
   }
 
-  /** What the manager needs in order to divide the volumes among the processes of the directory. */
-  #describeJoiners(): AgentManagerOptions['joiners'] {
-    return {
-      isEmpty: () => this.#joiners.size === 0,
-      next: () =>
-        new Promise((resolve) => {
-          this.#onJoiner = resolve;
-        }),
-      announce: (plan) => {
-        this.#onPlan(plan, { isOwner: true });
-        if (!plan.isOpen) return;
-        for (const joiner of this.#joiners) sendToJoiner(joiner, { type: 'volumes', plan });
-      },
-    };
+  #announcePlan(plan: VolumePlan): void {
+    this.#postPlan(plan, { isHolder: true });
+    // The joiners must wait until the holder has opened the directory for volumes.
+    if (plan.isOpen) this.#joiners.broadcast({ type: 'volumes', plan });
   }
 
-  #parseFlags() {
-    let flags: ManagerOptions = toAgentFlags(this.#flags);
+  #parseSetup(): ParsedSetup {
+    let flags: ManagerOptions = toAgentFlags(this.#givenFlags);
     for (const name of ['backupTo', 'tlsCert', 'tlsKey'] as const) {
       if (flags[name]) flags = { ...flags, [name]: resolve(flags[name]) };
     }
@@ -189,31 +196,39 @@ export class AgentThread {
     const { settings, expected } = parseManagerOptions(flags);
     if (settings.listen.api.port === 0)
       throw new ConfigError('--listen: an agent needs a fixed port, not 0');
-    return { flags, settings, hasPeers: expected.length > 1 };
+    return {
+      completedFlags: flags,
+      address: settings.at.api,
+      hasPeers: expected.length > 1,
+      directory: settings.directory,
+      realDirectory: toRealPath(settings.directory),
+    };
   }
 
+  /** The first phase. `ready` comes again with each new token, and from each new holder. */
   async #onHolderMessage(
     message: HolderMessage,
     holder: Socket,
-    address: string,
-    directory: string,
+    { address, directory }: ParsedSetup,
   ): Promise<void> {
-    if (message.type === 'metrics') return this.#sendMetrics(message.text);
-    if (message.type === 'volumes') return this.#onPlan(message.plan, { isOwner: false });
+    if (message.type === 'metrics') return this.#metrics.onResponse(message.text);
+    if (message.type === 'volumes') return this.#postPlan(message.plan, { isHolder: false });
 
-    this.#volumes = message.volumes;
+    this.#volumesDir = message.volumes;
     const { info } = message;
-    const { name = info.name } = this.#flags;
+    const { name = info.name } = this.#givenFlags;
     // The holder may have the directory, and the socket in it, at another path.
     const usesSockets = this.#setup.usesSocket && getSocketPath(info.address) !== null;
     const hasOtherAddress = !usesSockets && info.address !== address;
     if (hasOtherAddress || info.name !== name) throw differentAgent(info);
-    if (this.#holder === null) this.#warnOfOtherFlags(message.flags, directory);
-    this.#holder = holder;
+
+    if (!this.#hasJoined) this.#warnOfOtherFlags(message.flags, directory);
+    this.#hasJoined = true;
+    this.#metrics.useHolder(holder);
 
     // Load the storage now, so that a takeover works even while npm reinstalls the packages.
     await import('../../storage/level-storage.js');
-    this.#nodeNumber ??= await this.#takeNode(directory);
+    this.#node ??= await this.#takeNode(directory);
     if (info.isAlone) await this.#dialer.loadWebSockets();
     // Load the HTTP server now too, because a manager with a port cannot start without it.
     if (!this.#setup.usesSocket)
@@ -225,83 +240,49 @@ export class AgentThread {
     this.#post({
       type: 'ready',
       info: { ...info, address, directory: toRealPath(directory) },
-      nodeNumber: this.#nodeNumber,
+      nodeNumber: this.#node.number,
     });
-    this.#requestMetrics();
+    this.#metrics.forwardRequest();
   }
 
-  #onPlan({ keepers, deleted }: VolumePlan, { isOwner }: { readonly isOwner: boolean }): void {
-    const keeps = new Map(keepers.map(([name, number]) => [name, number === this.#nodeNumber]));
-    const share = { isOwner, keeps, deleted: isOwner ? deleted : [] };
-    this.#post({ type: 'volumes', share, volumes: this.#volumes });
+  /**
+   * A plan assigns each volume to one node of the directory. This tells the worker which volumes
+   * it must keep. Only the holder's worker removes the deleted volumes that no agent has.
+   */
+  #postPlan({ keepers, deleted }: VolumePlan, { isHolder }: { readonly isHolder: boolean }): void {
+    const keeps = new Map(keepers.map(([name, number]) => [name, number === this.#node?.number]));
+    const share = { isOwner: isHolder, keeps, deleted: isHolder ? deleted : [] };
+    this.#post({ type: 'volumes', share, volumes: this.#volumesDir });
   }
 
-  async #takeNode(directory: string): Promise<number> {
+  /** Locks a free node, records this agent's package and flags, and watches the directory. */
+  async #takeNode(directory: string): Promise<OwnNode> {
     const number = await lockNode(directory);
     recordInstallation(directory);
     try {
-      this.#stored?.store(toRealPath(directory), number);
+      this.#storedFlags?.store(toRealPath(directory), number);
     } catch (error) {
-      this.#createLogger({}).log(
+      this.#logger.log(
         'warn',
         `the options for backups and retention were not stored: ${(error as Error).message}`,
       );
     }
 
-    this.#checkDirectory = watchDirectory(toRealPath(directory), this.#fail);
-    return number;
+    return { number, checkDirectory: watchDirectory(toRealPath(directory), this.#fail) };
   }
 
   /** Differing flags are only a warning, because an application changes its flags by reloading. */
   #warnOfOtherFlags(theirs: ManagerOptions, directory: string): void {
-    const own = { ...this.#flags, ...this.#stored?.merge(toRealPath(directory)) };
+    const own = { ...this.#givenFlags, ...this.#storedFlags?.merge(toRealPath(directory)) };
     const allNames = Object.keys({ ...own, ...theirs }) as (keyof ManagerOptions)[];
     const names = allNames
       .filter((name) => name !== 'dataDir' && name !== 'name')
       .filter((name) => String(own[name]) !== String(theirs[name]));
     if (names.length > 0)
-      this.#createLogger({}).log(
+      this.#logger.log(
         'warn',
         `the manager of this directory runs with other options: ${names.join(', ')}. Those of this process apply when it takes the manager over`,
       );
-  }
-
-  #accept(joiner: Socket): void {
-    this.#joiners.add(joiner);
-    this.#onJoiner();
-    joiner.on('close', () => this.#joiners.delete(joiner));
-    // The only thing that a joiner ever sends is a request for the metrics.
-    joiner.on('data', () =>
-      this.#scrape((text) => sendToJoiner(joiner, { type: 'metrics', text })),
-    );
-
-    if (this.#info !== null) this.#sendReady(joiner, this.#info);
-  }
-
-  #sendReady(joiner: Socket, info: ManagerInfo): void {
-    sendToJoiner(joiner, { type: 'ready', info, flags: this.#flags, volumes: this.#volumes });
-  }
-
-  #requestMetrics(): void {
-    if (!this.#wantsMetrics) return;
-    if (this.#manager !== null) this.#scrape((text) => this.#sendMetrics(text));
-    else if (this.#holder?.writable === true) this.#holder.write('\n');
-  }
-
-  /** Retries for as long as the caller waits, because npm may be reinstalling prom-client. */
-  #scrape(send: (text: string) => void, retries = SCRAPE_RETRIES): void {
-    this.#manager
-      ?.metrics()
-      .then((page) => page.scrapeOwn())
-      .then(send, ({ message }: Error) => {
-        if (retries > 0) systemClock.after(SCRAPE_RETRY_MS, () => this.#scrape(send, retries - 1));
-        else this.#createLogger({}).log('error', `the metrics cannot be read: ${message}`);
-      });
-  }
-
-  #sendMetrics(text: string): void {
-    this.#wantsMetrics = false;
-    this.#post({ type: 'metrics', text });
   }
 
   #post(message: ManagerMessage): void {
@@ -319,5 +300,108 @@ export class AgentThread {
       },
       child: (more) => this.#createLogger({ ...fields, ...more }),
     };
+  }
+}
+
+/** The holder's connections to its joiners. There are none until this thread holds the lock. */
+class JoinerConnections {
+  readonly #metrics: MetricsRelay;
+  readonly #sockets = new Set<Socket>();
+  /** Tells a joiner how to reach the manager. Null until the manager serves. */
+  #greeting: HolderMessage | null = null;
+  #wakeWaiter = (): void => {};
+
+  constructor(metrics: MetricsRelay) {
+    this.#metrics = metrics;
+  }
+
+  isEmpty(): boolean {
+    return this.#sockets.size === 0;
+  }
+
+  /** Resolves when the next joiner connects. Only one caller can wait at a time. */
+  waitForNext(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#wakeWaiter = resolve;
+    });
+  }
+
+  accept(joiner: Socket): void {
+    this.#sockets.add(joiner);
+    this.#wakeWaiter();
+    joiner.on('close', () => this.#sockets.delete(joiner));
+    // The only thing that a joiner ever sends is a request for the metrics.
+    joiner.on('data', () =>
+      this.#metrics.scrape((text) => sendToJoiner(joiner, { type: 'metrics', text })),
+    );
+
+    if (this.#greeting !== null) sendToJoiner(joiner, this.#greeting);
+  }
+
+  /** Sends the message to the current joiners, and to each joiner that connects later. */
+  setGreeting(message: HolderMessage): void {
+    this.#greeting = message;
+    this.broadcast(message);
+  }
+
+  broadcast(message: HolderMessage): void {
+    for (const joiner of this.#sockets) sendToJoiner(joiner, message);
+  }
+}
+
+/** Gets metrics from this thread's own manager if there is one, and otherwise from the holder. */
+class MetricsRelay {
+  readonly #logger: Logger;
+  readonly #sendToApplication: (text: string) => void;
+  #holder: Socket | null = null;
+  #manager: RunningManager | null = null;
+  #isApplicationWaiting = false;
+
+  constructor(logger: Logger, sendToApplication: (text: string) => void) {
+    this.#logger = logger;
+    this.#sendToApplication = sendToApplication;
+  }
+
+  useHolder(holder: Socket): void {
+    this.#holder = holder;
+  }
+
+  useManager(manager: RunningManager): void {
+    this.#manager = manager;
+  }
+
+  onRequest(): void {
+    this.#isApplicationWaiting = true;
+    this.forwardRequest();
+  }
+
+  /**
+   * Forwards the application's unanswered request, if there is one. Call this again whenever a
+   * manager becomes ready, because the previous holder may have ended without an answer.
+   */
+  forwardRequest(): void {
+    if (!this.#isApplicationWaiting) return;
+    if (this.#manager !== null) this.scrape((text) => this.onResponse(text));
+    // The holder takes any byte as a request for the metrics.
+    else if (this.#holder?.writable === true) this.#holder.write('\n');
+  }
+
+  onResponse(text: string): void {
+    this.#isApplicationWaiting = false;
+    this.#sendToApplication(text);
+  }
+
+  /**
+   * Reads the metrics of this thread's manager, or does nothing if there is no manager yet. Retries
+   * for as long as the caller waits, because npm may be reinstalling prom-client.
+   */
+  scrape(send: (text: string) => void, retries = SCRAPE_RETRIES): void {
+    this.#manager
+      ?.metrics()
+      .then((page) => page.scrapeOwn())
+      .then(send, ({ message }: Error) => {
+        if (retries > 0) systemClock.after(SCRAPE_RETRY_MS, () => this.scrape(send, retries - 1));
+        else this.#logger.log('error', `the metrics cannot be read: ${message}`);
+      });
   }
 }

@@ -35,11 +35,13 @@ const METRICS_TIMEOUT_MS = 30_000;
 
 export interface AgentSetup<Worker extends AgentWorker> {
   readonly manager: ManagerSetup;
+  /** Present if the agent runs inside an application, and absent for the command. */
   readonly embedded?: EmbeddedPorts;
   /** Called when the agent begins to stop, also after a failure. */
   readonly onClosing?: () => void;
   /** The directory for volumes, if the user has chosen one. */
   readonly volumes: string | undefined;
+  /** If processes share the data directory, this tells the worker which volumes to take or free. */
   readonly onVolumesTurn?: (turn: VolumesTurn) => void;
   /** `createWorker` is called only after this has resolved. */
   readonly loadWorker?: () => Promise<unknown>;
@@ -70,14 +72,19 @@ export class RunningAgent<Worker extends AgentWorker> {
   readonly #setup: AgentSetup<Worker>;
   readonly #thread: Thread;
   readonly #metricsWaiters = new Set<(text: string | null) => void>();
+  /** Whether `locked` has resolved. */
   #isLocked = false;
+  /** Each process on the data directory has its own number. The thread reports it with `ready`. */
   #nodeNumber = 1;
-  readonly #stopping = new AbortController();
+  /** Aborted as soon as `close` is called. No worker is started after that. */
+  readonly #closeRequest = new AbortController();
   #token: string | undefined;
   #worker: Worker | null = null;
+  /** The first fatal error of the thread. */
   #error: Error | null = null;
   #settleFailed!: (error: Error) => void;
-  #closing: Promise<void> | null = null;
+  /** Null until `close` has stopped the worker, and has told the manager to stop. */
+  #managerStopped: Promise<void> | null = null;
 
   /** Starts the manager. */
   constructor(setup: AgentSetup<Worker>) {
@@ -95,7 +102,6 @@ export class RunningAgent<Worker extends AgentWorker> {
     });
 
     const { embedded = null } = setup;
-    // The application's flags, such as a loader for TypeScript, are not meant for this file.
     const thread = startManagerThread({
       workerData: {
         ...setup.manager,
@@ -103,6 +109,7 @@ export class RunningAgent<Worker extends AgentWorker> {
         volumes: setup.volumes && resolvePath(setup.volumes),
       } satisfies ThreadSetup,
       transferList: embedded === null ? [] : [embedded.calls, embedded.connections.port],
+      // The application's flags, such as a loader for TypeScript, are not meant for the thread.
       execArgv: [],
       name: 'quorate-manager',
       resourceLimits: prepareThreadHeap(),
@@ -153,7 +160,7 @@ export class RunningAgent<Worker extends AgentWorker> {
   }
 
   /** Must be called only after `locked` has resolved. */
-  async #findVolumesDir(): Promise<string> {
+  async #prepareVolumesDir(): Promise<string> {
     const { volumes, logger } = this.#setup;
     return volumes ?? prepareVolumesDir((await this.serving).directory, logger);
   }
@@ -167,7 +174,7 @@ export class RunningAgent<Worker extends AgentWorker> {
       waiter = resolve;
     });
     this.#metricsWaiters.add(waiter);
-    if (this.#closing === null) this.#thread.postMessage('metrics');
+    if (this.#managerStopped === null) this.#thread.postMessage('metrics');
     else waiter(null);
 
     const isInTime = await waitAtMost(systemClock, METRICS_TIMEOUT_MS, response);
@@ -193,8 +200,8 @@ export class RunningAgent<Worker extends AgentWorker> {
    */
   async startWorker(): Promise<Worker> {
     const [info] = await Promise.all([this.serving, this.#setup.loadWorker?.()]);
-    const volumesDir = this.#isLocked ? await this.#findVolumesDir() : null;
-    if (this.#stopping.signal.aborted) throw this.#whyEnded;
+    const volumesDir = this.#isLocked ? await this.#prepareVolumesDir() : null;
+    if (this.#closeRequest.signal.aborted) throw this.#whyEnded;
 
     const worker = this.#setup.createWorker({
       ...info,
@@ -222,13 +229,13 @@ export class RunningAgent<Worker extends AgentWorker> {
     const { hasPeers } = await this.serving;
     const first = this.startWorker();
     await first.catch((error: Error) => {
-      if (!hasPeers || this.#stopping.signal.aborted) throw error;
+      if (!hasPeers || this.#closeRequest.signal.aborted) throw error;
     });
     void this.#restartAfter(first);
   }
 
   async #restartAfter(first: Promise<Worker>): Promise<void> {
-    const { signal } = this.#stopping;
+    const { signal } = this.#closeRequest;
     let pauseMs = 0;
     let started = first;
     for (;;) {
@@ -279,11 +286,11 @@ export class RunningAgent<Worker extends AgentWorker> {
 
   /** Stops the worker as `Worker.close` does, then the manager, and frees the directory. */
   async close(options?: WorkerCloseOptions): Promise<void> {
-    this.#stopping.abort();
+    this.#closeRequest.abort();
     this.#setup.onClosing?.();
     await this.#worker?.close(options);
-    this.#closing ??= this.#stopManager();
-    await this.#closing;
+    this.#managerStopped ??= this.#stopManager();
+    await this.#managerStopped;
   }
 
   async #stopManager(): Promise<void> {

@@ -70,8 +70,11 @@ export class EmbeddedAgent {
   readonly #onClosing: () => void;
   /** The options of the open shares, oldest first. */
   readonly #shares = new Set<AgentOptions>();
+  /** One promise for each closed share whose handlers still have tasks to finish. */
   readonly #removals = new Set<Promise<void>>();
+  /** Set by `loadWorker`, which always ends before the worker is created. */
   #workerClass!: typeof InProcessWorker;
+  /** The worker's internal operations. Valid once `started` has resolved. */
   #controls!: WorkerControls;
   #isTakingTurn = false;
   #lastTurnError = '';
@@ -83,6 +86,7 @@ export class EmbeddedAgent {
     this.#onClosing = onClosing;
     this.#logger = toLogger(options.logger);
 
+    // A token names the CA to trust, so `onToken` replaces this.
     let trust = createTrust(undefined);
     const http = createHttpTransport({ trust: (address) => trust(address) });
     const { port1: port, port2: calls } = new MessageChannel();
@@ -130,6 +134,7 @@ export class EmbeddedAgent {
       ([{ isAlone }]) => {
         if (isAlone) current = local;
       },
+      // A failed start is reported through `started`.
       () => {},
     );
 
@@ -204,19 +209,21 @@ export class EmbeddedAgent {
   }
 
   /**
-   * Takes and frees volumes, as the process with the manager has planned. The plan is repeated
-   * until it has been carried out, so a turn can be skipped, and the same error is logged only
-   * once.
+   * If several processes use the directory, the process with the manager plans which process has
+   * which volume. In a turn, this process takes and frees volumes according to its part of the
+   * plan. The plan is repeated until it has been carried out, so a turn can be skipped, and the
+   * same error is logged only once.
    */
-  async #takeTurn({ share, volumes }: VolumesTurn): Promise<void> {
+  async #takeTurn({ share: partOfPlan, volumes }: VolumesTurn): Promise<void> {
     if (this.#isTakingTurn) return;
     this.#isTakingTurn = true;
     try {
       const [{ directory }] = await Promise.all([this.running.serving, this.started]);
+      const isChosenByUser = volumes !== undefined;
       await this.#controls.shareVolumes(
         volumes ?? findVolumesDir(directory),
-        volumes !== undefined,
-        share,
+        isChosenByUser,
+        partOfPlan,
       );
     } catch (error) {
       const { message } = error as Error;
@@ -230,6 +237,7 @@ export class EmbeddedAgent {
 
   #createWorker(setup: WorkerSetup): InProcessWorker {
     const { handlers, worker: { volumes, ...worker } = {} } = this.#options;
+    // If another process runs the manager, that process chooses the directory for volumes.
     const hasJoined = setup.volumesDir === null;
     return new this.#workerClass(
       setup,

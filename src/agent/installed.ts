@@ -13,7 +13,7 @@ import { getAgentFolder, toRealPath } from './files.js';
 
 export const LATE_PACKAGES: readonly string[] = ['fastify', 'prom-client'];
 
-const getRecord = (dataDir: string): string => join(getAgentFolder(dataDir), 'package');
+const getRecordPath = (dataDir: string): string => join(getAgentFolder(dataDir), 'package');
 /**
  * The record is a symbolic link. The prefix makes the link's target invalid as a path, so that a
  * tool which copies the directory cannot follow the link.
@@ -23,8 +23,8 @@ const PREFIX = 'in ';
 /** Tells the older agents of the directory where the newest agent's package is installed. */
 export function recordInstallation(dataDir: string): void {
   try {
-    rmSync(getRecord(dataDir), { force: true });
-    writeLinkText(getRecord(dataDir), PREFIX + packageRoot());
+    rmSync(getRecordPath(dataDir), { force: true });
+    writeLinkText(getRecordPath(dataDir), PREFIX + packageRoot());
   } catch {
     // Another agent has just written the record, or the disk is full.
   }
@@ -39,7 +39,7 @@ export function recordInstallation(dataDir: string): void {
  * would remember that for the life of the process.
  */
 export function createFinder(dataDir: string): (name: string) => string {
-  const record = getRecord(toRealPath(dataDir));
+  const record = getRecordPath(toRealPath(dataDir));
   const applicationDir = process.cwd();
   const roots = [
     packageRoot,

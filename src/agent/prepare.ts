@@ -20,11 +20,14 @@ export async function prepareEmptyDirectory(
   hasPeers: boolean,
   token: string | undefined,
 ): Promise<void> {
-  if ((await readIdentity(directory)) !== null) return;
+  const hasManagerData = (await readIdentity(directory)) !== null;
+  if (hasManagerData) return;
+
   if (token !== undefined && parseToken(token)?.role !== 'admin')
     throw new ConfigError(
       'an agent joins with a token of the role admin, because it is a manager, a worker and a client: quorate tokens create NAME --role admin',
     );
+  // An intent is a file that tells the manager's first start to create or to join a cluster.
   if (readIntent(directory) !== null || hasPeers) return;
   if (token !== undefined)
     throw new ConfigError(

@@ -30,11 +30,11 @@ export class StoredFlags {
   /** The given flags without those that are `false`, which stands for the default. */
   readonly own: ManagerOptions;
   /** The given flags that must be stored. A value of `false` removes the stored flag. */
-  readonly #given: ManagerOptions;
+  readonly #changes: ManagerOptions;
 
   constructor(flags: ManagerOptions) {
     const given = { ...flags, ...(flags.backupTo && { backupTo: resolve(flags.backupTo) }) };
-    this.#given = filterFlags(
+    this.#changes = filterFlags(
       given,
       (name, value) => STORED_NAMES.includes(name) && value !== undefined,
     );
@@ -44,7 +44,7 @@ export class StoredFlags {
   /** The stored flags, overridden by the given flags. `directory` must be a real path. */
   merge(directory: string): ManagerOptions {
     const flags = filterFlags(
-      { ...read(directory).flags, ...this.#given },
+      { ...read(directory).flags, ...this.#changes },
       (_, value) => value !== false,
     );
     const canBackUp = flags.backupEvery && flags.backupTo;

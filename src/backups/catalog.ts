@@ -85,7 +85,8 @@ export const readManifest = async (
 ): Promise<BackupManifest | null> =>
   parseManifest(await readText(store, toKey(name, 'json'), MAX_MANIFEST_BYTES));
 
-const isCollapse = ({ backupId, bytes, plainBytes, expiresAt }: Collapse): boolean =>
+/** A collapse records that a volume shrank suddenly after the backup `backupId` (collapses.ts). */
+const isValidCollapse = ({ backupId, bytes, plainBytes, expiresAt }: Collapse): boolean =>
   /^[\w-]{1,128}$/.test(backupId) &&
   [bytes, plainBytes, new Date(expiresAt).getTime()].every(Number.isInteger);
 
@@ -98,7 +99,7 @@ function parseManifest(text: string | null): BackupManifest | null {
       Number.isInteger(bytes) &&
       /^[0-9a-f]{64}$/.test(sha256) &&
       /^age1[a-z0-9]{58}$/.test(recipient) &&
-      collapses.every(isCollapse) &&
+      collapses.every(isValidCollapse) &&
       volumeNames.every((name) => typeof name === 'string');
     return isValid ? manifest : null;
   } catch {

@@ -53,23 +53,24 @@ export async function prune(
   // If the listing lacks the new backup, the older backups may be all that the store has.
   if (start < 0) return 0;
 
-  const earlier = all.slice(start);
-  const complete = earlier.filter(isComplete).map(({ name }) => name);
+  const upToLatest = all.slice(start);
+  const complete = upToLatest.filter(isComplete).map(({ name }) => name);
   const kept = selectKept(complete, keep).add(latest.id);
+  // Each collapse names the last backup from before a volume shrank suddenly (collapses.ts).
   for (const { backupId } of latest.collapses ?? []) {
     if (complete.some(({ id }) => id === backupId)) kept.add(backupId);
   }
 
   try {
     // The oldest backup goes first, because some buckets only refuse to delete young objects.
-    for (const { name, sizes } of earlier.toReversed()) {
+    for (const { name, sizes } of upToLatest.toReversed()) {
       const hasManifestOrData = sizes.json !== undefined || sizes.age !== undefined;
       if (hasManifestOrData && !kept.has(name.id)) await deleteBackup(store, name);
     }
   } finally {
     // Aborting an upload needs other permissions than deleting does, so neither depends on the
-    // other.
-    for (const { name } of earlier.filter(({ sizes }) => sizes.upload !== undefined)) {
+    // other. The object of the kind `upload` is a marker that says that an upload was begun.
+    for (const { name } of upToLatest.filter(({ sizes }) => sizes.upload !== undefined)) {
       await store.abortUploads(toKey(name, 'age'));
       await store.delete(toKey(name, 'upload'));
     }

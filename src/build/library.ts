@@ -21,6 +21,7 @@ const write = (name: string, text: string): void => writeFileSync(`dist/lib/${na
 const { version, dependencies, peerDependencies } = JSON.parse(read('package.json'));
 const INSTALLED = Object.keys({ ...dependencies, ...peerDependencies });
 
+/** The modules that applications can import, such as `quorate/client`. */
 const ENTRIES: Record<string, string> = {
   index: 'src/index.js',
   client: 'src/client/index.js',
@@ -30,12 +31,14 @@ const ENTRIES: Record<string, string> = {
   opentelemetry: 'src/opentelemetry/index.js',
   raft: 'raft/index.js',
 };
+/** The entry points that only Quorate itself loads, by their file names. */
 const PROGRAMS = {
   command: 'src/cli/main.js',
   'manager-thread': 'src/agent/manager-thread.js',
   // A separate file, because V8 needs longer for this module's patterns than for a whole command.
   'wide-text': 'src/cli/lib/wide-text.js',
 };
+/** The Perl programs that a worker runs. */
 const SCRIPTS = readdirSync('src/worker', { recursive: true, encoding: 'utf8' }).filter((path) =>
   path.endsWith('.pl'),
 );
@@ -56,7 +59,7 @@ const SCRIPT_TEXTS = SCRIPTS.map(
   (path) => `'${path}': ${JSON.stringify(read(`src/worker/${path}`))}`,
 );
 
-const TABLE = 'dist/src/cli/lib/table.js';
+const TABLE_MODULE = 'dist/src/cli/lib/table.js';
 const ABSENT = 'throw new Error("not part of this build");';
 const ABSENT_FUNCTION = `module.exports = () => { ${ABSENT} };`;
 /** Modules that an application's bundler would stumble over, and their replacements. */
@@ -69,7 +72,8 @@ const REPLACED: Record<string, string> = {
   // The store for backups always gets its credentials from us, and never from SSO or an instance's
   // role.
   'node_modules/@aws-sdk/credential-provider-node/dist-cjs/index.js': `exports.defaultProvider = () => () => { ${ABSENT} };`,
-  [TABLE]: read(TABLE)
+  // This module makes its own `require` to load wide-text lazily. The bundle already has `require`.
+  [TABLE_MODULE]: read(TABLE_MODULE)
     .replace(/^const require = .*$/m, '')
     .replace('./wide-text.js', './wide-text.cjs'),
   'dist/src/shared/package.js': `
@@ -131,6 +135,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
   const { output } = await build({
     platform: 'node',
     tsconfig: false,
+    // The patterns match the files that this build writes separately: the threads and wide-text.
     external: [...INSTALLED, /\.js\.json$/, /wide-text\.cjs$/, /(age|s3)-thread\.\d.*\.cjs$/],
     makeAbsoluteExternalsRelative: false,
     plugins: [forBundlers],
@@ -164,6 +169,7 @@ async function bundleThread(path: string): Promise<string> {
     write: false,
     output: { codeSplitting: false },
   });
+  // The braces keep the code's variables out of the global scope. The URL names it in stack traces.
   return JSON.stringify(`{${chunk?.code}\n}//# sourceURL=quorate/${basename(path)}`);
 }
 

@@ -22,8 +22,8 @@ export const BACKUPS: readonly Mutant[] = [
     'backups-newest-deleted-first',
     'a locked young object keeps all old backups from expiring',
     'src/backups/retention.ts',
-    'earlier.toReversed()',
-    'earlier',
+    'upToLatest.toReversed()',
+    'upToLatest',
     unit('in a bucket that locks young objects'),
   ),
   mutant(

@@ -43,6 +43,7 @@ export function command(): Command {
 
   for (const option of [...manager.createCommand().options, ...worker.createCommand().options]) {
     const flag = option.long as string;
+    // The worker always uses the agent's own manager. A flag that both commands have is added once.
     if (flag === '--managers' || agent.options.some(({ long }) => long === flag)) continue;
     option.description = DESCRIPTIONS[flag] ?? option.description;
     agent.addOption(option);
@@ -65,7 +66,8 @@ function parseWorkerFlags({ advertise, dataDir: _dataDir, ...flags }: Flags) {
   const isRoot = process.getuid?.() === 0;
   if (!parsed.options.exec || !isRoot) return parsed;
 
-  const user = chooseExecUser(flags.execUser, false);
+  const isDevelopment = false;
+  const user = chooseExecUser(flags.execUser, isDevelopment);
   if (user === null)
     throw invalidConfig(
       'an agent runs no programs as root, because they could read its keys: give --exec-user with a user that it can switch to, or --allow handlers',
@@ -85,6 +87,7 @@ export async function check(flags: Flags): Promise<string> {
 /** The entry point of the process that a `WorkerProcess` starts. */
 export function serveWorker(): void {
   guardOutput();
+  // With `own`, a failure to write to stdout does not change the exit code.
   continueOnOutputError('the worker keeps running', 'own');
   serveAgent(async (setup, flags: Flags) => {
     const { options, files } = parseWorkerFlags(flags);
@@ -126,11 +129,13 @@ async function serve(
   const { InProcessWorker } = await import('../../agent/worker.js');
   const { enterWorkerGroup } = await import('../../worker/executors/exec/limits.js');
 
+  // Limits for programs work only if this process enters its control group before it has children.
   if (options.exec) enterWorkerGroup();
   const logger = stderrLogger(flags.logLevel);
   const agent = new RunningAgent({
     manager: { flags, token, usesSocket: false, logsDebug: flags.logLevel === 'debug' },
     volumes: options.volumes,
+    // A worker that loads files with handlers gets a process of its own.
     createWorker: (setup) =>
       files.length === 0
         ? new InProcessWorker(setup, { ...options, nodeId: flags.node }, logger)
@@ -148,6 +153,7 @@ async function serve(
   });
 
   const json = flags.json === true;
+  // `stopped` resolves with its reason as a string, and `superviseWorker` with nothing.
   const wasStoppedWhileStarting = typeof first === 'string';
   if (!wasStoppedWhileStarting) {
     const { name, address, directory } = await agent.serving;

@@ -70,15 +70,19 @@ async function apply(path: string, flags: Flags): Promise<void> {
     printStderr(`taken from .env: ${[...file.takenFromDotEnv].join(', ')}`);
 
   const { dryRun, prune, adopt, replace } = flags;
-  // The path of a pipe says nothing about its content.
+  // With the path, the cluster can notice that a service was applied from another file (--replace).
+  // The path of a pipe identifies no file, so it is left out.
   const source = path !== '-' && statSync(path).isFile() ? realpathSync(path) : undefined;
   const options = { dryRun, prune, adopt, replace, source };
 
   await withClient(flags, async (client) => {
+    // The file uses the variable `cluster.managers`. A recent cluster fills that variable in
+    // whenever it starts a task. For an older cluster, the current addresses are filled in here.
     if (file.needsManagers) {
       const addresses = (await client.managers.list()).map(({ api }) => api);
       const { clusterVersion } = await client.cluster.get();
-      file.setManagers(addresses, clusterVersion.number >= RULES.managersFilledAtStart.since);
+      const leaderFills = clusterVersion.number >= RULES.managersFilledAtStart.since;
+      file.setManagers(addresses, leaderFills);
     }
 
     const { changes } = await client.apply(file.content, options).catch((error: unknown) => {
@@ -95,7 +99,8 @@ async function apply(path: string, flags: Flags): Promise<void> {
       return;
     }
 
-    if (timeoutMs === null) {
+    const isDetached = timeoutMs === null;
+    if (isDetached) {
       if (changes.some(changesImage))
         printStderr(
           'once a new image runs, quorate status warns of a VOLUME in it whose data is not kept',

@@ -117,7 +117,7 @@ const apply = (): Command =>
     )
     .action(async (path: string, flags: ApplyFlags) => {
       const options = {
-        ...toOptions(flags),
+        ...prepareRun(flags),
         dryRun: flags.dryRun === true,
         backupDir: flags.backupDir,
         recoveryKeyFiles: flags.recoveryKeyFile ?? [],
@@ -125,7 +125,7 @@ const apply = (): Command =>
         restore: toRestoreOptions(flags),
         replaceDisks: flags.replaceDisk ?? [],
       };
-      const file = await readFile(path);
+      const file = await loadClusterFile(path);
       const { applyCluster } = await import('../../installer/apply.js');
       await applyCluster(file, options);
     });
@@ -156,13 +156,13 @@ const install = (): Command =>
     .action(async (path: string, name: string, flags: InstallFlags) => {
       const { token } = flags.create ? { token: undefined } : readCredentials(flags.tokenFile);
       const options = {
-        ...toOptions(flags),
+        ...prepareRun(flags),
         token,
         out: flags.out,
         recoveryKeyFile: flags.recoveryKeyFile,
         replaceDisk: flags.replaceDisk === true,
       };
-      const file = await readFile(path);
+      const file = await loadClusterFile(path);
       const { installMachine } = await import('../../installer/install.js');
       await installMachine(file, name, options);
     });
@@ -174,7 +174,7 @@ const login = (): Command =>
     )
     .argument('<file>', 'the same file as for quorate cluster apply')
     .action(async (path: string) => {
-      const file = await readFile(path);
+      const file = await loadClusterFile(path);
       const { logInToCluster } = await import('../../installer/apply.js');
       await logInToCluster(file);
     });
@@ -200,7 +200,7 @@ function toRestoreOptions(flags: ApplyFlags) {
   };
 }
 
-function toOptions({ create, timeout }: Flags) {
+function prepareRun({ create, timeout }: Flags) {
   // A closed terminal must not stop a run between a restart and its check.
   continueOnOutputError('the changes continue');
   return {
@@ -219,7 +219,7 @@ export async function listKnownSettings() {
   return { manager, worker, agent: [...new Set([...manager, ...worker])] };
 }
 
-async function readFile(path: string) {
+async function loadClusterFile(path: string) {
   const { readClusterFile } = await import('../../installer/file.js');
   return readClusterFile(path, await listKnownSettings());
 }

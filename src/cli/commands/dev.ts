@@ -58,7 +58,7 @@ interface Flags {
   logs?: boolean;
 }
 
-const MANAGERS: readonly string[] = ['1', '3', '5'];
+const MANAGER_COUNTS: readonly string[] = ['1', '3', '5'];
 const POLL_MS = 500;
 /** Task counts are printed at most this often. */
 const TASKS_MS = 3000;
@@ -85,7 +85,9 @@ const SHELL = isWindows
 export const command = (): Command =>
   new Command('dev')
     .description('Each manager and each worker gets a process of its own.')
-    .addOption(new Option('--managers <n>', 'how many managers').choices(MANAGERS).default('3'))
+    .addOption(
+      new Option('--managers <n>', 'how many managers').choices(MANAGER_COUNTS).default('3'),
+    )
     .option('--workers <n>', 'how many workers', '2')
     .option(
       '--data-dir <directory>',
@@ -112,11 +114,12 @@ export const command = (): Command =>
     .addOption(new Option('--json', 'events as JSON lines'))
     .action(async (flags: Flags) => {
       const stopped = untilStopped();
+      // With `own`, a failure to write to stdout does not change the exit code.
       continueOnOutputError('the cluster keeps running', 'own');
       const workers = parseInteger(flags.workers, '--workers', 0, 100);
       const port = parseInteger(flags.port, '--port', 1024, 64_000);
 
-      const data = await dataDirectory(flags, Number(flags.managers));
+      const data = await openDataDirectory(flags, Number(flags.managers));
       // The directory is removed in an exit handler, because a second signal ends the process at
       // once, without running the code below.
       if (data.temporary)
@@ -146,7 +149,7 @@ export const command = (): Command =>
  * Creates or opens the data directory. Throws StorageError storageOpenFailed if that fails, or a
  * UsageError if the directory belongs to a cluster with another number of managers.
  */
-async function dataDirectory(
+async function openDataDirectory(
   flags: Flags,
   managers: number,
 ): Promise<{ readonly path: string; readonly temporary: boolean }> {
@@ -178,7 +181,7 @@ async function dataDirectory(
 function parseManagerCount(text: string): number | null {
   try {
     const { managers } = JSON.parse(text) as { readonly managers?: unknown };
-    return MANAGERS.includes(String(managers)) ? Number(managers) : null;
+    return MANAGER_COUNTS.includes(String(managers)) ? Number(managers) : null;
   } catch {
     return null;
   }
@@ -193,7 +196,9 @@ class DevCluster {
   readonly #startedAt = systemClock.nowMs();
   #client: QuorateClient | null = null;
   readonly #demo = new AbortController();
+  /** Set by `end`, which a signal can trigger at any time, so each wait is followed by a check. */
   #ending = false;
+  /** The task counts that were printed last, as JSON, and the time at which that happened. */
   #printedTasks = '';
   #printedAt = Number.NEGATIVE_INFINITY;
 
@@ -202,6 +207,7 @@ class DevCluster {
     this.#directory = directory;
   }
 
+  /** Prints `line` for people, or with --json an object with `event` and the fields of `more`. */
   report(event: string, line: string, more: Record<string, unknown> = {}): void {
     if (this.#flags.json === true) printJson({ event, at: systemClock.wallMs(), ...more });
     else {
@@ -325,6 +331,7 @@ class DevCluster {
     return child;
   }
 
+  /** Returns null if the cluster is stopped first. */
   async #waitForLeader(client: QuorateClient): Promise<ClusterView | null> {
     const until = systemClock.nowMs() + READY_MS;
     while (!this.#ending) {
@@ -364,6 +371,7 @@ class DevCluster {
     );
     if (this.#flags.json === true) return;
 
+    // Commands need QUORATE_MANAGERS if they would otherwise use a login, an agent or another port.
     const isFoundByDefault =
       members[0]?.address === DEFAULT_MANAGERS &&
       currentContext() === null &&

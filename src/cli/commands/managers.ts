@@ -25,6 +25,13 @@ import { column, formatItems, numberColumn } from '../lib/table.js';
 
 const POLL_MS = 200;
 
+/**
+ * An `expected` manager has not joined yet. `silentMs` is how long the leader has had no connection
+ * to a manager, and is 0 while there is a connection.
+ */
+const isConnected = ({ role, silentMs }: ManagerView): boolean =>
+  role !== 'expected' && silentMs === 0;
+
 export function command(): Command {
   const managers = createListCommand(
     'managers',
@@ -32,6 +39,7 @@ export function command(): Command {
   ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
       const response = await client.managers.getMembership();
+      // Refresh the stored login, so that later commands know the current managers.
       updateContextManagers(
         response.managers.filter(({ role }) => role !== 'replaced').map(({ api }) => api),
       );
@@ -41,7 +49,7 @@ export function command(): Command {
 
   managers.addCommand(add());
   managers.addCommand(
-    change(
+    createManagerCommand(
       'remove',
       'Remove a manager from the cluster for good. Its data stays on its disk.',
       async (client, name) => {
@@ -51,18 +59,18 @@ export function command(): Command {
       async (client, name) => {
         const left = (response: ManagersResponse): boolean =>
           response.managers.every((manager) => manager.name !== name);
-        await until(client, left);
+        await waitForMembership(client, left);
         return `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/operations/stolen-disk.md`;
       },
     ),
   );
   managers.addCommand(
-    change(
+    createManagerCommand(
       'promote',
       'Turn a learner into a follower as soon as it has caught up with the log. Unlike a learner, a follower votes.',
       (client, name) => client.managers.promote(name),
       async (client, name) => {
-        await until(client, ({ managers: all }) =>
+        await waitForMembership(client, ({ managers: all }) =>
           all.some(
             (manager) => manager.name === name && ['follower', 'leader'].includes(manager.role),
           ),
@@ -72,12 +80,12 @@ export function command(): Command {
     ),
   );
   managers.addCommand(
-    change(
+    createManagerCommand(
       'demote',
       'Turn a manager into a learner. A learner still receives all log entries, but does not vote.',
       (client, name) => client.managers.demote(name),
       async (client, name) => {
-        await until(client, ({ managers: all }) =>
+        await waitForMembership(client, ({ managers: all }) =>
           all.some((manager) => manager.name === name && manager.role === 'learner'),
         );
         return `${name} is a learner`;
@@ -85,7 +93,7 @@ export function command(): Command {
     ),
   );
   managers.addCommand(
-    change(
+    createManagerCommand(
       'transfer',
       'Hand leadership to this manager.',
       (client, name) => client.managers.transferLeadership(name),
@@ -101,7 +109,7 @@ export function command(): Command {
  * Creates a subcommand that changes one manager. `act` requests the change. `done` waits until the
  * change has taken effect, and returns the text for the user.
  */
-function change(
+function createManagerCommand(
   commandName: string,
   description: string,
   act: (client: Client, name: string) => Promise<object>,
@@ -118,7 +126,10 @@ function change(
 }
 
 /** Waits until `done` returns true, or the client times out. The change continues in any case. */
-async function until(client: Client, done: (response: ManagersResponse) => boolean): Promise<void> {
+async function waitForMembership(
+  client: Client,
+  done: (response: ManagersResponse) => boolean,
+): Promise<void> {
   const deadlineAt = systemClock.nowMs() + client.timeoutMs;
   while (!done(await client.managers.getMembership())) {
     if (systemClock.nowMs() > deadlineAt) {
@@ -145,13 +156,11 @@ const add = (): Command =>
       const name = parseId(provided, 'manager');
       await withClient(flags, async (client) => {
         const managers = await client.managers.list();
-        const isConnected = ({ role, silentMs }: ManagerView): boolean =>
-          role !== 'expected' && silentMs === 0;
-        const holder = managers.find((manager) => manager.name === name && isConnected(manager));
-        if (holder !== undefined)
+        const namesake = managers.find((manager) => manager.name === name && isConnected(manager));
+        if (namesake !== undefined)
           throw new QuorateError(
             'nameConflict',
-            `${name} is alive at ${holder.api}. Choose another name`,
+            `${name} is alive at ${namesake.api}. Choose another name`,
           );
 
         const through =
@@ -218,7 +227,7 @@ function formatLog({ lag, silentMs }: ManagerView): string {
   return lag === 0 ? 'up to date' : `${lag} behind`;
 }
 
-function formatManagers({ managers, open }: ManagersResponse): string {
+function formatManagers({ managers, open: acceptsWork }: ManagersResponse): string {
   const text = formatItems(managers, [
     column('NAME', ({ name }) => name),
     column('ROLE', ({ role }) => role),
@@ -231,7 +240,7 @@ function formatManagers({ managers, open }: ManagersResponse): string {
         .join(','),
     ),
   ]);
-  return open
+  return acceptsWork
     ? text
     : `${text}\nThe cluster is being bootstrapped: no work is accepted before three managers vote.`;
 }

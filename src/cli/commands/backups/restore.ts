@@ -160,7 +160,9 @@ async function restoreCopy(prepared: PreparedRestore, flags: Flags): Promise<voi
       'The recovery key opens this backup. It is used only with --take-over or --with-secrets.',
     );
 
-  const restored = await withFirstCredentials(flags.out, undefined, () =>
+  // The copy's new recovery key is printed, because --recovery-key-file names the old key.
+  const newKeyFile = undefined;
+  const restored = await withFirstCredentials(flags.out, newKeyFile, () =>
     fillDataDir(prepared, flags, { secrets }),
   );
   const { clusterId, directory, secrets: credentials, lines: credentialLines } = restored;
@@ -227,6 +229,7 @@ function fillDataDir(
       directory: dataDir,
       name: managerName,
       ...mode,
+      // Passing this callback is what allows `restore` to move existing data aside.
       ...(replace === true && { onReplaced }),
       random: systemRandom,
       wallMs: systemClock.wallMs(),

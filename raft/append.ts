@@ -1,3 +1,8 @@
+/*
+ * How a leader appends to its own log. Nothing here does I/O: the writes and messages are handed
+ * out later, when the core's caller collects its effects with `drain`.
+ */
+
 import { encodeConfiguration } from './codec.js';
 import type { Configuration, Entry, EntryKind } from './entry.js';
 import { recordConfiguration } from './history.js';
@@ -45,6 +50,7 @@ export function appendConfiguration(
   recordConfiguration(state, state.log.last, configuration);
   leader.changing = true;
   addPeers(state, leader, state.log.last);
+  // The quorum has changed, so the heartbeats that were already acknowledged may now confirm reads.
   settleLeaderReads(state, leader);
 }
 

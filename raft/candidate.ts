@@ -3,7 +3,8 @@
  * *pre-vote*, which asks whether the others would vote for it, and changes nobody's term. Only if a
  * quorum agrees does it raise its term and ask for real votes. vote.ts has the voters' side.
  *
- * README.md explains the references to rules (R3) and traps (A0).
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md. The
+ * rules R1 to R6 are in README.md.
  */
 
 import type { StepResult } from './event.js';
@@ -87,6 +88,10 @@ export function countVotes(state: RaftState): StepResult {
   return OK;
 }
 
+/**
+ * Starts the election once a quorum agrees. If the pre-vote is lost, the server gives up, unless
+ * late votes can still win its previous election (`role.votes`).
+ */
 function countPreVotes(state: RaftState): StepResult {
   const { role } = state;
   if (role.name !== 'preCandidate') return OK;

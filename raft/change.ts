@@ -1,3 +1,11 @@
+/*
+ * How a leader changes the membership. In a configuration, `next` is the target while new voters
+ * catch up, and `outgoing` has the old voters during the joint step. Both are null otherwise.
+ * `leader.first` is the index of the first entry in the leader's own term.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
+ */
+
 import { appendConfiguration, hasTooMuchUncommitted, trackProposed } from './append.js';
 import type { TargetMembership } from './entry.js';
 import type { StepResult } from './event.js';
@@ -90,7 +98,8 @@ export function advanceChange(state: RaftState, leader: Leader): void {
   // new configuration (trap A38).
   if (configuration.outgoing !== null) {
     // A leader that is no voter in the new configuration transfers leadership first, so that it
-    // never holds an uncommitted configuration that excludes itself (trap A41).
+    // never holds an uncommitted configuration that excludes itself (trap A41). NO_SERVER lets
+    // the transfer choose the successor.
     if (configuration.voters.includes(state.id))
       appendConfiguration(state, leader, leaveJoint(configuration));
     else onTransferLeadership(state, NO_SERVER);
@@ -116,6 +125,7 @@ export function advanceCatchUpRounds(state: RaftState, leader: Leader): void {
 /**
  * Runs once the newest configuration is committed. The leader stops tracking the peers that this
  * configuration has removed, except for peers that can still learn of their removal from the log.
+ * While such a peer or a waiting change remains, `changing` stays true, so that this runs again.
  */
 function finishChange(state: RaftState, leader: Leader): void {
   const { configuration } = newestConfiguration(state);

@@ -14,6 +14,8 @@
  * A boolean is one byte, 0 or 1. The encoding has no checksum, because the storage and the
  * transport add their own checksums. Decoding either returns exactly what was encoded, or throws a
  * DecodeError.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
 import { type Configuration, ENTRY_KINDS, type Entry, type EntryKind } from './entry.js';
@@ -102,6 +104,8 @@ export function encodeMessage(message: Message): Uint8Array[] {
   const entries = message.type === 'appendRequest' ? message.entries : [];
   const body = MESSAGE_HEADER_BYTES + bodyBytes(message);
 
+  // Each pass fills one chunk. A large entry ends that chunk with its header, and the entry's data
+  // follows as a chunk of its own.
   let i = 0;
   do {
     // PERF: computes the size of each chunk first, so that it is allocated once.
@@ -257,7 +261,10 @@ function decodeBody(
   }
 }
 
-/** The size of a message's body in bytes, not counting its entries. */
+/**
+ * The size of a message's body in bytes, not counting its entries. It must match `Writer.body`: a
+ * number takes 8 bytes, a boolean takes 1, and the count of entries takes 4.
+ */
 function bodyBytes(message: Message): number {
   switch (message.type) {
     case 'preVoteRequest':

@@ -3,7 +3,8 @@
  * the code that runs this core and does its I/O. Finally, the shell reports the entry as *applied*.
  * This file advances those three indexes, so that always applied <= delivered <= commit.
  *
- * README.md explains the references to rules (R2) and traps (A24).
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md. The
+ * rules R1 to R6 are in README.md.
  */
 
 import { advanceChange } from './change.js';
@@ -79,6 +80,8 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
   if (state.delivered >= to) return;
 
   const from = plus(state.delivered, 1);
+  // The entries come from a completed fetch, or else from memory. If they are only on disk, they
+  // are fetched now, and a later call will deliver them.
   let entries: readonly Entry[];
   if (state.applyReady.length > 0) {
     entries = state.applyReady;

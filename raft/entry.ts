@@ -1,3 +1,9 @@
+/*
+ * The data that a Raft server stores. The *shell* is the code that runs this core and does its I/O.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
+ */
+
 import type { LogIndex, ServerId, Term } from './ids.js';
 
 /**

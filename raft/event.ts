@@ -1,3 +1,11 @@
+/*
+ * What goes into the Raft core, and what each step returns. The core does no I/O. The code that
+ * runs the core, called the *shell*, reports everything that happens as one of these events.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md. The
+ * rules R1 to R6 are in README.md.
+ */
+
 import type { Entry, SnapshotMeta, TargetMembership } from './entry.js';
 import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
 import type { Message } from './message.js';

@@ -1,7 +1,9 @@
 /*
  * How a follower handles the appends, heartbeats and snapshots of its leader (paper sections 5.3
  * and 7). The log in memory changes at once, but an acknowledgement is held back until the change
- * is on disk (write-queue.ts). README.md explains the references to traps.
+ * is on disk (write-queue.ts).
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
 import { decodeConfiguration } from './codec.js';
@@ -256,6 +258,7 @@ export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): S
   state.installing = { seq: state.writes.nextSeq, index: snapshot.index };
   endRepair(state);
 
+  // The pending reads from storage are for the old log, so their results will be ignored.
   state.gapFetch = NO_FETCH;
   state.applyFetch = NO_FETCH;
   state.applyReady = [];
@@ -265,7 +268,10 @@ export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): S
   return OK;
 }
 
-/** Rejects proposals that the snapshot covers, because they will not appear in `apply`. */
+/**
+ * Rejects the undelivered proposals from this server's time as leader. The snapshot covers them, so
+ * they will not appear in `apply`.
+ */
 function rejectCovered(state: RaftState): void {
   for (const range of state.proposed) {
     for (let index = range.first; index <= range.last; index = plus(index, 1)) {

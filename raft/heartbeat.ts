@@ -1,3 +1,9 @@
+/*
+ * The leader's heartbeats. They are sent in numbered rounds, and a response repeats the number.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
+ */
+
 import { maxIndex, minIndex, NO_TERM, type ServerId } from './ids.js';
 import type { FollowerProgress } from './progress.js';
 import { findPeer, type Leader, type RaftState } from './state.js';
@@ -15,6 +21,7 @@ export function startRound(state: RaftState, leader: Leader): void {
 export function sendHeartbeat(state: RaftState, leader: Leader, peer: FollowerProgress): void {
   const commit = minIndex(state.commit, peer.match);
   peer.commitSent = maxIndex(peer.commitSent, commit);
+  // Entries from `leader.first` on are of this term. An earlier entry may have left the memory.
   const commitTerm = commit >= leader.first ? state.term : (state.log.termAt(commit) ?? NO_TERM);
 
   state.outbox.push({

@@ -3,6 +3,9 @@
  * as soon as it is appended, but a new leader may overwrite its entry. So the earlier
  * configurations are kept too, and this file updates their list whenever the log grows, is
  * truncated or is compacted.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md. The
+ * rules R1 to R6 are in README.md.
  */
 
 import { decodeConfiguration } from './codec.js';

@@ -1,5 +1,5 @@
 /**
- * The core or its shell has broken a rule of the paper (figure 3) or of this package. Nobody may
+ * The core or its caller has broken a rule of the paper (figure 3) or of this package. Nobody may
  * catch this error: the process must stop, because continuing could lose acknowledged entries.
  */
 export class InvariantError extends Error {

@@ -8,8 +8,9 @@
  * - replicate: The logs agree, so the leader sends appends without waiting for responses.
  * - snapshot: The entries that the peer needs are compacted, so the shell sends the whole state.
  *
- * Entries that are no longer in memory are first *fetched* from storage. README.md explains the
- * references to traps.
+ * Entries that are no longer in memory are first *fetched* from storage.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
 import { appendAsLeader, hasTooMuchUncommitted, trackProposed } from './append.js';
@@ -216,6 +217,7 @@ function onRejected(state: RaftState, peer: FollowerProgress, message: AppendRes
     return;
   }
 
+  // Only the rejection of the current probe counts. Any other answers an earlier append.
   if (message.rejectedIndex !== peer.next - 1) return;
   const agreed = state.log.lastPossibleMatch(
     minIndex(message.hintIndex, plus(message.rejectedIndex, -1)),
@@ -252,6 +254,7 @@ export function replicateAll(state: RaftState, leader: Leader): void {
       }
 
       const to = sendLimit(state, peer);
+      // A non-voter gets only the committed part of the log, so it cannot use the shared array.
       if (to < log.last) {
         const entries = peer.next > to ? [] : log.slice(peer.next, to, options.maxAppendBytes);
         sendAppend(state, peer, before, beforeTerm, entries);
@@ -406,7 +409,8 @@ function recordSent(state: RaftState, peer: FollowerProgress, entries: readonly 
 
 /**
  * Asks the shell to send a snapshot, because the entries that the peer needs have been compacted
- * (paper section 7). No snapshot is sent to an inactive peer.
+ * (paper section 7). No snapshot is sent to an inactive peer. `probeSent` then holds back further
+ * probes until that peer responds.
  */
 function startSnapshot(state: RaftState, peer: FollowerProgress): void {
   peer.probeSent = true;

@@ -1,3 +1,10 @@
+/*
+ * The messages between Raft servers. A *core* is one server's Raft logic, and its *shell* is the
+ * code that does the I/O. A *pre-vote* asks whether a server would vote, and changes no term.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
+ */
+
 import type { Entry, SnapshotMeta } from './entry.js';
 import type { LogIndex, ServerId, Term } from './ids.js';
 

@@ -1,3 +1,10 @@
+/*
+ * What a leader tracks for each peer. A *fetch* reads entries from storage that have left the
+ * memory.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
+ */
+
 import { type LogIndex, NO_INDEX, NO_TERM, plus, type ServerId, type Term } from './ids.js';
 import { invariant } from './invariant.js';
 
@@ -19,7 +26,9 @@ export type ProgressState = 'probe' | 'replicate' | 'snapshot';
 export interface FollowerProgress {
   readonly server: ServerId;
   state: ProgressState;
+  /** The peer's log is known to agree with the leader's up to this index. */
   match: LogIndex;
+  /** The index of the next entry to send. */
   next: LogIndex;
   /**
    * In the state probe, this is true while the next append must wait until the peer has responded
@@ -61,8 +70,10 @@ export interface FollowerProgress {
 
 /** A ring buffer of appends in flight to a peer. `bytes` sums their costs (trap A28). */
 export interface InflightWindow {
+  /** For each append, the index of its last entry, and its size in bytes. */
   readonly last: LogIndex[];
   readonly cost: number[];
+  /** The position of the oldest append in both arrays. */
   head: number;
   count: number;
   bytes: number;

@@ -18,6 +18,7 @@ export function reachedByMajority<Context>(
   context: Context,
   read: (context: Context, server: ServerId) => number,
 ): number {
+  // Sorts the values in descending order. For 9, 7, 4, a majority of two has reached 7.
   const count = servers.length;
   for (let i = 0; i < count; i += 1) {
     const value = read(context, servers[i] as ServerId);

@@ -1,3 +1,10 @@
+/*
+ * The options, initial state and status of a *core*, which is one server's Raft logic. The *shell*
+ * is the code that runs the core and does its I/O.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
+ */
+
 import type {
   Configuration,
   Entry,

@@ -1,3 +1,11 @@
+/*
+ * The entry point of the Raft *core*, which passes each event to the file that handles it. The
+ * *shell* is the code that runs the core, and provides the disk, the network and the clock.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md. The
+ * rules R1 to R6 are in README.md.
+ */
+
 import {
   campaign,
   countVotes,
@@ -281,7 +289,10 @@ function getIdleTicks(state: RaftState): number {
   );
 }
 
-/** Compares terms (paper section 5.1; figure 2, rules for all servers), then dispatches. */
+/**
+ * Compares terms (paper section 5.1; figure 2, rules for all servers), then dispatches. A response
+ * to a pre-vote counts even with an older term, because the request did not raise the voter's term.
+ */
 function onMessage(state: RaftState, message: Message): StepResult {
   const error = validateMessage(message);
   if (error !== null) return ignored(`it is malformed: ${error}`);
@@ -403,6 +414,10 @@ function onPersisted(state: RaftState, seq: WriteSeq): StepResult {
   return OK;
 }
 
+/**
+ * Entries are read from storage for three purposes: to load the uncommitted entries after a start
+ * (`gapFetch`), to apply them, or to send them to a peer.
+ */
 function onFetched(state: RaftState, id: number, entries: readonly Entry[]): StepResult {
   if (id < 1) return ignored('no such fetch');
   if (id === state.gapFetch) {
@@ -450,6 +465,7 @@ function trimTail(state: RaftState, canApply: boolean): void {
   const evictable = canApply ? state.delivered : state.commit;
   log.trim(minIndex(evictable, writes.durableIndex), options.maxTailBytes);
 
+  // A lower limit applies to the entries that neither the shell nor any peer still needs.
   let spare = minIndex(state.delivered, writes.durableIndex);
   if (role.name === 'leader') {
     for (const peer of role.peers) spare = minIndex(spare, peer.match);

@@ -3,6 +3,12 @@
  * its commit index, and then sends a round of heartbeats to confirm that it is still the leader.
  * The read may be served once the remembered index is applied. The core numbers the rounds itself
  * (trap A45). Every read ends within an election timeout, whether or not it is granted.
+ *
+ * A follower forwards its reads to the leader in numbered requests, and `forward` is that number.
+ * `context` is the id that the asker gave to a read. New reads start at the next *drain*, when the
+ * core's caller collects the effects.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
 import type { StepResult } from './event.js';

@@ -113,6 +113,8 @@ export function onRepairResponse(
   state: RaftState,
   { context, lastIndex }: RepairResponse,
 ): StepResult {
+  // `context` was copied from the counter `state.forward`, which begins at a random multiple of
+  // CONTEXT_SPACING in each run.
   const isFromThisRun = context <= state.forward && state.forward - context < CONTEXT_SPACING;
   if (!isFromThisRun) return ignored('it was requested before a restart');
   if (state.repair === null || state.repair.index <= lastIndex)

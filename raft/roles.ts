@@ -2,6 +2,8 @@
  * The transitions between roles (paper figure 4). A server goes from follower to pre-candidate,
  * candidate and leader, and can fall back to follower from any role. Each transition creates a new
  * role object, so that the votes or progress of an old role cannot leak into a later term.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
 import { mayCampaign } from './history.js';
@@ -46,6 +48,7 @@ export function becomeFollower(state: RaftState, term: Term, leader: ServerId): 
 export function becomePreCandidate(state: RaftState): void {
   invariant(state.role.name !== 'leader', 'a leader does not campaign: term', state.term);
   leaveRole(state);
+  // An election that has timed out can still be won by late votes, so its votes are carried over.
   const votes = getVotes(state.role);
   (state as Mutable).role = { name: 'preCandidate', yes: [], no: [], votes };
   resetTimer(state);
@@ -107,6 +110,7 @@ export function becomeLeader(state: RaftState): Leader {
     uncommittedBytes,
     round: 0,
     heartbeatAt: state.tick,
+    // The previous leader may have left a membership change unfinished. change.ts will find out.
     changing: true,
     reads: [],
     transferTo: NO_SERVER,

@@ -1,3 +1,8 @@
+/*
+ * Checks what a server has recovered from its disk, and builds the core's state from it. The *tail*
+ * is the newest part of the log, which is kept in memory. state.ts describes each field.
+ */
+
 import { decodeConfiguration } from './codec.js';
 import type { IndexedConfiguration } from './entry.js';
 import { recordConfiguration, validateConfigurationEntry } from './history.js';
@@ -63,9 +68,11 @@ export function createState(init: RaftInit, options: RaftOptions): RaftState {
     snapshots: [],
   };
 
+  // If the server was repairing lost entries, the recovered log may show that the repair is over.
   endRepair(state);
   for (const { index, configuration } of later) recordConfiguration(state, index, configuration);
   state.timerTicks = randomElectionTimeout(state);
+  // Requests are numbered from a random start, so that no response to an earlier run matches.
   state.forward = randomBits(state) * CONTEXT_SPACING;
 
   // The core needs all uncommitted entries in memory, and the term at the commit index.

@@ -1,8 +1,10 @@
 /*
  * All the data of one Raft server. The other files of the core are functions that change this
  * state. They do no I/O, but collect requests for the *shell*, the code that runs the core, which
- * takes them in the next *drain* (raft.ts). README.md explains the references to rules (R3) and
- * traps (A45).
+ * takes them in the next *drain* (raft.ts).
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md. The
+ * rules R1 to R6 are in README.md.
  */
 
 import type { FetchRequest, ReadGrant, RejectedProposal, SendSnapshotRequest } from './effects.js';
@@ -44,6 +46,7 @@ export interface LeaderRead {
   readonly from: ServerId;
   readonly deadline: number;
   round: number;
+  /** The commit index when that round started. The read must wait until this is applied. */
   index: LogIndex;
 }
 
@@ -122,6 +125,7 @@ export interface WriteQueue {
    * say what it will store.
    */
   dirty: boolean;
+  /** Whether the hard state has changed: the term, the vote or the repair mark. */
   hardDirty: boolean;
   truncateFrom: LogIndex | null;
   entries: Entry[];
@@ -187,6 +191,7 @@ export interface RaftState {
    * value, so that responses to requests from before a crash do not match new requests (trap A45).
    */
   forward: number;
+  /** Set for good when a write has failed. */
   halted: boolean;
   /** This field and the fields below it collect the output of the next drain. */
   readonly outbox: Message[];

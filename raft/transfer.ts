@@ -2,6 +2,8 @@
  * Transfers leadership (thesis 3.10). The leader rejects new proposals, brings its successor up to
  * date, and then tells the successor to campaign immediately. The transfer ends when the successor
  * has become leader, or after one election timeout. Nothing extends that deadline (trap A48).
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
 import type { StepResult } from './event.js';
@@ -11,6 +13,7 @@ import { isActive } from './peers.js';
 import type { FollowerProgress } from './progress.js';
 import { findPeer, getLeader, type Leader, NO_TRANSFER_ROUND, type RaftState } from './state.js';
 
+/** Starts a transfer. If `to` is NO_SERVER, the leader chooses the successor. */
 export function onTransferLeadership(state: RaftState, to: ServerId): StepResult {
   const { role } = state;
   if (role.name !== 'leader') return { code: 'notLeader', leader: getLeader(state) };

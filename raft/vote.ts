@@ -1,7 +1,9 @@
 /*
  * How a server answers candidates (paper section 5.2). A *pre-vote* only asks whether this server
  * would vote, and binds nobody. A real vote is given once per term, and is on disk before it is
- * sent. candidate.ts has the other side, and README.md explains the references to traps.
+ * sent. candidate.ts has the other side.
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
 import type { StepResult } from './event.js';

@@ -3,6 +3,8 @@
  * next `drain` issues with the next sequence number. A message that depends on that write is held
  * back until a `persisted` event reports the write's number. Messages never wait for a term and
  * index instead, because those may belong to another entry by the time they are durable (trap A5).
+ *
+ * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
 
 import type { WriteRequest } from './effects.js';

@@ -81,10 +81,12 @@ export function writeAccess(dataDir: string, access: AgentAccess): void {
  * Linux. Throws if the process has ended.
  */
 export function identifyProcess(pid: number): string {
+  // Signal 0 is not delivered. It only checks that the process exists.
   process.kill(pid, 0);
   if (process.platform !== 'linux') return String(pid);
 
-  // The start time is field 22 in proc_pid_stat(5). Field 2, the name, may contain spaces.
+  // Field 2 in proc_pid_stat(5), the name, may contain spaces, so fields 1 and 2 are cut off. The
+  // state (field 3) then has the index 0, and the start time (field 22) has the index 19.
   const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
     .replace(/^.*\) /s, '')
     .split(' ');

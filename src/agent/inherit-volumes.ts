@@ -57,6 +57,7 @@ export async function inheritVolumes(
   joiners: Joiners,
 ): Promise<void> {
   const { replica, config } = manager;
+  // The folder of node 2 exists once a second agent has used the directory.
   const wasEverShared = existsSync(getNodeFolder(config.directory, 2));
   if (!wasEverShared && joiners.isEmpty()) await joiners.next();
 
@@ -67,6 +68,7 @@ export async function inheritVolumes(
   const turns = new VolumeTurns();
   let settlesAt = systemClock.nowMs() + SETTLE_MS;
   let lastPlan = '';
+  /** Brings the local state up to date. Resolves with false if that fails, as without a leader. */
   const catchUp = () =>
     replica.read().then(
       () => true,

@@ -63,6 +63,7 @@ export async function lockDirectory(directory: string, sharing: Sharing | null):
     const holder = sharing === null ? null : await connectToHolder(path);
     if (holder !== null) {
       requireOwner(realPath);
+      // This loop lasts until the holder closes the connection or dies.
       for await (const message of readMessages(holder)) {
         hasJoined = true;
         await sharing?.onMessage(message, holder);

@@ -18,11 +18,15 @@ export interface AgentManagerOptions {
   readonly directory: string;
   /** Whether the flags name other managers. */
   readonly hasPeers: boolean;
+  /** The admin token with which an empty directory joins a cluster. */
   readonly token: string | undefined;
+  /** This agent's number among the agents that share the directory, from 1. */
   readonly nodeNumber: number;
+  /** The other agents that share the directory. */
   readonly joiners: Joiners;
   /** Whether this agent takes the manager over from an agent that it had joined. */
   readonly isTakeover: boolean;
+  /** Resolves when the agent is told to stop. */
   readonly stop: Promise<null>;
   readonly logger: Logger;
   /** Called when the manager accepts the agent's token, and with each new one. */

@@ -82,6 +82,7 @@ const MANAGER_FLAGS = [
   ...['advertise', 'listenPeer', 'advertisePeer', 'allowHost', 'tls', 'tlsCert', 'tlsKey'],
   ...['backupEvery', 'backupTo', 'backupKeep'],
   ...['label', 'replaceAfter', 'eventRetention', 'disableController'],
+  // The flag for a duration has no unit in its name: `taskRetention` sets `taskRetentionMs`.
   ...Object.keys({ ...DEFAULT_TIMING, ...DEFAULT_LIMITS }).map((name) => name.replace(/Ms$/, '')),
 ];
 

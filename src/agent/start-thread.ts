@@ -22,6 +22,7 @@ export function startManagerThread(options: WorkerOptions): Thread {
         'Install quorate beside the bundle, and leave it external: --external:quorate/agent for ' +
         "esbuild, `externals` for webpack, or serverExternalPackages: ['quorate'] for Next.js",
     );
+  // The storage's native addon must not be unloaded when the thread ends.
   holdAddon();
   const file = `manager-thread${extname(import.meta.filename)}`;
   return new Thread(join(import.meta.dirname, file), options);

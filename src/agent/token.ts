@@ -34,6 +34,8 @@ export async function* watchOwnToken(
     return token !== null && stored !== undefined && hasSecret(stored, token);
   };
 
+  // A token includes the fingerprint of the cluster's CA. The manager keeps the current fingerprint
+  // in its console key, the file with which commands on its machine authenticate.
   const readFingerprint = () =>
     parseToken(readConsoleKey(config.directory)?.token ?? '')?.caFingerprint ?? null;
   let caFingerprint = readFingerprint();

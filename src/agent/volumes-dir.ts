@@ -87,12 +87,14 @@ export function recordMount(realDataDir: string): void {
   }
 }
 
+/** Chooses between `data/volumes` and `data-volumes`, regardless of where the volumes are now. */
 function getPreferredDir(realDataDir: string): string {
   const inside = join(realDataDir, VOLUMES);
   const sibling = beside(realDataDir);
   const isSiblingMounted = fs.existsSync(sibling) && isMountPoint(sibling);
   if (fs.existsSync(getMountMarker(realDataDir)) && !isSiblingMounted) return inside;
 
+  // The operator may have linked or mounted a separate disk at `data/volumes`.
   const hasDiskInside =
     fs.existsSync(inside) && (fs.realpathSync(inside) !== inside || isMountPoint(inside));
   if (hasDiskInside) return inside;
@@ -109,6 +111,7 @@ function isMountPoint(path: string): boolean {
 
   // A bind mount may have the device of its parent. See proc_pid_mountinfo(5) for the format.
   const table = '/proc/self/mountinfo';
+  // The fifth field is the mount point, with white space and backslashes in octal, such as \040.
   const escaped = path.replace(
     /[ \t\n\\]/g,
     (character) => `\\${character.charCodeAt(0).toString(8).padStart(3, '0')}`,

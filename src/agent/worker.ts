@@ -38,6 +38,7 @@ const rejectOption = (subject: string) => (error: Error) =>
 export class InProcessWorker implements AgentWorker {
   readonly worker: Worker;
   readonly failed: Promise<Error>;
+  /** The worker supplies this function through its option `watchToken`. */
   setToken!: (token: string) => void;
 
   constructor(
@@ -47,6 +48,7 @@ export class InProcessWorker implements AgentWorker {
   ) {
     const { nodeId = nodeNumber === 1 ? name : `${name}-${nodeNumber}` } = options;
     this.worker = new Worker({
+      // A connection over a Unix socket has no IP address from which the node's could be derived.
       ...(getSocketPath(address) === null ? {} : { advertise: '127.0.0.1' }),
       ...options,
       nodeId,

@@ -24,6 +24,7 @@ const MAX_COLLAPSES = 100;
 /** An unreadable manifest must not end a protection, so a few earlier manifests are tried too. */
 const MAX_MANIFEST_READS = 3;
 
+/** The size in the store, and the size before compression and encryption. */
 type Sizes = Pick<BackupManifest, 'bytes' | 'plainBytes'>;
 
 const hasCollapsed = (beforeBytes = 0, afterBytes = 0): boolean =>

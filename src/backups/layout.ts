@@ -6,6 +6,9 @@
  *   CLUSTER/TIMELINE/state/ID.upload            says that a multipart upload of the data was begun
  *   CLUSTER/TIMELINE/volumes/NAME/VOLUME/ID.*   the same three objects for a volume
  *
+ * A source is what is backed up: the state or one volume, on one timeline. A restore of the cluster
+ * begins a new timeline, whose name starts with a higher number.
+ *
  * Each source has its own folder, and no key names a machine, because the leader changes. An object
  * with any other key belongs to somebody else, and is never read or deleted.
  */

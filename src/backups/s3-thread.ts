@@ -82,6 +82,8 @@ port.on('message', ({ id, storeId, call }: StoreRequest) => {
     },
   );
 
+  // `handle` opens and closes stores synchronously, so `stores` already reflects this request. On
+  // the message `idle`, the caller ends this thread.
   idleTimer?.cancel();
   if (stores.size === 0) idleTimer = systemClock.after(IDLE_MS, () => port.postMessage('idle'));
 });

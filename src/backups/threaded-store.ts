@@ -12,6 +12,7 @@ import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { ObjectStore, StoredObject, StoreOptions } from './object-store.js';
 import { startS3Thread } from './start-s3-thread.js';
 
+/** The methods that need just one request and one response. */
 type PlainMethod = Exclude<keyof ObjectStore, 'name' | 'list' | 'get' | 'close'>;
 
 export type StoreCall =
@@ -56,7 +57,9 @@ class StoreThread {
   });
   readonly #waiting = new Map<number, (response: StoreResponse) => void>();
   readonly #storeIds = new Set<number>();
+  /** Stores and requests take their ids from this one counter. */
   #lastId = 0;
+  /** Set when the thread has ended. Every later request fails with this error. */
   #failure: StoreResponse['error'];
 
   constructor() {

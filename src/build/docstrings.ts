@@ -73,6 +73,8 @@ export async function addDocstrings(root: string): Promise<void> {
     for (const file of readdirSync(join(root, folder)).filter((name) => name.endsWith('.d.ts'))) {
       const path = join(root, folder, file);
       const exported = await import(pathToFileURL(path.replace(/\.d\.ts$/, '.js')).href);
+      // By convention, `*_ROWS` is a table of options, and `*Fields` has the properties that
+      // several schemas share. Any other export is taken as a schema.
       const schemaOf = (name: string): Described | undefined => {
         if (name.endsWith('_ROWS')) return object(exported[name]).schema;
         if (name.endsWith('Fields')) return { properties: exported[name] };

@@ -1,8 +1,13 @@
 import { Argument, Command } from 'commander';
 import { print } from '../../terminal/output.js';
 
-/** Each script passes the line up to the cursor to complete.ts, and evaluates none of it. */
+/**
+ * Each script passes the line up to the cursor to `quorate __complete` (complete.ts), and evaluates
+ * none of it. That command prints one candidate on each line: a word, and perhaps a tab and a
+ * description. The special last word `:files` asks the shell to offer file names too.
+ */
 const SCRIPTS = {
+  // Bash shows no descriptions, so `rest` is dropped. `$2` is the word that is being completed.
   bash: `_quorate() {
   local word rest
   COMPREPLY=()
@@ -18,6 +23,9 @@ const SCRIPTS = {
 }
 complete -F _quorate quorate`,
 
+  // `(f)` splits the output into lines, `compset` skips a leading `--flag=`, and `_describe` needs
+  // `word:description`. The last line completes at once if zsh has autoloaded the script as a
+  // function, and otherwise registers the function.
   zsh: `#compdef quorate
 _quorate() {
   local -a found
@@ -34,6 +42,8 @@ _quorate() {
 }
 if [[ $funcstack[1] == _quorate ]]; then _quorate; else compdef _quorate quorate; fi`,
 
+  // Fish replaces the whole word, so a leading `--flag=` is put back before each candidate.
+  // `complete -e` erases earlier definitions, and `-f` turns off the default of offering files.
   fish: `function __quorate_complete
     set -l before (commandline -opc | string escape)
     set -l current (commandline -ct)

@@ -76,6 +76,7 @@ async function detectKind(file: string | undefined): Promise<Kind> {
   if (/(^|\/)agent\.yaml$/.test(file ?? '')) return 'agent';
   for (const kind of KINDS) {
     const serviceCommand = (await SERVICES[kind]()).command();
+    // Loading fails for an unknown setting. Without `file`, the process must find a default file.
     const known = await loadConfiguration(serviceCommand, { file }).then(
       (found) => file !== undefined || found.file !== null,
       () => false,

@@ -48,6 +48,8 @@ export const command = (): Command =>
 
       const address = proxy.address('reusable');
       announce(flags.json === true, { event: 'ready', address }, `${address}\nCtrl-C ends it.`);
+      // The address contains a login key. Other users can see the browser's arguments, so the
+      // browser gets a key that works only once.
       if (flags.open && isTerminal(process.stdout)) openBrowser(proxy.address('once'));
 
       await stopped;

@@ -72,6 +72,7 @@ async function exec(client: Client, id: string, command: string[], flags: Flags)
     if (flags.json) printJson(result);
     return result.exitCode;
   } catch (error) {
+    // Our own output could not be written, for example because its pipe was closed.
     if ((error as NodeJS.ErrnoException).syscall === 'write') return EXIT.outputFailed;
     if (!(error instanceof QuorateError && error.code === 'execInterrupted')) throw error;
     printStderr(formatError(error));

@@ -68,6 +68,7 @@ export const command = (): Command =>
           '--retry is for failed tasks: retrying tasks will run again by themselves',
         );
 
+      // Here --state may be `retrying`, which is no state of a task, so each request sets its own.
       const { state: _, ...filter } = parseFilter(
         { ...flags, ...(fingerprint !== undefined && { fingerprint }) },
         clusterNowMs(),

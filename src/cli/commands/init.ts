@@ -40,6 +40,7 @@ async function init({ dataDir, out, recoveryKeyFile, json }: Flags): Promise<voi
     out,
     recoveryKeyFile,
     async () => {
+      // The intent is a file that tells the manager to create this cluster at its first start.
       const intent = createInitIntent(systemRandom);
       const created = {
         directory: await prepareDirectory(dataDir, intent),

@@ -40,7 +40,9 @@ export const command = (): Command =>
       const transport = createHttpTransport(credentials);
       try {
         const [first = ''] = parseManagerAddresses(address, 'ADDRESS', baseUrlFor(credentials));
+        // The intent is a file that tells the manager which cluster to join at its first start.
         const intent = await createJoinIntent(transport, first, systemRandom);
+        // The old data is moved aside only if the cluster works without this manager.
         if (rejoin === true) await requireLeader(transport, first, systemClock);
 
         const aside = rejoin === true ? await retireDirectory(dataDir) : null;

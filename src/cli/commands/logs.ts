@@ -101,6 +101,7 @@ async function showLog(
 ): Promise<void> {
   const { attempts, finishedAt, state, kind } = await client.getTask(taskId);
   const times = parseTimeFlags(flags);
+  // A position in a log is an attempt's number (`epoch`) and an offset. Zeros are the very start.
   const start = flags.all === true ? { after: { epoch: 0, from: 0 } } : {};
   const read = (id: string, { follow }: { follow: boolean }): AsyncIterable<LogChunk> => {
     if (lines !== null) return tail(client, id, lines, follow, times);
@@ -206,6 +207,7 @@ export async function* tail(
   times: TimeOptions = {},
 ): AsyncGenerator<LogChunk> {
   let chunks: LogChunk[] = [];
+  // How many bytes of `chunks` come before the wanted lines.
   let skip = 0;
   for (let last = MIN_TAIL_BYTES; last <= MAX_TAIL_BYTES; last *= 8) {
     chunks = [];
@@ -248,6 +250,7 @@ export async function printLog(
 ): Promise<boolean> {
   const report = (text: string): void => printNotice(`${task}: ${text}`);
   let last: LogChunk | null = null;
+  // Whether each stream has an unfinished line, whose rest must not get a second timestamp.
   const isInLine = { stdout: false, stderr: false };
   const endOpenLines = (): void => {
     for (const stream of ['stdout', 'stderr'] as const) {

@@ -178,6 +178,7 @@ async function serve(
   stopped: Promise<ShutdownReason>,
   onStarted: () => void,
 ): Promise<void> {
+  // With `own`, a failure to write to stdout does not change the exit code.
   continueOnOutputError('the manager keeps running', 'own');
   // The manager is slow to load, so it is loaded only after the flags have been checked.
   const { openManager } = await import('../../manager/open.js');
@@ -199,6 +200,7 @@ async function serve(
       );
     },
   });
+  // The process was told to stop while the manager was still looking for its cluster.
   if (manager === null) return;
 
   onStarted();

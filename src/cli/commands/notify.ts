@@ -57,6 +57,7 @@ export const command = (): Command =>
         )
         .option('--include <code>', 'also send the alerts with this code (repeatable)', collect)
         .option('--exclude <code>', 'never send the alerts with this code (repeatable)', collect)
+        // `add` rejects extra arguments itself, with advice on how to pass the URL safely.
         .allowExcessArguments()
         .action(add),
     )
@@ -152,6 +153,7 @@ const formatOutcome = ({ status, error }: DeliveryView): string =>
   error ?? `delivered, with status ${status}`;
 
 function formatAlerts({ format, include, exclude }: ChannelView): string {
+  // A heartbeat channel gets regular signs of life instead of alerts.
   if (format === 'heartbeat') return '-';
   return [
     'default',

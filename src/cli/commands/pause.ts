@@ -9,6 +9,7 @@ export const createPauseCommand = (name: 'pause' | 'resume', description: string
     await withClient(flags, async ({ cluster }) => {
       if (flags.json === true) return printJson(await cluster[name]());
 
+      // A pause without a queue is a pause of the whole cluster.
       const wasPaused = (await cluster.get()).paused.some(({ queue }) => queue === null);
       const { paused } = await cluster[name]();
       print([describeChange(name, wasPaused), ...paused.map(formatPause)].join('\n'));

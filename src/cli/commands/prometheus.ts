@@ -35,6 +35,7 @@ export const command = () =>
     )
     .action(async (directory: string, flags: ClusterFlags) => {
       const folder = resolve(directory);
+      // A login that goes through SSH lists the machines that it can use. Any of them will do.
       const [machine] = Object.values(resolveTarget(flags).tunnel ?? {});
       const hasTunnel = machine !== undefined;
       const written = await withClient(flags, (client) => write(client, folder, hasTunnel));
@@ -57,6 +58,7 @@ async function write(client: Client, folder: string, hasTunnel: boolean): Promis
   const managers = await client.managers.list();
   if (managers.some(({ api }) => getSocketPath(api) !== null))
     throw new UsageError('this agent opens no port that Prometheus could scrape: give it `listen`');
+  // Refresh the stored login, so that later commands know the current managers.
   updateContextManagers(managers.map(({ api }) => api));
 
   const { role } = await client.tokens.whoAmI();

@@ -1,3 +1,9 @@
+/*
+ * `quorate queues` shows and changes queues. A *group* consists of the tasks of a queue that were
+ * submitted with the same group name, such as a customer's id, and can have limits of its own. The
+ * flags for the settings are generated from the table `QUEUE_ROWS`.
+ */
+
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
 import { formatExactDuration } from '../../model/durations.js';
@@ -138,6 +144,7 @@ async function findTypoWarning(client: Client, name: string): Promise<string | n
   const { nearest } = await import('../../protocol/nearest.js');
   const meant = nearest(name, others);
   const isListed = others.length < queues.length;
+  // The queue exists and resembles no other queue, so it is probably just empty.
   if (meant === null && isListed) return null;
 
   const advice =

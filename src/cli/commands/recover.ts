@@ -126,6 +126,9 @@ function formatFailure(
   return formatErrorMessage(error.code, `${error.message}. Nothing was changed. ${cure}`);
 }
 
+/**
+ * What --void will do: the commands that lose their effect, and the consequences for later ones.
+ */
 function formatVoided({ voided, rejected, released }: Survivor): string[] {
   return [
     ...voided.map(

@@ -69,6 +69,7 @@ export const command = (): Command =>
 
 async function run(argv: string[], flags: Flags): Promise<void> {
   const { request, file, hasGeneratedId } = await readRequest(argv, flags);
+  // With `own`, a failure to write to stdout does not change the exit code.
   continueOnOutputError(`'quorate logs ${request.id}' shows what it printed`, 'own');
 
   const foreground = new ForegroundRun(request, flags, hasGeneratedId);
@@ -168,6 +169,7 @@ class ForegroundRun {
     this.isSubmitted = true;
     this.#id = submitted.id;
     this.#report(`${submitted.id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
+    // This decides whether Ctrl-C may cancel the task, which other callers may be waiting for too.
     interruption.onSubmitted(getGiveUpOptions(this.#request, submitted, this.#hasGeneratedId));
   }
 
@@ -175,6 +177,7 @@ class ForegroundRun {
   async #followWorkflow(client: Client, signal: AbortSignal): Promise<number> {
     const id = this.#id;
     const isQuiet = this.#mode !== 'normal';
+    // `{}` prints the output of the tasks with the default options, and `undefined` prints none.
     const logs = this.#mode === 'json' ? undefined : {};
     const view = await followWorkflow(client, id, { isQuiet, logs, signal });
 
@@ -242,6 +245,7 @@ async function followLog(
   signal: AbortSignal,
 ): Promise<void> {
   try {
+    // The position with zeros is the start of the first attempt.
     const chunks = client.logs(taskId, { follow: true, after: { epoch: 0, from: 0 }, signal });
     // A handler's output goes to stderr, because stdout is reserved for its return value.
     await printLog(taskId, chunks, run.type === 'handler' ? 'stderr' : null);

@@ -96,7 +96,7 @@ interface AddFlags extends ClusterFlags, TaskFlags {
   readonly file?: string;
 }
 
-/** Flags that make no sense for a schedule, because it has many tasks. */
+/** A schedule has many tasks, so it rejects --id and the flags that name a point in time. */
 const SINGLE_TASK_FLAGS = [{ name: '--id', key: 'id' }, ...listFlags(having(TASK_ROWS, 'time'))];
 
 function add(): Command {

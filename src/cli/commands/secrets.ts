@@ -37,6 +37,7 @@ export const command = (): Command =>
           '--from <file>',
           'instead, set a secret for each NAME=VALUE in this env file; use - to read stdin',
         )
+        // `set` rejects extra arguments itself, with advice on how to pass the value safely.
         .allowExcessArguments()
         .action(set),
     )

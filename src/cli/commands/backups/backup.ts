@@ -70,6 +70,8 @@ export const command = (): Command =>
       const { header } = await openBackup(file);
       const summary = `${formatBytes(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`;
       printResult(flags, toJson(file, bytes, header), `${file}: ${summary}`);
+      // The CAs and secrets are null if there was no recovery key for which to encrypt them.
+      // `secrets` is absent if the cluster has no secrets.
       if (header.tls && header.cas === null) printStderr(NO_CA_WARNING);
       if (header.secrets === null) printStderr(NO_SECRETS_WARNING);
     })

@@ -33,6 +33,7 @@ export async function downloadBackup(
   query: { readonly id?: string } = {},
 ): Promise<AsyncIterable<Uint8Array>> {
   const idleTimeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
+  // If the default manager is down, this adds the other local managers to `flags.managers`.
   await replaceStoppedDefault(flags);
   const target = resolveTarget(flags);
   const { managers, credentials } = target;

@@ -135,6 +135,7 @@ export function withCatalog(
     await work({
       refs: all,
       ownClusterId: backupStore?.isReadOnly === true ? undefined : clusterId,
+      // The cluster's list already includes what the manifests say.
       describe: async (refs) => all.filter((backup) => refs.includes(backup)),
       async listDeclaredVolumes({ source }) {
         if (source.clusterId !== clusterId) return [];
@@ -193,6 +194,7 @@ export async function withDownloadedBackup(
       );
 
     const backup = await describeBackup(store, ref);
+    // This throws if no key fits, which the user should learn before the download begins.
     findKey(backup, keys);
     printStderr(`Using the backup ${backup.id}, which was made ${formatTime(backup.createdAt)}.`);
     await withProgress('downloading', (onBytes) =>

@@ -128,6 +128,7 @@ function findOrCreateKey(file: string | undefined, recipient: string | null): st
   }
 
   const keys = readRecoveryKeys([file]);
+  // If no key matches, the first key is sent. It is either the cluster's first key, or is rejected.
   return keys.find((key) => toRecipient(toPublicKey(key)) === recipient) ?? keys[0];
 }
 

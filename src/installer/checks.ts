@@ -44,6 +44,10 @@ function* checkSystem({ name, facts, wanted }: Reached): Iterable<string> {
   }
 }
 
+/**
+ * `record` exists only if this command has installed the machine. `traces` are the paths of any
+ * files of Quorate, whoever has put them there.
+ */
 function* checkInstallation({ name, role, facts: { record, traces } }: Reached): Iterable<string> {
   if (record === null) {
     if (traces.length > 0)

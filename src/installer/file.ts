@@ -92,6 +92,7 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
   const toPath = (field: Field): string => resolve(dirname(path), field.text());
   const source = root.require('package', 'the file of a release, such as ./quorate-0.9.0.tgz');
   const shared = root.get('settings');
+  // An agent is both a manager and a worker, so it knows every setting.
   shared?.allowKeys(known.agent);
 
   const list = root.require('machines', 'a map from the name of each machine to its address');
@@ -172,6 +173,7 @@ function parseIntervalMs(every: Field): number {
   const ms = parseDurationMs(every.text());
   if (Number.isNaN(ms) || ms <= 0) every.fail('every must be a duration, such as 15m or 1h');
 
+  // Apply the API's own limits. `Number` only stands in for the parser of dates that `check` takes.
   const problem = REQUEST_DURATIONS.every.check?.(every.text(), Number);
   if (problem) every.fail(`every: ${problem.reason}`);
   return ms;
@@ -204,6 +206,7 @@ function parseMachine(field: Field, shared: Field | null, known: KnownSettings):
     field.fail(`the address of ${name} must be one IP address or host name, without a port`);
 
   const ssh = field.get('ssh')?.text() ?? null;
+  // A leading dash or a space shows that the user has tried to pass options to ssh.
   if (ssh !== null && /^-|\s/.test(ssh))
     field.fail(
       `ssh of ${name} must be a destination, such as root@one.example or ssh://root@one.example:2222. Put options into ~/.ssh/config`,

@@ -1,4 +1,7 @@
-/** The scripts that read the facts of a machine, and their parsers. They change nothing. */
+/**
+ * The scripts that read the facts of a machine, and their parsers. They change nothing.
+ * `MachineFacts` in facts.ts says what each fact means, and layout.ts what each file is for.
+ */
 import {
   DATABASE,
   CREATING as FIRST_BOOT,
@@ -34,7 +37,11 @@ import {
 
 const TOOLS = ['tar', 'gzip', 'flock', 'runuser', 'systemd-sysusers', 'systemd-socket-activate'];
 
-/** Succeeds if the data directory belongs to a member of a cluster. */
+/**
+ * Shell code that succeeds if the data directory belongs to a member of a cluster. A worker is a
+ * member once it has a certificate, and a manager once it has storage and has finished its first
+ * boot.
+ */
 export function formatHasData(role: Role): string {
   const data = getDataDir(role);
   return role === 'worker'
@@ -68,7 +75,10 @@ export function parseUnit(text: string): UnitFacts {
 export const formatTokensScript = (role: Role): string =>
   `grep -ahos 'quorate_admin_[a-z0-9_]*' ${getDataDir(role)}/${KEYS}/console ${getDataDir(role)}/agent/token || true`;
 
-/** Prints a line for each release. `hashContents` in release.ts computes the same checksum. */
+/**
+ * Prints a line for each release: its name, the checksum of its files, and the id of the Node.js to
+ * which it links. `hashContents` in release.ts computes the same checksum.
+ */
 const LIST_BUILDS = `for release in $(ls ${RELEASES}); do (
   cd ${RELEASES}/$release/node_modules/quorate || exit; shopt -s globstar dotglob
   contents=$(sha256sum -- ** | grep -vE '${CACHE_FILES.source}' | sort | sha256sum | cut -c 1-64)
@@ -88,6 +98,8 @@ function listProbes(role: Role) {
     getSettingsFile(anyRole),
     `/etc/systemd/system/${getUnit(anyRole)}`,
   ]);
+  // Prints the free MiB, which is the fourth column of `df`. The path may not exist yet, so the
+  // command climbs to the nearest directory that exists.
   const free = (path: string): string =>
     `p=${path}; while [ ! -e $p ]; do p=$(dirname $p); done; df -Pm $p | { read -r; read -r _ _ _ free _; echo $free; }`;
 
@@ -102,8 +114,11 @@ function listProbes(role: Role) {
     record: `cat ${SYSTEM_RECORD} || cat ${DATA_RECORD}`,
     traces: `ls -d ${traces.join(' ')} ${DATA_ROOT}/{,*/}{${POSITION},${JOINING},workers}`,
     hasData: `${formatHasData(role)} && echo yes`,
+    // An installed machine has a record on both disks. Here, the data disk is empty or unmounted.
     lacksDisk: `[ -e ${SYSTEM_RECORD} ] && { [ ! -e ${DATA_RECORD} ] || ${formatIsUnmounted(data)}; } && echo yes`,
+    // The console key is a token, whose third part is the digest of the cluster's id.
     cluster: `grep -ao 'quorate_admin_[0-9a-f]*' ${data}/${KEYS}/console | cut -d_ -f3`,
+    // Whether `quorate init` has prepared the directory to create a new cluster.
     foundsCluster: `grep -q '"newClusterId":"' ${data}/${JOINING} && echo yes`,
     isCreating: `[ -e ${CREATING} ] && echo yes`,
     restoring: `cat ${RESTORING}`,

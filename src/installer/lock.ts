@@ -26,7 +26,11 @@ const WAIT_SECONDS = 3;
 /** A script of a killed run, such as `prepare`, may still be running. */
 const BUSY_SECONDS = 120;
 
-/** The script prints `locked` or the reason for its failure, and then waits for heartbeats. */
+/**
+ * The script takes the file lock `LOCK`, writes the run's name into `HOLDER`, and waits until no
+ * script of an earlier run holds `BUSY`. It prints `locked` or the reason for its failure. It then
+ * keeps the lock for as long as heartbeats, which are empty lines, arrive on stdin.
+ */
 const formatScript = (holder: string): string => `umask 077; exec 9>${LOCK}
 flock -w ${WAIT_SECONDS} 9 || { echo "another run, by $(cat ${HOLDER} 2>/dev/null), holds the lock"; exit; }
 trap 'rm -f ${HOLDER}' EXIT
@@ -36,6 +40,7 @@ echo locked
 while read -r -t ${SILENCE_SECONDS}; do :; done`;
 
 export class ClusterLock {
+  /** The running lock script of each machine that this run holds. */
   readonly #sessions = new Map<Host, Session>();
   /** The machines that count as held although a reboot may have ended their sessions. */
   readonly #excused = new Set<Host>();

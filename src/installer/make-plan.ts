@@ -55,6 +55,7 @@ export function makePlan(situation: Situation): Plan {
     );
   }
 
+  // An interrupted creation (`isCreating`) may be continued with the same command.
   if (create && !members.some(({ facts }) => facts.isCreating))
     return refuse(
       `A cluster exists already, because there is data on ${listNames(members)}. Run the command without --create.`,

@@ -40,6 +40,7 @@ export function planRevival(situation: Situation, voters: readonly string[] | nu
     machine.facts.unit.state !== 'running' || (isMoving(machine) && canMoveManagers(situation));
   const managers = reached.filter((machine) => runsManager(machine) && machine.facts.hasData);
   const stopped = managers.filter(isDown);
+  // `hasStarted` means that this run has started the managers before, and that has not helped.
   if (hasStarted || stopped.length === 0) return refuse(...explainNoLeader(situation, voters));
 
   const starts = stopped.map((machine) => ({ machine, installation: chooseInstallation(machine) }));

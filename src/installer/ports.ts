@@ -74,9 +74,12 @@ function listOwnPorts(machine: Reached): number[] {
 }
 
 /**
- * A script that listens on the ports until its stdin ends. It uses systemd-socket-activate, which
- * comes with systemd, and which reports each port on a line of its own. The script prints one line:
- * `listening` if all ports are open, or else the error.
+ * A script that listens on the ports until its stdin ends, but for at most two minutes. It prints
+ * one line: `listening` if all ports are open, or else the error.
+ *
+ * The script first resolves the address, and puts an IPv6 address in brackets. It then starts
+ * systemd-socket-activate, which comes with systemd, and reads its output through descriptor 3.
+ * That program reports each port on a line of its own. All later output is discarded.
  */
 const formatListener = (address: string, ports: readonly number[]): string => `
 ip=$(getent ahosts ${address} | { read -r ip _; cat >/dev/null; echo $ip; }) || ip=${address}

@@ -1,13 +1,21 @@
-/** The scripts that run the user's prepare script and notice a reboot. prepare.ts has the model. */
+/**
+ * The scripts that run the user's prepare script and notice a reboot. prepare.ts has the model.
+ *
+ * Two files tell what has happened. `PREPARE_BOOT` is written before the script runs, with any
+ * reboot that was scheduled by then, and vanishes at the next boot. `PREPARE_REBOOT` is written if
+ * the script ends in a reboot, and survives that reboot.
+ */
 import { PREPARE_BOOT, PREPARE_REBOOT, ROOT } from './layout.js';
 
 /** systemd-logind announces a reboot here, for example after `shutdown -r +1`. */
 const SCHEDULED = '/run/systemd/shutdown/scheduled';
 
 /**
- * Defines `is_rebooting`. A reboot that was scheduled before the script began does not count. While
- * a program such as unattended-upgrades delays a reboot, only systemd-logind knows about the
- * reboot.
+ * Defines `is_rebooting`, which looks for three signs, one on each line:
+ *
+ * 1. systemd is in none of its normal states, so the shutdown has begun.
+ * 2. A reboot is scheduled that was not scheduled before the script began.
+ * 3. systemd-logind knows of a reboot that a program such as unattended-upgrades is delaying.
  */
 const IS_REBOOTING = `is_rebooting() {
   [[ $(systemctl is-system-running 2>&1) =~ ^(initializing|starting|running|degraded|maintenance)$ ]] || return 0
@@ -17,6 +25,7 @@ const IS_REBOOTING = `is_rebooting() {
 
 /**
  * Stores the script from stdin and runs it. Prints `rebooting` if the script has begun a reboot.
+ * host.ts provides the function `put`, which writes a file, and the lock on descriptor 8.
  */
 export const formatPrepareScript = (checksum: string): string => `${IS_REBOOTING}
 mkdir -p ${ROOT}; cat >${ROOT}/prepare; chmod 700 ${ROOT}/prepare

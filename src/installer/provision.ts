@@ -82,6 +82,7 @@ export interface Change {
   readonly host: Host;
   readonly installation: Installation;
   readonly rollback: Rollback | null;
+  /** The digest of the cluster's id, for the machine's record. Null if it is not known yet. */
   readonly cluster: string | null;
   /** Resolves with null when the machine is healthy, or with the reason why it is not. */
   wait(): Promise<string | null>;
@@ -128,6 +129,7 @@ export async function awaitChange(change: Change): Promise<void> {
 
   const remaining = await wait();
   const isRestored = remaining === null;
+  // Without the name of a previous release, `confirm` deletes no release.
   if (isRestored) await host.confirm(null);
 
   const outcome = isRestored ? 'and it is healthy again' : `but that did not help (${remaining})`;

@@ -93,7 +93,10 @@ export const NEEDRESTART_RULE =
 export const findBackupFolder = (settings: string): string | null =>
   /^backupTo: *"?([\w./@+-]+)"? *$/m.exec(settings)?.[1] ?? null;
 
-/** The drop-in file that is added to the unit which the release ships. */
+/**
+ * The drop-in file that is added to the systemd unit which the release ships. In that syntax, the
+ * prefix `+` runs a command as root, and `-` ignores a failure or a missing path.
+ */
 export function formatDropIn(role: Role, settings: string): string {
   const backups = role === 'manager' ? findBackupFolder(settings) : null;
   const allowBackups = backups === null ? '' : `ReadWritePaths=-${backups}\n`;

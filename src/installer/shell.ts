@@ -17,6 +17,7 @@ const MARKER = 'quorate-script-begins\n';
 /** Reads the script from stdin, and runs it. `AS_ROOT` gets this text as its argument `$0`. */
 const READER = `IFS= read -r -d "" script && echo ${MARKER.trim()} && eval "$script"`;
 const AS_ROOT = 'if [ "$(id -u)" = 0 ]; then exec bash -c "$0"; else exec sudo -n bash -c "$0"; fi';
+/** Makes a script stop at its first error, and shields it from the login's QUORATE_* variables. */
 const PRELUDE = `set -eu -o pipefail; umask 022; cd /
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 unset "\${!QUORATE_@}"

@@ -57,6 +57,7 @@ export async function checkStore(
   const { change, recipient } = await readChange(context, cluster);
   if (change === null) return null;
 
+  // Both calls are made only because they throw if something is missing.
   if (change.takesCredentials) readStoreCredentials();
   if (change.needsKey && recipient !== null && !isDrill) requireKey(context, recipient);
   return isDrill ? `Let the copy read ${formatStore(change)}.` : describeStoreChange(change);

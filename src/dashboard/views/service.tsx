@@ -86,6 +86,7 @@ export function Service({ id, role, scope }: DetailProps) {
 
 /** Sets the number of replicas. Scaling to zero takes two clicks, and does not work with Enter. */
 function Scale({ service: { id, counts, definition }, act }: Props) {
+  // Null until the user types, so that the field follows the service's current number.
   const [typed, setTyped] = useState<string | null>(null);
   const replicas = typed === null || typed === '' ? counts.desired : Number(typed);
   const scale = (): void =>

@@ -25,6 +25,7 @@ function rank({ state, blocked, rollout }: ServiceSummary): number {
 
 export function Services({ scope }: ViewProps) {
   const { response, error } = useQuery('listServices', {}, POLL_MS);
+  // Only the totals of the services are needed, so ask for no single instances.
   const usage = useUsage({ kind: 'instance', limit: 0 });
   const [name, setName] = useState('');
 

@@ -35,6 +35,8 @@ export function Task({ id, role, scope }: DetailProps) {
   } = useQuery('getTask', { params: { id }, query: {} }, POLL_MS);
   const exists = task !== null && error?.code !== 'taskNotFound';
 
+  // Reload the task at each of its events. `live` reports on the connection, and is not needed
+  // here.
   useEffect(() => {
     if (!exists) return;
     const controller = new AbortController();
@@ -70,6 +72,10 @@ export function Task({ id, role, scope }: DetailProps) {
   );
 }
 
+/**
+ * The `key` attributes make a part load afresh: the explanation when the task changes, and the
+ * stream and the log when the task is retried. `exists` is false once the task has been deleted.
+ */
 function Body({
   task,
   exists,

@@ -1,4 +1,8 @@
-/** The page of one workflow or array. */
+/**
+ * The page of one workflow or array. An array runs one task for each index of a range. A stage is a
+ * box in the graph of a workflow, and stands for one task or for many. The user can open a stage of
+ * many tasks to list them.
+ */
 import { useEffect, useRef } from 'preact/hooks';
 import { pluralize } from '../../model/counts.js';
 import { getGraphMaxAge } from '../../model/workflow.js';
@@ -47,6 +51,7 @@ export function Workflow({ id, query, scope }: DetailProps) {
   const isFinished = finishedAt !== null;
   const hasTasksToRetry = isFinished && (state !== 'succeeded' || counts.failed > 0);
   const params = { id };
+  // Only a second cancel, after the first has not ended the workflow, uses force.
   const body = { reason: 'cancelled in the dashboard', force: cancelRequested };
 
   return (

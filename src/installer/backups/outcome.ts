@@ -20,6 +20,7 @@ export interface Outcome {
   readonly stale: readonly string[];
 }
 
+/** Matches any URL with the managers' port, such as https://10.0.0.1:7101. */
 const MANAGER_URL = new RegExp(`https://[\\w.:[\\]-]+:${API_PORT}\\b`, 'g');
 
 /** Whether a definition names a manager that the cluster does not have. */
@@ -63,6 +64,7 @@ export async function readOutcome(
   } while (cursor !== null);
 
   const { tasks, paused } = await api.call('getCluster');
+  // A pause without a queue is a pause of the whole cluster.
   const isPaused = paused.some(({ queue }) => queue === null);
   return { cluster, blockedVolumes, stale, isPaused, pendingTasks: tasks.pending };
 }

@@ -63,8 +63,11 @@ export class Restore {
   readonly #options: RestoreOptions;
   readonly #file: ClusterFile;
   readonly #keys: readonly string[];
+  /** The path from --backup if it names a local file. Null if the backup comes from the store. */
   readonly #backupFile: string | null;
+  /** The checked backup. `makePlan` opens it only once, even if the run plans again. */
   #source: RestoreSource | null = null;
+  /** Whether the latest plan has found signs that the old cluster is still running. */
   #mayBeAlive = false;
   #isConfirmed = false;
 
@@ -198,6 +201,9 @@ export class Restore {
     for (const machine of reached.filter(runsManager)) await getHost(machine).noteRestoring(record);
 
     report(founder, 'restoring the backup');
+    // No process may use the data directory during the restore. A unit that is waiting for its disk
+    // would start as soon as its files are installed, so that unit is stopped first. A new machine
+    // has a unit to stop only after the installation.
     if (founder.facts.isDiskMissing) await host.stopIfEmpty();
     await host.install(founder.wanted, null);
     await host.stopIfEmpty();
@@ -213,6 +219,7 @@ export class Restore {
     // The checklist needs these counts, and a later run may be the one that prints the checklist.
     if (atMostOnce !== undefined) await host.noteRestoring({ ...record, atMostOnce });
 
+    // The first installation named no cluster (null). Now the machine's record can name it.
     await host.install(founder.wanted, clusterDigest(clusterId));
     report(founder, `starting cluster ${clusterId}`);
   }

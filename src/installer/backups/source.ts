@@ -41,6 +41,7 @@ export async function fetchFromStore(
   keys: readonly string[],
   folder: string,
 ): Promise<RestoreSource> {
+  // The list begins with the newest backup. A backup without a volume is of the cluster itself.
   const all = (await listBackups(store, clusterId)).filter(({ source }) => source.volume === null);
   const ref = chooseBackup(all, { id, clusterId });
   const ofSameCluster = all.filter(({ source }) => source.clusterId === ref.source.clusterId);
@@ -93,6 +94,7 @@ function withOlderBackup(error: unknown, older: BackupRef | undefined): unknown 
  */
 export async function openFromFile(path: string, keys: readonly string[]): Promise<RestoreSource> {
   const { header } = await openBackup(path, undefined, keys);
+  // The header has the cluster's certificate authorities, which only the right key decrypts.
   const { cas } = header;
   const recoveryKey = keys.find((key) => cas !== null && decrypt(key, cas) !== null);
   if (recoveryKey === undefined)

@@ -2,6 +2,11 @@
  * Brings back the volumes of a restored cluster. Only the volumes of machines that were reinstalled
  * or declared lost are restored. A machine that is merely away, or whose disk is not mounted, may
  * have newer data than any backup.
+ *
+ * A volume is `unavailable` if its node is lost, draining or removed, and `missing` if its node is
+ * there but lacks the data. "The file" with the machines is cluster.yaml. A drill is a restore that
+ * makes an independent copy of the cluster. A dump is a backup that a database has written, and
+ * that its service must load again.
  */
 
 import {
@@ -33,6 +38,7 @@ export interface LostVolumesOptions {
   readonly lostNodes: readonly string[];
   /** The names from --skip-check. */
   readonly uncheckedVolumes?: readonly string[];
+  /** The user's recovery keys, which decrypt the backups. */
   readonly keys: readonly string[];
   /** The paths from --recovery-key-file, which the printed commands need too. */
   readonly keyFiles: readonly string[];
@@ -71,6 +77,8 @@ export class LostVolumes {
 
     for (;;) {
       const lost = (await this.#list()).filter((volume) => this.#isLost(volume));
+      // `backup` is undefined if the volume declares nothing about backups. Its state is `off` if
+      // the volume says `backup: false`, and such a volume is created empty.
       const untried = lost.filter(
         ({ name, backup }) => backup !== undefined && !this.#tried.has(name),
       );
@@ -117,6 +125,7 @@ export class LostVolumes {
       const { name, nodeId, state, backup } = volume;
       if (state === 'ready') continue;
 
+      // If no node suits, the printed command gets a placeholder.
       const suggestedNode = await this.#chooseNode(volume).catch(() => 'NODE');
       const command = this.#formatCommand(name, suggestedNode);
       const subject = state === 'unavailable' ? nodeId : `its data on ${nodeId}`;
@@ -258,6 +267,7 @@ export class LostVolumes {
     if (newNodes.length === 0) return new Set(nodes);
 
     const firstChoice = Math.max(0, this.#gone.indexOf(lostNodeId)) % newNodes.length;
+    // The set keeps only the first occurrence of each node.
     return new Set([...newNodes.slice(firstChoice), ...newNodes, ...nodes]);
   }
 

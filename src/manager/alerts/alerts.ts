@@ -75,8 +75,8 @@ export function computeDetailedAlerts(sources: AlertSources): DetailedAlert[] {
 }
 
 /**
- * The backup of a volume becomes overdue hours after the volume's node has died, but that is no new
- * outage.
+ * Names the lost node, if any, that is the cause of an overdue volume backup. The backup becomes
+ * overdue hours after the node has died, and notifications must not take that for a new outage.
  */
 function withLostVolumeNode({ volumes, nodes }: ClusterState, alert: DetailedAlert): DetailedAlert {
   if (alert.code !== 'volumeBackupOverdue') return alert;
@@ -106,6 +106,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
   return [
     ...computeQuorumAlerts(sources),
     ...(lastWrite ? [lastWrite] : []),
+    // This manager's state is sound, but the states of other managers may have diverged.
     ...computeDivergenceAlerts(replica),
     ...computeSilentManagerAlerts(replica),
     ...(scope === undefined ? computeOperatorAlerts(sources, maxNamed) : []),

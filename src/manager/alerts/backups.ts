@@ -15,6 +15,7 @@ export function computeBackupAlerts({ replica, backups, config }: AlertSources):
       return createAlert('backupFailing', name, text);
     });
 
+  // `backups` is this manager's own schedule, so here the reason for the failure is known.
   if (backups?.stats.error != null) {
     const text = `The automatic backup of manager ${config.name} fails: ${backups.stats.error}. Check that the manager can write to the directory given in --backup-to. Under systemd, add that directory to ReadWritePaths.`;
     return [createAlert('backupFailing', config.name, text), ...alerts];
@@ -34,6 +35,7 @@ export function computeStoreAlerts({ replica, storeBackups }: AlertSources): Ale
   if (store === undefined || store.isReadOnly) return [];
 
   const error = storeBackups?.error?.message;
+  // `sinceAt` is when the last good backup was begun, or when the first backup became due.
   const ageMs = replica.clusterMs() - store.sinceAt;
   if (ageMs > getOverdueMs(store.everyMs)) {
     const cause =
@@ -53,6 +55,7 @@ export function computeStoreAlerts({ replica, storeBackups }: AlertSources): Ale
       ),
     ];
 
+  // The warning begins with the words "backups are made, but the cleanup after them fails".
   const warning = storeBackups?.pruneWarning;
   return warning ? [createAlert('backupsNotDeleted', null, `New ${warning}.`)] : [];
 }

@@ -1,3 +1,7 @@
+/**
+ * The alerts about managers that run out of disk space or memory. The levels of a disk are, from
+ * best to worst: ample, low, short, out and full.
+ */
 import type { ClusterState } from '../../cluster/state/state.js';
 import {
   isLargeQueue,

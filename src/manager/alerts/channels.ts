@@ -10,6 +10,7 @@ const MIN_FAILING_MS = 60_000;
 /** The notification channels that cannot deliver their messages. */
 export function computeChannelAlerts(replica: Replica): Alert[] {
   const { channels } = replica.state.notifications;
+  // A heartbeat channel pings an outside monitor, which raises an alarm when the pings stop.
   const hasHeartbeat = [...channels.values()].some(
     ({ format, target }) => format === 'heartbeat' && target !== null,
   );
@@ -19,6 +20,7 @@ export function computeChannelAlerts(replica: Replica): Alert[] {
       : '';
 
   return [...channels.values()].flatMap(({ name, format, target, isCopy, lastDelivery }) => {
+    // In a restored copy of a cluster, the channels are switched off on purpose.
     if (isCopy) return [];
     if (target === null) {
       const text = `Channel ${name} has no URL, because the cluster was restored without its secrets. Give the URL again with: quorate notify add ${name} --format ${format}`;

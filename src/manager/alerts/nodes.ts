@@ -1,3 +1,7 @@
+/**
+ * The alerts about nodes. `scope` lists the queues that the reader may see, and a node is shown
+ * only if it serves no other queues. At most `maxNamed` nodes get an alert of the same kind.
+ */
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import { joinsNetwork } from '../../model/addresses.js';
 import { type Alert, createAlert } from '../../model/alert.js';
@@ -133,6 +137,7 @@ export function computeNodeDiskAlerts(
       const free = images ? ` (${images.freeMiB} of ${images.totalMiB} MiB free)` : '';
       const directory = failed.directory ?? "its container engine's directory";
       const text = `Node ${id} had no space for the image ${failed.image} in ${directory}${free}, and could not remove any further old image: free some space, or enlarge the disk.`;
+      // Counting the disk as full puts this node at the top of the list.
       return [{ id, text, freeMiB: 0 }];
     }
 

@@ -9,6 +9,7 @@ const MAX_PAUSE_MS = 3_600_000;
 
 /** A restored cluster starts paused, and the last step of a recovery is easy to forget. */
 export function computeRestorePauseAlerts(state: ClusterState, nowMs: ClusterTime): Alert[] {
+  // Only a restore pauses the services as well as the tasks.
   const pausedAt = state.paused.get(ALL_SERVICES);
   if (pausedAt === undefined) return [];
 
@@ -27,6 +28,8 @@ export function computeRestorePauseAlerts(state: ClusterState, nowMs: ClusterTim
  * a year later. Only such a takeover leaves the backup's notification channels switched on.
  */
 function isDrill({ access, notifications, recorder }: ClusterState): boolean {
+  // `timelineStart` is the revision of the latest restore, so an older channel came from the
+  // backup. `isCopy` marks a channel that the restore has switched off.
   const hasKeptChannel = [...notifications.channels.values()].some(
     ({ isCopy, revision }) => !isCopy && revision < recorder.timelineStart,
   );

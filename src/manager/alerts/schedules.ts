@@ -29,6 +29,7 @@ export function computeScheduleAlerts(
 }
 
 function describeRuns({ recentOutcomes: outcomes }: Schedule): string {
+  // Count the failures in a row at the end of the list, where the newest outcomes are.
   const failed = outcomes.length - 1 - outcomes.findLastIndex((outcome) => outcome !== 'failed');
   if (failed === 0) return 'no run succeeded the last few times that it was due';
   return failed === 1 ? 'its last run failed' : `its last ${failed} runs failed`;

@@ -13,6 +13,11 @@ import type { ServiceStatus } from '../summaries/services.js';
 /** The first replacement of a failed instance is created within this time. */
 const MAX_BACKOFF_MS = 60_000;
 
+/**
+ * - lastNodeLost: a global service, which runs on every suitable node, has lost its last node.
+ * - startOverdue: an update has no healthy instance, and the time for a start is over.
+ * - recycling: instances have exited on purpose, in order to be replaced. That is harmless.
+ */
 type Cause = 'lastNodeLost' | 'startOverdue' | 'recycling';
 
 export interface DiagnosedService extends ServiceStatus {
@@ -102,6 +107,8 @@ function isOnlyRecycling(
   const hasFailedLately = service.failures.some(({ at }) => isRecent(at + MAX_BACKOFF_MS));
   if (hasFailedLately) return false;
 
+  // `restarts` counts the predecessors that have ended in a row. So a recycled instance appears as
+  // `failed` with no restarts, and its replacement has one restart.
   const isFine = ({ state, instance }: ObservedInstance): boolean => {
     if (state === 'healthy') return true;
     if (state === 'failed') return instance.restarts === 0 && isRecent(instance.failedAt);

@@ -1,3 +1,7 @@
+/**
+ * The alerts about tasks that cannot run or have failed. A scheduling class stands for all waiting
+ * tasks that need the same kind of node, and its `placeable` is the number of those that are due.
+ */
 import { canEverRun, findKeptVolume } from '../../cluster/queries/volumes.js';
 import type { SchedulingClass } from '../../cluster/state/entries.js';
 import { isSuitable } from '../../cluster/state/fit.js';
@@ -43,7 +47,7 @@ export function computeUnschedulableAlerts(
   return [...alerts, createAlert('taskUnschedulable', null, text, about)];
 }
 
-/** A scheduling class stands for all waiting tasks that need the same kind of node. */
+/** The classes that no node can run, largest first. */
 function listUnschedulable(state: ClusterState, scope: Scope): SchedulingClass[] {
   const nodes = [...state.nodes.values()];
   const fitsAnyNode = (schedulingClass: SchedulingClass) =>
@@ -81,6 +85,7 @@ function describeUnschedulable(
     `tasks/${encodeURIComponent(first.id)}`,
   );
 
+  // If a lost node could have run the tasks, notifications are told that this node is the cause.
   const [lastLost] = [...state.nodes.values()]
     .filter((node) => node.state === 'lost' && isSuitable(node, schedulingClass))
     .sort((a, b) => b.updatedAt - a.updatedAt);
@@ -98,6 +103,7 @@ export function computeNoNodeAlerts(pending: number): Alert[] {
 export function computeFailureAlerts(lastHour: Throughput): Alert[] {
   const failed = lastHour.failed.reduce((sum, count) => sum + count, 0);
   if (failed === 0) return [];
+  // The counts before `completeSince` may be too low, for example if this manager was not running.
   const orMore = lastHour.completeSince > lastHour.startAt ? ' or more' : '';
   const tasks = failed === 1 ? 'A task' : `${failed} tasks`;
   const text = `${tasks}${orMore} failed in the last hour.`;

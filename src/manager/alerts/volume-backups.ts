@@ -75,6 +75,7 @@ function explainDelay(state: ClusterState, name: string, scope: Scope): string {
   const problem = findVolumeProblem(state, volume);
   if (problem !== null) return problem;
   if (taskId !== null) return failure?.reason ?? `task ${taskId} has not finished`;
+  // A restored cluster is paused in this way until the user resumes it.
   if (state.paused.has(ALL_SERVICES)) return 'the cluster is paused';
 
   const busy = listBusyVolumes(state, volume.nodeId);
@@ -93,6 +94,7 @@ function findShrunkAlert(replica: Replica, name: string): Alert | null {
   const record = replica.state.volumes.backups.get(name);
   if (!record?.policy || record.policy.mayShrink) return null;
 
+  // `collapse` names an earlier backup with over ten times as much data, which is kept for a while.
   const last = findLastBackup(replica.state, record);
   if (last?.collapse === undefined || last.collapse.expiresAt <= replica.dateMs()) return null;
 

@@ -33,7 +33,14 @@ export function computeWorkflowAlerts(
   return alerts;
 }
 
-/** Leaves out members of a workflow and children of a handler: the parent may tolerate failures. */
+/**
+ * Yields the workflows that have failed since `sinceMs`, newest first. It leaves out members of a
+ * workflow and children of a handler, because the parent may tolerate failures.
+ *
+ * Finished tasks are stored in packs. `finished.heads` has a summary of each pack in memory, whose
+ * `groups` tell which kinds, states and queues occur in the pack, so most packs need not be read.
+ * The header of a pack has a slot with the main facts of each task.
+ */
 function* findFailed(
   { finished }: ClusterState,
   lookup: RecordLookup,

@@ -22,6 +22,7 @@ export function Group({
   /** Null if the token cannot retry. */
   readonly retry: (() => void) | null;
 }) {
+  // `what` names the handler or program, and `fingerprint` identifies the error.
   const { fingerprint, what, ids } = group;
   const isRetrying = filter.state === 'retrying';
   // Leave the times and the node out of the link to retrying tasks. In a list of unfinished tasks,
@@ -105,7 +106,10 @@ function getNodesTitle({ count: tasks, nodes }: ErrorGroup): string {
   return nodes.length > 1 ? 'Nodes' : 'Node';
 }
 
-/** Removes the folders from a frame's path. The full path is still shown in the stack trace. */
+/**
+ * Removes the folders from a stack frame, so that `async send (/app/mail.js:7)` becomes `send
+ * (mail.js:7)`. The full path is still shown in the stack trace.
+ */
 const shortenFrame = (frame: string): string =>
   frame.replace(/^async /, '').replace(/(^|[("])[^("]*[\\/]/, '$1');
 

@@ -48,6 +48,7 @@ export function NodeActions({
     );
   };
 
+  // The worker is shutting down, which drains the node and then removes it.
   if (node.stopping && node.state !== 'lost') return null;
 
   return (

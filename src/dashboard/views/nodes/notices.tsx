@@ -30,6 +30,8 @@ export function Notices({ node }: { readonly node: NodeView }) {
       </Notice>
     );
 
+  // `work` names a kind of task, such as a handler. `degraded` lists the kinds that fail here but
+  // succeed elsewhere. For the other failing kinds, the node is only a suspect.
   const suspect = rates.filter(({ work }) => !degraded.includes(work));
   return (
     <>

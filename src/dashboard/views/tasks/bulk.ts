@@ -40,6 +40,7 @@ export async function planAction(
 ): Promise<Plan> {
   const { action, rows, filter, caller } = options;
   const { callBulk } = action;
+  // `ids` is undefined if the action applies to the whole filter instead of selected rows.
   const ids = rows?.filter((task) => canApply(action, caller, task)).map(({ id }) => id);
   const skipped = (rows?.length ?? 0) - (ids?.length ?? 0);
   if (callBulk === null) {

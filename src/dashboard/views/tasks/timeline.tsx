@@ -47,6 +47,7 @@ export function Timeline({
   const id = exists && handlerOf(task) !== null ? task.id : null;
   const { response, refresh } = useLoader(readSteps, { id, cursor }, POLL_MS);
   useEffect(() => void refresh(), [task.revision]);
+  // A checkpoint records a step, wait or signal of the handler. `open` has the unfinished waits.
   const { checkpoints = [], open = [], steps = 0, cursor: earlier = null } = response ?? {};
   const hasEarlierSteps = earlier !== null;
   const hasLaterSteps = cursor !== null;

@@ -69,6 +69,8 @@ export class CertificateVerifier {
     if (certificate === null) return null;
     const holder = certificate.caller;
     if (holder === null) throw this.#untrusted();
+    // Reject at once if neither the TLS handshake nor the current CAs accept the certificate. If
+    // only the handshake did, `#checkState` decides below, and may read the latest state first.
     if (!socket.authorized && !this.#isTrusted(certificate)) throw this.#untrusted();
 
     const caller = findCaller(holder, authorization);
@@ -135,6 +137,10 @@ export class CertificateVerifier {
     );
   }
 
+  /**
+   * Returns an error if the machine no longer belongs to the cluster. `boundTo` is the node id of a
+   * worker, or the server id of a manager.
+   */
   #checkMember({ name, role, boundTo, token, key = '' }: Caller): QuorateError | null {
     if (boundTo === null) return null;
     const { replica } = this.#options;

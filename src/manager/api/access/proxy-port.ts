@@ -9,6 +9,7 @@ export function restrictToProxyPort(authorizer: Admission): Admission {
     knows: (socket) => authorizer.knows(socket),
     admit(rule, authorization, socket) {
       // Health checks and the files of the dashboard stay public.
+      // The API routes that are public elsewhere need a valid token here, of any role and scope.
       const isPublicApi = rule.role === 'anybody' && rule.path.startsWith('/v1/');
       const caller = authorizer.admit(
         isPublicApi ? { ...rule, role: 'known', scoped: 'allow' } : rule,

@@ -1,6 +1,8 @@
 /**
  * The caller of a request, and the checks that handlers make on callers. A role says what a caller
  * may do. A token can also be limited to some queues, which are called its scope.
+ *
+ * If the managers require no tokens, the caller is null or undefined, and passes every check.
  */
 
 import type { TaskSnapshot } from '../../../cluster/queries/views.js';

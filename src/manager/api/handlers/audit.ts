@@ -59,6 +59,7 @@ export function auditHandlers({ replica }: HandlersOptions) {
   });
 }
 
+/** A position after every event, from which the first page reads backwards. */
 const END: EventPosition = { revision: Number.MAX_SAFE_INTEGER, index: 0 };
 
 interface Page {
@@ -113,6 +114,8 @@ function readEventPage(
         if (events.length >= limit) return { events, next: formatPosition(event) };
       }
 
+      // This pack is exhausted, so move the position to its start, where the next page can
+      // continue.
       const head = readEventPackHeader(pack);
       if (head.at < sinceMs) return { events, next: null };
       const packStart = { revision: head.revision, index: 0 };
@@ -142,8 +145,10 @@ function requireKnown(subject: 'type' | 'action', value: string, all: readonly s
 }
 
 /**
- * Some events store a detail in `before` instead of a state, such as the reason why a run was
- * skipped. The view moves that detail to a field of its own.
+ * Converts a stored event for the API. Usually `before` and `after` are the states around a change.
+ * But four kinds of event store a detail in `before`: why a run was skipped, the version of a
+ * secret, the command of an exec, and who has preempted a task. The view moves that detail to a
+ * field of its own. `otherQueues` serves only `mayRead`, and is left out.
  */
 export const toEventView = (
   { clockSegments }: ClusterState,

@@ -60,6 +60,8 @@ export function backupHandlers(options: HandlersOptions) {
 
   return implement({
     getBackup: async ({ query: { id } }, { signal }) => {
+      // Without an id, stream a fresh backup. This calls the imported function, not the route
+      // below.
       if (id === undefined) return createBackup(options);
 
       const ref = await withStore(options, async (store) =>
@@ -117,6 +119,7 @@ export function backupHandlers(options: HandlersOptions) {
         await deleteBackup(store, ref);
       });
 
+      // The backup is already gone from the store. The command records that in the cluster.
       const { revision } = await proposeOrThrow(replica, { type: 'deleteBackup', id }, caller);
       storeBackups?.wake();
       return { revision };

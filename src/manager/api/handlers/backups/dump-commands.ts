@@ -8,6 +8,7 @@ import { isInnerPath } from '../services/run-config.js';
 /** The references to volumes in a command, such as `volumes.db`. */
 export function listVolumeReferences(command: readonly string[]): string[] {
   const names: string[] = [];
+  // `fillReferences` is used only to visit each `${name}`. The callback replaces nothing.
   for (const word of command) fillReferences(word, (name) => void names.push(name));
   return names.filter((name) => name.startsWith('volumes.'));
 }

@@ -40,7 +40,11 @@ import { requireDuration } from '../task-options.js';
 
 /** A follower waits 10 s for the leader by default, and the probes must end before that. */
 const PROBE_MS = 7000;
+/**
+ * The extra time for the request to another manager that probes the store, and for its response.
+ */
 const RELAY_MS = 1000;
+/** An estimate of the size of the command `setBackupStore`. */
 const COMMAND_BYTES = 4096;
 
 type Target = BodyOf<'probeBackupStore'>;
@@ -228,6 +232,7 @@ async function probeFromAllManagers(options: HandlersOptions, target: Target): P
   return [...warnings];
 }
 
+/** Probes the store from this manager. Resolves with a warning or null, and rejects if it fails. */
 const probe = (options: HandlersOptions, target: Target): Promise<string | null> =>
   withProbeLimits(options, target, (store) =>
     probeStore(store, options.config.clusterId, options.random),

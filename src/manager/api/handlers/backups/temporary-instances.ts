@@ -2,6 +2,8 @@
  * To load or check a dump, a restore starts a temporary instance of the database's service on the
  * new data. This file makes sure, while the restore is planned, that the node can run those
  * instances.
+ *
+ * A test is a rehearsal of a restore, which stops and replaces nothing.
  */
 import { getInstanceLoad } from '../../../../cluster/queries/services.js';
 import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';

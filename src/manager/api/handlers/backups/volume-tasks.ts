@@ -7,6 +7,10 @@
  *   a backup    beginBackup, signPart for each part, and then finishBackup or abortBackup
  *   a restore   beginRestore, signDownload for each download, stopUsers, finishRestore
  *   a test      only beginRestore and signDownload, because a test of a restore changes nothing
+ *
+ * A restore is in the phase `checking` until stopUsers, then `loading`, and `done` after
+ * finishRestore. In the store, a backup's key with the ending `age` has the encrypted data, and the
+ * ending `upload` marks an unfinished upload.
  */
 
 import { findLastingCollapse, listCollapses } from '../../../../backups/collapses.js';
@@ -82,7 +86,9 @@ export function volumeTaskHandlers(options: HandlersOptions) {
 class VolumeStepHandler {
   readonly #options: HandlersOptions;
   readonly #task: TaskEntry;
-  /** The epoch is copied, because the task may have another attempt by the end of a step. */
+  /**
+   * Identifies the attempt. It is copied, because the task may get another attempt during a step.
+   */
   readonly #epoch: TaskEntry['status']['epoch'];
   /** The record of the volume after which the task is named. */
   readonly #record: VolumeBackups;
@@ -245,12 +251,15 @@ class VolumeStepHandler {
   async #finishBackup(step: StepOf<'finishBackup'>): Promise<object> {
     const { replica, logger } = this.#options;
     const { name, policy } = this.#getBackup();
+    // The worker is repeating a step that has already succeeded.
     if (this.#record.last?.id === name.id) return {};
     const settings = requireStore(replica.state);
 
     const draft = this.#toManifest(name, policy, step);
     const manifest = await this.#withStore(async (store) => {
       await store.completeUpload(toKey(name, 'age'), step.uploadId, step.etags, step.bytes);
+      // A collapse names an earlier backup with over ten times as much data. Data may have been
+      // lost since, so that backup is kept for longer.
       const collapses = await listCollapses(store, draft, policy.mayShrink === true);
       const complete = { ...draft, collapses };
       await writeManifest(store, complete);
@@ -302,10 +311,12 @@ class VolumeStepHandler {
     const isDone = !isTest && this.#record.restore?.phase === 'done';
     const volumes = this.#listRestores().map(({ name, source }) => ({
       name,
+      // A restored volume gets a new id, which the state has only once the restore is done.
       id: isDone ? (state.volumes.byName.get(name)?.id ?? '') : toRestoredId(this.#task),
       source: source && {
         backup: source.backup,
         content: source.content,
+        // The state has the backup's key in a sealed form, and this call unseals it.
         fileKey: toggleSeal(state, source.backup.id, source.sealedKey),
       },
       isForPrograms: listWritingServices(state, name).some(
@@ -353,6 +364,8 @@ class VolumeStepHandler {
         this.#requireFeature('volumeReferences');
 
       const { idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy || {};
+      // The worker checks the loaded data by dumping it again, unless the user has said `skip`. The
+      // mode is `warn` if the dump command has changed since the backup.
       const check = { dump, idleTimeoutMs, hasDumpChanged: mode === 'warn' };
       const loadedDump = { name, command: restore, ...(mode !== 'skip' && { check }) };
 

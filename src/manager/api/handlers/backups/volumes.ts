@@ -198,8 +198,11 @@ function toRestorePart(
   if (fileKey === null) throw fieldError(['volumes'], `the backup of ${name} needs its fileKey`);
 
   const { backup, content, hasDumpChanged } = source;
+  // The key will be stored in the cluster's state, so it is sealed with the store's credentials.
   const sealedKey = toggleSeal(state, backup.id, fileKey);
   const part = { name, replacedId, source: { backup, content, sealedKey } };
+  // The worker checks a loaded dump by dumping it again. If the dump command has changed, the
+  // result may rightly be smaller, so it causes only a warning.
   if (skipCheck) return { ...part, check: 'skip' };
   if (hasDumpChanged) return { ...part, check: 'warn' };
   return part;

@@ -1,3 +1,8 @@
+/**
+ * A bulk change takes many requests. Each request does some of the work, and returns a cursor with
+ * which the client continues. The leader keeps the change in memory between the requests, and a new
+ * leader rebuilds it from the cursor.
+ */
 import type { BodyOf } from '../../../../protocol/http.js';
 import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Caller } from '../../access/roles.js';
@@ -21,6 +26,8 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
   function getPosition(cursor: string | undefined): Position {
     const text = parseCursor(replica, cursor);
     if (text !== null) return parseBulkPosition(text);
+    // This is the first request. Note how many tasks have been queued and have finished so far, so
+    // that the change can leave out the tasks that come later.
     const { revision, queuedSeq, finishedSeq, nowMs } = replica.state;
     const start = { revision, queuedSeq, finishedSeq, at: Math.floor(nowMs) };
     return { start, total: 0, changed: 0 };
@@ -50,6 +57,8 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
       if (progress.cursor === null) bulkChanges.delete(key);
       return progress;
     } catch (error) {
+      // A slice is a batch of tasks. If its proposal has failed, the next request proposes it
+      // again.
       if (!change.hasSlice) bulkChanges.delete(key);
       throw error;
     }

@@ -1,6 +1,10 @@
 /**
  * Plans a cancel by filter, which change.ts then carries out. Each task is cancelled before the
  * tasks that it waits for, so that a cancel does not let another selected task start.
+ *
+ * A task gets the next `queuedSeq` when it is queued, and the next `finishedSeq` when it finishes.
+ * `selection.start` has both counters as they were when the bulk change began. The generators yield
+ * only to let change.ts pause between pieces of work.
  */
 
 import { CancelOrder } from '../../../../cluster/queries/cancel-order.js';
@@ -26,6 +30,8 @@ export const planCancel = (reason: string, force: boolean): Planner =>
       if (isAdded) onFound(task, countsAsPending(selection, task) ? 'pending' : task.status.state);
     });
 
+    // A new leader repeats the search, and no longer finds the tasks that were already cancelled.
+    // Count them for the progress. This is an upper bound, because others may have cancelled some.
     let maxChangedBefore = 0;
     if (isResumed)
       yield* selection.visitCancelled((task) => {
@@ -36,7 +42,9 @@ export const planCancel = (reason: string, force: boolean): Planner =>
     const weighRead = weighPackReads(replica.state);
     const toTarget = (task: TaskEntry): Target => ({
       id: task.id,
+      // The size limits a batch, and a read from the disk counts as extra bytes.
       bytes: taskBytes(task) + reason.length + weighRead(task.id),
+      // For some tasks no order is safe, so the scheduler must start nothing between their cancels.
       holdsPlacement: order.together.has(task),
       decide() {
         const hasFinished = tasks.get(task.id) !== task;
@@ -49,6 +57,7 @@ export const planCancel = (reason: string, force: boolean): Planner =>
     });
 
     function* listTargets(): Generator<Target | null, void> {
+      // Null is not a task, but a point at which the caller may pause.
       for (const task of order.walk()) yield task && toTarget(task);
     }
     return { targets: listTargets(), maxChangedBefore };
@@ -67,6 +76,8 @@ function stillMatches({ query, replica }: Selection, task: Task): boolean {
 /** Waits until the arrays that were submitted before the bulk change have all their elements. */
 async function* expandArrays({ replica, start }: Selection): Search {
   for (const { record, node } of replica.state.graph.workflows.values()) {
+    // `node` is the array's own task. A tick is an empty command that lets the array expand
+    // further.
     while (record.unexpanded > 0 && node !== null && node.queuedSeq <= start.queuedSeq) {
       await replica.propose([{ type: 'tick' }], COMMAND_BYTES);
       yield;

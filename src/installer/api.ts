@@ -63,7 +63,11 @@ function listCandidates(answers: readonly ManagerAnswer[], newest: ManagerAnswer
   return [...agentAccesses, ...logins];
 }
 
-/** Connects the descriptor 3 of a script to the API of the manager on that machine. */
+/**
+ * Shell code that connects descriptor 3 to the API of the manager on this machine. It takes the
+ * address from the line `listen: "HOST:PORT"` (or `"[IPv6]:PORT"`) in the file `STARTED`, which has
+ * the settings of the running process. Without that line, it uses the address in cluster.yaml.
+ */
 function formatConnection({ machine }: Host): string {
   // If the file gives the machine a new address, the manager keeps the old address until it
   // restarts.
@@ -78,6 +82,7 @@ exec 3<>/dev/tcp/$address/${API_PORT}`;
  * works where sshd forbids port forwarding.
  */
 export async function openRelay({ shell }: Host, connect: string): Promise<Server> {
+  // Copy the bytes in both directions, and stop as soon as either direction ends.
   const script = `${connect}
 cat <&3 & cat <&0 >&3 & wait -n || true; kill $(jobs -p)`;
   const server = createServer((socket) => {
@@ -92,16 +97,19 @@ cat <&3 & cat <&0 >&3 & wait -n || true; kill $(jobs -p)`;
 }
 
 export class ClusterApi {
-  readonly #hosts: readonly Host[];
+  readonly #managerHosts: readonly Host[];
   /** The names of all machines that were reached, including the workers. */
-  readonly #names: ReadonlySet<string>;
+  readonly #machineNames: ReadonlySet<string>;
   readonly #relays = new Map<Host, Promise<Server>>();
   readonly #transports = new Map<string, ReturnType<typeof createHttpTransport>>();
+  /**
+   * The access that last reached the leader. Null makes the next call look for the leader again.
+   */
   #access: Access | null = null;
 
   constructor(hosts: readonly Host[]) {
-    this.#names = new Set(hosts.map(({ machine }) => machine.name));
-    this.#hosts = hosts.filter(({ machine }) => runsManager(machine));
+    this.#machineNames = new Set(hosts.map(({ machine }) => machine.name));
+    this.#managerHosts = hosts.filter(({ machine }) => runsManager(machine));
   }
 
   /** The cluster as this machine's manager sees it, or null if that manager does not answer. */
@@ -125,12 +133,13 @@ export class ClusterApi {
   async #findLeader(): Promise<Access | Exclude<ClusterFacts, { kind: 'led' }>> {
     if (this.#access !== null) return this.#access;
 
-    const answers = (await Promise.all(this.#hosts.map((host) => this.askManager(host))))
+    const answers = (await Promise.all(this.#managerHosts.map((host) => this.askManager(host))))
       .filter((answer) => answer !== null)
       .sort((a, b) => b.view.term - a.view.term || b.view.commit - a.view.commit);
     const [newest] = answers;
     if (newest === undefined) return { kind: 'leaderless', voters: null };
 
+    // Only an admin may list the tokens, so this harmless call tests both the URL and the token.
     for (const access of listCandidates(answers, newest)) {
       const result = await this.#send(access, 'listTokens', {});
       if (result.kind === 'ok') {
@@ -139,9 +148,10 @@ export class ClusterApi {
       }
     }
 
+    // `closed` means that the cluster has a leader, but on a machine that this run has not reached.
     const { managers, leader } = newest.view;
     const name = managers.find(({ serverId }) => serverId === leader)?.name;
-    if (name !== undefined && !this.#hosts.some(({ machine }) => machine.name === name))
+    if (name !== undefined && !this.#managerHosts.some(({ machine }) => machine.name === name))
       return { kind: 'closed', leader: name };
     const voters = managers.filter(({ role }) => !['learner', 'expected'].includes(role));
     return { kind: 'leaderless', voters: [...new Set(voters.map((voter) => voter.name))] };
@@ -202,7 +212,7 @@ export class ClusterApi {
     // belongs to its service, so the user must not be told that the file omits it.
     const isInstance = ({ id }: NodeFacts): boolean => {
       const serviceId = /^(.+)-\d+$/.exec(id)?.[1];
-      return services.some((service) => service.id === serviceId) && !this.#names.has(id);
+      return services.some((service) => service.id === serviceId) && !this.#machineNames.has(id);
     };
     const nodes = (await this.#listNodes()).filter((node) => !isInstance(node));
 
@@ -244,6 +254,7 @@ export class ClusterApi {
   }
 
   async downloadBackup(): Promise<AsyncIterable<Uint8Array>> {
+    // This call waits for a leader, and thereby sets `#access`.
     await this.call('listManagers');
     const { url, token } = this.#access as Access;
     const response = await download(url, 'getBackup', ELECTION_MS, { token });

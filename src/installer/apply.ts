@@ -5,6 +5,9 @@
  * (make-plan.ts), and carries the plan out (steps.ts). It repeats these three stages if a machine
  * has rebooted, or if the plan was partial, which means that it only started stopped managers.
  * Finally, the run sets the store for backups, and logs the user in.
+ *
+ * With --restore, the plan begins by putting a backup on one machine, the founder
+ * (backups/plan.ts). A drill is a restore that only makes an independent copy of the cluster.
  */
 import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { hostname, tmpdir } from 'node:os';
@@ -79,6 +82,7 @@ const CI_LOGIN_TTL = '1d';
 
 export const getUserName = (): string =>
   `${process.env['USER'] ?? process.env['USERNAME'] ?? 'admin'}@${hostname()}`;
+/** A unique name for this run, which other users see while the run holds the lock. */
 export const createHolder = (): string =>
   `${getUserName()} (process ${process.pid}, run ${randomString(systemRandom, 6)})`;
 
@@ -105,10 +109,10 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
 
   const restore = options.restore && new Restore(options.restore, file, options.recoveryKeyFiles);
   const release = await openRelease(file);
-  const prepare = file.prepare === null ? null : await hashFile(file.prepare, 'prepare');
+  const prepareChecksum = file.prepare === null ? null : await hashFile(file.prepare, 'prepare');
 
-  const sockets = mkdtempSync(join(tmpdir(), 'quorate-'));
-  const { hosts, unreached } = await connectAll(file.machines, sockets);
+  const tempDir = mkdtempSync(join(tmpdir(), 'quorate-'));
+  const { hosts, unreached } = await connectAll(file.machines, tempDir);
   const lock = new ClusterLock(file.machines.filter(runsManager).length);
   const api = new ClusterApi([...hosts.values()]);
   const context: RunContext = { ...options, file, release, hosts, api, lock, restore };
@@ -129,14 +133,15 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
       refuseIfAny(checkReplacedDisks(answered, options.replaceDisks));
     if (!options.dryRun) await lock.acquire([...hosts.values()]);
 
-    const given = { prepare, version: release.version, create: options.create };
+    const given = { prepare: prepareChecksum, version: release.version, create: options.create };
+    // Set once a partial plan has started the stopped managers, which may then elect a leader.
     let hasStarted = false;
     for (;;) {
       const { reached, cluster } = await gatherFacts(context, hasStarted);
       const machines = setAsideDiskless(reached, unreached, options);
       const situation = { ...given, ...machines, cluster, hasStarted };
 
-      const restorePlan = await restore?.makePlan(situation, [...hosts.values()], sockets);
+      const restorePlan = await restore?.makePlan(situation, [...hosts.values()], tempDir);
       const plan = restorePlan ?? makePlan(situation);
       refuseIfAny(plan.refusals);
       requireNewKeyFile(plan, options.recoveryKeyFiles[0]);
@@ -159,7 +164,7 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
     await api.close();
     await lock.release();
     for (const { shell } of hosts.values()) shell.close();
-    rmSync(sockets, { recursive: true, force: true });
+    rmSync(tempDir, { recursive: true, force: true });
   }
 }
 
@@ -170,8 +175,8 @@ export async function logInToCluster(file: ClusterFile): Promise<void> {
   const managers = file.machines.filter(runsManager);
   requireDestinations(managers);
 
-  const sockets = mkdtempSync(join(tmpdir(), 'quorate-'));
-  const { hosts, unreached } = await connectAll(managers, sockets);
+  const tempDir = mkdtempSync(join(tmpdir(), 'quorate-'));
+  const { hosts, unreached } = await connectAll(managers, tempDir);
   const api = new ClusterApi([...hosts.values()]);
 
   try {
@@ -192,17 +197,17 @@ export async function logInToCluster(file: ClusterFile): Promise<void> {
   } finally {
     await api.close();
     for (const { shell } of hosts.values()) shell.close();
-    rmSync(sockets, { recursive: true, force: true });
+    rmSync(tempDir, { recursive: true, force: true });
   }
 }
 
-/** `sockets` is the directory for the control sockets of `ssh`. */
-async function connectAll(machines: readonly Machine[], sockets: string) {
+/** `tempDir` is the directory for the control sockets of `ssh`. */
+async function connectAll(machines: readonly Machine[], tempDir: string) {
   const limit = pLimit(CONNECTIONS_AT_ONCE);
   const open = (index: number, { mayAsk }: { mayAsk: boolean }) =>
     connect(machines[index]?.ssh as string, {
       // OpenSSH for Windows cannot share a connection.
-      controlPath: isWindows ? null : join(sockets, String(index)),
+      controlPath: isWindows ? null : join(tempDir, String(index)),
       mayAsk,
     });
   const attempts = await Promise.all(
@@ -293,7 +298,9 @@ async function noteEmptyMachines({ hosts }: RunContext, { reached }: Situation):
   if (record !== unfinished) await hosts.get(record.founder)?.noteRestoring(record);
 }
 
+/** If the plan creates a recovery key, throws unless `path` can be created for that key. */
 function requireNewKeyFile({ steps }: Plan, path: string | undefined): void {
+  // With `isFounding`, an interrupted run has already created and saved the key.
   const createsKey = steps.some((step) => step.kind === 'create' && !step.machine.facts.isFounding);
   if (path === undefined || !createsKey) return;
 
@@ -342,6 +349,7 @@ function failIfAny(errors: readonly string[]): void {
   if (errors.length > 0) throw new ExitError(EXIT.failed);
 }
 
+/** Ends a run whose steps are done: sets the store, logs the user in, and reports all failures. */
 async function finish(
   context: RunContext,
   store: StoreContext,
@@ -372,7 +380,7 @@ async function finish(
     }
 
     // A restore reports the missing volumes itself, so they are left out here.
-    describeOutcome(restored === null ? cluster : { ...cluster, volumes: [] });
+    printClusterNotes(restored === null ? cluster : { ...cluster, volumes: [] });
     await logIn(context, cluster.id, runner.firstToken);
 
     if (restored !== null) return finishRestore(context, cluster, restored, errors);
@@ -424,7 +432,7 @@ async function finishRestore(
   failIfAny(errors);
 }
 
-function describeOutcome({ volumes, version: { next, release } }: LedCluster): void {
+function printClusterNotes({ volumes, version: { next, release } }: LedCluster): void {
   for (const { name, nodeId } of volumes.filter(({ state }) => state === 'missing'))
     print(
       `The volume ${name} is lost: ${nodeId} no longer has its data. If the volume is on a disk that is not mounted, mount the disk. Otherwise run quorate volumes restore ${name} if the volume has backups, or quorate volumes delete ${name} to begin with an empty volume.`,
@@ -437,7 +445,7 @@ function describeOutcome({ volumes, version: { next, release } }: LedCluster): v
 
 /**
  * Logs the user in. A saved login that still works is reused, so that a second run creates no
- * token.
+ * token. `firstToken` is the admin token of a cluster that this run has created, or null.
  */
 async function logIn(
   { api, file }: Pick<RunContext, 'api' | 'file'>,

@@ -75,6 +75,7 @@ export interface RestoreRecord {
   /** The remaining fields describe the old cluster at the time of the backup. */
   readonly createdAt: number;
   readonly clusterId: string;
+  /** Tells the old cluster from the restored cluster, which has the same id but a new timeline. */
   readonly timeline: string;
   readonly managers: readonly { readonly name: string; readonly api: string }[];
 }
@@ -113,10 +114,16 @@ export interface MachineFacts {
   readonly restoring: RestoreRecord | null;
   readonly hasJoinToken: boolean;
   readonly unit: UnitFacts;
+  /** Whether systemd starts the unit at boot. */
   readonly isEnabled: boolean;
+  /**
+   * Whether the program needrestart has been told not to restart the unit after library updates.
+   */
   readonly hasNeedrestartRule: boolean;
+  /** The names of the directories of the uploaded releases. `builds` describes their contents. */
   readonly releases: readonly string[];
   readonly builds: readonly Build[];
+  /** The ids of the uploaded builds of Node.js. */
   readonly runtimes: readonly string[];
   /** What the next start will use. */
   readonly installed: Installation | null;
@@ -133,6 +140,7 @@ export interface MachineFacts {
 /** A machine of the file that has answered. */
 export interface Reached extends Machine {
   readonly facts: MachineFacts;
+  /** The release and the settings that the file asks for. */
   readonly wanted: Installation;
 }
 
@@ -168,13 +176,14 @@ export type ClusterFacts =
 export const isVoter = ({ role }: Pick<ManagerView, 'role'>): boolean =>
   role === 'leader' || role === 'follower';
 
+/** While a manager is being replaced, two managers have its name. This finds the new manager. */
 export const findManager = ({ managers }: Members, name: string) =>
   managers.find((manager) => manager.name === name && manager.role !== 'replaced');
 
 export const findNode = ({ nodes }: Members, name: string): NodeFacts | undefined =>
   nodes.find(({ id }) => id === name);
 
-/** Whether the leader is connected to this manager. */
+/** Whether the leader is connected to this manager. `silentMs` is the time without a connection. */
 export const isConnected = (members: Members, name: string): boolean =>
   findManager(members, name)?.silentMs === 0;
 
@@ -189,7 +198,7 @@ export function findProblem(machine: Machine, unit: UnitFacts, members: Members)
   if (runsManager(machine)) {
     const manager = findManager(members, name);
     if (manager === undefined) return 'its manager has not joined the cluster';
-    if (manager.silentMs > 0) return 'its manager is not connected to the leader';
+    if (!isConnected(members, name)) return 'its manager is not connected to the leader';
     if (members.managers.some((other) => other.name === name && other.role === 'replaced'))
       return 'its manager has not replaced the previous one yet';
     const isBehind = manager.lag === null || manager.lag > MAX_LAG;

@@ -8,7 +8,7 @@ import type { Host } from './host.js';
 export const POLL_MS = 400;
 /** systemd reports a process as started long before it could fail, so health must last a while. */
 const STABLE_MS = 1500;
-const MAX_STARTS = 3;
+const MAX_CRASHES = 3;
 /** The user is told what a wait is for when it has taken this long. */
 const QUIET_MS = 5000;
 /** This obstacle ends by itself after `STABLE_MS`, so it is never reported and never times out. */
@@ -68,18 +68,19 @@ export function waitForUnit(
   findProblem: (unit: UnitFacts) => Promise<string | null>,
 ): Promise<string | null> {
   /** The starts of the process that have crashed. systemd calls each start an invocation. */
-  const starts = new Set<string>();
+  const crashedStarts = new Set<string>();
+  /** Since when this start of the process has had no problem. Null while it has a problem. */
   let healthy: { readonly invocation: string; readonly sinceAt: number } | null = null;
 
   return waitFor(host, timeoutMs, async (extend) => {
     const unit = await host.readUnit();
     const { state, invocation } = unit;
     if (state === 'stopped') throw new GiveUp('its process has exited');
-    if (state === 'crashing') starts.add(invocation);
-    if (starts.size >= MAX_STARTS) throw new GiveUp('its process keeps exiting');
+    if (state === 'crashing') crashedStarts.add(invocation);
+    if (crashedStarts.size >= MAX_CRASHES) throw new GiveUp('its process keeps exiting');
 
     // A worker waits for the replacements of its instances, and systemd limits that time itself.
-    if (state === 'stopping' && starts.size === 0) extend();
+    if (state === 'stopping' && crashedStarts.size === 0) extend();
 
     const problem = state === 'running' ? await findProblem(unit) : `its process is ${state}`;
     if (problem !== null) {

@@ -11,6 +11,8 @@
  *   then ends the script unless this run still holds the machine's lock (lock.ts). Every script
  *   begins with `fence`. A script that waits for an upload unlocks `BUSY` with `flock -u 8`, and
  *   calls `fence` again afterwards.
+ *
+ * "The unit" is Quorate's systemd service. layout.ts explains the paths, such as `CURRENT`.
  */
 
 import { createReadStream } from 'node:fs';
@@ -92,10 +94,10 @@ export class Host {
   readonly shell: Shell;
   /** Identifies this run in the lock. */
   readonly holder: string;
-  /** Throws if the run must not change anything any more. */
+  /** Throws if the run has lost its lock. `ClusterLock` sets this when it locks the machine. */
   assertMayChange: () => void = () => {};
   readonly #unit: string;
-  readonly #data: string;
+  readonly #dataDir: string;
   /** The user of the unit, and the prefix that runs a command as that user. */
   readonly #user: string;
   readonly #asUser: string;
@@ -105,7 +107,7 @@ export class Host {
     this.shell = shell;
     this.holder = holder;
     this.#unit = getUnit(machine.role);
-    this.#data = getDataDir(machine.role);
+    this.#dataDir = getDataDir(machine.role);
     this.#user = machine.role === 'manager' ? 'quorate' : 'root';
     this.#asUser = machine.role === 'manager' ? 'runuser -u quorate -- ' : '';
   }
@@ -210,12 +212,15 @@ systemd-sysusers quorate.conf 2>/dev/null
 install -d -g quorate -m 750 /etc/quorate
 file=${getSettingsFile(role)}.check; trap 'rm -f $file' EXIT
 put $file 640 root:quorate ${quote(settings)}
-export QUORATE_DATA_DIR=${this.#data}.check QUORATE_TOKEN=${PLACEHOLDER_TOKEN} ${cluster}
+export QUORATE_DATA_DIR=${this.#dataDir}.check QUORATE_TOKEN=${PLACEHOLDER_TOKEN} ${cluster}
 ${this.#asUser}${RELEASES}/${release}/quorate config check $file --for ${role} >/dev/null`;
     await this.#change('pass the check of its settings, so nothing was restarted', script);
   }
 
-  /** Writes what the next start of the unit will use. It does not affect a running process. */
+  /**
+   * Writes what the next start of the unit will use. It does not affect a running process.
+   * `cluster` is the digest of the cluster's id for the machine's record, or null if not yet known.
+   */
   async install({ release, settings }: Installation, cluster: string | null): Promise<void> {
     const { role } = this.machine;
     const backups = runsManager(this.machine) ? findBackupFolder(settings) : null;
@@ -223,6 +228,8 @@ ${this.#asUser}${RELEASES}/${release}/quorate config check $file --for ${role} >
     const createBackupFolder = backups === null ? '' : this.#formatBackupFolder(backups);
     const linkManagers = role === 'worker' ? this.#formatManagerLinks(settings) : '';
 
+    // Write the unit, its drop-in file and the settings. Then switch the link `CURRENT` to the
+    // release, by a rename so that the switch is atomic.
     const script = `${this.#formatRecord(cluster)}
 ${createBackupFolder}
 ${linkManagers}
@@ -257,10 +264,11 @@ ${this.#asUser}test -w ${path} || chown ${this.#user} ${path}`;
    */
   #formatManagerLinks(settings: string): string {
     const names = listManagerHosts(settings).map((host) => host.replace(/[^A-Za-z0-9.-]/g, '_'));
-    return `for keys in ${this.#data}/workers/*/*/keys.json; do
+    // Take the first workers/ADDRESS/ that has keys, and link each missing address to it.
+    return `for keys in ${this.#dataDir}/workers/*/*/keys.json; do
   [ -e "$keys" ] || continue
   for name in ${names.join(' ')}; do
-    [ -e ${this.#data}/workers/$name ] || ln -s "$(basename "$(realpath "\${keys%/*/*}")")" ${this.#data}/workers/$name
+    [ -e ${this.#dataDir}/workers/$name ] || ln -s "$(basename "$(realpath "\${keys%/*/*}")")" ${this.#dataDir}/workers/$name
   done
   break
 done`;
@@ -272,6 +280,7 @@ done`;
    */
   async stopIfEmpty(): Promise<boolean> {
     const hasData = formatHasData(this.machine.role);
+    // Look for data a second time, because the process may have joined just before it stopped.
     const script = `${hasData} || systemctl disable --quiet --now ${this.#unit}
 ${hasData} || echo empty`;
     return (await this.#change('stop its unit', script)) !== '';
@@ -282,8 +291,8 @@ ${hasData} || echo empty`;
    */
   #formatReset(): string {
     return `if ${formatHasData(this.machine.role)}; then echo 'The data directory is not empty.' >&2; exit 1; fi
-install -d -m 700 -o ${this.#user} ${this.#data}
-rm -rf ${this.#data}/${JOINING} ${this.#data}/${KEYS}`;
+install -d -m 700 -o ${this.#user} ${this.#dataDir}
+rm -rf ${this.#dataDir}/${JOINING} ${this.#dataDir}/${KEYS}`;
   }
 
   /**
@@ -294,7 +303,7 @@ rm -rf ${this.#data}/${JOINING} ${this.#data}/${KEYS}`;
     const script = `${this.#formatReset()}
 ${this.#formatToken(PLACEHOLDER_TOKEN)}
 rm -f ${RESTORING}; touch ${CREATING}
-${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#data} --json`;
+${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#dataDir} --json`;
     return JSON.parse(await this.#change('prepare a new cluster', script));
   }
 
@@ -321,9 +330,10 @@ ${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#data} --json`;
   ): Promise<{ readonly cluster: string; readonly atMostOnce?: AtMostOnceCounts }> {
     const folder = `${DATA_ROOT}/restore`;
     const mode = isDrill ? '--with-secrets' : '--take-over';
+    // Without --take-over, `quorate restore` makes an independent copy, which is called a drill.
     const flags = recoveryKey === null ? '' : `${mode} --recovery-key-file /dev/stdin`;
     // A manager's user cannot open a pipe that belongs to root, so `cat` makes a pipe of that user.
-    const command = `cat | ${CURRENT}/quorate restore $part/backup --data-dir ${this.#data} --name ${this.machine.name} ${flags} --json`;
+    const command = `cat | ${CURRENT}/quorate restore $part/backup --data-dir ${this.#dataDir} --name ${this.machine.name} ${flags} --json`;
 
     // Like an upload, the script does not hold its lock while it waits for its input.
     const script = `rm -rf ${folder}.*; part=$(mktemp -d ${folder}.XXXXXX)
@@ -340,16 +350,18 @@ printf %s ${quote(recoveryKey ?? '')} | ${this.#asUser}sh -c "${command}"`;
   async join(url: string, token: string): Promise<void> {
     const cluster = parseToken(token)?.cluster ?? null;
     // A manager that has begun to join this cluster must repeat its request with the same key.
-    const prepare = `if ! { grep -qs '"joinTarget":{' ${this.#data}/${JOINING} && grep -qs '"cluster":"${cluster}"' ${SYSTEM_RECORD}; }; then
+    const hasBegunJoin = `grep -qs '"joinTarget":{' ${this.#dataDir}/${JOINING}`;
+    const isSameCluster = `grep -qs '"cluster":"${cluster}"' ${SYSTEM_RECORD}`;
+    const prepareManager = `if ! { ${hasBegunJoin} && ${isSameCluster}; }; then
   ${this.#formatReset()}
-  ${this.#asUser}${CURRENT}/quorate join ${quote(url)} --data-dir ${this.#data} --token-file ${JOIN_TOKEN}
+  ${this.#asUser}${CURRENT}/quorate join ${quote(url)} --data-dir ${this.#dataDir} --token-file ${JOIN_TOKEN}
 fi`;
 
     // A worker that was refused its name has stored another name, and has nothing else to lose.
-    const forgetName = `rm -f ${this.#data}/workers/*/*/worker.json`;
+    const forgetName = `rm -f ${this.#dataDir}/workers/*/*/worker.json`;
     const script = `${this.#formatToken(token)}
 rm -f ${RESTORING}
-${runsManager(this.machine) ? prepare : forgetName}
+${runsManager(this.machine) ? prepareManager : forgetName}
 ${this.#formatRecord(cluster)}`;
     await this.#change('prepare to join the cluster', script);
   }
@@ -377,18 +389,23 @@ ${this.#formatRecord(cluster)}`;
     await this.#change('record its previous settings', script);
   }
 
-  /** Ends a change. It keeps the current release and `previous`, and removes all other releases. */
+  /**
+   * Ends a change by removing its rollback record. If a `previous` release is given, this also
+   * removes every release except that one and the current one, and each Node.js that neither uses.
+   */
   async confirm(previous: string | null): Promise<void> {
     // A worker keeps its join token, because the token identifies the CA. The token soon expires.
     const token = runsManager(this.machine) ? JOIN_TOKEN : '';
-    const unused = `for release in ${RELEASES}/*; do
+    const removeUnused = `for release in ${RELEASES}/*; do
   [ $release = "$(readlink ${CURRENT})" -o $release = ${RELEASES}/${previous} ] || discard $release
 done
 used=$(readlink ${RELEASES}/*/node)
 for runtime in ${RUNTIMES}/*; do [[ $used = *$runtime/node* ]] || discard $runtime; done`;
+    // `discard` renames a directory before it deletes it, so that an interruption cannot leave half
+    // a release under its real name.
     const script = `discard() { rm -rf ${ROOT}/upload; mv -T $1 ${ROOT}/upload; rm -rf ${ROOT}/upload; }
 rm -f ${ROLLBACK} ${token}
-${previous === null ? '' : unused}`;
+${previous === null ? '' : removeUnused}`;
     await this.#change('clean up', script);
   }
 

@@ -37,11 +37,13 @@ import { localShell } from './shell.js';
 export interface InstallOptions {
   readonly create: boolean;
   readonly token: string | undefined;
+  /** With `create`, the file into which the first admin token is written. */
   readonly out: string | undefined;
   readonly recoveryKeyFile: string | undefined;
   readonly timeoutMs: number;
   /** Whether the user has said that the machine's data disk has died. */
   readonly replaceDisk: boolean;
+  /** The command as the user has typed it, so that a message can repeat it with another flag. */
   readonly commandLine: string;
 }
 
@@ -59,10 +61,12 @@ export async function installMachine(
   const read = async () => toReached(listed, await host.readFacts(), file, release);
   refuseIfAny(checkMachines([await read()]));
 
+  // Only this machine is locked, so the lock must not ask for a majority of all managers.
   const managerCount = runsManager(listed) ? 1 : 0;
   const lock = new ClusterLock(managerCount);
   try {
     await lock.acquire([host]);
+    // Read the facts again, because another run may have changed the machine before the lock.
     const machine = await read();
     const others = file.machines.filter((other) => runsManager(other) && other !== listed);
 
@@ -104,6 +108,7 @@ async function installAndStart(
   const change: Change = {
     host,
     installation: wanted,
+    // This command cannot ask the cluster about services, so the rollback lists none.
     rollback: facts.hasData ? findRollback(machine, {}) : null,
     cluster: facts.cluster,
     wait: () => waitForUnit(host, options.timeoutMs, async (unit) => findLocalProblem(name, unit)),
@@ -112,13 +117,16 @@ async function installAndStart(
   const isRunningMember = facts.hasData && facts.unit.state === 'running';
   if (isRunningMember && listChanges(machine).length === 0) {
     await host.install(wanted, facts.cluster);
+    // Finish a restart or a creation that an interrupted run has begun.
     if (facts.rollback !== null || facts.isCreating) await finishChange(change);
     report(machine, 'there is nothing to restart');
     return;
   }
 
   refuseIfAny(await probePorts(planProbes([machine]), () => host));
-  const running = facts.hasData ? [] : await findRunning(host, otherManagers, options.create);
+  const running = facts.hasData
+    ? []
+    : await checkOtherManagers(host, otherManagers, options.create);
   if (!facts.releases.includes(wanted.release)) await upload(host, machine, release);
   await host.checkSettings(wanted);
 
@@ -135,6 +143,8 @@ async function installAndStart(
  * A worker has no token with which to ask the cluster, so this relies on what the process reports.
  */
 function findLocalProblem(name: string, { status }: UnitFacts): string | null {
+  // When ready, a worker tells systemd `registered as NODE`, and a manager or agent `serves
+  // ADDRESS`.
   const [, node = name] = /^registered as (.*)/.exec(status) ?? [];
   if (node !== name)
     throw new GiveUp(
@@ -185,6 +195,7 @@ function checkCreation(machine: Reached, { out, recoveryKeyFile }: InstallOption
   const { name, facts } = machine;
   if (!runsManager(machine))
     return [`${name} is a worker, and only a manager or an agent can create a cluster.`];
+  // An interrupted run has already prepared the cluster, and has saved its secrets.
   if (facts.isFounding) return [];
   if (out === undefined || recoveryKeyFile === undefined)
     throw new UsageError(
@@ -198,8 +209,11 @@ function checkCreation(machine: Reached, { out, recoveryKeyFile }: InstallOption
     );
 }
 
-/** The other managers that listen on their port. A new cluster must have none. */
-async function findRunning(
+/**
+ * Returns the other managers that listen on their port. Throws if there is any although a cluster
+ * is to be created, or if there is none to join.
+ */
+async function checkOtherManagers(
   host: Host,
   others: readonly Machine[],
   create: boolean,
@@ -230,6 +244,7 @@ async function joinOrCreate(
   options: InstallOptions,
 ): Promise<void> {
   const { create, token, out, recoveryKeyFile } = options;
+  // A unit that is waiting for its disk would start too early once its files are installed.
   if (facts.isDiskMissing) await host.stopIfEmpty();
   await host.install(wanted, facts.record?.cluster ?? null);
 

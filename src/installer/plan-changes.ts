@@ -120,6 +120,7 @@ function findNeed(machine: Reached, cluster: LedCluster): keyof Needs {
   if (lacksWorker || listChanges(machine).length > 0 || hasLostOnlyManager(machine, cluster))
     return 'restart';
 
+  // A run deletes the rollback record, and a manager's join token, once the machine is healthy.
   const hasUnconfirmedJoin = runsManager(machine) && facts.hasJoinToken;
   if (facts.rollback !== null || hasUnconfirmedJoin) return 'confirm';
 
@@ -147,7 +148,10 @@ export function listChanges({ facts, wanted }: Reached): string[] {
 const changesRelease = ({ facts, wanted }: Reached): boolean =>
   facts.hasData && (facts.started ?? facts.installed)?.release !== wanted.release;
 
-/** A worker learns the new address of a manager from the other managers, unless there are none. */
+/**
+ * Whether this worker knows only an old address of the cluster's single manager. With several
+ * managers, a worker learns the new address from the others, and needs no restart.
+ */
 function hasLostOnlyManager(machine: Reached, { managers }: LedCluster): boolean {
   const { facts, wanted } = machine;
   if (runsManager(machine) || managers.length > 1 || facts.installed === null) return false;
@@ -182,6 +186,7 @@ function findPostponement(
   unprepared: readonly Reached[],
 ): Postponement | null {
   const { reached, unreached } = situation;
+  // `silentMs` is how long the leader has had no connection to the manager.
   const downVoters = cluster.managers.filter((manager) => isVoter(manager) && manager.silentMs > 0);
   const lostVoters = downVoters.filter(({ name }) => !isReached(situation, name));
 
@@ -304,7 +309,10 @@ function planRestarts(
   });
 }
 
-/** New managers get their votes in pairs, up to five (manager/members/reconcile.ts). */
+/**
+ * New managers get their votes in pairs (manager/members/reconcile.ts). At most one pair is
+ * counted, which is enough to tell whether a restart will cost the cluster its majority.
+ */
 function countVotersAfterJoins(cluster: LedCluster, joining: readonly Reached[]): number {
   const voters = cluster.managers.filter(isVoter).length;
   const added = joining.filter(({ name }) => findManager(cluster, name) === undefined).length;
@@ -312,6 +320,7 @@ function countVotersAfterJoins(cluster: LedCluster, joining: readonly Reached[])
   return added > 0 && added + learners >= 2 ? voters + 2 : voters;
 }
 
+/** Yields a sentence for each conflict between the file and the running cluster. */
 function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterable<string> {
   const { reached, version } = situation;
   if (isOlder(version, cluster.version.release))
@@ -329,7 +338,7 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
     const manager = findManager(cluster, name);
     const node = findNode(cluster, name);
 
-    const isManagerElsewhere = manager?.silentMs === 0 && manager.api !== getApiUrl(machine);
+    const isManagerElsewhere = isConnected(cluster, name) && manager?.api !== getApiUrl(machine);
     const isNodeElsewhere = node?.state === 'ready' && node.address !== machine.address;
     if (manager !== undefined && !runsManager(machine))
       yield `${name} is a manager of the cluster, but the file gives it the role worker. The role of a machine cannot be changed. Run quorate managers remove ${name} first.`;

@@ -56,6 +56,7 @@ const readManifest = (directory: string): Manifest =>
 /** Unpacks a package into memory, and checks that it is a release which can be installed. */
 async function readPackage(path: string) {
   const files = new Map<string, Buffer>();
+  // npm puts all files into one top folder, which is removed from the names.
   await readArchive(path, async ({ name }, content) =>
     files.set(name.replace(/^[^/]+\//, ''), await buffer(content)),
   ).catch((error: Error) => {
@@ -92,7 +93,7 @@ export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): 
   let packed: Promise<string> | null = null;
   // Only a Node.js that the file names is part of the release's id. If the Node.js that this
   // program pins were included, a colleague with a newer CLI would restart every machine.
-  const getOwnNode = (architecture: Architecture): string =>
+  const getNamedNodeId = (architecture: Architecture): string =>
     file.node[architecture] === undefined ? DEFAULT_NODE : getRuntime(architecture).id;
   const toId = (node: string): string => `${version}-${sha256(checksum + node).slice(0, 12)}`;
   const contents = hashContents(files);
@@ -100,10 +101,12 @@ export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): 
   return {
     version,
     getRuntime,
-    getId: (architecture) => toId(getOwnNode(architecture)),
+    getId: (architecture) => toId(getNamedNodeId(architecture)),
     matches(build, architecture) {
-      const node = getOwnNode(architecture);
+      const node = getNamedNodeId(architecture);
       if (build.release === toId(node)) return true;
+      // The name depends on the compressed package, so a build of another name may have equal
+      // files.
       if (build.contents !== contents) return false;
       if (node !== DEFAULT_NODE) return build.runtime === node;
 
@@ -198,6 +201,7 @@ export function placeDependencies(root: string): Map<string, string> {
       const visible = scopes.map((scope) => placed.get(`${scope}/${name}`)).find(Boolean);
       if (visible === found) continue;
 
+      // If another version is in the way, nest this version inside the package that needs it.
       const outer = visible === undefined ? ['node_modules'] : scopes;
       const target = `${outer[0]}/${name}`;
       placed.set(target, found);

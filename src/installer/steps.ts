@@ -120,6 +120,7 @@ export class StepRunner {
     }
   }
 
+  /** `next` is the step after this step, which shows where a series of joins ends. */
   async #runStep(
     step: Exclude<Step, { kind: 'prepare' }>,
     next: Step | undefined,
@@ -152,7 +153,7 @@ export class StepRunner {
       case 'update':
         return this.#update(step.machine);
       case 'join':
-        await this.#join(step.machine).catch((error) => this.#tolerate(step.machine, error));
+        await this.#join(step.machine).catch((error) => this.#skipOrRethrow(step.machine, error));
         if (isManagerJoin(step) && !isManagerJoin(next)) await this.#awaitVotes(step.machine);
         return;
       case 'restart':
@@ -169,7 +170,7 @@ export class StepRunner {
   }
 
   /** A worker that was already down or empty must not block the changes of all other machines. */
-  #tolerate(machine: Reached, error: unknown): void {
+  #skipOrRethrow(machine: Reached, error: unknown): void {
     const isOwnFault = error instanceof InstallError && error.code === 'machineFailed';
     // If the previous settings work, the new ones would break the next machine as well.
     const isFaultOfChange = error instanceof ChangeFailed && error.isRestored;
@@ -180,7 +181,7 @@ export class StepRunner {
   }
 
   /** Waits until `findObstacle` finds none. Rejects if that takes too long. */
-  async #require(machine: Reached, what: string, findObstacle: () => Promise<string | null>) {
+  async #waitOrThrow(machine: Reached, what: string, findObstacle: () => Promise<string | null>) {
     const obstacle = await waitFor(this.#host(machine), this.#context.timeoutMs, findObstacle);
     if (obstacle !== null) throw new InstallError('machineFailed', `${what}: ${obstacle}.`);
   }
@@ -191,7 +192,7 @@ export class StepRunner {
   }
 
   /** The session of the machine's node, which changes when a restarted worker registers. */
-  async #readSession({ name }: Reached): Promise<number | undefined> {
+  async #readNodeSession({ name }: Reached): Promise<number | undefined> {
     const members = await this.#context.api.readMembers(name);
     return members === null ? undefined : findNode(members, name)?.session;
   }
@@ -209,6 +210,8 @@ export class StepRunner {
     });
 
     const serving = steps.filter(({ isServing }) => isServing).map(({ machine }) => machine);
+    // The managers' machines note which machine is being prepared. If the script breaks that
+    // machine, a later run can tell, and will not run the same script on the next machine.
     const managers = this.#situation.reached.filter(runsManager);
     for (const machine of serving) {
       const { name } = machine;
@@ -216,8 +219,8 @@ export class StepRunner {
         this.#host(manager).notePreparing({ name, checksum }),
       );
 
-      const services = await this.#countServices(machine);
-      const session = await this.#readSession(machine);
+      const services = await this.#countHealthyInstances(machine);
+      const session = await this.#readNodeSession(machine);
 
       const hasRebooted = await this.#runPrepare(machine, checksum);
       const problem = await this.#waitForHealth(
@@ -264,6 +267,10 @@ export class StepRunner {
     print(`A backup of the cluster is in ${path}.`);
   }
 
+  /**
+   * The change that gives the machine its wanted installation. If `rollback` is null, a failure is
+   * not undone. See `#waitForHealth` for `oldSession`.
+   */
   #toChange(machine: Reached, rollback: Rollback | null, oldSession?: number): Change {
     const { cluster } = this.#situation;
     return {
@@ -275,7 +282,13 @@ export class StepRunner {
     };
   }
 
-  /** Asks the cluster, because systemd reports a process as started before it has joined. */
+  /**
+   * Resolves with null once the machine is healthy, or else with the problem. It asks the cluster,
+   * because systemd reports a process as started before it has joined.
+   *
+   * The `services` must get back their numbers of healthy instances. If `oldSession` is given, the
+   * node must have another session, which proves that the restarted worker has registered.
+   */
   #waitForHealth(machine: Reached, services: Rollback['services'], oldSession?: number) {
     const { api, timeoutMs } = this.#context;
     return waitForUnit(this.#host(machine), timeoutMs, async (unit: UnitFacts) => {
@@ -304,7 +317,7 @@ export class StepRunner {
   }
 
   /** The services that have an instance on this machine, each with its healthy instances. */
-  async #countServices(machine: Reached): Promise<Rollback['services']> {
+  async #countHealthyInstances(machine: Reached): Promise<Rollback['services']> {
     if (!runsWorker(machine)) return {};
     const { api } = this.#context;
     const local = new Set((await api.listRunning(machine.name)).map(({ serviceId }) => serviceId));
@@ -324,6 +337,7 @@ export class StepRunner {
   async #create(machine: Reached): Promise<void> {
     const change = this.#toChange(machine, null);
     await change.host.install(machine.wanted, null);
+    // With `isFounding`, an interrupted run has prepared the cluster and saved its recovery key.
     if (!machine.facts.isFounding)
       this.firstToken = await initCluster(change.host, this.#context.recoveryKeyFiles[0]);
     await change.host.restart();
@@ -358,6 +372,7 @@ export class StepRunner {
     // The unit is waiting for its disk, and would start with an old token once the record is back.
     if (machine.facts.isDiskMissing) await host.stopIfEmpty();
     await host.install(machine.wanted, machine.facts.record?.cluster ?? null);
+    // A process that an interrupted run has started may have joined since the plan was made.
     const isEmpty = await host.stopIfEmpty();
     if (isEmpty && runsWorker(machine)) await this.#freeNodeName(machine);
 
@@ -382,7 +397,7 @@ export class StepRunner {
   async #freeNodeName(machine: Reached): Promise<void> {
     const { api } = this.#context;
     const { name } = machine;
-    await this.#require(machine, `${name} cannot take its name back`, async () => {
+    await this.#waitOrThrow(machine, `${name} cannot take its name back`, async () => {
       const members = await api.readMembers(name);
       if (members === null) return NO_LEADER;
       const isLost = (findNode(members, name)?.state ?? 'lost') === 'lost';
@@ -397,7 +412,7 @@ export class StepRunner {
   #awaitVotes(last: Reached): Promise<void> {
     const { reached } = this.#situation;
     const joined = reached.filter(({ facts }) => !facts.hasData).map(({ name }) => name);
-    return this.#require(last, 'The new managers have not got their votes', async () => {
+    return this.#waitOrThrow(last, 'The new managers have not got their votes', async () => {
       const managers = (await this.#context.api.readMembers(last.name))?.managers;
       if (managers === undefined) return NO_LEADER;
 
@@ -426,8 +441,11 @@ export class StepRunner {
         }
 
         const isKnown = members !== null && findNode(members, machine.name) !== undefined;
+        // A manager keeps its join token until a run has seen it join.
         const needsToken = runsManager(machine) ? machine.facts.hasJoinToken : !isKnown;
-        return this.#startOne(machine, needsToken).catch((error) => this.#tolerate(machine, error));
+        return this.#startOne(machine, needsToken).catch((error) =>
+          this.#skipOrRethrow(machine, error),
+        );
       }),
     );
 
@@ -475,14 +493,14 @@ export class StepRunner {
   async #restart(machine: Reached, { isOutage }: { isOutage: boolean }): Promise<void> {
     // If the only manager moves, the instances on the workers are out of reach until those restart.
     const cutsOffWorkers = isOutage && hasMoved(machine.facts, machine.wanted.settings);
-    const services = cutsOffWorkers ? {} : await this.#countServices(machine);
+    const services = cutsOffWorkers ? {} : await this.#countHealthyInstances(machine);
 
     if (runsManager(machine))
-      await this.#require(machine, `${machine.name} was not restarted`, () =>
+      await this.#waitOrThrow(machine, `${machine.name} was not restarted`, () =>
         this.#findRisk(machine, isOutage),
       );
 
-    const oldSession = await this.#readSession(machine);
+    const oldSession = await this.#readNodeSession(machine);
     const change = this.#toChange(machine, findRollback(machine, services), oldSession);
 
     report(
@@ -498,6 +516,7 @@ export class StepRunner {
     const { api } = this.#context;
     const { managers } = await api.call('listManagers');
     // With five voters, `ok-to-stop` would approve a second failure.
+    // `silentMs` is how long the leader has had no connection to the manager.
     const down = managers.filter(
       (other) => isVoter(other) && other.silentMs > 0 && other.name !== name,
     );

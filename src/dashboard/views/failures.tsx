@@ -38,6 +38,7 @@ function readFilter(query: Query): Filter {
 
 /** The page that groups failed and retrying tasks by their errors. */
 export function Failures({ query, role, scope }: ViewProps) {
+  // The address stands for the contents of `query`, so the search restarts only if they change.
   const address = linkTo(['failures'], query);
   const filter = useMemo(() => readFilter(query), [address]);
   const error = findFilterError(filter);
@@ -68,7 +69,7 @@ export function Failures({ query, role, scope }: ViewProps) {
   );
 }
 
-function show(form: HTMLFormElement): void {
+function applyFilterForm(form: HTMLFormElement): void {
   const values = [...new FormData(form)].map(([name, value]) => [name, String(value).trim()]);
   navigate(linkTo(['failures'], Object.fromEntries(values)));
 }
@@ -80,13 +81,13 @@ function FilterForm({ filter }: { readonly filter: Filter }) {
   if (!spans.has(since)) spans.set(since, `since ${since}`);
 
   return (
-    <Form class="filter" aria-label="Filters" act={show}>
+    <Form class="filter" aria-label="Filters" act={applyFilterForm}>
       <label>
         Time
         <select
           name="since"
           value={since}
-          onChange={({ currentTarget: { form } }) => form && show(form)}
+          onChange={({ currentTarget: { form } }) => form && applyFilterForm(form)}
         >
           {[...spans].map(([value, title]) => (
             <option key={value} value={value}>
@@ -156,7 +157,8 @@ function RetryingGroups({ filter: given }: { readonly filter: Filter }) {
 function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: Caller }) {
   const { found, error, isSearching, reload, searchFurther } = useErrorGroups(filter);
   const [shown, setShown] = useState(GROUPS_PER_PAGE);
-  const [retried, setRetried] = useState<string | null>(null);
+  // A fingerprint identifies a group. While it is set, the dialog that retries the group is open.
+  const [fingerprintToRetry, setFingerprintToRetry] = useState<string | null>(null);
 
   if (found === null)
     return error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />;
@@ -185,7 +187,7 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
           group={group}
           filter={filter}
           axis={axis}
-          retry={canRetry(caller, group) ? () => setRetried(group.fingerprint) : null}
+          retry={canRetry(caller, group) ? () => setFingerprintToRetry(group.fingerprint) : null}
         />
       ))}
       {groups.length > shown && (
@@ -193,14 +195,14 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
           Show more groups
         </button>
       )}
-      {retried !== null && (
+      {fingerprintToRetry !== null && (
         <BulkDialog
           action={RETRY_GROUP}
           rows={null}
-          filter={{ state: 'failed', ...filter, fingerprint: retried }}
+          filter={{ state: 'failed', ...filter, fingerprint: fingerprintToRetry }}
           caller={caller}
           onClose={(hasRun) => {
-            setRetried(null);
+            setFingerprintToRetry(null);
             if (hasRun) reload();
           }}
         />

@@ -8,7 +8,7 @@ import { can } from '../rights.js';
 import { linkTo } from '../router.js';
 import type { DetailProps } from '../view-props.js';
 import { NodeActions } from './nodes/actions.js';
-import { Labels, listMeasured, listUsage, NodeState, type Usage } from './nodes/facts.js';
+import { Labels, listMeasured, listReserved, NodeState, type Usage } from './nodes/facts.js';
 import { Notices } from './nodes/notices.js';
 import { LastFailures, RunningWork } from './nodes/work.js';
 
@@ -42,7 +42,7 @@ export function Node({ id, role, scope }: DetailProps) {
           <Notices node={node} />
           <div class="beside">
             <div>
-              <Meters title="Resources" aside="reserved by its tasks" rows={listUsage(node)} />
+              <Meters title="Resources" aside="reserved by its tasks" rows={listReserved(node)} />
               {node.usage && <Meters title="Machine" aside="measured" rows={listMeasured(node)} />}
             </div>
             <Worker node={node} />

@@ -9,7 +9,7 @@ import { useQuery } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
 import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
-import { Labels, listMeasured, listUsage, NodeState } from './nodes/facts.js';
+import { Labels, listMeasured, listReserved, NodeState } from './nodes/facts.js';
 
 const POLL_MS = 2000;
 const PAGE_SIZE = 50;
@@ -134,7 +134,7 @@ function SortHeading({
 
 function Row({ node }: { readonly node: NodeView }) {
   const { id, tasks, recentFailures, labels } = node;
-  const [scarcest] = listUsage(node).sort((a, b) => b.percent - a.percent);
+  const [scarcest] = listReserved(node).sort((a, b) => b.percent - a.percent);
   return (
     <tr>
       <th scope="row">

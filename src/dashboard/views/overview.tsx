@@ -19,7 +19,7 @@ import { capitalize, count, describeEvent, duration, formatTime } from '../text.
 import type { ViewProps } from '../view-props.js';
 
 const MAX_EVENTS = 6;
-const total = (counts: readonly number[]): number => counts.reduce((sum, value) => sum + value, 0);
+const sumOf = (counts: readonly number[]): number => counts.reduce((sum, value) => sum + value, 0);
 
 export function OverviewPage(props: ViewProps) {
   const { overview, events, query, scope } = props;
@@ -108,6 +108,7 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
     suspended: 'by their handlers',
     blocked: 'by other tasks',
   };
+  // A condition says why a task waits. Each figure is a name, a note, a value and a link.
   const waiting = CONDITIONS.map(
     (condition): Figure<number> => [
       capitalize(condition),
@@ -117,6 +118,7 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
     ],
   );
 
+  // The counts may cover less than an hour, for example if the manager has just started.
   const hour =
     finished.completeSince > finished.startAt
       ? `since ${formatTime(finished.completeSince)}`
@@ -124,8 +126,8 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
   const rows: Figure<number>[] = [
     ['Running', 'now', running + assigned, tasksIn('running')],
     ...waiting,
-    ['Succeeded', hour, total(finished.succeeded), tasksIn('succeeded')],
-    ['Failed', hour, total(finished.failed), linkTo(['failures'], { since: '1h' })],
+    ['Succeeded', hour, sumOf(finished.succeeded), tasksIn('succeeded')],
+    ['Failed', hour, sumOf(finished.failed), linkTo(['failures'], { since: '1h' })],
   ];
   return <FigureList rows={rows} format={count} />;
 }
@@ -178,6 +180,8 @@ function LastBackup({ overview: { at, cluster } }: { readonly overview: Overview
 }
 
 function Managers({ overview: { managers, cluster } }: { readonly overview: Overview }) {
+  // Only the leader knows each manager's lag, and for how long it has been disconnected
+  // (`silentMs`). If a follower has answered, `managers` is null.
   const rows =
     managers?.map(({ name, role, lag, silentMs }) => ({
       name,

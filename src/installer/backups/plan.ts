@@ -190,7 +190,7 @@ export function planRestore(situation: Situation, backup: Omit<RestoreRecord, 'f
   return {
     ...NOTHING,
     steps: [
-      ...planPreparation(situation, reached, () => false),
+      ...planPreparation(situation, reached),
       {
         kind: 'restore',
         machine: founder,

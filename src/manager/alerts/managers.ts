@@ -17,6 +17,7 @@ export function* computeQuorumAlerts({ replica, config: { name } }: AlertSources
       `Manager ${name} knows no leader. An election normally takes about a second. If this alert lasts longer, a majority of the managers cannot be reached.`,
     );
 
+  // `minVoters` drops to 0 once the cluster has been bootstrapped.
   const { minVoters } = replica.members.book;
   if (minVoters > 0)
     yield createAlert(
@@ -48,12 +49,12 @@ export function computeSilentManagerAlerts(replica: Replica): Alert[] {
   for (const { id, name } of replica.members.managers) {
     const silentMs = replica.membership.health.silentMs(id);
     const isInactive = progress.some((peer) => peer.server === id && !peer.recentlyActive);
-    if (silentMs === 0 && !isInactive) continue;
+    const isConnected = silentMs === 0;
+    if (isConnected && !isInactive) continue;
 
-    const text =
-      silentMs > 0
-        ? `Manager ${name} has been silent for ${Math.ceil(silentMs / 1000)} s: start it again, or replace its disk.`
-        : `Manager ${name} does not respond to the leader.`;
+    const text = isConnected
+      ? `Manager ${name} does not respond to the leader.`
+      : `Manager ${name} has been silent for ${Math.ceil(silentMs / 1000)} s: start it again, or replace its disk.`;
     byName.set(name, createAlert('managerSilent', name, text));
   }
   return [...byName.values()];
@@ -84,6 +85,7 @@ export function computeClockAlerts({ host }: Leadership): Alert[] {
   const { clocks } = host.machines;
   const nowMs = host.clock.nowMs();
   const apartMs = clocks.findDisagreementMs(host.voters(), nowMs);
+  // `apartMs` is set only if no majority agrees on the time, so that no clock can be blamed.
   if (apartMs === null)
     return clocks.findSkewed(host.voters(), nowMs).map(({ server, skewMs }) => {
       const name = host.nameOf(server);

@@ -1,3 +1,8 @@
+/**
+ * The alerts about queues. A queue is late if a due task has to wait for 30 seconds. A group
+ * consists of the tasks of a queue that share a group name, such as a customer. In an ordered
+ * queue, each group runs its tasks one after another, and a failed task can halt its group.
+ */
 import { findMostHeldGroup } from '../../cluster/queries/groups.js';
 import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isFailure } from '../../model/attempts.js';
@@ -13,7 +18,7 @@ import { listPauses } from '../summaries/pauses.js';
 const MAX_NAMED_QUEUES = 3;
 const MAX_SAMPLED_GROUPS = 100;
 
-const warn = (code: AlertCode, text: string, queue: string | null = null): Alert =>
+const createQueueAlert = (code: AlertCode, text: string, queue: string | null = null): Alert =>
   createAlert(code, queue, text, queue === null ? 'queues' : `queues/${encodeURIComponent(queue)}`);
 const count = (value: number, one: string, many: string): string =>
   `${value.toLocaleString('en')} ${value === 1 ? one : many}`;
@@ -53,32 +58,40 @@ export function computeQueueAlerts(
   scope: Scope,
   maxNamed = MAX_NAMED_QUEUES,
 ): Alert[] {
+  // `late` is the number of late queues. `listed` is sorted by urgency, so those queues come first.
   const alerts = listed
     .slice(0, Math.min(late, maxNamed))
     .map((queue) => describeLate(replica, queue));
   if (late > maxNamed)
     alerts.push(
-      warn('queueLate', `${count(late - maxNamed, 'more queue is', 'more queues are')} late.`),
+      createQueueAlert(
+        'queueLate',
+        `${count(late - maxNamed, 'more queue is', 'more queues are')} late.`,
+      ),
     );
 
   for (const { name, counts } of listed.filter(isFull).slice(0, maxNamed)) {
     const tasks = count(counts.pending, 'pending task', 'pending tasks');
     alerts.push(
-      warn('queueFull', `Queue ${name} is full with ${tasks}, so new tasks are rejected.`, name),
+      createQueueAlert(
+        'queueFull',
+        `Queue ${name} is full with ${tasks}, so new tasks are rejected.`,
+        name,
+      ),
     );
   }
 
   for (const { name, halted } of listed) {
     if (halted === undefined) continue;
     const text = `In queue ${name}, ${formatHalts(halted)}. Retry the failed task, or continue without it: quorate queues resume QUEUE --after TASK.`;
-    alerts.push(warn('groupHalted', text, name));
+    alerts.push(createQueueAlert('groupHalted', text, name));
   }
 
   const pauses = listPauses(replica.state, scope);
   const isClusterPaused = pauses.some(({ queue }) => queue === null);
   if (isClusterPaused) {
     const text = 'The whole cluster is paused: no task will start until you run quorate resume.';
-    alerts.unshift(warn('clusterPaused', text));
+    alerts.unshift(createQueueAlert('clusterPaused', text));
   }
 
   const pausedQueues = pauses.flatMap(({ queue }) => queue ?? []);
@@ -96,11 +109,13 @@ function describePaused(
     const state = bottleneck?.code === 'paused' ? bottleneck.detail : 'paused';
     const waiting =
       backlog === 0 ? '' : `, and ${count(backlog, 'task is waiting', 'tasks are waiting')}`;
-    alerts.push(warn('queuePaused', `Queue ${name} is ${state}${waiting}.`, name));
+    alerts.push(createQueueAlert('queuePaused', `Queue ${name} is ${state}${waiting}.`, name));
   }
   const more = paused.length - maxNamed;
   if (more > 0)
-    alerts.push(warn('queuePaused', `${count(more, 'more queue is', 'more queues are')} paused.`));
+    alerts.push(
+      createQueueAlert('queuePaused', `${count(more, 'more queue is', 'more queues are')} paused.`),
+    );
 
   return alerts;
 }
@@ -141,13 +156,15 @@ function describeFailingBlockers({ state }: Replica, { name, bottleneck }: Queue
     if (first === null) continue;
     // While a retry is running, the failure is the attempt before the open one.
     const ended = first.status.attempts.findLast(({ outcome }) => outcome !== null);
+    // A failure from before a manual retry (`retriedAt`) does not count.
     const hasFailed =
       ended !== undefined && ended.assignedAt >= first.status.retriedAt && isFailure(ended.outcome);
     if (hasFailed || queue.retrying.has(first)) failing++;
     sampled++;
     if (sampled >= MAX_SAMPLED_GROUPS) break;
   }
-  if (2 * failing <= sampled) return '';
+  const areMostFailing = 2 * failing > sampled;
+  if (!areMostFailing) return '';
 
   return ` ${nameBlockers(failing, sampled)} failing. See the errors with: quorate failures --queue ${name}.`;
 }
@@ -162,7 +179,7 @@ function describeLate(replica: Replica, queue: QueueView): Alert {
   const { name, backlog, oldestDueAgeMs, bottleneck } = queue;
   const cause = bottleneck == null ? '' : ` (${bottleneck.detail})`;
   const tasks = count(backlog, 'task has been waiting', 'tasks are waiting, the oldest');
-  return warn(
+  return createQueueAlert(
     'queueLate',
     `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeFailingBlockers(replica, queue)}${describeHeldGroup(replica, queue)}`,
     name,

@@ -27,6 +27,7 @@ export function computeServiceAlerts(
   const worstUnnamed = all[maxNamed];
   if (worstUnnamed === undefined) return all;
 
+  // The remaining services share one alert, which has the code and level of the worst of them.
   const more = all.length - maxNamed;
   const servicesNeed = more === 1 ? 'service needs' : 'services need';
   const text = `${more} more ${servicesNeed} attention: see quorate services.`;
@@ -58,7 +59,8 @@ function findServiceAlert(status: DiagnosedService, dateMs: WallTime): DetailedA
   // down meanwhile. That can happen if the migration locks a table, and may then last for an hour.
   const isDown = counts.desired > 0 && counts.healthy === 0;
   const isOldVersionDown = isDown && status.version > 1;
-  if (status.held && !isOldVersionDown) return null;
+  const isUpdateWaiting = status.held;
+  if (isUpdateWaiting && !isOldVersionDown) return null;
 
   const finding = findRolloutTrouble(status, dateMs) ?? findShortage(status);
   if (finding === null) return null;

@@ -58,7 +58,7 @@ export function listMeasured({ usage }: NodeView): Usage[] {
 }
 
 /** What the node's tasks have reserved of each resource that it offers. */
-export function listUsage({ used, kept, capacity, devices, usedDevices }: NodeView): Usage[] {
+export function listReserved({ used, kept, capacity, devices, usedDevices }: NodeView): Usage[] {
   const resources: Resource[] = [
     { name: 'Slots', used: used.slots, total: capacity.slots, kept: kept?.slots },
     {

@@ -7,6 +7,7 @@ import { CANCEL, RUN_NOW, type TaskAction } from './actions.js';
 import { type BulkOptions, type Plan, type Progress, planAction } from './bulk.js';
 import { FILTER_TITLES, type Filter, type FilterName } from './filter.js';
 
+/** The dialog goes through `search`, `confirm`, `run` and `report`, in that order. */
 type Phase =
   | { readonly name: 'search'; readonly found: number; readonly error: string | null }
   | { readonly name: 'confirm'; readonly plan: Plan }
@@ -36,6 +37,7 @@ export function BulkDialog(props: BulkProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   const { signal } = controller;
 
+  // Stop the search or the action when the dialog is removed.
   useLayoutEffect(() => () => controller.abort(), []);
   useEffect(() => {
     planAction(props, (found) => setPhase({ name: 'search', found, error: null }), signal).then(
@@ -44,7 +46,7 @@ export function BulkDialog(props: BulkProps) {
     );
   }, []);
 
-  const exit = useRef<HTMLButtonElement>(null);
+  const exitButton = useRef<HTMLButtonElement>(null);
   const run = async (plan: Plan): Promise<void> => {
     let progress: Progress = { changed: 0, rejectedCount: 0, rejected: [] };
     const onProgress = (latest: Progress): void => {
@@ -52,7 +54,7 @@ export function BulkDialog(props: BulkProps) {
       setPhase({ name: 'run', plan, progress });
     };
     onProgress(progress);
-    exit.current?.focus();
+    exitButton.current?.focus();
 
     // Closing the tab would stop the action halfway, so the browser must ask the user first.
     const warn = (event: Event): void => event.preventDefault();
@@ -102,7 +104,7 @@ export function BulkDialog(props: BulkProps) {
             {title}
           </button>
         )}
-        <button key="exit" ref={exit} type="button" autofocus onClick={leave}>
+        <button key="exit" ref={exitButton} type="button" autofocus onClick={leave}>
           {EXIT_LABELS[phase.name]}
         </button>
       </div>

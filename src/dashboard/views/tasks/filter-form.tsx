@@ -1,3 +1,7 @@
+/**
+ * The filters of the Tasks page. A condition, such as `backlog` or `blocked`, is a broad answer to
+ * why a task waits, and covers one or more detailed pending reasons.
+ */
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { getSelectedKind, type KindFilter } from '../../../model/kind.js';
 import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
@@ -82,7 +86,7 @@ const toUtc = (date: Date): string => date.toISOString().replace('.000', '');
 /** Formats local time. The Swedish locale is used because it has the field order of ISO 8601. */
 const toLocal = (date: Date): string => date.toLocaleString('sv');
 
-function show(draft: Filter): void {
+function applyFilter(draft: Filter): void {
   const trimmed = Object.entries(draft).map(([name, value]) => [name, value.trim()]);
   navigate(linkTo(['tasks'], convertDates(Object.fromEntries(trimmed), toUtc)));
 }
@@ -153,13 +157,14 @@ export function FilterForm({
 }) {
   const local = convertDates(filter, toLocal);
   const [draft, setDraft] = useState(local);
+  // The style sheet hides the second form while the button has aria-expanded="false".
   const [isOpen, setOpen] = useState(false);
   useLayoutEffect(() => setDraft(local), [filter]);
 
   return (
     <div class="task-filters">
       <div class="buttons">
-        <Form class="task-search" aria-label="Search" act={() => show(draft)}>
+        <Form class="task-search" aria-label="Search" act={() => applyFilter(draft)}>
           <input
             type="text"
             aria-label="Text to search for"
@@ -179,19 +184,21 @@ export function FilterForm({
         </button>
         <ActiveFilters filter={filter} />
       </div>
-      <Form class="filter" aria-label="Filters" act={() => show(draft)}>
+      <Form class="filter" aria-label="Filters" act={() => applyFilter(draft)}>
         <Choice
           label="State"
           value={getStateChoice(filter)}
           titles={STATE_TITLES}
-          onChange={(value) => show(withStateChoice(draft, value))}
+          onChange={(value) => applyFilter(withStateChoice(draft, value))}
         />
         <Choice
           label="Kind"
           value={getSelectedKind(filter as Parameters<typeof getSelectedKind>[0])}
           titles={KIND_TITLES}
           // Jobs are the default, so the address does not name them.
-          onChange={(kind) => show({ ...draft, kind: kind === 'job' ? '' : kind, serviceId: '' })}
+          onChange={(kind) =>
+            applyFilter({ ...draft, kind: kind === 'job' ? '' : kind, serviceId: '' })
+          }
         />
         {[...FIELDS, ...RARE_FIELDS.filter((name) => name in filter)].map((name) => (
           <Field

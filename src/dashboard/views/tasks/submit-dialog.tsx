@@ -1,5 +1,5 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { v7 } from 'uuid';
+import { v7 as createUuid } from 'uuid';
 import { describePayload } from '../../../model/payload.js';
 import { defaultQueue } from '../../../model/queue.js';
 import { inScope } from '../../../model/scope.js';
@@ -41,7 +41,7 @@ const FIELD_BY_CODE: { readonly [code: string]: keyof Draft } = {
 };
 
 /** Returns the field at which to show an error (null for the end of the form), and the text. */
-function locate({ code, message, problem }: ApiError): [field: string | null, text: string] {
+function locateError({ code, message, problem }: ApiError): [field: string | null, text: string] {
   if (problem === null || problem.path.length === 0) return [FIELD_BY_CODE[code] ?? null, message];
 
   // For example, the path `run.image` belongs to the field `image`.
@@ -61,12 +61,12 @@ function checkScope({ scope }: Caller, { run, queue = defaultQueue(run) }: TaskR
 /** Submits the form, and then opens the page of the new task or focuses the field with an error. */
 function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
   // Every try from this form has the same id, so that it never creates two tasks.
-  const [ownId] = useState(() => v7());
+  const [ownId] = useState(() => createUuid());
   const [controller] = useState(() => new AbortController());
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<ApiError | null>(null);
   /** The existing task that the submit has found instead of creating a new task. */
-  const [otherId, setOtherId] = useState<string | null>(null);
+  const [existingId, setExistingId] = useState<string | null>(null);
   const dialog = useRef<HTMLDialogElement>(null);
 
   useEffect(() => () => controller.abort(), []);
@@ -86,13 +86,13 @@ function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
     };
     try {
       const { id, existing } = await callWithRetries(call, controller.signal);
-      if (existing && id !== ownId) setOtherId(id);
+      if (existing && id !== ownId) setExistingId(id);
       else showTask(id);
     } catch (error) {
       // An earlier try may have arrived. Since then the task has failed, or the form was changed.
       const { code } = error as ApiError;
       if (body.id === ownId && code === 'taskFinished') showTask(ownId);
-      else if (body.id === ownId && code === 'taskConflict') setOtherId(ownId);
+      else if (body.id === ownId && code === 'taskConflict') setExistingId(ownId);
       else throw error;
     }
   };
@@ -103,27 +103,30 @@ function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
 
     setBusy(true);
     setError(null);
-    setOtherId(null);
+    setExistingId(null);
     send()
       .catch(setError)
       .finally(() => setBusy(false));
   };
 
-  return { dialog, ownId, otherId, isBusy, error, submit };
+  return { dialog, ownId, existingId, isBusy, error, submit };
 }
 
 function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onClose: () => void }) {
+  // `kept` is the original task's run if its input cannot be edited, and is sent as it was.
   const [{ draft: initial, kept }] = useState(() =>
     task === undefined ? { draft: { ...EMPTY_DRAFT, ...preset }, kept: null } : toDraft(task),
   );
   const [draft, setDraft] = useState(initial);
-  const { dialog, ownId, otherId, isBusy, error, submit } = useSubmission(caller, () =>
+  const { dialog, ownId, existingId, isBusy, error, submit } = useSubmission(caller, () =>
     toRequest(draft, kept),
   );
 
-  const [errorField, errorText] = error === null ? [] : locate(error);
+  // `errorField` is undefined without an error, and null for an error that belongs to no field.
+  const [errorField, errorText] = error === null ? [] : locateError(error);
   const set = (name: keyof Draft) => (value: string) =>
     setDraft((before) => ({ ...before, [name]: value }));
+  // With a number of `rows`, the field is a text area of that height.
   const field = (name: keyof Draft, label: string, placeholder = '', rows?: number) => (
     <Field
       key={name}
@@ -169,10 +172,10 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
                 '. The task may have been submitted. You can safely submit again, because that will not create a second task.'}
             </p>
           )}
-          {otherId !== null && (
+          {existingId !== null && (
             <p role="alert">
-              Nothing new was submitted, because <TaskLink id={otherId} />{' '}
-              {otherId === ownId
+              Nothing new was submitted, because <TaskLink id={existingId} />{' '}
+              {existingId === ownId
                 ? 'was submitted before you changed the form.'
                 : 'has this id or unique key already.'}
             </p>

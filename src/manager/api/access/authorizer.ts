@@ -2,6 +2,9 @@
  * Identifies the caller of each request, and checks that the caller has the role that the route
  * needs. A worker or manager identifies itself with a node token or a certificate. Everybody else
  * sends a token or a dashboard login in the authorization header.
+ *
+ * A worker first has only a join token. It trades that token for a certificate or a node token,
+ * which is `boundTo` one node. A token can be limited to some `queues`, which are its scope.
  */
 
 import type { Socket } from 'node:net';
@@ -35,7 +38,10 @@ export interface AuthorizerOptions {
   readonly ring: Keyring | null;
 }
 
-/** Who may use a route. */
+/**
+ * Who may use a route. The role `anybody` needs no token, and `known` accepts every valid token.
+ * `scoped` says whether a token with a scope is admitted.
+ */
 export type AccessRule = Pick<Route, 'role' | 'scoped' | 'path'> & { readonly method: string };
 
 /** What a server needs of an authorizer. */
@@ -52,6 +58,8 @@ const LEADERLESS_MS = 10_000;
 const ROLES_WITHOUT_LEADER: readonly RequiredRole[] = ['metrics', 'read', 'known', 'worker'];
 const CHECK_INTERVAL_MS = 1000;
 const MAX_CACHED_TOKENS = 10_000;
+const LEADERLESS_RETRY_AFTER_MS = 1000;
+const FIRST_TOKEN_RETRY_AFTER_MS = 100;
 
 /** Decides which caller may use a route. PERF: a token is hashed only at its first request. */
 export class Authorizer {
@@ -60,7 +68,7 @@ export class Authorizer {
   readonly cluster: string;
   /** Keyed by the whole authorization header. */
   readonly #cache = new Map<string, CacheEntry>();
-  readonly #known = new WeakSet<Socket>();
+  readonly #authorizedSockets = new WeakSet<Socket>();
   readonly #certificates: CertificateVerifier;
   #leaderSeenAt: number;
   #timer: Timer;
@@ -79,7 +87,7 @@ export class Authorizer {
 
   /** Whether an earlier request on this connection has been authorized. */
   knows(socket: Socket): boolean {
-    return this.#known.has(socket);
+    return this.#authorizedSockets.has(socket);
   }
 
   /**
@@ -96,7 +104,7 @@ export class Authorizer {
 
     const caller = this.#authenticate(rule, authorization, socket);
     const accept = (known: Caller): Caller => {
-      if (socket !== null) this.#known.add(socket);
+      if (socket !== null) this.#authorizedSockets.add(socket);
       if (known.queues !== undefined && rule.scoped === 'deny')
         throw outOfScope(known, `${rule.method} ${rule.path}`);
       return known;
@@ -115,8 +123,8 @@ export class Authorizer {
       authenticateNode(replica, authorization) ??
       this.#certificates.authenticate(socket, authorization, isRenewal);
     if (machine instanceof Promise)
-      return machine.then((caller) => this.#requireRole(requiredRole, this.#withScope(caller)));
-    if (machine !== null) return this.#requireRole(requiredRole, this.#withScope(machine));
+      return machine.then((caller) => this.#authorize(requiredRole, this.#withScope(caller)));
+    if (machine !== null) return this.#authorize(requiredRole, this.#withScope(machine));
 
     if (authorization === undefined) {
       const mayBeFounder = keyring === null && requiredRole === 'manager' && this.#isBootstrapping;
@@ -129,8 +137,8 @@ export class Authorizer {
 
     const known = this.#lookUp(authorization);
     return known !== null
-      ? this.#requireRole(requiredRole, known)
-      : this.#lookUpLatest(authorization).then((caller) => this.#requireRole(requiredRole, caller));
+      ? this.#authorize(requiredRole, known)
+      : this.#lookUpLatest(authorization).then((caller) => this.#authorize(requiredRole, caller));
   }
 
   /** A worker's certificate has the scope of the token that obtained it. */
@@ -154,7 +162,11 @@ export class Authorizer {
       this.#leaderSeenAt = this.#options.clock.nowMs();
   }
 
-  #requireRole(requiredRole: RequiredRole, caller: Caller): Caller {
+  /**
+   * Returns the caller. Throws if the caller lacks the role or a required certificate, or if this
+   * manager has had no leader for too long to trust its list of tokens.
+   */
+  #authorize(requiredRole: RequiredRole, caller: Caller): Caller {
     if (!allows(caller.role, requiredRole)) throw permissionDenied(caller, requiredRole);
 
     const { clock, replica, ring: keyring } = this.#options;
@@ -172,11 +184,15 @@ export class Authorizer {
       throw new QuorateError(
         'noLeader',
         'this manager has known no leader for more than 10 s, and allows only reads until it does',
-        1000,
+        LEADERLESS_RETRY_AFTER_MS,
       );
     return caller;
   }
 
+  /**
+   * Null if this manager knows no such valid token or login. Throws for a malformed or foreign
+   * token.
+   */
   #lookUp(authorization: string): Caller | null {
     const found = this.#cache.get(authorization);
     if (found !== undefined) {
@@ -255,7 +271,7 @@ export class Authorizer {
       throw new QuorateError(
         'noLeader',
         'this cluster has just been bootstrapped, and its first token will work in a moment',
-        100,
+        FIRST_TOKEN_RETRY_AFTER_MS,
       );
     throw invalidToken(id, role);
   }

@@ -2,6 +2,8 @@
  * Decides which worker may use the name of a node. A worker claims the name with its credential,
  * which is its join token and, if it has a certificate, its key. From then on that credential owns
  * the node, so that another worker cannot take over the node's tasks.
+ *
+ * An agent is a manager and a worker in one process. Its node stays reserved while it is down.
  */
 
 import {
@@ -18,6 +20,8 @@ import type { RegisterBody } from '../../../protocol/schemas/workers.js';
 import type { Replica } from '../../replica/replica.js';
 import { certificateRevoked } from './client-certificate.js';
 import type { Caller } from './roles.js';
+
+const NAME_RETRY_AFTER_MS = 1000;
 
 /** Null if the caller may act for any node: an admin, a manager, or anyone if tokens are off. */
 export function toWorkerCredential(caller: Caller | null | undefined): WorkerCredential | null {
@@ -44,6 +48,8 @@ export function toClaim(
   if (credential !== null || caller == null) return credential;
   if (body.agent !== true || findCallingAgent(state, caller) === undefined) return null;
   const claim = { tokenId: caller.token, key: null };
+  // Older cluster versions know only ordinary claims. There the agent claims the name only if that
+  // will succeed, and otherwise registers without a claim, as any admin may.
   if (hasRule(state, 'agentsOwnTheirNodes')) return { ...claim, isAgent: true };
   return checkClaim(state, toNodeId(body.id), claim, state.nowMs) === null ? claim : null;
 }
@@ -59,11 +65,14 @@ export function refuseAgentNode(
   caller: Caller | null | undefined,
 ): void {
   const nodeId = toNodeId(body.id);
+  // An incarnation identifies one start of a worker, and begins with the worker's lasting id.
   const servedBy = parseWorkerId(state.nodes.get(nodeId)?.incarnation ?? '');
   const isCurrentWorker = servedBy !== null && servedBy === parseWorkerId(body.incarnation);
-  if (body.session !== undefined || isCurrentWorker) return;
+  const hasRegisteredBefore = body.session !== undefined;
+  if (hasRegisteredBefore || isCurrentWorker) return;
 
   const callingAgent = findCallingAgent(state, caller);
+  // Workers before 0.7.0 leave `agent` out, so they may or may not belong to an agent.
   const isPlainWorker = body.agent === false;
   const mayActForAnyNode = toWorkerCredential(caller) === null;
   if (mayActForAnyNode) {
@@ -112,6 +121,6 @@ export function ownershipError(replica: Replica, outcome: ClaimRejection): Quora
   return new QuorateError(
     'nodeConflict',
     `node ${nodeId} belongs to another worker until it is lost: try again in a few seconds`,
-    1000,
+    NAME_RETRY_AFTER_MS,
   );
 }

@@ -54,6 +54,7 @@ export interface PlannedVolume {
   readonly warnings: readonly string[];
 }
 
+/** `bytes` is the size in the store, and `plainBytes` the size of the original data. */
 type BackupSize = Required<Pick<BackupManifest, 'bytes' | 'plainBytes'>>;
 
 interface ChosenBackup {
@@ -115,9 +116,9 @@ export async function planVolume(request: SourceRequest, name: string): Promise<
     return { name, replaces, source: null, warnings: describeUnusedBackup(request, name) };
 
   const source = await readSource(request, name, chooseRef(request, name));
-  const isNewest = request.backupIds.size === 0;
+  const usesNewestBackups = request.backupIds.size === 0;
   const warnings = [
-    ...(isNewest ? describeAlternatives(request, name, source.backup) : []),
+    ...(usesNewestBackups ? describeAlternatives(request, name, source.backup) : []),
     ...describeSource(request, name, source),
     ...describeMigrations(state, name, source, request.scope),
   ];
@@ -171,6 +172,7 @@ function findNearest(
 
   const getDistance = (ref: BackupRef, field: 'createdAt' | 'revision'): number =>
     Math.abs(ref[field] - mainBackup[field]);
+  // `bytes` is null if the data of a backup is missing from the store.
   return candidates
     .filter(({ bytes }) => bytes !== null)
     .sort(
@@ -264,6 +266,7 @@ function describeEarlierCluster(request: SourceRequest, name: string): string[] 
   const ownIds = listOwnClusterIds(request.replica);
   const firstOwnAt = selectOwnBackups(request, name).at(-1)?.createdAt ?? Number.POSITIVE_INFINITY;
 
+  // In a Map, a later entry replaces an earlier entry, so each cluster's newest backup remains.
   const oldestFirst = request.refs.filter(isOfVolume(name)).reverse();
   const newestByCluster = new Map(oldestFirst.map((ref) => [ref.source.clusterId, ref]));
   const [ref] = [...newestByCluster.values()]

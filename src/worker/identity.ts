@@ -75,7 +75,9 @@ function readBootId(): string | undefined {
 }
 
 export function getDefaultNodeId(): string {
+  // A worker can itself run as an instance of a service, and then takes its name from that.
   const name = findOwnInstance()?.nodeId ?? hostname();
+  // An id begins with a letter or digit. Drop anything before that, and all unusual characters.
   const validName = name.replace(/^[^a-z0-9]+|[^\w.-]/gi, '').slice(0, 100);
   return validName || 'worker';
 }
@@ -109,7 +111,8 @@ export async function openIdentity(
           { nodeId },
         );
       // Keep the volumes outside of the cluster's directory. That directory is named after the
-      // managers' addresses, and a restored cluster may have different addresses.
+      // managers' addresses, and a restored cluster may have different addresses. A worker that
+      // runs as an instance of a service has no default directory for volumes.
       const volumesDir = findOwnInstance() ? null : join(dataDir, 'volumes', basename(directory));
       return new StoredIdentity(directory, lock, nodeId, random, volumesDir);
     }

@@ -46,7 +46,9 @@ export class WorkerLifecycle {
   #fail!: (error: Error) => void;
   /** Resolves when the worker has adopted its containers. It is false if the worker was stopped. */
   #prepared: Promise<boolean> | null = null;
+  /** Set by `start`. It resolves when the preparation and the session have ended. */
   #running: Promise<void> | null = null;
+  /** Set by the first `close` or fatal error. It resolves when all parts are closed. */
   #stopping: Promise<void> | null = null;
   #unhookProcess: () => void = () => {};
 
@@ -118,6 +120,7 @@ export class WorkerLifecycle {
     await this.#awaitHandlers().catch((cause: Error) => {
       if (!this.#isStopping) throw new Error(`the handler module ${cause.message}`, { cause });
     });
+    // A stop can interrupt the loading, whose error was ignored above.
     if (!parts.offered.isLoaded) return false;
 
     const source = options.volumeStore ?? options.volumes ?? parts.identity.volumesDir;
@@ -225,6 +228,7 @@ export class WorkerLifecycle {
     else await parts.session.removeNode(REMOVE_NODE_MS);
 
     await this.#closeParts();
+    // This has no effect if the worker had registered.
     this.#settleRegistered.reject(
       new QuorateError('shuttingDown', 'the worker was stopped before it was registered'),
     );
@@ -266,6 +270,7 @@ export class WorkerLifecycle {
     const { connection, embedded } = parts.options;
     if (connection === undefined && embedded === undefined) process.exitCode ??= 1;
 
+    // Containers are left for the next process to adopt, unless another worker has this node now.
     const isTakenOver = error instanceof QuorateError && error.code === 'sessionSuperseded';
     const abandoned = this.#abandon({ keepContainers: !isTakenOver });
     this.#stopping ??= abandoned;

@@ -121,6 +121,7 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
     'Attempts of jobs that finished here, by outcome and handler',
     ['handler', 'outcome'],
     () => {
+      // Show zeros for what has not run yet. null stands for programs and containers.
       attempts.counts.jobOutcomes.declare([null, ...listHandlers()]);
       return [...attempts.counts.jobOutcomes.byHandler].flatMap(([handler, counts]) =>
         Object.entries(counts).map(([outcome, count]): Sample => [{ handler, outcome }, count]),

@@ -110,11 +110,14 @@ export interface WriteResult {
 }
 
 /**
- * The history of a handler's task. Calls wait for a leader, and reject only if the attempt is over.
+ * Access to the history of a handler's task: the list of entries in which the cluster stores the
+ * outcomes of the task's steps and waits. Calls wait for a leader, and reject only if the attempt
+ * is over.
  */
 export interface HistoryPort {
   /**
-   * Set in a test cluster, where chunks must not wait for a timer because the clock stands still.
+   * Set in a test cluster. Its clock stands still, so the chunks that steps emit must not wait for
+   * a timer.
    */
   readonly sendsChunksAtOnce?: boolean;
   write(write: HistoryWrite<ChildRequest[]>): Promise<WriteResult>;
@@ -313,6 +316,7 @@ export function withOutput(outcome: ExecutionOutcome, output: AttemptOutput): Ex
   };
 }
 
+/** The default of each field that a report can have. NO_RESULT lacks the two optional fields. */
 const REPORTED_FIELDS = {
   ...NO_RESULT,
   payload: undefined as never,

@@ -101,7 +101,7 @@ export class OutputRing {
     if (this.#marks.length > 2 * MAX_TIME_MARKS) this.#dropOldestMarks();
   }
 
-  /** See `findSince` in model/output-times.ts. */
+  /** The position of the first line that arrived at `since` or later, or null if it is unknown. */
   findSince(since: WallTime): number | null {
     const position = findSince(this.#marks, since, this.#written);
     // A position before the kept bytes may rest on marks that were thinned out.

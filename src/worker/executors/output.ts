@@ -32,7 +32,7 @@ export interface OutputStore {
   readonly total: number;
   /** Copies the chunk, all of whose lines have this time. Never throws. */
   append(stream: OutputStream, chunk: Uint8Array, time: WallTime | null): void;
-  /** See `findSince` in model/output-times.ts. Never rejects. */
+  /** The position of the first line from `since` on, or null if it is unknown. Never rejects. */
   findSince(since: WallTime): Promise<number | null>;
   /** Reads at most `PAGE_BYTES` from this position, or from the next one that it has. */
   read(from: number): Promise<OutputChunk>;
@@ -96,6 +96,7 @@ export class AttemptOutput {
   /** PERF: created with the first reader that waits. */
   #readers: Set<() => void> | null = null;
   #finished = false;
+  /** One filter of `#mask` for each stream. Both fields are null if there is nothing to mask. */
   #filters: Readonly<Record<OutputStream, StreamFilter>> | null = null;
   #mask: { stream(): StreamFilter } | null = null;
   /** For each stream, the bytes that the next writes will repeat. */

@@ -74,6 +74,7 @@ export class Watchdog {
       const child = this.#spawn(target);
       await new Promise((resolve, reject) => {
         child.once('error', reject).once('close', () => reject(new Error('its watchdog ended')));
+        // The watchdog's first output says that it is ready.
         child.stdout?.once('data', resolve);
       });
       return null;
@@ -144,6 +145,7 @@ export class Watchdog {
     child.stdin?.on('error', () => {});
     child.on('close', (code) => {
       this.#child = null;
+      // A watchdog exits with 0 when its work is done. Any other end leaves the attempt unguarded.
       if (code === 0) this.close();
       else if (!this.#isDone) this.#clock.after(RESPAWN_MS, () => this.#update());
     });
@@ -184,6 +186,7 @@ function writeStopScript(args: readonly string[]): string | null {
   if (directory === undefined) return null;
 
   const path = join(directory, `${randomString(systemRandom, 16)}.pl`);
+  // Write the arguments as Perl strings. The 0 before them is the deadline.
   const quoted = args.map((text) => `'${text.replace(/['\\]/g, '\\$&')}'`);
   writeFileSync(path, `@ARGV = (0, ${quoted.join(', ')});\n${getScript()}`, { mode: 0o600 });
   return path;

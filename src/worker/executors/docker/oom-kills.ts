@@ -6,7 +6,11 @@ import { closeSync, constants, openSync, readSync } from 'node:fs';
 import { tryReadFile } from '../../resources/cgroups.js';
 
 const MAX_RECORD_BYTES = 8192;
-/** A kill for the whole machine has `global_oom` in the place of `oom_memcg`. */
+/**
+ * Captures two control groups from a record like `...;oom-kill:...,oom_memcg=A,task_memcg=B,...`:
+ * A ran out of memory, and B had the victim. If the whole machine ran out, the record has
+ * `global_oom` in the place of `oom_memcg=A`.
+ */
 const KILL = /^[^;]*;oom-kill:.*?(?:oom_memcg=([^,]*)|global_oom),task_memcg=([^,]*)/;
 
 /** Whose memory was exhausted. */

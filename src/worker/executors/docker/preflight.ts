@@ -36,6 +36,7 @@ export async function checkCreated(
       `the container engine of this node has no network ${network}`,
     );
 
+  // The image says nothing about the paths that the real instance will cover with mounts.
   const mounted = [...targets, ...mounts.map(({ target }) => target)];
   const isMounted = (file: string): boolean =>
     mounted.some((target) => !posix.relative(target, file).startsWith('..'));
@@ -56,6 +57,7 @@ export async function checkCreated(
     if (problem !== null) return codedFailure('containerNotStarted', `image ${image} ${problem}`);
   }
 
+  // The preflight's output tells the leader exactly which image was checked.
   const output = findDigest(image, await docker.inspectImage(Image)) ?? '';
   return createOutcome('succeeded', { output });
 }

@@ -75,6 +75,7 @@ export class PulledImages {
   readonly #options: Options;
   readonly #byId = new Map<string, PulledImage>();
   #file: string | undefined;
+  /** When `removeOld` may run again. */
   #nextPassAt = Number.NEGATIVE_INFINITY;
   #advisor: ImageAdvisor | null = null;
   #removalCount = 0;
@@ -110,7 +111,7 @@ export class PulledImages {
 
     const { clock } = this.#options;
     try {
-      // The file of 0.4.0 has no dates.
+      // Each row is [id, names, date of the last use]. Quorate 0.4.0 wrote no dates.
       for (const [id, names, date = clock.wallMs()] of JSON.parse(readFileSync(file, 'utf8'))) {
         const ageMs = Math.max(0, clock.wallMs() - (date as WallTime));
         this.#byId.set(id, { names: [...names], usedAt: clock.nowMs() - ageMs });
@@ -124,6 +125,7 @@ export class PulledImages {
   async track(name: string, pull: () => Promise<void>): Promise<void> {
     const before = await this.#docker.listImages();
     await this.withSpace(name, pull);
+    // Another version of the image that had no space did fit, so that report is out of date.
     if (this.withoutSpace !== null && toRepository(this.withoutSpace) === toRepository(name))
       this.#setWithoutSpace(null);
 
@@ -243,7 +245,8 @@ export class PulledImages {
     const verdict = await this.#advisor.judge(unused.flatMap(({ names }) => names));
     const allowed = new Set([...verdict.unneeded, ...verdict.older]);
 
-    // An image ranks by the newest version that needs it. The rank -1 means that nothing needs it.
+    // `verdict.older` begins with the oldest version, and an image ranks by the newest version that
+    // needs it. The rank -1 means that nothing needs the image.
     const getRank = ({ names }: UnusedImage): number =>
       Math.max(-1, ...names.map((name) => verdict.older.indexOf(name)));
     const removable = unused

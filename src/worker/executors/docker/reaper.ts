@@ -11,7 +11,15 @@ const GRACE_S = 5;
 /**
  * The reaper's program. It waits for the worker to exit, which closes stdin. Unless the worker
  * wrote a line first, the reaper then stops and removes all containers whose name ends with the
- * worker's `start` id. A restarted worker saves the containers that it adopts by renaming them.
+ * id of that worker process, `start`. A restarted worker saves the containers that it adopts by
+ * renaming them. The steps are:
+ *
+ * 1. Give the worker `restartS` seconds to restart.
+ * 2. List the containers. If the answer is not a list, ask Podman's own API (libpod).
+ * 3. Rename each running container to NAME.interrupted.START, or to NAME.ignoring.START if it
+ *    ignores its stop signal, so that a late worker can judge its exit code. `ps` shows the ignored
+ *    signals as a hexadecimal mask, in which signal n is bit n - 1.
+ * 4. Stop and delete the containers, and repeat from step 2 until none is left.
  *
  * The program is a string, because the package's files may be gone by the time it runs. It
  * therefore duplicates `DockerClient.ignoresStop`, the Podman fallback of `DockerClient.list`, and
@@ -75,7 +83,8 @@ process.stdin.on('data', () => process.exit()).on('close', async () => {
 const SHELL = '/bin/sh';
 /**
  * A shell does the waiting, because it needs less memory than Node.js. If an upgrade has moved the
- * Node.js binary in the meantime, the shell falls back on `node` from the PATH.
+ * Node.js binary in the meantime, the shell falls back on `node` from the PATH. `$0` is the
+ * binary, and `$@` its arguments. `read` succeeds only if the worker has called `close`.
  */
 const WAIT = 'read -r line && exit; [ -x "$0" ] && exec "$0" "$@"; exec node "$@"';
 

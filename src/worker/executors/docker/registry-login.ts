@@ -33,6 +33,7 @@ export async function findRegistryLogin(
   if (override !== null) return override;
 
   const config = readDockerConfig(environment);
+  // A helper is a program that stores logins. The name '' means that the file itself has them.
   const helper =
     findEntry(config.credHelpers, registry) ??
     (config.credsStore || findDefaultHelper(config, environment));
@@ -64,7 +65,8 @@ function findStoredLogin({ auths }: DockerConfig, serveraddress: string): Regist
   if (entry == null) return null;
   const { auth, identitytoken, registrytoken } = entry;
 
-  // `auth` is USER:PASSWORD in base64, and takes precedence over the separate fields.
+  // `auth` is USER:PASSWORD in base64, and takes precedence over the separate fields. NUL bytes
+  // after the password are dropped.
   const decoded = Buffer.from(auth ?? '', 'base64').toString();
   const match = /^([^:]*):(.*?)\0*$/s.exec(decoded);
   const username = match?.[1] ?? entry.username;

@@ -24,6 +24,9 @@ export class RestartWatch {
     const request = { aborter: new AbortController(), hasEnded: false };
     this.#request = request;
     if (await this.#docker.isPodman()) return;
+
+    // The container is not removed while its attempt runs, so even a normal end of this request
+    // counts as a restart. An engine that merely refuses the request has not restarted.
     this.#docker.waitForRemoval(containerId, request.aborter.signal).then(
       () => {
         request.hasEnded = true;

@@ -1,4 +1,9 @@
-/** Copies files into and out of a container. A mount would need a shared file system. */
+/**
+ * Copies files into and out of a container as tar archives, because a mount would need a file
+ * system that the worker shares with the engine. The *results* file tells a task the results of its
+ * dependencies, and the task writes its own result into the *value* file. Users are looked up in
+ * the same way, by copying /etc/passwd out.
+ */
 import { type FileHandle, mkdtemp, open, rm } from 'node:fs/promises';
 import type { IncomingMessage } from 'node:http';
 import { tmpdir } from 'node:os';

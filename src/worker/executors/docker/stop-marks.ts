@@ -9,6 +9,8 @@
  *   quorate-7.interrupted.START   it was signalled, so its exit code says nothing about its work
  *   quorate-7.ignoring.START      it ignores the signal, so its exit counts unless it was killed
  *
+ * START identifies the worker process that owns the container.
+ *
  * The reaper marks containers in the same way (reaper.ts). Both the reaper and an adopting worker
  * address the container by its old name. So if both rename it at the same time, the second rename
  * fails, and no mark is lost.

@@ -58,6 +58,7 @@ export interface AttemptPlan {
   readonly program: Program;
   readonly settings: ProgramOptions;
   readonly group: AttemptCgroup | null;
+  /** For an exclusive task: a process that kills the program when the worker's lease runs out. */
   readonly watchdog: Watchdog | null;
   /** The program does not start until this promise has resolved. */
   readonly prepared: Promise<void> | undefined;
@@ -91,8 +92,11 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
   #wasInterrupted = false;
   /** The reason for killing the program if its scratch directory grew too large, or else null. */
   #eviction: string | null = null;
+  /** Resolves the promise of `leftover`. */
   #onGone: (() => void) | null = null;
+  /** When the grace period of a stop ends. */
   #killAt = Number.POSITIVE_INFINITY;
+  /** Waits in turn for `childTimeout`, each half of the grace period, and the effect of SIGKILL. */
   #timer: Timer | null = null;
 
   constructor(context: AttemptContext) {
@@ -211,6 +215,7 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
       processKey === '' ? 'there is no supervisor' : await watchdog.start(['program', processKey]);
     if (error !== null) this.#end(exclusiveUnsupported(error));
     if (this.#isFinished) watchdog.close();
+    // For an attempt that has finished, this only releases the launcher.
     this.#begin(launcher);
   }
 
@@ -269,6 +274,7 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#context.logger.log(level, message, { taskId, epoch, ...fields });
   }
 
+  /** Ends the attempt with the outcome that follows from the events so far. */
   #finish(): void {
     if (this.#isFinished) return;
     this.#end(this.#outcome());

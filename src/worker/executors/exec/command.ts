@@ -33,6 +33,7 @@ export function runBeside(
       onInterrupted() {},
       onExit({ code, signal }) {
         exitCode = code ?? SIGNAL_EXIT_BASE + (signal as number);
+        // End whatever the command has left running, which leads to `onEmpty`.
         supervisor.kill();
       },
       onEmpty: () => resolve(exitCode),

@@ -170,7 +170,8 @@ class ProgramExecutor implements ExecExecutor {
     { epoch, resources }: Assignment,
     { isCheck }: AttemptResources,
   ): AttemptCgroup | null {
-    // A health check has the epoch of its instance, so the sign tells their groups apart.
+    // The number only goes into the group's name. A health check has the epoch (the attempt's id)
+    // of its instance, so a minus sign tells their groups apart.
     return this.#options.limits?.create(isCheck ? -epoch : epoch, resources ?? NO_LIMITS) ?? null;
   }
 
@@ -181,6 +182,7 @@ class ProgramExecutor implements ExecExecutor {
     { readResults }: ExecutorHooks,
     allocated: AttemptResources,
   ): Workspace {
+    // The run can refer to secrets and to a service's files, which `resolveRun` fills in.
     const mayHaveReferences =
       assignment.config !== undefined || assignment.secretValues !== undefined;
     let run = givenRun;
@@ -188,6 +190,7 @@ class ProgramExecutor implements ExecExecutor {
     let resultsFile: number | undefined;
 
     try {
+      // The callback runs at once, before the directory is handed to the program's user.
       const scratch = this.#scratches.create((path) => {
         if (readResults !== undefined)
           resultsFile = openSync(join(path, RESULTS_FILE), 'wx', 0o444);
@@ -252,6 +255,7 @@ function addResults(
 
 const writeResultsAndClose: typeof writeResults = async (assignment, hooks, descriptor) => {
   try {
+    // The worker's umask may have narrowed the mode with which the file was created.
     fchmodSync(descriptor, 0o444);
     return await writeResults(assignment, hooks, descriptor);
   } catch (error) {

@@ -54,6 +54,7 @@ export function toExitOutcome(
     );
 
   if (code !== 0) return createOutcome('failed', { ...fields, error: cause });
+  // An instance of a service returns no value, so there is no result to doubt or to read.
   if (assignment.instance !== undefined) return createOutcome('succeeded', fields);
   if (exhausted === 'possibly')
     return codedFailure(

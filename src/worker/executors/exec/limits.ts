@@ -6,6 +6,8 @@
  *     quorate-KEY-N        the *pool* of all programs, which leaves room for the rest of the machine
  *       attempt-EPOCH-N    one attempt, with the limits of its task
  *
+ * KEY identifies the worker's process, EPOCH identifies the attempt, and N is a counter.
+ *
  * Version 1 has a separate tree like this for each controller (memory, cpu and pids). Version 2 has
  * one tree for all of them.
  */
@@ -175,6 +177,7 @@ export class CgroupLimits {
   /** Removes the pool as soon as its last group is gone. */
   close(): void {
     this.#closed = true;
+    // From now on every `#remove` also tries to remove the pool, even with no other directory.
     this.#remove([]);
   }
 
@@ -182,6 +185,7 @@ export class CgroupLimits {
     return distinct(Object.values(this.#pool));
   }
 
+  /** The text for `cgroup.subtree_control` that enables the controllers in a group's children. */
   get #controllers(): string {
     return this.#pool.pids === null ? '+memory +cpu' : '+memory +cpu +pids';
   }
@@ -201,7 +205,7 @@ export class CgroupLimits {
     }
   }
 
-  /** Version 1 does not record whose limit caused a kill, so the peak usage decides. */
+  /** Version 1 does not record whose limit caused a kill, so a peak within 1% of it counts. */
   #reachedLimit(group: string, bytes: number): boolean {
     if (this.#version === 2)
       return /^oom [1-9]/m.test(tryReadFile(join(group, 'memory.events')) ?? '');

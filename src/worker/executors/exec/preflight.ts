@@ -3,7 +3,19 @@ import { isInVolume } from '../../../model/parameters.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { createOutcome, failure, type RunningAttempt } from '../executor.js';
 
-/** Looks for each argument as execvp(3) does, and for its interpreter. It uses only builtins. */
+/**
+ * Looks for each argument as execvp(3) does, and for its interpreter. It uses only builtins.
+ *
+ * `locate` sets `$file` to an executable. It takes a name with a slash as a path, and tries any
+ * other name in each directory of PATH. For each program, the loop then does this:
+ *
+ * 1. It locates the program, and reads its first line.
+ * 2. The first `case` splits a `#!` line into words (`set -f` turns globbing off for that), or
+ *    goes on to the next program.
+ * 3. The second `case` turns `/usr/bin/env node` into `node`. If `env` is followed by an option, an
+ *    assignment or nothing, `env` itself counts as the interpreter.
+ * 4. It locates the interpreter.
+ */
 const SCRIPT = `
 set -f
 fail() { printf 'cannot start %s: %s' "$name" "$1"; exit 1; }
@@ -47,6 +59,7 @@ export function findPrograms(
       // A machine without a shell can still run the program.
       if (error?.startsWith('cannot start /bin/sh: not found'))
         return createOutcome('succeeded', {});
+      // Without output, the shell itself has failed. The program would have failed in the same way.
       return failure(output || (error ?? '').replace('/bin/sh', () => program));
     }),
   };

@@ -4,7 +4,14 @@ import type { Logger } from '../../../shared/logger.js';
 /** Seconds between SIGTERM and SIGKILL for programs whose worker has died. */
 const GRACE_S = 5;
 
-/** Reads `+ group` and `- group` lines, and terminates the remaining groups at end of input. */
+/**
+ * Returns the reaper's shell script, which does this:
+ *
+ * 1. It keeps the ids of the process groups in a string such as ` 12 34 `. The line `+ 56` appends
+ *    a group. The line `- 12` removes one, by joining the text before it to the text after it.
+ * 2. At the end of its input, it signals each group. For `kill`, a negative number means a group.
+ * 3. It checks each second whether any group is left (signal 0), and kills them after GRACE_S.
+ */
 function createScript(kills: boolean): string {
   const ignoreSignals = kills ? "trap '' TERM INT" : '';
   const firstSignal = kills ? 'KILL' : 'TERM';

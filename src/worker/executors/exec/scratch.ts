@@ -23,6 +23,9 @@ import type { ExecUser } from './exec-user.js';
  * A shell script that removes the directory $0, including read-only subdirectories, unless
  * something is mounted in it. It must run as the directory's owner: another program could swap a
  * subdirectory for a link meanwhile, and so make root delete other files.
+ *
+ * Its three lines look for the directory's name among the mounts, give the owner full rights to all
+ * subdirectories, and delete everything from the bottom up.
  */
 export const REMOVE_SCRATCH = `grep -qsF "/\${0##*/}" /proc/self/mountinfo && exit 1
 find "$0" -xdev -type d ! -perm -700 -exec chmod u+rwx {} ';'
@@ -64,6 +67,7 @@ export class ScratchDirectories {
   /** Writes files that only the program's user can read. Call it from the `fill` of `create`. */
   writeFiles(directory: string, files: readonly ResolvedFile[]): void {
     for (const { target, content, mode } of files) {
+      // The inner join resolves each `..`, so that the target cannot leave the directory.
       const path = join(directory, join('/', target));
       mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
       writeFileSync(path, content, { mode: 0o400 });

@@ -60,6 +60,7 @@ export function checkHandlers(handlers: Handlers): void {
 /** True for a Map, an array or an instance of a class, whose methods Object.entries misses. */
 function inheritsMethods(object: object): boolean {
   const prototype = Object.getPrototypeOf(object);
+  // A prototype that has none itself is Object.prototype, perhaps that of another realm.
   if (prototype === null || Object.getPrototypeOf(prototype) === null) return false;
   return Object.getOwnPropertyNames(prototype).some((name) => name !== 'constructor');
 }

@@ -44,6 +44,7 @@ function install(worker: ExitListener): () => void {
   if (workers.size === 0) {
     // Our `exit` listener must run before the program's own listeners, because those may throw.
     process.on('uncaughtException', onUncaught).prependListener('exit', onExit);
+    // Another thread notices a blocked loop, and calls this global through the inspector.
     Object.defineProperty(globalThis, Symbol.for(LOOP_BLOCKED), {
       value: onLoopBlocked,
       configurable: true,

@@ -68,6 +68,7 @@ export const getMiddleware = (handler: object): readonly Middleware[] =>
   Reflect.get(handler, MIDDLEWARE) ?? [];
 
 function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Context> {
+  // A handler object only carries its middleware, which must also enclose the check of its input.
   const wrap = (handler: Handlers[string]) =>
     typeof handler === 'function'
       ? applyMiddleware(chain, handler)
@@ -91,6 +92,7 @@ export const NEXT_SETTLED = Symbol.for('quorate.nextSettled');
  * instead.
  */
 export interface Suspendable {
+  /** Sets who gets that error. The innermost middleware calls this last, and so wins. */
   [ON_SUSPENDED]: (listener: (error: unknown) => void) => void;
   /** Tells the attempt that the code inside the middleware with this listener has ended. */
   [NEXT_SETTLED]: (listener: (error: unknown) => void) => void;

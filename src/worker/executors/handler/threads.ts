@@ -132,6 +132,7 @@ class ThreadPool implements HandlerThreads {
 
   reserve({ timeout }: Assignment): Reservation {
     const { clock, logger } = this.#options;
+    // This is null while the reservation waits, and again after its release.
     let granted: HandlerThread | Error | null = null;
     let timer: Timer | null = null;
     let resolve!: (refusal: string | null) => void;
@@ -147,6 +148,7 @@ class ThreadPool implements HandlerThreads {
       stopWaiting();
       granted = thread;
       if (thread instanceof HandlerThread) thread.isReserved = true;
+      // Even a load error is no refusal: `start` turns it into a failed attempt.
       resolve(null);
     };
 
@@ -213,6 +215,7 @@ class ThreadPool implements HandlerThreads {
       if (thread.phase === 'ready' && !thread.isReserved) grantOldest(thread);
     }
 
+    // After a failed load, make do with the ready threads for a while.
     if (this.#reloadPause !== null && this.#count('ready') > 0) return;
     while (
       this.#threads.size < this.#options.threads &&
@@ -411,6 +414,7 @@ class HandlerThread {
 
   #onFinished(outcome: ExecutionOutcome): void {
     const attempt = this.#attempt;
+    // If the thread is broken, `#onExit` decides the outcome.
     if (attempt === null || this.#broken !== null) return;
     this.#attempt = null;
     attempt.end(outcome);

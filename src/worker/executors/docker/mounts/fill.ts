@@ -25,6 +25,7 @@ export interface FillOptions extends ImageSource {
   readonly user: string | null;
   readonly volumes: readonly Mount[];
   readonly policy: ContainerPolicy;
+  /** The user that this node's programs run as, or null for the worker's own. */
   readonly execUser: UserIds | null;
 }
 
@@ -37,7 +38,8 @@ const emptyCopies = new Map<string, string>();
 /** Gives an empty volume the image's files, owner and mode. A volume with data is left alone. */
 export async function fillVolume(options: FillOptions, volume: Mount, imageId: string) {
   const { source, target, readOnly, shared } = volume;
-  // The old instance keeps running during a `beforeRollout` task, and must still be able to write.
+  // A read-only volume gets here only for a `beforeRollout` task, which runs before an update of a
+  // service. The old instance still writes to the volume then, so its owner must not change.
   if (readOnly && (await hasOtherOwner(source))) return;
 
   const describeCopy = async (): Promise<string> => {
@@ -76,7 +78,8 @@ async function applyImageOwner(
 
 /**
  * Copies the image's files into a directory that is empty or missing, and then calls `finish`. A
- * marker exists until all is durable, so that a copy which was interrupted is repeated.
+ * marker exists until all is durable, so that a copy which was interrupted is repeated. `path` is
+ * the directory's path in the container, at or below the mount's target.
  */
 export async function fillDirectory(
   options: FillOptions,
@@ -101,6 +104,7 @@ export async function fillDirectory(
     const written = await writeFile(marker, '', { flag: 'wx' }).catch(ignore('EACCES'));
     if (written !== null) syncDirectorySync(markerDirectory);
   };
+  // If the policy restricts users, an image may not put other users' files into a node's directory.
   const keepsOwners = isVolume || options.policy.users === null;
   const copy = await copyImageFiles(options, mount, path, keepsOwners, writeMarker);
 

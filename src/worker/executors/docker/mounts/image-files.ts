@@ -98,6 +98,7 @@ interface RepackOptions {
 
 /** Packs the entries of the image's directory into the archive that is extracted into the mount. */
 class Repacker {
+  /** This and `hasFiles` are the findings for `CopyResult`. They are final after the last `add`. */
   directory: CopyResult['directory'] = null;
   hasFiles = false;
   readonly #archive: Pack;
@@ -115,6 +116,7 @@ class Repacker {
     const { prefix, user, keepsOwners, beforeCopy } = this.#options;
     const { name, type, size, mtime, linkname, uid = 0, gid = 0, mode = 0 } = header;
 
+    // The top entry is the copied directory itself. It is only noted here, and `end` writes it.
     const isTop = name === '';
     if (isTop && type === 'directory') {
       this.directory = { uid, gid, mode: mode & 0o7777 };
@@ -154,7 +156,7 @@ export async function isEmptyForEngine(
   source: string,
 ): Promise<boolean> {
   const { nlink, mode: ownMode } = await stat(source);
-  // PERF: most file systems count subdirectories in the links of their parent.
+  // PERF: in most file systems a directory has two links, and one more for each subdirectory.
   if (nlink > 2) return false;
 
   const id = await createHelper({ source, target: HELPER_TARGET, readOnly: false });

@@ -50,7 +50,10 @@ interface NestedVolume {
   readonly name: string;
 }
 
-/** Throws PolicyError, and the engine's errors. */
+/**
+ * Fills the mounts, and returns the remedies: the mounts to be `added` to the container, and those
+ * to be mounted `late`. Throws PolicyError, and the engine's errors.
+ */
 export async function prepareMounts(
   options: ImageMountOptions,
 ): Promise<{ readonly added: Mount[]; readonly late: LateMounts | null }> {
@@ -127,6 +130,7 @@ async function chooseRemedy(
   const found = await inspectPath(outer, name, isGuarded ? execUser : null);
   if (found === 'directory') return 'ownMount';
   if (isVolume) return 'lateMount';
+  // A directory that does not exist has no data to hide.
   if (found === 'missing') return 'none';
   throw new PolicyError(
     'mountNotAllowed',
@@ -152,6 +156,7 @@ async function inspectPath(
 ): Promise<'directory' | 'missing' | 'unsafe'> {
   let path = mount.source;
   for (const part of name.split('/')) {
+    // The slash makes lstat follow a link, which the mount's source itself may be.
     const parent = await lstat(`${path}/`);
     if (user && canWrite(user, parent)) return 'unsafe';
 

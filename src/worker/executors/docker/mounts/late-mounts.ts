@@ -30,6 +30,7 @@ export async function prepareLateMounts(
   targets: readonly string[],
   imageVolumes: readonly string[],
 ): Promise<LateMounts> {
+  // Any volume leads to that directory, because its data is at VOLUMES/VOLUME/data.
   const source = join(volume.source, '..', '..', '.links');
   await mkdir(source, { recursive: true });
   await chmod(source, 0o755);

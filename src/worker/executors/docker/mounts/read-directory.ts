@@ -52,7 +52,8 @@ export async function readDirectory(
   }
 
   // Podman's archive of a path has the wrong owners, and omits the files in a VOLUME. So read the
-  // export of the whole container, which has neither problem.
+  // export of the whole container, which has neither problem. The archive is requested only for its
+  // header, which says where `path` leads if it is a symbolic link.
   const readStat = (archive: Readable) =>
     finished(addAbortSignal(signal, archive).resume()).then(() => getPathStat(archive));
   const found = await docker.readArchive(id, path, readStat, NO_TIMEOUT);

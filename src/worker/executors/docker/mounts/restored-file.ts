@@ -7,8 +7,9 @@ import { HELPER_TARGET, type ImageSource } from './image-files.js';
 import { hasOtherOwner } from './volume-owner.js';
 
 /**
- * Writes a dump into a container's volume. The engine does the writing, so no link among the
- * image's files can lead to a file of the node, and the worker does not have to be root.
+ * Writes a file from a backup, such as a database's dump, into a container's volume. The engine
+ * does the writing, so no link among the image's files can lead to a file of the node, and the
+ * worker does not have to be root.
  */
 export async function putRestoredFile(
   { docker, signal, createHelper }: ImageSource,

@@ -48,8 +48,9 @@ export class AddressMoves {
   readonly #companions = new Map<string, readonly string[]>();
 
   /**
-   * Returns the next move, or null if all is in place. `all` and `holders` are oldest first, and no
-   * container has the `unused` addresses.
+   * Returns the next move, or null if none is needed. The move is recorded, so the caller must
+   * carry it out. `all` are the service's addresses and `holders` its instances, both oldest first.
+   * No container has the `unused` addresses.
    */
   next<Holder extends AddressHolder>(
     all: readonly string[],

@@ -30,7 +30,9 @@ export interface HostsFilesOptions {
  */
 export class HostsFiles {
   readonly #options: HostsFilesOptions;
+  /** The leader's entries, by application. */
   readonly #entries = new Map<string, readonly HostEntry[]>();
+  /** Stands in for a missing `hostsDir`. It is created on demand, and removed when it is empty. */
   #temporary: string | null = null;
 
   constructor(options: HostsFilesOptions) {
@@ -49,6 +51,9 @@ export class HostsFiles {
   /**
    * Creates or updates a hosts file, and returns its path. If the leader's entries for the
    * application are not known yet, the file keeps the entries that it already has.
+   *
+   * The file's head has localhost, the `extra` hosts and the leader's entries. Its tail, below
+   * HEALTHY_HEADING, has the `healthy` instances of this node.
    */
   async write(
     application: string,
@@ -70,6 +75,7 @@ export class HostsFiles {
     const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
     const [oldHead = ''] = before.split(HEALTHY_HEADING);
 
+    // On the node `aliasNodeId`, the name is an alias of a container, which the engine resolves.
     const remote = entries?.filter(({ aliasNodeId }) => aliasNodeId !== this.#options.nodeId);
     const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, oldHead)));
     const keepsOldHead = entries === undefined && oldHead !== '';

@@ -38,6 +38,8 @@ async function amendIptables(): Promise<string> {
   const position = forward.indexOf('-A FORWARD -j NETAVARK_ISOLATION_1');
   if (position < 0) return '';
 
+  // Insert a rule before the isolation for packets from (-i) and to (-o) any application's bridge.
+  // The `+` is the wildcard of iptables.
   for (const side of ['-i', '-o']) {
     const rule = `${side} ${BRIDGE_PREFIX}+ -m conntrack --ctstate DNAT -j NETAVARK_FORWARD`;
     if (!forward.slice(0, position).includes(`-A FORWARD ${rule}`))

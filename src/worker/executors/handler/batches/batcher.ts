@@ -38,6 +38,7 @@ export class Batcher {
     const batch = this.#findOrOpen(settings, toBatchKey(item));
     batch.items.add(item);
     item.stopped.addEventListener('abort', () => this.#leaveOut(batch, item));
+    // The item is idle from now on, which lets a test cluster advance its clock.
     item.owner.onIdleChanged?.(true);
 
     if (batch.items.size >= settings.size) this.#send(batch);

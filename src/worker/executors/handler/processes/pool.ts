@@ -78,6 +78,7 @@ export class ProcessPool implements Executor {
    * attempt should run elsewhere.
    */
   readonly #waiting = new Set<(process: HandlerProcess | null) => void>();
+  /** Settles `handlers`. Only the first call has an effect. */
   #load!: { resolve(info: HandlerInfo): void; reject(error: Error): void };
   /** The names of the file's handlers, or null until the first process is ready. */
   #names: readonly string[] | null = null;
@@ -85,10 +86,12 @@ export class ProcessPool implements Executor {
   #phase: 'serving' | 'unused' | 'closed' = 'serving';
   /** The number of processes that the cluster knows of. */
   #offered: number;
+  /** Runs while fewer processes are ready than `#offered`, and then lowers the offer. */
   #withdrawal: Timer | null = null;
 
   constructor(options: PoolOptions) {
     this.#options = options;
+    // Our Python package survives SIGTERM, so the reaper must use SIGKILL if the worker dies.
     this.#reaper = new ProcessReaper(options.logger, { kills: options.python !== null });
     this.#offered = options.size;
     this.#places = Array.from({ length: options.size }, () => ({
@@ -150,6 +153,7 @@ export class ProcessPool implements Executor {
   /** Ends each process once it is idle. A later reservation starts them again. */
   endIdle(): void {
     if (this.#phase === 'serving') this.#phase = 'unused';
+    // An unused pool offers its full size, or no reservation would ever start it again.
     this.#offered = this.#options.size;
     this.#reconcile();
   }
@@ -305,6 +309,7 @@ export class ProcessPool implements Executor {
       names,
       schemas: {},
       extraSlots: this.#options.size * (slots - 1),
+      // This is a getter, because the limits follow the offer as processes come and go.
       get concurrency() {
         return Object.fromEntries(names.map((name) => [name, getLimit(name)]));
       },

@@ -79,7 +79,7 @@ export class HandlerProcess {
   readonly #events: ProcessEvents;
   readonly #reader = new MessageReader();
   #launcher: ProcessLauncher | null = null;
-  /** By epoch. */
+  /** The running attempts, by epoch: the number that identifies an attempt. */
   readonly #listeners = new Map<unknown, ProcessListener>();
   /** The epochs of the attempts that have ever ignored a stop. */
   readonly #overdue = new Set<unknown>();
@@ -100,6 +100,7 @@ export class HandlerProcess {
     this.ended = this.#run()
       .catch((error: Error) => this.kill(error))
       .then(() => {
+        // Every way of ending has set a cause by now.
         const cause = this.#cause as Error;
         this.#timer?.cancel();
         this.#output.end();
@@ -245,6 +246,7 @@ export class HandlerProcess {
   }
 
   #launch(launcher: ProcessLauncher, program: Program): Promise<void> {
+    // Even after an exit, the kill is needed: it records the cause, and ends the descendants.
     const onExit = (text: string): void => this.kill(processError('processExited', text));
     let hasBrokenProtocol = false;
 

@@ -22,8 +22,10 @@ export class WorkerOutput {
     for (const value of Object.values(secrets)) this.#secrets.add(value);
     if (this.#secrets.size === size) return;
 
+    // A mask takes secrets by name, and the indexes serve as names.
     const mask = new SecretMask(Object.fromEntries([...this.#secrets].entries()));
     for (const stream of STREAMS) {
+      // The old stream holds back bytes that may begin a secret. Pass them through the new mask.
       const held = this.#streams[stream].end();
       this.#streams[stream] = mask.stream();
       this.write(stream, held);

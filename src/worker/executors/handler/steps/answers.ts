@@ -194,6 +194,7 @@ export class Answers {
     const { phase, bodies, open, abort } = this.#run;
     open.delete(call.key);
     bodies.backoffs.delete(call);
+    // A step that delays a cancel is stored after it, but must not take the handler past it.
     if (!call.delaysCancel) this.#seen = Math.max(this.#seen, index + 1);
     if (kind !== 'step') this.#beginsAt = this.#seen;
 
@@ -208,6 +209,7 @@ export class Answers {
     } else if (call.kind === 'sleep') {
       call.resolve(undefined);
     } else if (call.kind === 'children') {
+      // `runChildren` with an empty list starts nothing, and stores only a note as its outcome.
       const isEmptyList = kind === 'note';
       if (isEmptyList) call.resolve([]);
       else this.queueWork(this.#readChildren(call.name), call.resolve, abort);

@@ -28,6 +28,7 @@ export class Backoffs {
   readonly #onAdmitted: () => void;
   /** `checking`: the step is due, and waits for the worker's own check of the rate limits. */
   readonly #phases = new Map<Call, 'backoff' | 'checking' | 'admitted'>();
+  /** True between `rest` and `wake`, while the timeout is paused. */
   #isResting = false;
 
   constructor(host: StepsHost, replay: Replay, onAdmitted: () => void) {
@@ -44,6 +45,7 @@ export class Backoffs {
     return false;
   }
 
+  /** Whether to wait in the slot. `isHeld` is the managers' note that a limit holds the step. */
   #isShort(call: Call): boolean {
     const stored = this.#replay.calls.get(call.key);
     const totalMs = stored?.totalDelay ?? Number.POSITIVE_INFINITY;
@@ -55,6 +57,7 @@ export class Backoffs {
     if (entry.kind !== 'backoff') return entry;
 
     const { tries = 0, totalDelay = 0 } = this.#replay.calls.get(call.key) ?? {};
+    // A PostponeError uses no try, so it leaves the count of tries unchanged.
     const isPostponed = entry.tries === tries;
     const delay = isPostponed ? 0 : (entry.delay ?? 0);
 
@@ -64,6 +67,7 @@ export class Backoffs {
   /** The history shows this step in a backoff. */
   add(call: Call): void {
     this.#phases.set(call, 'backoff');
+    // Other steps may be queued behind this one, in a limiter of the handler's (limiter-waits.ts).
     markDelayed(call.answer);
   }
 

@@ -10,6 +10,9 @@
  * 2. A retry waits for the worker's check of the rate limits (backoffs.ts).
  * 3. A step with `maxAttempts: 1` stores the note `started`, so that no later run repeats the step.
  * 4. The body runs, and its value, its failure or a backoff is appended.
+ *
+ * A *note* is an entry that records a fact for later runs. A step's `beginsAt` is the position in
+ * the history that a `begin` entry must name to cover the step. Consecutive steps share it.
  */
 import { isPostponement } from '../../errors.js';
 import { formatStopReason } from '../../executor.js';
@@ -115,7 +118,8 @@ export class Bodies {
 
   /**
    * For a run that times out now: the names of the steps that lose a try. Returns null if the
-   * timeout is outside the steps, and so uses an attempt of the task.
+   * timeout is outside the steps, and so uses an attempt of the task. With an empty list, the
+   * timeout costs neither a try nor an attempt. `isWriting` means that entries are being stored.
    */
   listTimedOut(isWriting: boolean): string[] | null {
     if (!this.isRunning) {
@@ -245,6 +249,7 @@ export class Bodies {
       });
       stream.end();
 
+      // A body that made a forbidden call, or saw the stop, may have returned half of its work.
       if (scope.isRefused || host.hasNoticedStop()) this.outcomes = 'incomplete';
       else this.#storeValue(call, value, attempt, getElapsedMs(), scope);
     } catch (error) {
@@ -259,6 +264,7 @@ export class Bodies {
         this.#run.append(call, { ...entry, elapsedMs: getElapsedMs() });
       }
     } finally {
+      // Callbacks that outlive the body keep its scope, but no longer count as inside the step.
       scope.owner = null;
       cancelWatch.onBodyEnd(scope);
       this.#running.delete(call);
@@ -281,6 +287,7 @@ export class Bodies {
 
   #storeValue(call: Call, value: unknown, tries: number, elapsedMs: number, scope: Scope): void {
     try {
+      // `parts` describes what JSON cannot hold, such as a Date. It goes into a note of its own.
       const { json, parts } = splitValue(call.name, value, this.#mask);
       const payload = encodeJson(call.name, json, this.#mask);
       if (parts.length > 0) {

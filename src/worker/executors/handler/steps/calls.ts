@@ -63,13 +63,16 @@ export type RunEnd =
   | HandlerEnd
   | { readonly type: 'aborted'; readonly error: unknown }
   | { readonly type: 'stopped'; readonly reason: StopReason }
+  /** `waits` says in words what the task waits for. */
   | { readonly type: 'suspended'; readonly request: SuspendRequest; readonly waits: string };
 
 /** A step or wait that the handler has called. */
 export interface Call {
   readonly kind: CallKind;
   readonly name: string;
+  /** Identifies the call in the history, and is the same in every run. */
   readonly key: string;
+  /** False inside `nonCancellable`, and once a cancel has begun to wait for this step. */
   isCancellable: boolean;
   /** A cancel waits for this step (added-steps.ts). */
   delaysCancel?: boolean;
@@ -124,6 +127,7 @@ export const toInterruption = ({ name }: Call): Error =>
     `step '${name}' was interrupted, and has maxAttempts: 1: find out whether its work was done, and retry the task if not`,
   );
 
+/** Makes an error of the step machinery, such as a value that cannot be stored, fail the task. */
 export const toEngineError = (name: string, error: unknown): Error =>
   error instanceof NonRetryableError
     ? error

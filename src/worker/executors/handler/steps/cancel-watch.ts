@@ -22,6 +22,7 @@ export class CancelWatch {
   /** The running bodies, and whether each body has used the signal. */
   readonly #bodies = new Map<Scope, boolean>();
   #isUsedOutside = false;
+  /** True during `abort`. The reads by Node.js and by listeners at that time are not new uses. */
   #isAborting = false;
 
   /**

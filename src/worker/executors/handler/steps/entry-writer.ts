@@ -50,6 +50,7 @@ export class EntryWriter {
     const entry = {
       ...toEntry(note),
       name,
+      // This note says up to where the handler's logs have been written, so a replay omits them.
       ...(note.type === 'logged' && { seen: this.#getSeen() }),
     };
     if (this.#deferredNotes === null) this.#writeNote(entry);

@@ -31,6 +31,7 @@ export function withDetails(
 ): ExecutionOutcome {
   const [first] = outcome.result.errors;
   const stored = storeError(thrown, mask, MAX_ERROR_DETAILS_CHARS / 2);
+  // A thrown value that is not an error, such as a string, has no classes and needs no details.
   if (first === undefined || !('classes' in stored)) return outcome;
 
   const { classes, symbolMarks } = stored;
@@ -45,6 +46,7 @@ export function withDetails(
   // Change the error in place, because the worker's events look up the thrown error by the identity
   // of this chain.
   Object.assign(first, { details });
+  // The details are JSON inside a JSON string, where escapes can double their length.
   return { ...outcome, bytes: outcome.bytes + 2 * details.length };
 }
 

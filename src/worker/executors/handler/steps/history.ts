@@ -72,7 +72,9 @@ export class HistorySync {
   #queue: Queued[] = [];
   #inFlight: Queued[] = [];
   readonly #stepsWithLostChunks = new Set<string>();
+  /** The number of the last write. Managers recognize a repeated write by its number. */
   #seq = 0;
+  /** Whether the loop in `#run` is under way. */
   #isRunning = false;
   #isClosed = false;
 
@@ -111,7 +113,7 @@ export class HistorySync {
     }
   }
 
-  /** Drops the children that have not been sent. */
+  /** Drops the unsent entries that would start child tasks. */
   dropChildren(): void {
     this.#queue = this.#queue.filter(({ item }) => !('children' in item));
   }
@@ -242,6 +244,7 @@ function countNextWrite(queue: readonly Queued[]): number {
     if (needsOtherWrite || size > maxSize || count === MAX_WRITE_ENTRIES) break;
     count++;
   }
+  // If the first item starts children or is too large, it goes alone.
   return Math.max(1, count);
 }
 

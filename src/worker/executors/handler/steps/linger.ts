@@ -21,7 +21,9 @@ export class Linger {
   readonly #clock: Clock;
   readonly #longestAwaitMs: number;
   readonly #getTimeoutAt: () => number;
+  /** When the handler last made a call or got an answer. An unseen await is measured from then. */
   #activeAt: number;
+  /** When the run ended. `measure` is called only after that. */
   #endedAt = 0;
   #timer: Timer | null = null;
 

@@ -26,9 +26,17 @@ interface Stop {
 }
 
 /**
- * How far a run has come on the way to its end. The model at the top of steps.ts describes the
- * phases. A run never returns to an earlier phase, so its first reason to end is the one that
- * counts.
+ * How far a run, which is one execution of a handler, has come on the way to its end:
+ *
+ *   running      the handler makes calls, and gets answers
+ *   finishing    the handler has ended, and the steps that it has called run to their end
+ *   aborting     the attempt cannot go on, and only waits for running steps and writes
+ *   suspending   the run has ended in this turn of the event loop, because the handler only waits
+ *   suspended    the same in later turns. If the handler goes on after all, its task is resumed
+ *   ended        the run has ended in any other way, or its task has been resumed
+ *
+ * A run never returns to an earlier phase. Only its first finish and its first abort count, and an
+ * abort overrides a finish.
  */
 export class Phase {
   /**

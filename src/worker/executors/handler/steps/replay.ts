@@ -88,6 +88,7 @@ export interface StoredCall {
   readonly key: string;
   readonly name: string;
   readonly kind: CallKind;
+  /** For children, a hash of their handlers and inputs, which a replay must match. */
   readonly fingerprint: string | undefined;
   readonly nonCancellable: boolean;
   /** The tries of a step that have counted. */
@@ -122,7 +123,8 @@ export class Replay {
   /** The names of the steps whose last try has timed out, and has not been counted yet. */
   readonly timedOut = new Set<string>();
   /**
-   * The stored error, if the handler has read a lost part of a value, and no retry has followed.
+   * The stored error, if the handler has read a part of a step's value that JSON could not hold.
+   * Every run fails with that error until the task is retried.
    */
   unreadable: SerializedValue | null = null;
   /**
@@ -215,6 +217,7 @@ export class Replay {
       case 'end': {
         const call = this.#waits.get(entry.ref as number) as StoredCall;
         call.isInBackoff = false;
+        // For a step, this ends a backoff. A `code`, such as `cancelled`, ends the step itself.
         const allowsNextTry = call.kind === 'step' && entry.code === undefined;
         if (!allowsNextTry) call.outcome = { entry, index };
         return call;
@@ -271,6 +274,7 @@ export class Replay {
         this.input = note.input;
         return null;
       case 'nextInput':
+        // Without a name, the note is the managers' copy from the previous history.
         if (name === '') this.continuedWith = note.payload;
         else this.nextInputIndex = index;
         return null;

@@ -36,6 +36,7 @@ export function encodeStored(name: string, value: unknown, mask: SecretMask): Se
 /** Like `encodeStored`, but an error becomes a plain object with its name, message and fields. */
 export function encodeCheckpoint(name: string, value: unknown, mask: SecretMask): SerializedValue {
   let hasError = false;
+  // The callback says which losses matter. It excuses errors, and notes that there is one.
   checkJsonLoss(value, (part) => {
     hasError ||= isError(part);
     return !isError(part);

@@ -93,6 +93,7 @@ const summarize = (thrown: unknown, mask: SecretMask): string =>
 /** The delay doubles with each try. The jitter comes from a hash, so it needs no random source. */
 function computeBackoff({ policy, idempotencyKey, attempt }: Try): number {
   const { delay, maxDelay, jitter } = policy.backoff;
+  // The exponent is capped, because a delay of 0 times Infinity would be NaN.
   const doubled = delay * 2 ** Math.min(attempt - 1, 64);
   const hash = createHash('sha256').update(`${attempt} ${idempotencyKey}`).digest();
   const share = 1 - (jitter * hash.readUInt32BE()) / 2 ** 32;

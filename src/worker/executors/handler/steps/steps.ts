@@ -148,6 +148,7 @@ export class Steps {
       note: (note, name) => this.#writer.note(note, name),
       abort: (error) => this.#abort(error),
       onChange: () => {
+        // While a write is under way, `onIdle` will schedule the next turn.
         if (!this.#sync.isBusy) this.#schedule();
       },
     });
@@ -166,6 +167,7 @@ export class Steps {
       this.#writer.note(note),
     );
 
+    // If an earlier run has ended in `#onLostPartRead`, this run fails with the same error.
     const { unreadable } = this.#replay;
     if (unreadable !== null) this.#abort(this.#answers.restoreError(unreadable));
   }
@@ -205,6 +207,7 @@ export class Steps {
   /** Whether a wait for this signal is still open from before the handler's most recent answer. */
   #hasEarlierWait(name: string): boolean {
     for (const call of this.#open.values()) {
+      // The calls are in order, so this one and the rest were made after the most recent answer.
       if (call.seen === this.#answers.seen) break;
       const isCancelled = call.isCancellable && this.#phase.isCancelled;
       if (call.kind === 'wait' && call.name === name && !isCancelled) return true;
@@ -629,6 +632,7 @@ export class Steps {
       return;
     }
 
+    // The handler may still be on its way to a call whose stored answer comes first.
     if (this.#answers.wouldSkipOutcome() && this.#tryLinger()) return;
 
     const isCancelDelayed = this.#answers.delayCancel();

@@ -100,6 +100,7 @@ class ValueSplitter {
       this.#addPart({ number: String(value) });
       return null;
     }
+    // The encoder writes a larger bigint as digits. A small one would come back as a number.
     const isSmallBigint = typeof value === 'bigint' && Number.isSafeInteger(Number(value));
     if (isSmallBigint && !hasToJson(value)) {
       this.#addPart({ bigint: String(value) });

@@ -51,7 +51,10 @@ export class StreamWriter {
     this.#mask = mask;
   }
 
-  /** A new try resets its step, even if the new try will not emit anything. */
+  /**
+   * A new try resets its step, even if the new try will not emit anything. The reset is a write
+   * without chunks, which tells readers to discard what the step's earlier tries have emitted.
+   */
   beginTry(name: string): TryStream {
     const { streamLength = 0 } = this.#host.assignment;
     const mayHaveOlderChunks = streamLength > 0 || this.#emittingSteps.has(name);

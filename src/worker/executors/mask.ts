@@ -44,6 +44,7 @@ export class SecretMask {
         .filter((line) => !STRUCTURE_LINE.test(line));
       // A program may print a part of a secret by itself, such as the password in a URL.
       const parts = [value.trim(), ...(findJsonParts(value) ?? lines), ...findUrlPasswords(value)];
+      // A secret that the cluster stores can also reach its task percent-encoded, through `.url`.
       if (isSecretId(name)) parts.push(encodeForUrl(value.trim()));
 
       for (const part of [...parts, ...lines, ...listUrlForms(value.trim())]) {
@@ -177,15 +178,16 @@ export class MaskedStream {
   write(chunk: Uint8Array): Uint8Array {
     const text =
       this.#held + Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length).toString('latin1');
-    return this.#redact(text, true);
+    return this.#redact(text, 'partial');
   }
 
   /** Returns the bytes that were held back. */
   end(): Uint8Array {
-    return this.#redact(this.#held, false);
+    return this.#redact(this.#held, 'final');
   }
 
-  #redact(text: string, hasMore: boolean): Uint8Array {
+  #redact(text: string, extent: 'partial' | 'final'): Uint8Array {
+    const hasMore = extent === 'partial';
     let redacted = '';
     let offset = 0;
     for (;;) {

@@ -42,15 +42,15 @@ const getOwnedMark = (path: string): string => join(dirname(path), 'owned');
 
 /** Records that the volume with this data directory has had a writer. */
 export function markOwned(path: string): void {
-  if (!hasOwner(path)) fs.writeFileSync(getOwnedMark(path), '');
+  if (!hasHadWriter(path)) fs.writeFileSync(getOwnedMark(path), '');
 }
 
-const hasOwner = (path: string): boolean =>
+const hasHadWriter = (path: string): boolean =>
   fs.lstatSync(getOwnedMark(path), { throwIfNoEntry: false }) !== undefined;
 
 /** Gives a volume's data directory to the user of programs, unless it has had a writer. */
 export function setOwnerOnce(path: string, { uid, gid }: { uid: number; gid: number }): void {
-  if (hasOwner(path)) return;
+  if (hasHadWriter(path)) return;
   try {
     fs.chownSync(path, uid, gid);
   } catch {

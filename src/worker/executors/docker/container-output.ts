@@ -51,6 +51,24 @@ const LOG_POLL_MS = 200;
 const MAX_BUFFERED_BYTES = 900_000;
 const MAX_LAG_MS = 1000;
 
+/**
+ * What this worker process knows about the attempt's output, which decides how `resume` begins. A
+ * `resume` can be interrupted by an outage of the engine, and the next one then carries on. Phases
+ * may be skipped, but never go back.
+ */
+type CopyState =
+  /** Neither `attach` nor `resume` has done anything yet. */
+  | { readonly phase: 'new' }
+  /** The stored log was looked for, which works only once. `end` gives null if there is none. */
+  | { readonly phase: 'storedLogOpened'; readonly end: Promise<StoredEnd | null> }
+  /** There was no stored log, or it was discarded, and nothing has been copied in its place yet. */
+  | { readonly phase: 'noStoredLog' }
+  /** The attempt has the output up to `#copiedUntil`, so a `resume` bridges the gap from there. */
+  | { readonly phase: 'copying' };
+
+const COPYING: CopyState = { phase: 'copying' };
+const BEFORE_ALL_OUTPUT: WallTime = 0;
+
 /** Copies the output of one container. Only one `attach` or `resume` is active at a time. */
 export class ContainerOutput {
   /** The number of frames read so far, which shows whether copying makes progress. */
@@ -58,21 +76,19 @@ export class ContainerOutput {
   readonly #docker: DockerClient;
   readonly #output: AttemptOutput;
   readonly #clock: Clock;
+  /** Aborts the requests of the current `attach` or `resume`. */
   #reading = new AbortController();
+  #state: CopyState = { phase: 'new' };
+  /** Lets a repeated reading of the whole log skip what this process has already copied. */
   readonly #copiedBytes = { stdout: 0, stderr: 0 };
-  /** The time up to which output has been copied, or null if this process has copied none. */
-  #copiedUntil: WallTime | null = null;
+  /** The time up to which the attempt has the container's output. Only `#advanceTo` sets it. */
+  #copiedUntil = BEFORE_ALL_OUTPUT;
   /** The time of the log's first line. It changes when the engine drops a file. */
   #logBeganAt: WallTime | null = null;
   /** Streams whose log so far ends with a long line, whose line feed Docker may have dropped. */
   readonly #lacksLineFeed = new Set<OutputFrame['stream']>();
   /** Nothing has been copied since the last notice of a gap, so a second notice would be noise. */
   #isAtGap = false;
-  /**
-   * The end of the log that an earlier worker process has stored. It is kept for the next `resume`,
-   * in case this one is interrupted. It resolves with null if there is nothing to continue.
-   */
-  #storedEnd: Promise<StoredEnd | null> | null = null;
 
   constructor(docker: DockerClient, output: AttemptOutput, clock: Clock) {
     this.#docker = docker;
@@ -87,7 +103,7 @@ export class ContainerOutput {
   async attach(id: string): Promise<{ readonly copied: Promise<void> }> {
     const signal = this.#beginReading();
     const stream = await this.#docker.attach(id, signal);
-    this.#copiedUntil = this.#clock.wallMs();
+    this.#advanceTo(this.#clock.wallMs());
     return { copied: this.#markGapOnFailure(this.#copyAttached(stream), signal) };
   }
 
@@ -105,7 +121,7 @@ export class ContainerOutput {
   checkEnd(exitedAt: WallTime): void {
     const { stdout, stderr } = this.#copiedBytes;
     const couldFillBuffer = stdout + stderr > MAX_BUFFERED_BYTES;
-    const wasCopiedLate = (this.#copiedUntil ?? 0) > exitedAt + MAX_LAG_MS;
+    const wasCopiedLate = this.#copiedUntil > exitedAt + MAX_LAG_MS;
     if (couldFillBuffer && wasCopiedLate)
       this.markGap('the worker or the engine was far behind when the container exited');
   }
@@ -116,7 +132,8 @@ export class ContainerOutput {
     this.#isAtGap = true;
     const notice = `\n[quorate: output may be missing or repeated here: ${reason}]\n`;
     // The lines that fill the gap have earlier times than now, and the times must stay in order.
-    this.#output.write('stderr', Buffer.from(notice), this.#copiedUntil || undefined);
+    const hasTime = this.#copiedUntil !== BEFORE_ALL_OUTPUT && !Number.isNaN(this.#copiedUntil);
+    this.#output.write('stderr', Buffer.from(notice), hasTime ? this.#copiedUntil : undefined);
   }
 
   close(): void {
@@ -139,30 +156,50 @@ export class ContainerOutput {
   }
 
   async #resume(id: string, isPartial: boolean, signal: AbortSignal): Promise<void> {
-    const hasCopiedBefore = this.#copiedUntil !== null;
-    if (hasCopiedBefore)
+    if (this.#state.phase === 'copying')
       return this.#bridgeGap(id, 'the connection to the container engine was lost', signal);
 
-    this.#storedEnd ??= this.#output.resumeStored();
-    const stored = await this.#storedEnd;
+    // Way 1: continue the stored log.
+    const stored = await this.#openStoredLog();
     if (stored !== null) {
       const wasContinued = await this.#continueStored(id, stored, signal);
       if (wasContinued) return;
     }
 
-    // The stored log is either replaced by the engine's log, or kept and followed by a gap.
+    // Way 2: replace the stored log with the engine's log.
     const engineHasAllOutput = !isPartial && (await this.#readWholeLog(id, 'check', signal));
-    if (stored !== null) {
-      if (engineHasAllOutput) this.#output.discard();
-      else this.#copiedUntil ??= stored.writtenAt;
-    }
-    this.#storedEnd = Promise.resolve(null);
-
     if (engineHasAllOutput) {
+      if (stored !== null) this.#output.discard();
+      this.#beginAfter({ keptLog: null });
       const wasCopied = await this.#copyWholeLog(id, signal);
       if (wasCopied) return;
+    } else {
+      this.#beginAfter({ keptLog: stored });
     }
+
+    // Way 3: keep what the attempt has, and bridge the gap.
     return this.#bridgeGap(id, "the worker restarted, and the engine's log is incomplete", signal);
+  }
+
+  /** Resolves with the end of an earlier worker process's log, or null if none can be continued. */
+  #openStoredLog(): Promise<StoredEnd | null> {
+    if (this.#state.phase === 'new')
+      this.#state = { phase: 'storedLogOpened', end: this.#output.resumeStored() };
+    return this.#state.phase === 'storedLogOpened' ? this.#state.end : Promise.resolve(null);
+  }
+
+  /** Sets where copying begins: after the stored log if that is kept, or else at the start. */
+  #beginAfter({ keptLog }: { readonly keptLog: StoredEnd | null }): void {
+    // An aborted `resume` may get here after its successor has begun to copy.
+    if (this.#state.phase === 'copying') return;
+
+    if (keptLog === null) this.#state = { phase: 'noStoredLog' };
+    else this.#advanceTo(keptLog.writtenAt);
+  }
+
+  #advanceTo(time: WallTime): void {
+    this.#state = COPYING;
+    this.#copiedUntil = time;
   }
 
   /** Resolves with true at the container's exit, or with false if the log may have been rotated. */
@@ -194,9 +231,8 @@ export class ContainerOutput {
       noteProgress: () => this.frames++,
       copy: (line) => {
         this.frames++;
-        this.#storedEnd = null;
         // The lines have their times from two sources, and the stored times must stay in order.
-        this.#copy(line, Math.max(line.loggedAt, this.#copiedUntil ?? 0));
+        this.#copy(line, Math.max(line.loggedAt, this.#copiedUntil));
       },
     });
     return continuation.run(stored).finally(() => givenUp.abort());
@@ -245,6 +281,7 @@ export class ContainerOutput {
       this.frames++;
       yield line;
     }
+    // A failed wait also ends the loop, and must not pass for the container's exit.
     await exited;
   }
 
@@ -290,7 +327,7 @@ export class ContainerOutput {
     const isRunning = async (): Promise<boolean> =>
       (await this.#docker.inspect(id)).State.Status !== 'exited';
     const stream = (await isRunning()) ? await this.#docker.attach(id, signal) : null;
-    const since = this.#copiedUntil ?? 0;
+    const since = this.#copiedUntil;
     // If the container exited just before the attach, the stream never ends.
     const isAttached = stream !== null && (await isRunning());
 
@@ -298,6 +335,7 @@ export class ContainerOutput {
     for await (const line of this.#readLog(id, range, signal)) this.#copy(line, line.loggedAt);
     if (!isAttached) return;
 
+    // This is the second join. The notice is left out if the log had no lines in between.
     this.markGap(reason);
     await this.#copyAttached(stream);
   }
@@ -329,9 +367,10 @@ export class ContainerOutput {
     }
   }
 
+  /** `writtenAt` is NaN if the time in the engine's log could not be parsed. */
   #copy({ stream, bytes }: OutputFrame, writtenAt: WallTime): void {
     this.#copiedBytes[stream] += bytes.length;
-    this.#copiedUntil = writtenAt;
+    this.#advanceTo(writtenAt);
     this.#isAtGap = false;
     this.#output.write(stream, bytes, Number.isNaN(writtenAt) ? undefined : writtenAt);
   }

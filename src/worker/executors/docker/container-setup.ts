@@ -33,7 +33,7 @@ import {
   type VolumeFile,
   writeVolumeFiles,
 } from './mounts/volume-files.js';
-import { findOtherWriter, identifyMounts, WRITES_LABEL } from './mounts/writers.js';
+import { describeWriteConflict, identifyMounts, WRITES_LABEL } from './mounts/writers.js';
 import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.js';
 import { ADDRESS_LABEL } from './networks/service-addresses.js';
 import { applyPolicy } from './policy.js';
@@ -98,14 +98,14 @@ export class ContainerSetup {
       const mounts = await identifyMounts(getWritableMounts({ ...this.#assignment, run }));
       const written = this.#context.volumes.filter(({ readOnly }) => !readOnly);
       const writes = [...mounts, ...(await identifyMounts(written))];
-      let conflict = await findOtherWriter(docker, this.#assignment, writes);
+      let conflict = await describeWriteConflict(docker, this.#assignment, writes);
 
       if (conflict === null && !signal.aborted) {
         const id = await this.#tryCreate(run, writes);
         if (id === null) continue;
         // Check again, because two workers may have checked at the same time. Now that this
         // container exists, at least one of the workers will see the other's container.
-        conflict = await findOtherWriter(docker, this.#assignment, writes);
+        conflict = await describeWriteConflict(docker, this.#assignment, writes);
         if (conflict === null) return id;
         await docker.remove(id);
       }

@@ -53,7 +53,10 @@ export class PolicyError extends Error {
   }
 }
 
-/** Checks a run against the rules, and fills in the default user. Rejects with PolicyError. */
+/**
+ * Checks a run against the policy, and returns it with the default user and resolved mount sources.
+ * `hasFiles` means that the worker will copy files into the container. Rejects with PolicyError.
+ */
 export async function applyPolicy(
   run: ContainerRun,
   policy: ContainerPolicy,
@@ -63,7 +66,7 @@ export async function applyPolicy(
   checkOptionsAllowed(run, policy);
 
   // The engine would notice a missing device only at the start, which a preflight leaves out.
-  for (const path of listDeviceSources(run)) await resolveMountSource(path, null);
+  for (const path of listDeviceSources(run)) await resolveMountSource(path, ALLOW_ALL.mounts);
 
   const defaultUser = policy.users?.includes(IMAGE_USER) ? null : (policy.users?.[0] ?? null);
   // The engine writes files as root, and follows the links of the image into a mount.
@@ -96,7 +99,7 @@ function checkOptionsAllowed(run: ContainerRun, policy: ContainerPolicy): void {
   }
 
   const { ulimits = {} } = policy;
-  const flag = ulimits && findMissingUlimitFlag(run.ulimits, ulimits);
+  const flag = ulimits === null ? null : findMissingUlimitFlag(run.ulimits, ulimits);
   if (flag !== null)
     throw new PolicyError(
       'ulimitNotAllowed',
@@ -125,7 +128,7 @@ async function resolveMountSource(
   source: string,
   directories: readonly string[] | null,
 ): Promise<string> {
-  const missing = (): never => {
+  const throwMissing = (): never => {
     throw new PolicyError(
       'mountMissing',
       `${source} cannot be mounted: it does not exist on this node`,
@@ -133,7 +136,7 @@ async function resolveMountSource(
   };
 
   // Check that the source exists, because Podman would otherwise create an empty directory.
-  if (directories === null) return access(source).then(() => source, missing);
+  if (directories === null) return access(source).then(() => source, throwMissing);
 
   let path = resolve(source);
   for (let links = 0; links <= MAX_LINKS; links++) {
@@ -144,11 +147,13 @@ async function resolveMountSource(
         `${source} may not be mounted on this node: ${formatAllowed(directories, 'its worker needs --allow-mount DIRECTORY')}`,
       );
 
-    const followed = await followFirstLink(start.directory, start.rest.split(sep)).catch(missing);
+    const followed = await followFirstLink(start.directory, start.rest.split(sep)).catch(
+      throwMissing,
+    );
     if (!followed.hadLink) return followed.path;
     path = followed.path;
   }
-  return missing();
+  return throwMissing();
 }
 
 /** Splits a path into the real path of an allowed directory and the rest. Null if it is in none. */

@@ -34,10 +34,12 @@ export class ProcessGroup implements ProcessLauncher {
   readonly #reaper: ProcessReaper;
   readonly #clock: Clock;
   readonly #pipes: OutputPipes;
+  /** The worker's copies of the pipes' write ends. They are closed once the child has its own. */
   #ends: WriteEnds | null;
+  /** Set from the start until the group is empty. The child's pid is also the id of the group. */
   #child: ChildProcess | null = null;
   #events: ProgramEvents | null = null;
-  /** null until the program has ended. */
+  /** The timer of `#checkGroup`, which begins to poll when the program has ended. */
   #timer: Timer | null = null;
   #killed = false;
   #stopScope: Program['stopScope'];
@@ -61,9 +63,10 @@ export class ProcessGroup implements ProcessLauncher {
     const ends = this.#ends as WriteEnds;
     this.#pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
 
-    const failed = (error: NodeJS.ErrnoException): void => {
+    const failStart = (error: NodeJS.ErrnoException): void => {
       this.close();
       events.onStartError({
+        // E2BIG means that the program's arguments and environment are too long.
         phase: error.code === 'E2BIG' ? 'exec' : 'fork',
         code: String(error.code),
       });
@@ -75,7 +78,7 @@ export class ProcessGroup implements ProcessLauncher {
       this.#child = child;
       child.on('error', (error) => {
         // A failed kill also emits 'error'. The start has failed only if the child has no pid.
-        if (child.pid === undefined) failed(error);
+        if (child.pid === undefined) failStart(error);
       });
       if (child.pid === undefined) return;
 
@@ -84,7 +87,7 @@ export class ProcessGroup implements ProcessLauncher {
       if (program.hasChannel) this.#openChannel(child, events);
       this.#watchExit(child, events);
     } catch (error) {
-      failed(error as NodeJS.ErrnoException);
+      failStart(error as NodeJS.ErrnoException);
     } finally {
       this.#closeEnds();
     }
@@ -250,7 +253,10 @@ function sendSignal(pid: number, signal: number): void {
   }
 }
 
-/** Applies the limits to a new process, and lets it continue. */
+/**
+ * Applies the limits to the start script, which waits on its stdin. A line lets the script run the
+ * program, and the end of the input without a line makes it exit.
+ */
 function confine(
   { pid, stdin }: ChildProcess,
   { oomScoreAdj, groups }: Program,

@@ -62,11 +62,12 @@ export class ScratchWatch {
     this.#timer = timer;
   }
 
-  /** Returns the time until the next check. */
+  /** Evicts a program if space is short. Returns the time until the next check. */
   async #check(parent: string): Promise<number> {
     const evictedBytes = sum(this.#evictedBytes.values());
     const { bsize, blocks, bavail } = await statfs(parent);
-    if (blocks === 0) return MAX_CHECK_MS;
+    const isSizeUnknown = blocks === 0;
+    if (isSizeUnknown) return MAX_CHECK_MS;
 
     const freeBytes = bavail * bsize + evictedBytes;
     const reserveBytes = getReserve(blocks * bsize);
@@ -90,6 +91,7 @@ export class ScratchWatch {
 
     const [path, bytes] = findLargest(sizes);
     const evict = this.#byPath.get(path);
+    // The program may have ended while the directories were measured.
     if (evict === undefined) return MIN_CHECK_MS;
     this.#evictedBytes.set(path, bytes);
     evict(

@@ -18,7 +18,7 @@ export class SharedMemoryLimit {
   readonly #cgroup: CgroupPath;
   /** For each running attempt, the kills since its start. */
   readonly #running = new Set<Kills[]>();
-  #count = 0;
+  #knownKills = 0;
 
   /**
    * The control group needs no memory limit of its own, because it also counts the kills that
@@ -33,14 +33,14 @@ export class SharedMemoryLimit {
   }
 
   create(): AttemptCgroup {
-    this.#countKills();
+    this.#recordNewKills();
     const killsSinceStart: Kills[] = [];
     this.#running.add(killsSinceStart);
 
     return {
       directories: [],
       outOfMemory: (killed) => {
-        this.#countKills();
+        this.#recordNewKills();
         const unmatched = killsSinceStart.findLast(({ unexplained }) => unexplained > 0);
         if (killed && unmatched !== undefined) unmatched.unexplained--;
 
@@ -50,17 +50,20 @@ export class SharedMemoryLimit {
         return unmatched === undefined ? null : 'possibly';
       },
       remove: () => {
-        this.#countKills();
+        this.#recordNewKills();
         this.#running.delete(killsSinceStart);
       },
     };
   }
 
-  #countKills(): void {
+  #recordNewKills(): void {
     const count = countOomKills(this.#cgroup.version, this.#cgroup.directory);
-    if (count <= this.#count) return;
-    const kills = { unexplained: count - this.#count, hasOneSuspect: this.#running.size === 1 };
-    this.#count = count;
+    if (count <= this.#knownKills) return;
+    const kills = {
+      unexplained: count - this.#knownKills,
+      hasOneSuspect: this.#running.size === 1,
+    };
+    this.#knownKills = count;
     for (const killsSinceStart of this.#running) killsSinceStart.push(kills);
   }
 }

@@ -12,6 +12,16 @@ import type { Program, StartFailure, StartPhase } from './launcher.js';
  * - 1 and 4 become the program's stdout and stderr.
  * - 3 takes the fields of a StartFailure, each ended by NUL.
  * - 5 and 6 are the program's channel, if it has one.
+ *
+ * `fail_lookup` shortens a path until it exists, and derives the errno from what it finds there.
+ *
+ * `check_program` imitates execvp(3):
+ * 1. It takes a name with a slash as a path. For any other name it chooses the first runnable file
+ *    in PATH, or else the first that exists, so that the error can name that file.
+ * 2. It fails unless the file is runnable.
+ * 3. If the file begins with `#!`, it also checks the next word, which is the interpreter.
+ *
+ * `unset OLDPWD` removes the variable that `cd` would add to the program's environment.
  */
 const SCRIPT = `
 fail() { printf '%s\\0' "$@" >&3; exit 126; }
@@ -30,26 +40,28 @@ fail_lookup() {
 is_runnable() { [ -f "$1" ] && [ -x "$1" ]; }
 
 check_program() {
-  local file= each= rest="$PATH:" line=
+  local file= candidate= interpreter= rest="$PATH:" line=
   case $1 in
     */*) file=$1; [ -e "$file" ] || fail_lookup exec "$file" ;;
     *) while [ -n "$rest" ]; do
-         each=\${rest%%:*} rest=\${rest#*:}
-         each=\${each:-.}/$1
-         if is_runnable "$each"; then file=$each; break; fi
-         if [ -z "$file" ] && [ -e "$each" ]; then file=$each; fi
+         candidate=\${rest%%:*} rest=\${rest#*:}
+         candidate=\${candidate:-.}/$1
+         if is_runnable "$candidate"; then file=$candidate; break; fi
+         if [ -z "$file" ] && [ -e "$candidate" ]; then file=$candidate; fi
        done ;;
   esac
+
   [ -n "$file" ] || fail exec ENOENT
   [ ! -d "$file" ] || fail exec EACCES "$file" directory
   is_runnable "$file" || fail exec EACCES "$file"
+
   IFS= read -r line <"$file"
   case $line in '#!'*) ;; *) return ;; esac
-  read -r each rest <<END
+  read -r interpreter rest <<END
 \${line#??}
 END
-  [ -z "$each" ] || is_runnable "$each" && return
-  [ -e "$each" ] || fail_lookup exec "$each" "$file" '' "$each"
+  [ -z "$interpreter" ] || is_runnable "$interpreter" && return
+  [ -e "$interpreter" ] || fail_lookup exec "$interpreter" "$file" '' "$interpreter"
   fail exec EACCES "$file"
 }
 

@@ -2,6 +2,10 @@
  * The usual launcher of programs. A supervisor is a small Perl process that starts a program, and
  * adopts every process that the program leaves behind. This file starts a supervisor and speaks its
  * protocol, which supervisor.pl describes.
+ *
+ * Both directions carry lines of words. A line such as `stdout 12` is followed by that many raw
+ * bytes. For one program, the worker sends `run`, and receives output, `exit`, and finally `empty`,
+ * which says that no process is left. The supervisor can then run the next program.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
@@ -85,13 +89,14 @@ let script: string | undefined;
 export class Supervisor implements ProcessLauncher {
   readonly #child: ChildProcess;
   readonly #stdin: Writable;
+  /** The listener for the current program, or null while the supervisor is idle. */
   #events: ProgramEvents | null = null;
   /** The received part of an incomplete line. */
   #partialLine = '';
   /** The output that the last line has announced, and that is still missing. */
   #expected: { readonly stream: OutputStream | 'channel'; bytes: number } | null = null;
   #finished = false;
-  #hasStartFailed = false;
+  #hasProgramFailedToStart = false;
   #onReady: () => void = () => {};
   #onDrained: () => void = () => {};
 
@@ -145,6 +150,7 @@ export class Supervisor implements ProcessLauncher {
     // 'close' comes after all output was read.
     child.on('close', (code, signal) => {
       const cause = signal ?? `exit code ${code}`;
+      // After a successful start, this only marks the supervisor as finished.
       fail(stderr.trim().replaceAll('\n', '; ') || cause);
       this.#onClose(cause);
     });
@@ -171,7 +177,7 @@ export class Supervisor implements ProcessLauncher {
     }
 
     this.#events = events;
-    this.#hasStartFailed = false;
+    this.#hasProgramFailedToStart = false;
     this.#setKeepsWorkerAlive(true);
 
     const body = encodeProgram(program);
@@ -260,7 +266,7 @@ export class Supervisor implements ProcessLauncher {
         break;
       case 'failed': {
         const [errno, file, kind, interpreter] = rest;
-        this.#hasStartFailed = true;
+        this.#hasProgramFailedToStart = true;
         this.#events?.onStartError({
           phase: first as StartPhase,
           code: Number(errno) > 0 ? getSystemErrorName(-Number(errno)) : 'no errno',
@@ -278,7 +284,7 @@ export class Supervisor implements ProcessLauncher {
         break;
       case 'exit': {
         // If the program was not started, this is only the exit status of the supervisor's fork.
-        if (this.#hasStartFailed) break;
+        if (this.#hasProgramFailedToStart) break;
         this.#events?.onExit(parseWaitStatus(Number(first)));
         break;
       }

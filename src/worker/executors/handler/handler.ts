@@ -8,6 +8,15 @@
  *   can come before the end of the function (`#settled`).
  * - If the handler uses steps or checkpoints, a `Steps` object decides when its run has ended
  *   (steps/steps.ts). For example, the task may be suspended while the function awaits a sleep.
+ *
+ * An attempt normally goes through `#run`, `#onHandlerEnd` (the function has settled), `#onRunEnd`
+ * (its steps are stored, too) and `#end`. A stop goes through these stages:
+ *
+ * 1. `stop` records the first reason, and aborts the signals.
+ * 2. A batched item may first wait for its batch's call, which other items need (`#deferGrace`).
+ * 3. The grace period, which users know as the stop timeout, runs (`#endWithin`).
+ * 4. `#onGraceEnded` ends the attempt. Only a preempted handler that has not noticed the stop may
+ *    go on, until it returns or is stopped for another reason.
  */
 import { setMaxListeners } from 'node:events';
 import { checkOptions } from '../../../client/check-options.js';
@@ -229,17 +238,21 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #hasRun = false;
   /** The attempt has its outcome. */
   #finished = false;
-  /** The handler's function has returned or thrown. The attempt may have ended before that. */
+  /** The run is over, as by a return or a suspension. The attempt may have ended before that. */
   #settled = false;
+  /** Resolves the promise of `leftover`. */
   #onSettled: (() => void) | null = null;
+
   #stopReason: StopReason | null = null;
   /** The handler's code has seen that its signal is aborted (abort.ts). */
   #noticedStop = false;
   #isWorkerClosing = false;
+  /** The controller of the context's signal. */
   #controller: AbortController | null = null;
-  #timer: Timer | null = null;
+  /** Set only while the stop timeout is running. */
+  #graceTimer: Timer | null = null;
   /** When the stop timeout ends, on the monotonic clock. It is null until that timeout begins. */
-  #killAt: number | null = null;
+  #graceEndsAt: number | null = null;
   /** The attempt has been preempted, and has not been stopped for any other reason. */
   #isOnlyPreempted = false;
   /** The attempt is waiting for a batch whose call has not been asked to stop. */
@@ -287,6 +300,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #runWithHistory(firstPage: NonNullable<Assignment['history']>, input: unknown): void {
     loadHistory(firstPage, this.#openHistory())
       .then((history) => {
+        // After `continueAsNew`, the input of that call replaces the task's own.
         const { continuedWith } = this.#getSteps(history);
         if (this.#stopReason === null)
           this.#run(continuedWith === null ? input : decodeValue(continuedWith));
@@ -393,6 +407,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const { taskId, epoch, attempt, maxAttempts, run, headers = NO_HEADERS } = this.#assignment;
     const { name } = run as { readonly name: string };
     const { readResults } = this.#hooks;
+    // `inTurn` gives each page a fixed place among the answers of steps, so that replays agree.
     const read: ResultReader | undefined =
       readResults && ((cursor) => this.#getSteps().inTurn(readResults(cursor).then(requireKept)));
 
@@ -439,6 +454,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
     // PERF: computed keys in the literal would be added by slow calls into V8's runtime.
     context[ATTEMPT] = this;
+    // Each middleware calls this when its `next` settles. For the innermost one, that is the end of
+    // the handler's own function. Nobody awaits the steps that are still open then.
     context[NEXT_SETTLED] = (listener) => {
       if (listener === this.#onSuspended) this.#steps?.onContinued();
       this.#steps?.abandonCalls();
@@ -519,7 +536,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
    * Whether the handler's return value counts. A handler that has noticed its abort signal may have
    * returned before it finished its work.
    */
-  get #hasCompleted(): boolean {
+  get #isReturnValueTrusted(): boolean {
     return this.#stopReason === null || (mayRunToEnd(this.#stopReason) && !this.#noticedStop);
   }
 
@@ -564,11 +581,14 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     if (this.#stopReason === null) {
       this.#stopReason = reason;
       this.#abort(this.#stoppedError(reason));
-    } else if (reason === 'preempted') return;
+    } else if (reason === 'preempted') {
+      // A preemption must not soften an earlier stop.
+      return;
+    }
     this.#isOnlyPreempted = reason === 'preempted';
 
     // Only a preempted attempt can be unfinished after its stop timeout.
-    const hasGraceEnded = this.#killAt !== null && this.#timer === null;
+    const hasGraceEnded = this.#graceEndsAt !== null && this.#graceTimer === null;
     // The call of a batch has to go on for the other items, so a stopped item is not stuck. After
     // any other kind of stop, the worker or the cluster cannot wait for that call.
     const canWait = reason === 'cancelled' || reason === 'timeout' || reason === 'deadline';
@@ -586,16 +606,16 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   /** Begins the stop timeout. A later call can shorten that timeout, but never extends it. */
   #endWithin(graceMs: number): void {
-    const killAt = this.#clock.nowMs() + graceMs;
-    if (this.#killAt !== null && killAt >= this.#killAt) return;
+    const endsAt = this.#clock.nowMs() + graceMs;
+    if (this.#graceEndsAt !== null && endsAt >= this.#graceEndsAt) return;
 
-    this.#killAt = killAt;
-    this.#timer?.cancel();
-    this.#timer = this.#clock.after(graceMs, () => this.#onGraceEnded(graceMs));
+    this.#graceEndsAt = endsAt;
+    this.#graceTimer?.cancel();
+    this.#graceTimer = this.#clock.after(graceMs, () => this.#onGraceEnded(graceMs));
   }
 
   #onGraceEnded(graceMs: number): void {
-    this.#timer = null;
+    this.#graceTimer = null;
     // From now on, the batch no longer explains why the attempt is still running.
     if (this.#deferredGraceMs !== null) this.#hooks.progress(null, null);
 
@@ -698,7 +718,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #toOutcome(end: RunEnd): ExecutionOutcome {
     if (end.type === 'returned')
-      return this.#hasCompleted ? valueToOutcome(end.value) : this.#stoppedOutcome();
+      return this.#isReturnValueTrusted ? valueToOutcome(end.value) : this.#stoppedOutcome();
     if (end.type === 'stopped' || this.#stopReason !== null) return this.#stoppedOutcome();
     if (end.type === 'suspended') return { ...createOutcome('released', {}), suspend: end.request };
 
@@ -716,8 +736,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #end(outcome: ExecutionOutcome): void {
     this.#finished = true;
-    this.#timer?.cancel();
-    this.#timer = null;
+    this.#graceTimer?.cancel();
+    this.#graceTimer = null;
     this.#resolve(withOutput(outcome, this.#hooks.output));
   }
 

@@ -20,7 +20,7 @@ export async function createMountPoints(
   mounts: readonly { readonly source?: string; readonly target: string }[],
   createWriter: (volume: Mount) => Promise<string>,
 ): Promise<void> {
-  const moved = { ...volume, target: HELPER_TARGET };
+  const helperMount = { ...volume, target: HELPER_TARGET };
   for (const { source, target } of mounts) {
     if (!isWithin(target, volume.target)) continue;
     const name = relative(volume.target, target);
@@ -32,9 +32,9 @@ export async function createMountPoints(
 
     const isTmpfs = source === undefined;
     const type = isTmpfs || (await stat(source)).isDirectory() ? 'directory' : 'file';
-    const id = await createWriter(moved);
+    const id = await createWriter(helperMount);
     try {
-      await createParents(docker, id, [{ target: join(HELPER_TARGET, name), volume: moved }]);
+      await createParents(docker, id, [{ target: join(HELPER_TARGET, name), volume: helperMount }]);
       const { default: tar } = await import('tar-stream');
       const archive = tar.pack();
       archive.entry({ name, type, ...(await findUser(docker, id)) }, '');

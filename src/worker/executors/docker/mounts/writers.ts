@@ -27,7 +27,7 @@ export const identifyMounts = (mounts: readonly Mount[]): Promise<WriteAccess[]>
  * Looks for a container of any worker whose writes conflict with this attempt's. Returns a
  * description of the conflict, or null if the attempt does not have to wait.
  */
-export async function findOtherWriter(
+export async function describeWriteConflict(
   docker: DockerClient,
   { taskId, epoch }: Assignment,
   writes: readonly WriteAccess[],

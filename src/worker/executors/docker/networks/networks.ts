@@ -71,10 +71,13 @@ interface Member {
   readonly aliases: readonly string[];
   readonly addresses: ServiceAddresses;
   readonly extraHosts: readonly string[];
+  /** The version of the instance's service. */
   readonly version: number;
+  /** Whether an update may stop an instance before its replacement is healthy. */
   readonly stopsFirst: boolean;
   /** The address that `host-gateway` stands for. It is looked up when it is first needed. */
   gateway?: string;
+  /** The address with which the instance has started, while it is healthy. Otherwise null. */
   healthyAddress: string | null;
 }
 
@@ -92,11 +95,13 @@ export class ApplicationNetworks {
   #changes: Promise<unknown> = Promise.resolve();
   /** The hosts files have their own queue, because a change may wait long for a silent engine. */
   #fileChanges: Promise<unknown> = Promise.resolve();
+  /** Whether the engine has stopped answering the worker's requests. */
   #isEngineSilent = false;
   #isPodman = false;
   #hasFirewall = true;
   /** Podman's bridges that had no rules at the last inspection. */
   #unprotectedBridges: readonly string[] = [];
+  /** The warnings that have been logged, and are not repeated. */
   readonly #warnings = new Set<keyof typeof WARNINGS>();
 
   constructor(docker: DockerClient, worker: HostsFilesOptions, logger: Logger) {
@@ -177,6 +182,7 @@ export class ApplicationNetworks {
     const membership = this.#createMembership(member);
     this.#members.set(membership, member);
 
+    // Forget the warning while the firewall works, so that a later loss is reported again.
     if (this.#hasFirewall) this.#warnings.delete('firewallMissing');
     else this.#warnOnce('firewallMissing');
     return membership;
@@ -187,7 +193,7 @@ export class ApplicationNetworks {
     const writeFiles = (): Promise<void> => this.#writeFiles((other) => other === application);
     const handOver = (): Promise<void> => {
       this.#unsettled.add(name);
-      return this.#tryChange(() => this.#settle().finally(writeFiles));
+      return this.#enqueueAndLogFailure(() => this.#settle().finally(writeFiles));
     };
 
     const membership: NetworkMembership = {
@@ -197,6 +203,7 @@ export class ApplicationNetworks {
       prepare: () =>
         this.#enqueue(async () => {
           const subnet = await this.#ensureNetwork(name, application);
+          // An address from an earlier `prepare` must not count as taken.
           membership.address = null;
           if (service !== null) {
             const use = await this.#findUse(name, subnet);
@@ -210,6 +217,7 @@ export class ApplicationNetworks {
       onStarted: async (address) => {
         membership.address = address;
         if (!this.#isPodman) return;
+        // Podman's bridge and its rules exist only now that a container runs on the network.
         const isolated = listBridges().length === 0 ? null : await this.#enqueue(amendFirewall);
         if (isolated === null) this.#warnOnce('firewallUnknown');
       },
@@ -217,7 +225,8 @@ export class ApplicationNetworks {
         if (address === member.healthyAddress) return;
         member.healthyAddress = address;
         if (address !== null) void handOver();
-        // A healthy instance is listed after the handover, which may give it another address.
+        // A healthy instance is listed after the handover, which may give it another address. But
+        // a silent engine holds up the handover, so the files are then written at once.
         if (address === null || this.#isEngineSilent) void this.#logFailure(writeFiles());
       },
       leave: () => {
@@ -253,12 +262,12 @@ export class ApplicationNetworks {
    */
   sweep(containers: readonly ContainerSummary[]): Promise<void> {
     const kept = containers.map(({ Labels }) => NAME.exec(Labels[NETWORK_LABEL] ?? '')?.[1]);
-    return this.#tryChange(async () => {
+    return this.#enqueueAndLogFailure(async () => {
       await this.#removeUnused();
       const isUsed = (application: string): boolean =>
         kept.includes(application) ||
         [...this.#members.values()].some((member) => member.application === application);
-      await this.#changeFiles(() => this.#files.prune(isUsed));
+      await this.#enqueueFileChange(() => this.#files.prune(isUsed));
       await this.#writeFiles(() => true);
       await this.#settle();
     });
@@ -276,7 +285,7 @@ export class ApplicationNetworks {
 
   async #writeFile(reader: Member): Promise<string> {
     const extra = await this.#resolveExtraHosts(reader);
-    return this.#changeFiles(() =>
+    return this.#enqueueFileChange(() =>
       this.#files.write(reader.application, reader.service, this.#listLocalHosts(reader), extra),
     );
   }
@@ -339,13 +348,13 @@ export class ApplicationNetworks {
     return result;
   }
 
-  #changeFiles<Result>(change: () => Promise<Result>): Promise<Result> {
+  #enqueueFileChange<Result>(change: () => Promise<Result>): Promise<Result> {
     const result = this.#fileChanges.then(change);
     this.#fileChanges = result.catch(() => {});
     return result;
   }
 
-  #tryChange(change: () => Promise<void>): Promise<void> {
+  #enqueueAndLogFailure(change: () => Promise<void>): Promise<void> {
     return this.#logFailure(this.#enqueue(change));
   }
 
@@ -406,6 +415,7 @@ export class ApplicationNetworks {
     for (let tries = 1; ; tries++) {
       const subnet = await this.#findSubnet(name);
       if (subnet !== undefined) return subnet;
+      // `#create` can also return without a usable network. Such tries have this higher limit.
       if (tries > 2 * MAX_CREATE_TRIES)
         throw toCreateError(application, new Error('it has no IPv4 subnet'));
 
@@ -458,6 +468,7 @@ export class ApplicationNetworks {
    * setting keeps out the containers of Podman's default network.
    */
   async #createOnPodman(name: string, subnet: string, labels: object): Promise<void> {
+    // As with Docker, the engine gives out only the lower half. The upper half is the worker's.
     const subnets = [{ subnet, lease_range: { end_ip: getMiddle(subnet, -1) } }];
     const create = (isolate: string): Promise<void> =>
       this.#docker.createPodmanNetwork({

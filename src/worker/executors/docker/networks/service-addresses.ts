@@ -66,7 +66,7 @@ export class ServiceAddresses {
    * its limit. The engine then chooses an address, which the service does not keep.
    */
   async take(service: string, use: NetworkUse): Promise<string | null> {
-    const namespaces = await this.#inspect(use);
+    const namespaces = await this.#inspectAndRecordOwners(use);
     const taken = listTaken(use, namespaces, ENDED);
     for (const [address, owner] of this.#owners) {
       if (owner !== service) taken.add(address);
@@ -95,7 +95,7 @@ export class ServiceAddresses {
    * instance that has none of the service's addresses. Rejects if that fails.
    */
   async handOver(use: NetworkUse): Promise<void> {
-    const namespaces = await this.#inspect(use);
+    const namespaces = await this.#inspectAndRecordOwners(use);
     let hasChanged = false;
     const move: Mover = async (addresses, to) => {
       const from = findHolder(namespaces, addresses[0] ?? null);
@@ -160,6 +160,7 @@ export class ServiceAddresses {
     namespaces: readonly NetworkNamespace[],
     move: Mover,
   ): Promise<void> {
+    // Finds an address of the member that its service keeps, preferably the one it started with.
     const findListed = ({ address }: NetworkUse['members'][number]) => {
       const held = findHolder(namespaces, address)?.addresses ?? [];
       return [address ?? '', ...held].find((candidate) => this.#owners.has(candidate));
@@ -187,6 +188,7 @@ export class ServiceAddresses {
     }
   }
 
+  /** The key decides the order in which the service gets the subnet's addresses (subnets.ts). */
   #toKey(service: string): string {
     return `${this.#worker.nodeId} ${service}`;
   }
@@ -201,10 +203,15 @@ export class ServiceAddresses {
    * Finds the network namespaces of the containers. It also records the owners of their addresses,
    * which an earlier process of the worker may have given out.
    */
-  async #inspect({ subnet, containers, members }: NetworkUse): Promise<NetworkNamespace[]> {
+  async #inspectAndRecordOwners({
+    subnet,
+    containers,
+    members,
+  }: NetworkUse): Promise<NetworkNamespace[]> {
     const namespaces = await findNamespaces(containers.map(({ Id }) => Id));
     for (const { service, address } of members) {
       for (const held of findHolder(namespaces, address)?.addresses ?? []) {
+        // The worker gives out the upper half. Services do not keep the engine's addresses.
         if (service !== null && isInUpperHalf(subnet, held)) this.#owners.set(held, service);
       }
     }
@@ -215,6 +222,7 @@ export class ServiceAddresses {
 const findHolder = (namespaces: readonly NetworkNamespace[], address: string | null) =>
   namespaces.find(({ addresses }) => address !== null && addresses.includes(address));
 
+/** The addresses that a container's label or a member reserves, or that a namespace really has. */
 const listTaken = (
   { containers, members }: NetworkUse,
   namespaces: readonly NetworkNamespace[],

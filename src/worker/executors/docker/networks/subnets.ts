@@ -37,8 +37,8 @@ const toNumber = (address: string): number =>
 export function sortAddresses(subnet: string, key: string, addresses: readonly string[]): string[] {
   const count = countHalf(subnet) - 1;
   const first = toNumber(getMiddle(subnet, toOffset(key) % count));
-  const toStep = (address: string): number => (toNumber(address) - first + count) % count;
-  return addresses.toSorted((a, b) => toStep(a) - toStep(b));
+  const toSearchPosition = (address: string): number => (toNumber(address) - first + count) % count;
+  return addresses.toSorted((a, b) => toSearchPosition(a) - toSearchPosition(b));
 }
 
 /**

@@ -17,6 +17,7 @@ import type { BatchSettings } from './batched.js';
 export interface BatchItem {
   readonly input: unknown;
   readonly context: HandlerContext;
+  /** The item's attempt, which is blamed for stray errors and for blocking the event loop. */
   readonly owner: CodeOwner;
   /** Whether the task has `maxAttempts: 1`. */
   readonly runsAtMostOnce: boolean;
@@ -64,11 +65,14 @@ async function callRun(run: Run, first: BatchItem, items: readonly BatchItem[]):
 
   let hasEnded = false;
   const call = new Promise((resolve, reject) => {
-    const owner = createOwner(first, items, (error) => {
+    const onUncaughtError = (error: unknown) => {
       if (hasEnded) return first.owner.onUncaughtError(error);
       reject(error);
       controller.abort(new StoppedError('superseded', 'the batch has failed'));
-    });
+    };
+    const owner = createOwner(first, items, onUncaughtError);
+
+    // The call's signal aborts only when no item needs the call any more.
     whenAllStopped(items, (reason) => {
       for (const item of items) item.onCallStopped();
       if (!hasEnded) runAs(owner, () => abortAndWatch(controller, reason, () => noticeStop(items)));

@@ -5,9 +5,11 @@
 import type { Logger } from '../../../../shared/logger.js';
 import type { HandlerInfo } from '../describe.js';
 
-/** Throws if any handler is batched. This is for the handlers of a thread. */
+const SLOTS_PER_THREAD = 1;
+
+/** Throws if a handler of a thread has batches of more than one item. */
 export function refuseBatchesInThreads(info: HandlerInfo): void {
-  const [first] = listShortBatches(info, 1);
+  const [first] = listShortBatches(info, SLOTS_PER_THREAD);
   if (first !== undefined)
     throw new Error(
       `has the batched handler '${first.handler}', whose batches cannot form in threads, because a thread runs one task at a time: run this handler without threads`,
@@ -33,6 +35,7 @@ export function warnOfShortBatches(info: HandlerInfo, slots: number, logger: Log
     );
 }
 
+/** Lists the handlers whose batches can never be full, because the worker holds too few items. */
 function listShortBatches({ batchSizes = {}, concurrency }: HandlerInfo, slots: number) {
   return Object.entries(batchSizes)
     .map(([handler, size]) => {

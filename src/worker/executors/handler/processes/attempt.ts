@@ -76,14 +76,18 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   readonly #logger: Logger;
   readonly #proxy: RunningAttempt;
   #resolve!: (outcome: ExecutionOutcome) => void;
+  /** Null before the process is given the call, and after it has stopped working on it. */
   #call: Call | null = null;
+  /** The proxy's outcome, which is held back while the process still works on the call. */
   #outcome: ExecutionOutcome | null = null;
   /** The process has sent a request, such as `getCheckpoint`, that has not been answered yet. */
   #awaitsReply = false;
   #wasInterrupted = false;
+  /** Resolves the promise of `leftover`. */
   #onCallEnd: (() => void) | null = null;
   /** When the stop timeout ends, on the monotonic clock. Infinite until a stop is requested. */
   #killAt = Number.POSITIVE_INFINITY;
+  /** Null until the first stop. It then waits for each further step of the stop in turn. */
   #timer: Timer | null = null;
 
   constructor(
@@ -152,6 +156,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
         try {
           this.#progress(context, message);
         } catch (error) {
+          // The stack would show only the worker's code.
           reject(Object.assign(error as Error, { stack: '' }));
         }
         return;
@@ -193,6 +198,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   #run(input: unknown, context: HandlerContext): Promise<unknown> | null {
     if (!this.#process.isReady) {
       const error = "the handler's process ended before the attempt began";
+      // This outcome takes precedence over the success that the proxy will report.
       this.#outcome = asUnstarted(createOutcome('released', { error }));
       return null;
     }
@@ -213,11 +219,11 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   #serve(answer: () => Promise<Message>): void {
     if (this.#awaitsReply) throw protocolError('a request before the reply to its last one');
     this.#awaitsReply = true;
-    if (this.#outcome !== null) this.#refuse();
+    if (this.#outcome !== null) this.#refuseOpenRequest();
     else
       answer().then(
         (fields) => this.#reply(fields),
-        (error) => this.#refuse(error),
+        (error) => this.#refuseOpenRequest(error),
       );
   }
 
@@ -227,7 +233,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
     this.#awaitsReply = false;
   }
 
-  #refuse(error = new Error('the attempt has ended')): void {
+  #refuseOpenRequest(error = new Error('the attempt has ended')): void {
     this.#reply({
       error: { message: error.message, code: readProperty(error, 'code') ?? null },
       nonRetryable: readProperty(error, 'nonRetryable') === true,
@@ -236,6 +242,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
 
   async #readResults(cursor: string | null): Promise<Message> {
     const page = (await this.#hooks.readResults?.(cursor)) ?? { results: [], cursor: null };
+    // This throws if a result has been purged, and otherwise decodes the page in place.
     decodeToValues(requireKept(page));
     const results = page.results.map(({ value, ...rest }) => ({ ...rest, ...packValue(value) }));
     return { results, cursor: page.cursor };
@@ -245,10 +252,10 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   #onOutcome(outcome: ExecutionOutcome): void {
     this.#outcome ??= outcome;
     if (this.#call === null) {
-      this.#finish();
+      this.#finishIfOutcomeKnown();
     } else {
       this.#stopProcess('superseded', this.#assignment.stopTimeout);
-      this.#refuse();
+      this.#refuseOpenRequest();
     }
   }
 
@@ -288,7 +295,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
     const giveUpLater = (): void => {
       this.#timer = this.#clock.after(KILL_WAIT_MS, () => {
         if (waitsForKill && !this.#process.isEnding) giveUpLater();
-        else this.#finish();
+        else this.#finishIfOutcomeKnown();
       });
     };
     this.#timer?.cancel();
@@ -301,10 +308,10 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
     this.#onCallEnd?.();
     this.#process.detach(this.#assignment.epoch);
     this.#timer?.cancel();
-    this.#finish();
+    this.#finishIfOutcomeKnown();
   }
 
-  #finish(): void {
+  #finishIfOutcomeKnown(): void {
     if (this.#outcome !== null) this.#resolve(withOutput(this.#outcome, this.#hooks.output));
   }
 }

@@ -15,6 +15,8 @@ const MAX_HANDLERS = 10_000;
 const MAX_SLOTS = 10_000;
 const MAX_CAUSES = 5;
 const NEWLINE = 0x0a;
+/** A character that is neither white space nor part of standard or URL-safe base64. */
+const NOT_BASE64 = /[^\w\s+/=-]/;
 
 export type Message = { readonly [field: string]: unknown };
 
@@ -76,7 +78,7 @@ export const packValue = (value: unknown): Message =>
 
 export function unpackValue({ value = null, bytes }: Message): unknown {
   if (bytes == null) return value;
-  if (typeof bytes === 'string' && !/[^\w\s+/=-]/.test(bytes)) return Buffer.from(bytes, 'base64');
+  if (typeof bytes === 'string' && !NOT_BASE64.test(bytes)) return Buffer.from(bytes, 'base64');
   throw protocolError('"bytes" that are not base64');
 }
 
@@ -141,6 +143,7 @@ function toError(fields: Message, causes: number, error = new Error()): Error {
 
   if (causes === 0) return error;
   if (isObject(cause)) error.cause = toError(cause, causes - 1);
+  // `members` are the errors in a group, such as Python's ExceptionGroup. Their causes are dropped.
   const keptMembers = listObjects(members).slice(0, MAX_CAUSES);
   if (keptMembers.length === 0) return error;
   return Object.assign(error, { errors: keptMembers.map((member) => toError(member, 0)) });

@@ -22,7 +22,7 @@ export class LastNotes {
   readonly #checkpoints: Checkpoints;
   readonly #note: (note: Note) => void;
   /** The run calls `write` again once the notes are stored, and they must not be written twice. */
-  #isWritten = false;
+  #areEndNotesWritten = false;
 
   constructor(
     replay: Replay,
@@ -42,9 +42,10 @@ export class LastNotes {
     if (!hasHandlerEnded && wouldLogAgain) this.#note({ type: 'logged' });
     this.loggedAt = NOT_LOGGED;
 
+    // An at-most-once step may have announced its start, although its body will not run now.
     this.#bodies.withdrawStarts();
-    if (end.type === 'suspended' || this.#isWritten) return;
-    this.#isWritten = true;
+    if (end.type === 'suspended' || this.#areEndNotesWritten) return;
+    this.#areEndNotesWritten = true;
 
     const isStopped = stop !== null;
     const threwOutsideSteps = !isStopped && end.type === 'threw' && !end.isFinal;

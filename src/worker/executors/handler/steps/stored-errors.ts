@@ -170,21 +170,21 @@ export function restoreError(stored: StoredError, declared: readonly ErrorClass[
 
   const { classes, fields, symbolMarks = {}, cause, errors, ...texts } = stored;
   const candidates = [...declared, ...KNOWN_CLASSES];
-  const [match = Error] = classes.flatMap((name) =>
+  const [errorClass = Error] = classes.flatMap((name) =>
     candidates.filter((candidate) => candidate.name === name),
   );
-  const error = Object.setPrototypeOf(new Error(), match.prototype);
+  const error = Object.setPrototypeOf(new Error(), errorClass.prototype);
 
-  const define = (values: object, enumerable: boolean): void => {
+  const define = (values: object, { enumerable = false } = {}): void => {
     for (const [name, value] of Object.entries(values))
       Object.defineProperty(error, name, { value, enumerable, writable: true, configurable: true });
   };
-  define(fields, true);
-  define(texts, false);
+  define(fields, { enumerable: true });
+  define(texts);
   for (const [key, value] of Object.entries(symbolMarks))
     Object.defineProperty(error, Symbol.for(key), { value, writable: true, configurable: true });
-  if (cause) define({ cause: restoreError(cause, declared) }, false);
-  if (errors) define({ errors: errors.map((member) => restoreError(member, declared)) }, false);
+  if (cause) define({ cause: restoreError(cause, declared) });
+  if (errors) define({ errors: errors.map((member) => restoreError(member, declared)) });
 
   return error;
 }

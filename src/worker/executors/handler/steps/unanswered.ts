@@ -16,7 +16,7 @@ export class UnansweredSteps {
   readonly calls = new Set<Answer>();
   readonly #clock: Clock;
   /** Why the run has ended, or null until then. */
-  #message: string | null = null;
+  #endMessage: string | null = null;
   #error: SuspendedError | null = null;
   #rounds = 0;
   #isScheduled = false;
@@ -40,7 +40,7 @@ export class UnansweredSteps {
   /** The run has ended. Rejects these calls, and all others from now on. */
   reject(open: readonly Answer[], message: string): void {
     for (const call of open) this.calls.add(call);
-    this.#message = message;
+    this.#endMessage = message;
     this.#schedule();
   }
 
@@ -50,7 +50,7 @@ export class UnansweredSteps {
    * further calls are left pending. A valid queue of steps behind a limiter never gets that far.
    */
   #schedule(): void {
-    const message = this.#message;
+    const message = this.#endMessage;
     if (message === null || this.#isScheduled || this.calls.size === 0) return;
     if (this.#rounds > MAX_STEPS) return;
     this.#rounds += 1;

@@ -39,6 +39,9 @@ class OpenCall extends EventEmitter implements CallContext {
   readonly respond: (response: LocalResponse) => void;
   caller: Caller | null = null;
   destroyed = false;
+  /**
+   * The lines of a streaming route, which the client pulls one request at a time. Otherwise null.
+   */
   stream: AsyncIterator<unknown> | null = null;
   #controller: AbortController | null = null;
 
@@ -107,6 +110,7 @@ export class LocalServer {
         return;
       }
 
+      // Any other request either cancels a call, or asks for the next lines of its stream.
       const call = calls.get(id);
       if (request.type === 'cancel') call?.end(null);
       else if (call === undefined) respond({ id, problem: STREAM_ENDED });
@@ -180,6 +184,7 @@ export class LocalServer {
       replies.count(route, 200);
       if (route === 'watchEvents' || route === 'watchAssignments') {
         call.stream = (response as AsyncIterable<unknown>)[Symbol.asyncIterator]();
+        // An empty list of lines tells the client that the stream is open.
         call.respond({ id, text: '[]' });
         return;
       }
@@ -195,6 +200,7 @@ export class LocalServer {
     try {
       const { done, value } = await (call.stream as AsyncIterator<unknown>).next();
       if (done === true) call.end({ id, problem: STREAM_ENDED });
+      // Events come in batches, and assignments one by one. The client always gets a list.
       else if (!call.destroyed) call.respond({ id, text: JSON.stringify([value].flat()) });
     } catch (error) {
       this.#fail(call, error);

@@ -7,7 +7,9 @@ import { crc32 } from 'node:zlib';
  * file, even where gzip does not check.
  */
 
+/** The magic number, the method deflate, no flags, no time, and an unknown operating system. */
 const GZIP_HEADER = Buffer.from([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
+/** The length of `sha256 `, 64 hexadecimal digits and a newline. */
 const TEXT_BYTES = 72;
 const BLOCK_HEADER_BYTES = 5;
 /** A gzip member ends with the CRC-32 and the length of its content. */

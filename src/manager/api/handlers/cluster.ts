@@ -77,6 +77,7 @@ export function clusterHandlers(options: HandlersOptions) {
     },
 
     finishUpgrade: async (_input, { caller }) => {
+      // The newest cluster version that each manager supports. All managers must agree on it.
       const known = replica.role.versionsKnown;
       const newest = Math.max(...known.map(({ version }) => version ?? 0));
       for (const { name, version, isConnected } of known) {
@@ -155,6 +156,7 @@ function getPeerRole(status: RaftStatus, id: RaftStatus['id']): string {
 
 export function clusterView(options: HandlersOptions, scope: Scope): ClusterView {
   const { replica, config, version } = options;
+  // The store is hidden from a caller who is limited to some queues.
   const backupStore = scope === undefined && toStoreView(options);
   const status = replica.status();
   const { state } = replica;
@@ -172,6 +174,7 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
       name: member.name,
       address: member.api,
       role,
+      // The last log index that the manager is known to have. Only the leader tracks this.
       match: progress?.match ?? null,
       active: progress?.recentlyActive ?? (isSelf ? true : null),
     };

@@ -11,7 +11,10 @@ import type { Replica } from '../../replica/replica.js';
 export const formatCursor = ({ members }: Replica, position: string | null): string | null =>
   position === null ? null : `${formatTimeline(members.book.timeline)}:${position}`;
 
-/** The cursor's position, or null for the start. Throws if it is from another timeline. */
+/**
+ * The cursor's position, or null for the start. Throws if it is from another timeline.
+ * `createExpiredError` builds the error for a timeline that this manager cannot continue.
+ */
 export function parseCursor(
   { members }: Replica,
   cursor: string | undefined,

@@ -25,6 +25,10 @@ export const serviceNotFound = (id: string): QuorateError =>
 export const nodeNotFound = (id: string): QuorateError =>
   new QuorateError('nodeNotFound', `there is no node ${id}: it never registered, or was removed`);
 
+/**
+ * The error for a worker whose session (the number of its registration) has ended. If the node
+ * still has that number, the session can only have ended because the node was lost.
+ */
 export function superseded(id: string, session: number, node: NodeEntry | undefined): QuorateError {
   if (node?.session === session)
     return new QuorateError(
@@ -44,7 +48,10 @@ export const formatTooEarly = (
 ): string =>
   `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when that will happen, and quorate upgrade finish finishes it now`;
 
-/** Throws upgradeUnfinished for the field at `path`, unless the rule that the field needs is in effect. */
+/**
+ * Throws upgradeUnfinished for the field at `path`, unless `rule` is in effect. A rule is a
+ * behaviour that begins with a certain cluster version.
+ */
 export function requireFieldRule(
   state: { readonly version: ClusterVersion },
   rule: Rule,

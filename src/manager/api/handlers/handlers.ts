@@ -90,7 +90,8 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
 /**
  * Whether a write must wait for the cluster's first command batch. Writes are checked against the
  * cluster version, which that batch sets. There is no need to wait while founding managers are
- * still missing, because the cluster accepts no commands from callers then.
+ * still missing, because the cluster accepts no commands from callers then. `minVoters` is 0 once
+ * those managers have joined.
  */
 const awaitsFirstBatch = (replica: Replica): boolean =>
   replica.state.revision === 0 && replica.isLeader && replica.members.book.minVoters === 0;
@@ -105,6 +106,8 @@ function handleOrForward<Name extends JsonRoute>(
     input: RequestInput<Name>,
     context: CallContext,
   ) => Promise<ResponseOf<Name>>;
+  // Only routes marked `leader` need the leader. Only `local` routes are still served if this
+  // manager's state has diverged from that of the others.
   const { where } = routes[name];
 
   return (input: RequestInput<Name>, context: CallContext): Promise<ResponseOf<Name>> => {
@@ -120,6 +123,7 @@ function handleOrForward<Name extends JsonRoute>(
       );
 
     if (where !== 'leader') return handle(input, context);
+    // The empty proposal serves only to wait until a batch has been applied.
     if (isWrite(name) && awaitsFirstBatch(replica))
       return replica.propose([], 0, 'internal').then(() => handle(input, context));
 

@@ -1,4 +1,10 @@
-/** The position in a list of tasks. list-tasks.ts describes the two parts of such a list. */
+/**
+ * The position in a list of tasks. list-tasks.ts describes the two parts of such a list.
+ *
+ * Unfinished tasks are ordered by `queuedSeq`, a rising number that a task gets when it is
+ * submitted or retried. Finished tasks are ordered by `finishedSeq`, which a task gets when it
+ * finishes. A cursor's `seq` is the last such number that the list has covered.
+ */
 
 import { invalidCursor } from './cursors.js';
 

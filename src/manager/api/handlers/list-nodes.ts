@@ -39,6 +39,7 @@ export function selectNodes(
     tasks: ({ assigned }) => assigned.size,
     failures: countFailures,
   };
+  // A leading minus, as in `-tasks`, means descending order.
   const measure = measures[order.replace('-', '') as NodeSortKey];
   const sign = order.startsWith('-') ? -1 : 1;
   const idSign = order === '-id' ? -1 : 1;

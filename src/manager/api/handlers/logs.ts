@@ -133,6 +133,7 @@ async function loadTask(
 
   const local = findTask(replica.state, taskId(id), replica.finished);
   if (local !== null && canSee(caller?.queues, local)) {
+    // With `from` at 0, a higher epoch only means that the reader waits for the next attempt.
     const isReaderAhead = from > 0 && epoch > local.status.epoch;
     if (!isReaderAhead && !replica.isReplacing) return local;
   }
@@ -169,6 +170,7 @@ function findAttempt(
 
   if (log === undefined) return attempt;
   if (attempt !== undefined && attempt.epoch < log.epoch) return attempt;
+  // A stored log belongs to a run that is over, so it is presented as an attempt that has ended.
   return { ...log, outcome: 'suspended', startedAt: null, log };
 }
 
@@ -187,6 +189,7 @@ async function findStart(
   const { epoch } = task.status;
   if (from >= 0 || logs.length === 0) return { epoch: logs[0]?.epoch ?? epoch, from };
 
+  // Read the last byte of the latest run, in order to learn the length of its output.
   const latest = findAttempt(task, logs, epoch);
   const lastChunk = latest && (await readChunk(options, task, latest, LAST_BYTE, 0, context));
   const latestBytes = lastChunk ? lastChunk.from + decodeOutput(lastChunk.written).length : 0;

@@ -105,6 +105,8 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
     removeNode: async ({ params }, { caller }) => {
       const nodeId = toNodeId(params.id);
       const command: Command = { type: 'removeNode', nodeId, actor: getActor(caller) };
+      // First release the attempts that the worker never received, so that they do not count as
+      // lost.
       const releases = requireLeadership(replica).releaseUnsent(nodeId);
       const outcome = (await replica.propose([...releases, command], COMMAND_BYTES)).at(-1);
       return { revision: requireSuccess(outcome, { replica, command, caller }).revision };
@@ -128,8 +130,8 @@ function listFailureRates(
 }
 
 /**
- * Finds the quarantine that keeps slots of this node idle. Only the leader knows that a node is
- * still being emptied for a quarantined task.
+ * A quarantined task must run alone on a node. Finds such a task that keeps slots of this node
+ * idle. Only the leader knows that a node is still being emptied for the task.
  */
 function findQuarantine({ state, leadership }: Replica, node: NodeEntry): NodeView['quarantine'] {
   const nowMs = leadership?.time.nowMs() ?? state.nowMs;

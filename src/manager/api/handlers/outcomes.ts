@@ -60,6 +60,7 @@ export async function proposeOrThrow(
 
 /** Throws a rejection as QuorateError. */
 export function requireSuccess(outcome: Outcome | undefined, proposal: Proposal): Success {
+  // Only the scheduler's commands have the outcome `assigned`.
   if (outcome === undefined || outcome.code === 'assigned') throw unexpected(outcome);
   // Only a success has a revision.
   if ('revision' in outcome) return outcome;
@@ -89,14 +90,17 @@ export async function resolveConflict(
 
   await replica.work.resume('submit');
   if (replica.isReplacing) await replica.read();
+  // The task may have been deleted, or even submitted anew, during the pause.
   const task = findTask(replica.state, id, replica.finished);
   if (task === null || task.submitted.revision !== revision) return conflict;
 
+  // Read this only once, so that both inputs are converted in the same way.
   const { isSpent } = budget;
   /** Bytes and invalid payloads stay payloads, so they equal no JSON value. */
   const toValue = (stored: StoredValue): Json => {
     if (isSpent && typeof stored === 'object') return [stored.type, stored.length, stored.sha256];
     const holder = { payload: readValue(stored, replica.readPayload) };
+    // This replaces the holder's payload with its JSON value.
     budget.decode(holder);
     return holder as Json;
   };
@@ -105,7 +109,8 @@ export async function resolveConflict(
   if (!isFirstToJoin(replica.state, id, command.callerId))
     return { code: 'existing', taskId: id, state: task.status.state, revision };
 
-  // The state must record that this caller has joined, so submit again with the stored bytes.
+  // This is the first time that somebody other than its creator has submitted (joined) the task.
+  // The state must record that, so submit again with the stored bytes.
   const sameBytes = toStoredValue(readValue(storedInput, replica.readPayload));
   const repeated = { ...command, task: { ...command.task, input: sameBytes } };
   const [outcome] = await replica.propose([repeated], COMMAND_BYTES + recordBytes(sameBytes));

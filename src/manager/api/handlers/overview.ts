@@ -80,6 +80,9 @@ const hasQueueChanged = (overview: Overview, { queues, paused }: ClusterState): 
       queue.settings !== getQueueSettings(queues, queue.name),
   );
 
+/**
+ * Lists the nodes compactly, with one array per field. `states` has one initial letter per node.
+ */
 function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
   const nodes = [...all].sort((a, b) => (a.id < b.id ? -1 : 1));
   return {
@@ -91,7 +94,10 @@ function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
   };
 }
 
-/** The highest usage of all resources of a node, in per cent. */
+/**
+ * The highest usage of all resources of a node, in per cent. The `prefetched` tasks only wait on
+ * the node, so their slots do not count.
+ */
 export function utilizationPercent(
   node: Pick<NodeEntry, 'used' | 'capacity' | 'devices' | 'usedDevices'>,
   prefetched = 0,
@@ -104,6 +110,7 @@ export function utilizationPercent(
     if (capacity[name] > 0) largest = Math.max(largest, used[name] / capacity[name]);
   }
   for (const [kind, count] of usedDevices) {
+    // Static ports are tracked like devices, but say nothing about the load.
     if (parsePortKind(kind) === null)
       largest = Math.max(largest, count / Math.max(1, countDevices(node, kind)));
   }

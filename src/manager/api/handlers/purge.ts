@@ -45,6 +45,7 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
       const now = requireLeadership(replica).time.nowMs();
       const deadline = clock.nowMs() + MAX_CALL_MS;
 
+      // A SlotGroup summarizes slots that have the same kind, queue and state.
       const isDue = ({ kind, queue, state, finishedAt }: SlotGroup): boolean =>
         holdsTask(state) &&
         matchesKind(getSelectedKind(body), kind) &&
@@ -67,6 +68,7 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
           requireLeadership(replica);
           const slice: PurgeSlice =
             pass === 'tasks' ? selectTasks(from) : selectPayloads(replica, from);
+          // The slice has all numbers up to `upTo`, plus those in `seqs`. `slots` is their count.
           const { upTo, seqs, slots } = slice;
           from = slice.next;
           if (slots === 0) {
@@ -74,6 +76,7 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
             continue;
           }
 
+          // Each call deletes at least one slice, because the next call begins at the start again.
           if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
           await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
           hasProposed = true;
@@ -85,6 +88,7 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
     },
 
     deleteTask: async ({ params: { id } }, { caller }) => {
+      // Read the task before it is gone, because a workflow's task lists the members to delete.
       const task = findTask(replica.state, taskId(id), replica.finished);
       const outcome = await proposeOrThrow(
         replica,

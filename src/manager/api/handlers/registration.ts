@@ -34,6 +34,7 @@ type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 export function toNodeSpec(body: RegisterBody, originId: string) {
   const spec = pickFields(NODE_SPEC, body);
   const volumes = body.volumes?.map((volume) => {
+    // A volume of another cluster loses its id, so that it cannot pass for a volume of this one.
     const isForeign = volume.cluster != null && volume.cluster !== originId;
     return isForeign ? { name: volume.name, id: FOREIGN_ID } : toVolumeRef(volume);
   });
@@ -66,6 +67,7 @@ export function takeOverNode(
   if (node === undefined || node.incarnation === incarnation) return [];
 
   const leadership = requireLeadership(replica);
+  // The leader has a watch (a stream of assignments) for each connected worker.
   if (hasOtherWorker(node, incarnation) && leadership.watches.get(nodeId) !== undefined)
     throw new QuorateError(
       'nodeConflict',
@@ -92,6 +94,7 @@ export async function resumeWithoutWrite(
   // A deposed leader must not tell the worker which attempts to stop.
   await replica.read('control');
   const leadership = requireLeadership(replica);
+  // Check again, because the state may have changed during the read.
   const outcome = resumeSession(replica.state, command);
   if (outcome === null || !leadership.liveness.has(command.nodeId)) return undefined;
 
@@ -130,6 +133,7 @@ export function toRegisterResponse(
     heartbeatMs: config.timing.workerHeartbeatMs,
     leaseMs: config.timing.leaseMs,
     managers: replica.members.managers.map(({ api }) => api),
+    // The worker must stop every attempt that is not listed here.
     keep: keep.map((attempt) => ({ taskId: attempt.taskId, epoch: attempt.epoch })),
   };
 }

@@ -54,6 +54,7 @@ class Batcher {
   readonly sent: SentBatch[] = [];
   readonly #replica: Replica;
   #current = createBatch();
+  /** The rejected promise of a failed batch with groups, or null while there is none. */
   #failure: Promise<Outcome[]> | null = null;
 
   constructor(replica: Replica) {

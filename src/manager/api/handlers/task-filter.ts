@@ -40,6 +40,10 @@ export function taskFilter(
   };
 }
 
+/**
+ * The stored state that matching tasks must have, or null for any. The query's `state` may also be
+ * `unfinished`, or a condition such as `backlog` or `retrying`, which the list checks separately.
+ */
 function parseState({ state, pendingReason }: QueryOf<'listTasks'>): TaskQuery['state'] {
   // A task can be running while one of its steps waits for a retry.
   if (isCondition(state))

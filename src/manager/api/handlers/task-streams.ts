@@ -1,6 +1,9 @@
 /**
  * Serves a task's stream, which has the chunks that the steps of its handler have emitted. A cursor
  * has the form `STREAM-PART-POSITION`: the id of the stream, followed by an offset within it.
+ *
+ * The stream is stored in numbered parts, along with the history of the handler's steps. `headerOf`
+ * returns the summary of that history, which is in memory.
  */
 
 import { getStreamEnd, readSegments, type StreamOffset } from '../../../cluster/queries/stream.js';
@@ -78,6 +81,7 @@ export function readStreamPage(
 const toItem = (segment: Segment): StreamPage['items'][number] => ({
   type: isReset(segment) ? 'reset' : 'chunks',
   step: segment.name,
+  // Each chunk is a JSON text.
   values: JSON.parse(`[${segment.chunks.join()}]`),
 });
 

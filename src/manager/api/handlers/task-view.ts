@@ -37,6 +37,7 @@ export function createWaitTest(
   replica: Replica,
   { state, pendingReason }: Pick<QueryOf<'listTasks'>, 'state' | 'pendingReason'>,
 ): ((task: Task) => boolean) | null {
+  // A condition is a `state` such as `backlog` or `delayed`, which follows from why a task waits.
   if (pendingReason === undefined && !isCondition(state)) return null;
   return ({ id, status }) => {
     const reason = status.state === 'pending' ? getPendingReason(replica, id) : null;
@@ -65,6 +66,7 @@ export function toTaskView(
     view.retrying = { step: cause.step, error: summarizeError(cause.error), failedAt };
   }
 
+  // Hide the preempting task if it belongs to another team.
   if (view.preemption?.by && !inScope(caller?.queues, view.preemption.by.queue))
     view.preemption = { ...view.preemption, by: null };
 

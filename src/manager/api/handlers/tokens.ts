@@ -39,6 +39,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       const views = new Map<string, TokenView & { reservedNodes: string[] }>();
       for (const [id, token] of revocableTokens(state))
         views.set(id, { ...toView(token), reservedNodes: [] });
+      // The name of a node stays reserved for its token even while the node is not registered.
       for (const { nodeId, token } of state.access.nodeOwners.values()) {
         if (!state.nodes.has(nodeId)) views.get(token.id)?.reservedNodes.push(nodeId);
       }
@@ -89,6 +90,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       return { ...toView(replica.state.access.tokens.get(token.id) ?? token), token: text };
     },
 
+    // An agent is a manager and a worker in one process. It gets an admin token of its own.
     createAgentToken: async ({ body: { manager, secret } }, { caller }) => {
       await replica.read();
       const { managers } = replica.members;
@@ -102,6 +104,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       // A member already has the CA's key, so an admin token gives it nothing new. That is not true
       // of a caller who merely holds a join token.
       const isAdmin = caller == null || caller.role === 'admin';
+      // `boundTo` is the server id in the caller's certificate.
       const isThatManager = entries.some(({ id }) => String(id) === caller?.boundTo);
       if (!isAdmin && !isThatManager)
         throw new QuorateError(
@@ -144,6 +147,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
         caller,
       );
 
+      // Tell the user which schedules were created with the revoked token.
       const schedules = [...replica.state.schedules.values()]
         .filter(({ task }) => task.options.tokenId === params.id)
         .map(({ id }) => id);

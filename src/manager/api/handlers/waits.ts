@@ -72,6 +72,10 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
     return { key, task: toTaskView(replica, caller, snapshot) };
   }
 
+  /**
+   * Returns the results of the ready waits in one list. On the way, it drops the waits that are not
+   * ready from that list, and moves those with large results from `due` to `large`.
+   */
   function readResults(set: WaitSet, list: 'due' | 'large', context: CallContext): WaitResult[] {
     const endAt = clock.nowMs() + SLICE_MS;
     const results: WaitResult[] = [];
@@ -98,6 +102,7 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
 
   /** Waits for a page of results. Returns none after `waitMs`, an abort, or a newer poll. */
   async function awaitPage(set: WaitSet, waitMs: number, context: CallContext) {
+    // The set calls `wake` when a wait becomes due, or when a newer poll replaces this one.
     const poll = { wake: (): void => {} };
     let isOver = waitMs === 0 || context.signal.aborted;
     const end = (): void => {
@@ -117,6 +122,7 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
 
         const results = readResults(set, 'due', context).concat(readResults(set, 'large', context));
         if (results.length > 0) return results;
+        // The time slice ended before all waits were checked.
         if (set.due.size + set.large.size > 0) continue;
         if (isOver) return [];
         await new Promise<void>((resolve) => {
@@ -161,7 +167,9 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
         if (!isAdded) results.push({ key: request.key, error: NO_ROOM });
       }
 
+      // Without `wait`, the call only changes the set, and leaves a running poll alone.
       if (query.wait !== undefined) {
+        // The id of a new set, and any errors, must reach the client at once.
         const hasNews = id === undefined || results.length > 0;
         results.push(...(await awaitPage(set, hasNews ? 0 : waitMs, context)));
       }

@@ -83,6 +83,7 @@ export function workerHandlers(options: HandlersOptions) {
   const submitDeps = { replica, ids: new TaskIds(clock, random), maxTaskBytes };
   const versions = replica.members.versions.own;
 
+  /** Resets the fields that managers of the previous release could not read during an upgrade. */
   const allowedResult = (reported: AttemptResult): AttemptResult =>
     resetGatedFields(NO_RESULT, reported, versions.results, replica.state.version.number);
 
@@ -91,17 +92,20 @@ export function workerHandlers(options: HandlersOptions) {
       requireOwnNode(caller, body.id);
       checkWorkerCluster(options, body.cluster);
 
+      // The attempts that the worker still has. An epoch identifies one run of a task.
       const held: LocalAttempt[] = body.held.map((attempt) => ({
         taskId: toTaskId(attempt.taskId),
         epoch: epoch(attempt.epoch),
       }));
 
-      // A manager that has only just been elected may not have applied the restore yet.
+      // Volumes are checked against `originId`, which a restore of the cluster sets. A manager that
+      // has only just been elected may not have applied that restore yet.
       if (body.volumes?.length && replica.leadership === null) await replica.read('worker');
       const spec = toNodeSpec(body, replica.state.originId ?? config.clusterId);
 
       refuseAgentNode(replica.state, body, caller);
       const credential = toClaim(replica.state, body, caller);
+      // This is set only for the first leader after all managers were down.
       const outageAt = replica.leadership?.time.outageAt ?? null;
       const command: Command = {
         type: 'registerNode',
@@ -158,6 +162,7 @@ export function workerHandlers(options: HandlersOptions) {
         return {
           verdicts: [],
           usageIntervalMs: Math.max(USAGE_INTERVAL_MS, nodes.size * USAGE_MS_PER_NODE),
+          // Tell the worker which of its container images are no longer needed.
           ...(await leadership.images.judge(body.images ?? [])),
           revision,
         };
@@ -196,6 +201,7 @@ export function workerHandlers(options: HandlersOptions) {
       return readHistory(reader, task, query, HISTORY_PAGE_BYTES);
     },
 
+    // An exclusive attempt may run only for as long as its worker keeps renewing its lease.
     renewLeases: async ({ params, body }, { caller }) => {
       requireOwnNode(caller, params.id);
       // Only a linearizable read proves that no lease was revoked before this request was sent.
@@ -228,6 +234,7 @@ export function workerHandlers(options: HandlersOptions) {
         actor,
       };
       const commands: Command[] = [...requireLeadership(replica).releaseUnsent(nodeId), lost];
+      // A drained node is kept, so that it is still drained when its worker returns.
       if (!draining) commands.push({ type: 'removeNode', nodeId, session, actor });
 
       const outcome = (await replica.propose(commands, COMMAND_BYTES, 'worker')).at(-1);
@@ -250,6 +257,7 @@ export function workerHandlers(options: HandlersOptions) {
 
       const node = requireSession(replica, params.id, query.session, context.caller);
       const watch = leadership.watch(node.id, node.session);
+      // A caller without a worker's credential is an admin, who may serve any node.
       watch.isOfAdmin = toWorkerCredential(context.caller) === null;
       if (context.signal.aborted) watch.close();
       else context.signal.addEventListener('abort', () => watch.close(), { once: true });

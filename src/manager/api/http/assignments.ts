@@ -36,6 +36,7 @@ export class AssignmentStreams {
     context: RequestContext,
   ): Promise<void> {
     const { raw } = reply;
+    // This is set once the stream counts as open.
     let stop: (() => void) | null = null;
     try {
       if (this.open >= this.#maxOpen)
@@ -51,6 +52,7 @@ export class AssignmentStreams {
       raw.writeHead(200, {
         'content-type': 'application/x-ndjson',
         'cache-control': 'no-store',
+        // nginx would otherwise hold lines back until its buffer is full.
         'x-accel-buffering': 'no',
       });
       // Sent at once, so that the worker knows that it is connected before the first line.

@@ -30,6 +30,7 @@ export class RequestContext implements CallContext {
     this.#open = open;
   }
 
+  /** Only long polls and streams use the signal, so reading it marks the request as long-lived. */
   get signal(): AbortSignal {
     return this.track();
   }

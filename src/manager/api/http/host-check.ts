@@ -24,6 +24,7 @@ export class HostCheck {
     if (this.#passed.has(host)) return null;
 
     const name = parseHostname(host);
+    // DNS rebinding needs a name, so any IP address is accepted.
     const isDnsName = isIP(name) === 0;
     if (isDnsName && !this.#isOurs(canonical(name)))
       return `header host: ${host.slice(0, 200)} is not a name of this manager; use its address, or start it with --allow-host`;

@@ -35,6 +35,7 @@ function compileInputParser(name: RouteName): InputParser<RouteName> {
   const compilePart = (schema: TSchema, where: 'path' | 'query' | 'body') => {
     const prune = routes[name].role === 'worker' ? compilePruner(schema) : null;
     const validate = compileValidator(schema);
+    // A missing body counts as `{}` only if the schema accepts that.
     const mayBeEmpty = where !== 'body' || validate({}) === null;
     return (part: unknown): unknown => {
       const value = mayBeEmpty ? (part ?? {}) : part;

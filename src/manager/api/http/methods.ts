@@ -55,6 +55,7 @@ export function registerFallbacks(app: FastifyInstance): void {
     app.route({
       method: ROUTED_METHODS.filter((method) => !methods.includes(method)),
       url,
+      // `name` is the route's label in the metrics, and `need` is the role that it requires.
       config: { name: 'other', need: 'anybody' } as object,
       onRequest: async (request, reply) => reject(request, reply),
       handler: reject,

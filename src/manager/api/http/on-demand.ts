@@ -12,6 +12,8 @@ export async function serveOnDemand(
   load: () => Promise<HttpServer>,
   logger: Logger,
 ): Promise<() => Promise<void>> {
+  // Null until a connection starts the server. If that start fails, its promise resolves with null,
+  // and the variable is reset so that the next connection tries again.
   let loading: Promise<HttpServer | null> | null = null;
   let isClosing = false;
 
@@ -21,7 +23,8 @@ export async function serveOnDemand(
       server = await load();
       const { app } = server;
       await app.ready();
-      // Node.js enforces the timeouts of requests only after this event.
+      // With `handOver`, the server takes the socket over. Otherwise it never listens itself, and
+      // needs the event `listening`, without which Node.js enforces no timeouts of requests.
       if (listener.handOver === null) app.server.emit('listening');
       else await listener.handOver((at) => app.listen(at));
       return server;

@@ -34,6 +34,7 @@ export function registerOperations(
     app.route({
       method: ['GET', 'HEAD'],
       url,
+      // `name` is the route's label in the metrics, and `need` is the role that it requires.
       config: { name: 'other', need } as object,
       handler: (_request, reply) => respond(reply),
     });

@@ -37,6 +37,7 @@ export const MIN_COUNTED_BYTES = 512;
  */
 export function scanJson(json: Uint8Array, start = 0, minBytes = json.length) {
   const { length } = json;
+  // A later part begins inside the top-level array.
   let depth = start === 0 ? 0 : 1;
   let maxDepth = depth;
   let cutFrom = start + minBytes;

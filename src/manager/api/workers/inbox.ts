@@ -36,7 +36,8 @@ export function createInbox(
   let queued = 0;
   let workClass: WorkClass = 'worker';
   const enqueue = (data: Buffer, onHandled?: () => void): void => {
-    // The class changes only while no message is waiting, so that messages keep their order.
+    // A worker that is rejoining after an election gets the higher priority `control`. The class
+    // changes only while no message is waiting, so that messages keep their order.
     if (queued === 0) workClass = connection.isRejoining() ? 'control' : 'worker';
     const isRenewal = RENEWAL_PREFIX.test(data.toString('latin1', 0, 48));
 
@@ -53,6 +54,7 @@ export function createInbox(
   return (data) => {
     const text = data.length <= MAX_KEEPALIVE_BYTES ? data.toString() : '';
     if (KEEPALIVE_PREFIX.test(text)) {
+      // Even a message that skips the queue lets Raft's messages go first.
       work.serveConsensus();
       return connection.onMessage(text);
     }

@@ -13,6 +13,7 @@ export function openLocalSocket(
   authorization: string | undefined,
   events: SocketEvents,
 ): Socket {
+  // `accept` sets these two once the worker is authorized. Earlier messages are dropped.
   let connection: AcceptedConnection | null = null;
   let receive = (_data: Buffer): void => {};
   let isClosed = false;
@@ -21,6 +22,7 @@ export function openLocalSocket(
     if (isClosed) return;
     isClosed = true;
     process.nextTick(() => {
+      // The close waits in the work queue, behind the messages that came before it.
       if (connection !== null) work.add('worker', connection.closed);
       events.onClosed(...reason);
     });
@@ -50,6 +52,7 @@ export function openLocalSocket(
     end(`${error.code}: ${error.message}`, permanentError);
   };
 
+  // `admit` may throw or reject. Either way, the caller has its socket before any event arrives.
   Promise.resolve()
     .then(() => admit?.(CONNECT_RULE) ?? null)
     .then(accept, refuse);

@@ -51,7 +51,7 @@ export class WorkerRequests {
     this.#clock = clock;
   }
 
-  /** Also resolves with `silent` when the signal aborts. Never rejects. */
+  /** Asks for an attempt's output. Also resolves with `silent` on an abort. Never rejects. */
   log(
     nodeId: string,
     log: LogRequest,
@@ -72,6 +72,10 @@ export class WorkerRequests {
     return this.#send(socket, 'exec', exec, EXEC_WAIT_MS);
   }
 
+  /**
+   * `ownerToken` is the id of the join token that owns the node. A worker that needs no join token,
+   * such as an admin's, is stored without one.
+   */
   #findSocket(nodeId: string, ownerToken?: string): Socket | undefined {
     return this.#sockets.get(toKey(nodeId, ownerToken)) ?? this.#sockets.get(toKey(nodeId));
   }

@@ -39,6 +39,7 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
     listFailures: async ({ query }, { caller }) => {
       const { cursor, consistency, fingerprint, state = 'failed', ...rest } = query;
       await untilConsistent(replica, consistency);
+      // `queuedSeq` marks the latest submit or retry. It must be read before the flush below.
       const { queuedSeq, clockSegments } = replica.state;
       const filter = taskFilter({ ...rest, state }, clockSegments, caller?.queues);
 

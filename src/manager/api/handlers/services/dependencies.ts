@@ -28,6 +28,7 @@ export function createServiceFinder(
   caller: Caller | null,
 ): ServiceFinder {
   return (name, from) => {
+    // A name is relative to the application of the service that uses it (`from`).
     const { application } = from ?? file;
     const idInFile = application === file.application ? file.ids.get(name) : undefined;
     const id = idInFile ?? findServiceId(state, application, name);
@@ -46,7 +47,10 @@ export function createServiceFinder(
   };
 }
 
-/** Throws unless the service waits only for known services, and not for itself. */
+/**
+ * Throws unless the service waits only for known services, and not for itself. `names` are the
+ * candidates to suggest for a misspelt name.
+ */
 export function checkDependencies(
   own: FoundService,
   find: ServiceFinder,

@@ -56,7 +56,8 @@ export function diff(
   const field = path.join('.');
   if (isSection(before ?? {}) && isSection(after ?? {})) {
     const fields = diffSections(before, after, shape, path);
-    // An empty section normally means the same as a missing section.
+    // An empty section normally means the same as a missing section. But `tls: {}` turns TLS on,
+    // and `{}` is a real value in a task's input.
     const countsIfEmpty = field === 'route.tls' || path.includes('input');
     if (fields.length > 0 || !countsIfEmpty) return fields;
   }

@@ -5,6 +5,9 @@
  * - The declared names are replaced with ids (model/secret.ts).
  *
  * A file that declares no secrets is left unchanged.
+ *
+ * An entry in a task's `secrets` is therefore either the id of an application's secret, or the
+ * plain name of a file on the workers. Texts refer to a secret as `${secrets.NAME}`.
  */
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
@@ -76,6 +79,7 @@ function withoutEscapes<Value>(value: Value, secrets: readonly string[]): Value 
 export class FileSecrets {
   readonly #application: string;
   readonly #names: readonly string[];
+  /** The names of the secrets that are passwords of registries. */
   readonly #passwords: readonly string[];
 
   /** Throws QuorateError unless each declared name has a value. */
@@ -148,6 +152,8 @@ export class FileSecrets {
     if (!secrets.some(isSecretId)) return template;
 
     const { task, beforeRollout, files, secretEnv } = template;
+    // Without `secretEnv`, each secret becomes the variable with its own name. That no longer works
+    // once names are ids, so the mapping is spelled out.
     const variables =
       secretEnv ?? Object.fromEntries((task.secrets ?? []).map((name) => [name, name]));
     return {

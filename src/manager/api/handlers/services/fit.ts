@@ -114,6 +114,7 @@ export function releaseLoad(state: ClusterState, id: string, loads: Loads): void
     if (task === undefined || task.options.serviceId !== id) continue;
     const { nodeId, revocation } = task.status;
     const node = nodeId === null ? undefined : state.nodes.get(nodeId);
+    // A revoked attempt has already been taken off its node.
     if (node === undefined || revocation) continue;
 
     const load = getLoad(loads, node);

@@ -34,7 +34,11 @@ export const planScheduleRemovals = (
     .map(({ id }) => ({ type: 'removeSchedule', id }) as const)
     .sort(byId);
 
-/** The volumes that the file creates or adopts, and those that it no longer mounts. */
+/**
+ * The volumes that the file creates or adopts, and those that it no longer mounts. `written` has
+ * the ids of the volumes that new or changed parts write to. `application` is empty for a file
+ * without a name, which owns nothing.
+ */
 export function listVolumeChanges(
   { volumes, settings }: ClusterState,
   application: string,

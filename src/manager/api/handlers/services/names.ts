@@ -17,7 +17,10 @@ import type { ServiceDefinition } from '../../../../protocol/schemas/services.js
 const MAX_ID_CHARS = { service: 96, schedule: 96, volume: 63 };
 const NO_OWNER = '';
 
-/** The id of the service that an application calls `name`, whether it exists or not. */
+/**
+ * The id of the service that an application calls `name`, whether it exists or not. A name with a
+ * dot is already an id.
+ */
 export const findServiceId = (
   { services }: ClusterState,
   application: string | undefined,
@@ -52,7 +55,10 @@ export class FileNames {
     this.#volumeOwners = getVolumeOwners(state);
   }
 
-  /** The id of something that the file defines or mounts. */
+  /**
+   * The id of something that the file defines or mounts. If the application may take that item
+   * over, this also records the item in `adopts`.
+   */
   toId(kind: OwnedKind, name: string): string {
     const { application } = this;
     if (application === '') return name;

@@ -28,6 +28,7 @@ function formatNodes(ids: readonly NodeId[]): string {
 /** The nodes that have the service, or may get it. PERF: O(nodes). */
 function listPossibleNodes({ state }: Replica, { settings, template }: ParsedService): NodeId[] {
   const spec = toInstanceSpec(settings, { template, tokenId: '' });
+  // A volume that does not exist yet does not restrict the choice of nodes.
   const volumes = spec.options.volumes.filter(
     ({ name }) => state.volumes.byName.get(name)?.state === 'created',
   );
@@ -82,7 +83,9 @@ export function describeMemoryLimit(replica: Replica, service: ParsedService): R
 export function describeTag(service: Service): Remarks['notes'] {
   const { template, localImages } = getVersion(service);
   const { run } = template.task;
+  // An image with a digest (`@sha256:...`) cannot move.
   if (run.type !== 'container' || run.image.includes('@')) return [];
+  // `localImages` is set for an image that has no digest from a registry, such as a local build.
   if (run.pull !== 'always' && localImages === undefined) return [];
 
   const remedy =

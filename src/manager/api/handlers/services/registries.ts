@@ -12,7 +12,8 @@ type Login = NonNullable<Manifest['registries']>[string];
 
 /**
  * Compares a file's `registries` with the stored logins. A login that is no longer in the file is
- * removed only if `prunes` is set.
+ * removed only if `prunes` is set. Returns the `changes` that the user sees, and the `updates` for
+ * the command.
  */
 export function planRegistries(
   { secrets }: ClusterState,
@@ -22,6 +23,7 @@ export function planRegistries(
 ) {
   const given = new Map(Object.entries(registries));
   for (const registry of given.keys()) {
+    // The key is valid only if an image that begins with it would be pulled from that registry.
     if (getRegistry(`${registry}/image`) !== registry)
       throw fieldError(
         ['registries', registry],

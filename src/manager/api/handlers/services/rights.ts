@@ -77,6 +77,7 @@ export function checkSideEffects(
 
   if (!adopts) return;
   const owners = getVolumeOwners(state);
+  // The owner is empty for a volume that exists, but belongs to no application.
   const adopted = parts.flatMap(listVolumes).find((name) => owners.get(name) === '');
   if (adopted !== undefined) deny('name', `adopting volume ${adopted}`, 'use another volume');
 }

@@ -135,6 +135,7 @@ export function withRouteWarnings(
   const problem = findProxyProblem(replica);
 
   return changes.map((change) => {
+    // Only the changes of the file's services have a `fit`.
     const own = change.fit && shares.get(change.id);
     if (own === undefined) return change;
     const warnings = [...(change.warnings ?? []), ...describeConflicts(own, scope)];
@@ -151,6 +152,7 @@ function describeException({ entryPoints, isCertain }: Share): string {
 
 /** One warning for each service that has won a part of the route. */
 function describeConflicts(shares: ReadonlyMap<string, Share> | undefined, scope: Scope) {
+  // The lost hosts and paths, by their winner. Null stands for all winners hidden from the caller.
   const lost = new Map<Contender | null, string[]>();
   for (const [match, share] of shares ?? []) {
     const { rival } = share;

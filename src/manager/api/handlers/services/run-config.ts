@@ -33,7 +33,8 @@ export const isInnerPath = (path: string): boolean => TARGET.test(path) && !path
 
 /**
  * Divides a definition's variables into plain texts and secrets. The returned `secrets` lists every
- * secret that a node needs, including those for files.
+ * secret that a node needs, including those for files. `config.secretEnv` maps variables to their
+ * secrets.
  */
 export function parseRunConfig(definition: ServiceDefinition) {
   const files = parseFiles(definition);
@@ -113,6 +114,7 @@ function checkTarget(
     return 'expected the path of a file, without . and .., such as /etc/shop.toml';
 
   const mountedVolumes = isContainer ? volumes : [];
+  // A file may lie inside a volume. It must not overlap anything else.
   const enclosing = mountedVolumes.filter(
     ({ target: path }) => path && isWithin(target, path) && !isWithin(path, target),
   );
@@ -164,6 +166,7 @@ export function forEachReference(
 ): void {
   const walk = (value: unknown, path: FieldPath): void => {
     if (typeof value === 'string') {
+      // `fillReferences` serves only to find the references here.
       fillReferences(value, (name) => visit(name, path));
       return;
     }

@@ -58,6 +58,7 @@ function toRequestFields({ run, array, ...options }: Pick<TaskRequest, 'run' | '
   return { ...options, run: { ...run }, array: inputs ? { ...range, inputs } : array };
 }
 
+/** Identifies an encoded input (a payload) without its data. */
 const toHeader = ({ type, length, sha256 }: PayloadHeader) => ({ type, length, sha256 });
 
 interface ScheduleFields {
@@ -78,9 +79,11 @@ function replacePayloads(versions: readonly ScheduleFields[], budget: ExpansionB
   const ids = new Set(tasks.flatMap((byId) => [...byId.keys()]));
 
   for (const id of ids) {
+    // The `run` of this task in each version, if it has a payload. The runs are changed in place.
     const runs = findHolders(tasks.map((byId) => byId.get(id)));
     const showsValues = !budget.isSpent && !isSame(runs[0]?.payload, runs[1]?.payload);
     for (const run of runs) {
+      // A string is a small JSON text, which is always cheap to decode.
       if (typeof run.payload === 'string' || (showsValues && !isBytes(run.payload)))
         budget.decode(run);
       if (typeof run.payload === 'object') Object.assign(run, { payload: toHeader(run.payload) });

@@ -65,6 +65,7 @@ export function serviceHandlers(options: HandlersOptions) {
       const view = toView(replica, requireService(params.id, caller), caller);
       if (query.maxInstances === undefined) return view;
 
+      // Put healthy instances last, so that the limit does not hide those with problems.
       const sorted = view.instances.toSorted(
         (a, b) => Number(a.state === 'healthy') - Number(b.state === 'healthy'),
       );
@@ -91,10 +92,12 @@ export function serviceHandlers(options: HandlersOptions) {
       await replica.read();
       const service = requireService(id, caller);
       const requestId = toRequestId(body.requestId);
+      // A repeated request must not roll back a second time.
       if (service.requestIds.includes(requestId)) return toView(replica, service, caller);
 
       const version = body.version ?? requireRollbackTarget(service);
       const target = service.versions.find(({ number }) => number === version);
+      // An unknown version is left to the state machine to reject.
       if (target !== undefined) checkVersionRights(replica, service, target, caller);
       return changeAndView({ type: 'rollbackService', id, version, requestId }, caller);
     },

@@ -67,6 +67,7 @@ function findMisfit(
   if (command.application === '')
     throw refuse('only an application can have it: give the file a name');
 
+  // The application's services and scheduled tasks, as they will be once the file is stored.
   const parts = getParts(state, command.application);
   for (const part of command.parts) {
     if (part.type === 'upsertService') parts.services.set(part.settings.id, part);
@@ -78,6 +79,7 @@ function findMisfit(
     throw refuse('it needs a service: give the schedules a constraint on node.id instead');
   checkMountWriters(command);
 
+  // If the application already has data, it must run on the node with that data: its home.
   const [home, other] = listDataNodes(state, parts);
   if (other !== undefined)
     throw refuse(

@@ -1,6 +1,8 @@
 /*
  * Finds services and schedules that would write to the volume of another service. A service holds
  * its volumes even between two instances, so a second writer would wait for ever.
+ *
+ * A part is the command for one service, schedule or queue of the file that is being applied.
  */
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { ManifestPart } from '../../../../model/command.js';
@@ -55,6 +57,7 @@ export function createWriterCheck(
     for (const use of listUses(part)) {
       for (const [id, { queue, uses }] of writers) {
         if (id === ownId || !uses.some((other) => areRivals(use, other))) continue;
+        // Reveal nothing about a volume outside the caller's scope. Its use is denied elsewhere.
         if (!inScope(scope, use.name)) continue;
         const who = inScope(scope, queue) ? `service ${id}` : 'another service';
         return `${who} writes to volume ${use.name} too: give one readOnly: true, or both shared: true`;

@@ -1,6 +1,9 @@
 /**
  * A handler that uses steps has a history, to which its worker appends by sending writes in its
  * reports. This module checks those writes, and converts them to the form that goes into the log.
+ *
+ * A write has new `entries`, named `values`, and `segments` of the task's stream. Its `seq` numbers
+ * the writes of one run, and the `epoch` identifies that run.
  */
 
 import { findResumable } from '../../../../cluster/commands/history/write.js';
@@ -61,6 +64,7 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
       continue;
     }
 
+    // An attempt that has just suspended its task may still send one write, which resumes the task.
     const writer =
       task ?? findResumable(state, node, { taskId: taskId(item.taskId), epoch }, given);
     const write = writer ? await prepareWrite(deps, node, writer, given) : SUPERSEDED;
@@ -104,6 +108,7 @@ async function prepareWrite(
   const write = toStoredWrite(deps.replica.state, given);
   if (write === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
 
+  // An entry that starts child tasks needs them converted into a workflow.
   const index = given.entries.findIndex(({ kind }) => kind === 'children');
   const entry = write.entries[index];
   if (entry === undefined) return write;

@@ -60,6 +60,7 @@ function validateTexts(
           reason: `values would add more than ${MAX_FILLED_CHARS} characters to the task: read them from the environment, as $${name}`,
         };
 
+      // Any value is safe in the environment. In a command, it could reach a shell.
       if (path[0] === 'env') continue;
       const unsafe = values.find((value) => !PLAIN_VALUE.test(value));
       if (unsafe !== undefined)
@@ -80,6 +81,7 @@ function validateImage(
   choices: ReadonlyMap<string, readonly string[]>,
 ): FieldProblem | null {
   const names = [...new Set(listReferences(image))].filter((name) => choices.has(name));
+  // A variable with an empty list of values gets a placeholder that is valid in any image name.
   const first = Object.fromEntries(names.map((name) => [name, choices.get(name)?.[0] ?? 'x']));
   const others = names.flatMap((name) =>
     (choices.get(name) ?? []).slice(1).map((value) => ({ ...first, [name]: value })),

@@ -223,6 +223,7 @@ class WorkflowBuilder {
   #withMemberLinks(task: MemberRequest, spec: FullSpec, dependsOn: Dependency[]): FullSpec {
     if (spec.own.links === null) return spec;
 
+    // The caller's scope is stored once, in the links of the workflow itself.
     const { scope: _, ...links } = { ...spec.own.links, dependsOn };
     // Pass `failFast` on to an array. Otherwise the workflow would notice a failed element only
     // after the whole array had ended.

@@ -3,7 +3,7 @@ import { BACKDATE_MS } from '../../keys/certificates.js';
 import type { Replica } from '../../replica/replica.js';
 
 /** A worker looks for a new CA every hour, and one of these checks may fail. */
-const WORKERS_FOLLOW_MS = 2 * 3_600_000;
+const WORKER_RENEWAL_MS = 2 * 3_600_000;
 const MAX_NAMED = 5;
 
 /** Describes who may be locked out if the older CAs are removed. Empty if nobody would be. */
@@ -12,14 +12,16 @@ export function listOldCaUsers(replica: Replica): string[] {
   const newest = access.cas.at(-1);
   if (newest === undefined || access.cas.length === 1) return [];
 
+  // A certificate's validity begins BACKDATE_MS before its creation.
   const rotatedAt = Date.parse(new X509Certificate(newest.certificate).validFrom) + BACKDATE_MS;
   const nowMs = replica.dateMs();
 
-  const silent = replica.members.managers.filter(
+  // `silentMs` is 0 for as long as a manager is connected.
+  const disconnected = replica.members.managers.filter(
     ({ id }) => replica.membership.health.silentMs(id) > 0,
   );
-  const behind = [...nodes.values()].filter(
-    ({ state }) => state === 'lost' || nowMs < rotatedAt + WORKERS_FOLLOW_MS,
+  const nodesWithOldCa = [...nodes.values()].filter(
+    ({ state }) => state === 'lost' || nowMs < rotatedAt + WORKER_RENEWAL_MS,
   );
   // Two kinds of token are not listed. Workers use their certificates, and revoking their join
   // tokens would lock them out. Agents replace their own tokens.
@@ -31,8 +33,8 @@ export function listOldCaUsers(replica: Replica): string[] {
     );
 
   const users = {
-    'managers that are down (start them)': silent.map(({ name }) => name),
-    'nodes (let them run until two hours after the rotation)': behind.map(({ id }) => id),
+    'managers that are down (start them)': disconnected.map(({ name }) => name),
+    'nodes (let them run until two hours after the rotation)': nodesWithOldCa.map(({ id }) => id),
     'tokens from before the rotation (replace and revoke them)': tokens.map(({ name }) => name),
   };
   return Object.entries(users)

@@ -1,6 +1,9 @@
 /**
  * The routes of the cluster's certificate authority (CA), which issues certificates to workers and
  * managers. After a rotation there are several CAs: all are trusted, and the newest signs.
+ *
+ * A caller authenticates with a token, or with a certificate. In the latter case, `caller.boundTo`
+ * is the node id or server id in that certificate. It is null for a token.
  */
 
 import { X509Certificate } from 'node:crypto';
@@ -43,12 +46,13 @@ export function certificateHandlers({
   random,
   ring: keyring,
 }: HandlersOptions) {
+  // Only one certificate is signed per pass of the event loop, so that Raft is not delayed.
   const signing = new OnePerPass(clock);
   const cas = (): readonly CertificateAuthority[] => replica.state.access.cas;
   const toResponse = (all: readonly CertificateAuthority[]): { certificates: string[] } => ({
     certificates: all.map(({ certificate }) => certificate),
   });
-  const newest = (): CertificateAuthority => {
+  const requireNewestCa = (): CertificateAuthority => {
     const ca = cas().at(-1);
     if (ca === undefined)
       throw new QuorateError(
@@ -79,7 +83,7 @@ export function certificateHandlers({
       if (!replica.leadershipConfirmed) await replica.read();
 
       const { kind, name, publicKey, hosts = [] } = body;
-      const key = requestedKey(publicKey);
+      const key = requireKeyFingerprint(publicKey);
       if (kind === 'manager') requireMember(replica, caller, body);
       // A new cluster commits its CA shortly after its first token.
       if (cas().length === 0 && keyring != null)
@@ -89,8 +93,8 @@ export function certificateHandlers({
           200,
         );
 
-      const ca = newest();
-      const worker = kind === 'worker' ? workerClaim(replica, caller, name, key) : null;
+      const ca = requireNewestCa();
+      const worker = kind === 'worker' ? requireWorkerClaim(replica, caller, name, key) : null;
       const holder = { clusterId: config.clusterId, kind, name, token: worker?.tokenId ?? '' };
       const certificate = issueCertificate(random, ca, {
         holder,
@@ -110,6 +114,8 @@ export function certificateHandlers({
       return { certificate, chain: buildChain(all), cas: toResponse(all).certificates };
     },
 
+    // Like `issueCertificate`, for a worker that proves its identity with a secret. The same
+    // command records who owns the node's name.
     createNodeToken: async ({ body: { nodeId: name, secret } }, { caller = null }) => {
       if (caller === null)
         throw new QuorateError(
@@ -119,7 +125,7 @@ export function certificateHandlers({
       requireOwnIdentity(caller, { kind: 'worker', name });
 
       if (!replica.leadershipConfirmed) await replica.read();
-      const worker = workerClaim(replica, caller, name, toNodeKey(secret));
+      const worker = requireWorkerClaim(replica, caller, name, toNodeKey(secret));
       const id = `worker/${name}/node-token`;
       const outcome = await proposeOrThrow(
         replica,
@@ -129,6 +135,7 @@ export function certificateHandlers({
       return { revision: outcome.revision };
     },
 
+    // Only adds a manager's certificate to the audit log.
     recordCertificate: async ({ body: { serial } }, { caller }) => {
       if (caller?.boundTo == null)
         throw new QuorateError(
@@ -144,8 +151,9 @@ export function certificateHandlers({
     },
 
     rotateCa: async (_input, { caller }) => {
-      const previous = newest();
+      const previous = requireNewestCa();
       const ca = createCa(random, config.clusterId, clock.wallMs(), previous);
+      // `after` makes the command fail if another rotation is committed first.
       await proposeOrThrow(replica, { type: 'addCa', ca, after: previous.certificate }, caller);
       return toResponse(cas());
     },
@@ -186,7 +194,7 @@ function requireOwnIdentity(
     );
 }
 
-function requestedKey(publicKey: string): string {
+function requireKeyFingerprint(publicKey: string): string {
   try {
     return keyFingerprint(parsePublicKey(publicKey));
   } catch (error) {
@@ -224,8 +232,16 @@ function requireMember(
 
 type WorkerClaim = NonNullable<Extract<Command, { type: 'issueCertificate' }>['worker']>;
 
-/** Throws early if the claim must fail, to save a signature and a log entry. `apply` decides. */
-function workerClaim(replica: Replica, caller: Caller, name: string, key: string): WorkerClaim {
+/**
+ * Returns the claim with which a worker asks to own the node `name`. The state machine's `apply`
+ * decides on the claim. This throws early if it must fail, to save a signature and a log entry.
+ */
+function requireWorkerClaim(
+  replica: Replica,
+  caller: Caller,
+  name: string,
+  key: string,
+): WorkerClaim {
   const nodeId = toNodeId(name);
   // A renewal must keep the key, or a thief with a copy of it could lock out the real worker.
   if (caller.key !== undefined && caller.key !== key)

@@ -1,4 +1,9 @@
-/** The routes for notification channels, which are the addresses to which alerts are sent. */
+/**
+ * The routes for notification channels, which are the addresses to which alerts are sent.
+ *
+ * A channel with the format `heartbeat` gets no alerts, so it cannot be filtered or muted. A
+ * channel's `target` holds its URL and credentials, and is null if a restore has left them out.
+ */
 
 import { ALERT_KINDS } from '../../../model/alert-kinds.js';
 import {
@@ -26,7 +31,7 @@ import { requireDuration } from './task-options.js';
 
 export function channelHandlers({ replica, notifier }: HandlersOptions) {
   /** Managers of the previous release could not apply the commands for channels. */
-  const requireChannels = async (): Promise<void> => {
+  const requireChannelSupport = async (): Promise<void> => {
     await replica.read();
     requireRule(replica.state, 'notifications', 'a notification channel');
   };
@@ -78,7 +83,7 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
       if (both !== undefined) throw fieldError(['exclude'], `${both} is also included`);
 
       const settings = { name, format, include, exclude };
-      await requireChannels();
+      await requireChannelSupport();
       requireStorableNames(settings, replica.state.version);
 
       const command = { type: 'putChannel', settings, target } as const;
@@ -92,7 +97,7 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
     },
 
     removeChannel: async ({ params: { id } }, { caller }) => {
-      await requireChannels();
+      await requireChannelSupport();
       const { revision } = await proposeOrThrow(replica, { type: 'removeChannel', id }, caller);
       return { revision };
     },
@@ -100,22 +105,26 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
     testChannel: async ({ params: { id } }, { caller }) => {
       await replica.read();
       const channel = getChannel(id);
+      // A note changes nothing, and only adds a record to the audit log.
       await proposeOrThrow(
         replica,
         { type: 'note', action: 'testChannel', kind: 'channel', id },
         caller,
       );
 
-      const refuse = (error: string) => ({ at: replica.dateMs(), status: null, error });
-      if (notifier === undefined) return refuse('a cluster for tests sends no notifications');
+      const toFailedDelivery = (error: string) => ({ at: replica.dateMs(), status: null, error });
+      if (notifier === undefined)
+        return toFailedDelivery('a cluster for tests sends no notifications');
       if (!hasTarget(channel))
-        return refuse('the channel is switched off, because a restore has left out its URL');
+        return toFailedDelivery(
+          'the channel is switched off, because a restore has left out its URL',
+        );
       return toDeliveryView(await notifier.test(channel));
     },
 
     muteChannels: async ({ body }, { caller }) => {
       const durationMs = requireDuration('duration', body.duration);
-      await requireChannels();
+      await requireChannelSupport();
       const until = durationMs === 0 ? null : Math.round(replica.dateMs() + durationMs);
       await proposeOrThrow(replica, { type: 'muteChannels', until }, caller);
       return { mutedUntil: until };

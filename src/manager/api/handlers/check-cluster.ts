@@ -1,3 +1,7 @@
+/**
+ * A timeline is one line of a cluster's history. Each recovery or restore begins a new timeline.
+ */
+
 import { QuorateError } from '../../../protocol/errors.js';
 import { type ClusterRef, compareClusters } from '../../../protocol/timeline.js';
 import { verifyTimeline } from '../../keys/timeline-proof.js';
@@ -28,7 +32,8 @@ export function checkWorkerCluster(
     );
   if (order !== 'newer') return;
 
-  if (ring != null && !verifyTimeline(workerCluster, getTrustedCas(replica, ring)))
+  const usesTls = ring != null;
+  if (usesTls && !verifyTimeline(workerCluster, getTrustedCas(replica, ring)))
     throw new QuorateError(
       'staleTimeline',
       `the worker claims timeline ${workerCluster.timeline} without the signature of a trusted CA, so this manager stays in timeline ${own.timeline}. If the cluster was recovered or restored, stop this manager; otherwise restart the worker`,

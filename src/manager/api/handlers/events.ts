@@ -37,6 +37,10 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
     return view;
   };
 
+  /**
+   * Yields batches of events from `from` on, with heartbeats, and a last line that says why it
+   * ends.
+   */
   async function* lines(
     from: EventPosition,
     filter: EventLogFilter,
@@ -56,17 +60,19 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
 
     while (!signal.aborted) {
       await replica.work.yieldStream();
-      const { all } = replica.state.recorder;
+      const eventLog = replica.state.recorder.all;
       // A snapshot of the leader has replaced the state.
-      if (tail.log !== all) tail = new EventTail(all, tail.position, filter, replica.finished);
+      if (tail.log !== eventLog)
+        tail = new EventTail(eventLog, tail.position, filter, replica.finished);
       if (replica.isStopping) {
         yield end('shuttingDown', tail.position);
         return;
       }
 
+      // While a snapshot is being installed, the log cannot be read, and only heartbeats are sent.
       if (!replica.isReplacing) {
         if (tail.isTruncated) {
-          yield end('compacted', all.begin);
+          yield end('compacted', eventLog.begin);
           return;
         }
 
@@ -106,6 +112,7 @@ function findStart(
 ): EventPosition {
   const { revision, recorder, clockSegments } = replica.state;
   const { begin } = recorder.all;
+  // Without a cursor (`after`) or a time (`since`), the reader gets only future events.
   if (after === undefined)
     return since === undefined
       ? { revision: revision + 1, index: 0 }

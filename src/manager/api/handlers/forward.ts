@@ -46,7 +46,8 @@ export async function forward<Name extends JsonRoute>(
   const result = await new Promise<Awaited<typeof pending>>((resolve, reject) => {
     let wasReplaced = false;
     const check = (): void => {
-      if (wasReplaced) resolve(unreachable(true, 'another manager has become the leader'));
+      const wasSent = true;
+      if (wasReplaced) resolve(unreachable(wasSent, 'another manager has become the leader'));
       else timer = clock.after(CHECK_LEADER_MS, check);
       // This takes effect at the next check, which leaves the old leader time to respond.
       const current = replica.leader;

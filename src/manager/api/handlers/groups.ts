@@ -2,6 +2,9 @@
  * Lists the groups of a queue, with what is holding each group back. A group is the tasks that were
  * submitted with the same `group`, such as those of one tenant. A queue can have very many groups,
  * so they are ranked first, and only the top groups are described in full.
+ *
+ * A pending task is due once nothing but limits and capacity keep it waiting. The due tasks are the
+ * group's backlog. A group keeps its tasks in lanes, one for each scheduling class.
  */
 
 import {
@@ -35,16 +38,21 @@ const MAX_LISTED_TASKS = 5;
  */
 const MAX_CHECKED_CLASSES = 8;
 /** A ranking looks at about this many due tasks in total, but at least two for each group. */
-const RANKED_TASKS = 200_000;
+const MAX_RANKED_TASKS = 200_000;
 /** A ranking pauses for other work after this many groups and tasks, or about a millisecond. */
-const SLICE = 5000;
+const WORK_PER_SLICE = 5000;
 
 /** The figure by which groups are ranked, followed by two figures that break ties. */
 type Rank = readonly [number, number, number];
 const compareRanks = (a: Rank, b: Rank): number => a[0] - b[0] || a[1] - b[1] || a[2] - b[2];
 
-const toRank = (order: GroupOrder, waitMs: number, backlog: number, others: number): Rank =>
-  order === 'wait' ? [waitMs, backlog, others] : [backlog, waitMs, others];
+const toRank = (
+  order: GroupOrder,
+  waitMs: number,
+  backlog: number,
+  runningOrRetrying: number,
+): Rank =>
+  order === 'wait' ? [waitMs, backlog, runningOrRetrying] : [backlog, waitMs, runningOrRetrying];
 
 export function groupHandlers({ replica, clock }: HandlersOptions) {
   const { yieldLoop } = createListSource(replica, clock);
@@ -62,13 +70,18 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
 
     // Groups can be added between slices. New groups come last, and must not prolong the search.
     let left = queue.groups.size;
-    const maxTasks = Math.min(MAX_SEARCHED_TASKS, Math.max(2, Math.floor(RANKED_TASKS / left)));
+    const maxTasks = Math.min(MAX_SEARCHED_TASKS, Math.max(2, Math.floor(MAX_RANKED_TASKS / left)));
     let work = 0;
 
     for (const group of queue.groups.values()) {
       const { name, due, active } = group;
-      const others = active + (queue.retryingByGroup.get(name) ?? 0);
-      const rank = toRank(order, findLongestWait(state, group, nowMs, maxTasks), due, others);
+      const runningOrRetrying = active + (queue.retryingByGroup.get(name) ?? 0);
+      const rank = toRank(
+        order,
+        findLongestWait(state, group, nowMs, maxTasks),
+        due,
+        runningOrRetrying,
+      );
       if (best.items.length < limit || compareRanks(rank, best.first?.rank as Rank) > 0)
         best.push({ name, rank });
       if (best.items.length > limit) best.remove();
@@ -76,11 +89,12 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
       if (left === 0) break;
 
       work += 1 + Math.min(due, maxTasks);
-      if (work < SLICE) continue;
+      if (work < WORK_PER_SLICE) continue;
       work = 0;
       await yieldLoop();
     }
 
+    // A group that was removed and created again between two slices may have been ranked twice.
     return [...new Set(best.items.map(({ name }) => name))];
   }
 
@@ -90,11 +104,12 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
       await replica.read();
 
       const { group, order = 'wait', limit = DEFAULT_LIMIT } = query;
-      const ranked = replica.state.queues.byName.get(id);
+      const queueToRank = replica.state.queues.byName.get(id);
       let names: string[] = [];
       if (group !== undefined) names = [group];
-      else if (ranked !== undefined) names = await rankGroups(ranked, order, limit);
+      else if (queueToRank !== undefined) names = await rankGroups(queueToRank, order, limit);
 
+      // Look the queue up again, because the state may have changed during the ranking.
       const { state } = replica;
       const queue = state.queues.byName.get(id);
       const rankOf = ({ oldestDueAgeMs, backlog, running, retrying }: GroupView): Rank =>
@@ -190,6 +205,7 @@ function describeOwnLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bot
       detail: `postponed by a handler for another ${formatDuration(heldUntil - nowMs)}`,
     };
 
+  // `first` is the group's oldest unfinished task. It is `grouped` while it is due in its lane.
   const waitsForFirstTask = first !== null && (active > 0 || first.queued !== 'grouped');
   if (queue.settings.ordered && waitsForFirstTask)
     return {

@@ -121,7 +121,9 @@ const MAX_SEARCHED_BYTES = 8 << 20;
 /** The longest time without a pause for other work. */
 export const TIME_SLICE_MS = 5;
 
-/** The scan ends when the page is full. */
+/**
+ * A scan of the storage needs no limit of its own, because it is abandoned when the page is full.
+ */
 const NO_LIMIT = 0x7fff_ffff;
 
 /**
@@ -151,6 +153,7 @@ export async function readViewPage<View extends AnyView>(
   if (queue !== null && !inScope(scope, queue))
     return { tasks: [], next: null, lastScannedAt: null };
 
+  // A page that reaches the end of the unfinished tasks continues with the finished tasks.
   const position = parseListCursor(cursor, queuedSeq);
   let next: ListCursor | null = position;
   if (position.part === 'unfinished') {
@@ -171,6 +174,7 @@ export async function readViewPage<View extends AnyView>(
   return {
     tasks: page.tasks,
     next: next === null ? null : formatListCursor(next),
+    // A caller who is limited to some queues (a scope) must not learn the times of other tasks.
     lastScannedAt: options.filter.scope === undefined ? page.lastScannedAt : null,
   };
 }
@@ -196,7 +200,9 @@ class Page<View extends AnyView = AnyView> {
   #sliceStartedAt: number;
   /** The ids of `tasks`. Null until `addOnce` needs them. */
   #shown: Set<string> | null = null;
+  /** The size of the views in `tasks`. */
   #bytes = 0;
+  /** The size of the payloads and output that were read to match a text or fingerprint. */
   #searchedBytes = 0;
 
   constructor(source: ListSource, options: TaskPageOptions, toView: ToView<View>) {
@@ -217,7 +223,7 @@ class Page<View extends AnyView = AnyView> {
   }
 
   /** Returns true if the page must end. Otherwise lets other work run, if that is due. */
-  async endOrYield(): Promise<boolean> {
+  async shouldEndOrYield(): Promise<boolean> {
     if (this.full || this.#source.nowMs() - this.#startedAt >= MAX_SEARCH_MS) return true;
     await this.yieldIfDue();
     return false;
@@ -308,6 +314,8 @@ async function scanUnfinished(
     limit: NO_LIMIT,
     reverse: isNewestFirst,
   };
+  // No index suits the filter. The records of a group are collected before any is added, because
+  // only a whole group can be put in order.
   let group: RecordGroup | null = null;
   for await (const [key, value] of storage.scanState(range)) {
     // Yield, because the disk reads of many concurrent lists may complete at the same time.
@@ -316,7 +324,7 @@ async function scanUnfinished(
     const firstSeq = groupStart(parsePackKey(key));
     if (group !== null && group.firstSeq !== firstSeq) {
       scan.addGroup(group);
-      if (page.full || (await page.endOrYield())) return getCursor();
+      if (page.full || (await page.shouldEndOrYield())) return getCursor();
       group = null;
     }
     group ??= { firstSeq, records: new Map() };
@@ -330,9 +338,11 @@ async function scanUnfinished(
 /** The keys of the records that may hold unfinished tasks which the list has after `afterSeq`. */
 function getKeyRange(afterSeq: number, isNewestFirst: boolean) {
   const { gte, lt } = UNFINISHED_RANGE;
-  if (!isNewestFirst) return { gte: packKey(groupStart(afterSeq + 1), false), lt };
+  // The records of large tasks sort last, so a group begins with the key of its ordinary record.
+  const isLarge = false;
+  if (!isNewestFirst) return { gte: packKey(groupStart(afterSeq + 1), isLarge), lt };
   if (afterSeq === BEYOND_NEWEST) return { gte, lt };
-  return { gte, lt: packKey(groupStart(afterSeq) + TASKS_PER_UNFINISHED_PACK, false) };
+  return { gte, lt: packKey(groupStart(afterSeq) + TASKS_PER_UNFINISHED_PACK, isLarge) };
 }
 
 /** The records of the TASKS_PER_UNFINISHED_PACK consecutive `queuedSeq`s from `firstSeq` on. */
@@ -410,7 +420,7 @@ async function scanFinished(
     // The state is read again after each pause, because tasks finish and are deleted meanwhile.
     const outcome = scan.addNextPack(source.live());
     if (outcome === 'noPackLeft') return null;
-    if (outcome === 'pageFull' || (await page.endOrYield()))
+    if (outcome === 'pageFull' || (await page.shouldEndOrYield()))
       return { ...position, seq: scan.lastSeq };
   }
 }
@@ -483,6 +493,7 @@ class FinishedScan {
     const hasAllTerms = this.#searchTerms.every((forms) =>
       forms.some((form) => pack.lines.includes(form)),
     );
+    // Payloads are stored outside the pack, so they may contain a term that the pack lacks.
     const tasks = hasAllTerms || pack.hasPayloads ? pack.getTasks(filter.state) : [];
 
     const startSeq = Math.min(Math.max(nextSeq, first), last);

@@ -6,6 +6,9 @@
  * 3. The other managers, if the worker is not connected here.
  *
  * If the worker cannot provide the requested bytes, the reader skips ahead to the tail.
+ *
+ * An epoch identifies one run of a task on a worker. An attempt has several runs if its handler was
+ * suspended in between.
  */
 
 import { decodeOutput, type EncodedOutput, skipOutput } from '../../../client/output.js';
@@ -104,6 +107,7 @@ export async function readChunk(
   );
   if (response === 'unconnected' || response === 'silent')
     return readWithoutWorker(options, attempt, tail, from);
+  // If another manager has forwarded the call, that manager adds the note itself.
   if (response !== null && response.to > response.from)
     return toChunk(response, tail, context.forwarded ? null : droppedNote);
 
@@ -111,6 +115,7 @@ export async function readChunk(
   if (tail !== null) return readStoredTail(tail, from, null);
   if (!hasEnded) return response?.finished ? { ...empty, to: null } : empty;
 
+  // A handler that has written nothing has no log, so nothing is missing in that case.
   const shouldHaveLog = task.run.type !== 'handler' || attempt.log !== undefined;
   const isLogGone = response === null && shouldHaveLog;
   const missing = isLogGone
@@ -178,6 +183,7 @@ function endedBefore(
   // The state does not record when a suspended run ended. But the run must have ended before any
   // later run wrote a line.
   return getStoredLogs(options, task).some(({ epoch, tail }) => {
+    // `outputTimes` consists of pairs of an offset and a time.
     const firstLineAt = tail?.outputTimes?.[1];
     return epoch > attempt.epoch && firstLineAt !== undefined && firstLineAt < since;
   });
@@ -217,7 +223,10 @@ function readStoredTail(tail: OutputTail, from: number, missing: string | null):
   };
 }
 
-/** Asks the worker, or another manager that has a connection to it. */
+/**
+ * Asks the worker, or another manager that has a connection to it. Returns null if the worker has
+ * no log of the attempt.
+ */
 async function fetchOutput(
   { workerRequests, replica, config, call, clock }: HandlersOptions,
   id: string,

@@ -1,6 +1,9 @@
 /**
  * The routes that list, add, change and remove managers. The managers are recorded in the address
  * book, which is part of Raft's configuration. members/requests.ts decides which changes are safe.
+ *
+ * A new cluster accepts no commands until the book's `minVoters` managers have joined. From then
+ * on, `minVoters` is 0.
  */
 
 import type { RaftStatus } from '../../../../raft/raft-types.js';
@@ -38,7 +41,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
    * Writes the audit record of a membership request. Membership is not part of the state, so the
    * record needs a command of its own.
    */
-  const record = async (
+  const audit = async (
     action: ManagerAction,
     id: string,
     { caller }: CallContext,
@@ -54,7 +57,9 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
     request: MemberChangeRequest<ProbedHealth>,
     context: CallContext,
   ): Promise<ManagerView> => {
-    await record(action, id, context);
+    await audit(action, id, context);
+    // Find out which voters are working right now. The probe ends as soon as enough voters have
+    // responded for the change to be safe.
     const facts = await probeVoters(
       replica,
       clock,
@@ -115,6 +120,8 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
           `agent ${config.name} has no TLS, so it runs alone: restart it with --initial-cluster`,
         );
 
+      // Only a founding manager may join without a token: its name is in the book already, and it
+      // either has not joined yet, or is repeating its request with the same key.
       const holder = findManagerByName(book(), request.name);
       const isAnonymous = context.caller?.role === null;
       const isExpected = holder !== null && (!hasJoined(holder) || holder.key === request.key);
@@ -126,7 +133,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
 
       const { id } = await membership.request(join(request, config.replaceAfterMs));
       // Recorded afterwards, because a manager that waits for a name repeats its request.
-      await record('joinCluster', request.name, context);
+      await audit('joinCluster', request.name, context);
       const { configuration, configurationIndex } = replica.status();
       return { serverId: id, book: { index: configurationIndex, text: configuration.book } };
     },
@@ -142,7 +149,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
 
     transferLeadership: async ({ params }, context) => {
       const entry = requireManager(params.id);
-      await record('transferLeadership', params.id, context);
+      await audit('transferLeadership', params.id, context);
       if (!(await replica.transferTo(entry.id)))
         throw new QuorateError(
           'membershipChangeInProgress',

@@ -20,8 +20,8 @@ export function pauseHandlers({ replica }: HandlersOptions) {
   ): Promise<PausesResponse> => {
     if (after !== undefined && queue === undefined)
       throw fieldError(['queue'], 'is required with after');
-    const skipped = after !== undefined && { after: taskId(after) };
-    await proposeOrThrow(replica, { type, queue: queue ?? null, ...skipped }, caller);
+    const haltedTask = after !== undefined && { after: taskId(after) };
+    await proposeOrThrow(replica, { type, queue: queue ?? null, ...haltedTask }, caller);
     return { paused: listPauses(replica.state, caller?.queues) };
   };
 

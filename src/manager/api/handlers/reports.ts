@@ -42,19 +42,19 @@ interface Batch {
 export function splitReport(
   items: readonly PreparedItem[],
   maxValueBytes: number,
-  allowed: ResultFilter,
+  filterResult: ResultFilter,
   weighRead: (id: TaskId) => number = () => 0,
 ): Batch[] {
   const batches: Batch[] = [];
   for (const item of items) {
     if (item.state === 'running') {
-      const stored = toStoredRunning(item, allowed);
+      const stored = toStoredRunning(item, filterResult);
       addToBatches(batches, stored, measureRunning(stored));
     } else {
       const result =
         item.result === undefined
           ? NO_RESULT
-          : withValue(allowed(withoutValue(item.result)), item.result, maxValueBytes);
+          : withValue(filterResult(withoutValue(item.result)), item.result, maxValueBytes);
       const stored = toStoredEnded(item, result);
       addToBatches(batches, stored, weighRead(stored.taskId) + measureResult(result));
     }
@@ -73,15 +73,18 @@ function addToBatches(batches: Batch[], item: ReportItem, contentBytes: number):
   }
 }
 
-/** A stored item has only one of `write`, `stuck`, `instance` and `progress`. */
-function toStoredRunning(item: RunningItem, allowed: ResultFilter): StoredRunningItem {
+/**
+ * A stored item reports only one thing: a `write` to a handler's history, the output of code that
+ * is `stuck` beyond its stop timeout, the status of a service's `instance`, or `progress`.
+ */
+function toStoredRunning(item: RunningItem, filterResult: ResultFilter): StoredRunningItem {
   const { state, write, stuck, instance, progress } = item;
   const taskId = toTaskId(item.taskId);
   const epoch = toEpoch(item.epoch);
 
   if (write !== undefined) return { taskId, epoch, state, progress: null, write };
   if (stuck !== undefined)
-    return { taskId, epoch, state, progress: null, stuck: allowed(withoutValue(stuck)) };
+    return { taskId, epoch, state, progress: null, stuck: filterResult(withoutValue(stuck)) };
   if (instance !== undefined)
     return { taskId, epoch, state, progress: null, instance: toInstanceStatus(instance) };
   return { taskId, epoch, state, progress: progress && normalizeProgress(progress) };
@@ -110,6 +113,7 @@ function measureRunning({ write, stuck, instance, progress }: StoredRunningItem)
 function toStoredEnded(item: EndedItem, result: AttemptResult): ReportItem {
   const { state, suspend, place } = item;
   const stored = { taskId: toTaskId(item.taskId), epoch: toEpoch(item.epoch), state, result };
+  // A suspended task gets its next `place` in the queue. Other endings may have hints for a retry.
   const hints = suspend === undefined ? pickHints(item) : { suspend, ...(place && { place }) };
   return hints === null ? stored : { ...stored, ...hints };
 }
@@ -146,6 +150,9 @@ function normalizeProgress({ fraction, message, data }: Progress): Progress {
 
 type ReportedResult = NonNullable<EndedItem['result']>;
 
+/**
+ * The known fields of a result, with oversized errors trimmed. `withValue` adds the value later.
+ */
 function withoutValue(reported: ReportedResult): AttemptResult {
   const result = pickFields(NO_RESULT, reported as Partial<typeof NO_RESULT>);
   result.value = null;

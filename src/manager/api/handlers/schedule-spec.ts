@@ -152,6 +152,8 @@ async function toScheduledTask(
   caller: Caller | null,
 ): Promise<{ task: FullSpec; bytes: number }> {
   const { id, task, workflow } = body;
+  // Validate with the longest id that a run can have. The stored template has an empty id, because
+  // each run gets its own.
   const runId = (id + LONGEST_RUN_SUFFIX) as TaskId;
   if (task !== undefined && workflow === undefined) {
     const request = withScheduleOptions(body, task);

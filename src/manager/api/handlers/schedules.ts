@@ -53,6 +53,7 @@ export function scheduleHandlers(options: HandlersOptions) {
       const candidates = query.failing === undefined ? all.values() : all.failing;
       const visible = [...candidates].filter(({ task }) => canSee(caller?.queues, task));
       const afterId = parseScheduleCursor(parseCursor(replica, query.cursor));
+      // One extra schedule shows whether there is another page.
       const found = firstAfter(visible, afterId, limit + 1);
 
       const schedules = takePage(found, limit, (schedule) =>
@@ -73,6 +74,8 @@ export function scheduleHandlers(options: HandlersOptions) {
       for (let tries = 1; ; tries++) {
         // The command depends on the current state.
         const command = toUpsertCommand(replica, schedule);
+        // The runs must not write to a volume or mount that a service writes to. The empty lists
+        // mean that nothing else is being changed along with this schedule.
         const conflict =
           createWriterCheck(replica.state, [], caller?.queues)(command) ??
           createMountCheck(replica.state, [], caller?.queues)(command);
@@ -159,6 +162,7 @@ function toView(
     missedRuns,
     createdAt: toWallTime(clockSegments, createdAt),
     revision,
+    // The member `build` of a stored workflow has the id `:build`.
     ...(members && { workflow: { tasks: members.map((member) => member.id.slice(1)) } }),
     task: redactFor(caller, scheduledTaskView(task, readPayload)) as ScheduleView['task'],
   };
@@ -175,15 +179,15 @@ function parseScheduleCursor(position: string | null): string | null {
 /** The `count` lowest ids after `after`, sorted. PERF: does not sort all schedules. */
 function firstAfter(all: Iterable<Schedule>, after: string | null, count: number): Schedule[] {
   const found: Schedule[] = [];
-  const cut = (): void => {
+  const keepLowest = (): void => {
     found.sort((a, b) => (a.id < b.id ? -1 : 1)).splice(count);
   };
 
   for (const schedule of all) {
     if (after !== null && schedule.id <= after) continue;
     found.push(schedule);
-    if (found.length >= 2 * count + 100) cut();
+    if (found.length >= 2 * count + 100) keepLowest();
   }
-  cut();
+  keepLowest();
   return found;
 }

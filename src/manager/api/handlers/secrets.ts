@@ -35,7 +35,8 @@ export function secretHandlers(options: HandlersOptions) {
       const owners = new Set(query.application ? [query.application] : all.map(toSecretOwner));
       if (caller?.queues !== undefined) {
         for (const owner of owners) {
-          if (checkApplication(state, caller.queues, owner) !== null) owners.delete(owner);
+          const denial = checkApplication(state, caller.queues, owner);
+          if (denial !== null) owners.delete(owner);
         }
       }
 
@@ -93,6 +94,7 @@ function checkValue(name: string, value: string): void {
 /** Returns views sorted by id. Secrets that do not exist are left out. */
 function toViews(state: ClusterState, ids: readonly string[]): SecretView[] {
   const users = findSecretUsers(state);
+  // For each secret, the services that still use an older version of it.
   const outdated = new Map<string, Set<string>>();
   for (const service of state.services.byId.values()) {
     if (service.isRemoving) continue;

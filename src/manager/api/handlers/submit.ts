@@ -102,7 +102,10 @@ export async function submitOne(
   );
 }
 
-/** During an upgrade the `callerId` is dropped, and the result then lacks `isCreator`. */
+/**
+ * `callerId` lets the cluster tell the task's creator from others who submit the same id. During an
+ * upgrade it is dropped, and the result then lacks `isCreator`.
+ */
 export function toCommand(
   { state }: Replica,
   task: FullSpec,
@@ -129,6 +132,7 @@ export async function submitSpec(
 
   const proposal = { replica, command, caller: null };
   const result = toResult(requireSuccess(outcome, proposal), proposal);
+  // A workflow or array may have elements that the leader has yet to create.
   if (task.own.links !== null) await untilExpanded(replica, task.id);
   if (result.error !== null)
     throw new QuorateError(result.error.code as ErrorCode, result.error.detail);
@@ -170,6 +174,7 @@ export async function awaitResults(
     // One log entry can end thousands of waits, so take turns in the work queue.
     await replica.work.yield('request');
   }
+  // Finished tasks cannot be read while a snapshot replaces the state, or during a shutdown.
   if (replica.isReplacing || replica.isStopping) return;
 
   let bytes = 0;
@@ -195,12 +200,15 @@ export const toTaskSpec = (
   id: TaskId,
   caller: Caller | null,
 ): FullSpec => {
+  // The callback converts dates to cluster time. A time of 0 means that the option is not set.
   let spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
     time === 0 ? 0 : toOptionTime(state.clockSegments, timeMs(time)),
   );
 
+  // `maxAttempts: 1` means at most once, unless the request itself also allows lost attempts.
   if (request.maxAttempts === 1 && request.maxLostAttempts)
     spec = withOptions(spec, { explicitMask: spec.options.explicitMask | EXPLICIT_LOST_ATTEMPTS });
+  // Record the clock's corrections so far, so that the dates can follow later corrections.
   if (hasDates(spec.own))
     spec = withOptions(spec, { correctedMs: getCorrectedMs(state.clockSegments) });
 
@@ -229,24 +237,25 @@ export function validateTask(
   workflow?: { readonly maxDependencies: number; readonly parameters: ParameterValues | undefined },
 ): number | Rejection {
   const denied = checkRunPermission(request, caller);
-  if (denied !== null) return rejectTask(id, { path: [], reason: denied }, 'permissionDenied');
+  if (denied !== null) return toRejection(id, { path: [], reason: denied }, 'permissionDenied');
 
   const { state, members } = deps.replica;
-  const early = findGatedOption(request, state.version.number, members.versions.own);
-  if (early !== null) {
-    const reason = formatTooEarly(early, state.version);
-    return rejectTask(id, { path: [], reason }, 'upgradeUnfinished');
+  // An option is gated until the cluster has been upgraded to the version that introduced it.
+  const gatedOption = findGatedOption(request, state.version.number, members.versions.own);
+  if (gatedOption !== null) {
+    const reason = formatTooEarly(gatedOption, state.version);
+    return toRejection(id, { path: [], reason }, 'upgradeUnfinished');
   }
 
   const { rest, storedBytes, plainBytes } = splitPayloads(request);
   const size = measureJson(rest, MAX_JSON_DEPTH + REQUEST_LEVELS);
   if (size === TOO_DEEP) {
     const reason = `it nests deeper than ${MAX_JSON_DEPTH} levels: flatten it`;
-    return rejectTask(id, { path: ['run', 'input'], reason });
+    return toRejection(id, { path: ['run', 'input'], reason });
   }
   if (size === NOT_A_NUMBER) {
     const reason = 'it has a number that is too large for JSON (like 1e999): send it as a string';
-    return rejectTask(id, { path: ['run', 'input'], reason });
+    return toRejection(id, { path: ['run', 'input'], reason });
   }
   if (largerThan(rest, size, deps.maxTaskBytes - plainBytes))
     return {
@@ -261,14 +270,14 @@ export function validateTask(
     validateConstraints(request.constraints) ??
     (hasLinks(request) ? validateLinks(request, id, workflow?.maxDependencies) : null) ??
     validateOrderedWork(countOrderedWork(deps.replica, request, size + storedBytes), 'array');
-  if (invalid !== null) return rejectTask(id, invalid);
+  if (invalid !== null) return toRejection(id, invalid);
 
   const isNewContainerJob =
     request.run.type === 'container' && !deps.isTemplate && !state.tasks.has(id);
   if (isNewContainerJob) {
     const reason = findMountConflict(state, request, caller?.queues);
     if (reason !== null)
-      return rejectTask(id, { path: ['run', 'mounts'], reason }, 'volumeConflict');
+      return toRejection(id, { path: ['run', 'mounts'], reason }, 'volumeConflict');
   }
 
   return size + storedBytes;
@@ -297,7 +306,7 @@ function splitPayloads(request: TaskRequest) {
   return sizes;
 }
 
-const rejectTask = (
+const toRejection = (
   id: TaskId,
   field: FieldProblem,
   code: ErrorCode = 'invalidRequest',

@@ -1,4 +1,8 @@
-/** Applies the rows of model/options/ to requests, and checks the rules between task options. */
+/**
+ * Applies the rows of model/options/ to requests, and checks the rules between task options.
+ *
+ * A row describes one option: its syntax, its default, and the cluster version that it needs.
+ */
 import { findGatedOption } from '../../../cluster/commands/versions.js';
 import { toMilliseconds } from '../../../model/durations.js';
 import { TASK_OPTIONS } from '../../../model/model.js';
@@ -51,9 +55,9 @@ export function validateTaskOptions(request: TaskRequest): Problem | null {
   if (tmpfsProblem !== null) return tmpfsProblem;
 
   if (request.array !== undefined && hasMaxWait(request)) return MAX_WAIT_PROBLEM;
-  const hasLease =
+  const hasCustomLease =
     leaseDuration !== undefined && toMilliseconds(leaseDuration) !== TASK_OPTIONS.leaseDuration;
-  if (hasLease && exclusive !== true)
+  if (hasCustomLease && exclusive !== true)
     return { path: ['leaseDuration'], reason: 'it is for exclusive tasks: set exclusive too' };
 
   if (startDeadline !== 0 && timeMs(startDeadline) <= timeMs(runAt))
@@ -87,6 +91,7 @@ function validateVolumes({ run, volumes = [] }: TaskRequest): Problem | null {
     const invalid = (reason: string) => ({ path: ['volumes', `${index}`], reason });
     if (run.type === 'container' && target == null)
       return invalid('a container needs a target for it, such as /data');
+    // Both the volume's environment variable and its path must be unique.
     for (const key of [toVolumeVariable(name), target ?? name]) {
       if (taken.has(key)) return invalid(`another volume or mount has ${key} too: change one`);
       taken.add(key);
@@ -108,8 +113,9 @@ export function parseOptions<Table extends Rows>(
   const problem = findProblem(rows, request, timeMs);
   if (problem !== null) throw fieldError(problem.path, problem.reason, root);
 
-  const early = findGatedOption(request, version.number, { options: versionsOf(rows) });
-  if (early !== null) throw new QuorateError('upgradeUnfinished', formatTooEarly(early, version));
+  const gatedOption = findGatedOption(request, version.number, { options: versionsOf(rows) });
+  if (gatedOption !== null)
+    throw new QuorateError('upgradeUnfinished', formatTooEarly(gatedOption, version));
   return storeOptions({}, rows, request, timeMs);
 }
 

@@ -32,7 +32,7 @@ import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
 import { requireDuration, timeMs } from './task-options.js';
 import { createWaitTest, endsWait, toTaskView } from './task-view.js';
-import { visitDependents } from './workflows/cascades.js';
+import { listOrRetryDependents } from './workflows/cascades.js';
 
 const MAX_CHECKPOINT_ROWS = 1000;
 /** The `runAt` of a task that may start at once. */
@@ -88,6 +88,7 @@ function readHandlers({ replica, clock }: HandlersOptions) {
   return implement({
     listTasks: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
+      // This marks the latest submit or retry, so all tasks up to it are on disk after the flush.
       const { queuedSeq } = replica.state;
       // A page's order comes from disk, so flush first. A stale list can miss the newest tasks.
       if (query.consistency !== 'stale') {
@@ -141,6 +142,7 @@ function readHandlers({ replica, clock }: HandlersOptions) {
       await waiters.wait(toTaskId(params.id), waitMs, context.signal);
       // One log entry can end thousands of waits, so take turns in the work queue.
       await replica.work.yield('request');
+      // If a snapshot is replacing the state, wait until that is over.
       if (replica.isReplacing) await replica.read();
       return getView(replica, context.caller, params.id);
     },
@@ -198,6 +200,7 @@ function changeHandlers({ replica }: HandlersOptions) {
       const outcome = await proposeOne(replica, command, caller, bytes);
 
       const isRepeat = outcome.code === 'taskFinished' && outcome.state === 'cancelled';
+      // With `unlessJoined`, a task that another caller has also submitted is not cancelled.
       const isLeftToOthers = outcome.code === 'stale';
       if (!isRepeat && !isLeftToOthers) requireSuccess(outcome, { replica, command, caller });
       return getView(replica, caller, params.id);
@@ -209,22 +212,24 @@ function changeHandlers({ replica }: HandlersOptions) {
       const { abortedSteps } = query;
       if (abortedSteps) requireRule(replica.state, 'abortedSteps', 'abortedSteps');
 
-      const shouldRetry = query.dependents === 'retry';
+      const retriesDependents = query.dependents === 'retry';
       const command: Command = {
         type: 'retry',
         taskId: task.id,
-        ...(shouldRetry && { dependents: true }),
+        ...(retriesDependents && { dependents: true }),
         ...(query.checkpoints === 'drop' && { fresh: true }),
         ...(abortedSteps && { abortedSteps }),
       };
       const outcome = await proposeOne(replica, command, caller, taskBytes(task));
+      // `taskFinished` means that the task has succeeded. Whether that is an error is decided
+      // below.
       if (outcome.code !== 'taskFinished') requireSuccess(outcome, { replica, command, caller });
 
       const view = getView(replica, caller, params.id);
-      const dependents = await visitDependents(replica, task, shouldRetry, caller);
+      const dependents = await listOrRetryDependents(replica, task, retriesDependents, caller);
       // A task that has succeeded is no error if dependents were retried: an earlier retry of the
       // task may have left them out.
-      const hasRetriedDependents = shouldRetry && dependents.length > 0;
+      const hasRetriedDependents = retriesDependents && dependents.length > 0;
       if (!hasRetriedDependents) requireSuccess(outcome, { replica, command, caller });
       return dependents.length === 0 ? view : { ...view, dependents };
     },

@@ -1,6 +1,9 @@
 /*
  * The routes that list, create, move and delete volumes. Only a worker can see or change the files,
  * so a move or a deletion waits a few seconds for the worker to declare what is on its disk.
+ *
+ * A restore does not erase the data that it replaces. The worker sets that data aside as a copy,
+ * which a user can delete later.
  */
 import {
   findCopy,
@@ -38,7 +41,7 @@ const REMOVAL_POLL_MS = 50;
  * Whether a move would be refused or do nothing, judging by the volumes that the target node last
  * declared. Always false if that node is not ready.
  */
-function lacksCopy(
+function shouldWaitForCopy(
   state: ClusterState,
   name: string,
   nodeId: NodeId,
@@ -198,6 +201,8 @@ async function deleteCopy(
         detail: `node ${nodeId} has not confirmed that ${path} is removed`,
         revision,
       } as const;
+    // The request travels with the worker's stream of assignments (its watch). It is repeated until
+    // the worker no longer declares the copy.
     watches.get(nodeId)?.copiesToDelete.push({ name, id });
     watches.requestVolumeScan(nodeId);
     await sleep(clock, COPY_POLL_MS);
@@ -238,10 +243,14 @@ export function volumeHandlers(options: HandlersOptions) {
       const nodeId = toNodeId(body.nodeId);
       const { allowOutdated = false } = body;
 
-      // The user may have copied the files just now, so let the worker look for them first.
+      // The user may have copied the files just now, so let the worker look for them first. A
+      // volume outside the caller's scope is refused without a wait.
       const maxWaitMs = inScope(caller?.queues, id) ? COPY_WAIT_MS : 0;
       const untilMs = clock.nowMs() + maxWaitMs;
-      while (clock.nowMs() < untilMs && lacksCopy(replica.state, id, nodeId, allowOutdated)) {
+      while (
+        clock.nowMs() < untilMs &&
+        shouldWaitForCopy(replica.state, id, nodeId, allowOutdated)
+      ) {
         replica.leadership?.watches.requestVolumeScan(nodeId);
         await sleep(clock, COPY_POLL_MS);
       }
@@ -256,6 +265,8 @@ export function volumeHandlers(options: HandlersOptions) {
     deleteVolume: async ({ params: { id } }, { caller }) => {
       const before = replica.state.volumes.byName.get(id);
       const { revision } = await proposeOrThrow(replica, { type: 'deleteVolume', id }, caller);
+      // The deletion succeeded, so the volume was created after the lookup, and its node is
+      // unknown.
       if (before === undefined)
         return { data: 'pending', detail: 'its worker has not confirmed that yet', revision };
       return {

@@ -8,7 +8,7 @@ import { type RouteName, routes } from '../../../protocol/routes.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
 import { ANONYMOUS, type Caller } from '../access/roles.js';
 import { MIN_HELD_BYTES } from './body-budget.js';
-import { mayExceed, refuseLargeBody } from './errors.js';
+import { closeIfBodyIsLarge, mayExceed } from './errors.js';
 
 type Admitted = FastifyRequest & {
   caller: Caller | null;
@@ -35,7 +35,7 @@ export function admitRequests(app: FastifyInstance, authorizer: Admission | null
     const rule = getAccessRule(request);
     const { authorization } = request.headers;
     const { socket } = request.raw;
-    if (rule.role === 'anybody') refuseLargeBody(reply);
+    if (rule.role === 'anybody') closeIfBodyIsLarge(reply);
     (request as Admitted).authorize = () => {
       const caller = authorizer.admit(rule, authorization, socket);
       if (caller === ANONYMOUS && rule.role === 'manager') requireSmallBody(request);
@@ -45,6 +45,7 @@ export function admitRequests(app: FastifyInstance, authorizer: Admission | null
   });
 
   app.addHook('preHandler', (request, _reply, done) => {
+    // A GET has no body to wait for, so the first check is enough.
     if (request.method === 'GET') done();
     else admit(request as Admitted, done);
   });

@@ -6,10 +6,18 @@ import { formatLastResponse, writeProblem } from './errors.js';
 /** The maximum share of unauthenticated connections, so that they cannot lock others out. */
 const UNKNOWN_SHARE = 0.1;
 
+interface WatchOptions {
+  readonly maxConnections: number;
+  readonly usesTls: boolean;
+  /** Tells whether a connection has authenticated. Null without authentication. */
+  readonly isKnown: ((socket: Socket) => boolean) | null;
+}
+
 /** Tracks sockets, and handles what never becomes a request: garbage, late headers, CONNECT. */
 export class Connections {
   /** Connections that were rejected because there were too many. */
   dropped = 0;
+  /** Counts a response for the metrics, by the name of its route, which is always `other` here. */
   readonly #count: (name: string, status: number) => void;
   readonly #all = new Set<Socket>();
   /** Connections without a request yet. Node.js counts them as busy, not as idle. */
@@ -27,17 +35,11 @@ export class Connections {
     this.#count = count;
   }
 
-  /** `isKnown` tells whether a connection has authenticated. Null without authentication. */
-  watch(
-    server: Server,
-    maxConnections: number,
-    secure: boolean,
-    isKnown: ((socket: Socket) => boolean) | null,
-  ): void {
+  watch(server: Server, { maxConnections, usesTls, isKnown }: WatchOptions): void {
     server.maxConnections = maxConnections;
     const maxUnknown = Math.ceil(maxConnections * UNKNOWN_SHARE);
 
-    server.on(secure ? 'secureConnection' : 'connection', (socket: Socket) => {
+    server.on(usesTls ? 'secureConnection' : 'connection', (socket: Socket) => {
       this.#all.add(socket);
       this.#unused.add(socket);
       socket.on('close', () => {
@@ -163,6 +165,7 @@ export class Connections {
 
     const last = this.#lastResponses.get(socket);
     const isResponding = last !== undefined && !last.writableFinished;
+    // The invalid bytes came after a valid request, which still gets its response.
     if (isResponding && last.req.complete) {
       last.once('finish', () => socket.end());
       return;

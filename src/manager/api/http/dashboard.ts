@@ -42,9 +42,9 @@ export function registerDashboard(
   app: FastifyInstance,
   count: (name: string, status: number) => void,
 ): void {
-  const read = new Map<string, Asset>();
+  const cache = new Map<string, Asset>();
   const loadAsset = (file: string): Asset => {
-    let found = read.get(file);
+    let found = cache.get(file);
     if (found === undefined) {
       const plain = readAsset(file);
       found = {
@@ -52,7 +52,7 @@ export function registerDashboard(
         zipped: gzipSync(plain),
         etag: `"${createHash('sha256').update(plain).digest('base64url').slice(0, 22)}"`,
       };
-      read.set(file, found);
+      cache.set(file, found);
     }
     return found;
   };
@@ -61,6 +61,7 @@ export function registerDashboard(
     app.route({
       method: ['GET', 'HEAD'],
       url,
+      // `name` is the route's label in the metrics, and `need` is the role that it requires.
       config: { name: 'other', need: 'anybody' } as object,
       handler: async (request, reply) => {
         const { plain, zipped, etag } = loadAsset(file);

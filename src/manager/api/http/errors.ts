@@ -53,7 +53,7 @@ export const mayExceed = (headers: IncomingHttpHeaders, bytes: number): boolean 
  * Closes the connection after the response if the request's body may be large. To keep the
  * connection open, Node.js would read and discard the unwanted body, however large it is.
  */
-export function refuseLargeBody(reply: FastifyReply): void {
+export function closeIfBodyIsLarge(reply: FastifyReply): void {
   if (mayExceed(reply.request.headers, MAX_UNREAD_BYTES)) reply.header('connection', 'close');
 }
 
@@ -67,7 +67,7 @@ export function sendProblem(reply: FastifyReply, response: Problem): void {
     reply.header('retry-after', String(Math.max(1, Math.ceil(response.retryAfterMs / 1000))));
   // RFC 9110, section 15.5.2.
   if (response.status === 401) reply.header('www-authenticate', 'Bearer');
-  if (response.status === 401 || response.status === 403) refuseLargeBody(reply);
+  if (response.status === 401 || response.status === 403) closeIfBodyIsLarge(reply);
   reply.code(response.status).header('content-type', PROBLEM_TYPE).send(JSON.stringify(response));
 }
 

@@ -3,6 +3,7 @@
  * the caller, so each request is given one of these kinds of patience:
  *
  * - long: the caller has announced a timeout that allows a long wait.
+ * - newcomer: this is the first request of its connection, and it announces no timeout.
  * - insistent: the caller came back after a rejection without the pause that it was asked for.
  * - eager: the caller has sent this request soon after a delayed response.
  * - short: any other request.
@@ -61,6 +62,7 @@ export class PatienceTracker {
   #hasIgnoredRejection(socket: Socket, nowMs: MonotonicTime): boolean {
     const rejection = this.#rejections.get(socket);
     if (rejection === undefined || nowMs - rejection.at > INSISTENT_MS) return false;
+    // Remember an early return, so that the connection's later requests count as insistent too.
     rejection.isIgnored ||= nowMs - rejection.at < MIN_PAUSE_MS;
     return rejection.isIgnored;
   }

@@ -62,7 +62,7 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Cloc
 
 /**
  * Waits for the request's turn, and then replaces its JsonBody with the parsed value. `done` is not
- * called if the response has been closed.
+ * called if the response has been closed. With a null `workClass`, the request bypasses the queue.
  */
 export function parseInTurn(
   work: WorkQueue,
@@ -102,8 +102,10 @@ export function parseInTurn(
     if (!response.destroyed) done(error);
   };
 
+  // Under overload, the queue rejects only the requests of users, and never those of workers.
   const mayBeShed = workClass === 'request' || workClass === 'submit';
   if (workClass === null) {
+    // Even a request that bypasses the queue lets Raft's messages go first.
     work.serveConsensus();
     run();
   } else work.add(workClass, run, mayBeShed ? reject : null, patience);
@@ -128,7 +130,8 @@ function classify(request: FastifyRequest): WorkClass | null {
 }
 
 export function classifyRoute(route: Route): WorkClass | null {
-  if (route.admission !== undefined) return route.admission === 'submit' ? 'submit' : null;
+  if (route.admission === 'immediate') return null;
+  if (route.admission === 'submit') return 'submit';
   if (route.role === 'worker' || route.role === 'manager') return 'worker';
   return 'request';
 }

@@ -20,7 +20,7 @@ import { BodyBudget, limitBodies } from './body-budget.js';
 import { Connections } from './connections.js';
 import type { RequestContext } from './context.js';
 import { registerDashboard } from './dashboard.js';
-import { refuseLargeBody } from './errors.js';
+import { closeIfBodyIsLarge } from './errors.js';
 import { EventStreams } from './events.js';
 import type { HostCheck } from './host-check.js';
 import { registerFallbacks } from './methods.js';
@@ -85,24 +85,24 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const connections = new Connections(count);
   const assignments = new AssignmentStreams(handlers.watchAssignments, replies, limits.maxWorkers);
   const events = new EventStreams(handlers.watchEvents, replies, clock);
+  // The open long polls and streams.
   const inFlight = new Set<RequestContext>();
   let closing = false;
 
   const { tls = null, authorizer = null } = options;
   const fail = (error: unknown, request: FastifyRequest, reply: FastifyReply): void => {
-    if (authorizer !== null && getCaller(request) == null) refuseLargeBody(reply);
+    if (authorizer !== null && getCaller(request) == null) closeIfBodyIsLarge(reply);
     // Most rejections bypass the work queue, which would normally let Raft's messages go first.
     options.work.serveConsensus();
     replies.fail(error, request, reply);
   };
 
   const app = createApp(options, connections, fail);
-  connections.watch(
-    app.server,
-    limits.maxConnections,
-    tls !== null,
-    authorizer === null ? null : (socket) => authorizer.knows(socket),
-  );
+  connections.watch(app.server, {
+    maxConnections: limits.maxConnections,
+    usesTls: tls !== null,
+    isKnown: authorizer === null ? null : (socket) => authorizer.knows(socket),
+  });
   const certificateWatcher =
     tls === null ? null : watchCertificates(app.server as unknown as TlsServer, tls, clock, logger);
   const closeSilentConnections =
@@ -123,6 +123,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     else done();
   });
 
+  // A request passes these steps in this order, so that a rejected request costs little.
   admitRequests(app, authorizer);
   limitBodies(app, bodies);
   registerBodies(app, bodies.parsed);

@@ -34,7 +34,7 @@ export const tlsOptions = ({ ring: keyring }: ServerTls): TlsOptions => ({
 });
 
 /** The first byte of TLS (RFC 8446, section 5.1). */
-const HANDSHAKE = 22;
+const HANDSHAKE_BYTE = 22;
 
 /** The limit of connections that have not sent a byte yet. Beyond it, the oldest is closed. */
 const MAX_SILENT_CONNECTIONS = 1000;
@@ -77,7 +77,7 @@ export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: C
       // After a stall, most waiting callers have already hung up. Handshakes with them would take
       // so long that the next callers would give up too. A hang-up is only noticed in the next pass
       // of the event loop, so wait for that pass before starting the handshake.
-      if (first[0] === HANDSHAKE) clock.soon(() => clock.soon(() => shakeHands(first)));
+      if (first[0] === HANDSHAKE_BYTE) clock.soon(() => clock.soon(() => shakeHands(first)));
       else {
         silent.delete(socket);
         socket.off('end', end).resume().end(response);
@@ -116,13 +116,14 @@ export function watchCertificates(
   logger: Logger,
 ): CertificateWatcher {
   let pem = own === null ? null : readPem(own);
-  const renew = (): void => {
+  // A certificate for browsers becomes the default, and the cluster's is then served only by name.
+  const installCertificates = (): void => {
     server.setSecureContext({ ...keyring.tls, ...pem, minVersion: MIN_TLS_VERSION });
     if (pem !== null)
       server.addContext(CLUSTER_NAME, { ...keyring.tls, minVersion: MIN_TLS_VERSION });
   };
-  renew();
-  keyring.onChange(renew);
+  installCertificates();
+  keyring.onChange(installCertificates);
 
   let timer: Timer | null = null;
   const checkFiles = (own: PemFiles): void => {
@@ -131,7 +132,7 @@ export function watchCertificates(
       const latest = readPem(own);
       if (latest.cert === pem?.cert && latest.key === pem.key) return;
       pem = latest;
-      renew();
+      installCertificates();
       logger.log('info', 'the API has a new certificate', { file: own.cert });
     } catch (error) {
       logger.log(

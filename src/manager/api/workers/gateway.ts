@@ -54,7 +54,10 @@ export interface GatewayOptions {
   readonly leader: () => LeaderInfo;
   /** Calls `listener` whenever `leader` may have changed. */
   readonly onLeaderChange: (listener: () => void) => void;
-  /** Called repeatedly for each node whose worker awaits an invitation to register. */
+  /**
+   * Called repeatedly for each node whose worker awaits an invitation to register. The node must
+   * not count as lost meanwhile.
+   */
   readonly onWaiting: (nodeId: string) => void;
   /** Opens the leader's stream for a worker that cannot reach the leader. Rejects if refused. */
   readonly relay: (
@@ -96,7 +99,10 @@ export const CONNECT_RULE: AccessRule = {
 const validateCluster = compileValidator(ClusterRefSchema);
 const validateId = compileValidator(Id);
 
-/** The leader's own streams (leadership/watches.ts) track which updates the worker has received. */
+/**
+ * The leader's own streams (leadership/watches.ts) track which updates the worker has received.
+ * Setting `confirms` promises such a stream a call of `received` for each acknowledged update.
+ */
 type UpdateStream = AsyncIterable<AssignmentUpdate> & { confirms?: boolean; received?(): void };
 
 interface Connection {
@@ -157,7 +163,9 @@ export class WorkerGateway {
   readonly #invited = new Map<Connection, number>();
   /** Registrations in progress. They count against MAX_INVITED however long they take. */
   readonly #registering = new Set<Connection>();
+  /** When `onWaiting` is next due. */
   #reportWaitingAt = 0;
+  /** The leader that is being announced to workers. It follows a change after NOTIFY_MS. */
   #leader: LeaderInfo = { term: 0, address: null, ready: false };
   /** Only the latest heartbeat of each connection, so no worker can flood Raft's connection. */
   #heartbeats = new Map<Connection, WorkerHeartbeat>();
@@ -172,7 +180,7 @@ export class WorkerGateway {
     this.#clock = options.clock;
     this.#log = new LimitedLog(options.logger, options.clock);
     this.#reauthorization = reauthorizePeriodically(this.#clock, this.#connections, (connection) =>
-      this.#recheck(connection),
+      this.#disconnectIfRevoked(connection),
     );
     options.onLeaderChange(() => this.#notifyLater());
     this.#notifyLater();
@@ -203,7 +211,7 @@ export class WorkerGateway {
           call = this.#onMessage(connection, text);
         } catch (error) {
           // Only a call has a response that could carry the error.
-          this.#disconnect(connection, this.#problem('a message', error).detail);
+          this.#disconnect(connection, this.#toProblem('a message', error).detail);
         }
         if (onHandled !== undefined) void Promise.resolve(call).finally(onHandled);
       },
@@ -324,6 +332,7 @@ export class WorkerGateway {
   }
 
   #onHello(connection: Connection, cluster: unknown, node: unknown): void {
+    // Both fields are optional. A validator returns null for a valid value.
     if (validateCluster(cluster) === null) this.#options.checkCluster(cluster as ClusterRef);
     if (validateId(node) === null && node !== connection.node)
       this.#bindNode(connection, node as string);
@@ -366,6 +375,7 @@ export class WorkerGateway {
       return;
     }
 
+    // The first heartbeat of a batch starts the timer that passes the batch on to the leader.
     const isFirst = this.#heartbeats.size === 0;
     this.#heartbeats.set(connection, heartbeat);
     if (!isFirst) return;
@@ -411,13 +421,14 @@ export class WorkerGateway {
         connection.calls -= 1;
       }
 
-      if (isRegistration) this.#registered(connection);
+      if (isRegistration) this.#onRegistered(connection);
       connection.socket.send(JSON.stringify({ id, response }));
     } catch (error) {
       connection.socket.send(
-        `{"id":${id},"problem":${JSON.stringify(this.#problem(name ?? 'a call', error))}}`,
+        `{"id":${id},"problem":${JSON.stringify(this.#toProblem(name ?? 'a call', error))}}`,
       );
-      if (error instanceof QuorateError && isPermanent(error.code)) void this.#recheck(connection);
+      if (error instanceof QuorateError && isPermanent(error.code))
+        void this.#disconnectIfRevoked(connection);
     } finally {
       if (isRegistration && this.#registering.has(connection)) {
         this.#registering.delete(connection);
@@ -427,7 +438,7 @@ export class WorkerGateway {
   }
 
   /** Disconnects a worker with revoked credentials. It gets the reason when it reconnects. */
-  async #recheck(connection: Connection): Promise<void> {
+  async #disconnectIfRevoked(connection: Connection): Promise<void> {
     try {
       await connection.peer.admit?.(CONNECT_RULE);
     } catch (error) {
@@ -436,7 +447,7 @@ export class WorkerGateway {
     }
   }
 
-  #registered(connection: Connection): void {
+  #onRegistered(connection: Connection): void {
     connection.registeredTerm = this.#leader.term;
     // The worker registered uninvited, and may still believe that this leader is not ready.
     const wasWaiting = this.#waiting.delete(connection);
@@ -481,7 +492,7 @@ export class WorkerGateway {
     }
   }
 
-  #problem(name: string, error: unknown): Problem {
+  #toProblem(name: string, error: unknown): Problem {
     const known = toProblem(error, this.#options.limits.maxBodyBytes);
     if (known !== null) return known;
     const { message, stack } = error as Error;
@@ -502,10 +513,10 @@ function confirm(connection: Connection, ack: number): void {
 }
 
 /** Calls on a connection are never aborted: they are short, and their writes stay committed. */
-const NEVER = new AbortController().signal;
+const NEVER_ABORTED = new AbortController().signal;
 const createContext = (caller: Caller | null): CallContext => ({
   forwarded: false,
-  signal: NEVER,
+  signal: NEVER_ABORTED,
   caller,
 });
 

@@ -41,7 +41,7 @@ export function acceptWorkerConnections(
 
   server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
     socket.on('error', () => socket.destroy());
-    if (!isFree(request, request.socket)) {
+    if (!isSocketIdle(request, request.socket)) {
       socket.destroy();
       return;
     }
@@ -78,6 +78,7 @@ export function acceptWorkerConnections(
         isBinary ? accepted.close(UNSUPPORTED_DATA, 'texts only') : receive(data),
       );
       accepted.on('error', () => accepted.terminate());
+      // The close waits in the work queue, behind the messages that came before it.
       accepted.on('close', () => work.add('worker', connection.closed));
     });
   };
@@ -129,7 +130,7 @@ function toMessageSocket(webSocket: WebSocket, socket: Duplex): MessageSocket {
 }
 
 /** Whether no response is in progress: with pipelining, Node.js throws if two share a socket. */
-function isFree(request: IncomingMessage, socket: Socket): boolean {
+function isSocketIdle(request: IncomingMessage, socket: Socket): boolean {
   const probe = new ServerResponse(request);
   try {
     probe.assignSocket(socket);
@@ -140,7 +141,7 @@ function isFree(request: IncomingMessage, socket: Socket): boolean {
   }
 }
 
-function responseOn(request: IncomingMessage, socket: Duplex): ServerResponse {
+function createResponse(request: IncomingMessage, socket: Duplex): ServerResponse {
   const response = new ServerResponse(request);
   response.shouldKeepAlive = false;
   response.assignSocket(socket as Parameters<ServerResponse['assignSocket']>[0]);
@@ -153,7 +154,7 @@ function responseOn(request: IncomingMessage, socket: Duplex): ServerResponse {
 
 function serveWithoutUpgrade(server: Server, request: IncomingMessage, socket: Duplex): void {
   if (request.method === 'GET' || request.method === 'HEAD')
-    server.emit('request', request, responseOn(request, socket));
+    server.emit('request', request, createResponse(request, socket));
   // Node.js has stopped reading at the headers, so the body is out of reach.
   else {
     const protocol = request.headers.upgrade?.slice(0, 100);
@@ -169,5 +170,5 @@ function serveWithoutUpgrade(server: Server, request: IncomingMessage, socket: D
 }
 
 function reject(request: IncomingMessage, socket: Duplex, response: Problem): void {
-  writeProblem(responseOn(request, socket), response);
+  writeProblem(createResponse(request, socket), response);
 }

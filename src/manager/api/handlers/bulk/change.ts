@@ -52,7 +52,8 @@ export interface Plan {
 
 /**
  * Searches for the tasks to change, and calls `onFound` once for each target. `isResumed` means
- * that the search is being repeated, for example by a new leader.
+ * that the search is being repeated, for example by a new leader. `countedAs` replaces the task's
+ * state in the counts that the user sees.
  */
 export type Planner = (
   selection: Selection,
@@ -93,9 +94,11 @@ export class BulkChange implements OpenChange {
   readonly #selection: Selection;
   readonly #caller: Caller | null;
   readonly #clock: Clock;
-  readonly #from: Position;
+  /** The progress that earlier calls had made before this object was created. */
+  readonly #initialPosition: Position;
   readonly #search: Search<Plan>;
-  readonly #found: Record<string, number> = {};
+  /** The number of targets for each state of a job, and for each other kind of task. */
+  readonly #foundCounts: Record<string, number> = {};
   readonly #rejected: BulkProgress['rejected'] = [];
   /** Null until the search has ended. */
   #plan: Plan | null = null;
@@ -107,7 +110,7 @@ export class BulkChange implements OpenChange {
   #rejectedCount = 0;
   /** How many targets have been changed, skipped or rejected. */
   #settled = 0;
-  #call: Promise<BulkProgress> | null = null;
+  #runningCall: Promise<BulkProgress> | null = null;
 
   constructor(
     selection: Selection,
@@ -117,13 +120,13 @@ export class BulkChange implements OpenChange {
     this.#selection = selection;
     this.#caller = caller;
     this.#clock = clock;
-    this.#from = from;
+    this.#initialPosition = from;
     this.#changed = from.changed;
     this.#total = from.total;
 
     const onFound = ({ options: { kind }, status }: Task, countedAs = status.state): void => {
       const name = kind === 'job' ? countedAs : kind;
-      this.#found[name] = (this.#found[name] ?? 0) + 1;
+      this.#foundCounts[name] = (this.#foundCounts[name] ?? 0) + 1;
       this.size++;
     };
     const isResumed = from.total > 0;
@@ -136,10 +139,10 @@ export class BulkChange implements OpenChange {
 
   /** If a client repeats a call that is still running, both calls get the same result. */
   advance(isDryRun: boolean): Promise<BulkProgress> {
-    this.#call ??= this.#advance(isDryRun).finally(() => {
-      this.#call = null;
+    this.#runningCall ??= this.#advance(isDryRun).finally(() => {
+      this.#runningCall = null;
     });
-    return this.#call;
+    return this.#runningCall;
   }
 
   async #advance(isDryRun: boolean): Promise<BulkProgress> {
@@ -149,7 +152,7 @@ export class BulkChange implements OpenChange {
     const deadline = this.#clock.nowMs() + MAX_SEARCH_MS;
     while (this.#plan === null && this.#clock.nowMs() < deadline) {
       const { done, value } = await this.#search.next();
-      if (done === true) this.#begin(value);
+      if (done === true) this.#finishSearch(value);
       await replica.work.resume('request');
       if (requireLeadership(replica) !== leadership) throw replica.noLeader();
     }
@@ -161,7 +164,7 @@ export class BulkChange implements OpenChange {
     const position = formatPosition({ start, total: this.#total, changed: this.#changed });
     return {
       isSearching,
-      found: { ...this.#found },
+      found: { ...this.#foundCounts },
       total: Math.max(this.#total, this.size),
       changed: this.#changed,
       rejectedCount: this.#rejectedCount,
@@ -170,31 +173,36 @@ export class BulkChange implements OpenChange {
     };
   }
 
-  #begin(plan: Plan): void {
+  /** Stores the plan, and works out how many tasks were changed before this search. */
+  #finishSearch(plan: Plan): void {
     const { missing } = this.#selection;
-    const { total, changed } = this.#from;
+    const { total, changed } = this.#initialPosition;
     const remaining = this.size + missing.size;
 
     this.#plan = plan;
     this.#total = Math.max(total, remaining);
-    // If the response for a slice was lost, the count in the cursor does not include that slice.
+    // The cursor's count is too low if the response for a slice was lost, so the planner's estimate
+    // may raise it. But only tasks that the search no longer finds can have been changed.
     const noLongerFound = this.#total - remaining;
     this.#changed = Math.min(noLongerFound, Math.max(changed, plan.maxChangedBefore));
 
     for (const id of missing) this.#reject(id, taskNotFound(id));
   }
 
-  /** Changes one slice, and then more slices for as long as the last target holds up placement. */
+  /**
+   * Changes one slice. If that slice ends amid targets that must change together, no task is placed
+   * on a node until further slices have changed the rest of those targets.
+   */
   async #changeSlices({ targets }: Plan): Promise<void> {
     const { replica } = this.#selection;
     const leadership = requireLeadership(replica);
-    const mustContinue = (): boolean => this.#slice.at(-1)?.holdsPlacement === true;
+    const mustHoldPlacement = (): boolean => this.#slice.at(-1)?.holdsPlacement === true;
 
     if (this.#slice.length === 0) this.#slice = takeSlice(targets);
-    if (!mustContinue()) return this.#changeSlice();
+    if (!mustHoldPlacement()) return this.#changeSlice();
 
     await leadership.placement.holdDuring(async () => {
-      while (mustContinue()) {
+      while (mustHoldPlacement()) {
         await this.#changeSlice();
         if (requireLeadership(replica) !== leadership) throw replica.noLeader();
         this.#slice = takeSlice(targets);
@@ -230,7 +238,7 @@ export class BulkChange implements OpenChange {
   #judge(command: Command, outcome: Outcome | undefined): Verdict {
     if (outcome?.code === 'taskFinished')
       return outcome.state === 'cancelled' ? 'changed' : 'skipped';
-    // The start of a prefetched task was reported between the decision and its commit.
+    // The task was waiting on a worker (prefetched), and started before the cancel was committed.
     if (outcome?.code === 'stale' && command.type === 'cancel') return 'skipped';
     try {
       requireSuccess(outcome, { replica: this.#selection.replica, command, caller: this.#caller });

@@ -24,7 +24,9 @@ type Options = Pick<CommandOf<'retry'>, 'dependents' | 'fresh' | 'abortedSteps'>
 /** What is kept of a selected task. */
 interface Found {
   readonly id: TaskId;
+  /** The revision of the state at which the task was submitted. */
   readonly revision: number;
+  /** The task's number in the order of submits and retries. Each retry gives it a higher number. */
   readonly queuedSeq: number;
   readonly bytes: number;
   /** The task's queue and group, or null unless that group runs its tasks in order. */
@@ -41,7 +43,8 @@ export const planRetry = (requested: Options): Planner =>
 
     const add = (task: Task, options: Options): void => {
       const { id, queuedSeq, submitted } = task;
-      if (task.status.finishedSeq > start.finishedSeq || found.has(id)) return;
+      const finishedAfterStart = task.status.finishedSeq > start.finishedSeq;
+      if (finishedAfterStart || found.has(id)) return;
       if (found.size === MAX_TASKS)
         throw fieldError(
           ['filter'],
@@ -63,6 +66,7 @@ export const planRetry = (requested: Options): Planner =>
     const sorted = [...found.values()].sort(
       (a, b) => a.revision - b.revision || a.queuedSeq - b.queuedSeq,
     );
+    // After a repeated search, every task that is no longer found counts as retried.
     return { targets: listTargets(selection, sorted), maxChangedBefore: Number.POSITIVE_INFINITY };
   };
 
@@ -111,6 +115,7 @@ async function* visitDependents(
   const inspect = (id: TaskId) => {
     const cause = causes.has(id) || isResumed ? selection.find(id) : null;
     const parent = cause?.own.links?.parent;
+    // An element of an array within a workflow has two parents above it.
     const workflowId = parent && (selection.find(parent)?.own.links?.parent ?? parent);
     const isSelected = causes.has(id) || (cause !== null && wasRetried(cause));
     return { id, workflowId, isSelected };
@@ -123,6 +128,7 @@ async function* visitDependents(
       const id = getCause(task);
       if (id == null) return;
       if (last?.id !== id) last = inspect(id);
+      // The id of a workflow's member has the form `WORKFLOW:MEMBER`.
       const isReopened = last.workflowId && task.id.startsWith(`${last.workflowId}:`);
       if (last.isSelected && !isReopened) visit(task);
     });

@@ -1,3 +1,9 @@
+/**
+ * Finds the tasks for a cancel or retry by filter. Prefetched tasks need special care: such a task
+ * is already assigned to a worker, but still waits there for a free slot, so a user regards it as
+ * pending.
+ */
+
 import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import { findQueueBlocker } from '../../../../cluster/state/queues/start-blockers.js';
@@ -23,7 +29,9 @@ import { createWaitTest } from '../task-view.js';
 /** The counters of the state at the first call. Tasks that came later are not selected. */
 export interface Start {
   readonly revision: number;
+  /** Rises whenever a task is submitted or retried. */
   readonly queuedSeq: number;
+  /** Rises whenever a task finishes. */
   readonly finishedSeq: number;
   readonly at: ClusterTime;
 }
@@ -86,19 +94,22 @@ export class Selection {
     return findTask(this.replica.state, id, this.replica.finished);
   }
 
-  /** Visits the matches that are in one of these states. A task may be visited twice. */
+  /**
+   * Visits the matches that are in one of these states. A task may be visited twice. The `states`
+   * are either all unfinished states (for a cancel), or only finished states (for a retry).
+   */
   async *visitMatches(states: readonly TaskState[], visit: Visit): Search {
     const { ids, state, fingerprint } = this.#filter;
     if (ids !== undefined) return yield* this.#visitIds(ids, states, visit);
     const { query, replica } = this;
     if (query.state !== null && !states.includes(query.state)) return;
 
-    const waitsAsAsked = createWaitTest(replica, this.#filter);
+    const matchesWaitFilter = createWaitTest(replica, this.#filter);
     const accepts = (task: Task, read: () => FullTask): boolean =>
-      this.#hasSchedule(read) && (waitsAsAsked === null || waitsAsAsked(task));
+      this.#matchesSchedule(read) && (matchesWaitFilter === null || matchesWaitFilter(task));
     const acceptsPendingOrPrefetched: typeof accepts = (task, read) => {
       if (task.status.prefetch === 'waiting')
-        return this.#hasSchedule(read) && this.#wouldWaitAsAsked(task as TaskEntry);
+        return this.#matchesSchedule(read) && this.#wouldMatchWaitFilter(task as TaskEntry);
       return task.status.state === 'pending' && accepts(task, read);
     };
     const options = { accepts, fingerprint, visit };
@@ -127,7 +138,7 @@ export class Selection {
     if (ids !== undefined) return this.#visitIds(ids, ['cancelled'], visit);
     const times = { sinceMs: this.start.at, untilMs: ANY_TASK.untilMs };
     const filter = { ...this.query, ...times, state: 'cancelled' } as const;
-    return this.#scan({ filter, accepts: (_, read) => this.#hasSchedule(read), visit });
+    return this.#scan({ filter, accepts: (_, read) => this.#matchesSchedule(read), visit });
   }
 
   /** Visits every job in this state that the caller can see. */
@@ -137,18 +148,19 @@ export class Selection {
   }
 
   /** Whether a prefetched task would have the filter's pending reason once it is handed back. */
-  #wouldWaitAsAsked({ schedulingClass }: TaskEntry): boolean {
+  #wouldMatchWaitFilter({ schedulingClass }: TaskEntry): boolean {
     const { state, pendingReason } = this.#filter;
     const live = this.replica.state;
     const reason =
       findQueueBlocker(live, schedulingClass.queueEntry, live.nowMs)?.reason ?? 'capacity';
 
     const isRetrying = false;
+    // The filter's `state` may also be a condition, such as `backlog` or `delayed`.
     if (isCondition(state) && !matchesCondition(state, reason, isRetrying)) return false;
     return pendingReason === undefined || matchesPendingFilter(pendingReason, reason);
   }
 
-  #hasSchedule(read: () => FullTask): boolean {
+  #matchesSchedule(read: () => FullTask): boolean {
     const { schedule } = this.#filter;
     return schedule === undefined || read().own.labels['schedule'] === schedule;
   }

@@ -1,4 +1,9 @@
-/** Decides which failures are the same error. docs/reference/task-errors.md describes the rule. */
+/**
+ * Decides which failures are the same error. docs/reference/task-errors.md describes the rule.
+ *
+ * A fingerprint is a hash of what the task runs, where the user's code failed, and the chain of
+ * errors. Whatever differs between two occurrences, such as ids and line numbers, is removed first.
+ */
 import { createHash } from 'node:crypto';
 import type { RetryCause } from '../../../../cluster/queries/retrying.js';
 import type { FailureView, TaskSnapshot } from '../../../../cluster/queries/views.js';
@@ -72,6 +77,7 @@ const MAX_OUTPUT_LINES = 20;
 export function describeFailure(task: FailedTask): Failure {
   const { run, attempts, finishedAt } = task;
   const last = attempts.at(-1);
+  // The last attempt explains the failure only if the task ended together with that attempt.
   const outcome = last?.finishedAt === finishedAt ? last.outcome : null;
   const wasStopped = outcome === 'lost' || outcome === 'timedOut';
 
@@ -113,6 +119,7 @@ function toLink({ name, message: whole, code, status }: SerializedError): Link {
   return { name, message, code, status: status ?? findStatus(message) };
 }
 
+/** Adds a program's last lines to its failure, and the cause that those lines reveal, if any. */
 function withProgramOutput(failure: Failure, result: AttemptResult<unknown>): Failure {
   const { exitCode, signal, errors } = result;
   const output = getLastLines(result.output).slice(-MAX_OUTPUT_LINES).join('\n');
@@ -152,7 +159,8 @@ export function getFingerprint(task: FailedTask, failure = describeFailure(task)
     const ignoresMessage = frame !== null && [link, ...causes].some(isSpecific);
     // With an error code, use only the first line: the rest is an excerpt of the data, or a diff.
     const text = typeof code === 'string' ? (message.split('\n', 1)[0] as string) : message;
-    const words = ignoresMessage ? '' : normalizeMessage(text, values, frame !== null);
+    const hasNames = frame !== null;
+    const words = ignoresMessage ? '' : normalizeMessage(text, values, hasNames);
     const withoutPlurals = words.replace(/s\b/g, '');
     return JSON.stringify([name, code, status, findPort(message), withoutPlurals]);
   };
@@ -180,6 +188,7 @@ const MIN_EPHEMERAL_PORT = 32_768;
 /** The port of a failed connect, which tells a database from a cache. Ignores ephemeral ports. */
 function findPort(message: string): number | null {
   const port = Number(/\bconnect E[A-Z]+ \S{1,255}:(\d+)/.exec(message)?.[1]);
+  // Without a match, the port is NaN, and the result is null.
   return port < MIN_EPHEMERAL_PORT ? port : null;
 }
 

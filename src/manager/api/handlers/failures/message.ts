@@ -90,6 +90,7 @@ export function normalizeMessage(
 ): string {
   const text = blankValues(message.slice(0, MAX_CHARS).trim(), values)
     .replace(DOCUMENT, ` ${BLANK}`)
+    // Remove only the quotes here, so that the next step does not blank out their text.
     .replace(NAMING_QUOTE, '$1$3 $2$4')
     .replace(QUOTE, BLANK)
     .replace(/\s+/g, ' ')
@@ -106,6 +107,7 @@ export function normalizeMessage(
   return words.join(' ');
 }
 
+/** Returns BLANK for a word that varies between occurrences, and otherwise the word itself. */
 function blankWord(word: string, index: number, text: string): string {
   const mayVary = VARIABLE_WORD.test(word) || isRandom(word) || word.includes(BLANK);
   if (!mayVary) return word;
@@ -121,7 +123,7 @@ function blankWord(word: string, index: number, text: string): string {
 const isRandom = (word: string): boolean =>
   word.length >= 10 && /[a-z]/.test(word) && word.replace(/[^A-Z]/g, '').length > word.length / 4;
 
-const isLetter = (char: string | undefined): boolean => /[\p{L}\p{N}]/u.test(char ?? '');
+const isAlphanumeric = (char: string | undefined): boolean => /[\p{L}\p{N}]/u.test(char ?? '');
 
 /**
  * Blanks out the values where they occur as whole words. A value that makes up most of the message
@@ -134,7 +136,8 @@ function blankValues(message: string, values: readonly string[]): string {
     if (isMostOfMessage || !text.includes(value)) continue;
 
     text = text.replaceAll(value, (found, index: number, whole: string) => {
-      const isInsideWord = isLetter(whole[index - 1]) || isLetter(whole[index + found.length]);
+      const isInsideWord =
+        isAlphanumeric(whole[index - 1]) || isAlphanumeric(whole[index + found.length]);
       return isInsideWord ? found : BLANK;
     });
   }

@@ -146,7 +146,7 @@ export async function applyManifest(
     const [outcome] = await replica.propose([command], bytes);
     if (outcome?.code === 'manifestRejected') throw locate(outcome.position, outcome.rejection);
     requireSuccess(outcome, { replica, command, caller });
-    sendDependencies(replica, changes);
+    resendDependencies(replica, changes);
   }
   return toResult(replica.state, changes);
 }
@@ -175,6 +175,7 @@ function listChanges(
   let changes = items.map(({ change }) => change);
   changes = withRouteWarnings(replica, parts, caller?.queues, changes);
   changes = withHostWarnings(state, manifest, changes);
+  // This step also throws if the file's `singleNode` cannot be honoured.
   changes = withSingleNode(state, command, changes);
 
   const written = listWrittenVolumes(items);
@@ -191,6 +192,7 @@ function mustStore(
   const hasHeldVersion = parts.some((part) => {
     if (part.type !== 'upsertService') return false;
     const service = services.byId.get(part.settings.id);
+    // A hold has no `taskId` until the version's `beforeRollout` task has been submitted.
     return service !== undefined && getVersion(service).hold?.taskId === null;
   });
   return hasHeldVersion || changes.some(({ action }) => action !== 'none' && action !== 'keep');
@@ -209,13 +211,14 @@ function toResult({ services, revision }: ClusterState, changes: readonly Change
  * Sends the new `dependsOn` lists to the workers. Such a change replaces no instance, but a worker
  * needs the lists in order to stop its instances in the right order.
  */
-function sendDependencies({ state, leadership }: Replica, changes: readonly Change[]): void {
+function resendDependencies({ state, leadership }: Replica, changes: readonly Change[]): void {
   const hasNewDependencies = ({ kind, fields }: Change): boolean =>
     kind === 'service' && fields.some(({ field }) => field.startsWith('dependsOn'));
   const instances = changes.filter(hasNewDependencies).flatMap(({ id }) => observeAll(state, id));
   const nodeIds = instances.flatMap(({ nodeId }) => nodeId ?? []);
 
   for (const nodeId of new Set(nodeIds)) {
+    // Restarting the node's stream of assignments makes it send all assignments again.
     const watch = leadership?.watches.get(nodeId);
     watch?.restart();
     watch?.flush();
@@ -236,6 +239,7 @@ function createNames(
   const denial = name === '' ? null : checkApplication(state, caller?.queues, name);
   if (denial !== null) throw nestError(['name'], outOfScope(caller as Caller, denial.subject));
 
+  // Leaving `adopt` out differs from false: a name that clashes is then refused (names.ts).
   const adopt = query.adopt === undefined ? undefined : query.adopt === 'true';
   return new FileNames(state, name, caller?.queues, adopt);
 }
@@ -380,6 +384,7 @@ function checkWriters(state: ClusterState, items: readonly NamedItem[], caller: 
   const checks = { volumes: createWriterCheck, mounts: createMountCheck };
   for (const [field, createCheck] of Object.entries(checks)) {
     const check = createCheck(state, parts, caller?.queues);
+    // In reverse, so that the error points to the later of two conflicting items.
     for (const { name, command, change } of items.toReversed()) {
       const reason = check(command);
       if (reason === null) continue;
@@ -459,6 +464,7 @@ function planService(
   const { state } = replica;
   secrets.check(definition);
   const { settings, template } = parseService(replica, id, definition, caller, find, application);
+  // Binding replaces the names of secrets with their ids, and fills in the managers' addresses.
   const bound = { template: secrets.bindService(template) };
   const addresses = formatManagers(replica.members.managers);
   const parsed: ParsedService & Pick<ServiceVersion, 'managers'> = {
@@ -500,6 +506,7 @@ function planService(
   };
 }
 
+/** The fields of a new service, and its pins: the version of each secret that it will use. */
 const diffNewService = (
   state: ClusterState,
   definition: ServiceDefinition,

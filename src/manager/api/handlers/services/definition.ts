@@ -2,6 +2,8 @@
  * Converts between the definition of a service, as a user writes it, and its stored form. The
  * stored form has `settings` for the service as a whole, and a `template` from which each instance
  * is created. `parseService` converts in one direction, and `toDefinition` in the other.
+ *
+ * The `*_ROWS` tables describe options, with one row for each option's syntax and default.
  */
 
 import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
@@ -102,12 +104,13 @@ export function parseService(
   if (updateGroup !== null && !application)
     throw fieldError(['updateGroup'], 'a group is part of an application: give the file a name');
 
-  const plain = { ...definition, ...variables };
-  const task = parseTask(replica, id, queue, plain, caller);
+  // In this form, `env` has only texts, and all secrets are listed in `secrets`.
+  const withPlainEnv = { ...definition, ...variables };
+  const task = parseTask(replica, id, queue, withPlainEnv, caller);
   const update = parseUpdate(definition, options.update, findSingleWriterData(task));
   const dependsOn = [...new Set(definition.dependsOn?.map((name) => find(name)?.id ?? name))];
   const { timeout } = options.beforeRollout ?? SERVICE_ROWS.beforeRollout.default;
-  const beforeRollout = parseBeforeRollout(replica, id, queue, plain, caller);
+  const beforeRollout = parseBeforeRollout(replica, id, queue, withPlainEnv, caller);
 
   const service: ParsedService = {
     settings: {
@@ -153,6 +156,7 @@ export function findDerived(service: ParsedService): Record<string, boolean> {
   const { healthCheck, ports, shutdownDelay, task } = service.template;
   const { maxSurge, maxUnavailable } = service.settings.update;
   const definition = { ...toDefinition(service), update: {} };
+  // Parsing an empty `update` gives the defaults for this service.
   const update = parseUpdate(definition, undefined, findSingleWriterData(task));
   const checksPort = healthCheck != null && 'port' in healthCheck;
   return {
@@ -193,7 +197,11 @@ function parseReplicas(definition: ServiceDefinition, existing?: Service) {
   return exclusive || written ? Math.min(current, 1) : current;
 }
 
-/** `written` names the volume or mount that only one instance may write to, if there is any. */
+/**
+ * Decides how many extra instances (`maxSurge`) and missing instances (`maxUnavailable`) an update
+ * may have. `update` is what the user wrote, and `parsed` is the same with the general defaults.
+ * `written` names the volume or mount that only one instance may write to, if there is any.
+ */
 function parseUpdate(
   { update = {}, exclusive, ports }: ServiceDefinition,
   parsed = SERVICE_ROWS.update.default,
@@ -301,6 +309,7 @@ function parseHealthCheck(
 
   if (disable) return { type: 'none' };
   if (command === undefined) {
+    // A number is a port inside the container, which need not be listed in `ports`.
     const isPrivate = typeof port === 'number';
     const hasOwnNetwork = image !== undefined && network !== 'host' && network !== 'none';
     if (isPrivate && !hasOwnNetwork)
@@ -382,7 +391,9 @@ function parseTask(
       `it has about ${size} bytes, and at most ${MAX_TEMPLATE_BYTES} are allowed: move the data to files`,
     );
 
+  // A template has no id and no submitter.
   const spec = toTaskSpec(replica, request, '' as TaskId, null);
+  // These marks keep the task away from older workers, which lack the features.
   const marks = {
     ...(definition.files?.some(hasPermissions) && { hasFilePermissions: true }),
     ...(findVolumeReferences(definition).length > 0 && { hasVolumeReferences: true }),

@@ -30,7 +30,9 @@ export function discoveryHandlers({ replica, config, clock }: HandlersOptions) {
 
     getTraefikConfig: async (_input, { caller = null }) => {
       await replica.read();
-      replica.monitor.proxyPolls.record(clock.nowMs(), caller?.role === 'metrics');
+      // Polls are recorded so that users can be warned if no proxy fetches their routes.
+      const hasProxyRole = caller?.role === 'metrics';
+      replica.monitor.proxyPolls.record(clock.nowMs(), hasProxyRole);
       return toTraefikConfig(replica, caller);
     },
   });
@@ -63,6 +65,7 @@ function toTraefikConfig(replica: Replica, caller: Caller | null) {
   for (const service of listVisibleServices(replica, caller)) {
     const { route, routers: ownRouters = [] } = routed.get(service.id) ?? {};
     const servers = listServers(replica, service, route?.port);
+    // A service with a port stays listed even while it has no instance to serve it.
     if (servers.length === 0 && !findDefaultPort(getVersion(service).template.ports)) continue;
 
     services[service.id] = { loadBalancer: { servers } };

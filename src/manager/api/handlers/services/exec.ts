@@ -3,6 +3,8 @@
  * the worker, and repeated calls of `continueExec` exchange its input and output. The worker holds
  * all the state, so any manager can continue a command
  * (docs/decisions/services.md#commands-in-instances).
+ *
+ * A command has a lease: the worker kills it if no call arrives for EXEC_LEASE_MS.
  */
 
 import { checkApplication } from '../../../../cluster/queries/applications.js';
@@ -37,6 +39,7 @@ function createWorkerLink({ replica, workerRequests, call, clock }: HandlersOpti
   /** For each command whose token is being watched, the time of its last call on this manager. */
   const lastCallAt = new Map<string, number>();
 
+  /** Resolves with the worker's response, or else with the string `unconnected` or `silent`. */
   const askDirectly = (nodeId: NodeId, request: ExecRequest) =>
     workerRequests.exec(nodeId, request, replica.state.access.nodeOwners.get(nodeId)?.token.id);
 
@@ -96,7 +99,8 @@ export function execHandlers(options: HandlersOptions) {
   return implement({
     relayExec: async ({ params, body }, { caller }) => {
       // The sender has checked the user's rights and written the audit record.
-      if (caller != null && caller.boundTo === null)
+      const lacksCertificate = caller != null && caller.boundTo === null;
+      if (lacksCertificate)
         throw new QuorateError(
           'invalidRequest',
           'only a manager can relay a command: connect with its certificate, not a token',
@@ -117,6 +121,7 @@ export function execHandlers(options: HandlersOptions) {
       const service = requireVisibleService(replica, params.id, caller);
       checkRights(replica, service, service.version, caller);
       const { task, instance } = chooseInstance(replica, service, body.instanceId);
+      // During an update, the instance may run another version, which needs other rights.
       checkRights(replica, service, instance.version, caller);
 
       const nodeId = task.status.nodeId as NodeId;
@@ -167,6 +172,7 @@ export function execHandlers(options: HandlersOptions) {
       const nodeId = findNode();
       if (nodeId === null) throw interrupted(`instance ${instanceId} has ended`);
 
+      // The token may be revoked while the worker holds the call, so check it before and after.
       const hasToken = isTokenValid(tokenId);
       const response = await ask(nodeId, { id, tokenId, step });
       const hasLostToken = hasToken && !replica.isReplacing && !isTokenValid(tokenId);

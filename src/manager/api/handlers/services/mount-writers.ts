@@ -43,7 +43,8 @@ function listServices({ services }: ClusterState, scope: Scope): Writers {
   return writers;
 }
 
-function findOverlap(paths: readonly string[], kind: string, others: Writers): string | null {
+/** Returns an error message if one of `paths` overlaps a path of the `others`, or else null. */
+function describeOverlap(paths: readonly string[], kind: string, others: Writers): string | null {
   for (const path of paths) {
     for (const [id, theirs] of others) {
       const found = theirs.find((other) => isWithin(path, other) || isWithin(other, path));
@@ -57,13 +58,14 @@ function findOverlap(paths: readonly string[], kind: string, others: Writers): s
 /** Says why a job may not have its mounts, and what to do; or returns null. */
 export function findMountConflict(state: ClusterState, job: Mounter, scope: Scope): string | null {
   const paths = listPaths(job);
-  return paths.length === 0 ? null : findOverlap(paths, 'service', listServices(state, scope));
+  return paths.length === 0 ? null : describeOverlap(paths, 'service', listServices(state, scope));
 }
 
 /** The writers as they will be once all `parts` of a file are stored. */
 function listFutureWriters(state: ClusterState, parts: readonly ManifestPart[], scope: Scope) {
   const services = listServices(state, scope);
   const schedules: Writers = new Map();
+  // Only services are checked against the stored schedules.
   if (parts.some(({ type }) => type === 'upsertService')) {
     for (const { id, task } of state.schedules.values()) {
       if (canSee(scope, task)) schedules.set(id, listScheduledPaths(task));
@@ -104,7 +106,7 @@ export function createMountCheck(
         listScheduledPaths(part.schedule.task),
         stored && listScheduledPaths(stored),
       );
-      return findOverlap(added, 'service', services);
+      return describeOverlap(added, 'service', services);
     }
 
     if (part.type !== 'upsertService') return null;
@@ -113,6 +115,6 @@ export function createMountCheck(
       listPaths(part.template.task),
       stored && listPaths(getVersion(stored).template.task),
     );
-    return findOverlap(added, 'schedule', schedules);
+    return describeOverlap(added, 'schedule', schedules);
   };
 }

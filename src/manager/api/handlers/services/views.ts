@@ -32,7 +32,7 @@ import { diff, diffServices } from './diff.js';
 import { describeDependencies } from './notes.js';
 import { listRouteWarnings } from './routes.js';
 
-/** Oldest first, in the same order on every manager. */
+/** The service's instances with their current states, oldest first on every manager. */
 export const observeInOrder = ({ state }: Replica, id: string): ObservedInstance[] =>
   observeAll(state, id).sort(
     ({ instance: a }, { instance: b }) => a.createdAt - b.createdAt || (a.id < b.id ? -1 : 1),
@@ -42,18 +42,18 @@ export function toSummary(
   replica: Replica,
   service: Service,
   scope?: Caller['queues'],
-  all = observeAll(replica.state, service.id),
+  instances = observeAll(replica.state, service.id),
 ): ServiceSummary {
   const { queue, beforeRolloutTaskId, failureCount, revision } = service;
   const { template } = getVersion(service);
   const warnings = [
     ...listRouteWarnings(replica.state, service, scope),
     ...listImageVolumeWarnings(service, template),
-    ...describeDependencies(replica, service, all),
+    ...describeDependencies(replica, service, instances),
     ...listSecretWarnings(replica.state, service),
   ];
 
-  const { id, ...status } = getServiceStatus(replica, service, scope, all);
+  const { id, ...status } = getServiceStatus(replica, service, scope, instances);
   return {
     id,
     ...(service.application && { application: service.application }),
@@ -103,6 +103,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       number: version.number,
       createdAt: toDate(replica, version.createdAt),
       runs: describeRun(version),
+      // The oldest version is compared with itself, and so has no changes.
       changes: diffVersions(service.versions[index - 1] ?? version, version),
       ...(version.template.task.run.type === 'container' && { imageDigest: version.imageDigest }),
     })),

@@ -24,18 +24,20 @@ const RETRIES_PER_BATCH = 250;
  * that the retry of its workflow reopens anyway. With `shouldRetry`, it retries all such tasks, in
  * the order in which they ended, and returns only ids whose retry was accepted.
  */
-export async function visitDependents(
+export async function listOrRetryDependents(
   replica: Replica,
   retried: Task,
   shouldRetry: boolean,
   caller: Caller | null,
 ): Promise<string[]> {
-  const { finishedSeq: last } = replica.state;
+  // Tasks are numbered from 1 as they finish. Those that finish from now on are left out, so that a
+  // task which fails again is not retried twice.
+  const { finishedSeq: lastFinishedSeq } = replica.state;
   const cause = getCause(retried) ?? retried.id;
   const workflowId = getRetryingWorkflow(replica, retried.id);
 
   const isDependent = (task: Task): boolean => {
-    if (task.status.finishedSeq > last) return false;
+    if (task.status.finishedSeq > lastFinishedSeq) return false;
     // Workflows are skipped, because retrying a member reopens its workflow.
     if (task.options.kind === 'workflow') return false;
     const isReopened = workflowId !== undefined && task.id.startsWith(`${workflowId}:`);
@@ -43,7 +45,7 @@ export async function visitDependents(
   };
 
   const ids: string[] = [];
-  for (let from: number | null = 1; from !== null && from <= last; ) {
+  for (let from: number | null = 1; from !== null && from <= lastFinishedSeq; ) {
     const page = findEndedBy({ state: replica.state, lookup: replica.finished }, cause, from);
     const tasks = page.tasks.filter(isDependent);
     if (!shouldRetry) return tasks.slice(0, MAX_REPORTED_DEPENDENTS).map((task) => task.id);
@@ -85,11 +87,14 @@ export async function deleteMembers(
     const reader = { state: replica.state, lookup: replica.finished };
     for (const { index, task } of listMembers(reader, owner, from)) {
       if (index >= from + MAX_PURGED_TASKS) break;
-      if (task !== null && task.status.finishedSeq > 0) members.push(task);
+      const isFinished = task !== null && task.status.finishedSeq > 0;
+      if (isFinished) members.push(task);
     }
 
     const seqs = members.map((task) => task.status.finishedSeq).sort((a, b) => a - b);
+    // With `upTo: 0`, only the tasks in `seqs` are purged.
     await proposeOrThrow(replica, { type: 'purge', upTo: 0, seqs, retryWindowMs }, caller);
+    // A member may be an array, which has members of its own.
     for (const member of members) await deleteMembers(replica, member, retryWindowMs, caller);
   }
 }

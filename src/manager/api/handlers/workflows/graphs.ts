@@ -1,6 +1,9 @@
 /**
  * Summarizes a workflow as a graph that is small enough to draw. The workflow's tasks (its members)
  * are collapsed into stages. For example, 500 parallel `resize` tasks become a single stage.
+ *
+ * The `owner` is the task that stands for the workflow. A member's task is null if it no longer
+ * exists, as after a purge.
  */
 
 import { collapse } from '../../../../cluster/queries/workflow-stages.js';
@@ -83,6 +86,7 @@ export class WorkflowGraphs {
     const maxAgeMs = workflow.array === undefined ? getGraphMaxAge(workflowSize(workflow)) : 0;
     if (maxAgeMs === 0) return this.#compute(owner);
 
+    // These numbers change when the workflow is submitted anew, is retried, or finishes.
     const key = [
       owner.id,
       owner.submitted.revision,
@@ -95,6 +99,7 @@ export class WorkflowGraphs {
 
     const result = this.#compute(owner);
     result.catch(() => this.#cache.delete(key));
+    // Deleting the key first moves it to the end of the map's order.
     this.#cache.delete(key);
     this.#cache.set(key, { atMs, result });
     const [oldest = ''] = this.#cache.keys();
@@ -126,7 +131,7 @@ export class WorkflowGraphs {
       groups[stage].push(members[index] as Member);
     }
 
-    const find = (id: string): Placed | undefined => {
+    const find = (id: string): StagedMember | undefined => {
       const index = indexes.get(id);
       if (index === undefined) return undefined;
       const stageId = groups[stageIndexes[index] as number]?.[0]?.id as string;
@@ -178,6 +183,7 @@ function readMember(
     size: 1,
     counts: { ...NO_COUNTS, [state]: 1 },
     dependsOn: view.dependsOn,
+    // `causedBy` is set for a member that ended only because of another task.
     failedTask: state === 'failed' && view.causedBy === null ? id : null,
     queuedAt,
     startedAt: state === 'pending' || view.causedBy !== null ? null : view.startedAt,
@@ -221,13 +227,13 @@ function pickTime(times: readonly (number | null)[], pick: typeof Math.min): num
   return picked;
 }
 
-interface Placed {
+interface StagedMember {
   readonly member: Member;
   readonly stageId: string;
 }
 
 /** Returns undefined for a task outside the workflow. */
-type MemberFinder = (id: string) => Placed | undefined;
+type MemberFinder = (id: string) => StagedMember | undefined;
 
 /**
  * Returns the other stages that a stage depends on, and the time at which each of its members

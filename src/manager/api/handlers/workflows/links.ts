@@ -101,10 +101,10 @@ function validateArray(
   } else {
     if (payloads !== undefined)
       return invalid(['array', 'payloads'], 'it is for handlers: give inputs');
-    const unfitIndex = (inputs ?? []).findIndex(isUnfitVariable);
-    if (unfitIndex >= 0)
+    const invalidIndex = (inputs ?? []).findIndex(isInvalidVariable);
+    if (invalidIndex >= 0)
       return invalid(
-        ['array', 'inputs', unfitIndex],
+        ['array', 'inputs', invalidIndex],
         `a program gets it as a variable, which has at most ${MAX_VARIABLE_BYTES} bytes and no NUL`,
       );
   }
@@ -132,13 +132,14 @@ export const countElements = (array: ArrayRequest): number => arraySize(toRange(
 /** Linux allows 128 KiB for one variable. */
 const MAX_VARIABLE_BYTES = 65_536;
 
-function isUnfitVariable(input: unknown): boolean {
+function isInvalidVariable(input: unknown): boolean {
   const text = toVariableText(input);
   return text.includes('\0') || Buffer.byteLength(text) > MAX_VARIABLE_BYTES;
 }
 
 /**
- * The work units of creating an array in an ordered group, or 0. `bytes` is the size of the
+ * In a group that runs its tasks in order, one log entry must create all elements of an array.
+ * Returns the cost of that in work units, or 0 for any other task. `bytes` is the size of the
  * request.
  */
 export function countOrderedWork(replica: Replica, request: TaskRequest, bytes: number): number {
@@ -193,6 +194,7 @@ export function withLinks(spec: FullSpec, request: TaskRequest, caller: Caller |
     array: { ...toRange(request.array), maxParallel },
     ...(inputs && { inputs }),
     ...(matrix && { matrix }),
+    // The id, the unique key and `allowFailure` belong to the array, and not to its elements.
     template: toTemplate(
       withOptions({ ...spec, id: taskId('') }, { unique: null, allowFailure: false }),
     ),
@@ -250,7 +252,10 @@ function toComparable(request: TaskRequest): unknown {
   ];
 }
 
-/** A hash of requests. The headers do not matter, nor does the order of keys outside of inputs. */
+/**
+ * A hash of requests. The headers do not matter, nor does the order of keys outside of inputs.
+ * `previous` chains the hashes of several slices.
+ */
 export function digestRequests(requests: readonly TaskRequest[], previous = ''): string {
   const text = toCanonicalJson(requests.map(toComparable));
   return createHash('sha256').update(previous).update(text).digest('base64url');
@@ -265,6 +270,7 @@ const MAX_EXPANSION_WAIT_MS = 3000;
 export async function untilExpanded(replica: Replica, id: TaskId): Promise<void> {
   const isExpanding = (): boolean => {
     const entry = replica.state.graph.workflows.get(id);
+    // Bytes are reserved only while some array has elements left to create.
     if (entry === undefined || replica.state.graph.reservedBytes === 0) return false;
     if (entry.spec?.array !== undefined) return entry.record.unexpanded > 0;
     return [...entry.members].some(({ workflow }) => (workflow?.record.unexpanded ?? 0) > 0);

@@ -88,6 +88,7 @@ export function workflowHandlers(options: HandlersOptions) {
 
     const { graph, stageIndexes } = await graphs.get(owner);
     const wanted = graph.stages.findIndex(({ id }) => id === stage);
+    // An array has no `stageIndexes`, because all its elements are in stage 0.
     if (wanted >= 0) return (index: number) => (stageIndexes[index] ?? 0) === wanted;
     throw new QuorateError(
       'invalidRequest',
@@ -122,9 +123,9 @@ export function workflowHandlers(options: HandlersOptions) {
 
       const { clockSegments, queuedSeq } = replica.state;
       // The task of a workflow is pending until its end.
-      const ofTask = state && { state: state === 'running' ? ('pending' as const) : state };
+      const taskState = state && { state: state === 'running' ? ('pending' as const) : state };
       const filter = taskFilter(
-        { ...rest, ...ofTask, kind: 'workflow' },
+        { ...rest, ...taskState, kind: 'workflow' },
         clockSegments,
         caller?.queues,
       );
@@ -181,6 +182,7 @@ export function workflowHandlers(options: HandlersOptions) {
         ({ index, id, task }) => {
           if (!isInStage(index)) return null;
           const view = memberView(state, id, task);
+          // The active members were counted only if the query filters by state.
           if (active !== null && getCountedState(state, task, view, active) !== query.state)
             return null;
           const pendingReason = getPendingReason(task);
@@ -195,6 +197,9 @@ export function workflowHandlers(options: HandlersOptions) {
       return { tasks: views, cursor: formatCursor(replica, next && String(next.index)) };
     },
 
+    // A worker calls this for a task that it runs. It gets the results of the task's dependencies,
+    // or else the results (`children`) or failures (`failedChildren`) of one call that started
+    // children.
     listResults: async ({ params, query }, { caller }) => {
       requireOwnNode(caller, params.id);
       if (replica.leadership === null) await replica.read('worker');
@@ -230,14 +235,14 @@ export function workflowHandlers(options: HandlersOptions) {
 }
 
 /**
- * Returns the views of the first items, and the item with which the next page begins. `toItem`
+ * Returns the views of the first items, and the item with which the next page begins. `toView`
  * returns null to leave one out.
  */
 function takePage<Item, View>(
   clock: Clock,
   items: Iterable<Item>,
   limit: number,
-  toItem: (item: Item) => View | null,
+  toView: (item: Item) => View | null,
 ) {
   const deadline = clock.nowMs() + MAX_PAGE_MS;
   const views: View[] = [];
@@ -250,7 +255,7 @@ function takePage<Item, View>(
     if (isFull || isLate) return { views, next: item };
 
     seen++;
-    const view = toItem(item);
+    const view = toView(item);
     if (view === null) continue;
     views.push(view);
     bytes += measureView(view);

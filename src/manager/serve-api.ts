@@ -39,6 +39,7 @@ export async function serveApi(
     else {
       const server = await loadHttp();
       lifecycle.onStop(() => server.close());
+      // The code for metrics is loaded on demand. Load it before the port accepts requests.
       await metrics();
       apiAddress = await server.listen().catch(cannotListen);
     }
@@ -52,7 +53,8 @@ export async function serveApi(
       });
     }
   } finally {
-    // These close before the server, which waits for the connections of workers.
+    // Cleanups run in reverse order. These are registered last, even after an error, so that they
+    // close before the server, which waits for the connections of workers.
     lifecycle.onStop(
       () => gateway.close(),
       () => local.close(),

@@ -49,6 +49,7 @@ export class OutcomeCounts<Outcome extends string> {
     return realNames >= this.#maxNames;
   }
 
+  /** Returns the counts of `name`, or those of `(others)` if there is no room for another name. */
   #add(name: string): { [Each in Outcome]: number } {
     const key = this.#isFull ? OTHERS : name;
     const counts = this.byHandler.get(key) ?? { ...this.#zeroCounts };

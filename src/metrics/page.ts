@@ -67,6 +67,7 @@ export class MetricsPage {
     new Gauge(this.#configure(name, help, source));
   readonly register = (histogram: Histogram): void => {
     const { name, help, labelNames } = histogram;
+    // Our Histogram is not a class of prom-client, so this imitates the parts that a scrape uses.
     const definition = { name, help, labelNames, type: 'histogram' };
     const get = () => ({ ...definition, values: [...histogram.samples()] });
     this.#registry.registerMetric({ ...definition, get } as unknown as Metric);
@@ -75,6 +76,7 @@ export class MetricsPage {
   #configure(name: string, help: string, source: Source) {
     const [labelNames, read] = source.length === 1 ? [[], source[0]] : source;
     async function collect(this: Counter | Gauge): Promise<void> {
+      // A Counter cannot be set, so each scrape clears the metric and adds the current values.
       const value = await read();
       this.reset();
       // Without labels, reset() leaves a sample of 0.

@@ -37,7 +37,8 @@ export const withoutFacts = ({ facts: _, ...alert }: DetailedAlert): Alert => al
 
 /** Whether a channel gets this alert unless the channel excludes the alert's code. */
 export function isSentByDefault({ code, level }: Alert): boolean {
-  // A code that is usually `bad` has the level `warn` in its harmless cases, which predict nothing.
+  // An alert can have another level than is usual for its code. If a code that is usually `bad` is
+  // only a warning this time, the case is harmless, and is not sent.
   const kind = ALERT_KINDS[code];
   const predictsOutage = kind.level === 'warn' && kind.isSent;
   return level === 'bad' || predictsOutage;

@@ -40,6 +40,9 @@ import type { VolumeRef } from './volume.js';
  *
  * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
  * `scope` lists the queues to which the caller is limited.
+ *
+ * Three counters let `apply` recognize an outdated command. An `epoch` identifies one assignment of
+ * a task, a `session` one registration of a node, and a `revision` the log entry of a change.
  */
 export type Command = CommandBody & Restrictions & { readonly actor?: string };
 
@@ -92,6 +95,7 @@ type CommandBody =
       /** Only if `queue` is null: services do not start new instances either. */
       readonly includesServices?: true;
     }
+  /** With `after`, only the ordered group that this failed task has halted is resumed. */
   | { readonly type: 'resume'; readonly queue: string | null; readonly after?: TaskId }
   /**
    * With `merge`, the patch is applied to the queue's current settings, and otherwise to defaults.
@@ -106,7 +110,9 @@ type CommandBody =
   | (Readonly<NodeSpec> & {
       readonly type: 'registerNode';
       readonly nodeId: NodeId;
+      /** Identifies the worker process. */
       readonly incarnation: string;
+      /** The attempts that the worker still has. The outcome says which of them it may `keep`. */
       readonly held: readonly LocalAttempt[];
       /** The time of the last outage of all managers, if this is the first leader since then. */
       readonly outageAt?: ClusterTime;
@@ -616,6 +622,7 @@ export type Outcome =
   | { readonly code: 'lastAdmin'; readonly name: string }
   | { readonly code: 'tokenNameConflict'; readonly name: string }
   | { readonly code: 'tooManyTokens' }
+  /** The state has changed since the command was planned, so the command no longer applies. */
   | { readonly code: 'stale'; readonly reason: string };
 
 /** The outcome of a command that took effect, or had done so before. */

@@ -1,6 +1,9 @@
 /** Formats counts for the command line and the dashboard. */
 
-/** Formats an integer as 1,234,567. Intl takes longer to load than most commands take to run. */
+/**
+ * Formats an integer as 1,234,567, with a comma wherever a multiple of three digits follows. Intl
+ * is avoided, because it takes longer to load than most commands take to run.
+ */
 export const formatCount = (value: number): string =>
   String(value).replace(/\B(?=(\d{3})+$)/g, ',');
 

@@ -27,7 +27,7 @@ export interface ClockSegment {
   readonly sweeps?: readonly Sweep[];
 }
 
-/** The tasks that a pass has yet to visit, as a range of `queuedSeq`. */
+/** The tasks that a pass has yet to visit, by their numbers in the order of submission. */
 export interface Sweep {
   readonly fromSeq: number;
   readonly toSeq: number;
@@ -45,7 +45,10 @@ export const lastClockSegment = (segments: readonly ClockSegment[]): ClockSegmen
 export const getCorrectedMs = (segments: readonly ClockSegment[]): number =>
   lastClockSegment(segments).correctedMs ?? 0;
 
-/** Converts a date to the value of a task's option. Store the present `correctedMs` with it. */
+/**
+ * Converts a date to the value of a task's option, such as `runAt`. Store the present `correctedMs`
+ * with the value.
+ */
 export const toOptionTime = (segments: readonly ClockSegment[], dateMs: WallTime): ClusterTime =>
   (dateMs as number) - lastClockSegment(segments).aheadMs;
 

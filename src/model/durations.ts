@@ -11,6 +11,7 @@ const UNIT_MS: Readonly<Record<string, number>> = {
 /** Parses `250ms`, `1m30s`, `2h`, `1d` or `0` into milliseconds. NaN if invalid or too large. */
 export function parseDurationMs(text: string): number {
   if (text === '0') return 0;
+  // The text must consist of one or more parts, each of which is a decimal number and a unit.
   if (!/^(\d+(\.\d+)?(ms|s|m|h|d))+$/.test(text)) return Number.NaN;
 
   let total = 0;

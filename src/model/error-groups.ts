@@ -71,6 +71,7 @@ export class ErrorGroupTotals {
     this.#maxIds = maxIds;
   }
 
+  /** The API derives an extra field `error` from `sample`. That field is left out of the totals. */
   add({ queues, nodes, error: _, ...part }: ErrorGroup & { readonly error?: string }): void {
     const total: Total = this.#totals.get(part.fingerprint) ?? {
       group: { ...part, count: 0, ids: [], failedAt: [] },

@@ -51,7 +51,7 @@ export const EVENT_TYPES: readonly string[] = Object.entries(STATES).flatMap(([k
   ...states.map((state) => `${kind}.${state}`),
 ]);
 
-/** Changes of managers, which are recorded by a `note`. */
+/** Changes of managers. They happen outside the state, so the command `note` records them. */
 export const MANAGER_ACTIONS = [
   'joinCluster',
   'removeManager',

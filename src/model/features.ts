@@ -71,6 +71,7 @@ export function toRunKind(run: RunKind): RunKind {
   return kind;
 }
 
+/** Like `toRunKind`, but without the marks `hasFilePermissions` and `hasVolumeReferences`. */
 function toUnmarkedKind(run: RunKind): RunKind {
   if (run.type === 'handler') return { type: run.type, name: run.name };
   if (run.type === 'exec' && run.stopScope) return { type: run.type, stopScope: run.stopScope };

@@ -4,6 +4,9 @@
  * Suppose that a handler charges a card in one step, and then sleeps for a day. The step's result
  * and the sleep are appended to the history as *entries*. The next day, the handler is *replayed*:
  * it runs again from the top, and gets the stored result instead of charging the card twice.
+ *
+ * A *try* is one execution of a step's body. A *hold* is a period in which a queue or a group
+ * starts no tasks, because a handler has postponed it.
  */
 
 import type { SerializedValue } from './payload.js';

@@ -19,7 +19,9 @@ export interface ServiceWarning {
   readonly text: string;
 }
 
+/** Removes the tag and the digest: `host:5000/db:16@sha256:...` becomes `host:5000/db`. */
 const withoutTag = (image: string): string => image.replace(/(:[^/@]*)?(@.*)?$/, '');
+/** `/var//lib/` becomes `var/lib`. */
 const trimPath = (path: string): string => path.split('/').filter(Boolean).join('/');
 
 /** The paths at which a container has volumes and mounts. */

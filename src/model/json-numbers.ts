@@ -40,8 +40,12 @@ export const toRawNumber: NumberParser = (text) => new RawNumber(text);
 export const toBigInt: NumberParser = (text) => (INTEGER.test(text) ? BigInt(text) : Number(text));
 
 const INTEGER = /^-?\d+$/;
-/** PERF: V8 skips through a text much faster if the first eight characters are spelled out. */
+/**
+ * Sixteen digits or points in a row. PERF: V8 skips through a text much faster if the first eight
+ * characters are spelled out.
+ */
 const MANY_DIGITS = /\d[\d.][\d.][\d.][\d.][\d.][\d.][\d.][\d.]{8}/g;
+/** An exponent with three or more digits, unless what follows shows that it is part of a string. */
 const LONG_EXPONENT = /[eE][+-]?\d\d\d+(?![\w"-])/g;
 const NUMBER_CHARACTERS = '0123456789.eE+-';
 const WHITESPACE = ' \n\r\t';
@@ -65,6 +69,7 @@ function matchesValue(pattern: RegExp, text: string): boolean {
   for (let match = pattern.exec(text); match !== null; match = pattern.exec(text)) {
     const start = skip(text, match.index, -1, NUMBER_CHARACTERS);
     const end = skip(text, match.index, 1, NUMBER_CHARACTERS);
+    // A number may be the whole text, so the two ends of the text count as brackets.
     const before = text[skip(text, start, -1, WHITESPACE)] ?? '[';
     const after = text[skip(text, end, 1, WHITESPACE)] ?? ']';
     if ('[,:'.includes(before) && ',]}'.includes(after)) return true;

@@ -12,6 +12,7 @@ export const IMAGE_PIN_PATTERN = '^(local:)?sha256:[0-9a-f]{64}$';
 /** Limits the size of a service's record. Beyond this limit, the oldest entry is dropped. */
 const MAX_LOCAL_IMAGES = 100;
 
+/** A *pin* is either a registry's digest or `local:` and an id. Returns null for the latter. */
 export const toDigest = (pin: string | null): string | null =>
   pin?.startsWith(LOCAL_IMAGE_PREFIX) ? null : pin;
 

@@ -64,6 +64,7 @@ export interface ServiceRunMarks {
   readonly hasVolumeReferences?: true;
 }
 
+// A stored run of a program always has `env` and `cwd`, so those two are not optional.
 const { env: _env, cwd: _cwd, ...OPTIONAL_PROGRAM_ROWS } = PROGRAM_ROWS;
 /** The default options of programs. A stored run leaves out the options that have these values. */
 export const PROGRAM_OPTIONS = defaultsOf(OPTIONAL_PROGRAM_ROWS);

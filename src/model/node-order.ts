@@ -10,5 +10,6 @@ export const NODE_ORDERS = NODE_SORT_KEYS.flatMap((key): NodeOrder[] => [key, `-
 export const NODE_CONDITIONS = ['ready', 'draining', 'lost', 'degraded'] as const;
 export type NodeCondition = (typeof NODE_CONDITIONS)[number];
 
+/** A node is degraded if it keeps failing tasks that other nodes complete. */
 export const toCondition = (state: NodeCondition, isDegraded: boolean): NodeCondition =>
   isDegraded && state !== 'lost' ? 'degraded' : state;

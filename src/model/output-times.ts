@@ -20,7 +20,7 @@ export interface TimeMark {
 /** The most marks in a result or a page. That is enough for 64 KiB of lines with 8 bytes each. */
 export const MAX_TIME_MARKS = 8192;
 
-/** Returns the field for a result or a page, or null if there are no marks. */
+/** Returns an object to spread into a result or a page, or null if there are no marks. */
 export function encodeTimes(marks: readonly TimeMark[]): { outputTimes: number[] } | null {
   if (marks.length === 0) return null;
 

@@ -35,6 +35,7 @@ export type Denial =
   | { readonly code: 'role'; readonly needs: 'submit' | 'execute' }
   | { readonly code: 'scope'; readonly subject: string };
 
+/** A task, a workflow, or the task of a schedule. */
 type Target = Parameters<typeof runsOnlyHandlers>[0];
 
 /** The roles of people. Each includes all roles before it. */
@@ -69,6 +70,7 @@ export function checkRestrictions(
   const subject = findOutOfScope(scope, task);
   if (subject !== null) return { code: 'scope', subject };
 
+  // A task can only use the secrets of its own application, so the first secret names the owner.
   const [owner] = listSecretIds(task.options).map(toSecretOwner);
   const usesSecret = owner !== undefined;
   if (usesSecret && !inScope(scope, `${owner}.*`))

@@ -71,6 +71,7 @@ export function getGroupLimits(
   { perGroup, groupLimits }: QueueSettings,
   group: string,
 ): StartLimits {
+  // Tasks without a group are exempt.
   if (group === '') return NO_LIMITS;
   // A group may be called `constructor`.
   if (!Object.hasOwn(groupLimits, group)) return perGroup;
@@ -114,7 +115,10 @@ export type QueuePatch = Patch<
 export interface RateBucket {
   readonly level: number;
   readonly at: ClusterTime;
-  /** Only for a quota: the sliding window of its recent starts (rate-window.ts). */
+  /**
+   * Only for a *quota*, which is a limit without `burst` whose period exceeds a minute: the sliding
+   * window of its recent starts (rate-window.ts).
+   */
   readonly starts?: readonly number[];
   /**
    * Set once `starts` covers a whole period. The window then enforces the quota, and `level` only
@@ -152,6 +156,7 @@ export interface Halt {
   readonly taskId: TaskId;
   readonly queue: string;
   readonly group: string;
+  /** The task's position in the order of its group. */
   readonly groupSeq: number;
   /** The workflows and dependencies without which the task could not be retried. */
   readonly needs: readonly TaskId[];

@@ -100,6 +100,9 @@ export const withoutRootPrefix = (match: string): string =>
 export const toggleRootPrefix = (match: string): string =>
   match.endsWith(ROOT_PREFIX) ? withoutRootPrefix(match) : match + ROOT_PREFIX;
 
+/**
+ * `Host("example.com")` or `PathPrefix("/api")`, also with backticks. Captures the host or path.
+ */
 const SIMPLE_MATCHER = /^(?:Host\([`"]([\w.-]+)[`"]\)|PathPrefix\([`"](\/[\w.~/-]*)[`"]\))$/;
 
 /**
@@ -139,10 +142,12 @@ function normalizeAlternative(alternative: string): string | null {
 }
 
 /**
- * Line breaks are allowed, because a rule may span lines. So are the zero-width joiner and
- * non-joiner, which some writing systems need in paths.
+ * Matches control characters and other invisible characters. Line breaks are allowed, because a
+ * rule may span lines. So are the zero-width joiner and non-joiner, which some writing systems need
+ * in paths.
  */
 const UNPRINTABLE = /(?![\t\n\r]|\u200c|\u200d)[\p{C}\p{Zl}\p{Zp}]/u;
+/** Matches anything but printable ASCII and the letters, accents and digits of any script. */
 const NOT_IN_NAME = /[^\x20-\x7e\p{L}\p{M}\p{N}]/u;
 
 /**

@@ -42,7 +42,10 @@ export const inScope = (scope: Scope, name: string): boolean =>
     pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : name === pattern,
   );
 
-/** Whether `outer` covers every queue that `inner` does. */
+/**
+ * Whether `outer` covers every queue that `inner` does. A pattern of `inner` can be tested like a
+ * name: `mail-*` is within `mail*`, because it begins with `mail`.
+ */
 export const isWithin = (inner: Scope, outer: Scope): boolean =>
   (inner ?? ['*']).every((pattern) => inScope(outer, pattern));
 

@@ -56,7 +56,7 @@ export interface Port {
 /** Whether other nodes may reach the port. */
 export const isReachable = ({ bind }: { readonly bind?: string }): boolean => bind !== 'loopback';
 
-/** The port that checks and routes use unless they name another. */
+/** The first TCP port. Checks and routes use it unless they name another port. */
 export const findDefaultPort = (ports: readonly Port[]): Port | undefined =>
   ports.find(({ protocol }) => protocol === undefined);
 
@@ -68,6 +68,7 @@ export const FIRST_UNPRIVILEGED_PORT = 1024;
  * that device, such as `tcp/80`, is not a valid name for a real device, so the two cannot collide.
  */
 export const toPortKind = (port: number, protocol = 'tcp'): string => `${protocol}/${port}`;
+/** The port in a kind such as `tcp/80` or `udp/53`, or null for the kind of a real device. */
 export const parsePortKind = (kind: string): number | null =>
   kind[3] === '/' ? Number(kind.slice(4)) : null;
 
@@ -622,6 +623,7 @@ export function toInstanceSpec(
   const constraints: Constraint[] = [...spec.options.constraints];
   if (nodeId === null && zone && spreadBy !== null)
     constraints.push({ label: spreadBy, operator: 'in', values: [zone] });
+  // The instance asks for each static port as one device (see `toPortKind`).
   const ports = listPortKinds(template).map((kind) => [kind, 1]);
 
   return withOptions(spec, {

@@ -64,7 +64,9 @@ export interface MachineStatus {
   readonly snapshotTooLarge?: boolean;
   /** The size of the largest state that fits the sender's heap. Absent if there is no limit. */
   readonly heapCapacityBytes?: number;
+  /** The digests with which the managers check that their states are equal. */
   readonly verification?: DigestReport;
+  /** The sender's command-line flags that should be the same on all managers. */
   readonly flags?: ClusterFlags;
   /** Set while the sender's automatic backup is failing. */
   readonly isBackupFailing?: boolean;

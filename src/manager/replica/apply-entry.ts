@@ -32,6 +32,7 @@ export function applyEntry(
 ): ApplyResult {
   refuseOldCommands(state, batch.commands);
 
+  // `applyBatch` advances this position, so that it shows which command has thrown.
   const progress = { position: 0 };
   try {
     return applyBatch(state, batch, revision(index), lookup, progress);

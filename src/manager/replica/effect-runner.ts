@@ -44,11 +44,14 @@ export interface EffectRunnerOptions {
   readonly verifier: Verifier;
   readonly counters: ReplicaCounters;
   readonly role: LeaderRole;
+  /** Whether the replica takes part in Raft, which it still does while it is stopping. */
   readonly isAlive: () => boolean;
   /** False as soon as this manager is stopping. */
   readonly isRunning: () => boolean;
   readonly step: (event: RaftEvent) => void;
+  /** Schedules an iteration of the replica's loop. */
   readonly wake: () => void;
+  /** Stops the replica after a fatal error. */
   readonly fail: (error: unknown) => void;
 }
 
@@ -94,7 +97,10 @@ export class EffectRunner {
     }
   }
 
-  /** Reports a durable write to the core and to the parts that wait for it. */
+  /**
+   * Reports a durable write to the core and to the parts that wait for it. An argument is null if
+   * the write did not contain that part. `seq` numbers the last of the core's write requests.
+   */
   onWritten(
     seq: WriteSeq | null,
     snapshot: SnapshotMeta | null,
@@ -144,6 +150,8 @@ export class EffectRunner {
     if (machine.replacing !== null) return false;
 
     const { writer } = machine;
+    // After a `verify` entry, the state must be captured at exactly that entry (a *checkpoint*), so
+    // that the managers can compare it. No further entry is applied until then.
     if (writer.needsCheckpoint) {
       writer.takeCheckpoint(machine.state, machine.index, machine.term);
       return true;
@@ -156,9 +164,11 @@ export class EffectRunner {
 
     do {
       if (machine.state.payloads.unflushedBytes > MAX_UNFLUSHED_BYTES) break;
+      // The inputs, labels and headers of tasks also take memory until they are written.
       if (hasTooManyTexts(machine.state)) break;
       if (isPaced && !this.#pacer.isOpen(clock.nowMs(), safeWriteRate(disk()))) break;
 
+      // Tasks that leave the backlog are written again, so the pacer counts their bytes.
       const backlog = backlogBytes(machine.state);
       this.#applyEntry(raft, machine.queued.shift() as Entry);
       if (isPaced) this.#pacer.add(backlog - backlogBytes(machine.state));
@@ -176,6 +186,7 @@ export class EffectRunner {
     if (entry.kind === 'configuration')
       members.learnCommitted(entry.index, decodeConfiguration(entry.data));
 
+    // This is null unless this manager has proposed the entry, and still tracks its callers.
     const inFlight = proposals.take(entry.index, entry.term);
     // PERF: the leader applies the very objects it encoded; followers decode.
     const { outcomes, events } = machine.apply(entry, inFlight === null ? null : inFlight.batch);

@@ -16,6 +16,7 @@ export interface StateWrite {
 export interface GroupCommitHost {
   /** Null if no state write is due. Not called for a batch that installs a snapshot. */
   takeState(): StateWrite | null;
+  /** The position up to which the log should be deleted, or null if no compaction is due. */
   takeCompaction(): SnapshotMeta | null;
   /**
    * Called when a batch is durable, including all writes up to `seq`. An argument is null if the
@@ -32,7 +33,11 @@ export interface GroupCommitHost {
   writeFailed(error: unknown): void;
 }
 
-/** Writes one synced batch at a time, and nothing after a failure (raft/README.md, R4). */
+/**
+ * Combines Raft's write requests, changes of the state and a compaction of the log into one synced
+ * batch. Only one batch is written at a time, and whatever arrives meanwhile joins the next batch.
+ * Nothing is written after a failure (rule R4 in raft/README.md).
+ */
 export class GroupCommit {
   readonly stats = { writes: 0, entries: 0, entryBytes: 0 };
   readonly #storage: Storage;
@@ -70,6 +75,7 @@ export class GroupCommit {
     const requests = this.#queue;
     let snapshot: SnapshotMeta | null = null;
     for (const request of requests) if (request.snapshot !== null) snapshot = request.snapshot;
+    // A snapshot replaces the state, so changes of the old state must not be written with it.
     const state = snapshot === null ? this.#host.takeState() : null;
     const compact = snapshot === null ? this.#host.takeCompaction() : null;
     const isEmpty = requests.length === 0 && state === null && compact === null;

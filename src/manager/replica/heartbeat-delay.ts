@@ -21,9 +21,11 @@ export const isLongAppend = (message: Message): boolean =>
 /**
  * Extends the election timeout while heartbeats arrive late, as TCP does with its retransmission
  * timeout. An election would only add to the load that delays them (docs/decisions/failover.md).
+ * The extension is called the *grace period*.
  */
 export class HeartbeatDelay {
   readonly #timing: Timing;
+  /** When the last heartbeat or response of each peer arrived in `#term`. */
   readonly #receivedAt = new Map<ServerId, number>();
   #term = 0;
   /** The grace period as it was at `#peakAt`. It has been decaying since. */
@@ -36,6 +38,7 @@ export class HeartbeatDelay {
     this.#timing = timing;
   }
 
+  /** Records the arrival of a heartbeat, or of the response to a heartbeat. */
   record({ from, term }: Pick<Message, 'from' | 'term'>, nowMs: number): void {
     const { tickMs, heartbeatTicks } = this.#timing;
     if (term !== this.#term) this.#receivedAt.clear();
@@ -56,6 +59,7 @@ export class HeartbeatDelay {
     const lateTicks = lateMs / tickMs - 1;
     const maxTicks = MAX_GRACE_TIMEOUTS * electionTicks;
     const ticks = Math.min(SAFETY_FACTOR * lateTicks, maxTicks);
+    // Even the longest grace period would not have covered such a gap, so the gap is ignored.
     const wasOutage = lateTicks > maxTicks + electionTicks;
     if (wasOutage || ticks <= this.#getLagTicks(nowMs)) return;
 
@@ -100,6 +104,7 @@ export class HeartbeatDelay {
     return nowMs - timeMs < (MAX_GRACE_TIMEOUTS + 1) * electionTicks * tickMs;
   }
 
+  /** What is left of `#peakTicks` after its decay. */
   #getLagTicks(nowMs: number): number {
     return Math.floor(this.#peakTicks * 2 ** ((this.#peakAt - nowMs) / HALF_LIFE_MS));
   }

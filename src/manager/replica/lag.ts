@@ -11,6 +11,7 @@ interface Peer {
    */
   target: number;
   targetAt: number;
+  /** Whether the peer lacked any entry at the last observation. */
   behind: boolean;
 }
 
@@ -35,6 +36,8 @@ export class ReplicationLag {
         behind: false,
       };
 
+      // `match` is the last index that the peer is known to have. Under load a peer is nearly
+      // always behind the end of the log, so its target only moves on once it has been reached.
       peer.behind = match < target;
       if (match >= peer.target) {
         peer.caughtUpAt = peer.behind ? peer.targetAt : nowMs;

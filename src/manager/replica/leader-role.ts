@@ -82,9 +82,11 @@ export class LeaderRole {
   /** Null unless this manager leads and has applied all entries of earlier terms. */
   leadership: Leadership | null = null;
   readonly counts = new LeaderCounts();
+  /** What the last leader has sent for its successor, such as its time and the silent nodes. */
   readonly #handoffCache = new HandoffCache();
   readonly #options: LeaderRoleOptions;
   readonly #host: LeadershipHost;
+  /** Whether this manager has tried to hand leadership over since it was last healthy. */
   #steppedDown = false;
   #tickLateMs = 0;
 
@@ -137,6 +139,7 @@ export class LeaderRole {
     );
   }
 
+  /** Called once this manager has won `term`, and has applied the first entry of that term. */
   begin(term: Term): void {
     const { logger, counters, machine, leaderChanges } = this.#options;
     this.leadership = new Leadership(this.#host, term, this.#handoffCache);
@@ -155,6 +158,7 @@ export class LeaderRole {
     if (leadership === null) return false;
 
     return proposals.pack(
+      // These callbacks date a batch, encode it, append it, and add the leader's own command.
       () => leadership.time.nowMs(),
       encodeBatch,
       (data): AppendResult => {
@@ -260,6 +264,7 @@ export class LeaderRole {
     }
   }
 
+  /** Proposes the periodic `verify` command, at which the managers compare their states. */
   verifyIfDue(nowMs: MonotonicTime): void {
     const { monitor, verifier, propose } = this.#options;
     // Skip the verification while disk space is short, because the snapshot that is being hashed

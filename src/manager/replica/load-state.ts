@@ -13,8 +13,9 @@ import { refuseOldState } from './old-data.js';
 const SCAN_LIMIT = 0x7fff_ffff;
 
 /**
- * Loads everything except the finished tasks into the new, empty `state`. Throws a TooOldError if a
- * newer build wrote the records, and a DataTooOldError if their cluster version is too old.
+ * Loads the records into the new, empty `state`. Finished tasks are only indexed, and stay on disk.
+ * Throws a TooOldError if a newer build wrote the records, and a DataTooOldError if their cluster
+ * version is too old.
  */
 export async function restoreState(
   storage: Pick<Storage, 'scanState'>,
@@ -25,6 +26,7 @@ export async function restoreState(
   const restore = new StateRestorer(state);
   try {
     for (const { gte, lt } of RESTORE_RANGES) {
+      // At a start, the finished tasks were already indexed while the storage was being opened.
       if (preloaded !== null && gte === FINISHED_RANGE.gte) {
         restore.addFinished(preloaded.finished, preloaded.lookup);
         continue;

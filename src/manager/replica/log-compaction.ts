@@ -18,17 +18,22 @@ interface Mark {
 
 /** The approximate size of an entry on disk without its data. */
 const ENTRY_OVERHEAD = 64;
+/** The retained part of the log has about this many marks. */
 const MARKS = 8;
 /** The log may grow by this factor during a snapshot transfer, so that the peer can catch up. */
 const STREAMING_FACTOR = 4;
 
 /**
- * Decides how far to compact the log. It advances in increments of `retainedBytes / MARKS` bytes.
+ * Decides how far to compact the log. The newest `retainedBytes` of applied entries are kept for
+ * slow followers. With 64 MiB, for example, a mark is set after every 8 MiB, and the log is deleted
+ * up to a mark once 64 MiB have followed that mark.
  */
 export class LogCompaction {
   readonly #retainedBytes: number;
   #marks = new Denque<Mark>();
+  /** The size of all applied entries since `begin`, including those that were compacted. */
   #bytes = 0;
+  /** The value of `#bytes` at the newest mark. */
   #markedBytes = 0;
 
   constructor(retainedBytes: number) {
@@ -55,6 +60,7 @@ export class LogCompaction {
 
   /** Makes a compaction up to `applied`, the last applied entry, due however small the log is. */
   dropApplied(applied: SnapshotMeta): void {
+    // To `due`, this mark looks as if infinitely many bytes had followed it.
     this.#marks = new Denque([{ ...applied, bytes: Number.NEGATIVE_INFINITY }]);
   }
 
@@ -70,8 +76,9 @@ export class LogCompaction {
   }
 
   /**
-   * Returns the position up to which the log should be compacted now, or null if nothing is due.
-   * The position is never beyond `durable`, which is the position of the persisted state.
+   * Returns the position up to which the log should be compacted now, and forgets the marks up to
+   * there. Returns null if nothing is due. The position is never beyond `durable`, which is the
+   * position of the persisted state. `streaming` says whether a snapshot is being sent.
    */
   due(durable: SnapshotMeta, streaming: boolean): SnapshotMeta | null {
     const keptBytes = streaming ? this.#retainedBytes * STREAMING_FACTOR : this.#retainedBytes;
@@ -82,6 +89,7 @@ export class LogCompaction {
       this.#marks.shift();
     }
 
+    // Index 0 comes before the first entry, so there is nothing to delete up to it.
     return found === null || found.index === 0
       ? null
       : { index: found.index, term: found.term, configuration: found.configuration };

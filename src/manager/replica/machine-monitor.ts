@@ -25,9 +25,12 @@ export interface MachineMonitorOptions {
   readonly disk: () => DiskSpace | null;
   readonly heapCapacityBytes?: number | undefined;
   readonly flags: ClusterFlags;
+  /** The flags of a manager as a leader has recorded them in the replicated state. */
   storedFlags(server: ServerId): ClusterFlags | undefined;
   managers(): readonly { readonly id: ServerId; readonly name: string }[];
+  /** The last index that is synced and applied here, or 0 while this manager is unfit to vote. */
   readyIndex(): number;
+  /** Whether the leader's last snapshot did not fit on this manager's disk. */
   snapshotTooLarge(): boolean;
   verification(): DigestReport;
   voters(): readonly ServerId[];
@@ -38,6 +41,7 @@ export interface MachineMonitorOptions {
  * Exchanges clock readings, flags and free disk space with the other managers, and compares them.
  */
 export class MachineMonitor {
+  /** The latest status of each manager, including this manager. */
   readonly machines = new Machines();
   readonly proxyPolls = new ProxyPolls();
   readonly disk: () => DiskSpace | null;
@@ -129,7 +133,7 @@ export class MachineMonitor {
     this.#nextBroadcastAt = 0;
   }
 
-  /** Whether this manager's own disk has reached the level. */
+  /** Whether this manager's own disk is at `level` or worse (ample, low, short, out, full). */
   isDiskAt(level: DiskLevel): boolean {
     const disk = this.disk();
     return disk !== null && isAtLeast(getDiskLevel(disk), level);
@@ -159,6 +163,7 @@ export class MachineMonitor {
     return Math.abs(this.clockOffsetMs ?? 0) > MAX_CLOCK_SKEW_MS;
   }
 
+  /** `date` is the time on which a majority agrees, if any. `wallMs` is this machine's time. */
   #compareClock(date: WallTime | null, wallMs: WallTime): void {
     const wasWrong = this.#clockIsWrong;
     this.clockOffsetMs = date === null ? null : wallMs - date;

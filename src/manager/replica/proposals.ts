@@ -26,6 +26,10 @@ interface Proposal {
   readonly deadline: MonotonicTime;
   readonly resolve: (outcomes: Outcome[]) => void;
   readonly reject: (error: QuorateError) => void;
+  /**
+   * Whether the caller has its answer. A proposal that times out in a batch is settled, but counts
+   * towards the limits until that batch is applied or abandoned.
+   */
   settled: boolean;
 }
 
@@ -110,6 +114,7 @@ export class Proposals {
     this.#onUnencodable = onUnencodable;
   }
 
+  /** The number of proposals that are not in the log yet. A deferred batch counts as one. */
   get queued(): number {
     return this.#queue.length + (this.#deferred === null ? 0 : 1);
   }
@@ -207,6 +212,9 @@ export class Proposals {
     }
   }
 
+  /**
+   * Takes as many proposals from the queue as fit into a batch. Returns null if none is waiting.
+   */
   #nextBatch(
     now: () => ClusterTime,
     encode: BatchEncoder,
@@ -445,6 +453,9 @@ export class Proposals {
     proposal.reject(error);
   }
 
+  /**
+   * Stops counting a proposal towards the limits. Must be called exactly once for each proposal.
+   */
   #release(proposal: Proposal): void {
     this.pendingCommands -= proposal.commands.length;
     this.pendingBytes -= proposal.bytes;

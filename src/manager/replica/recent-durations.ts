@@ -35,6 +35,7 @@ export class RecentDurations {
     const peaks = this.#peaks;
     this.#startedAt = null;
 
+    // Drop the peaks that are no longer than the new duration, and then those that are too old.
     while ((peaks.at(-1)?.ms ?? Number.POSITIVE_INFINITY) <= ms) peaks.pop();
     peaks.push({ endedAt, ms });
     while ((peaks[0]?.endedAt ?? endedAt) < endedAt - WINDOW_MS) peaks.shift();

@@ -30,6 +30,7 @@ export class RepairLog {
     if (raft.isRepairing === this.#repairing) return;
     this.#repairing = raft.isRepairing;
 
+    // A repair that begins after the start was not caused by damage that the storage has found.
     if (this.#repairing) {
       this.#logger.log(
         'error',

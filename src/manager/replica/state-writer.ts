@@ -99,6 +99,7 @@ export class StateWriter {
   readonly #logCompaction: LogCompaction;
   /** When the first unwritten change was applied; null if all are written. */
   #firstUnwrittenAt: number | null = null;
+  /** Makes the next write due at once, because somebody is waiting for it. */
   #urgent = false;
   /**
    * Of the packs that were dirty when the write became due, how many still have to be encoded. Null
@@ -132,10 +133,12 @@ export class StateWriter {
     this.#logCompaction.resume(log);
   }
 
+  /** Whether all changes have been taken for writing. The last write may not be durable yet. */
   get clean(): boolean {
     return this.#firstUnwrittenAt === null && this.#checkpoints.length === 0;
   }
 
+  /** Called for each entry that is applied. */
   applied(entry: Entry): void {
     if (entry.kind === 'configuration') this.#configuration = decodeConfiguration(entry.data);
     this.#logCompaction.applied(entry, this.#configuration);
@@ -144,7 +147,10 @@ export class StateWriter {
     this.#firstUnwrittenAt ??= this.#clock.nowMs();
   }
 
-  /** Returns the changes to write now, or null if no write is due. */
+  /**
+   * Returns the changes to write now. Returns null if no write is due, or if the packs of a due
+   * write are still being encoded.
+   */
   take(state: ClusterState, index: LogIndex, term: Term): StateWrite | null {
     const checkpoint = this.#checkpoints.shift();
     if (checkpoint !== undefined) return checkpoint;
@@ -203,7 +209,10 @@ export class StateWriter {
     };
   }
 
-  /** Encodes more tasks for a write that is due. Returns whether there were any. */
+  /**
+   * Encodes more packs for a write that is due, and lowers `#packsToEncode`, possibly below 0.
+   * Returns whether there were any.
+   */
   encodeSlice({ tasks }: ClusterState): boolean {
     if (this.#packsToEncode === null || this.#packsToEncode <= 0) return false;
 
@@ -253,6 +262,7 @@ export class StateWriter {
     this.#logCompaction.dropApplied(this.durable);
   }
 
+  /** How far to compact the log now, if at all. `streaming`: a snapshot is being sent to a peer. */
   compaction(streaming: boolean): SnapshotMeta | null {
     return this.#logCompaction.due(this.durable, streaming);
   }

@@ -29,6 +29,7 @@ export const getLargest = (managers: readonly ManagerFlags[], flag: ClusterFlag)
   Math.max(0, ...managers.map(({ flags }) => flags?.[flag] ?? 0));
 
 const LARGEST = 'the largest applies';
+/** What happens while the managers differ in a flag. Each text ends the warning below. */
 const CONSEQUENCES: Record<ClusterFlag, string> = {
   taskRetentionMs: LARGEST,
   maxFinishedTasks: LARGEST,

@@ -76,7 +76,9 @@ export class ConfigError extends Error {
 }
 
 export interface Timing {
+  /** Raft counts time in ticks of this length. */
   readonly tickMs: number;
+  /** A follower campaigns after its leader has been silent for at least this many ticks. */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /** Workers must report at least this often. */

@@ -10,6 +10,7 @@ const MEBI = 1 << 20;
 /** The largest young generation of the supported releases, that of Node.js 24. */
 const MAX_YOUNG_BYTES = 192 * MEBI;
 
+/** The key under which the main thread passes its Node.js flags to a manager's thread. */
 const PROCESS_FLAGS = 'quorate.execArgv';
 
 /**
@@ -54,6 +55,7 @@ export const getProcessFlags = (): string =>
 
 /** The last value of a V8 flag in bytes, or 0 if it is not given. */
 function getSizeFlag(name: string): number {
+  // Matches `--max-old-space-size=4096`, for example. The value is in MiB, and may be quoted.
   const pattern = new RegExp(`-${name}="?(\\d+)`, 'g');
   const lastMatch = [...getProcessFlags().matchAll(pattern)].at(-1);
   return lastMatch === undefined ? 0 : Number(lastMatch[1]) * MEBI;

@@ -1,3 +1,8 @@
+/**
+ * Limits the size of the pages in which the API lists things. A *view* is an item as the API
+ * returns it. A view may contain compressed *payloads* (inputs and results), whose `length`
+ * declares their expanded size.
+ */
 import type { SerializedValue } from '../../model/payload.js';
 import { decodeToJson, findHolders } from '../../shared/payload.js';
 import { countCharacters, measureJson } from './json-size.js';

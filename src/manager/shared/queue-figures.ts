@@ -2,7 +2,7 @@ import { MAX_QUEUES } from '../../model/queue.js';
 import { inScope, type Scope } from '../../model/scope.js';
 
 export const createFigures = () => ({
-  /** The highest sample. */
+  /** The highest number of due tasks that was sampled. */
   backlog: 0,
   /** The attempts that were assigned, with the sum and the maximum of their waits. */
   started: 0,
@@ -61,10 +61,14 @@ export class Bucket {
 
   /** Returns null if the figures of the queue are unknown. */
   find(name: string): Readonly<Figures> | null {
+    // A queue without an entry was idle, unless it may have been counted among the others.
     return this.#byQueue.get(name) ?? (this.#others === null ? IDLE : null);
   }
 
-  /** Adds the figures of the queues of a scope to `sum`. Returns false if some may be missing. */
+  /**
+   * Adds the figures of the queues of a scope to `sum`. Returns false if some may be missing. A
+   * scope lists names and patterns of queues, and is undefined for all queues.
+   */
   addScopeTo(sum: Figures, scope: Scope): boolean {
     for (const [name, figures] of this.#byQueue) if (inScope(scope, name)) addFigures(sum, figures);
     if (this.#others === null) return true;

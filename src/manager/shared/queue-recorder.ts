@@ -29,6 +29,7 @@ export const RANGES = {
   '6h': { intervalMs: 300_000, intervals: 72 },
   '24h': { intervalMs: 900_000, intervals: 96 },
 } as const satisfies Record<ThroughputRange, Range>;
+/** The last five minutes, for the rates of a queue. */
 const RECENT: Range = { ...RANGES['1h'], intervals: 5 };
 const FAILING: Range = { intervalMs: SAMPLE_MS, intervals: FAILING_WINDOW_MS / SAMPLE_MS };
 /** A rate over a shorter time would be mostly chance. */
@@ -45,6 +46,7 @@ const SPARE_QUEUES_PER_RANGE = 2 * MAX_QUEUES;
  * what it applies, so the figures survive a failover (docs/decisions/scheduling.md#queue-figures).
  */
 export class QueueRecorder {
+  /** When the record began. Null until the first call of `advance`. */
   #beganAt: ClusterTime | null = null;
   /** Whether no task had finished before the record began. */
   #hasAllOutcomes = false;
@@ -59,7 +61,7 @@ export class QueueRecorder {
     Object.values(RANGES).map(({ intervalMs }) => [intervalMs, new Map()]),
   );
 
-  /** For at most MAX_QUEUES queues. */
+  /** Decides for each queue whether it is failing. Holds at most MAX_QUEUES queues. */
   readonly #trends = new Map<string, FailureTrend>();
   /** The time of the batch that is being applied. */
   #nowMs: ClusterTime = 0;
@@ -87,7 +89,9 @@ export class QueueRecorder {
     if (hasIdlePeriods) this.#store(sampleBacklogs(state, new Bucket()), closedAt, this.#openedAt);
   }
 
-  /** Counts the events of a batch. */
+  /**
+   * Counts the events of a batch. Only *jobs* count, and not workflows or instances of services.
+   */
   record(events: readonly ClusterEvent[]): void {
     for (const event of events) {
       if (event.type === 'assigned' && isJob(event)) {
@@ -125,7 +129,8 @@ export class QueueRecorder {
   }
 
   /**
-   * Nothing else limits the number of short-lived queues. A busy queue soon has its trend again.
+   * Drops the oldest tenth of the trends, because nothing else limits the number of short-lived
+   * queues. A busy queue soon has its trend again.
    */
   #dropOldTrends(): void {
     for (const name of [...this.#trends.keys()].slice(0, MAX_QUEUES / 10))
@@ -180,6 +185,7 @@ export class QueueRecorder {
     const attempts = failedAttempts + succeededAttempts;
     const windowMs = Math.max(0, nowMs - since);
     const ended = succeeded + failed;
+    // This rounds the rate per minute to one decimal place.
     const perTenMinutes = Math.round((ended * 600_000) / Math.max(MIN_RATE_WINDOW_MS, windowMs));
 
     return {
@@ -215,6 +221,7 @@ export class QueueRecorder {
       return sum;
     });
 
+    // Adding `aheadMs` converts a cluster time into a Unix time.
     const { aheadMs } = lastClockSegment(clockSegments);
     return {
       intervalMs: RANGES[range].intervalMs,
@@ -230,7 +237,11 @@ export class QueueRecorder {
     };
   }
 
-  /** The state must have all that was committed before `nowMs`, because its backlog is sampled. */
+  /**
+   * The backlog, wait and run time of a queue in each interval, with null where they are unknown.
+   * This closes the periods that have ended and samples their backlog, so `state` must contain
+   * everything that was committed before `nowMs`.
+   */
   readHistory(
     state: ClusterState,
     name: string,
@@ -267,6 +278,7 @@ export class QueueRecorder {
    * The intervals of a range that ends now, oldest first, each with the buckets that fall in it.
    */
   #select({ intervalMs, intervals: count }: Range, nowMs: ClusterTime) {
+    // An interval's number is its start time divided by its length.
     const open = Math.floor(this.#openedAt / intervalMs);
     const first = Math.max(open, Math.floor(nowMs / intervalMs)) - count + 1;
     const intervals: { endAt: number; buckets: Bucket[] }[] = [];

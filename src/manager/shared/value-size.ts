@@ -22,6 +22,7 @@ export function measureValue(
   given: { readonly payload?: SerializedValue | undefined; readonly value?: unknown },
   maxBytes: number,
 ): MeasuredValue {
+  // `measureJson` reports both problems as negative sizes.
   if (measureJson(given.value, MAX_JSON_DEPTH, countCharacters) < 0)
     return {
       code: 'invalidRequest',
@@ -34,7 +35,8 @@ export function measureValue(
 
   if (typeof payload === 'string')
     return { code: 'ok', payload, bytes: Buffer.byteLength(JSON.stringify(payload)) };
-  // The decoder skips characters that are not base64. A reader detects such damage by the hash.
+  // Decoding and encoding again removes all characters that are not base64. If that changes the
+  // value, a reader will detect the damage by the hash.
   const data = Buffer.from(payload.data, 'base64').toString('base64');
   return { code: 'ok', payload: { ...payload, data }, bytes: HEADER_BYTES + data.length };
 }

@@ -50,11 +50,13 @@ const SHARE_WINDOW_MS = 500;
 export interface Job {
   readonly queuedAt: MonotonicTime;
   readonly run: () => void;
+  /** Null for a job that must never be rejected. */
   readonly reject: ((error: QuorateError) => void) | null;
 }
 
 /** A fraction of the manager's time. With a tenth, 1 ms of work uses up the share for 10 ms. */
 export class TimeShare {
+  /** The share is used up until this time. */
   availableAt: MonotonicTime = Number.NEGATIVE_INFINITY;
   readonly #fraction: number;
 
@@ -64,6 +66,7 @@ export class TimeShare {
 
   /** The time between the two points counts `weight` times. */
   charge(startedAt: MonotonicTime, endedAt: MonotonicTime, weight: number): void {
+    // Unused time is saved up for at most SHARE_WINDOW_MS, and a debt lasts for at most BURST_MS.
     const from = Math.max(this.availableAt, startedAt - SHARE_WINDOW_MS);
     const usedUpMs = (weight * (endedAt - startedAt)) / this.#fraction;
     this.availableAt = Math.min(from + usedUpMs, endedAt + BURST_MS);
@@ -73,6 +76,7 @@ export class TimeShare {
 interface Queue {
   readonly jobs: Denque<Job>;
   readonly maxDelayMs: number;
+  /** The share of the manager's time that this queue may spend on rejecting jobs. */
   readonly rejections: TimeShare;
 }
 

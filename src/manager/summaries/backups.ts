@@ -4,15 +4,20 @@ import { isUndeclared, type VolumeBackups } from '../../model/backups/volumes.js
 import type { ClusterTime } from '../../model/time.js';
 import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 
-/** The status of each volume whose file says something about backups, by the volume's name. */
+/**
+ * The backup status of each volume whose definition has the field `backup`, by the volume's name.
+ */
 export function summarizeVolumeBackups(
   state: ClusterState,
   nowMs: ClusterTime,
 ): Map<string, VolumeBackupStatus> {
+  // Only these volumes should get backups now. For example, a volume that nothing mounts cannot
+  // change, so its backup is never overdue.
   const active = new Set(listBackedUp(state));
   const hasWritableStore = state.access.backupStore?.isReadOnly === false;
 
   const getState = (record: VolumeBackups): VolumeBackupStatus['state'] => {
+    // The definition says `backup: false`.
     if (!record.policy) return 'off';
     if (!hasWritableStore) return 'noStore';
     if (active.has(record) && isBackupOverdue(state, record, nowMs)) return 'overdue';

@@ -4,7 +4,11 @@ import { toWallTime } from '../../model/dates.js';
 import { inScope, type Scope } from '../../model/scope.js';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 
-/** The paused queues of a scope. A pause of the whole cluster is listed with the queue null. */
+/**
+ * The paused queues of a scope. `paused` maps the names of queues to times, and has two special
+ * keys. ALL_TASKS pauses the whole cluster, and is listed with the queue null. ALL_SERVICES extends
+ * that pause to services, and is not listed.
+ */
 export const listPauses = (
   { paused, clockSegments }: ClusterState,
   scope: Scope,

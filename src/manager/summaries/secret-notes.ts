@@ -44,6 +44,7 @@ export function describeSecretFailure(state: ClusterState, service: Service): st
   const { id, versions, rollout, stableVersion, version } = service;
   const failed = versions.find(({ number }) => number === rollout.failure?.version);
   const isRolledBack = rollout.state !== 'failed';
+  // The version before the failed one. After a rollback, that is the current version again.
   const old = getVersion(service, isRolledBack ? version : (stableVersion ?? version));
   if (failed === undefined || failed === old) return [];
 
@@ -56,6 +57,8 @@ export function describeSecretFailure(state: ClusterState, service: Service): st
   if (changed.length > 0)
     sentences.push(...adviseOnNewValues(id, changed, old.secrets, isRolledBack));
 
+  // A secret that the cluster does not store is a file on the worker. If the definition has not
+  // changed, the content of such a file is a likely cause.
   const files = failed.template.task.secrets?.filter((secret) => !isSecretId(secret)) ?? [];
   if (files.length > 0 && isSame(failed.template, old.template))
     sentences.push(

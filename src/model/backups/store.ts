@@ -6,7 +6,7 @@ import type { ClusterTime, WallTime } from '../time.js';
 
 /**
  * `s3://BUCKET` or `s3://BUCKET/PREFIX`. The prefix is limited to characters that every store
- * accepts.
+ * accepts, and none of its folders may be `.` or `..`.
  */
 export const STORE_URL_PATTERN =
   '^s3://[A-Za-z0-9][A-Za-z0-9._-]{1,62}(/(?!\\.\\.?(/|$))[A-Za-z0-9._=-]+)*/?$';
@@ -48,7 +48,7 @@ export const MAX_KEPT = 10_000;
 /** What a backup was made of. Retention only compares backups that have the same source. */
 export interface BackupSource {
   readonly clusterId: string;
-  /** The text of `formatTimeline`. */
+  /** The text of `formatTimeline`. A cluster begins a new timeline when it is restored. */
   readonly timeline: string;
   /** Null for the state of the cluster. A volume that is created anew has a new `id`. */
   readonly volume: { readonly name: string; readonly id: string } | null;

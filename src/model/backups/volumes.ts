@@ -143,6 +143,9 @@ export const createVolumeBackups = (name: string, sinceAt: ClusterTime): VolumeB
   restore: null,
 });
 
-/** Each attempt of a restore makes volumes with a new id, so no attempt can use another's files. */
+/**
+ * The id of the volumes that a restore task creates. It contains the epoch of the current attempt,
+ * so that no attempt can use the files of another attempt.
+ */
 export const toRestoredId = ({ submitted, status }: Task): string =>
   `${Math.floor(submitted.at).toString(36)}-r${status.epoch}`;

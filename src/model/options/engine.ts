@@ -19,9 +19,11 @@ const GRANT = new RegExp(
 export const HOST_GATEWAY = 'host-gateway';
 const OCTET = '(25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)';
 const IPV6 = '([\\da-fA-F]{0,4}:){2,7}[\\da-fA-F.]{0,15}';
+/** `NAME:ADDRESS` or `NAME=ADDRESS`. An IPv6 address may be in brackets. */
 const EXTRA_HOST = `\\w[\\w.-]{0,252}[:=](${HOST_GATEWAY}|(${OCTET}\\.){3}${OCTET}|${IPV6}|\\[${IPV6}\\])`;
 /** An absolute path in which no part is `.` or `..`. */
 const TMPFS_PATH = '(/(?!\\.\\.?([/:]|$))[^/:]+)+/?';
+/** One mount option, such as `size=64m` or `noexec`. */
 const TMPFS_FLAG = '(size=\\d+[kmgKMG%]?|mode=[0-7]{3,5}|[ug]id=\\d+|r[ow]|(no)?exec|nosuid|nodev)';
 
 /**
@@ -65,6 +67,7 @@ const LABELS: ValueType<MapOf<string | number | boolean>, MapOf<string>> = {
 };
 const isReservedLabel = (name: string): boolean => /^quorate\./i.test(name);
 
+/** These options have no flag on the command line. */
 const WITHOUT_FLAG = { flag: null } as const;
 
 export const ENGINE_ROWS = {
@@ -175,12 +178,13 @@ export const GRANT_ADVICE =
 /** Returns a worker's grant as `listGrants` spells it, or null if it is invalid. */
 export function parseGrant(grant: string): string | null {
   if (!GRANT.test(grant) || isReservedLabel(grant.replace(/^label=/, ''))) return null;
+  // For example, `cap=cap_net_admin` becomes `cap=NET_ADMIN`.
   return grant.replace(/(?<=^cap=).*/, normalizeCapability);
 }
 
 /**
- * Only grants for labels may end in a wildcard, because the names of labels contain the names of
- * the user's routes.
+ * Whether the grant `given` includes `needed`. Only grants for labels may end in a wildcard,
+ * because a label's name can contain a name that the user chooses, such as that of a proxy's route.
  */
 function covers(given: string, needed: string): boolean {
   if (given === needed) return true;

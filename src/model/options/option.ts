@@ -128,6 +128,7 @@ export function option<
   details: Details & { readonly default?: Default; readonly traits?: readonly Traits[] },
 ): NoInfer<Row<Input, Stored, Stored | Extract<Default, null | undefined>, Own | Traits>> {
   const given = details.default as Input | null | undefined;
+  // `Number` serves as the TimeParser, because the default of a time is never a date.
   const storedDefault =
     given === null || given === undefined ? given : type.toStored(given, Number);
   return {

@@ -166,4 +166,5 @@ export const QUEUE_ROWS = {
 export const QUEUE_PATCH = section(QUEUE_ROWS, defaultsOf(QUEUE_ROWS), {
   description: 'The settings of a queue',
 });
+/** The rows of all settings, each of which also accepts null to restore its default. */
 export const QUEUE_CHANGES = orNull(QUEUE_ROWS);

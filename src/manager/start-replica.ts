@@ -27,7 +27,9 @@ import { createWriteHistogram, timedStorage } from './timed-storage.js';
 
 /** A disk's new membership in its cluster (bootstrap/). */
 export interface FirstStart {
+  /** The Raft configuration with which the empty log begins. */
   readonly bootstrap: Configuration;
+  /** The address book, which lists the managers of the cluster. */
   readonly known: KnownBook;
 }
 
@@ -40,16 +42,16 @@ export interface ReplicaParts {
   readonly writeSeconds: Histogram;
 }
 
-/** Rejects with StorageError, ListenError or RetiredError. */
+/** `first` is undefined on a restart. Rejects with StorageError, ListenError or RetiredError. */
 export async function startReplica(
   context: ManagerContext,
   first: FirstStart | undefined,
 ): Promise<ReplicaParts> {
   const { config, lifecycle, logger, clock, random } = context;
 
-  const book = openPeerStore(context, first);
+  const peerStore = openPeerStore(context, first);
   const preload = new FinishedPreload();
-  const bootstrap = first?.bootstrap ?? restartConfiguration(config.serverId, book.book);
+  const bootstrap = first?.bootstrap ?? restartConfiguration(config.serverId, peerStore.book);
   const opened = await openStorage(context, bootstrap, preload);
   const writeSeconds = createWriteHistogram();
   const storage: Storage = timedStorage(opened, clock, writeSeconds);
@@ -60,8 +62,8 @@ export async function startReplica(
     if (!running) await storage.close();
   });
 
-  const members = loadMembers(config, book);
-  const transport = createPeerTransport(context, book, members);
+  const members = loadMembers(config, peerStore);
+  const transport = createPeerTransport(context, peerStore, members);
   lifecycle.onStop(async () => {
     if (!running) await transport.close();
   });
@@ -94,7 +96,7 @@ export async function startReplica(
     random,
     logger,
     disk: () => disk.space,
-    divergenceStore: book,
+    divergenceStore: peerStore,
     onFatal: lifecycle.fail,
   });
   await replica.start().catch((error: unknown) => {
@@ -106,18 +108,19 @@ export async function startReplica(
   return { replica, members, transport, disk, writeSeconds };
 }
 
+/** Opens what this disk knows of the managers: their address book, and their latest boots. */
 function openPeerStore(
   { config, lifecycle, logger }: ManagerContext,
   first: FirstStart | undefined,
 ): PeerStore {
-  const book = new PeerStore(config.directory, ({ message }) =>
+  const peerStore = new PeerStore(config.directory, ({ message }) =>
     logger.log('error', `the boots of the other managers could not be synced: ${message}`),
   );
-  lifecycle.onStop(() => book.flush());
-  if (book.damage !== null) logger.log('error', book.damage);
+  lifecycle.onStop(() => peerStore.flush());
+  if (peerStore.damage !== null) logger.log('error', peerStore.damage);
   // Save the book before the directory has an identity, so an interrupted first start can repeat.
-  if (first !== undefined) book.saveBook(first.known);
-  return book;
+  if (first !== undefined) peerStore.saveBook(first.known);
+  return peerStore;
 }
 
 async function openStorage(
@@ -143,18 +146,19 @@ async function openStorage(
 }
 
 /** Throws RetiredError if this disk has recorded that it is no longer a member. */
-function loadMembers(config: ManagerConfig, book: PeerStore): Members {
-  const members = new Members(book.book, (known) => book.saveBook(known), config.reach);
+function loadMembers(config: ManagerConfig, peerStore: PeerStore): Members {
+  const members = new Members(peerStore.book, (known) => peerStore.saveBook(known), config.reach);
   // The local address book may show the removal, even if no other manager is reachable.
   const removal = explainRemoval(members, config.serverId, config.name);
   if (removal !== null) throw new RetiredError('managerRemoved', removal);
-  if (book.rejection !== null) throw new RetiredError(book.rejection.code, book.rejection.text);
+  if (peerStore.rejection !== null)
+    throw new RetiredError(peerStore.rejection.code, peerStore.rejection.text);
   return members;
 }
 
 function createPeerTransport(
   context: ManagerContext,
-  book: PeerStore,
+  peerStore: PeerStore,
   members: Members,
 ): TcpTransport {
   const { config, keyring, lifecycle, logger, clock, random } = context;
@@ -163,18 +167,19 @@ function createPeerTransport(
     serverId: config.serverId,
     name: config.name,
     start: recordBoot(config.directory, (previous) =>
-      nextBoot(previous, book.seen.get(config.serverId), randomString(random, 12)),
+      nextBoot(previous, peerStore.seen.get(config.serverId), randomString(random, 12)),
     ),
     addresses: config.at,
     members,
     listen: config.isAlone === true ? null : config.listen.peer,
     keys: keyring,
-    bootStore: book,
+    bootStore: peerStore,
     onRetired: (code, text) => {
       try {
         // Persist the rejection: after a restart, this disk might meet only peers that are
         // unaware of it.
-        if (code === 'diskRolledBack' || code === 'diskCopied') book.saveRejection({ code, text });
+        if (code === 'diskRolledBack' || code === 'diskCopied')
+          peerStore.saveRejection({ code, text });
       } catch (error) {
         logger.log(
           'error',

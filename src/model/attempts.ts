@@ -19,10 +19,13 @@ export function getStopCause({ status }: Task): StopCause | null {
   const { cancelRequested, undoReason, deadlineMissed, evicted, stuckAt, preemption, epoch } =
     status;
   const isUndoingWork = undoReason !== null;
+  // A handler that is undoing its work after the cancel must be allowed to finish that.
   if (cancelRequested && !isUndoingWork) return 'cancelled';
   if (deadlineMissed) return 'deadline';
+  // An epoch identifies an attempt. `preemption` may be left over from an earlier attempt.
   if (evicted) return preemption?.epoch === epoch ? 'preempted' : 'drain';
-  return stuckAt > 0 ? 'timeout' : null;
+  const isMarkedStuck = stuckAt > 0;
+  return isMarkedStuck ? 'timeout' : null;
 }
 
 /** The preemption that is stopping the current attempt, or null. */
@@ -71,6 +74,7 @@ export const RESTORE_REASON = 'restored from a backup';
 export function countLosses({ status }: Pick<Task, 'status'>): number {
   const lostBeforeLastStep = status.history?.lostBefore ?? 0;
   const lostWhilePrefetched = status.prefetch === 'lost' ? 1 : 0;
+  // Both numbers count from the first attempt, so the larger number includes the smaller.
   return status.lostAttempts - Math.max(lostBeforeLastStep, lostWhilePrefetched);
 }
 
@@ -128,6 +132,7 @@ type AttemptRun = Pick<Attempt, 'attempt' | 'outcome'> & { readonly assignedAt: 
 
 interface WithRuns<Run> {
   readonly attempts: readonly Run[];
+  /** When the task was last retried by hand, or 0. The numbers of attempts start again then. */
   readonly retriedAt: number;
 }
 
@@ -137,8 +142,9 @@ interface WithRuns<Run> {
  */
 export function getShownAttempt(task: WithRuns<AttemptRun> & { readonly attempt: number }): number {
   const last = task.attempts.at(-1);
-  const isOpen = last !== undefined && last.assignedAt >= task.retriedAt && isFree(last.outcome);
-  return isOpen ? last.attempt : task.attempt;
+  const isBetweenRuns =
+    last !== undefined && last.assignedAt >= task.retriedAt && isFree(last.outcome);
+  return isBetweenRuns ? last.attempt : task.attempt;
 }
 
 /** The runs of each attempt, oldest first. */

@@ -33,6 +33,10 @@ export interface TcpTransportOptions {
   readonly clusterId: string;
   readonly serverId: ServerId;
   readonly name: string;
+  /**
+   * This *boot* (one run of the process) and the earlier boots of its disk. Peers compare boots to
+   * detect a disk that was restored from an old copy (starts.ts).
+   */
   readonly start: BootRecord;
   /** The addresses at which others reach this manager. */
   readonly addresses: Addresses;
@@ -66,6 +70,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
   const stats = createPeerStats();
   const links = new Map<ServerId, PeerLink>();
 
+  // `start` sets the next four variables. `address` stays null if there is no peer port.
   let context: PeerContext | null = null;
   let server: PeerServer | null = null;
   let address: Endpoint | null = null;
@@ -131,7 +136,9 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       context = createContext(options, { clock, limits, stats, events });
       context.boots.onChange(shareBoots);
 
-      server = new PeerServer(context, (from) => links.get(from)?.dial());
+      // A peer that has just connected to this manager can probably be reached in return.
+      const dialBack = (from: ServerId) => links.get(from)?.dial();
+      server = new PeerServer(context, dialBack);
       if (options.listen !== null) address = await server.listen(options.listen);
 
       keepalive = atNextPeriod(clock, limits.keepaliveMs, sendKeepalives);

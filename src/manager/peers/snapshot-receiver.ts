@@ -25,8 +25,9 @@ export class SnapshotReceiver {
   #closeReason: string | null = null;
   /** If set, the next acknowledgement asks the sender to continue with this chunk. */
   #resumeIndex: number | null = null;
+  /** Lets `#read` continue if it is waiting for the next frame. */
   #wake: () => void = () => {};
-  #timer: Timer | null = null;
+  #progressTimer: Timer | null = null;
 
   constructor(context: PeerContext, from: ServerId, connection: PeerConnection) {
     this.#context = context;
@@ -35,12 +36,13 @@ export class SnapshotReceiver {
     this.#restartTimer();
   }
 
+  /** Called for each frame that arrives. An unexpected frame closes the connection. */
   frame(type: FrameType, payload: Uint8Array): void {
     if (!this.#accept(type, payload)) {
       this.#connection.close('badSnapshot');
       return;
     }
-    if (this.#phase === 'complete') this.#timer?.cancel();
+    if (this.#phase === 'complete') this.#progressTimer?.cancel();
     else this.#restartTimer();
     this.#wake();
   }
@@ -71,14 +73,14 @@ export class SnapshotReceiver {
   /** Called when the connection has closed. */
   ended(reason: string): void {
     this.#closeReason = reason;
-    this.#timer?.cancel();
+    this.#progressTimer?.cancel();
     this.#wake();
   }
 
   /** Closes the connection if no frame of the snapshot arrives in time. Keepalives do not count. */
   #restartTimer(): void {
-    this.#timer?.cancel();
-    this.#timer = this.#context.clock.after(this.#context.limits.snapshotProgressMs, () => {
+    this.#progressTimer?.cancel();
+    this.#progressTimer = this.#context.clock.after(this.#context.limits.snapshotProgressMs, () => {
       const isSenderWaitingForUs = this.#chunks.length > 0;
       if (isSenderWaitingForUs) this.#restartTimer();
       else this.#connection.close('noProgress');
@@ -95,6 +97,7 @@ export class SnapshotReceiver {
     }
   }
 
+  /** Hands the stream to the replica, and tells the sender whether the replica has accepted it. */
   async #deliver(start: InstallSnapshot): Promise<void> {
     const { events, stats, log } = this.#context;
     let ok = false;
@@ -111,7 +114,7 @@ export class SnapshotReceiver {
 
     if (ok) stats.snapshotsReceived += 1;
     else stats.snapshotsFailed += 1;
-    this.#timer?.cancel();
+    this.#progressTimer?.cancel();
     this.#connection.write('snapshotResult', [encodeJson({ ok })]);
     this.#connection.finish('done');
   }

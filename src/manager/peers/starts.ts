@@ -30,7 +30,10 @@ export const MAX_CONFIRMED_BOOTS = 128;
 const MAX_UNCONFIRMED_BOOTS = 16;
 export const MAX_EARLIER_BOOTS = MAX_CONFIRMED_BOOTS + 2 * MAX_UNCONFIRMED_BOOTS;
 
-/** `confirmed` is the newest boot of this disk that a peer has reported back. */
+/**
+ * Returns the record of the boot after `previous`, with a history of limited length. `confirmed` is
+ * the newest boot of this disk that a peer has reported back.
+ */
 export function nextBoot(
   previous: BootRecord | null,
   confirmed: BootRecord | undefined,
@@ -41,6 +44,7 @@ export function nextBoot(
   const all = listHistory(previous);
   const known = all.filter(([number]) => number <= (confirmed?.number ?? 0));
   const later = all.slice(known.length);
+  // The last two slices may overlap. `Object.fromEntries` removes the duplicates.
   const kept = [
     ...known.slice(-MAX_CONFIRMED_BOOTS),
     ...later.slice(0, MAX_UNCONFIRMED_BOOTS),
@@ -98,9 +102,10 @@ const DIVERGED = '';
  */
 export type BootVerdict = 'ok' | 'older' | 'copied' | 'unproven' | 'connected';
 
+/** Remembers the newest boot of each server, and judges the boots of connecting peers by it. */
 export class BootCounters {
   readonly #seen: Map<ServerId, BootRecord>;
-  readonly #connections = new Map<ServerId, number>();
+  readonly #connectionCounts = new Map<ServerId, number>();
   readonly #store: BootStore | null;
   readonly #listeners: ((outdated: readonly ServerId[]) => void)[] = [];
 
@@ -132,7 +137,7 @@ export class BootCounters {
   record(server: ServerId, boot: BootRecord): void {
     if (this.#seen.get(server)?.number === boot.number) return;
     this.#seen.set(server, boot);
-    this.#changed([]);
+    this.#notifyAndSave([]);
   }
 
   /** Merges the boots that another manager has seen. Throws as `record` does. */
@@ -149,7 +154,9 @@ export class BootCounters {
       updated.push(server);
     }
 
-    if (updated.length > 0) this.#changed(updated.filter((server) => this.#isConnected(server)));
+    // An open connection of an updated server belongs to the boot that has just been superseded.
+    if (updated.length > 0)
+      this.#notifyAndSave(updated.filter((server) => this.#isConnected(server)));
   }
 
   /** Drops removed servers, which are rejected anyway. */
@@ -158,10 +165,10 @@ export class BootCounters {
   }
 
   #isConnected(server: ServerId): boolean {
-    return (this.#connections.get(server) ?? 0) > 0;
+    return (this.#connectionCounts.get(server) ?? 0) > 0;
   }
 
-  #changed(outdated: readonly ServerId[]): void {
+  #notifyAndSave(outdated: readonly ServerId[]): void {
     for (const listener of this.#listeners) listener(outdated);
     this.#store?.save(this.#seen);
   }
@@ -169,13 +176,13 @@ export class BootCounters {
   /** Counts a connection of a server's newest boot. Call the result when it closes. */
   trackConnection(server: ServerId): () => void {
     const count = (delta: number): void => {
-      this.#connections.set(server, (this.#connections.get(server) ?? 0) + delta);
+      this.#connectionCounts.set(server, (this.#connectionCounts.get(server) ?? 0) + delta);
     };
     count(1);
-    let held = true;
+    let isOpen = true;
     return () => {
-      if (held) count(-1);
-      held = false;
+      if (isOpen) count(-1);
+      isOpen = false;
     };
   }
 }

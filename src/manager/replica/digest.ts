@@ -11,6 +11,8 @@ import type { StateDigest } from '../peers/transport.js';
 const SLICE_MS = 4;
 /** The share of the event loop's time that hashing may take. */
 const MAX_SHARE = 0.25;
+/** To stay within that share, each pause is this many times as long as the work before it. */
+const PAUSE_PER_WORK = 1 / MAX_SHARE - 1;
 /** A sum has this many words of 32 bits. */
 const WORDS = 4;
 const HEX_DIGITS_PER_WORD = 8;
@@ -33,6 +35,7 @@ export class DigestBuilder {
   add(key: string, value: Uint8Array): void {
     const kind = kindOfKey(key);
     const entities = readLogical(key, value, this.#clusterVersion);
+    // A record that is not JSON or cannot be decoded has no entities, so its bytes are hashed.
     if (entities === null)
       this.#addHash(kind, createHash('sha256').update(`${key}\0`).update(value).digest('hex'));
     else for (const text of entities) this.#addHash(kind, hash('sha256', text));
@@ -55,6 +58,7 @@ export class DigestBuilder {
     this.#sums.set(kind, sum);
     for (let word = 0; word < WORDS; word++) {
       const digits = hex.slice(HEX_DIGITS_PER_WORD * word, HEX_DIGITS_PER_WORD * (word + 1));
+      // Each word wraps around at 2^32, without a carry into the next word.
       sum[word] = (sum[word] as number) + Number.parseInt(digits, 16);
     }
   }
@@ -82,7 +86,8 @@ export async function computeDigest(
       if (busyMs >= SLICE_MS) {
         // On a machine that is short of CPU, the measured time includes waiting for the CPU. The
         // time is therefore capped, so that the pause does not become too long.
-        await pause(clock, Math.min(busyMs, 4 * SLICE_MS) * (1 / MAX_SHARE - 1), signal);
+        const workedMs = Math.min(busyMs, 4 * SLICE_MS);
+        await pause(clock, workedMs * PAUSE_PER_WORK, signal);
         busyMs = 0;
       }
       signal.throwIfAborted();

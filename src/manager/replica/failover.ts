@@ -27,6 +27,7 @@ export class Failover {
     this.#step = step;
   }
 
+  /** Called when the port of any peer refuses a connection. Only the leader's port matters. */
   onRefused(raft: Raft, server: ServerId): void {
     if (this.#step({ type: 'down', server }).code !== 'ok') return;
 
@@ -35,9 +36,11 @@ export class Failover {
     const rank = candidates.indexOf(raft.id);
     if (rank < 0) return;
 
+    // With two candidates, the turns come after 3 and 23 ms, 43 and 83 ms, and 123 and 203 ms.
     const takeTurn = (round: number, waitMs: number): void => {
       this.#timer = this.#clock.after(waitMs, () => {
-        if (raft.term !== term || raft.leader !== NO_SERVER) return;
+        const isObsolete = raft.term !== term || raft.leader !== NO_SERVER;
+        if (isObsolete) return;
         this.#step({ type: 'campaign' });
         // Wait for the rest of this round, and for the turns that precede this manager's turn in
         // the next round.

@@ -76,6 +76,7 @@ export class LeaderChanges {
   #leader: ServerId = NO_SERVER;
   /** Like `#leader`, but keeps its value while no leader is known. */
   #lastLeader: ServerId = NO_SERVER;
+  /** Whether a campaign has been counted since the last leader became known. */
   #hasCampaigned = false;
   #isHandingOver = false;
   #handoverReason: HandoverReason = 'transfer';
@@ -95,6 +96,7 @@ export class LeaderChanges {
   /** Called after the core has handled the event. */
   observe(raft: Raft, event: RaftEvent): void {
     const { clock, members } = this.#options;
+    // The order matters: a step-down is explained by `#isHandingOver` as it was before the event.
     this.#observeLeader(raft, event);
     this.#observeHandover(raft, event);
     if (event.type === 'message' && members.entry(event.message.from) !== null)
@@ -150,13 +152,13 @@ export class LeaderChanges {
     return this.#isHandingOver || isFromSuccessor ? this.#handoverReason : 'higherTerm';
   }
 
+  /** Why this follower has lost its leader. */
   #explainLoss(event: RaftEvent): CampaignReason {
     if (event.type === 'down') return 'connectionRefused';
     if (event.type === 'message')
       return event.message.type === 'timeoutNow' ? 'transfer' : 'higherTerm';
-    return this.#options.transport.silentMs(this.#leader) > 0
-      ? 'connectionLost'
-      : 'electionTimeout';
+    const isDisconnected = this.#options.transport.silentMs(this.#leader) > 0;
+    return isDisconnected ? 'connectionLost' : 'electionTimeout';
   }
 
   #recordCampaign({ term }: Raft): void {
@@ -197,6 +199,7 @@ export class LeaderChanges {
     return heardAt === undefined ? null : Math.round(this.#options.clock.nowMs() - heardAt);
   }
 
+  /** The longest recent delays on this machine, which may explain a change of leader. */
   #getStalls(): { eventLoopDelayMs: number; diskWriteMs: number } {
     return {
       eventLoopDelayMs: Math.round(this.#options.tickDelays.longestMs),

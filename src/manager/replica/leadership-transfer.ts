@@ -54,17 +54,18 @@ export class LeadershipTransfer {
       await sleep(clock, POLL_MS);
     this.successor = NO_SERVER;
 
+    // A replica that has stopped or failed no longer leads, which counts as a move.
     if (!alive()) return true;
-    const done = raft.term > term;
-    if (done) this.#counters.transfersDone += 1;
+    const hasMoved = raft.term > term;
+    if (hasMoved) this.#counters.transfersDone += 1;
 
     const fields = {
       leaderServerId: raft.leader,
       term: raft.term,
       ms: Math.round(clock.nowMs() - startedAt),
     };
-    if (done) this.#logger.log('info', 'leadership was handed over', fields);
+    if (hasMoved) this.#logger.log('info', 'leadership was handed over', fields);
     else this.#logger.log('warn', 'leadership could not be handed over, and stays here', fields);
-    return done;
+    return hasMoved;
   }
 }

@@ -26,13 +26,16 @@ export interface MembershipHost {
   status(): RaftStatus | null;
   step(event: RaftEvent): StepResult;
   requestTick(): void;
+  /** For how long the server has been disconnected, or 0 while it is connected. */
   silentMs(server: ServerId): number;
+  /** For how long the server has been connected, or 0 while it is disconnected. */
   connectedMs(server: ServerId): number;
   /** A manager that has diverged is still connected, but takes no part in Raft. */
   hasDiverged(server: ServerId): boolean;
 }
 
 interface PendingRequest {
+  /** Computes the membership to change to (the `target`) from the current configuration. */
   readonly request: MemberChangeRequest;
   readonly deadline: number;
   readonly resolve: (entry: ManagerEntry) => void;
@@ -79,6 +82,7 @@ export class Membership {
         reject,
         proposed: null,
       });
+      // Let the next tick handle the request without waiting for CHECK_MS.
       this.#checkedAt = Number.NEGATIVE_INFINITY;
       this.#host.requestTick();
     });
@@ -112,7 +116,7 @@ export class Membership {
       return;
     }
 
-    this.#settleDone(status, nowMs);
+    this.#settleCommittedOrExpired(status, nowMs);
     const hasUncommittedChange = status.configurationIndex > status.commit;
     if (hasUncommittedChange) return;
 
@@ -159,6 +163,10 @@ export class Membership {
       );
   }
 
+  /**
+   * Proposes at most one change that nobody has requested: the new address of a manager that has
+   * moved, or else a change of who votes.
+   */
   #reconcile(configuration: Configuration): void {
     const { members, logger, step } = this.#host;
     for (const [id, addresses] of members.moved) {
@@ -184,7 +192,7 @@ export class Membership {
       });
   }
 
-  #settleDone({ commit }: RaftStatus, nowMs: MonotonicTime): void {
+  #settleCommittedOrExpired({ commit }: RaftStatus, nowMs: MonotonicTime): void {
     for (const pending of [...this.#pending]) {
       if (pending.proposed !== null && pending.proposed.index <= commit)
         this.#settle(pending, { code: 'done', manager: pending.proposed.manager });

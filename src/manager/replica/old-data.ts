@@ -92,8 +92,9 @@ export async function checkLogAge(storage: Storage): Promise<{ beginsWithOldEntr
   if (isBeforeOldest(version) && (await readAgeOfLog(storage, applied.index)) === 'tooOld')
     throw new DataTooOldError();
 
-  const isWhole = base.index === 0;
+  const wasNeverCompacted = base.index === 0;
   return {
-    beginsWithOldEntries: isWhole && (await readAgeOfLog(storage, base.index)) === 'tooOld',
+    beginsWithOldEntries:
+      wasNeverCompacted && (await readAgeOfLog(storage, base.index)) === 'tooOld',
   };
 }

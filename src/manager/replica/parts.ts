@@ -81,14 +81,19 @@ export interface PartsHost extends TickerHost {
   /** False as soon as the replica is stopping. */
   readonly isRunning: () => boolean;
   readonly leader: () => ManagerEntry | null;
+  /** The last index that is synced and applied, or 0 while this manager is unfit for a quorum. */
   readonly readyIndex: () => number;
   readonly readPayload: PayloadReader;
   readonly readTexts: TextReader;
+  /** Passes an event to the Raft core. */
   readonly step: (event: RaftEvent) => StepResult;
+  /** Schedules an iteration of the replica's loop. */
   readonly wake: () => void;
   readonly sendOverdueHeartbeats: () => void;
+  /** Offers a received snapshot to the core. Returns whether the snapshot will be installed. */
   readonly install: (message: InstallSnapshot) => boolean;
   readonly proposeInternal: (commands: readonly Command[], bytes: number) => Promise<Outcome[]>;
+  /** Stops taking part in the cluster, because this manager's state differs from the majority's. */
   readonly leaveService: (divergence: Divergence) => void;
   readonly writeFailed: (error: unknown) => void;
   readonly fail: (error: unknown) => void;
@@ -185,6 +190,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
       versions: members.versions.own,
     },
   );
+  // `members` was created before the state, so only now can it learn the cluster's version.
   members.versions.current = () => machine.state.version;
   const ticker = new Ticker(clock, timing.tickMs, host);
 
@@ -199,7 +205,8 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
   const failover = new Failover(clock, step);
   const heartbeatDelay = new HeartbeatDelay(timing);
 
-  const transfer = new LeadershipTransfer(clock, logger, counters, 2 * electionTimeoutMs);
+  const transferTimeoutMs = 2 * electionTimeoutMs;
+  const transfer = new LeadershipTransfer(clock, logger, counters, transferTimeoutMs);
   const groupCommit = new GroupCommit(storage, {
     takeState: () => machine.takeWrite(),
     takeCompaction: () => machine.takeCompaction(snapshots.sending),
@@ -221,7 +228,9 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     ({ message }) => limitedLog.log('unencodable', 'error', message),
   );
 
-  const reads = new Reads(Math.min(timing.writeTimeoutMs, MAX_READ_MS), 2 * electionTimeoutMs);
+  const readTimeoutMs = Math.min(timing.writeTimeoutMs, MAX_READ_MS);
+  const readRetryMs = 2 * electionTimeoutMs;
+  const reads = new Reads(readTimeoutMs, readRetryMs);
 
   const snapshots: Snapshots = new Snapshots({
     storage,

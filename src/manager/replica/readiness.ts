@@ -24,7 +24,8 @@ const POLL_MS = 20;
 export class Readiness {
   readonly #replica: Replica;
   readonly #clock: Clock;
-  #pending: Promise<string | null> | null = null;
+  /** The probe in progress, if any. It resolves with the problem, or with null if there is none. */
+  #runningProbe: Promise<string | null> | null = null;
   #syncedAt = Number.NEGATIVE_INFINITY;
 
   constructor(replica: Replica, clock: Clock) {
@@ -49,6 +50,7 @@ export class Readiness {
       return `its data directory was damaged (${repair.damage.slice(0, 200)}): it will vote and be ready when the other managers have restored its log up to ${repair.until}`;
     if (leaderId === NO_SERVER)
       return 'no leader is known: an election is in progress, or fewer than a majority of the managers can reach each other';
+    // `minVoters` becomes 0 when the bootstrap is complete.
     const { minVoters } = members.book;
     return minVoters > 0
       ? `the cluster is being bootstrapped: it accepts no work until ${minVoters} managers vote`
@@ -60,12 +62,13 @@ export class Readiness {
    * timed out, so that probes do not pile up behind a hanging disk.
    */
   #probe(): Promise<string | null> {
-    this.#pending ??= new Promise((resolve) => {
+    this.#runningProbe ??= new Promise((resolve) => {
+      // `problem` always describes the current step, and is reported if that step hangs or fails.
       let problem = `its disk has not synced a write within ${READY_TIMEOUT_MS / 1000} s`;
       const timer = this.#clock.after(READY_TIMEOUT_MS, () => resolve(problem));
       const finish = (result: string | null): void => {
         timer.cancel();
-        this.#pending = null;
+        this.#runningProbe = null;
         resolve(result);
       };
 
@@ -79,7 +82,7 @@ export class Readiness {
         () => finish(problem),
       );
     });
-    return this.#pending;
+    return this.#runningProbe;
   }
 
   async #sync(): Promise<void> {

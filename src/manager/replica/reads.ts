@@ -31,18 +31,22 @@ export class Reads {
   served = 0;
   rounds = 0;
   readonly #timeoutMs: number;
-  readonly #roundMs: number;
+  readonly #roundTimeoutMs: number;
+  /** The readers that are in no round yet. */
   #waiting: Reader[] = [];
-  readonly #open: Round[] = [];
+  readonly #openRounds: Round[] = [];
   #nextContext = 1;
 
-  constructor(timeoutMs: number, roundMs: number) {
+  /**
+   * A reader fails after `timeoutMs`. A round without a response is lost after `roundTimeoutMs`.
+   */
+  constructor(timeoutMs: number, roundTimeoutMs: number) {
     this.#timeoutMs = timeoutMs;
-    this.#roundMs = roundMs;
+    this.#roundTimeoutMs = roundTimeoutMs;
   }
 
   get isBusy(): boolean {
-    return this.#waiting.length > 0 || this.#open.length > 0;
+    return this.#waiting.length > 0 || this.#openRounds.length > 0;
   }
 
   add(nowMs: MonotonicTime): Promise<void> {
@@ -53,7 +57,7 @@ export class Reads {
 
   /** Starts a round for all waiting readers. `requestIndex` returns false if no leader is known. */
   begin(nowMs: MonotonicTime, requestIndex: (context: number) => boolean): void {
-    if (this.#waiting.length === 0 || this.#open.length >= MAX_ROUNDS) return;
+    if (this.#waiting.length === 0 || this.#openRounds.length >= MAX_ROUNDS) return;
 
     const round: Round = {
       context: this.#nextContext,
@@ -65,31 +69,32 @@ export class Reads {
     this.#waiting = [];
     this.rounds += 1;
 
-    if (requestIndex(round.context)) this.#open.push(round);
+    if (requestIndex(round.context)) this.#openRounds.push(round);
     else for (const reader of round.readers) reader.reject(noLeader());
   }
 
+  /** Handles the leader's response to a round, which either grants a read index or refuses. */
   granted(context: number, granted: boolean, index: LogIndex): void {
-    const i = this.#open.findIndex((round) => round.context === context);
+    const i = this.#openRounds.findIndex((round) => round.context === context);
     if (i < 0) return;
-    const round = this.#open[i] as Round;
+    const round = this.#openRounds[i] as Round;
     if (granted) {
       round.index = index;
       return;
     }
-    this.#open.splice(i, 1);
+    this.#openRounds.splice(i, 1);
     for (const reader of round.readers) reader.reject(noLeader());
   }
 
   /** Serves every round whose index is applied. */
   applied(index: LogIndex): void {
-    for (let i = 0; i < this.#open.length; ) {
-      const round = this.#open[i] as Round;
+    for (let i = 0; i < this.#openRounds.length; ) {
+      const round = this.#openRounds[i] as Round;
       if (round.index === null || round.index > index) {
         i += 1;
         continue;
       }
-      this.#open.splice(i, 1);
+      this.#openRounds.splice(i, 1);
       this.served += round.readers.length;
       for (const reader of round.readers) reader.resolve();
     }
@@ -97,15 +102,15 @@ export class Reads {
 
   /** Rejects expired readers, and requeues the readers of lost rounds. */
   expire(nowMs: MonotonicTime): void {
-    for (let i = 0; i < this.#open.length; ) {
-      const round = this.#open[i] as Round;
+    for (let i = 0; i < this.#openRounds.length; ) {
+      const round = this.#openRounds[i] as Round;
       const hasExpiredReader = (round.readers[0] as Reader).deadline <= nowMs;
-      const isLost = round.index === null && nowMs - round.startedAt >= this.#roundMs;
+      const isLost = round.index === null && nowMs - round.startedAt >= this.#roundTimeoutMs;
       if (!hasExpiredReader && !isLost) {
         i += 1;
         continue;
       }
-      this.#open.splice(i, 1);
+      this.#openRounds.splice(i, 1);
       this.#waiting = [...round.readers, ...this.#waiting];
     }
 
@@ -118,9 +123,9 @@ export class Reads {
   }
 
   rejectAll(error: QuorateError): void {
-    for (const round of this.#open) for (const reader of round.readers) reader.reject(error);
+    for (const round of this.#openRounds) for (const reader of round.readers) reader.reject(error);
     for (const reader of this.#waiting) reader.reject(error);
-    this.#open.length = 0;
+    this.#openRounds.length = 0;
     this.#waiting = [];
   }
 }

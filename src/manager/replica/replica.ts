@@ -111,8 +111,11 @@ export class Replica {
   #raft: Raft | null = null;
   #iterationScheduled = false;
   #iterating = false;
+  /** When `#sendOverdueHeartbeats` last sent heartbeats. */
   #heartbeatRoundAt: MonotonicTime = 0;
+  /** The shutdown that all callers of `stop` share. Null until the first call. */
   #stopped: Promise<void> | null = null;
+  /** The situation when the listeners of `onLeaderChange` were last called. */
   #announced = { term: 0, leaderId: NO_SERVER, isReady: false };
   readonly #leaderListeners: (() => void)[] = [];
 
@@ -333,6 +336,7 @@ export class Replica {
     bytes: number,
     kind: ProposalClass = 'client',
   ): Promise<Outcome[]> {
+    // `minVoters` becomes 0 when the bootstrap is complete.
     const { minVoters } = this.members.book;
     if (minVoters > 0) return Promise.reject(bootstrappingError(minVoters));
     return this.admission.admit(commands, bytes, kind, () => this.#enqueue(commands, bytes, kind));
@@ -454,6 +458,7 @@ export class Replica {
     return this.#raft;
   }
 
+  /** Whether the replica takes part in Raft. */
   get #alive(): boolean {
     return this.#phase === 'running' || this.#phase === 'stopping';
   }
@@ -498,6 +503,7 @@ export class Replica {
     if (this.#iterationScheduled || this.#iterating || !this.#alive) return;
     this.#iterationScheduled = true;
     this.#clock.soon(() => {
+      // A tick or a snapshot may have run the iteration in the meantime.
       if (this.#iterationScheduled) this.#iterate();
     });
   }
@@ -562,6 +568,7 @@ export class Replica {
     let more = true;
     while (more) {
       const packed = role.proposeQueued(raft);
+      // The core hands out further committed entries only once the previous ones are applied.
       const drained = raft.drain(this.#effects, this.#machine.queued.isEmpty());
       if (drained) effectRunner.run(raft, this.#effects);
       const applied = effectRunner.applyQueued(raft, startedAt + MAX_ITERATION_MS);
@@ -573,10 +580,10 @@ export class Replica {
       if (more && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
     }
 
-    const updatesLeft = role.leadership?.sendAssignments() ?? false;
+    const hasUnsentAssignments = role.leadership?.sendAssignments() ?? false;
     groupCommit.startWrite();
     const encoded = this.#machine.encodeSlice();
-    return more || updatesLeft || encoded;
+    return more || hasUnsentAssignments || encoded;
   }
 
   /**
@@ -592,6 +599,7 @@ export class Replica {
     this.#heartbeatRoundAt = nowMs;
     this.#step(HEARTBEAT_ROUND);
     try {
+      // With `canApply` false, committed entries stay in the core until the next iteration.
       if (this.#core.drain(this.#effects, false))
         this.#parts.effectRunner.run(this.#core, this.#effects);
       this.#options.transport.flush();
@@ -615,6 +623,7 @@ export class Replica {
 
   #tick(ticks: Ticks): void {
     const { nowMs, stalledMs } = ticks;
+    // A diverged replica still reports its status, and rejects waiting changes of the membership.
     if (this.#phase === 'diverged') {
       this.monitor.tick(nowMs);
       this.membership.tick();

@@ -64,9 +64,17 @@ const NO_SPACE_PAUSE_MS = 15_000;
 const getBackoffMs = (failures: number): number =>
   Math.min(MIN_BACKOFF_MS * 2 ** (failures - 1), MAX_BACKOFF_MS);
 
-/** The attempts to send a snapshot to one peer. */
+/**
+ * The attempts to send a snapshot to one peer, which are in one of three situations:
+ *
+ * - Streaming: `busy` is set, and there is no timer.
+ * - Pausing before a retry: `busy` is set, and the timer will start the stream.
+ * - Waiting for Raft to ask again after a failure: `busy` is not set. If the reader was kept, the
+ *   timer will close it.
+ */
 interface Outgoing {
   readonly term: Term;
+  /** The open snapshot. It is kept after a failure, so that the next stream can resume. */
   reader: SnapshotReader | null;
   failures: number;
   /** Whether a stream is in progress, or is about to start after a pause. */
@@ -95,7 +103,8 @@ export class Snapshots {
   readonly #host: SnapshotHost;
   readonly #outgoing = new Map<ServerId, Outgoing>();
   #isReceiving = false;
-  #kept: ResumableStage | null = null;
+  /** What was staged of the last stream, if its connection broke. */
+  #keptStage: ResumableStage | null = null;
   /** The commit index and the time when a snapshot last failed to fit on the disk. */
   #noSpace: { readonly commit: LogIndex; readonly at: number } | null = null;
 
@@ -116,6 +125,7 @@ export class Snapshots {
     return this.#noSpace?.commit === this.#host.now().commit;
   }
 
+  /** Starts a stream to a peer, after a pause if the last stream failed. */
   send(to: ServerId, term: Term): void {
     const previous = this.#outgoing.get(to);
     if (previous?.busy === true) {
@@ -231,7 +241,9 @@ export class Snapshots {
 
   async close(): Promise<void> {
     for (const peer of this.#outgoing.values()) {
-      if (!peer.busy || peer.timer !== null) this.#closeReader(peer);
+      // A stream in progress closes its reader when it ends.
+      const isStreaming = peer.busy && peer.timer === null;
+      if (!isStreaming) this.#closeReader(peer);
     }
     await this.#dropStage();
   }
@@ -258,6 +270,7 @@ export class Snapshots {
     if (meta.index <= current.commit) {
       // The snapshot has nothing new. The core responds with its own position.
       host.install(message);
+      // Wait for the first chunk, and then close the iterator without reading the rest.
       for await (const _ of chunks) break;
       return true;
     }
@@ -332,10 +345,10 @@ export class Snapshots {
     firstChunk: Uint8Array,
     chunks: IncomingChunks,
   ): Promise<SnapshotStage> {
-    const kept = this.#kept;
+    const kept = this.#keptStage;
     if (kept !== null && Buffer.compare(kept.firstChunk, firstChunk) === 0) {
       kept.timer.cancel();
-      this.#kept = null;
+      this.#keptStage = null;
       this.stats.resumed += 1;
       chunks.resumeAt(kept.stage.next);
       return kept.stage;
@@ -356,13 +369,13 @@ export class Snapshots {
     const timer = this.#host.clock.after(STAGE_TTL_MS, () => {
       void this.#dropStage();
     });
-    this.#kept = { stage, firstChunk, timer };
+    this.#keptStage = { stage, firstChunk, timer };
   }
 
   async #dropStage(): Promise<void> {
-    const kept = this.#kept;
+    const kept = this.#keptStage;
     if (kept === null) return;
-    this.#kept = null;
+    this.#keptStage = null;
     kept.timer.cancel();
     await kept.stage.abort().catch(() => undefined);
   }

@@ -25,6 +25,7 @@ const NOTHING: ApplyResult = { outcomes: [], events: [] };
 /** The cluster's state in memory, and its position in the log. */
 export class StateMachine {
   state: ClusterState;
+  /** The index and the term of the last applied entry. */
   index: LogIndex;
   term: Term;
   entriesApplied = 0;
@@ -42,7 +43,7 @@ export class StateMachine {
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
   readonly finished: RecordLookup;
   readonly #storage: Storage;
-  readonly #empty: () => ClusterState;
+  readonly #createEmptyState: () => ClusterState;
   readonly #versions: Versions;
 
   constructor(
@@ -63,8 +64,8 @@ export class StateMachine {
     this.#storage = storage;
     this.#versions = versions;
     this.finished = (key) => storage.getState(key);
-    this.#empty = () => createState(eventRetention, this.finished);
-    this.state = this.#empty();
+    this.#createEmptyState = () => createState(eventRetention, this.finished);
+    this.state = this.#createEmptyState();
     this.index = applied.index;
     this.term = applied.term;
     this.writer = new StateWriter(
@@ -81,7 +82,12 @@ export class StateMachine {
   async restore(preload?: FinishedPreload): Promise<void> {
     const finished = preload?.take();
     const preloaded = finished && { finished, lookup: this.finished };
-    this.state = await restoreState(this.#storage, this.#empty(), this.#versions, preloaded);
+    this.state = await restoreState(
+      this.#storage,
+      this.#createEmptyState(),
+      this.#versions,
+      preloaded,
+    );
   }
 
   /**
@@ -103,11 +109,14 @@ export class StateMachine {
     this.commandsApplied += decoded.commands.length;
 
     const { version } = this.state;
+    // The recorder samples the backlogs of the queues, and must do so before the batch changes
+    // them.
     this.recorder.advance(this.state, decoded.at);
     const applied = applyEntry(this.state, entry.index, decoded, this.finished);
     this.recorder.record(applied.events);
 
     if (this.state.version !== version) requireSupportedVersion(this.state, this.#versions);
+    // The managers compare their states at a `verify` command, so this exact state must be written.
     if (decoded.commands.some(({ type }) => type === 'verify')) this.writer.requestCheckpoint();
     return applied;
   }
@@ -121,25 +130,28 @@ export class StateMachine {
   }
 
   /**
-   * Encodes nothing while a snapshot is being installed. Encoding may read texts back from disk,
-   * and the snapshot's records may lack the texts of the old state.
+   * Encodes some of the changed tasks for the next write, and returns whether there were any.
+   * Encodes nothing while a snapshot is being installed, because encoding may read the inputs of
+   * tasks back from disk, and the snapshot's records may lack those of the old state.
    */
   encodeSlice(): boolean {
     return this.replacing === null && this.writer.encodeSlice(this.state);
   }
 
+  /** How far to compact the log now, if at all. `streaming`: a snapshot is being sent to a peer. */
   takeCompaction(streaming: boolean): SnapshotMeta | null {
     return this.replacing === null ? this.writer.compaction(streaming) : null;
   }
 
   /** Loads the installed snapshot into memory. */
   async replace(meta: SnapshotMeta): Promise<void> {
-    this.state = await restoreState(this.#storage, this.#empty(), this.#versions);
+    this.state = await restoreState(this.#storage, this.#createEmptyState(), this.#versions);
     this.recorder = new QueueRecorder();
     this.index = meta.index;
     this.term = meta.term;
     this.replacing = null;
     this.writer.replaced(meta);
+    // Drop the waiting entries that the snapshot already covers.
     while ((this.queued.peekFront()?.index ?? Number.POSITIVE_INFINITY) <= meta.index)
       this.queued.shift();
   }

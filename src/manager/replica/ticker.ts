@@ -3,7 +3,8 @@ import type { Clock, Timer } from '../../shared/clock.js';
 import { RecentDurations } from './recent-durations.js';
 
 /**
- * The most ticks in one delivery. A delay of this many ticks is a stall, and counts as one tick
+ * The most ticks in one delivery. A delay of this many ticks is a *stall*, and counts as one tick,
+ * so that a manager that was blocked does not start an election as soon as it continues
  * (docs/internals/raft-traps.md, A50).
  */
 export const MAX_CATCH_UP_TICKS = 4;
@@ -45,6 +46,7 @@ export class Ticker {
   #deliveredAt: MonotonicTime;
   /** The number of ticks from the last one to the next delivery. */
   #plannedTicks = 1;
+  /** Null only while the ticker is stopped. A timer that has fired stays here until the next. */
   #timer: Timer | null = null;
 
   constructor(clock: Clock, tickMs: number, host: TickerHost) {
@@ -113,6 +115,7 @@ export class Ticker {
       const passed = Math.max(ticks, this.#countTicks(this.#clock.nowMs()));
       // Node.js runs timers, then reads sockets, then runs this.
       this.#clock.soon(() => {
+        // The ticker may have been stopped or armed again in the meantime.
         if (this.#timer === timer) this.#deliver(passed);
       });
     });
@@ -128,9 +131,11 @@ export class Ticker {
     this.delays.end();
     this.#lastTickAt = stalledMs > 0 ? nowMs : this.#lastTickAt + ticks * this.#tickMs;
     this.#deliveredAt = nowMs;
+    // End the sleep first, so that `wake` and `catchUp` do nothing while the host handles the tick.
     this.#plannedTicks = 1;
 
     this.#host.tick({ count, nowMs, lateMs, stalledMs });
-    if (this.#timer !== null) this.#arm(Math.max(1, this.#host.idleTicks()));
+    const isStopped = this.#timer === null;
+    if (!isStopped) this.#arm(Math.max(1, this.#host.idleTicks()));
   }
 }

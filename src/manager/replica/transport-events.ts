@@ -41,21 +41,23 @@ export function createTransportEvents(
   // While a long message from the leader is arriving, a follower waits longer for its leader. For
   // just as long, the follower must not help to elect another manager, whose own packets from the
   // leader may have been dropped.
-  const awaitsTransfer = (): boolean =>
+  const awaitsLongMessage = (): boolean =>
     heartbeatDelay.isTransferring(clock.nowMs()) &&
     isAlive() &&
     !core().isLeader &&
     core().leader !== NO_SERVER;
 
   const isIgnored = (message: Message): boolean => {
+    // A follower with a full disk falls behind, rather than failing a write.
     if (message.type === 'appendRequest') return message.entries.length > 0 && monitor.dropsEntries;
-    if (message.type === 'preVoteRequest') return awaitsTransfer();
+    if (message.type === 'preVoteRequest') return awaitsLongMessage();
     // A stopping manager must not take over leadership.
     return message.type === 'timeoutNow' && !isRunning();
   };
 
   return {
     message: (message) => {
+      // An idle replica sleeps through its ticks. Raft must get those ticks before the message.
       ticker.catchUp();
       // A response without a round means that the follower is still receiving a long message.
       if (message.type === 'heartbeatResponse' && message.round === NO_ROUND)

@@ -89,7 +89,9 @@ export class Verifier {
   /** The snapshots to hash. The first snapshot in the list is being hashed now. */
   readonly #scans: Scan[] = [];
   readonly #abort = new AbortController();
+  /** Resolves when `#scans` has been worked off. */
   #running: Promise<void> = Promise.resolve();
+  /** When the current interval between two periodic verifications began. */
   #begunAt: MonotonicTime;
   /** The newest revision that has at least two digests, and whether any of its digests differ. */
   #compared = { revision: 0, differs: false };
@@ -123,6 +125,7 @@ export class Verifier {
     if (verifyIntervalMs === 0 || nowMs - this.#begunAt < verifyIntervalMs) return false;
     if (this.#scans.length > 0) return false;
     this.#begunAt = nowMs;
+    // A single manager has nobody to compare its state with.
     return this.#managers.length > 1;
   }
 
@@ -132,7 +135,7 @@ export class Verifier {
    */
   begin(revision: number): void {
     this.#begunAt = this.#host.clock.nowMs();
-    this.#getRound(revision);
+    this.#getOrCreateRound(revision);
   }
 
   /**
@@ -141,6 +144,7 @@ export class Verifier {
    */
   hashStoredState(revision: number): void {
     const snapshot = this.#host.storage.openSnapshot();
+    // `#hash` will handle a failure. Until then, it must not count as an unhandled rejection.
     snapshot.catch(() => undefined);
     this.#scans.push({ revision, snapshot });
 
@@ -152,9 +156,10 @@ export class Verifier {
     }
   }
 
+  /** Records the digests of a manager, which may be this manager, and compares the new ones. */
   receive(from: ServerId, digests: readonly StateDigest[]): void {
     for (const digest of digests) {
-      const round = this.#getRound(digest.revision);
+      const round = this.#getOrCreateRound(digest.revision);
       if (round === undefined || round.has(from)) continue;
       round.set(from, digest);
       this.#compare(digest.revision);
@@ -223,7 +228,7 @@ export class Verifier {
   }
 
   /** Returns undefined for a revision that is too old to be kept. */
-  #getRound(revision: number): Map<ServerId, StateDigest> | undefined {
+  #getOrCreateRound(revision: number): Map<ServerId, StateDigest> | undefined {
     const rounds = this.#rounds;
     if (!rounds.has(revision)) rounds.set(revision, new Map());
     if (rounds.size > MAX_ROUNDS) rounds.delete(Math.min(...rounds.keys()));
@@ -273,6 +278,7 @@ export class Verifier {
     return { digests, ...judgeDigests(digests, configuration().voters) };
   }
 
+  /** Acts on the digests of a revision: confirms this manager's state, or declares it diverged. */
   #compare(revision: number): void {
     const { config, clock, logger, members, diverged } = this.#host;
     const { digests, agreed, differingKinds } = this.#judge(revision);

@@ -7,6 +7,9 @@ export class TaskWaiters {
   readonly #clock: Clock;
   readonly #max: number;
   readonly #waiters = new Map<TaskId, Set<(taskId: TaskId) => void>>();
+  /**
+   * The number of callbacks in `#waiters`. A caller counts once for each task that it waits for.
+   */
   #count = 0;
 
   constructor(clock: Clock, max: number) {
@@ -40,6 +43,7 @@ export class TaskWaiters {
   ): Promise<void> {
     return new Promise((resolve) => {
       const remaining = new Set(taskIds);
+      // `timer` counts from the start, whereas `linger` counts from the first task that is woken.
       let timer: Timer | null = null;
       let linger: Timer | null = null;
       let signal: AbortSignal | null = null;
@@ -70,14 +74,15 @@ export class TaskWaiters {
       }
       this.#count += remaining.size;
 
-      const watchCall = (): void => {
+      // This runs `lingerMs` after the start, and waits for the rest of `ms` or for an abort.
+      const watchTimeoutAndAbort = (): void => {
         timer = this.#clock.after(ms - lingerMs, done);
         signal = call.signal;
         signal.addEventListener('abort', done);
         if (signal.aborted) done();
       };
-      if (lingerMs === 0) watchCall();
-      else if (ms > lingerMs) timer = this.#clock.after(lingerMs, watchCall);
+      if (lingerMs === 0) watchTimeoutAndAbort();
+      else if (ms > lingerMs) timer = this.#clock.after(lingerMs, watchTimeoutAndAbort);
       else timer = this.#clock.after(ms, done);
     });
   }
@@ -93,7 +98,9 @@ export class TaskWaiters {
     for (const taskId of [...this.#waiters.keys()]) this.wake(taskId);
   }
 
-  /** Wakes callers whose task has finished, after events were missed. */
+  /**
+   * Wakes callers whose task has finished (and so left `state.tasks`), after events were missed.
+   */
   wakeFinished(state: ClusterState): void {
     for (const taskId of [...this.#waiters.keys()]) if (!state.tasks.has(taskId)) this.wake(taskId);
   }

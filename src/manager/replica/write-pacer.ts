@@ -52,9 +52,12 @@ export class WriteAdmission {
     kind: ProposalClass,
     propose: () => Promise<Outcome[]>,
   ): Promise<Outcome[]> {
+    // A command *grows* if it needs more disk space, as a submit does. Its *expansion* is the size
+    // of the tasks that it will create, such as the elements of an array.
     const grows = kind === 'client' && commands.some((command) => getRule(command).grows);
     const expansion = grows ? getExpansionBytes(this.#machine.state, commands) : 0;
     const send = (): Promise<Outcome[]> => {
+      // The disks are checked here too, because they may have filled up during a delay.
       const error = grows ? this.#checkDisks(expansion) : null;
       return error === null ? propose() : Promise.reject(error);
     };
@@ -108,6 +111,7 @@ class WritePacer {
   readonly #clock: Clock;
   /** The time at which all admitted writes will have completed at the allowed rate. */
   #freeAt = Number.NEGATIVE_INFINITY;
+  /** The last write that is still waiting, if any. Later writes must not overtake it. */
   #lastDelayed: Promise<void> | null = null;
 
   constructor(clock: Clock) {
@@ -161,7 +165,8 @@ export class ApplyPacer {
   /** Whether the next entry may be applied. */
   isOpen(nowMs: MonotonicTime, bytesPerSecond: number): boolean {
     const bytesPerMs = (CATCH_UP_FACTOR * bytesPerSecond) / 1000;
-    this.add((this.#updatedAt - nowMs) * bytesPerMs);
+    const leakedBytes = (nowMs - this.#updatedAt) * bytesPerMs;
+    this.add(-leakedBytes);
     this.#updatedAt = nowMs;
     return this.#bytes <= BURST_MS * bytesPerMs;
   }

@@ -33,6 +33,7 @@ const MIN_SECONDS_TO_FILL = 25;
  */
 export function reserveBytes(dataBytes: number, sizeBytes: number, maxBytes: number): number {
   const byData = 2 ** Math.ceil(Math.log2(Math.max(2 * dataBytes, MIN_RESERVE_BYTES)));
+  // The cap is 1% of the disk. A small disk may give up to a sixteenth to reach the minimum.
   const byDisk = Math.max(sizeBytes / 100, Math.min(sizeBytes / 16, MIN_RESERVE_BYTES));
   return Math.min(byData, Math.floor(byDisk), maxBytes);
 }
@@ -51,6 +52,7 @@ export function reserveBytes(dataBytes: number, sizeBytes: number, maxBytes: num
 export function getDiskThresholds(sizeBytes: number): {
   readonly [Level in Exclude<DiskLevel, 'ample'>]: number;
 } {
+  // `low` is 5% of the disk, kept between 256 MiB and 2 GiB, but never above a quarter of the disk.
   const low = Math.min(Math.max(sizeBytes / 20, 256 * MEBI), 2 * GIBI, sizeBytes / 4);
   const out = Math.min(low / 4, GIBI / 4);
   return { low, short: Math.min(low / 2, GIBI / 2), out, full: out / 2 };
@@ -89,6 +91,7 @@ export function canStageSnapshot(space: DiskSpace | null): boolean {
   if (space === null) return true;
   const { freeBytes, sizeBytes, compactionBytes = 0, releasedBytes = 0 } = space;
   const { full } = getDiskThresholds(sizeBytes);
+  // The disk must not become `full`, and the next compaction must still fit with a margin.
   return freeBytes + releasedBytes > Math.max(full, compactionBytes + full / 2);
 }
 
@@ -104,8 +107,10 @@ export function safeWriteRate(space: DiskSpace | null): number {
   const { out } = getDiskThresholds(sizeBytes);
   // Leave a wide margin for a pending compaction, because further writes make it larger.
   const spareBytes = freeBytes - 3 * compactionBytes;
+  // At this rate, the space that is left at the level `out` lasts for 16 seconds.
   const minRate = out / 16;
-  if (spareBytes < 0) return minRate / 4;
+  const isCompactionAtRisk = spareBytes < 0;
+  if (isCompactionAtRisk) return minRate / 4;
   return Math.max((spareBytes - out) / MIN_SECONDS_TO_FILL, minRate);
 }
 
@@ -113,5 +118,6 @@ export function safeWriteRate(space: DiskSpace | null): number {
 export const compareLevels = (a: DiskLevel, b: DiskLevel): number =>
   LEVELS.indexOf(a) - LEVELS.indexOf(b);
 
+/** Whether `level` is as bad as `other`, or worse. */
 export const isAtLeast = (level: DiskLevel, other: DiskLevel): boolean =>
   compareLevels(level, other) >= 0;

@@ -38,6 +38,7 @@ const MAX_RECLAIM_PAUSE_MS = 20_000;
 
 /** The database on the watched disk. */
 export interface WatchedData {
+  /** Roughly the bytes that will be written if all unfinished tasks finish. */
   backlogBytes(): number;
   /** Whether there are other managers, which could send this one a snapshot. */
   hasPeers(): boolean;
@@ -64,7 +65,7 @@ export class DiskWatch {
   /** Null if the free space could not be read. */
   space: DiskSpace | null = null;
   readonly #directory: string;
-  readonly #reserve: string;
+  readonly #reservePath: string;
   readonly #maxReserveBytes: number;
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -81,7 +82,9 @@ export class DiskWatch {
   #growAt: number;
   readonly #data: WatchedData;
   #reclaiming = false;
-  #reclaimAt = 0;
+  /** While space is ample, no compaction starts before this time. */
+  #reclaimPausedUntil = 0;
+  /** When the last compaction began. Even on a full disk, at most one begins per second. */
   #lastReclaimAt = Number.NEGATIVE_INFINITY;
 
   constructor(
@@ -93,7 +96,7 @@ export class DiskWatch {
   ) {
     this.#data = data;
     this.#directory = directory;
-    this.#reserve = join(directory, RESERVE);
+    this.#reservePath = join(directory, RESERVE);
     this.#maxReserveBytes = maxReserveBytes;
     this.#clock = clock;
     this.#logger = logger;
@@ -135,7 +138,7 @@ export class DiskWatch {
       // Compact only with some space left, because running out during a compaction ends the
       // process.
       if (availableBytes > getDiskThresholds(this.space.sizeBytes).out / 4)
-        void this.#reclaim(this.space);
+        void this.#reclaimIfDue(this.space);
     } catch (error) {
       this.space = null;
       this.#logger.log(
@@ -156,12 +159,12 @@ export class DiskWatch {
   }
 
   /** Compacts the database if that is due, which frees the space of deleted records. */
-  async #reclaim({ freeBytes, sizeBytes }: DiskSpace): Promise<void> {
+  async #reclaimIfDue({ freeBytes, sizeBytes }: DiskSpace): Promise<void> {
     const startedAt = this.#clock.nowMs();
     const worthwhile =
       freeBytes < RECLAIM_BELOW * sizeBytes ||
       this.#data.compactor.totalBytes() > RECLAIM_ABOVE * sizeBytes;
-    const due = this.#level !== 'ample' || (worthwhile && startedAt >= this.#reclaimAt);
+    const due = this.#level !== 'ample' || (worthwhile && startedAt >= this.#reclaimPausedUntil);
     if (!due || this.#reclaiming || this.#closed) return;
     if (startedAt < this.#lastReclaimAt + CHECK_INTERVAL_MS) return;
 
@@ -176,7 +179,7 @@ export class DiskWatch {
         ),
       );
     this.#reclaiming = false;
-    this.#reclaimAt =
+    this.#reclaimPausedUntil =
       this.#clock.nowMs() +
       Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.#clock.nowMs() - startedAt));
   }
@@ -196,7 +199,7 @@ export class DiskWatch {
   }
 
   async #adjustReserve(level: DiskLevel, space: DiskSpace): Promise<void> {
-    const size = await getSize(this.#reserve);
+    const size = await getSize(this.#reservePath);
     this.#reservedBytes = Math.max(this.#reservedBytes, size);
     const keptBytes = Math.floor(this.#reservedBytes / 2);
     if (isAtLeast(level, 'out') && size > keptBytes) await this.#releaseReserve(size, keptBytes);
@@ -204,12 +207,12 @@ export class DiskWatch {
   }
 
   async #releaseReserve(size: number, keptBytes: number): Promise<void> {
-    await truncate(this.#reserve, keptBytes);
+    await truncate(this.#reservePath, keptBytes);
     this.#releasedBytes = size - keptBytes;
     this.#logger.log(
       'warn',
       `${this.#releasedBytes} bytes of the reserve file were released, so that the database can still write: free space on this disk`,
-      { file: this.#reserve },
+      { file: this.#reservePath },
     );
   }
 
@@ -222,19 +225,21 @@ export class DiskWatch {
     const dataBytes = this.#data.compactor.totalBytes() + (await this.#getLogBytes());
     const neededBytes = reserveBytes(dataBytes, sizeBytes, this.#maxReserveBytes);
     const bytes = Math.max(neededBytes, this.#reservedBytes);
+    // The reserve may take at most half of the free space above the level `low`.
     if (size >= bytes || freeBytes < 2 * bytes + low) return;
 
     try {
-      await promisify(execFile)('fallocate', ['--length', String(bytes), this.#reserve]);
+      await promisify(execFile)('fallocate', ['--length', String(bytes), this.#reservePath]);
       this.#releasedBytes = 0;
     } catch (error) {
       if (size > 0) {
         // The file system supports a reserve file, since there is one, so try again later.
         this.#growAt = this.#clock.nowMs() + RESERVE_AFTER_MS;
-        await truncate(this.#reserve, size).catch(() => {});
+        await truncate(this.#reservePath, size).catch(() => {});
       } else {
+        // Even the first allocation has failed, so give up on a reserve file.
         this.#growAt = Number.POSITIVE_INFINITY;
-        await unlink(this.#reserve).catch(() => {});
+        await unlink(this.#reservePath).catch(() => {});
       }
       this.#logger.log(
         'info',

@@ -38,11 +38,14 @@ const NEW_INCIDENT_MS = 3_600_000;
  * failures also count as broad if this many tasks are retrying.
  */
 const MIN_RETRYING_WITHOUT_NEWS = 10;
+/** This equals the group of a task that has no group. */
+const NO_SINGLE_GROUP = '';
 
 /** The latest outcomes of one queue. Its size is constant. */
 export class FailureTrend {
   /** When the first of `#failures` happened. */
   since: ClusterTime = 0;
+  /** The number of failed attempts in the current incident, including retries. */
   #failures = 0;
   #hasFailedLast = false;
   #lastFailedAt: ClusterTime = 0;
@@ -50,9 +53,13 @@ export class FailureTrend {
   #share = 0;
   /** The group of the last success, or null if none was seen. */
   #succeededGroup: string | null = null;
-  /** The group of all first failures of this incident. Empty if they have several, or no group. */
+  /**
+   * The group of all first failures of this incident. Null if there has been no such failure, and
+   * NO_SINGLE_GROUP if they have several groups or none.
+   */
   #failedGroup: string | null = null;
 
+  /** `group` is the task's group within its queue, such as the receiver of a webhook. */
   add(outcome: TryOutcome, group: string, nowMs: ClusterTime): void {
     if (outcome === 'succeeded') this.#addSuccess(group);
     else this.#addFailure(outcome, group, nowMs);
@@ -78,11 +85,12 @@ export class FailureTrend {
     this.#lastFailedAt = nowMs;
     if (this.#failures === 0) this.since = nowMs;
     this.#failures += 1;
+    // A repeated failure of the same task or step is not news.
     if (outcome === 'failedAgain') return;
 
     this.#share += (1 - this.#share) * NEWS_WEIGHT;
     const isOnlyGroup = this.#failedGroup === null || this.#failedGroup === group;
-    this.#failedGroup = isOnlyGroup ? group : '';
+    this.#failedGroup = isOnlyGroup ? group : NO_SINGLE_GROUP;
   }
 
   /** `readWindow` returns the queue's figures for FAILING_WINDOW_MS. It is rarely called. */
@@ -100,7 +108,8 @@ export class FailureTrend {
     if (this.#succeededGroup === null)
       return this.#share >= BROAD_SHARE || retrying >= MIN_RETRYING_WITHOUT_NEWS;
     // The tasks of a receiver that hangs fail last, so they fill the news although the others work.
-    const isOneGroup = Boolean(this.#failedGroup) && this.#failedGroup !== this.#succeededGroup;
+    const hasFailedGroup = this.#failedGroup !== null && this.#failedGroup !== NO_SINGLE_GROUP;
+    const isOneGroup = hasFailedGroup && this.#failedGroup !== this.#succeededGroup;
     return this.#share >= BROAD_SHARE && !isOneGroup;
   }
 }

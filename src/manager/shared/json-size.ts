@@ -19,9 +19,13 @@ const NUMBER_BYTES = 8;
 const BOOLEAN_BYTES = 'false'.length;
 const NULL_BYTES = 'null'.length;
 
-/** A character that takes more than one byte in JSON. */
+/**
+ * A character that may take several bytes in JSON: a quote, a backslash, or any but printable
+ * ASCII.
+ */
 const WIDE_CHARACTER = /[^ !#-[\]-~]/;
 
+/** The size of a string as JSON, including its two quotes. */
 const storedTextBytes = (text: string): number =>
   WIDE_CHARACTER.test(text) ? Buffer.byteLength(JSON.stringify(text)) : text.length + 2;
 
@@ -55,7 +59,7 @@ export function measureJson(value: unknown, levels: number, measureText = stored
     for (let index = 0; index < value.length; index += 1) {
       const part = measureJson(value[index], levels - 1, measureText);
       if (part < 0) return part;
-      size += part + 1;
+      size += part + ','.length;
     }
     return size;
   }
@@ -64,7 +68,7 @@ export function measureJson(value: unknown, levels: number, measureText = stored
   for (const key in object) {
     const part = measureJson(object[key], levels - 1, measureText);
     if (part < 0) return part;
-    size += part + measureText(key) + 2;
+    size += part + measureText(key) + ':,'.length;
   }
   return size;
 }

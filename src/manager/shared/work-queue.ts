@@ -22,6 +22,11 @@
  *   outside of slices, so even a small share of the time could otherwise fill every slice.
  * - A running job is never interrupted, so long work must `yield`.
  *
+ * A slice is a series of callbacks in one iteration of the event loop: `#beginSlice`, one
+ * `#runNextJob` for each job, and `#endSlice`. Node.js accepts only one connection per iteration,
+ * so after a new connection the slice is *skipped*: it gets no time, and the next connection is
+ * accepted sooner. `#maySkipSlice` limits how long that can go on.
+ *
  * Reasons: docs/decisions/failover.md#overload.
  */
 
@@ -88,24 +93,30 @@ export class WorkQueue {
     request: new Lane(MIN_SHARE),
     submit: new Lane(MIN_SUBMIT_SHARE),
   };
+  /** The number of waiting jobs in all lanes. */
   #size = 0;
   /** Null until a job has run in this iteration. */
   #sliceEndsAt: MonotonicTime | null = null;
   #isScheduled = false;
+  /** Wakes the queue while only held submits are waiting. */
   #shareTimer: Timer | null = null;
   /** The share that pays for the job that began at `#chargedAt`. */
   #charged: TimeShare | null = null;
   #chargedAt: MonotonicTime = 0;
-  #hasAccepted = false;
+  /** Whether a connection has arrived since the last slice ended. */
+  #hasNewConnection = false;
   /** Whether the latest slice was skipped because of a new connection. */
-  #isAccepting = false;
+  #isSkipping = false;
+  /** How many slices in a row were skipped. */
   #skippedSlices = 0;
   /** When the first of those slices was skipped. */
   #firstSkippedAt: MonotonicTime = 0;
+  /** How many more slices may be skipped. Slices that run earn this credit back. */
   #acceptCredit = MAX_ACCEPT_CREDIT;
   /** The number of jobs for which the scheduled slice has callbacks. */
   #turns = 0;
   #controlJobsInARow = 0;
+  /** The separate queue of `yieldStream`, which is created on first use. */
   #streams: WorkQueue | null = null;
 
   constructor(
@@ -131,6 +142,7 @@ export class WorkQueue {
     const nowMs = this.#clock.nowMs();
 
     if (lane.isEmpty && !this.#isOutranked(lane) && this.#hasTime(nowMs)) {
+      // Nothing is queued, but `#endSlice` must end the slice that `#hasTime` may have begun.
       this.#schedule();
       run();
     } else if (lane.isFull && reject !== null) {
@@ -175,7 +187,7 @@ export class WorkQueue {
    */
   onConnection(): void {
     this.#streams?.onConnection();
-    this.#hasAccepted = true;
+    this.#hasNewConnection = true;
     this.#schedule();
   }
 
@@ -198,11 +210,13 @@ export class WorkQueue {
     this.#schedule();
   }
 
+  /** Whether the slice lasts beyond `nowMs`. If no slice has begun, this begins one. */
   #hasTime(nowMs: MonotonicTime): boolean {
     this.#sliceEndsAt ??= nowMs + SLICE_MS;
     return nowMs < this.#sliceEndsAt;
   }
 
+  /** Whether more important work is waiting, either in another lane or in the host. */
   #isOutranked(lane: Lane): boolean {
     for (const workClass of WORK_CLASSES) {
       const other = this.#lanes[workClass];
@@ -218,7 +232,7 @@ export class WorkQueue {
     this.#isScheduled = true;
 
     // PERF: while connections keep arriving, the slice will be skipped, and needs no callbacks.
-    const expectsConnection = this.#isAccepting && this.#maySkipSlice();
+    const expectsConnection = this.#isSkipping && this.#maySkipSlice();
     this.#turns = expectsConnection ? 0 : Math.min(this.#size, MAX_JOBS_PER_SLICE);
     if (this.#size > 0) this.#clock.soon(this.#beginSlice);
     for (let turn = 0; turn < this.#turns; turn += 1) this.#clock.soon(this.#runNextJob);
@@ -239,11 +253,11 @@ export class WorkQueue {
 
   readonly #beginSlice = (): void => {
     const nowMs = this.#clock.nowMs();
-    this.#isAccepting = this.#hasAccepted && this.#maySkipSlice();
+    this.#isSkipping = this.#hasNewConnection && this.#maySkipSlice();
     const sliceMs = this.#isFleetRejoining() ? REJOIN_SLICE_MS : SLICE_MS;
-    this.#sliceEndsAt = this.#isAccepting ? nowMs : nowMs + sliceMs;
+    this.#sliceEndsAt = this.#isSkipping ? nowMs : nowMs + sliceMs;
 
-    if (this.#isAccepting) {
+    if (this.#isSkipping) {
       if (this.#skippedSlices === 0) this.#firstSkippedAt = nowMs;
       this.#skippedSlices += 1;
       this.#acceptCredit -= 1;
@@ -267,6 +281,7 @@ export class WorkQueue {
     if (lane === this.#lanes.worker) this.#controlJobsInARow = 0;
 
     const job = lane.takeNext();
+    // A job uses up its lane's minimum share only if it overtakes more important work.
     this.#beginJob(this.#isOutranked(lane) ? lane.minShare : null, nowMs);
     job.run();
   };
@@ -296,7 +311,7 @@ export class WorkQueue {
     const nowMs = this.#clock.nowMs();
     this.#charge(nowMs);
     this.#isScheduled = false;
-    this.#hasAccepted = false;
+    this.#hasNewConnection = false;
     this.#sliceEndsAt = null;
     if (this.#size === 0) return;
 
@@ -313,6 +328,10 @@ export class WorkQueue {
     });
   }
 
+  /**
+   * The least important lanes are asked first, because they are due only if their minimum share
+   * entitles them to run, or if nothing outranks them.
+   */
   #nextLane(nowMs: MonotonicTime): Lane | null {
     const { control, worker, request, submit } = this.#lanes;
     if (this.#isDue(submit, nowMs)) return submit;
@@ -328,6 +347,7 @@ export class WorkQueue {
     return lane.entitledAt <= nowMs || !this.#isOutranked(lane);
   }
 
+  /** Charges the time since the previous job began to the share that pays for that job, if any. */
   #charge(nowMs: MonotonicTime): void {
     const weight = this.#isFleetRejoining() ? REJOIN_SHARE_DIVISOR : 1;
     this.#charged?.charge(this.#chargedAt, nowMs, weight);

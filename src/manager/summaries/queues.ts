@@ -19,14 +19,14 @@ const LATE_MS = 30_000;
 
 /**
  * The queues of a scope, for the overview. With `maxTroubled`, the list grows until it has up to
- * that many queues that are late, failing, halted or full. PERF: O(queues), with views only of
+ * that many queues that are late, down, halted or full. PERF: O(queues), with views only of
  * those listed.
  */
 export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0): QueueSummary {
   const { state, leadership } = replica;
   const { queues, paused } = state;
   const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
-  const reasons = { scheduled: 0, backoff: 0, suspended: 0 };
+  const delayedByReason = { scheduled: 0, backoff: 0, suspended: 0 };
   const retrying = { total: 0, backoff: 0 };
   for (const [name, queue] of queues.byName) {
     if (!inScope(scope, name)) continue;
@@ -34,9 +34,9 @@ export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0)
     const delayed = scheduled + backoff + suspended;
     retrying.total += queue.retrying.size;
     retrying.backoff += queue.counts.retryBackoff;
-    reasons.scheduled += scheduled;
-    reasons.backoff += backoff;
-    reasons.suspended += suspended;
+    delayedByReason.scheduled += scheduled;
+    delayedByReason.backoff += backoff;
+    delayedByReason.suspended += suspended;
     pending[isPaused(paused, name) ? 'paused' : 'backlog'] += queue.due.size;
     pending.delayed += delayed;
     pending.blocked += queue.counts.pending - delayed - queue.due.size;
@@ -46,7 +46,7 @@ export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0)
   const listed = first.map(
     (name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name),
   );
-  return { total, late, pending, delayed: reasons, retrying, listed };
+  return { total, late, pending, delayed: delayedByReason, retrying, listed };
 }
 
 /** The names of the `limit` most urgent queues of a scope, in order. PERF: O(queues). */
@@ -71,14 +71,19 @@ export function rankQueues(replica: Replica, scope: Scope, limit: number, maxTro
   return { first, total, late };
 }
 
+/** How urgently a queue needs attention. The tiers from `full` upwards count as *troubled*. */
 const Tier = {
   late: 8,
+  /** Nearly all attempts have been failing for some time, even if their tasks are still retried. */
   down: 7,
+  /** A failed task keeps the later tasks of its ordered group from starting. */
   halted: 6,
   full: 5,
+  /** At least a tenth of the recently finished tasks have failed. */
   failing: 4,
   paused: 3,
   busy: 2,
+  /** Tasks are pending, but none of them is due. */
   waiting: 1,
   idle: 0,
 };
@@ -116,6 +121,7 @@ function rankQueue(
   if (isFailing(recent)) return [Tier.failing, recent.failed];
 
   const due = queue?.due.size ?? 0;
+  // Unlike `isPaused` above, this ignores a pause of the whole cluster.
   if (state.paused.has(name) && due > 0) return [Tier.paused, due];
   const work = due + (queue?.active ?? 0) + recent.started;
   if (work > 0 || state.paused.has(name)) return [Tier.busy, work];

@@ -22,14 +22,17 @@ export type ServiceStatus = Pick<
 export const toDate = ({ state }: Replica, at: number): number =>
   toWallTime(state.clockSegments, at);
 
+/**
+ * `scope` lists the queues that the reader may see. Pass `instances` if they are already at hand.
+ */
 export function getServiceStatus(
   replica: Replica,
   service: Service,
   scope?: Scope,
-  all = observeAll(replica.state, service.id),
+  instances = observeAll(replica.state, service.id),
 ): ServiceStatus {
   const { id, version, rollout } = service;
-  const healthy = all.filter(({ state }) => state === 'healthy');
+  const healthy = instances.filter(({ state }) => state === 'healthy');
   const nowMs = replica.clusterMs();
   // These instances have not been healthy for long enough to count as available.
   const unproven = healthy.filter((observed) => !isAvailable(service, observed, nowMs));
@@ -38,17 +41,22 @@ export function getServiceStatus(
     healthy: healthy.length,
     available: healthy.length - unproven.length,
     updated: healthy.filter(({ instance }) => instance.version === version).length,
-    total: all.filter(({ state }) => state !== 'failed' && state !== 'unknown').length,
+    total: instances.filter(({ state }) => state !== 'failed' && state !== 'unknown').length,
   };
 
   // An instance in a crash loop can be healthy for a moment.
   const restarted = unproven.filter(({ instance }) => instance.restarts > 0).length;
+  // Without `replicas`, a service runs on each matching node, and is degraded if no node matches.
   const wanted = service.replicas === null ? Math.max(1, counts.desired) : counts.desired;
   const isDegraded = counts.healthy - restarted < wanted || rollout.state === 'failed';
 
+  // `hold` is set while a new version waits to start its first instance. Even a service without
+  // instances has work to do then, if its `beforeRollout` task must run.
   const { hold, template } = getVersion(service);
   const hasWork = counts.desired + counts.total > 0 || Boolean(hold && template.beforeRollout);
   const isUpdating = isRollingOut(service) && hasWork;
+  // A preflight checks that the version could start on a node. If a preflight is being repeated
+  // after a failure, it does not count here.
   const awaitsPreflight = service.preflights?.some(
     (preflight) =>
       preflight.state === 'unfinished' && preflight.restarts === 0 && preflight.version === version,
@@ -65,7 +73,9 @@ export function getServiceStatus(
     state,
     version,
     counts,
-    blocked: service.isRemoving ? null : findObstacle(replica.state, service, nowMs, scope, all),
+    blocked: service.isRemoving
+      ? null
+      : findObstacle(replica.state, service, nowMs, scope, instances),
     rollout: describeRollout(replica, service, hasWork),
     ...(isHeld && { held: true }),
   };

@@ -23,6 +23,8 @@ export function nextChangeAt(state: ClusterState): ClusterTime {
 
 /** When the next delay, backoff, rate limit or deadline ends and a `tick` is due, or null. */
 export function nextDueMs(state: ClusterState): ClusterTime | null {
+  // The observer is the leader's scheduler. It knows when a retried task may again use a node that
+  // the task excludes now.
   const exclusionEndsAt = state.queues.observer?.exclusionEndsAt ?? 0;
   // Cleaning up is done in slices, and each slice needs a tick.
   const hasCleanup =

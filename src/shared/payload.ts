@@ -114,6 +114,7 @@ export function encodeValue(value: unknown): SerializedValue | undefined {
 export function expand(payload: SerializedValue): Buffer {
   if (typeof payload === 'string') return Buffer.from(payload);
   const { encoding, length, sha256, data } = payload;
+  // The negation also rejects a length that is NaN or missing.
   if (!(length <= MAX_PAYLOAD_LENGTH))
     throw new InvalidPayloadError(`it declares more than ${MAX_PAYLOAD_LENGTH} bytes`);
 

@@ -1,7 +1,12 @@
 import type { StackFrame } from '../model/model.js';
 
+/** Captures `f (a.js:1:2)` in a line such as `    at async f (a.js:1:2)`. */
 const FRAME = /^ {4}at (?:async )?(.*?)(?: \{)?$/gm;
-/** Files that are not the user's code. The last two patterns match a checkout of Quorate itself. */
+/**
+ * Files that are not the user's code. The alternatives match, in order: the runtime's own modules
+ * and evaluated code, installed packages, and the compiled worker and the bundles in a checkout of
+ * Quorate itself.
+ */
 const NOT_USER_FILE =
   /^(?:node:|internal[\\/]|ext:|bun:|wasm:|eval at )|[\\/]node_modules[\\/]|\/dist\/src\/worker\/|\/dist\/(?:bin|lib)\/(?:quorate|handler-thread|[a-z-]+-[A-Z0-9]{8})\.c?js$/;
 

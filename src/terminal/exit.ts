@@ -167,6 +167,7 @@ export function toErrorCode(error: unknown): CliCode {
   const code =
     error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
   if (CLI_CODES.has(code)) return code as CliCode;
+  // The operating system's codes look like ENOENT.
   return /^E[A-Z0-9]+$/.test(code) ? 'systemError' : 'internal';
 }
 

@@ -50,6 +50,7 @@ export function readJoinCredentials(file: string | undefined, flags: NamedFlags)
   try {
     return readCredentials(file, flags);
   } catch (error) {
+    // A token that was given in place of the file's name has its own error.
     const isFileMissing = file !== undefined && !existsSync(file) && parseToken(file) === null;
     if (!isFileMissing) throw error;
     throw new UsageError(

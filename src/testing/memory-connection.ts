@@ -41,6 +41,7 @@ export function connectInMemory(
     follow: (...call) => track(transport.follow(...call)),
     setHeartbeat(config) {
       this.heartbeat = config;
+      // The heartbeats carry an incarnation only while the worker is still registering.
       const isRegistered = config !== null && config.incarnation === undefined;
       if (isRegistered && socket !== null) workerRequests.opened(config.nodeId, socket);
     },

@@ -89,9 +89,11 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   readonly #handlerWaitMs: number;
   readonly #clients: { close(): Promise<void> }[] = [];
   readonly #connections: MemoryConnection[] = [];
-  /** The handlers that the clock waits for, by epoch. */
+  /**
+   * The handlers that the clock waits for, by *epoch*, which is the unique number of an attempt.
+   */
   readonly #busy = new Map<number, { readonly done: Promise<void>; resolve(): void }>();
-  /** By epoch, because the call of a batch counts as an activity of the batch's first attempt. */
+  /** By epoch. One call of a batch handler counts as an activity of the batch's first attempt. */
   readonly #activities = new Map<number, Activity>();
   /** The names of the handlers whose next success is lost. */
   readonly #faults: string[] = [];
@@ -99,6 +101,9 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
    * For each handler of `loseWorkerAtEachStep`: the idempotency keys of the steps that were lost.
    */
   readonly #lostSteps = new Map<string, Set<string>>();
+  /**
+   * The state's revision and the clock's time when `#settle` last saw a change or a busy handler.
+   */
   #lastChange = { revision: 0, at: 0 };
   #closing: Promise<void> | null = null;
 
@@ -346,6 +351,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
    * handler, or each of its running steps, is in `sleep` or in a backoff.
    */
   async #track<Value>(kind: keyof Activity, work: () => Promise<Value>): Promise<Value> {
+    // The owner is the attempt whose code is calling, or null if the test itself is calling.
     const owner = getCurrentOwner();
     if (owner === null) return work();
 
@@ -376,6 +382,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   }
 
   #updateBusy(epoch: number, { handlers, steps, sleeps, backoffs }: Activity): void {
+    // A handler is assumed to await its running steps, so it does not count in addition to them.
     const inProgress = Math.max(handlers, steps);
     const waitingForClock = sleeps + backoffs;
     if (inProgress > waitingForClock) this.#markBusy(epoch);

@@ -17,9 +17,12 @@ export class VirtualClock implements Clock {
   readonly #timers = new Set<VirtualTimer>();
   readonly #channel = new MessageChannel();
   #elapsedMs = 0;
+  /** The calls of `soon` that have yet to run. */
   readonly #queue: (() => void)[] = [];
   readonly #idleWaiters: (() => void)[] = [];
+  /** Whether a call of `#iterate` is already planned. */
   #posted = false;
+  /** How many waits are keeping the process alive. */
   #holds = 0;
   #closed = false;
 
@@ -72,6 +75,7 @@ export class VirtualClock implements Clock {
   move(ms: number): void {
     this.#elapsedMs += ms;
     for (const timer of [...this.#timers]) {
+      // With the negation, a timer for NaN never fires.
       if (!(timer.at <= this.#elapsedMs)) continue;
       // The call of an earlier timer may have cancelled this timer.
       const wasPending = this.#timers.delete(timer);
@@ -112,6 +116,7 @@ export class VirtualClock implements Clock {
     else this.#channel.port2.postMessage(null);
   }
 
+  /** Runs the calls of `soon`. Only if there are none does it resolve the promises of `idle`. */
   #iterate(): void {
     this.#posted = false;
     this.#hold(-1);

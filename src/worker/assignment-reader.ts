@@ -3,6 +3,9 @@
  * begins with a `set`, which lists everything that the node should run. After that, a `change`
  * lists only what to start and what to stop. The leader may send another `set` at any time.
  * session.ts runs the reader for as long as the worker is registered.
+ *
+ * An *epoch* is the unique number of an attempt. A *prefetched* attempt was sent ahead of time and
+ * waits for a slot, so the worker can still *hand it back* to the leader.
  */
 
 import type { ApplicationHosts } from '../model/addresses.js';

@@ -25,6 +25,7 @@ import type { Executors } from './task/launch.js';
 /** The executors of a worker, and what they can do. */
 export interface ExecutorSet {
   readonly executors: Executors;
+  /** How the processes of programs are tracked. It resolves with null if no programs run here. */
   readonly isolation: Promise<Isolation | null>;
   /** Programs are held to the memory and CPU that they asked for. */
   readonly limits: boolean;
@@ -155,12 +156,16 @@ function toPolicy(containers: WorkerOptions['containers']): ContainerPolicy {
   return { ...containers, grants };
 }
 
-/** What the worker allows, so that the managers place no instance that it would refuse. */
+/**
+ * What the worker allows, so that the managers place no instance that it would refuse. A setting of
+ * null allows anything, and is left out.
+ */
 export function listAllowed({
   containers,
   allowPorts = [],
 }: WorkerOptions): NonNullable<Capabilities['allows']> {
   const { mounts, networks, users, ulimits = {}, grants = [] } = toPolicy(containers);
+  // A task may name an allowed directory through its link, or by its real path.
   const toPaths = (path: string) => [
     resolve(path),
     existsSync(path) ? realpathSync(path) : resolve(path),

@@ -21,8 +21,9 @@ import { type HandlerOptions, parseDurationOption } from './options.js';
 import { readPythonFiles } from './shared/assets.js';
 
 export interface CreatedHandlers {
+  /** The executor that runs tasks of the type `handler`. */
   readonly handler: Executor;
-  /** Rejects if a file cannot be loaded. */
+  /** The names and settings of the handlers. Rejects if a file cannot be loaded. */
   readonly handlers: Promise<HandlerInfo>;
   /** Returns a promise if there are processes to wait for. */
   readonly close: () => unknown;
@@ -149,6 +150,7 @@ function combine(
   create: (source: Source) => CreatedHandlers,
   logger: Logger,
 ): CreatedHandlers {
+  // An executor without handlers gets the tasks whose handler no source has.
   const sets = new HandlerSets(create({}).handler);
   const parts: CreatedHandlers[] = [];
   const close = () => Promise.all(parts.map((part) => part.close()));
@@ -176,6 +178,7 @@ function combine(
     return {
       ...sets.info,
       extraSlots: loaded.reduce((sum, { info }) => sum + (info.extraSlots ?? 0), 0),
+      // A getter, because the concurrency can change while the worker runs.
       get concurrency() {
         return sets.info.concurrency;
       },

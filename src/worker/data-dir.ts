@@ -20,6 +20,10 @@ export function getDefaultDataDir(): string {
   return join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state'), 'quorate');
 }
 
+/**
+ * The directories in which the workers of this cluster may have their files. A directory is named
+ * after one manager's address, as in `workers/10.0.0.1_7101`, so each manager gives a candidate.
+ */
 export const listClusterPaths = (dataDir: string, managers: readonly string[]): string[] =>
   [...managers]
     .sort()

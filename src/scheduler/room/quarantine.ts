@@ -47,6 +47,7 @@ export function planQuarantined(
   if (quarantined.first === undefined) return EMPTY_PLAN;
 
   const pairs: QuarantinePlan['pairs'][number][] = [];
+  // The nodes that this plan has given away, and the classes whose remaining tasks it skips.
   const taken = new Set<NodeEntry>();
   const unavailable = new Set<SchedulingClass>();
   let skipped = 0;
@@ -64,6 +65,8 @@ export function planQuarantined(
     )
       continue;
 
+    // A taken node is not empty any more, but this task may wait for its turn there. Instances of
+    // services stay on an emptied node, so the task must fit beside them.
     const ofClass = [...candidatesOf(schedulingClass, taken), ...taken].filter(
       (node) =>
         canEverFit(node, schedulingClass) &&

@@ -83,6 +83,7 @@ const PATIENCE_MS = 30_000;
 const STUCK_FACTOR = 16;
 
 export interface Reservation {
+  /** The holder, as it was when the reservation was made. */
   readonly spec: TaskSpec;
   readonly requirements: Requirements;
   readonly classKey: string;
@@ -94,7 +95,9 @@ export interface Reservation {
    * be submitted by a batch that is not applied yet.
    */
   readonly batch: number;
+  /** The reserved node. */
   indexed: IndexedNode;
+  /** How long after `reservedAt` the reservation may leave a stuck node (PATIENCE_MS). */
   patienceMs: number;
   /**
    * Whether the holder has ever had to accumulate resources (`mustCollect`). If not, the holder
@@ -131,11 +134,13 @@ export class Reservations {
   readonly firm: FirmReservations;
   /** What the current pass has placed. */
   planned: { readonly node: NodeEntry; readonly requirements: Requirements }[] = [];
+  /** How many tasks the current pass has skipped in its search for a backfill. */
   backfillSkips = 0;
   readonly #state: ClusterState;
   readonly #nodes: NodeIndex;
   readonly #inFlight: InFlight;
   readonly #isConnected: (node: NodeId) => boolean;
+  /** Called when a node is no longer reserved, so that waiting tasks are tried on it again. */
   readonly #onOpened: (indexed: IndexedNode) => void;
   #nowMs: ClusterTime = 0;
 
@@ -330,6 +335,7 @@ export class Reservations {
     const claim = this.#claimOn(indexed, requirements);
     const fitsAt = computeLatestFit(indexed, requirements);
     reservation.hasCollected ||= mustCollect(indexed, requirements, claim);
+    // A holder that fits now, and never had to accumulate room, competes in its normal turn.
     const fitsNow = fitsAt === 0;
     if (fitsNow && !reservation.hasCollected) claim.fill(0);
     reservation.terms = { claim, fitsAt };
@@ -371,6 +377,7 @@ export class Reservations {
       return false;
 
     const task = this.#state.tasks.get(spec.id);
+    // The holder is not in the state yet if the batch that submits it is still in flight.
     if (task === undefined) return this.#inFlight.has(batch);
     return (
       task.status.state === 'pending' &&

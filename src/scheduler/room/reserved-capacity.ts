@@ -48,6 +48,7 @@ export function listReservedCapacity(
   if (reservations === null) return reserved;
 
   for (const firm of reservations.firm.on(node)) {
+    // If a task already runs alone here, `runsAlone` stands for the whole node.
     if (firm.reason !== 'quarantine' || alone === null) reserved.push(firm);
   }
   for (const reservation of reservations.all) {

@@ -73,6 +73,11 @@ export function chooseVictims(
   let best = { victims: greedy, loss: sumLoss(greedy) };
   let tried = 0;
 
+  /**
+   * Tries each set that adds candidates from the index `from` onwards to `chosen`. `load` is always
+   * the node's load without the chosen jobs: `addUsage` with -1 takes a job off, and with 1 puts
+   * the job back.
+   */
   const extend = (chosen: readonly Candidate[], chosenLoss: number, from: number): void => {
     // Of jobs with the same requirements, the cheapest is always the better choice.
     const seen = new Set<Requirements>();

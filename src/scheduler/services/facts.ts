@@ -168,6 +168,8 @@ export class ServiceFacts {
   #isLost(observed: ObservedInstance): boolean {
     if (observed.state !== 'unknown') return false;
 
+    // The instance's node is lost. A single writer still counts as a replica, because no other node
+    // has the data to replace it.
     const hasReplicas = (this.service.replicas ?? 0) > 0;
     const waitsForNodeWithData = hasReplicas && isSingleWriter(this.versionOf(observed));
     return !waitsForNodeWithData;

@@ -175,8 +175,10 @@ export function findObstacle(
     dataNodeIds,
   };
 
+  // A version pins the values of its secrets, and a restore or a salvage may have lost a value.
   const [unset] = listLostPins(state, getVersion(service));
   if (unset !== undefined) return describeUnset(unset);
+  // Null means that the service's application must run on a single node, and has none yet.
   if (service.applicationNodeId === null) return noSingleNode(situation);
 
   const obstacle = findFirst(SERVICE_CHECKS, situation);
@@ -214,10 +216,12 @@ function noSingleNode({ state, service, nowMs, spec }: Situation): string | null
     : `no ready node can run it: ${describeMisfit(state.nodes.values(), plain, service.queue)}`;
 }
 
+/** A version waits at its *gate* for a dependency or its `beforeRollout` task, for example. */
 function versionAtGate({ state, service }: Situation): string | null {
   return describeRolloutGate(state, service);
 }
 
+/** The services of an update group take turns, so an unavailable member blocks the others. */
 function awaitedMember({ state, service: { id, version }, nowMs, all }: Situation): string | null {
   const hasOld = all.some(
     (observed) => observed.state === 'healthy' && observed.instance.version !== version,
@@ -296,8 +300,8 @@ function closedNode(shortage: Shortage): string | null {
 }
 
 /**
- * If a version is held at its gate, and no earlier check has found a reason, it is waiting for room
- * for its places.
+ * If a version is held at its gate, and no earlier check has found a reason, it is waiting until
+ * nodes can reserve room (*places*) for its replicas.
  */
 function noPlace(shortage: Shortage): string | null {
   const { number, hold: gate } = getVersion(shortage.service);

@@ -112,6 +112,7 @@ export class Placer {
     const isInOwnPlace = this.#countVacant(nodeId) >= 0 && this.#canReturn(version, nodeId);
     if (isInOwnPlace) return false;
 
+    // Without an alternative, a pinned successor would only wait in the same way.
     const mayBePinnedAgain = plan.hasSingleWriter || hasStaticPort(version);
     return !mayBePinnedAgain || this.#hasAlternative(version, zone);
   }

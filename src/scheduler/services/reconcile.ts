@@ -58,6 +58,7 @@ export function planService(context: ServiceContext, service: Service): ServiceC
   if (applicationNodeId !== null) return { ...NO_CHANGE, applicationNodeId };
 
   const isAtGate = getVersion(service).hold !== undefined && !service.isRemoving;
+  // Whether the gate or a *preflight*, which checks the new version on a node, has a step to take.
   const hasGateAction =
     findGateAction(state, service) !== null || findPreflightChange(state, service, nowMs) !== null;
   const change = isAtGate

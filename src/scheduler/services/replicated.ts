@@ -101,6 +101,8 @@ class ReplicatedPlanner {
     const serving = plan.instances.filter(
       (observed) => plan.isAvailable(observed) && !plan.mustLeaveNode(observed),
     );
+    // An exclusive replacement cannot start while the lost instance exists. But if the new version
+    // fits on no node (`isHopeless`), giving that instance up would gain nothing.
     const blocksReplacement = isExclusive && !isHopeless;
     const needed = blocksReplacement ? 0 : Math.max(0, total - serving.length);
 
@@ -175,6 +177,10 @@ class ReplicatedPlanner {
     this.#start(fallback, this.#placer.place(fallback, count, intact), restartCounts);
   }
 
+  /**
+   * Starts the missing instances of the desired version. `kept` are the instances that stay,
+   * `failed` wait for their restart, and `misplaced` were just stopped to be placed again.
+   */
   #startCurrent(
     kept: readonly ObservedInstance[],
     failed: readonly ObservedInstance[],
@@ -200,6 +206,8 @@ class ReplicatedPlanner {
     const restarted = restartable.slice(0, places.length);
     for (const { instance } of restarted) plan.forgotten.add(instance.id);
 
+    // The successor of a failing or unhealthy instance is restart number 1. The successor of a
+    // misplaced instance keeps the count, because nothing has failed.
     const firstRestarts = failing.length - inCrashLoop + (this.#unhealthy === undefined ? 0 : 1);
     this.#start(plan.version, places, [
       ...new Array<number>(firstRestarts).fill(1),

@@ -56,6 +56,8 @@ export function stopOutdated(
   stopDownTo(plan, targets, unhealthy, plan.minHealthy, plan.active(unhealthy).length);
 
   const healthy = outdated.filter(({ state }) => state === 'healthy');
+  // A drain keeps all replicas serving, unless an instance must stop before its replacement starts.
+  // `total` exceeds `desired` if old instances are kept because the new version fits nowhere.
   const moving = healthy.filter((old) => plan.mustLeaveNode(old));
   const mayDrainInterrupt = targets.stopsFirst && targets.total === targets.desired;
   stopDownTo(plan, targets, moving, mayDrainInterrupt ? plan.minHealthy : targets.total);

@@ -25,6 +25,10 @@ const GZIP_LEVEL = 3;
 
 const ROLLOUT_POLL_MS = 1000;
 
+/**
+ * The leader's answer to `beginBackup`. Without `commands`, the volume's files are archived.
+ * `recipient` is the public key for the encryption.
+ */
 type Instructions = StepResults['beginBackup'];
 
 /**
@@ -90,6 +94,7 @@ async function waitForDeploy(
   before: Instructions['rollout'],
 ): Promise<boolean> {
   if (before === undefined) return false;
+  // The step `beginBackup` may be repeated, and each response has the current state of the rollout.
   const readRollout = async () => (await takeStep(context, { type: 'beginBackup' })).rollout;
 
   const now = await readRollout();

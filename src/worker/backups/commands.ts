@@ -60,6 +60,7 @@ async function startCommand(
   );
 
   const stopped = AbortSignal.any([signal, target.ended]);
+  // A paused command is resumed too, so that its output can reach its end.
   const kill = (): void => {
     command.kill();
     command.resume();
@@ -73,6 +74,7 @@ async function startCommand(
       throw new Error(`${argv[0]} has exited with the code ${code}${START_ERRORS[code] ?? ''}`);
     })
     .finally(() => stopped.removeEventListener('abort', kill));
+  // The caller awaits `finished` later. Until then, a rejection must not count as unhandled.
   finished.catch(() => {});
   return { command, finished };
 }
@@ -122,6 +124,7 @@ export async function* readDump(
       const chunk = waiting.shift();
       if (chunk === undefined) {
         command.resume();
+        // `resume` may have delivered chunks at once.
         if (waiting.length === 0)
           await new Promise<void>((resolve) => {
             wake = resolve;

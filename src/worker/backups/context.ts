@@ -34,7 +34,10 @@ export interface VolumeTaskHost {
 
 export interface VolumeTaskContext extends VolumeTaskHost {
   readonly assignment: Assignment;
-  /** A `read` token can see the task's output and errors, so neither may quote a program. */
+  /**
+   * A `read` token can see the output and errors that go to these hooks. They must therefore never
+   * quote what a program has printed, which may contain the volume's data.
+   */
   readonly hooks: ExecutorHooks;
   /**
    * Receives everything that programs print, except for the data itself. It never leaves the node.
@@ -47,6 +50,7 @@ export interface VolumeTaskContext extends VolumeTaskHost {
 export interface RestoreContext extends VolumeTaskContext {
   /** Whether the restore is only a test, during which the old volumes keep serving. */
   readonly isTest: boolean;
+  /** Creates and removes the new directories, which exist beside the old volumes. */
   readonly staging: StagedVolumes;
   readonly restored: readonly RestoredVolume[];
   /** The new directory of each volume, by the volume's name. */
@@ -69,7 +73,10 @@ export function announce({ hooks }: VolumeTaskContext, text: string): void {
   hooks.output.write('stdout', Buffer.from(`${text}\n`));
 }
 
-/** Waits for a leader if there is none. Rejects if the leader or the store refuses the step. */
+/**
+ * Asks the leader to do its part of one step, such as signing the URL for an upload. Waits for a
+ * leader if there is none. Rejects if the leader or the store refuses the step.
+ */
 export async function takeStep<Step extends VolumeStep>(
   { leader: { connection, nodeId, clock }, assignment, signal }: VolumeTaskContext,
   step: Step,

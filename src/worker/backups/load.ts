@@ -51,6 +51,7 @@ export async function loadAndCheck(
       await saveFiles(spare, loader, dumps);
       await checkRestored(spare, loader, checked);
     });
+  // A test keeps no data, so it does not save the files for the volume itself.
   if (!context.isTest) await saveFiles(context, loader, dumps);
 }
 

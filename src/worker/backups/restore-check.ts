@@ -90,6 +90,7 @@ async function measureAll(context: RestoreContext, loader: Loader, dumps: readon
     });
 
   announce(context, `starting service ${options.service} on the restored data, to check that data`);
+  // In a real restore, a dump that is not just saved as a file was loaded by an online instance.
   const wasOnline = !context.isTest && loader.dumps.some(({ command }) => !('file' in command));
   if (!wasOnline) return measureIn({ ...loader, isOffline: true });
 

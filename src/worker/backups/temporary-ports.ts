@@ -17,7 +17,7 @@ const CONNECT_MS = 1000;
 const EXEC_MS = 30_000;
 
 export const TCP_TABLES = ['/proc/net/tcp', '/proc/net/tcp6'];
-/** An image with init scripts has a shell, but may lack cat. */
+/** `cat` in plain shell, because an image with init scripts has a shell, but may lack `cat`. */
 const PRINT_FILES = 'for file do while read -r line; do echo "$line"; done < "$file"; done';
 
 /** A port has a `protocol` only if that is not TCP. */
@@ -75,6 +75,7 @@ async function areAllClosed(
   const signal = AbortSignal.any([context.signal, AbortSignal.timeout(EXEC_MS)]);
   const argv = ['sh', '-c', PRINT_FILES, 'sh', ...TCP_TABLES];
   const result = await exec(argv, signal, () => {}).catch(() => null);
+  // `local_address` is a heading in these tables.
   const hasReadTables = result !== null && /local_address/.test(result.output);
   if (!hasReadTables) return false;
   return !parseListeningPorts(result.output).some((port) => ports.includes(port));

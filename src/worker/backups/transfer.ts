@@ -16,7 +16,7 @@ const IDLE_TIMEOUT_MS = 60_000;
 const MAX_PARTS = 10_000;
 /** The pauses before a request is repeated. Together they outlast the restart of a store. */
 const RETRY_PAUSES_MS = [0, 500, 2000, 5000, 15_000];
-/** PERF: every chunk is a message to the thread for age, so large chunks are cheaper. */
+/** PERF: every chunk is a message to the thread that encrypts, so large chunks are cheaper. */
 export const CHUNK_BYTES = 256 << 10;
 
 /** Passes a stream through a transform such as gzip. The result throws the errors of both. */
@@ -24,6 +24,7 @@ export async function* through(
   source: AsyncIterable<Uint8Array>,
   transform: Transform,
 ): AsyncIterable<Uint8Array> {
+  // A failed pipeline destroys `transform` with its error, so the next line throws that error.
   pipeline(source, transform).catch(() => {});
   yield* transform;
 }
@@ -67,6 +68,7 @@ export async function upload(context: VolumeTaskContext, encrypted: AsyncIterabl
   const sha256 = createHash('sha256');
   const etags: string[] = [];
   const buffer = Buffer.allocUnsafe(PART_BYTES);
+  // The leader begins the store's multipart upload when it signs the first part.
   let uploadId: string | null = null;
   let bytes = 0;
 
@@ -139,6 +141,7 @@ export async function* download(
       const response = await send(url, { headers, signal: context.signal });
       for await (const chunk of response) {
         offset += chunk.byteLength;
+        // Only failures without any progress between them use up the retries.
         failures = 0;
         yield chunk;
       }

@@ -18,6 +18,7 @@ import type { ConnectionPort, HeartbeatConfig, LeaseTerms, ReportedItem } from '
 type ResponseMessage = Exclude<FromManager, { readonly leader: unknown }>;
 interface ResponseListener {
   onMessage(message: ResponseMessage): void;
+  /** `sent` is true if the manager may have received the request. */
   onError(sent: boolean, reason: string): void;
 }
 
@@ -28,6 +29,7 @@ interface ResponseListener {
 export class ConnectionClient implements ConnectionPort {
   readonly #post: (command: ConnectionCommand) => void;
   readonly #flush: () => void;
+  /** Shared memory in which the two threads agree on who decides about a prefetched attempt. */
   readonly #claims = new PrefetchClaims();
   readonly #clock: Clock;
   readonly #onClose: () => void;
@@ -36,6 +38,7 @@ export class ConnectionClient implements ConnectionPort {
   /** The leases that are not acquired yet, by epoch. */
   readonly #requestedLeases = new Map<number, { lease: SharedLease; onAcquired(): void }>();
   #leaderWaiters: ((address: string | null) => void)[] = [];
+  /** The manager to call: the leader, or a follower that relays to the leader. Null if none. */
   #target: string | null = null;
   #status = 'no manager was reached yet';
   #permanentError: Problem | null = null;
@@ -147,9 +150,15 @@ export class ConnectionClient implements ConnectionPort {
     return lease;
   }
 
+  /**
+   * Returns whether the main thread may start this prefetched attempt. It may not if the other
+   * thread has claimed the attempt first, to hand it back while the main loop was blocked. That
+   * thread gets the `unsent` outcomes, so that it can report them if the next handler blocks.
+   */
   claimPrefetched(epoch: number, unsent: readonly ReportedItem[]): boolean {
     if (unsent.length > 0) this.#post({ type: 'keepOutcomes', items: unsent });
     this.#flush();
+    // `claimThrough` returns the highest epoch that was claimed before.
     return this.#claims.claimThrough(epoch) < epoch;
   }
 
@@ -215,6 +224,10 @@ export class ConnectionClient implements ConnectionPort {
     });
   }
 
+  /**
+   * Blocks until all calls have ended or the time is up, for a process that is exiting. Returns
+   * only the successful responses.
+   */
   callSync<Name extends RouteName>(
     address: string,
     route: Name,
@@ -246,6 +259,7 @@ export class ConnectionClient implements ConnectionPort {
     return responses;
   }
 
+  /** Opens the stream of assignments. A `response` confirms the stream, and `update`s follow. */
   watch(
     address: string,
     input: RequestInput<'watchAssignments'>,

@@ -20,6 +20,7 @@ export interface Connection {
   open: boolean;
   /** The leader according to this manager. Reset to null on a reconnect or a failure. */
   leaderInfo: LeaderInfo | null;
+  /** The last news about this manager, for a log line. */
   status: string;
   /** Why this manager permanently rejects this worker, or null. */
   permanentError: Problem | null;

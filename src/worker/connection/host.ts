@@ -45,6 +45,7 @@ function watchMainLoop(counts: Int32Array): () => number {
   let inspectAfterMs = MIN_BLOCKED_MS;
   let lastCheckAt = startedAt;
 
+  // A tick is a time in 32 bits, so `| 0` keeps the difference right when the time wraps around.
   const getSilentMs = (tick: number): number =>
     Math.min((getSharedMs() - tick) | 0, systemClock.nowMs() - startedAt);
 
@@ -63,6 +64,7 @@ function watchMainLoop(counts: Int32Array): () => number {
     lastCheckAt = nowMs;
 
     if (busyMs >= inspectAfterMs) {
+      // Do not ask again until the main thread has answered, or has ticked.
       inspectAfterMs = Number.POSITIVE_INFINITY;
       inspectMainThread(busyMs, tick, (recheckMs) => {
         if (tick === lastTick) inspectAfterMs = busyMs + Math.max(recheckMs, MIN_BLOCKED_MS);

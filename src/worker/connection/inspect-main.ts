@@ -12,6 +12,8 @@ export const LOOP_BLOCKED = 'quorate.loopBlocked';
  * Native code, such as `execSync`, is not interrupted until it returns.
  */
 export function inspectMainThread(
+  // The `LOOP_BLOCKED` function gets the length of the block and the main loop's last tick. It
+  // answers after how many milliseconds it wants to be asked again.
   blockedMs: number,
   tick: number,
   onResult: (recheckMs: number) => void,

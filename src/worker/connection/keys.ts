@@ -123,6 +123,7 @@ export class WorkerKeys {
     if (isKeyRevoked && this.#hasJoinToken) this.#privateKey = null;
   }
 
+  /** Whether the certificate was rejected for good, so that only the token can obtain another. */
   get #needsToken(): boolean {
     return this.#rejection !== null && isPermanent(this.#rejection) && this.#hasJoinToken;
   }
@@ -153,6 +154,7 @@ export class WorkerKeys {
     if (this.#isRenewalDue(current) || haveCasChanged) await this.#renew(address);
   }
 
+  /** A token can obtain a certificate only if it names the cluster's CA. */
   get #hasJoinToken(): boolean {
     return pinsCa(this.#credentials.token);
   }
@@ -202,6 +204,7 @@ export class WorkerKeys {
     const { certificate, chain, cas } = result.response;
     const issued = { nodeId, key, certificate, chain, cas };
     this.#current = parse(issued);
+    // `onRejected` may have dropped the key during the request.
     this.#privateKey = key;
     this.#rejection = null;
     this.#renewedAt = this.#clock.nowMs();

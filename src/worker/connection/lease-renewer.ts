@@ -16,7 +16,7 @@ type SendRenewal = (body: BodyOf<'renewLeases'>, timeoutMs: number) => Promise<r
 
 interface HeldLease extends LeaseTerms {
   readonly shared: SharedLease;
-  /** null once the lease is acquired. */
+  /** Called at the first grant, and then set to null, which marks the lease as acquired. */
   onAcquired: (() => void) | null;
   renewAt: MonotonicTime;
 }
@@ -52,6 +52,7 @@ export class LeaseRenewer {
   async #renew(): Promise<void> {
     this.#timer?.cancel();
     const leases = this.#leases.filter(isRenewable);
+    // A copy, because `add` may append leases that are not part of this request.
     this.#leases = [...leases];
     if (leases.length === 0) return;
 
@@ -61,12 +62,14 @@ export class LeaseRenewer {
     this.#isSending = true;
     const renewed = new Set(await this.#send({ attempts }, timeoutMs));
     this.#isSending = false;
+    // `close` may have been called in the meantime.
     if (this.#leases.length === 0) return;
 
     const nowMs = this.#clock.nowMs();
     for (const lease of leases) {
       const expiresAt = sentAt + lease.durationMs;
       const isGranted = renewed.has(lease.epoch) && isRenewable(lease);
+      // The last `graceMs` of a lease are for stopping the attempt, so more than that must be left.
       const isInTime = expiresAt - nowMs > lease.graceMs;
       if (isGranted && isInTime) {
         lease.shared.extend(expiresAt);

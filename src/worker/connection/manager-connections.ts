@@ -63,6 +63,7 @@ const PROBE_MS = 5000;
  */
 const STANDBY_PROBE_MS = 15_000;
 const HELLO_TIMEOUT_MS = 4000;
+/** If the leader is unreachable for this long, the worker uses a follower as a relay. */
 const RELAY_DELAY_MS = 1500;
 /**
  * An address that a manager has named may be unreachable from this network. Until that address has
@@ -86,7 +87,10 @@ const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;
 export class ManagerConnections {
   readonly #dial: Dial;
   readonly #usesSystemCas: boolean;
-  /** This is null until the first `addManagers` command, which carries the configured addresses. */
+  /**
+   * Decides which of the addresses that managers name may be dialled. This is null until the first
+   * `addManagers` command, which carries the configured addresses.
+   */
   #policy: AddressPolicy | null = null;
   readonly #clock: Clock;
   readonly #random: Random;
@@ -121,6 +125,7 @@ export class ManagerConnections {
     this.#usesSystemCas = options.usesSystemCas === true;
     this.#clock = options.clock;
     this.#random = options.random;
+    // Renewals are this thread's own calls, so their answers do not go to the main thread.
     this.#emit = (event) => {
       const answersRenewal = 'id' in event && event.id === this.#renewal.id;
       if (answersRenewal) this.#renewal.resolve(readRenewed(event));
@@ -137,6 +142,8 @@ export class ManagerConnections {
       case 'addManagers':
         this.#announceCluster(command.cluster);
         for (const address of command.addresses) this.#addManager(address);
+        // This must come last: `#addManager` treats an address as configured while there is no
+        // policy.
         this.#policy ??= createAddressPolicy(command.addresses, this.#usesSystemCas);
         return;
       case 'send':
@@ -176,8 +183,8 @@ export class ManagerConnections {
   }
 
   /**
-   * Tells every manager which cluster and timeline the worker belongs to, because a manager that
-   * was cut off may still be running in an old timeline.
+   * Tells every manager which cluster and timeline the worker belongs to. A restore begins a new
+   * *timeline*, and a manager that was cut off may still be running in the old one.
    */
   #announceCluster(cluster: ClusterRef | null): void {
     if (cluster === null) return;
@@ -240,6 +247,7 @@ export class ManagerConnections {
       // The connection is now waiting in the manager's queue, so allow more time. If the worker
       // gave up, it would lose its position in that queue, and the manager's work would be wasted.
       onAccepted: () => {
+        // A delay of 0 marks an address that has only ever failed, and lasts until `#onOpen`.
         if (connection.relayDelayMs > 0) connection.relayDelayMs = RELAY_DELAY_MS;
         if (isProxy(connection, this.#connections)) return;
         connectTimer.cancel();
@@ -579,6 +587,7 @@ export class ManagerConnections {
   /** Checks the connections that have been silent. */
   #probe(): void {
     const nowMs = this.#clock.nowMs();
+    // The next round comes at least PROBE_MS / 2 later, so probe what would be due by then.
     const quietMs = (this.#heartbeat === null ? PROBE_MS : STANDBY_PROBE_MS) - PROBE_MS / 2;
     for (const connection of this.#connections.values()) {
       if (nowMs - connection.lastMessageAt > quietMs) this.#sendHello(connection);
@@ -588,6 +597,7 @@ export class ManagerConnections {
 
   #retarget(): void {
     const target = this.#closed ? null : this.#chooseTarget();
+    // The main thread names the cluster only after a registration.
     const hasRegistered = this.#cluster !== null;
     const permanentError = findPermanentError(this.#connections, hasRegistered);
     this.#emit({ type: 'summary', text: summarize(this.#connections), permanentError });

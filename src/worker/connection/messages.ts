@@ -26,7 +26,9 @@ export type ConnectionCommand =
     }
   /** The response of this call, or the rest of this stream, is not needed any more. */
   | { readonly type: 'cancel'; readonly address: string; readonly id: number }
+  /** This manager could not serve the worker, so it must be asked again who leads. */
   | { readonly type: 'failed'; readonly address: string; readonly status: string }
+  /** Starts or changes the heartbeats. null stops them. */
   | { readonly type: 'heartbeat'; readonly config: HeartbeatConfig | null }
   /** `memory` is the shared memory of a SharedLease. */
   | { readonly type: 'holdLease'; readonly terms: LeaseTerms; readonly memory: BigInt64Array }

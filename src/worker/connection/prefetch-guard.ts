@@ -101,6 +101,7 @@ export class PrefetchGuard {
     this.#received = this.#received.slice(overdue.length);
 
     const lastEpoch = overdue.at(-1)?.epoch ?? 0;
+    // Claims all epochs up to `lastEpoch`, and returns the highest epoch that was claimed already.
     const claimedBefore = this.#claims.claimThrough(lastEpoch);
     const result = { error: HANDED_BACK };
     // The claim covers only the epochs up to that of the last overdue attempt. If a higher epoch

@@ -169,6 +169,7 @@ function dispatch(channel: Channel, events: readonly Envelope<ConnectionEvent>[]
 function receive(channel: Channel, worker: number, timeoutMs: number): readonly ConnectionEvent[] {
   flush(channel);
 
+  // Read the count before the port. If a message arrives in between, the wait then ends at once.
   const messageCount = Atomics.load(counts, MESSAGE_COUNT);
   const next = (): readonly Envelope<ConnectionEvent>[] | undefined =>
     receiveMessageOnPort(channel.port)?.message as readonly Envelope<ConnectionEvent>[] | undefined;
@@ -207,6 +208,7 @@ function start(): SharedThread {
   });
 
   const sharedThread = { thread, channel };
+  // Each worker adds a listener for errors, and there may be many workers.
   thread.setMaxListeners(0);
   thread.on('error', () => stop(sharedThread));
   return sharedThread;

@@ -43,6 +43,7 @@ interface DialEvents extends SocketEvents {
 /** Reports why the connection is closed. */
 function reportRejection(events: DialEvents, { code, detail, retryAfterMs }: Problem): void {
   events.onRejected?.(code);
+  // A conflict that will pass comes with a time after which to try again.
   const isNodeTaken = code === 'nodeConflict' && retryAfterMs === undefined;
   const permanent = isPermanent(code) || isNodeTaken;
   events.onClosed(`${code}: ${detail}`, permanent ? problem(code, detail) : undefined);
@@ -139,6 +140,7 @@ function open(
   { authorization, tls = {} }: { readonly authorization: string | null; readonly tls?: TlsOptions },
   events: DialEvents,
 ): Socket {
+  // `path` is set if the address names a Unix socket. The URL then needs only a placeholder host.
   const path = getSocketPath(address);
   const base = path === null ? address : 'http://localhost';
   const query = cluster === null ? '' : `?cluster=${encodeURIComponent(cluster)}`;
@@ -150,6 +152,7 @@ function open(
     ...(tls as object),
     perMessageDeflate: false,
     maxPayload: MAX_MESSAGE_BYTES,
+    // Report the TCP connection as soon as it stands, before the handshakes of TLS and WebSocket.
     finishRequest: (request) =>
       request
         .once('socket', (tcp) => (path === null ? tcp.once('connect', onAccepted) : onAccepted()))
@@ -167,6 +170,7 @@ function open(
 function forwardEvents(socket: WebSocket, address: string, events: DialEvents): void {
   let error = new Error('closed');
   let rejection: Problem | null = null;
+  // Report raw bytes too, so that a large message on a slow link does not look like silence.
   socket.on('upgrade', ({ socket: raw }) =>
     socket.once('open', () => raw.on('data', () => events.onBytes?.())),
   );

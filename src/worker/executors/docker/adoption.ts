@@ -96,7 +96,8 @@ export async function recoverAttempt(
   const { secrets, files } = await readSecretsAndFiles(docker, id, assignment, env);
 
   // The references in the container's variables have already been filled in. Escape whatever looks
-  // like a reference with another `$`, so that a restart does not fill them in a second time.
+  // like a reference with another `$`, so that a restart does not fill them in a second time. In
+  // the replacement, `$$` is a dollar sign and `$&` is the match.
   const escaped = mapRunTexts({ env }, (text) => text.replace(SERVICE_REFERENCE, '$$$&'));
   return {
     assignment: {
@@ -136,6 +137,8 @@ async function readSecretsAndFiles(
     if (secret !== undefined) secrets[secret] ??= content.trimEnd();
   }
 
+  // An id stands for a secret that was filled into a longer text. One of the container's variables
+  // records the positions of such secrets.
   const secretsInTexts = namesAndIds.some(isSecretId) ? recoverSecrets(env, files) : {};
   return { secrets: { ...secretsInTexts, ...secrets }, files };
 }

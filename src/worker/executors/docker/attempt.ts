@@ -13,6 +13,9 @@
  *
  * `stop` sends the stop signal, and SIGKILL after the grace period. If even that has no effect, the
  * attempt ends anyway, and `leftover` keeps trying to kill the container.
+ *
+ * An exclusive attempt also has a *watchdog*, a process that kills the container when the attempt's
+ * lease ends. A *preflight* only creates a container, to check that a new version could run here.
  */
 import type { ContainerRun } from '../../../model/model.js';
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
@@ -81,6 +84,7 @@ export class ContainerAttempt implements RunningAttempt {
   readonly #context: AttemptContext;
   readonly #hooks: ExecutorHooks;
   readonly #output: ContainerOutput;
+  /** Notices a restart of Docker during which no call has failed. */
   readonly #restartWatch: RestartWatch;
   readonly #setup: ContainerSetup;
   /** Aborts an image pull, or the wait for another container that writes to the same mounts. */
@@ -129,6 +133,7 @@ export class ContainerAttempt implements RunningAttempt {
    * signal. If the program reacts to the signal, even exit code 0 may mean that it was interrupted.
    */
   #ignoresStop: Promise<boolean> | null = null;
+  /** When SIGKILL is due. A further `stop` can only bring this time forward. */
   #killAt = Number.POSITIVE_INFINITY;
   #killTimer: Timer | null = null;
 
@@ -172,6 +177,7 @@ export class ContainerAttempt implements RunningAttempt {
     return this.#assignment.instance !== undefined;
   }
 
+  /** Stops watching, and leaves the container running for the next worker process to adopt. */
   detach(): void {
     this.#isFinished = true;
     this.#preparing.abort();
@@ -264,6 +270,7 @@ export class ContainerAttempt implements RunningAttempt {
    */
   async #prepareStop(id: string): Promise<boolean> {
     const { docker, containerName, stopMark } = this.#context;
+    // The program was already interrupted before this worker process adopted it.
     if (stopMark === 'interrupted') return false;
 
     const ignores =
@@ -420,6 +427,7 @@ export class ContainerAttempt implements RunningAttempt {
       await this.#reportStart(id);
       this.#hasReportedStart = true;
     }
+    // Repeat a stop that the engine may have missed, during the start or during an outage.
     if (this.#stopReason !== null) void this.#requestStop();
     if (state !== 'exited' && !this.#isInstance)
       this.#hadLiveRestore = docker.hasLiveRestore(LIVE_RESTORE_MAX_AGE_MS).catch(() => false);

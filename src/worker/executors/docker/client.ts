@@ -2,6 +2,9 @@
  * The worker's calls to its container engine, which is Docker or Podman. Both serve Docker's API on
  * a Unix socket. Where Podman's version of that API falls short, a method uses Podman's own API
  * instead, so that callers rarely need to know which engine they have.
+ *
+ * The engine answers with the status 304 if a container is already started or stopped, with 404 if
+ * a thing does not exist, and with 409 if the thing's state does not allow the call.
  */
 import { accessSync, constants } from 'node:fs';
 import { Agent } from 'node:http';
@@ -255,6 +258,7 @@ export class DockerClient {
     if (HostConfig.Init !== true) return false;
 
     const stopSignal = signalNumber(Config.StopSignal || 'SIGTERM') ?? SIGKILL;
+    // ps prints the signals that a process ignores as a mask, whose lowest bit is signal 1.
     const signalBit = 1n << BigInt(stopSignal - 1);
     // Podman runs ps in the container, and does not select the processes for it.
     const options = `${(await this.isPodman()) ? '-eo' : '-o'} pid,ppid,ignored`;
@@ -457,7 +461,7 @@ export class DockerClient {
     );
   }
 
-  /** Like `extractWithOwners`, but it has no timeout. */
+  /** Like `extractWithOwners`, but it has no timeout, and runs until `abortSignal` aborts. */
   async extractUntil(id: string, archive: Readable, path: string, abortSignal: AbortSignal) {
     const options = { path, abortSignal, copyUIDGID: false };
     await this.#request(

@@ -33,6 +33,7 @@ const PAUSED_POLL_MS = 400;
  * all the buffers between the command and the worker can hold.
  */
 const TAIL_BYTES = 4 << 20;
+/** If this much waits for the reader, the pause continues even at the risk of losing output. */
 const MAX_BUFFERED_BYTES = 32 << 20;
 /** Ctrl-D, which ends the input of a terminal. */
 const END_OF_TRANSMISSION = '\x04';
@@ -104,6 +105,7 @@ class OutputCopier {
   readonly #execId: string;
   readonly #output: CommandOutput;
   readonly #clock: Clock;
+  /** Aborting this ends the current pause. */
   #paused = new AbortController();
 
   constructor(docker: DockerClient, execId: string, output: CommandOutput, clock: Clock) {

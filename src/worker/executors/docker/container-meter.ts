@@ -8,7 +8,10 @@ import {
 } from '../../resources/cgroups.js';
 import type { DockerClient } from './client.js';
 
-/** Version 1 counts processor time in a separate group. In version 2, both are the same group. */
+/**
+ * A container's Linux control groups. Version 1 of control groups counts processor time in a
+ * separate group, `accounting`. In version 2, both are the same group.
+ */
 interface ContainerGroups {
   readonly memory: CgroupPath;
   readonly accounting: CgroupPath;

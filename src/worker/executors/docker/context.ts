@@ -28,6 +28,7 @@ export interface AttemptContext {
   readonly containerName: string;
   /** Set if the attempt's container was told to stop before this worker process adopted it. */
   readonly stopMark: StopMark | null;
+  /** Whether the container keeps running when the worker exits, for the next worker process. */
   readonly isAdoptable: boolean;
   /**
    * Whether the instance was restarted in place. If so, the log of this container holds only a part
@@ -45,19 +46,20 @@ export interface AttemptContext {
   /** null unless the container joins the network of an application. */
   readonly network: NetworkMembership | null;
   readonly files: readonly ResolvedFile[];
-  /** Fills in the references of a service. */
+  /** Fills in the references of a service, such as `${ports.http}`. */
   fill(text: string): string;
   /** The attempt's volumes. The policy for mounts does not apply to volumes. */
   readonly volumes: readonly Mount[];
-  /** See `AttemptResources`. */
+  /** If this is set, the attempt only writes these files of a backup, and starts no program. */
   readonly restoredFiles?: readonly RestoredFile[] | undefined;
   /**
    * The user that runs this node's programs. It is null if the attempt has no volumes, or if
    * programs run as the worker's own user.
    */
   readonly execUser: UserIds | null;
-  /** null unless the attempt is exclusive. */
+  /** Kills the container when its lease ends. This is null unless the attempt is exclusive. */
   readonly watchdog: Watchdog | null;
+  /** Notices the exit of a container while the engine does not respond. */
   readonly exits: ExitWatch;
   /** Resolves when the engine responds again. */
   waitForEngine(): Promise<void>;

@@ -29,9 +29,12 @@ const MAX_JOB_STOP_SECONDS = 60;
 interface CreateOptions {
   readonly assignment: Assignment;
   readonly context: AttemptContext;
+  /** The mounts to which the container writes. A label shows them to other attempts. */
   readonly writes: readonly WriteAccess[];
   readonly resultVariables: { readonly [name: string]: string };
+  /** The mounts that must come after the image's own VOLUMEs, or null if there are none. */
   readonly lateMounts: LateMounts | null;
+  /** The service's files whose targets lie inside a volume. They are mounted instead of copied. */
   readonly volumeFiles: readonly VolumeFile[];
   readonly logConfig: object;
 }
@@ -137,6 +140,7 @@ function listVariables(
     ...context.variables,
     ...toTraceVariables(assignment),
     ...resultVariables,
+    // The directory is '', because a container has the task's files below its root.
     ...toWorkflowVariables(assignment, ''),
     QUORATE_TASK_ID: taskId,
     QUORATE_EPOCH: epoch,

@@ -5,6 +5,10 @@ import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import { splitEntry } from '../../../model/options/engine.js';
 import { type LateMounts, toLateTarget } from './mounts/late-mounts.js';
 
+/**
+ * `late` has the volumes that are mounted through a longer path, so that they come after the
+ * image's own VOLUMEs. A tmpfs within such a volume must use that path too.
+ */
 export function toHostConfig(run: ContainerRun, late: LateMounts | null): object {
   const { extraHosts, tmpfs, devicePaths, sysctls, groupAdd, privileged } = run;
   const toTmpfs = (entry: string): [string, string] => {

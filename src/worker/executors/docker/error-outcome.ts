@@ -23,6 +23,7 @@ export async function toErrorOutcome(
   error: Error,
   attempt: RejectedAttempt,
 ): Promise<ExecutionOutcome> {
+  // The result of one of the task's dependencies is no longer stored.
   if (isResultPurged(error)) return errorToOutcome(error);
   if (error instanceof PolicyError)
     return codedFailure(error.code, error.message, {

@@ -72,6 +72,7 @@ export async function findStartProblem(
     }
     return null;
   }
+  // A script with Windows line endings names an interpreter that ends with an invisible \r.
   return `has no executable ${program.replace('\r', '\\r')}`;
 }
 
@@ -163,7 +164,8 @@ function findDynamicLoader(head: Buffer): string | null {
 
 /** Whether the kernel has an emulator, such as QEMU, for the architecture of this binary. */
 async function hasEmulator(head: Buffer): Promise<boolean> {
-  // Each emulator lists the first bytes of the files that it runs, in hexadecimal.
+  // Each emulator lists the first bytes of the files that it runs, in hexadecimal. There are 14
+  // bytes, or 28 digits, between the magic number and the machine's code.
   const machineCode = head.toString('hex', ELF_HEADER.machine, ELF_HEADER.machine + 2);
   const pattern = new RegExp(`^enabled.*magic ${ELF_MAGIC}\\w{28}${machineCode}`, 's');
   for (const name of await readdir(EMULATORS).catch(() => [])) {

@@ -74,6 +74,7 @@ export interface ContainerExecutorOptions {
     readonly key: string;
     /** Whether the key is kept on disk. Otherwise no later process can adopt a container. */
     readonly isStored: boolean;
+    /** Where the containers' hosts files are kept, or null for a temporary directory. */
     readonly hostsDir: string | null;
     /** A hexadecimal id that is new at each start of the worker. */
     readonly start: string;
@@ -130,11 +131,13 @@ export class ContainerExecutor implements Executor {
    * The volumes of this node's instances. Each sweep prunes the files that are kept beside them.
    */
   readonly #volumePaths = new Set<string>();
+  /** A file that tells the next worker process whether instances may still be running. */
   #instanceHint = new InstanceHint();
+  /** Whether a sweep has looked for containers to adopt, even if it has found none. */
   #hasAdopted = false;
   /** The cluster of the adopted containers, which may restart before any manager has responded. */
   #adoptedClusterId = '';
-  /** null until the first container is started. */
+  /** null until the first container is started that must not outlive the worker. */
   #reaper: ContainerReaper | null = null;
   #engineState: 'notAsked' | 'available' | 'silent' = 'notAsked';
   /** Null while the engine responds. */
@@ -142,9 +145,11 @@ export class ContainerExecutor implements Executor {
   #isSilenceReported = false;
   #timer: Timer | null = null;
   #nextSweepAt = Number.POSITIVE_INFINITY;
+  /** The latest sweep. The next sweep is chained to it, so that they run one after the other. */
   #sweeping: Promise<void> = Promise.resolve();
   /** Attempts that wait until the engine responds. */
   #engineWaiters: (() => void)[] = [];
+  /** Numbers the temporary containers of restores, to give each a name of its own. */
   #temporaryCount = 0;
   #closed = false;
 
@@ -221,6 +226,8 @@ export class ContainerExecutor implements Executor {
       for (const { path } of volumes) this.#volumePaths.add(path);
     }
 
+    // The directory for files is '', because each file is at its own path in the container.
+    // `positions` says where secrets were filled in, so that an adopting worker can mask them.
     const { run: resolved, fill, files, positions } = resolveRun(run, assignment, resources, '');
     const network = this.#joinNetwork(assignment, run);
     const attempt = new ContainerAttempt(assignment, resolved, existingId, hooks, {

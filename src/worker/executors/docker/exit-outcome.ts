@@ -43,6 +43,8 @@ export async function toExitOutcome(
   const { exitCode } = fields;
   const wasKilled = exitCode === SIGKILL_EXIT_CODE;
 
+  // The mark says that the container was told to stop before this process adopted it. A program
+  // that was `ignoring` the stop signal keeps its own outcome, unless SIGKILL has followed.
   const wasEndedByEarlierStop = stopMark === 'interrupted' || (stopMark !== null && wasKilled);
   if (wasEndedByEarlierStop)
     return createOutcome('released', {
@@ -50,6 +52,7 @@ export async function toExitOutcome(
       error: 'the container had been told to stop before its worker restarted',
     });
 
+  // The engine can miss an out-of-memory kill. So if the machine has had one, ask the kernel's log.
   const oomCause = countMachineOomKills() > exit.earlierOomKills ? findOomKill(id) : null;
   const isOomKilled = exit.isOomReported || oomCause !== null;
   const isCauseUnknown = exit.wasUnobserved || (wasKilled && !isOomKilled);

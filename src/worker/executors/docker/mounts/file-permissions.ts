@@ -21,6 +21,7 @@ export async function findOwners(
     if (owner === undefined || owners.has(owner)) continue;
     const ids = await lookUpOwner(docker, id, owner);
     const [user, group] = owner.split(':');
+    // An id is NaN if the container does not know that name.
     const missing = Number.isNaN(ids.uid) ? `user ${user}` : `group ${group}`;
     if (Number.isNaN(ids.uid) || Number.isNaN(ids.gid))
       throw new Error(

@@ -14,6 +14,9 @@
  *
  * The scheduler never changes the state. It plans as if the batches *in flight*, which are proposed
  * but not yet applied, had already taken effect.
+ *
+ * A class that fits nowhere is *parked*, and passes skip it until it is woken. A retried task may
+ * *exclude* nodes, such as a node that has rejected it.
  */
 
 import type { PlacementObserver, SchedulingClass } from '../cluster/state/entries.js';
@@ -63,13 +66,21 @@ export class Scheduler implements PlacementObserver, PassContext {
   readonly classes: ClassIndex;
   readonly reservations: Reservations;
   readonly preemptions: Preemptions;
+  /** Sends tasks to full nodes ahead of time, so that a freed slot is refilled at once. */
   readonly prefetcher: Prefetcher;
+  /** Keeps prefetched tasks out of the way of callers who await one task after another. */
   readonly chains: Chains;
+  /** Reserves freed room for replicas that are waiting for room on another node. */
   readonly #offers: Offers;
+  /** The jobs that need a node for volumes which do not exist yet. */
   readonly firstWriters: FirstWriters;
+  /** The tasks that exclude every node with room, and the NodeIndex.clock when that was found. */
   readonly parkedTasks = new WeakMap<WaitingTask, number>();
+  /** The classes of the tasks that exclude nodes. */
   readonly excluding = new Set<SchedulingClass>();
+  /** Tasks that were parked before this NodeIndex.clock must be checked against all nodes again. */
   exclusionsChangedAt = 0;
+  /** The earliest cluster time at which an exclusion expires. */
   exclusionEndsAt = Number.POSITIVE_INFINITY;
   /** The NodeIndex.version at which the tasks that exclude nodes were last reviewed. */
   #exclusionsVersion = 0;
@@ -79,6 +90,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   hasMore = false;
   readonly #changedClasses: Set<SchedulingClass>;
   readonly #changedNodes: Set<NodeEntry>;
+  /** The changed nodes that will count as opened even if their load is the same. */
   readonly #reopened = new Set<NodeEntry>();
   /** Nodes with held room that can become free without an event. */
   readonly #expiring = new Set<NodeEntry>();
@@ -136,6 +148,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.#changedNodes.add(node);
   }
 
+  /** A single-node application has moved, which changes the nodes that its tasks may use. */
   applicationMoved(): void {
     this.nodes.version++;
     for (const node of this.state.nodes.values()) this.reopen(node);
@@ -146,6 +159,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     this.#offers.placesChanged();
   }
 
+  /** A pause or a limit has ended for this queue, or for all queues if `name` is null. */
   queueOpened(name: string | null): void {
     this.classes.unhold(name);
   }
@@ -170,7 +184,7 @@ export class Scheduler implements PlacementObserver, PassContext {
    * The limits of a queue may allow a start, and yet the task waits because that start is set aside
    * for the holder of a reservation. Returns that holder, if there is one.
    */
-  findKeeper(spec: TaskSpec, nowMs: ClusterTime): TaskSpec | undefined {
+  findHolderOfStart(spec: TaskSpec, nowMs: ClusterTime): TaskSpec | undefined {
     const order = new TaskOrder(this.state, this.inFlight, nowMs);
     if (!order.isLimited(schedulingQueueOf(spec)) || !order.allows(spec)) return undefined;
 
@@ -199,6 +213,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   plan(maxPairs: number, nowMs = this.state.nowMs): Placement[] {
     const { state, classes, reservations } = this;
     const opened: Opening[] = [];
+    // Each return before the classes are woken leaves work for another call.
     this.hasMore = true;
 
     if (!reservations.firm.isEmpty) {
@@ -282,6 +297,8 @@ export class Scheduler implements PlacementObserver, PassContext {
 
       const indexed = this.nodes.get(node);
       if (indexed === undefined || isClosed) continue;
+      // Any change of a reserved node counts as a gain, because it may change which other tasks the
+      // reservation admits.
       if (indexed.isReserved) this.reservations.nodeChanged(indexed);
       else if (gain === 'nothing') continue;
       const slotsBefore = gain === 'slots' && !indexed.isReserved ? freeSlots : ANY_GAIN;
@@ -302,6 +319,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     if (!hasExpired && !haveNodesChanged) return;
     if (hasExpired) this.exclusionEndsAt = Number.POSITIVE_INFINITY;
 
+    // An outlier is a node that keeps failing some kind of task. Its pause is an exclusion too.
     for (const [{ pausedUntil }, node] of this.state.health.outliers) {
       if (pausedUntil > 0) this.reopen(node);
     }
@@ -344,6 +362,8 @@ export class Scheduler implements PlacementObserver, PassContext {
       ];
     });
 
+    // Replace the last plan's reservations, and read their nodes again, so that the pass which
+    // follows puts no other jobs there.
     const { pairs, reserved } = plan;
     for (const reservation of before) firm.release(reservation);
     for (const { task, node } of pairs.concat(reserved ?? [])) firm.add('quarantine', node, task);

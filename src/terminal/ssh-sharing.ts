@@ -39,12 +39,14 @@ const askSsh = (...args: string[]): Promise<string | null> =>
 export async function findSharing(destination: string): Promise<Sharing | null> {
   // Only Windows has no user ids, and OpenSSH for Windows cannot share a connection.
   if (process.getuid === undefined) return null;
+  // `ssh -G` prints the effective configuration without connecting.
   const configuration = await askSsh('-G', '--', destination);
   if (configuration === null) return null;
 
-  const users = /^controlpath (.+)$/m.exec(configuration)?.[1];
-  if (users !== undefined && (await askSsh('-O', 'check', '--', destination)) !== null)
-    return { socket: users, isUsers: true, args: ['-o', 'ControlMaster=no'] };
+  // Prefer a shared connection of the user's own, if `-O check` finds that it is open.
+  const usersSocket = /^controlpath (.+)$/m.exec(configuration)?.[1];
+  if (usersSocket !== undefined && (await askSsh('-O', 'check', '--', destination)) !== null)
+    return { socket: usersSocket, isUsers: true, args: ['-o', 'ControlMaster=no'] };
 
   const folder = findPrivateFolder([process.env['XDG_RUNTIME_DIR'] ?? '', tmpdir(), '/tmp']);
   if (folder === null) return null;

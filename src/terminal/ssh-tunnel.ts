@@ -99,7 +99,7 @@ class Forwarding {
   }
 
   /** Whether `ssh` has ended so long ago that it may be started again. */
-  get isDue(): boolean {
+  get mayRestart(): boolean {
     const pauseMs = this.#stderr.includes(REFUSED) ? RETRY_REFUSED_MS : RETRY_MS;
     return this.#endedAt !== null && systemClock.nowMs() > this.#endedAt + pauseMs;
   }
@@ -174,7 +174,7 @@ export class SshTunnel {
   /** The option `redirect` of a transport. It starts `ssh` again if that has ended. */
   readonly redirect: Redirect = async (manager) => {
     let forwarding = this.#forwardings.get(manager);
-    if (forwarding === undefined || forwarding.isDue) {
+    if (forwarding === undefined || forwarding.mayRestart) {
       // A colleague may have added this manager after the login. Any machine can reach it.
       const destination = this.#machines[manager] ?? this.#takeNextDestination();
       forwarding = new Forwarding(destination, manager);
@@ -197,6 +197,7 @@ export class SshTunnel {
   async open(timeoutMs = 30_000, managers = Object.keys(this.#machines)): Promise<void> {
     const startedAt = systemClock.nowMs();
     const attempts = managers.map(this.redirect);
+    // Why no machine is connected. This becomes null as soon as one machine is.
     let reasons: string | null = `no answer within ${timeoutMs} ms`;
     const first = Promise.any(attempts).then(
       () => {

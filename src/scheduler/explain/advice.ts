@@ -83,6 +83,7 @@ export function adviseOnPriority(
 
   const { priority } = task.options;
   const holdsReservation = reservation?.taskId === task.id;
+  // For a task in a group, the position is only an estimate.
   const isFirstInQueue = position === 1 && task.own.group === '';
 
   const prioritiesToBeat: number[] = [];
@@ -93,6 +94,7 @@ export function adviseOnPriority(
   }
   if (reservation !== null && !holdsReservation) prioritiesToBeat.push(reservation.priority);
 
+  // With no priority to beat, this is -Infinity, and there is no advice.
   const needed = Math.max(...prioritiesToBeat) + 1;
   if (needed <= priority || needed > MAX_PRIORITY) return [];
   return [`Put it before the other pending tasks: quorate update ${task.id} --priority ${needed}.`];
@@ -142,11 +144,11 @@ function adviseOnGeneralLack(
 
   const unset = listSecretIds(task.options).find((id) => !state.secrets.available.has(id));
   if (unset !== undefined) return `It waits, because ${describeUnset(unset)}.`;
-  const lacksVolume = findVolumeObstacle(state, task.options.volumes);
-  if (lacksVolume !== null) return `It waits, because ${lacksVolume}.`;
-  const owned = findKeptVolume(state, task);
-  if (owned !== undefined)
-    return `A service writes to volume ${owned.name}, and keeps it even between one instance and the next: scale that service to 0. If this task only reads the volume, set readOnly.`;
+  const volumeObstacle = findVolumeObstacle(state, task.options.volumes);
+  if (volumeObstacle !== null) return `It waits, because ${volumeObstacle}.`;
+  const volumeOfService = findKeptVolume(state, task);
+  if (volumeOfService !== undefined)
+    return `A service writes to volume ${volumeOfService.name}, and keeps it even between one instance and the next: scale that service to 0. If this task only reads the volume, set readOnly.`;
   if (verdicts.some(has('volumeBusy')))
     return 'Wait until that writer ends, or stop it. If this task only reads the volume, set readOnly.';
 
@@ -160,9 +162,10 @@ function adviseOnGeneralLack(
 }
 
 function adviseWithFreeNode(task: Task, { scheduler, nowMs }: ExplainContext): string {
-  const keeper = scheduler?.findKeeper(task, nowMs);
-  if (keeper !== undefined)
-    return `Wait until task ${keeper.id} has got its reserved node, or cancel it.`;
+  // The last start that the queue's limits allow may be set aside for a task with a reservation.
+  const holder = scheduler?.findHolderOfStart(task, nowMs);
+  if (holder !== undefined)
+    return `Wait until task ${holder.id} has got its reserved node, or cancel it.`;
   return 'Nothing is needed: a node is free, and the task will start there unless other tasks are ahead of it.';
 }
 

@@ -18,11 +18,11 @@ import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import type { ExplainContext } from './context.js';
 import { formatDevices } from './filters.js';
 import {
-  FAILING,
   fitsNow,
   has,
   hasOnly,
   isOnlyBusy,
+  KEEPS_LAST_ATTEMPT,
   listMissingSecrets,
   MAX_LISTED_NODES,
   type Verdict,
@@ -102,9 +102,10 @@ function describeLimits(
 ): string[] {
   const blocker = findStartBlocker(state, task, nowMs);
   if (blocker === null) {
-    const keeper = scheduler?.findKeeper(task, nowMs);
-    if (keeper === undefined) return [];
-    return [`The next start that the limits allow is kept for task ${keeper.id}.`];
+    // No limit is reached, but the last start may be set aside for a task that has reserved a node.
+    const holder = scheduler?.findHolderOfStart(task, nowMs);
+    if (holder === undefined) return [];
+    return [`The next start that the limits allow is kept for task ${holder.id}.`];
   }
   if (blocker.reason !== 'limit') return [];
 
@@ -151,6 +152,7 @@ function describeGeneralLack(
 ): string | null {
   if (run.type === 'handler') {
     const formerWorkers = describeFormerWorkers(run.name);
+    // This is also true without any node. The handler is then named only if a worker once had it.
     if (verdicts.every(has('handlerMissing'))) {
       if (formerWorkers !== '') return `No worker has the handler ${run.name}; ${formerWorkers}.`;
       if (verdicts.length > 0) return `No worker has the handler ${run.name}.`;
@@ -175,7 +177,7 @@ function describeBestNodes(
   if (free > 0) return `${countOf(free, 'node')} of ${verdicts.length} could run it now.`;
 
   const slowed = verdicts.find(hasOnly('nodeSlowed'));
-  if (slowed?.reasons.includes(FAILING))
+  if (slowed?.reasons.includes(KEEPS_LAST_ATTEMPT))
     return `Node ${slowed.node.id} has room, but fails most such tasks, so this task keeps its last attempt for another node.`;
   if (slowed !== undefined)
     return `Node ${slowed.node.id} has room, but is slowed because such tasks have failed there.`;

@@ -21,6 +21,10 @@
  * have ended, the waiting task competes for their room by its priority.
  *
  * Reasons: docs/decisions/scheduling.md#preemption.
+ *
+ * A *class* is the tasks of one queue with the same requirements. A task's *rank* is its priority,
+ * except that the instances of services outrank all jobs. A reservation is *firm* if no other task
+ * may use its room.
  */
 
 import { excludesNode } from '../../cluster/queries/avoid.js';
@@ -89,6 +93,7 @@ export class Preemptions {
     for (const [id, victims] of this.#listVictims()) {
       const holder = tasks.get(id as TaskId);
       const ending = victims.filter(isEnding);
+      // If the holder has chosen twice, its reservation was on the node of its second choice.
       const latest = ending.find(isSecondChoice) ?? ending[0];
       const node = nodes.get(latest?.status.nodeId as NodeId);
       if (holder?.status.state === 'pending' && node !== undefined)
@@ -110,7 +115,8 @@ export class Preemptions {
       if (pairs.length >= maxPairs || !isConnected(node.id) || !canPlace(node, task, load))
         continue;
 
-      // The holder must not take the room that the victims of other holders have freed.
+      // The holder must not take the room that the victims of other holders have freed. Replicas
+      // for which the node keeps room are left out, because `canPlace` respects that room anyway.
       const others = firm
         .on(node)
         .filter(
@@ -144,6 +150,7 @@ export class Preemptions {
     const search = new RoomSearch(this.#context, nowMs);
     const order = new TaskOrder(state, inFlight, nowMs);
     const holders = this.#releaseFutile(search, nowMs);
+    // A queue's limits allow only so many starts, and each holder will need one of them.
     for (const task of holders.values()) order.keepStart(task);
 
     const lowest = this.#lowestPriority;
@@ -152,7 +159,7 @@ export class Preemptions {
         order.add(schedulingClass);
     }
 
-    const commands = order.peek() === null ? [] : this.#serve(order, search, holders);
+    const commands = order.peek() === null ? [] : this.#reserveInOrder(order, search, holders);
     this.visits += search.visits + state.queues.active.size;
     return commands;
   }
@@ -176,7 +183,7 @@ export class Preemptions {
   /**
    * Finds room for the tasks in `order`, and adds each task that gets a reservation to `holders`.
    */
-  #serve(
+  #reserveInOrder(
     order: TaskOrder,
     search: RoomSearch,
     holders: Map<TaskId, TaskEntry>,
@@ -206,9 +213,11 @@ export class Preemptions {
       if (this.#keepStartAhead(order, task, kept)) continue;
 
       const { serviceId } = task.options;
+      // `isSurge` goes through the service's instances, so count them as work of this plan.
       if (serviceId !== null) search.visits += state.services.instancesOf(serviceId).size;
       // An extra instance during an update does not preempt, because no replica is missing.
       const found = isSurge(state, task, hasRoom) ? null : search.find(task, state.nodes.values());
+      // If a node has free room, an ordinary pass will start the task.
       if (found === 'free') {
         order.skipClass();
         order.keepStart(task);
@@ -231,7 +240,8 @@ export class Preemptions {
 
   /**
    * If a large task with a reservation is ahead of this task, sets aside one of the starts that the
-   * limits allow for the large task. Returns whether a start was set aside.
+   * queue's limits allow for the large task. `kept` collects the large tasks that have such a
+   * start. Returns whether a start was set aside, in which case `order` may have another next task.
    */
   #keepStartAhead(order: TaskOrder, task: TaskEntry, kept: Set<TaskId>): boolean {
     const { reservations } = this.#context;

@@ -67,12 +67,14 @@ export class RoomSearch {
   readonly #context: RoomContext;
   readonly #nowMs: ClusterTime;
   readonly #measureLoss: (task: TaskEntry) => number;
+  /** The victims of the choices that `take` has recorded. */
   readonly #taken = new Set<TaskEntry>();
   /**
    * PERF: the findings are reused for the next task if it is alike. Urgent tasks often come in
    * bursts, and each task changes only one node.
    */
   readonly #findings = new Map<NodeEntry, Finding>();
+  /** The task for which `#findings` were last used. */
   #last: TaskSpec | null = null;
 
   constructor(context: RoomContext, nowMs: ClusterTime) {
@@ -125,13 +127,13 @@ export class RoomSearch {
 
     // If the node keeps room for a replica, `canPlace` already leaves that room free. So the
     // replica must not be counted in the load as well.
-    const isInPlace = (other: Requirements): boolean =>
+    const usesKeptRoom = (other: Requirements): boolean =>
       hasKeptRoom(future.node, other) && !hasKeptRoom(future.node, task);
     for (const other of inFlight.assignedTo(node)) {
-      if (isInPlace(other)) addUsage(future.load, other, -1);
+      if (usesKeptRoom(other)) addUsage(future.load, other, -1);
     }
     for (const { reason, holder } of reservations.firm.on(node)) {
-      if (reason !== 'quarantine' && holder.id !== task.id && !isInPlace(holder))
+      if (reason !== 'quarantine' && holder.id !== task.id && !usesKeptRoom(holder))
         addUsage(future.load, holder, 1);
     }
     return future;
@@ -139,6 +141,7 @@ export class RoomSearch {
 
   #examine(task: TaskSpec, node: NodeEntry): Finding {
     const { state, inFlight, reservations } = this.#context;
+    // A node is *paced* if it keeps failing such tasks, and so gets them only one at a time.
     if (!canEverFit(node, task) || isPausedFor(state, task, node) || isPaced(state, task, node))
       return null;
 
@@ -149,8 +152,8 @@ export class RoomSearch {
         !isAlike(capacity.holder, task) &&
         !reservations.admits(capacity.reservation, task, this.#nowMs),
     );
-    // Instances ignore such a reservation, because a missing replica goes first even if a surge
-    // instance has reserved the node.
+    // A job must respect the reservation of a large task. An instance need not, because a missing
+    // replica goes first even if the extra instance of an update has reserved the node.
     if (isReserved && task.options.kind !== 'instance') return null;
     if (reserved.some(isWholeNode) && task.options.kind === 'job') return null;
 

@@ -52,7 +52,7 @@ export function planGlobal(plan: Plan): boolean {
   const { service, fallback } = plan;
   const { state } = plan.context;
   const byNode = groupBy(plan.instances, (observed) => observed.nodeId);
-  const restored = fallback === null ? null : startFallback(plan, fallback, byNode);
+  const fallbackNodeIds = fallback === null ? null : startFallback(plan, fallback, byNode);
 
   const sites = findEligibleNodes(state, plan.spec).map(
     ({ id }): Site => ({
@@ -77,7 +77,7 @@ export function planGlobal(plan: Plan): boolean {
     }
 
     if (current !== undefined) forgetFailed(plan, site);
-    else if (!restored?.has(site.nodeId)) startCurrent(plan, site, usage);
+    else if (!fallbackNodeIds?.has(site.nodeId)) startCurrent(plan, site, usage);
   }
 
   const isComplete = updated.size > 0 && sites.every((site) => site.isExempt || updated.has(site));
@@ -116,11 +116,11 @@ function stopDuplicates(plan: Plan, { instances }: Site): ObservedInstance | und
     .filter((observed) => plan.isCurrent(observed))
     .sort((a, b) => Number(plan.isAvailable(b)) - Number(plan.isAvailable(a)));
   // An update that was interrupted leaves two old instances, which use up the surge.
-  const [, ...doubles] = active
+  const [, ...extraOld] = active
     .filter((observed) => !plan.isCurrent(observed) && observed.state === 'healthy')
     .sort((a, b) => a.instance.createdAt - b.instance.createdAt);
 
-  const replaceable = doubles.filter((old) => plan.room().fitsReplacementOf(old));
+  const replaceable = extraOld.filter((old) => plan.room().fitsReplacementOf(old));
   for (const observed of [...extra, ...replaceable])
     plan.stop(observed, 'its node has another instance');
   return current;
@@ -202,8 +202,9 @@ function startFallback(
   fallback: ServiceVersion,
   byNode: ReadonlyMap<NodeId | null, readonly ObservedInstance[]>,
 ): Set<NodeId> {
-  const restored = new Set<NodeId>();
-  if (fallback.settings.replicas !== null) return restored;
+  const fallbackNodeIds = new Set<NodeId>();
+  // An old version with a number of replicas was not global, so it does not belong on every node.
+  if (fallback.settings.replicas !== null) return fallbackNodeIds;
 
   for (const { id: nodeId } of plan.room(fallback).nodes.values()) {
     const instances = byNode.get(nodeId) ?? [];
@@ -216,15 +217,16 @@ function startFallback(
     );
     if (!isOnlyWaiting) continue;
     const fitsOnlyFallback = !plan.room().fitsOn(nodeId) && plan.room(fallback).fitsOn(nodeId);
-    if (!fitsOnlyFallback || isInBackoff(plan, failed) || restored.size >= plan.maxStarts) continue;
+    if (!fitsOnlyFallback || isInBackoff(plan, failed) || fallbackNodeIds.size >= plan.maxStarts)
+      continue;
 
     for (const observed of live)
       plan.stop(observed, `version ${fallback.number} runs until there is room for it`);
     const restarts = countRestartsAfter(failed);
     plan.starts.push({ version: fallback.number, nodeId, zone: null, restarts });
-    restored.add(nodeId);
+    fallbackNodeIds.add(nodeId);
   }
-  return restored;
+  return fallbackNodeIds;
 }
 
 /** Decides what happens to an instance whose node is not eligible for a new instance. */

@@ -57,11 +57,12 @@ async function startTar(
   });
 
   const ended = once(child, 'close').then(([code]) => code as number | null);
+  // The caller awaits `ended` later. Until then, a rejection must not count as unhandled.
   ended.catch(() => {});
   return { child, complaints, ended };
 }
 
-function describeFailure(message: string | null): Error {
+function createTarError(message: string | null): Error {
   const lacksRights =
     /Permission denied|Operation not permitted/.test(message ?? '') && process.getuid?.() !== 0;
   const advice = lacksRights
@@ -70,7 +71,10 @@ function describeFailure(message: string | null): Error {
   return new Error(message === null ? 'tar was killed' : `tar has failed: ${message}${advice}`);
 }
 
-/** Yields an archive of a directory, and throws at the end unless the archive is good. */
+/**
+ * Yields an archive of a directory, and throws at the end unless the archive is good. With
+ * `isLive`, files may change while they are read.
+ */
 export async function* readArchive(
   context: VolumeTaskContext,
   directory: string,
@@ -89,7 +93,7 @@ export async function* readArchive(
 
   const wasKilled = code === null;
   const hasOnlyChanges = complaints.change !== null && complaints.error === null;
-  if (wasKilled || !hasOnlyChanges) throw describeFailure(complaints.error);
+  if (wasKilled || !hasOnlyChanges) throw createTarError(complaints.error);
   if (!isLive)
     throw new Error(
       `the files have changed during the backup (${complaints.change}). If that is acceptable, write live: true`,
@@ -122,5 +126,5 @@ export async function extractArchive(
   const hasTarClosedInput =
     failure?.code === 'EPIPE' || failure?.code === 'ERR_STREAM_PREMATURE_CLOSE';
   if (failure !== null && !hasTarClosedInput) throw failure;
-  if (code !== 0 || failure !== null) throw describeFailure(complaints.error ?? complaints.change);
+  if (code !== 0 || failure !== null) throw createTarError(complaints.error ?? complaints.change);
 }

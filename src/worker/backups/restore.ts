@@ -7,6 +7,8 @@
  * 4. Ask the leader to replace the volumes, and wait until the new directories have their names.
  *
  * A test only reads and loads the backups, and then removes the new directories.
+ *
+ * A `Loader` describes a temporary instance of a service, and the dumps to load in that instance.
  */
 
 import { execFile } from 'node:child_process';
@@ -46,6 +48,7 @@ export async function restore(task: VolumeTaskContext): Promise<void> {
     loaders = [],
   } = await takeStep(task, { type: 'beginRestore' });
   const { staging } = await task.volumes.openDirectory();
+  // `paths` stays empty until `createDirectories` has created the new directories.
   const context = { ...task, isTest, staging, restored: volumes, paths: new Map() };
   const names = volumes.map(({ name }) => name).join(' and ');
   for (const loader of loaders) refuseOldPaths(context, loader);
@@ -76,7 +79,7 @@ async function fill(initial: RestoreContext): Promise<void> {
   const { staging, restored } = initial;
   const { epoch } = initial.assignment;
   try {
-    const context = withDirectories(initial, restored);
+    const context = createDirectories(initial, restored);
     const dumps = await readBackups(context);
 
     for (const loader of await stopUsers(context)) {
@@ -109,7 +112,7 @@ async function rehearse(initial: RestoreContext, loaders: readonly Loader[]): Pr
     // A live volume that a service only reads may have a socket file, so it is replaced by an empty
     // directory.
     const mounted = loaders.flatMap(({ assignment }) => assignment.volumes ?? []);
-    const context = withDirectories({ ...initial, signal }, [...restored, ...mounted]);
+    const context = createDirectories({ ...initial, signal }, [...restored, ...mounted]);
     const dumps = await readBackups(context);
     for (const loader of loaders) await loadAndCheck(context, loader, dumps);
   } catch (error) {
@@ -147,7 +150,7 @@ async function waitUntil(
   return true;
 }
 
-function withDirectories(context: RestoreContext, volumes: readonly VolumeRef[]): RestoreContext {
+function createDirectories(context: RestoreContext, volumes: readonly VolumeRef[]): RestoreContext {
   const { staging, assignment } = context;
   const paths = new Map(volumes.map(({ name }) => [name, staging.create(assignment.epoch, name)]));
   return { ...context, paths };
@@ -201,6 +204,7 @@ async function unpack(context: RestoreContext, volume: RestoredVolume): Promise<
   const { uid, gid } = statSync(path);
   // A volume that has never had a writer belongs to the worker, and its first writer will get it.
   if (uid === process.getuid?.()) return;
+  // The archive has set the owner, so the next writer must not take the directory over.
   markOwned(path);
 
   const user = context.volumes.execUser;
@@ -219,6 +223,7 @@ async function unpack(context: RestoreContext, volume: RestoredVolume): Promise<
   }
 }
 
+/** Waits until the leader has stopped the tasks that use the old volumes. Returns fresh loaders. */
 async function stopUsers(context: VolumeTaskContext): Promise<readonly Loader[]> {
   announce(context, 'stopping everything that uses the old data');
   for (; ; await pause(context.leader.clock, POLL_MS, context.signal)) {

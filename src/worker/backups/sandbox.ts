@@ -48,11 +48,14 @@ const FUNCTIONS = `
 root= layers=0
 umask 022
 
-# This is the ioctl SIOCSIFFLAGS with IFF_UP (netdevice(7)), because a node may lack the command ip.
+# Does what "ip link set lo up" does, because a node may lack the command ip. It opens a UDP socket,
+# and calls the ioctl SIOCSIFFLAGS (0x8914) with the flag IFF_UP (1). See netdevice(7).
 start_loopback() {
   perl -e 'socket S, 2, 2, 0; ioctl S, 0x8914, $_ = pack "Z16 s x22", "lo", 1 or die "lo: $!"'
 }
 
+# Shows the directory $1 at the same path in the new root. Writes go to a numbered layer in the
+# current directory, which create_root has put in memory.
 overlay() {
   layers=$((layers + 1))
   mkdir $layers $layers/lower $layers/upper $layers/work &&
@@ -62,6 +65,8 @@ overlay() {
     mount -n -t overlay -o nodev,lowerdir=$layers/lower,upperdir=$layers/upper,workdir=$layers/work overlay "$root$1"
 }
 
+# Builds the new root in the empty directory $1: an overlay of /, the real /proc and /sys, and a
+# /dev with only harmless devices.
 create_root() {
   mount -n -t tmpfs -o size=256m tmpfs "$1"
   cd "$1"
@@ -81,11 +86,16 @@ add_mount() {
   if [ -f "$1" ]; then mount -n --bind -o ro "$1" "$root$1"; fi
 }
 
+# Lets the sandbox write to the real directory $1.
 share() { mount -n --bind "$1" "$root$1"; }
+# Covers the directory $1 with an empty, read-only file system.
 hide() { mount -n -t tmpfs -o ro,mode=0 tmpfs "$root$1"; }
 `;
 
-/** Arguments: the root of a sealed sandbox, a scratch directory, and then a command. */
+/**
+ * Makes the scratch directory $2 writable in the sealed root $1, and then runs the remaining
+ * arguments as a command in that root.
+ */
 const ENTER_ROOT =
   'root=$1; mount -n --bind "$2" "$root$2"; shift 2; exec unshare --root="$root" "$@"';
 
@@ -101,7 +111,7 @@ export async function openSandbox(options: SandboxOptions): Promise<OpenSandbox>
   const namespaces = ['--mount'];
   if (isOffline) namespaces.push('--net');
   if (seal !== null) namespaces.push('--ipc');
-  const holder = await startHolder(namespaces, writeScript(options));
+  const holder = await startHolder(namespaces, buildScript(options));
   const close = (): void => void holder.kill('SIGKILL');
 
   // Without root, the holder is root in a user namespace. A database refuses to run as root, so a
@@ -114,6 +124,7 @@ export async function openSandbox(options: SandboxOptions): Promise<OpenSandbox>
     `--map-group=${process.getgid?.()}`,
   ];
   const joinArgs = [`--target=${holder.pid}`, ...namespaces, ...(isRoot() ? [] : asOwnUser)];
+  // Join once with the command `true`, to find out now whether joining works on this machine.
   await promisify(execFile)('nsenter', [...joinArgs, 'true']).catch((error: Error) => {
     close();
     throw error;
@@ -142,7 +153,7 @@ export async function openSandbox(options: SandboxOptions): Promise<OpenSandbox>
 export const parseListeningPorts = (table: string): number[] =>
   Array.from(table.matchAll(/:(\w{4}) 0+:0000 0A /g), ([, hex = '']) => Number.parseInt(hex, 16));
 
-function writeScript({ hiddenPaths, isOffline, seal }: SandboxOptions): string {
+function buildScript({ hiddenPaths, isOffline, seal }: SandboxOptions): string {
   // An absolute link in a path would lead out of the new root.
   const toWord = (path: string): string => quote(realpathSync(path));
   const lines = [FUNCTIONS];

@@ -63,7 +63,7 @@ export async function withTemporaryInstance<Result>(
   // fail. So the ports go unchecked only if a real restore would be offline too.
   const mayOpenStaticPorts = hasOwnNetwork && options.isOffline;
 
-  const { instance, requireRunning, isReady } = start(
+  const { instance, requireRunning, pollReady } = start(
     context,
     { ...options, isOffline: hasOwnNetwork },
     run,
@@ -77,7 +77,7 @@ export async function withTemporaryInstance<Result>(
     let isWaiting = true;
     while (isWaiting) {
       await pause(context.instanceHost.clock, POLL_MS, context.signal);
-      isWaiting = !isReady();
+      isWaiting = !pollReady();
       if (!mayOpenStaticPorts)
         await refuseStaticPorts(context, assignment, hasOwnNetwork ? sandbox : null);
     }
@@ -120,7 +120,9 @@ export async function prepareTemporaryRun(
 }
 
 /**
- * `requireRunning` throws if the instance has ended, and `isReady` also throws if its time is up.
+ * Starts the instance, and returns it with two checks. `requireRunning` throws if the instance has
+ * ended. `pollReady` returns whether the instance is healthy, and throws if it has ended or has
+ * missed its deadline.
  */
 function start(
   context: RestoreContext,
@@ -161,7 +163,7 @@ function start(
     context.signal.throwIfAborted();
     if (endReason !== null) throw new Error(`${subject} has failed: ${mask.text(endReason)}`);
   };
-  const isReady = (): boolean => {
+  const pollReady = (): boolean => {
     requireRunning();
     if (status?.health !== 'unhealthy') return instance.isHealthy;
     // Keep the message private, because it contains the output of the check's command.
@@ -171,7 +173,7 @@ function start(
       `${subject} has not passed its ${checkName} within the service's healthyDeadline`,
     );
   };
-  return { instance, requireRunning, isReady };
+  return { instance, requireRunning, pollReady };
 }
 
 /** The exit code does not matter, because many programs die by their stop signal. */

@@ -143,7 +143,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
   };
 
   for (const task of due) {
-    if (scheduler.findKeeper(task, nowMs) !== undefined) continue;
+    if (scheduler.findHolderOfStart(task, nowMs) !== undefined) continue;
     for (const node of state.nodes.values()) {
       if (
         !scheduler.isConnected(node.id) ||

@@ -6,6 +6,9 @@
  * 3. `populate` copies files into the container.
  *
  * Each step throws the engine's errors, and may be repeated after an outage of the engine.
+ *
+ * A *preflight* creates a container only to check that a new version of a service could run here. A
+ * `beforeRollout` task, such as a migration, runs before that version's instances start.
  */
 
 import type { FileHandle } from 'node:fs/promises';
@@ -55,9 +58,15 @@ export class ContainerSetup {
   readonly #signal: AbortSignal;
   /** The service's files whose targets lie inside a volume. */
   readonly #volumeFiles: readonly VolumeFile[];
+  /** The variables with the results of dependencies. Step 1 sets them for step 2. */
   #resultVariables: Record<string, string> = {};
+  /**
+   * The mounts that must come after the image's own VOLUMEs, which would otherwise hide parts of
+   * them. Step 2 sets this, and it stays null if there are none.
+   */
   #lateMounts: LateMounts | null = null;
   #hasPulled = false;
+  /** This changes to FALLBACK_LOG_CONFIG if the engine lacks the preferred log driver. */
   #logConfig: object = LOG_CONFIG;
 
   /** `signal` aborts an image pull, or the wait for another writer of the same mounts. */
@@ -147,7 +156,7 @@ export class ContainerSetup {
 
       // Podman reports a name conflict with status 500 instead of 409.
       if (error.status === 409 || /name is already in use/.test(error.message))
-        return this.#findCreated(error);
+        return this.#reuseOrRemoveExisting(error);
 
       const lacksLogDriver = this.#logConfig === LOG_CONFIG && /log driver/i.test(error.message);
       if (lacksLogDriver) {
@@ -167,7 +176,7 @@ export class ContainerSetup {
    * its response was lost, that container is used. If the instance is being restarted in place, its
    * previous container is removed.
    */
-  async #findCreated(error: Error): Promise<string | null> {
+  async #reuseOrRemoveExisting(error: Error): Promise<string | null> {
     const { docker, containerName } = this.#context;
     const { Id, Config, State } = await docker.inspect(containerName);
     if (Config.Labels['quorate.task'] !== this.#assignment.taskId) throw error;
@@ -235,6 +244,7 @@ export class ContainerSetup {
     // see it.
     if (this.#assignment.preflight) return await this.#checkOwners(id);
     await this.#putFiles(id);
+    // Only a job has files for its return value and for the results of its dependencies.
     if (this.#assignment.instance === undefined) await copyFiles(this.#context.docker, id, results);
   }
 
@@ -291,8 +301,8 @@ export class ContainerSetup {
   }
 
   /**
-   * Creates a container that is never started. It is used to read the image, or to write to a
-   * mount.
+   * Creates a container that is never started. It is used to write to `mount`, or to read the image
+   * if `mount` is null. An empty `user` means the image's own user.
    */
   async #createHelper(image: string, user: string, mount: Mount | null): Promise<string> {
     const { docker, labels, containerName } = this.#context;
@@ -302,6 +312,7 @@ export class ContainerSetup {
       Image: image,
       User: user,
       Cmd: ['unused'],
+      // The helper must not count as a writer or a member of a network, whatever its image says.
       Labels: { ...labels, [WRITES_LABEL]: '[]', [NETWORK_LABEL]: '', [ADDRESS_LABEL]: '' },
       HostConfig: {
         NetworkMode: 'none',

@@ -7,8 +7,8 @@ export interface ClusterSettings {
   /** The limit for the inputs, labels, headers and steps of unfinished tasks that are on disk. */
   readonly maxPayloadStorageBytes: number;
   /**
-   * Whether an unknown volume is created when a task wants to write to it. A new timeline switches
-   * this setting off.
+   * Whether an unknown volume is created when a task wants to write to it. A new timeline, as after
+   * the restore of a backup, switches this off, because the state may then lack volumes that exist.
    */
   readonly autoCreateVolumes: boolean;
   /**

@@ -2,6 +2,10 @@
  * Creates specs and tasks. Requests, views and records have all the options of a task in one flat
  * object, but a spec divides the options between `options` and `own`. If a spec sets nothing in one
  * of those two parts, the part is the shared table of defaults itself.
+ *
+ * A *spec* is what was submitted, and a task adds the status. `options` has what many tasks have in
+ * common, such as the queue, and `own` has what differs, such as labels. The types named `Full`
+ * have their input, labels and headers in memory. `queuedSeq` numbers tasks in order of submission.
  */
 
 import type { TaskId } from './ids.js';

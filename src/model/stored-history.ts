@@ -32,7 +32,7 @@ export const NEW_HISTORY = {
   expandedBytes: 0,
   unusedSignals: 0,
   unusedSignalBytes: 0,
-  /** The last write that was stored. */
+  /** The attempt that made the last stored write, and the number of that write in the attempt. */
   epoch: 0 as Epoch,
   seq: 0,
   /** How many steps have finished, and the name of the last. */
@@ -117,6 +117,7 @@ export interface HistoryTables {
 }
 export type HistoryTable = keyof HistoryTables;
 
+/** `position` numbers the signals of one name in order of arrival. */
 export const signalKey = (name: string, position: number): string => `${position} ${name}`;
 
 /** A wait of an unfinished task that has not ended. Unlike entries, it is kept in memory. */
@@ -139,7 +140,7 @@ export interface OpenWait {
   readonly isPostponed?: true;
   /**
    * Set while the retry is due, but waits in line because of a limit. `since` is when the retry
-   * became due, and `isHeld` says whether a HELD_NOTE has been appended for it.
+   * became due, and `isHeld` says whether the history has a note (HELD_NOTE) that the wait is long.
    */
   readonly line?: { readonly id: string; readonly since: ClusterTime; readonly isHeld: boolean };
 }

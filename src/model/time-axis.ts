@@ -23,6 +23,7 @@ export interface AxisSection {
   readonly width: number;
 }
 
+/** A section that has no position yet. */
 type Stretch = { readonly from: number; to: number; readonly isFolded: boolean };
 
 const MIN_FOLDED_MS = 1000;

@@ -2,6 +2,9 @@
  * A workflow is stored as a task that never goes to a node, and finishes with the last of its
  * *members*. An array is a workflow whose members, its *elements*, share a template
  * (docs/decisions/workflows.md).
+ *
+ * A task's *links* hold its dependencies and its membership. The *link state* is the part of them
+ * that changes after the submit. A dependency has a *condition*, `on`, such as `succeeded`.
  */
 
 import type { AbortedStepsChoice } from './history.js';
@@ -38,6 +41,9 @@ export const MAX_EARLIER_DEPENDENCIES = 10_000;
 export const RETRY_GRACE_MS = 60_000;
 
 export const NO_LINKS: TaskLinks = { dependsOn: [] };
+/**
+ * As changes for `withLinkState`, this clears the link state. It also fixes the order of fields.
+ */
 export const NO_LINK_STATE: { readonly [Name in keyof Required<LinkState>]: undefined } = {
   retriedSeq: undefined,
   keepsFollowers: undefined,
@@ -85,6 +91,7 @@ export const MEMBER_STATES = [
 ] as const;
 export type MemberState = (typeof MEMBER_STATES)[number];
 
+/** A `state` of null means that the member's task has been purged. */
 export function getMemberState(member: {
   readonly state: TaskState | null;
   readonly skipped: boolean;
@@ -93,7 +100,10 @@ export function getMemberState(member: {
   return member.state === 'assigned' ? 'running' : (member.state ?? 'purged');
 }
 
-/** How many milliseconds a manager may reuse the graph of a workflow with `size` members. */
+/**
+ * How many milliseconds a manager may reuse the graph of a workflow with `size` members. A small
+ * graph is always built afresh, and a large graph is kept for one millisecond per member.
+ */
 export const getGraphMaxAge = (size: number): number => (size <= 500 ? 0 : size);
 
 export interface Ending {
@@ -129,7 +139,11 @@ export function isMet(on: Condition, { outcome, hasRun, isAllowed }: Ending): bo
 /** The task that caused this task to end, or null. */
 export const getCause = (task: Task): TaskId | null => task.own.links?.causedBy ?? null;
 
-/** Whether a finished task ended by itself, and not through a dependency or its workflow's stop. */
+/**
+ * Whether a finished task ended by itself, and not through a dependency or its workflow's stop. An
+ * outcome from its members or from the holder of its unique key counts as its own. In those cases
+ * `hasRunElsewhere` is set, to true or false.
+ */
 export const hasOwnEnding = (task: Task): boolean =>
   getCause(task) === null || task.own.links?.hasRunElsewhere !== undefined;
 

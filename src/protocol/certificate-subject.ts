@@ -22,6 +22,10 @@ export const formatCertificateSubject = ({
 }: CertificateSubject): string =>
   `quorate:${clusterId}/${kind}/${name}${token === '' ? '' : `/${token}`}`;
 
+/**
+ * Finds the URI in a list such as `DNS:m1, URI:quorate:CLUSTER/manager/3`. It captures the cluster,
+ * the kind, the name and the optional token.
+ */
 const SUBJECT_URI =
   /(?:^|, )URI:quorate:([^/,"]+)\/(manager|worker)\/([^/,"]+)(?:\/([^/,"]+))?(?:,|$)/;
 

@@ -339,7 +339,11 @@ type Nothing = undefined | void;
 type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer;
 type Unserializable = ((...args: never[]) => unknown) | symbol;
 
-/** The type of a value after a JSON round trip: a Date is a string, and undefined is null. */
+/**
+ * The type of a value after a JSON round trip: a Date is a string, and undefined is null. The cases
+ * are, in order: `any`, `unknown`, primitives, what JSON cannot write, objects with `toJSON`,
+ * objects that become `{}`, arrays, and other objects, which lose their functions and symbols.
+ */
 export type AsJson<Value> = 0 extends 1 & Value
   ? Value
   : unknown extends Value
@@ -398,7 +402,8 @@ shareAcrossCopies(InvalidInputError, 'InvalidInputError');
 /**
  * Parses the input with the schema, and calls `next` with the result. Returns a promise if the
  * schema is asynchronous. If the input is invalid, this throws or rejects with an
- * InvalidInputError, which is also added to `thrown`.
+ * InvalidInputError. That error is added to `thrown`, so that the caller can tell it from an error
+ * of the same class that `next` throws.
  */
 export function withInput(
   name: string,

@@ -7,6 +7,7 @@ const HOST = `(?:${DNS_LABEL}(?:\\.${DNS_LABEL})*|${IPV6_ADDRESS})(?::[0-9]+)?`;
 const PART = '[a-z0-9]+(?:(?:\\.|__?|-+)[a-z0-9]+)*';
 const NAME = new RegExp(`^(?:${HOST}/)?${PART}(?:/${PART})*$`);
 const TAG = /^\w[\w.-]{0,127}$/;
+/** An algorithm and a hash in hex, such as `sha256:9f86...`. */
 const DIGEST = /^[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]{32,}$/;
 export const MAX_IMAGE_CHARS = 512;
 const MAX_NAME_CHARS = 255;
@@ -19,6 +20,7 @@ export function splitImageName(image: string): {
 } {
   const at = image.indexOf('@');
   const named = at < 0 ? image : image.slice(0, at);
+  // A colon before the last slash belongs to the registry's port.
   const colon = named.indexOf(':', named.lastIndexOf('/') + 1);
   return {
     repository: colon < 0 ? named : named.slice(0, colon),
@@ -30,6 +32,7 @@ export function splitImageName(image: string): {
 /** The host from which an image is pulled, such as `ghcr.io`, or `docker.io` if it names none. */
 export function getRegistry(image: string): string {
   const [first = ''] = image.split('/');
+  // As in Docker, the first part is a host if it has a dot, a port or a capital, or is localhost.
   const hasHost = image.includes('/') && /[.:A-Z]|^localhost$/.test(first);
   return hasHost && first !== 'index.docker.io' ? first : 'docker.io';
 }

@@ -46,6 +46,7 @@ export class LineSplitter {
 
   /** Ends the current line. Call it at the end of a stream whose last line may lack a newline. */
   end(): NdjsonLine[] {
+    // `push` has already reported a line that is too long, so it is dropped like a blank line.
     const text = this.#isTooLong ? '' : decoder.decode(concat(this.#parts, this.#bytes));
     const number = this.#number++;
     this.#parts = [];

@@ -12,6 +12,7 @@ export function nearest(word: string, known: readonly string[]): string | null {
   for (const candidate of known) {
     const name = normalize(candidate);
     const edits = editDistance(target, name);
+    // Two swapped letters take two edits, but are one typo. An abbreviation also counts as one.
     const isSwap = edits === 2 && sortLetters(name) === sortLetters(target);
     const isAbbreviation = target.length > 3 && name.startsWith(target);
     const distance = isSwap || isAbbreviation ? 1 : edits;

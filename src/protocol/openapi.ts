@@ -120,6 +120,7 @@ export function createOpenApi(version: string) {
   const components = new Components();
   const paths: Record<string, Record<string, ReturnType<typeof toOperation>>> = {};
   for (const [name, { path, method }] of Object.entries(routes)) {
+    // OpenAPI writes `/tasks/:id` as `/tasks/{id}`.
     const key = path.replace(/:(\w+)/g, '{$1}');
     paths[key] = {
       ...paths[key],
@@ -202,6 +203,7 @@ function toOperation(name: RouteName, components: Components) {
     security: toSecurity(role),
     parameters: [...parameters(contract.params, 'path'), ...parameters(contract.query, 'query')],
     ...(body && {
+      // A body may be left out unless it is a union, or has a required field.
       requestBody: { required: 'anyOf' in body || 'required' in body, content: content('body') },
     }),
     responses: {
@@ -216,6 +218,7 @@ const capitalize = (word: string): string => word.charAt(0).toUpperCase() + word
 
 function toSecurity(role: Route['role']): { token: string[] }[] {
   if (role === 'anybody') return [];
+  // `known` is any valid token, and `certificate` is the credential of any worker or manager.
   const acceptsSeveralRoles = role === 'known' || role === 'certificate';
   return [{ token: acceptsSeveralRoles ? [] : [role] }];
 }
@@ -229,12 +232,16 @@ const toComponentName = (exportName: string): string =>
 /** Replaces named schemas with references, and collects those that are used. */
 class Components {
   readonly named: JsonObject = {};
+  /** The name of each schema by its JSON text, so that a copy of a schema is recognized too. */
   readonly #names = new Map(
     Object.entries(EXPORTS)
       .filter(([name]) => name.endsWith('Schema'))
       .map(([name, schema]) => [JSON.stringify(schema), toComponentName(name)]),
   );
 
+  /**
+   * Returns a reference if the schema has a name or gets `defaultName`, and otherwise the schema.
+   */
   convert(schema: unknown, defaultName?: string): JsonObject {
     const name = this.#names.get(JSON.stringify(schema)) ?? defaultName;
     if (name === undefined) return this.#expand(schema as JsonObject);

@@ -68,6 +68,7 @@ export type JsonRoute = Exclude<RouteName, RouteWith<'stream'>>;
  */
 export function mayCall(rights: Rights | null, name: RouteName): boolean {
   if (rights === null) return true;
+  // `scoped` says how the route treats a token that is limited to some queues.
   const { role, scoped }: Route = routes[name];
   return allows(rights.role, role) && (rights.queues === undefined || scoped !== 'deny');
 }

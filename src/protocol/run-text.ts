@@ -34,6 +34,7 @@ export function parseWords(line: string): string[] {
   // A backslash at the end of a line continues it.
   const joined = line.replace(QUOTED, (part) => (part === '\\\n' ? '' : part));
 
+  // The first character that belongs to no word.
   const [stray] = joined.replace(WORD, '').trim();
   if (stray === undefined) return (joined.match(WORD) ?? []).map(unquote);
 
@@ -46,6 +47,7 @@ function unquote(word: string): string {
   return word.replace(QUOTED, (_, escaped?: string, singleQuoted?: string, doubleQuoted = '') => {
     if (escaped !== undefined) return escaped;
     if (singleQuoted !== undefined) return singleQuoted;
+    // Within double quotes, a backslash escapes only these four characters.
     return doubleQuoted.replace(/\\(["\\$`])/g, '$1');
   });
 }

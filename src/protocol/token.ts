@@ -16,6 +16,7 @@ export interface ParsedToken {
 /** 40 characters from an alphabet of 31 give 198 random bits. */
 export const SECRET_LENGTH = 40;
 
+/** Captures the fields of ParsedToken, in their order. */
 const TOKEN = new RegExp(
   `^quorate_(${ROLES.join('|')})_([0-9a-f]{8})_([a-z0-9]{8})_([a-z0-9]{40})(?:_([0-9a-f]{32})|_system)?$`,
 );

@@ -28,6 +28,7 @@ export type RequestResult<Name extends RouteName> =
 export interface RequestOptions {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal;
+  /** Set by a follower that passes a request on, so that the request is not forwarded again. */
   readonly forwarded?: boolean;
   /** The original caller's header, in a forwarded call. Default: the transport's own token. */
   readonly authorization?: string | null;
@@ -39,6 +40,7 @@ export type StreamResult<Line> =
   | Unreachable;
 
 export interface WatchOptions {
+  /** The stream ends after this long without a byte. */
   readonly silenceMs: number;
   readonly signal: AbortSignal;
   readonly authorization?: string | null;

@@ -8,6 +8,7 @@ import type { WallTime } from '../model/time.js';
 import type { RestorePlan } from './backups/volume-schemas.js';
 import type { VolumeView } from './schemas/volumes.js';
 
+/** What follows the age of the last backup, or the word `none`, in each state. */
 const REMARKS = {
   ok: '',
   waiting: ' yet',

@@ -6,6 +6,11 @@
  * - An *outlier* is a node on which a kind of task fails more often than elsewhere, for example
  *   because its disk is full. Such tasks prefer other nodes. An outlier still gets one of them now
  *   and then, so that the cluster notices when the node has recovered.
+ *
+ * A *class* consists of the tasks of one queue with the same requirements. A class or task that has
+ * found no node is *parked*: it remembers the value of a clock that rises whenever a node gains
+ * room. A query with that value as `since` skips the nodes that have gained nothing. A query with
+ * `since: 0` covers all nodes.
  */
 
 import {
@@ -74,6 +79,7 @@ export class NodeSearch {
 
     const { parkedTasks, exclusionsChangedAt } = this.#context;
     const taskParkedAt = parkedTasks.get(task) ?? 0;
+    // If exclusions have changed, a node that the task refused may be acceptable without more room.
     const since = taskParkedAt < exclusionsChangedAt ? 0 : taskParkedAt;
     return { ...classQuery, since: Math.max(classQuery.since, since), accepts };
   }
@@ -98,6 +104,9 @@ export class NodeSearch {
     return this.find(task, { ...query, accepts: prefers }) ?? this.find(task, query);
   }
 
+  /**
+   * Remembers a placement on an outlier, which is the only case in which `hasBetterNode` is true.
+   */
   onPlaced(task: WaitingTask, node: NodeEntry): void {
     if (!hasBetterNode(this.#context.state, task, node)) return;
     const earlier = this.#placedOnOutliers.get(node) ?? [];
@@ -135,6 +144,7 @@ export class NodeSearch {
     return !hasFailedThere;
   }
 
+  /** An outlier that is due for a trial, has room for the task, and is not being tried already. */
   #findOutlierToTry(task: TaskSpec, query: NodeQuery): IndexedNode | null {
     const { state, nodes } = this.#context;
     for (const node of findNodesToTry(state, task)) {

@@ -9,6 +9,7 @@ const Endpoint = Nullable(
   Type.String({ maxLength: 512, description: 'The URL of the store. Null for AWS' }),
 );
 const Region = Type.String({ pattern: REGION_PATTERN });
+/** ASCII characters without spaces or control characters. */
 const Printable = Type.String({ pattern: '^[!-~]{1,1024}$', writeOnly: true });
 const Credentials = Closed({ accessKeyId: Printable, secretAccessKey: Printable });
 const Count = (minimum: number, description: string) =>
@@ -27,6 +28,7 @@ export const StoredBackupSchema = Type.Object({
   id: Type.String(),
   source: Type.Object({
     clusterId: Type.String(),
+    /** Changes whenever the cluster is restored or recovered. */
     timeline: Type.String(),
     volume: Nullable(
       Type.Object(
@@ -106,6 +108,7 @@ export const SetBackupStoreResultSchema = Type.Object({
 /** The store after the call, whether the call has changed it, and what the probes have noticed. */
 export type SetBackupStoreResult = Static<typeof SetBackupStoreResultSchema>;
 
+/** Asks a manager to write and read a test object, a *probe*, with these settings. */
 export const ProbeStoreBodySchema = Closed({
   to: To,
   endpoint: Endpoint,
@@ -116,6 +119,7 @@ export const ProbeStoreResultSchema = Type.Object({ warning: Nullable(Type.Strin
 
 export const CreateBackupResultSchema = Type.Object({
   revision: Type.Integer({ description: 'The backup will have at least this revision' }),
+  /** Null until the upload has finished. Repeat the request with `revision` until then. */
   backup: Nullable(StoredBackupSchema),
 });
 

@@ -187,7 +187,9 @@ export const RestoreBodySchema = Closed({
   volumes: Type.Array(
     Closed({
       name: Type.String({ pattern: VOLUME_NAME_PATTERN }),
+      /** The plan's `replaces.id`. The restore is refused if the volume has been replaced since. */
       replacedId: Nullable(Type.String({ maxLength: 64 })),
+      /** Null for a volume that is created empty. */
       backupId: Nullable(BackupId),
       fileKey: Nullable(Type.String({ pattern: '^[0-9a-f]{32}$', writeOnly: true })),
       skipCheck: Type.Optional(
@@ -208,12 +210,19 @@ const UploadId = Type.String({ maxLength: 2048 });
 const step = <Name extends string, Fields extends Type.TProperties>(type: Name, fields: Fields) =>
   Type.Object({ type: Type.Literal(type), ...fields });
 
+/**
+ * A worker has no credentials for the store, so the leader signs a URL for each transfer. A backup
+ * is an S3 multipart upload, of at most 10,000 parts. volume-steps.ts has the response to each
+ * step.
+ */
 export const VolumeStepBodySchema = Type.Object({
   task: Id,
+  /** Identifies the attempt of the task. */
   epoch: Count,
   step: Type.Union([
     step('beginBackup', {}),
     step('signPart', {
+      /** Null in the first call, which begins the upload. */
       uploadId: Nullable(UploadId),
       number: Type.Integer({ minimum: 1, maximum: 10_000 }),
       md5: Type.String({ maxLength: 24 }),
@@ -223,6 +232,7 @@ export const VolumeStepBodySchema = Type.Object({
       uploadId: UploadId,
       etags: Type.Array(Type.String({ maxLength: 128 }), { minItems: 1, maxItems: 10_000 }),
       content: Type.Enum(VOLUME_CONTENTS),
+      /** The public key, in the format of age, for which the backup was encrypted. */
       recipient: Type.String({ pattern: '^age1[a-z0-9]{58}$' }),
       sha256: Type.String({ pattern: '^[0-9a-f]{64}$' }),
       bytes: Count,
@@ -230,6 +240,7 @@ export const VolumeStepBodySchema = Type.Object({
     }),
     step('beginRestore', {}),
     step('signDownload', { name: Type.String({ pattern: VOLUME_NAME_PATTERN }) }),
+    // Stops the tasks that use the volumes which will be replaced.
     step('stopUsers', {}),
     step('finishRestore', {}),
   ]),

@@ -19,6 +19,9 @@ export interface RestoredVolume extends VolumeRef {
   readonly isForPrograms: boolean;
 }
 
+/**
+ * A restore checks the loaded data by dumping it again, and comparing the size with the backup's.
+ */
 export interface DumpCheck {
   /** The volume's current dump command, and for how long that command may write nothing. */
   readonly dump: readonly string[];
@@ -32,6 +35,7 @@ export interface DumpCheck {
 /** A temporary instance of a service, and the dumps that it loads. */
 export interface Loader {
   readonly assignment: Assignment;
+  /** A command that succeeds once the dumps can be loaded, or null to use the health check. */
   readonly ready: readonly string[] | null;
   readonly dumps: readonly {
     readonly name: string;
@@ -47,6 +51,7 @@ export interface Loader {
 export interface StepResults {
   beginBackup: Pick<BackupPolicy, 'isLive' | 'commands'> & {
     readonly backupId: string;
+    /** The public key for which the worker must encrypt the backup. */
     readonly recipient: string;
     /** For how long a dump may write nothing. Before cluster version 6 there is no limit. */
     readonly idleTimeoutMs?: number;

@@ -1,3 +1,9 @@
+/*
+ * The routes for tokens, logins and certificates. `where` says which manager responds, and `scoped`
+ * how a token that is limited to queues is treated (route.ts). The role `known` accepts any valid
+ * token, and `certificate` accepts the token or certificate of a machine.
+ */
+
 import { ADMIN, PUBLIC, type Route } from './route.js';
 
 export const accessRoutes = {

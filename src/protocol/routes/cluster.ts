@@ -1,9 +1,15 @@
+/*
+ * The routes for managers and for the cluster as a whole. `where` says which manager responds, and
+ * `scoped` how a token that is limited to queues is treated (route.ts).
+ */
+
 import { ADMIN, CLUSTER_OPERATE, CLUSTER_READ, LEADER_READ, PUBLIC, type Route } from './route.js';
 
 export const clusterRoutes = {
   getLeader: {
     ...PUBLIC,
     path: '/v1/leader',
+    // This request never waits in an overloaded manager, because a delay would look like a failure.
     admission: 'immediate',
     summary: 'Get the current leader, as far as this manager knows',
   },

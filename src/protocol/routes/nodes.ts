@@ -1,6 +1,9 @@
 import { CLUSTER_OPERATE, CLUSTER_READ, type Route } from './route.js';
 
-/** The calls of workers. */
+/**
+ * The calls of workers. They also work over a worker's WebSocket, and with a token that is limited
+ * to queues.
+ */
 const WORKER = {
   where: 'leader',
   role: 'worker',

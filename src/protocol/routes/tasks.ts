@@ -6,6 +6,7 @@ export const MAX_BULK_IDS = 10_000;
 export const MAX_ADDED_WAITS = 1000;
 export const MAX_REMOVED_WAITS = 10_000;
 
+/** An overloaded manager serves the routes with `admission: 'submit'` after all other requests. */
 export const taskRoutes = {
   submitTask: {
     ...SUBMIT,

@@ -108,6 +108,7 @@ export const RecordCertificateBodySchema = Closed({
 export const CertificateResponseSchema = Type.Object({
   certificate: Type.String(),
   chain: Type.Array(Type.String()),
+  /** The certificates of all CAs of the cluster, which the holder should trust. */
   cas: Type.Array(Type.String()),
 });
 export type CertificateResponse = Static<typeof CertificateResponseSchema>;

@@ -4,10 +4,11 @@ import { type Static, Type } from 'typebox';
 import { BackupStoreViewSchema } from '../backups/store-schemas.js';
 import { Closed, closed, Id, Nullable } from './common.js';
 
-/** The id of a cluster and its timeline (timeline.ts). */
+/** The id of a cluster and its timeline. Each restore or recovery begins a new timeline. */
 export const ClusterRefSchema = Type.Object({
   id: Type.String({ maxLength: 128 }),
   timeline: Type.String({ maxLength: 64 }),
+  /** The CAs' signatures of both fields. Only workers of a cluster with TLS receive it. */
   proof: Type.Optional(Type.String({ maxLength: 1024 })),
 });
 
@@ -50,7 +51,9 @@ export const ClusterViewSchema = Type.Object({
   serverId: Type.Integer(),
   role: Type.String(),
   term: Type.Integer(),
+  /** The server id of the leader, or null if the responding manager knows none. */
   leader: Nullable(Type.Integer()),
+  /** The index of the last entry of the Raft log that is known to be committed. */
   commit: Type.Integer(),
   revision: Type.Integer(),
   managers: Type.Array(
@@ -59,7 +62,9 @@ export const ClusterViewSchema = Type.Object({
       name: Type.String(),
       address: Type.String(),
       role: Type.String(),
+      /** The last log index that the manager is known to have. Only the leader tracks this. */
       match: Nullable(Type.Integer()),
+      /** Whether the leader has recently heard from the manager, or null if that is not known. */
       active: Nullable(Type.Boolean()),
     }),
   ),
@@ -99,6 +104,7 @@ export const ClusterViewSchema = Type.Object({
       ),
     }),
   ),
+  /** The release that the responding manager runs. */
   version: Type.String(),
   clusterVersion: ClusterVersionSchema,
 });
@@ -109,6 +115,7 @@ export type ClusterView = Static<typeof ClusterViewSchema>;
 
 const SettingsSchema = Type.Object({
   name: Type.String({
+    // Any text without control characters.
     pattern: '^[^\\x00-\\x1f\\x7f-\\x9f]*$',
     maxLength: 64,
     description:

@@ -8,18 +8,27 @@ const TextOrNull = Type.Union([Type.String(), Type.Null()]);
 /** Who did what to which entity. `type` is, for example, task.succeeded or node.lost. */
 export const AuditEventSchema = Type.Object({
   revision: Type.Integer(),
+  /** The event's position among the events of the same revision, starting at 0. */
   index: Type.Integer(),
   at: Type.Number(),
   type: Type.Unsafe<EventType>(Type.String()),
+  /**
+   * A token's name, `worker NODE`, `manager NAME` or `anybody`. Null if the managers decided it.
+   */
   actor: TextOrNull,
+  /** The command that caused the event, or another cause such as `deadline`. */
   action: Type.String(),
   /** Only `task.preempted` has it. */
   preemptedBy: Type.Optional(PreemptorSchema),
+  /** The kind of entity that `id` names, such as task, node or token. */
   kind: Type.String(),
   id: Type.String(),
   node: TextOrNull,
   handler: TextOrNull,
   queue: TextOrNull,
+  /**
+   * The entity's state before the event. Null if it did not exist, has no state, or is unchanged.
+   */
   before: TextOrNull,
   after: TextOrNull,
   reason: Type.Optional(

@@ -3,9 +3,9 @@
 import { type Static, Type } from 'typebox';
 import { Closed, closed, Id, Nullable } from './common.js';
 
-/** host:port */
+/** The HOST:PORT at which other managers reach a manager. */
 const PeerAddress = Type.String({ minLength: 3, maxLength: 300 });
-/** Base URL */
+/** The base URL of a manager's API, without a path or a user name. */
 const ApiAddress = Type.String({ pattern: '^https?://[^/?#@ ]+$', maxLength: 300 });
 const Labels = Type.Record(
   // A record checks only the pattern of its keys.
@@ -14,7 +14,7 @@ const Labels = Type.Record(
   { maxProperties: 64, ...closed },
 );
 
-/** The committed address book as text, with its log index. */
+/** The committed *address book*, which lists the managers, as text and with its log index. */
 const AddressBookSchema = Type.Object({ index: Type.Integer({ minimum: 0 }), text: Type.String() });
 
 export const ManagerIdentitySchema = Type.Object({
@@ -22,6 +22,7 @@ export const ManagerIdentitySchema = Type.Object({
   /** null while the manager does not belong to a cluster. */
   clusterId: Nullable(Type.String()),
   serverId: Nullable(Type.Integer()),
+  /** Changes whenever the cluster is restored or recovered. */
   timeline: Nullable(Type.String()),
   peer: Type.String(),
   api: Type.String(),
@@ -60,7 +61,7 @@ export const ManagerViewSchema = Type.Object({
   role: Type.Enum(['leader', 'follower', 'learner', 'expected', 'replaced']),
   /** How many log entries the manager is missing, or null if the leader does not know. */
   lag: Nullable(Type.Integer()),
-  /** How long the leader has had no connection to the manager, or 0. */
+  /** How long the leader has had no connection to the manager, or 0 while they are connected. */
   silentMs: Type.Integer(),
 });
 export type ManagerView = Static<typeof ManagerViewSchema>;

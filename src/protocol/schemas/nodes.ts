@@ -147,6 +147,7 @@ export const NodeViewSchema = Type.Object({
   failureRates: Type.Optional(
     Type.Array(
       Type.Object({
+        /** The kind of work, such as `handler resize`. */
         work: Type.String(),
         share: Type.Number({
           description:
@@ -222,6 +223,7 @@ export const NodeViewSchema = Type.Object({
   paused: Type.Boolean({
     description: "Whether the node's worker has asked not to be sent new tasks",
   }),
+  /** How many tasks are assigned to the node, or running there. */
   tasks: Type.Integer(),
   /** How long a handler has blocked the worker's main loop, or 0. Null in a follower's view. */
   busyMs: Nullable(Type.Integer()),
@@ -231,7 +233,9 @@ export const NodeViewSchema = Type.Object({
    */
   joinToken: Nullable(Type.Object({ id: Type.String(), name: Type.String() })),
   queues: Type.Optional(QueuePatterns),
+  /** Identifies the worker's process, and changes when the worker restarts. */
   incarnation: Type.String(),
+  /** The number of the node's current registration. */
   session: Type.Integer(),
   registeredAt: Type.Number(),
   updatedAt: Type.Number(),

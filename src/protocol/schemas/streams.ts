@@ -193,6 +193,10 @@ const histories = Type.Optional(
   }),
 );
 
+/**
+ * A line of a worker's stream. The first line is a `set` with all assignments of the node, and each
+ * `change` adds to it. A worker ignores a line with an older term and revision than it has seen.
+ */
 export const AssignmentUpdateSchema = Type.Union([
   Type.Object({
     type: Type.Literal('set'),
@@ -200,6 +204,7 @@ export const AssignmentUpdateSchema = Type.Union([
     assignments,
     stop,
     histories,
+    /** The epochs of the assignments that did not fit into this line. */
     later: Type.Optional(Type.Array(Type.Integer())),
     volumes: Type.Optional(
       Type.Object({ create: Type.Array(VolumeRefSchema), delete: Type.Array(VolumeRefSchema) }),

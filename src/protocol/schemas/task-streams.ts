@@ -1,6 +1,9 @@
 import { type Static, Type } from 'typebox';
 import { TaskViewSchema } from './tasks.js';
 
+/**
+ * STREAM-PART-POSITION: the stream's id, the index of a stored part, and a position in the stream.
+ */
 export const StreamCursor = Type.String({
   maxLength: 128,
   pattern: '^[a-z0-9.]+-\\d{1,15}-\\d{1,15}$',

@@ -11,6 +11,10 @@ import { Id, Nullable, Query } from './common.js';
 const Amount = Type.Integer({ minimum: 0, maximum: 2 ** 40 });
 const Figure = (description: string) => Nullable(Type.Integer({ description }));
 
+/**
+ * What a worker reports about one attempt. `anonymousMiB` is the part of the memory that the kernel
+ * cannot free by dropping cached files.
+ */
 export const AttemptUsageSchema = Type.Unsafe<AttemptUsage>(
   Type.Object({
     taskId: Id,

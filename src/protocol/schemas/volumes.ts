@@ -24,6 +24,7 @@ export const VolumeRefSchema = Type.Object({
   ),
 });
 
+/** The directory of a deleted volume, which its worker has not removed yet. */
 export const VolumeLeftoverSchema = Type.Object({
   path: Type.String({ maxLength: 4096 }),
   error: Nullable(
@@ -50,6 +51,7 @@ export const SetAsideCopySchema = Type.Object({
   ),
   setAsideAt: Type.Integer({
     minimum: 0,
+    // The latest time that a Date can hold.
     maximum: 8.64e15,
     description: 'When the copy was set aside, in milliseconds since 1970',
   }),

@@ -129,6 +129,7 @@ export const RegisterBodySchema = Type.Object({
    * is down, and other workers are rejected (nodeConflict). Workers before 0.7.0 do not say.
    */
   agent: Type.Optional(Type.Boolean()),
+  /** The attempts that the worker still has from before this registration. */
   held: Type.Array(HeldAttemptSchema, { maxItems: 100_000 }),
   /**
    * The session of this worker's last registration. Missing at its start. Rejected
@@ -146,6 +147,7 @@ export const RegisterResponseSchema = Type.Object({
   /** The id with which a restored cluster marks its volumes. Missing if it equals `cluster.id`. */
   originId: Type.Optional(Type.String()),
   heartbeatMs: Type.Integer(),
+  /** The node is declared lost after this long without a heartbeat. */
   leaseMs: Type.Integer(),
   /** The base URLs of all managers, such as http://127.0.0.1:7101. */
   managers: Type.Array(Type.String()),
@@ -172,9 +174,10 @@ const ChildSchema = Type.Unsafe<ChildRequest>(
 );
 
 export const HistoryIndex = Type.Integer({ minimum: 0, maximum: 2 ** 31 });
-/** src/model/history.ts describes the fields. */
+/** A *history* records a handler's steps and waits. model/history.ts describes all these fields. */
 const ENTRY_FIELDS = {
   name: Type.String({ maxLength: MAX_CHECKPOINT_NAME_CHARS }),
+  /** When the handler made this call, it had seen only the entries below this index. */
   seen: Type.Optional(HistoryIndex),
   payload: Type.Optional(PayloadSchema),
   error: Type.Optional(Type.String({ maxLength: MAX_ENTRY_ERROR_CHARS })),
@@ -192,6 +195,7 @@ const ValuesSchema = Type.Array(
 
 const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
   Type.Object({
+    /** Numbers the writes of an attempt, so that a repeated write changes nothing. */
     seq: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
     entries: Type.Array(
       Type.Object({
@@ -226,6 +230,9 @@ export const HistoryPageSchema = Type.Unsafe<HistoryPage>(
       Type.Object({
         kind: Type.Enum([...APPENDED_KINDS, 'end', 'cancel', 'reopen']),
         ...ENTRY_FIELDS,
+        /**
+         * The index of the earlier entry that this entry is about, such as the wait that it ends.
+         */
         ref: Type.Optional(HistoryIndex),
         code: Type.Optional(Type.Enum(['signalTimeout', 'childFailed', 'cancelled'])),
       }),
@@ -261,7 +268,10 @@ export const ReportItemSchema = Type.Union([
      * lease. `held` means that the attempt's code may still be running.
      */
     lease: Type.Optional(Type.Enum(['expired', 'held'])),
-    /** With `released`: a handler's task is suspended until its history is longer than this. */
+    /**
+     * With `released`: a handler's task is suspended until its history is longer than `length`. For
+     * `continueAsNew`, `nextInputIndex` is the entry with which the new history begins.
+     */
     suspend: Type.Optional(
       Type.Object({ length: HistoryIndex, nextInputIndex: Type.Optional(HistoryIndex) }),
     ),

@@ -176,6 +176,7 @@ export const WorkflowTaskSchema = Type.Object({
  */
 export type WorkflowTask = Static<typeof WorkflowTaskSchema>;
 
+/** A *stage* is one box in a workflow's graph: a task, an array, or several tasks collapsed. */
 const WorkflowStageSchema = Type.Object({
   id: Type.String({
     description:

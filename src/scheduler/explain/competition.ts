@@ -53,11 +53,13 @@ export function findCompetition(
     if (isSameQueue) ofSameQueue.push(other);
 
     const includesTaskItself = other === own && isInOpenList(scheduler, task, own);
+    // `placeable` counts all due tasks, including those that their group's limits hold back.
     const pending = other.placeable - other.heldByGroup - (includesTaskItself ? 1 : 0);
     if (pending <= 0) continue;
 
     const row = rowOf(other.queue);
     row.pending += pending;
+    // The most urgent task is either the first without a group, or the first of an open group.
     row.maxPriority = higher(row.maxPriority, firstUngrouped(other)?.options.priority);
     row.maxPriority = higher(row.maxPriority, other.openLanes.first?.priority);
   }
@@ -75,6 +77,8 @@ export function findCompetition(
 function isInOpenList({ state }: Scheduler, task: Task, own: SchedulingClass): boolean {
   if (state.tasks.get(task.id)?.queued === 'quarantined') return false;
   const lane = own.queueEntry.groups.get(task.own.group)?.lanes.get(own);
+  // A *lane* has the tasks of one group in one class. If it is open and yet holds tasks back, the
+  // group is ordered, and only its first task may start.
   if (lane === undefined || lane.held === 0) return true;
   const isLaneOpen = lane.heapIndex >= 0;
   return isLaneOpen && lane.group.first?.id === task.id;
@@ -87,6 +91,7 @@ const createRow = (queue: string): Competitor => ({
   maxPriority: null,
 });
 
+/** Merges rows into the row for all further queues, which has no name. */
 const addRows = (a: Competitor, b: Competitor): Competitor => ({
   queue: null,
   running: a.running + b.running,
@@ -105,6 +110,8 @@ function higher(a: number | null, b: number | null = null): number | null {
  * all, and at least one of the nodes is suitable for it.
  */
 function createOverlapTest(scheduler: Scheduler, nodes: readonly NodeEntry[]) {
+  // The node index describes the nodes that suit a class by a *scope*, which lists whole groups of
+  // similar nodes, or single (`pinned`) nodes. Many classes share a scope.
   const indexed = new Set(nodes.map((node) => scheduler.nodes.get(node)));
   const groups = new Set(Array.from(indexed, (node) => node?.group));
   const known = new Map<Scope, boolean>();

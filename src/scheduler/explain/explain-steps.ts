@@ -1,3 +1,8 @@
+/*
+ * The sentences of `quorate explain` about a handler's steps and waits. A task is *closing* if its
+ * outcome is decided, but its cancelled children have not stopped yet.
+ */
+
 import { listOpenChildren } from '../../cluster/queries/history.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { describeWaits, FOREVER } from '../../model/history.js';
@@ -27,6 +32,7 @@ export function describeRetries(
     .filter(({ kind }) => kind === 'backoff')
     .slice(0, MAX_LISTED)
     .map(({ name, until, line }) => {
+      // `line` is set if the try is due, but has to wait in line behind a limit.
       const wait = line ? 'for a rate limit or hold of its queue or group' : `until ${time(until)}`;
       return `The next try of step ${JSON.stringify(name)} waits ${wait}.`;
     });

@@ -135,6 +135,7 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
   cpuBusy: (node, task) => describeResource(node, task.options.resources, 'cpuMillis'),
   memoryBusy: (node, task) => describeResource(node, task.options.resources, 'memoryMiB'),
   slotsBusy: (node, task) => describeResource(node, task.options.resources, 'slots'),
+  // The reader is unknown here, so no service is named. `describeReservedCapacity` names them.
   roomKept: (node, task) => describePlaces(node, task, () => false),
 };
 
@@ -154,10 +155,14 @@ const KEPT_SUBJECTS: Record<string, string> = {
   slots: 'its free slots are',
 };
 
-/** The reasons of all checks that fail. */
+/**
+ * The reasons of all checks that fail with the node's current load. Up to three checks return the
+ * same NO_CAPACITY, so duplicates are removed.
+ */
 export const findObstacles = (node: NodeEntry, requirements: Requirements): Reason[] => [
   ...new Set(
     NODE_CHECKS.flatMap(({ code, fails }) =>
+      // A node is also a NodeLoad, which is the third argument.
       fails(node, requirements, node) ? DETAILS[code](node, requirements) : [],
     ),
   ),
@@ -190,6 +195,7 @@ const NO_CAPACITY: Reason = {
   code: 'noCapacity',
   detail: 'the node has no capacity: its worker is being stopped, or was started without capacity',
 };
+/** For each resource: the code if the node is too small, and the code if it is merely full. */
 const SHORTAGE_CODES = {
   cpuMillis: ['cpuInsufficient', 'cpuBusy'],
   memoryMiB: ['memoryInsufficient', 'memoryBusy'],
@@ -209,6 +215,7 @@ export const formatAmount = (resources: Resources, name: keyof Resources): strin
   return `${amount} ${UNITS[name][amount === 1 ? 0 : 1]}`;
 };
 
+/** Describes the shortage of a resource. The result [] means that there is nothing to report. */
 function describeResource(node: NodeEntry, needed: Resources, name: keyof Resources): Reason | [] {
   // The capacity of a stopped worker says nothing about the next worker of a lost node.
   if (hasNoCapacity(node)) return node.state === 'lost' ? [] : NO_CAPACITY;
@@ -228,6 +235,7 @@ function describeDevices(node: NodeEntry, kind: string, needed: number): Reason 
   const free = Math.max(0, offered - (node.usedDevices.get(kind) ?? 0));
   if (needed <= free) return [];
 
+  // A fixed port is modelled as a kind of device, of which a node has at most one.
   const port = parsePortKind(kind);
   if (port !== null)
     return offered === 0

@@ -66,6 +66,7 @@ function countOwnGroup(task: TaskEntry, classes: readonly SchedulingClass[]) {
   const own = { higher: 0, same: 0 };
   for (const schedulingClass of classes) {
     if (task.lane === null) {
+      // No task has a place before 0, so this counts only the higher priorities.
       const higher = countBefore(schedulingClass, priority, 0);
       own.higher += higher;
       own.same += countBefore(schedulingClass, priority, placeOf(task)) - higher;
@@ -128,6 +129,7 @@ class RivalCounter {
     this.#ownRank = this.#toRank(group, next ?? task);
   }
 
+  /** Counts the lane's due tasks, unless they belong to the task's own group. */
   addLane(lane: Lane, weight: number): void {
     const { group, due } = lane;
     if (group === this.#task.lane?.group || due.first === undefined) return;
@@ -140,8 +142,10 @@ class RivalCounter {
 
     const rivals = this.#getRivals(group, weight);
     const tasks = sample(due.items, SAMPLE.tasks);
+    // Each sampled task stands for this many tasks.
     const share = due.items.length / tasks.length;
     for (const { options } of tasks) {
+      // An ordered group competes with the priority of its first task, which is that of the lane.
       const rivalPriority = ordered && isOpen ? lane.priority : options.priority;
       if (rivalPriority > priority && canAllOvertake) rivals.higher += share;
       else if (rivalPriority >= priority) rivals.same += share;
@@ -174,6 +178,10 @@ class RivalCounter {
     return ranksFirst(this.#toRank(group, next), this.#ownRank);
   }
 
+  /**
+   * Ranks a group whose next task is `next`. All ranks get the same priority, so only the turn and
+   * then the task's place in the queue (`queuedSeq`) decide.
+   */
   #toRank({ turn }: GroupTurn, next: Task): TurnRank {
     return { priority: this.#task.options.priority, turn, queuedSeq: placeOf(next) };
   }

@@ -9,7 +9,9 @@ import { requirementsKey, sameRequirements } from '../../cluster/state/queue.js'
 import type { ClusterState } from '../../cluster/state/state.js';
 import { NEW_STATUS, placeOf, type Task, type TaskSpec } from '../../model/model.js';
 
-/** The part of a pending task that a plan uses. */
+/**
+ * The part of a pending task that a plan uses. `queuedSeq` numbers tasks in order of submission.
+ */
 export type WaitingTask = TaskSpec & Pick<Task, 'status' | 'queuedSeq'>;
 
 export const toWaiting = (
@@ -32,8 +34,8 @@ export interface TaskGroup {
 }
 
 /**
- * PERF: a key is computed only for a task whose requirements differ from those of the previous
- * task.
+ * Groups the tasks that fit on the same nodes. PERF: a key is computed only for a task whose
+ * requirements differ from those of the previous task.
  */
 export function groupByRequirements(tasks: WaitingTask[]): TaskGroup[] {
   const [first] = tasks;

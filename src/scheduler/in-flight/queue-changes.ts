@@ -18,6 +18,7 @@ export interface UsageChange {
   /** The time of each start, at which it is charged to a rate limit. */
   readonly starts: ClusterTime[];
   ends: number;
+  /** The slots that the starts take, minus those that the ends free. */
   slots: number;
   /**
    * The position of this queue's or group's last start among all starts in flight, counted from 1.
@@ -46,18 +47,21 @@ interface QueueChange {
 
 /** What one batch in flight will change for the limits and turns of queues and groups. */
 export class QueueChanges {
+  /** How many tasks the batch starts, in all queues together. */
   starts = 0;
   /** The groups in which attempts end. */
   readonly endedGroups: GroupEntry[] = [];
   readonly byQueue = new Map<string, QueueChange>();
   readonly #at: ClusterTime;
 
+  /** `at` is the time of the batch. */
   constructor(at: ClusterTime) {
     this.#at = at;
   }
 
   /** Records that the task becomes due after the first `starts` starts of the batch. */
   arrive(spec: TaskSpec, starts: number): void {
+    // Starts have whole positions, so the half sorts the arrival between two of them.
     this.#getQueue(spec).due.push({ group: spec.own.group, sign: 1, position: starts + 0.5 });
   }
 
@@ -91,6 +95,7 @@ export class QueueChanges {
     return queue;
   }
 
+  /** The two sums in which the task counts: that of its queue, and that of its group. */
   #changesOf(spec: TaskSpec): readonly UsageChange[] {
     const queue = this.#getQueue(spec);
     let group = queue.groups.get(spec.own.group);
@@ -111,6 +116,7 @@ export function foreseeTurns(
   name: string,
   queue: QueueEntry | undefined,
 ): Map<string, GroupTurn> {
+  // A copy of the state of the queue's rotation. The zeros apply if the queue does not exist yet.
   const round = { turn: 0, newTurn: 0, busyGroups: 0, ...queue?.round };
   const copies = new Map<string, GroupTurn>();
   for (const { byQueue } of batches) {

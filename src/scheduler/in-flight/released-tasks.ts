@@ -49,6 +49,7 @@ export function findReleasedTasks(
     if (!isUnaffected(parent, isEnding)) return null;
   }
 
+  // Each call counts towards MAX_EDGES. Beyond that limit no edge matches, so the loop gives up.
   const staysUnfinished = ({ target }: Edge): boolean => {
     edges++;
     return edges <= MAX_EDGES && target.end === null && !isEnding(target.id);

@@ -49,6 +49,7 @@ export class MaxTree<Item, Values extends number[]> {
   insert(branch: Branch<Item, Values>): void {
     // A linear congruential generator keeps the shape of the tree the same in every run.
     this.#seed = (Math.imul(this.#seed, 1_664_525) + 1_013_904_223) & 0x3fff_ffff;
+    // The lowest bit is set because a weight of 0 means that the branch is in no tree.
     branch.weight = this.#seed | 1;
     this.root = this.#insert(this.root, branch);
     this.root.parent = null;
@@ -114,6 +115,7 @@ function link<Item, Values extends number[]>(
 
   top.firstRank = earlier(top.rank, earlier(left?.firstRank ?? null, right?.firstRank ?? null));
   const { values, max } = top;
+  // For a missing child, the branch's own values stand in, which cannot change the maximum.
   const a = left === null ? values : left.max;
   const b = right === null ? values : right.max;
   for (let i = 0; i < values.length; i++) {

@@ -33,7 +33,9 @@ export const SLOTS = 2;
 export const MINUS_DEVICES = 3;
 /** The free share (0 .. 1) of the scarcest resource. */
 const SHARE = 4;
-/** Breaks ties, so that a plan does not depend on the order of a Map. */
+/**
+ * The number of the node's registration. It breaks ties, so that no plan depends on a Map's order.
+ */
 const SESSION = 5;
 /** The index of `openedAt`, which is stored as 0 while the node is closed or reserved. */
 export const OPENED_AT = 6;
@@ -195,7 +197,10 @@ export class NodeGroup {
   }
 }
 
-/** PERF: the fraction makes V8 store doubles from the start, so that all arrays have one shape. */
+/**
+ * The initial values of a node, whose free amounts `NodeGroup.update` fills in. PERF: the 0.5 is a
+ * placeholder that makes V8 store doubles from the start, so that all arrays have one shape.
+ */
 export function createValues({ session, capacity }: NodeEntry): NodeValues {
   return [0, 0, 0, 0, 0.5, session, 0, capacity.cpuMillis, capacity.memoryMiB, capacity.slots];
 }

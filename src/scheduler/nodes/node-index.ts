@@ -73,6 +73,7 @@ const MAX_PINNED_NODES = 256;
  */
 const MAX_UNBALANCED_NODES = 4;
 const MAX_CACHED_SCOPES = 4096;
+/** Selects no node, for a task whose volume does not exist. */
 const NO_NODE = '' as NodeId;
 /** Differs from every NodeIndex.version, so a cached result with this version is computed again. */
 export const NO_VERSION = -1;
@@ -108,6 +109,7 @@ export interface NodeQuery {
    * 0, it considers all nodes.
    */
   readonly since: number;
+  /** A further test that a node must pass, or null if there is none. */
   readonly accepts: ((node: NodeEntry) => boolean) | null;
 }
 
@@ -125,6 +127,7 @@ export class NodeIndex {
   readonly packing = new Packing<Scope>((scope) => this.#resolve(scope).groups);
   readonly #state: ClusterState;
   readonly #isConnected: (node: NodeId) => boolean;
+  /** The nodes that take no other jobs, because a task must run there alone. */
   readonly #quarantined: ReadonlySet<NodeEntry>;
   readonly #nodes = new Map<NodeEntry, IndexedNode>();
   readonly #groups = new Map<string, NodeGroup>();
@@ -134,6 +137,7 @@ export class NodeIndex {
    */
   readonly #labels = new Map<string, 'value' | 'presence'>();
   readonly #scopes = new Map<string, Scope>();
+  /** PERF: consecutive tasks usually have the same scope, which saves computing its key. */
   #latestScope: Scope | null = null;
 
   constructor(
@@ -158,9 +162,9 @@ export class NodeIndex {
   }
 
   /**
-   * Reads a node again, and adds `inFlight` to the node's load. Returns what capacity the node has
-   * gained: nothing, only slots, or possibly anything. With `force`, a ready node counts as having
-   * gained anything.
+   * Reads a node again, and adds `inFlight`, the effect of batches that are not yet applied, to its
+   * load. A node that `isClosed` stays in the index, but takes no task. Returns what capacity the
+   * node has gained. With `force`, a ready node counts as having gained anything.
    */
   update(node: NodeEntry, inFlight: NodeLoad | null, isClosed: boolean, force: boolean): Gain {
     const isReady =
@@ -178,6 +182,7 @@ export class NodeIndex {
     const hasChanged = indexed.revision !== node.revision;
     const mayAcceptOtherTasks = force || hasChanged || indexed.isClosed !== isClosed;
     const gain = mayAcceptOtherTasks ? 'anything' : findGain(indexed, load);
+    // With the loads in reverse order, `hasReleased` tells whether the node uses more than before.
     const isUnchanged =
       gain === 'nothing' && load.used.slots === before.used.slots && !hasReleased(load, before);
     if (isUnchanged) return gain;
@@ -192,6 +197,7 @@ export class NodeIndex {
     return gain;
   }
 
+  /** Counts a task that the current plan puts on the node. */
   allocate(indexed: IndexedNode, requirements: Requirements): void {
     addUsage(indexed.load, requirements, 1);
     indexed.group.update(indexed);
@@ -202,6 +208,7 @@ export class NodeIndex {
   setReserved(indexed: IndexedNode, isReserved: boolean): void {
     indexed.isReserved = isReserved;
     if (!isReserved) indexed.openedAt = ++this.clock;
+    // The node may have left the index, or registered again, while it was reserved.
     if (this.#nodes.get(indexed.node) === indexed) indexed.group.update(indexed);
   }
 
@@ -257,6 +264,7 @@ export class NodeIndex {
 
     const { groups, pinned } = this.#resolve(query.scope);
     let best: IndexedNode | null = null;
+    // Each group, and then each pinned node, is one tree. The first fit in a tree is its best node.
     for (let i = 0; i < groups.length + pinned.length; i++) {
       const root =
         i < groups.length
@@ -264,6 +272,8 @@ export class NodeIndex {
           : (pinned[i - groups.length] as NodeBranch);
       let found = this.#findFirst(root, query, 'anyFit');
       if (found === null) continue;
+      // A task *strands* a resource if it leaves, for example, free memory but no CPU to go with
+      // it.
       if (packs && this.packing.strands(found, requirements))
         found = this.#findUnstranded(root, query) ?? found;
 
@@ -351,6 +361,7 @@ export class NodeIndex {
     return tried < MAX_UNBALANCED_NODES ? found : null;
   }
 
+  /** The first node of the subtree, in the tree's order, that can take the task. */
   #findFirst(branch: NodeBranch | null, query: NodeQuery, mode: SearchMode): IndexedNode | null {
     if (branch === null) return null;
     this.visits++;
@@ -363,6 +374,9 @@ export class NodeIndex {
     return this.#findFirst(branch.right, query, mode);
   }
 
+  /**
+   * A quick test by numbers alone. `free` has the values of one node, or the maxima of a subtree.
+   */
   #mayFit(free: NodeValues, { kinds }: NodeGroup, query: NodeQuery, mode: SearchMode): boolean {
     const { resources, devices } = query.requirements.options;
     if (
@@ -399,6 +413,7 @@ export class NodeIndex {
     };
     const inexact = constraints.filter((constraint) => !isExact(constraint));
 
+    // A task must run where its volumes are, so the first volume already decides the node.
     const [volume] = requirements.options.volumes;
     const nodeId = volume
       ? (this.#state.volumes.byName.get(volume.name)?.nodeId ?? NO_NODE)
@@ -412,6 +427,7 @@ export class NodeIndex {
     scope.shares = null;
 
     if (selector !== null && selector.size <= MAX_PINNED_NODES) {
+      // Each branch uses the node's own array as its maxima, so they never need an update.
       scope.pinned = findNodes(labels, selector)
         .flatMap((node) => this.#nodes.get(node) ?? [])
         .map((indexed) => new Branch(indexed, indexed.values, indexed.values));
@@ -441,6 +457,10 @@ export class NodeIndex {
     this.version++;
   }
 
+  /**
+   * Finds or creates the node's group. Its key leaves out what would make each node unique, such as
+   * the ids of devices, the volumes, and the labels that no constraint has named.
+   */
   #groupOf(node: NodeEntry): NodeGroup {
     const labels: Record<string, string> = {};
     for (const [label, value] of Object.entries(node.labels)) {
@@ -464,6 +484,7 @@ export class NodeIndex {
   }
 
   #add(node: NodeEntry): IndexedNode {
+    // The new node may take a label beyond MAX_GROUPING_VALUES.
     for (const label in node.labels) {
       if (this.#labels.has(label)) this.#groupBy(label);
     }
@@ -476,6 +497,7 @@ export class NodeIndex {
       group: this.#groupOf(node),
       load: createLoad(),
       kept: null,
+      // No node has this revision, so `update` goes on to fill in the real values.
       revision: -1,
       openedAt: 0,
       isClosed: true,

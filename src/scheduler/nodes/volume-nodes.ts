@@ -56,7 +56,8 @@ export function hasRoom(
 ): boolean {
   if (service !== null) {
     const place = state.services.placesOn(node.id).get(service.id);
-    // The `awaited` part of a place is still occupied by other tasks.
+    // While a place is `awaited`, other tasks still occupy part of it. It counts anyway if the
+    // service already has an instance on the node.
     const hasUsablePlace =
       place !== undefined && (!place.awaited || sumInstances(node).has(service.id));
     if (hasUsablePlace) return true;
@@ -135,9 +136,11 @@ function canHoldData(
 }
 
 function canCreate(state: ClusterState, node: NodeEntry, name: string): boolean {
+  // A new volume that is already recorded on this node was not created there in time.
   const hasAlreadyTried = isVolumeOn(state, name, node);
   if (hasAlreadyTried || !inScope(node.queues, name)) return false;
 
+  // The node may have a directory of this name, from an earlier volume or from another cluster.
   const isNameTaken = findCopy(state, node, name) || hasForeign(node, name);
   return !isNameTaken;
 }

@@ -78,6 +78,7 @@ function listWriters({ services, queues }: ClusterState): Writer[] {
     if (service.isRemoving || volumesOf(version.template.task).length === 0) continue;
 
     const hasReplicas = (service.replicas ?? 0) > 0;
+    // A version that is held for its `beforeRollout` task needs the volumes even without replicas.
     const awaitsBeforeRollout = version.hold && version.template.beforeRollout;
     if (hasReplicas || awaitsBeforeRollout)
       writers.push({ service, requirements: toInstanceSpec(service, version) });
@@ -94,9 +95,11 @@ function listWriters({ services, queues }: ClusterState): Writer[] {
 function listNewVolumes({ state, nowMs }: Context, { options }: Requirements): string[] {
   const { byName } = state.volumes;
   const mustCreate = (name: string): boolean => {
+    // A restore from a backup will create this volume itself.
     if (state.volumes.findRestoreTask(name) !== null) return false;
     const volume = byName.get(name);
     if (volume === undefined) return byName.size < MAX_VOLUMES;
+    // A pinned volume stays on the node that a user has chosen, however late it is.
     return volume.state === 'creating' && !volume.isPinned && isLate(volume, nowMs);
   };
 
@@ -157,6 +160,10 @@ function isBeingCreatedOn(
   });
 }
 
+/**
+ * Creates the job's volumes at once if only one node qualifies. If several do, lists the job as a
+ * first writer instead, and returns no command.
+ */
 function planForJob(
   context: Context,
   writer: JobWriter,
@@ -182,6 +189,7 @@ function planForJob(
   return toCreateCommands(names, onlyNode.id);
 }
 
+/** Creates the service's volumes on the best node, or first asks for a place there. */
 function planForService(
   context: Context,
   writer: ServiceWriter,

@@ -76,7 +76,7 @@ export interface IndexedClass {
 
 /** Z-order (Morton, 1966) keeps requests together that are similar in both CPU and memory. */
 function isBeforeInZOrder(a: ClassValues, b: ClassValues): boolean {
-  // Compare by the resource whose two values differ in the higher bit.
+  // Compare by the resource (0 is CPU, 1 is memory) whose two values differ in the higher bit.
   const axis = Math.clz32(-a[0] ^ -b[0]) <= Math.clz32(-a[1] ^ -b[1]) ? 0 : 1;
   return a[axis] > b[axis];
 }
@@ -149,6 +149,8 @@ export class ClassIndex {
     if (arrived > 0) this.#nodes.packing.recordDemand(indexed.scope, schedulingClass, arrived);
     indexed.placeable = placeable;
 
+    // Each of the two branches is ranked by its next task. For tasks with a group, that task is in
+    // the first open *lane*, which holds the tasks of one group.
     const task = firstUngrouped(schedulingClass);
     const lane = openLanes.first ?? null;
     const ranks: (TurnRank | null)[] = [
@@ -177,7 +179,10 @@ export class ClassIndex {
     for (const key of keys) yield* this.#byWakeKey.get(key) ?? [];
   }
 
-  /** Called when a node gained capacity. `slotsBefore` is as in `Opening` (reservations.ts). */
+  /**
+   * Notes which buckets `wakeOpened` must wake, because this node has gained capacity. If it has
+   * gained only slots, `slotsBefore` is how many were free before. Otherwise it is negative.
+   */
   nodeOpened({ keys }: IndexedNode, slotsBefore: number): void {
     if (this.#byWakeKey.size === 0 || slotsBefore >= this.#maxSlots) return;
     for (const key of keys) {
@@ -246,6 +251,7 @@ export class ClassIndex {
     const { queueEntry, run } = schedulingClass;
     const { constraints, resources, pinnedNodeId } = schedulingClass.options;
 
+    // The leading space only tells the scope's two buckets apart.
     const key = isGrouped ? ` ${scope.key}` : scope.key;
     let bucket = this.#buckets.get(key);
     if (bucket === undefined) {
@@ -260,6 +266,7 @@ export class ClassIndex {
         isGrouped,
         scope,
         tree: new MaxTree(isBeforeInZOrder),
+        // Without a selector any node may suit, and every node has the key ''.
         wakeKeys: selector?.values.map((value) => `${selector.label}=${value}`) ?? [''],
       };
       this.#buckets.set(key, bucket);
@@ -267,6 +274,7 @@ export class ClassIndex {
       this.#match(bucket);
     }
 
+    // A new class has never been parked, which is a clock of 0, negated like the other values.
     const values: ClassValues = [-resources.cpuMillis, -resources.memoryMiB, -0];
     const branch = new Branch({ schedulingClass, bucket }, values);
     bucket.tree.insert(branch);

@@ -75,6 +75,7 @@ export function withReserved<Load extends NodeLoad | null>(
   const needed = createLoad(node);
   const urgent = new Set<string | undefined>();
   for (const { reason, holder } of reservations) {
+    // A quarantine keeps all other jobs off the node, so it needs no amount of room.
     if (reason !== 'quarantine') addUsage(needed, holder, 1);
     if (reason === 'preemption') urgent.add(holder.id);
   }
@@ -82,12 +83,14 @@ export function withReserved<Load extends NodeLoad | null>(
   if (urgent.size > 0) {
     for (const task of node.assigned.values()) {
       const isVictim = urgent.has(getOpenPreemption(task)?.by.taskId);
+      // A stuck victim has ignored its stop, so the holder cannot count on its room.
       const isStuck = task.status.stuckAt !== 0;
       if (isVictim && !isStuck) addUsage(needed, task, -1);
     }
   }
 
   const sum = copyLoad(node, load ?? NO_LOAD);
+  // The victims may use more than the holders need. Such negative amounts are left out.
   addExcess(sum, needed);
   return sum;
 }

@@ -27,6 +27,7 @@ const OFFER_MS = 3000;
 export function findUnboundReplica(state: ClusterState, service: Service): TaskSpec | null {
   const { id, places = [], dataNodeIds, replicas } = service;
   const waiting = places.filter(({ awaited, nodeId }) => awaited && !dataNodeIds.includes(nodeId));
+  // With `replicas: null`, the service runs on every matching node, so nothing can move.
   if (waiting.length === 0 || replicas === null) return null;
 
   const version = getVersion(service);
@@ -39,6 +40,7 @@ export function findUnboundReplica(state: ClusterState, service: Service): TaskS
   const nodeIdsInUse = [...state.services.instancesOf(id).keys()].map(
     (instanceId) => state.tasks.get(instanceId)?.status.nodeId,
   );
+  // A place does not move away from a node on which the service already has an instance.
   if (waiting.every(({ nodeId }) => nodeIdsInUse.includes(nodeId))) return null;
   return withOptions(toInstanceSpec(service, version), { volumes: NO_VOLUMES });
 }
@@ -90,7 +92,9 @@ export class Offers {
   }
 
   /**
-   * Makes and ends the node's offers. PERF: O(waiting replicas), and O(services) after a change.
+   * Releases the node's offered room, and reserves it again for the replicas that still fit.
+   * `inFlight` is the load of the batches that are not yet applied. PERF: O(waiting replicas), and
+   * O(services) after a change.
    */
   update(node: NodeEntry, inFlight: NodeLoad | null, nowMs: number): void {
     const state = this.#state;

@@ -23,12 +23,12 @@ import type { HandlerContext } from '../worker/index.js';
 export function traceSubmits(): ClientMiddleware {
   return (task, next) => {
     const name = task.run.type === 'handler' ? task.run.name : task.run.type;
-    const options = { kind: SpanKind.PRODUCER, attributes: describe('send', name, task.id) };
+    const options = { kind: SpanKind.PRODUCER, attributes: toAttributes('send', name, task.id) };
     // A task from an outbox brings the context of the request that wrote it.
     const parent = propagation.extract(context.active(), task.headers ?? {});
 
     return trace.getTracer('quorate').startActiveSpan(`send ${name}`, options, parent, (span) =>
-      record(span, async () => {
+      runInSpan(span, async () => {
         const headers = { ...task.headers };
         propagation.inject(trace.setSpan(parent, span), headers);
         const result = await next({ ...task, headers });
@@ -52,11 +52,12 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
   return (_input, handlerContext, next) => {
     const { handler, taskId, attempt, epoch, headers, signal, dependencyTraces } = handlerContext;
     const attributes = {
-      ...describe('process', handler, taskId),
+      ...toAttributes('process', handler, taskId),
       'quorate.attempt': attempt,
       'quorate.epoch': epoch,
       ...(dependencyTraces && { 'quorate.dependencies': dependencyTraces.count }),
     };
+    // A span has only one parent, so the traces of the task's dependencies become links.
     const links = (dependencyTraces?.traceparents ?? []).flatMap(toLink);
 
     const runHandler = async (span: Span) => {
@@ -72,7 +73,7 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
     const options = { kind: SpanKind.CONSUMER, attributes, links };
     const parent = propagation.extract(ROOT_CONTEXT, headers);
     return tracer.startActiveSpan(`process ${handler}`, options, parent, (span) =>
-      record(span, () => runHandler(span)),
+      runInSpan(span, () => runHandler(span)),
     );
   };
 }
@@ -86,7 +87,9 @@ function traceSteps({ step, runChildren }: HandlerContext): object {
         (stepContext) =>
           trace
             .getTracer('quorate')
-            .startActiveSpan(`step ${name}`, (span) => record(span, async () => body(stepContext))),
+            .startActiveSpan(`step ${name}`, (span) =>
+              runInSpan(span, async () => body(stepContext)),
+            ),
         options,
       ) as never,
     runChildren(name, children) {
@@ -107,7 +110,7 @@ function toLink(traceparent: string): Link[] {
 }
 
 /** The semantic conventions for messaging are not stable, so their names are not imported. */
-const describe = (operation: 'send' | 'process', name: string, taskId: string): Attributes => ({
+const toAttributes = (operation: 'send' | 'process', name: string, taskId: string): Attributes => ({
   'messaging.system': 'quorate',
   'messaging.operation.name': operation,
   'messaging.operation.type': operation,
@@ -119,10 +122,11 @@ const markFailed = (span: Span, type: string, message: string): Span =>
   span.setAttribute('error.type', type).setStatus({ code: SpanStatusCode.ERROR, message });
 
 /** Ends the span when `run` has settled, and records an error in it. */
-async function record<Result>(span: Span, run: () => Promise<Result>): Promise<Result> {
+async function runInSpan<Result>(span: Span, run: () => Promise<Result>): Promise<Result> {
   try {
     return await run();
   } catch (error) {
+    // A handler can throw any value. `_OTHER` is OpenTelemetry's name for an unknown type of error.
     const { name = '_OTHER', message = String(error) } = Object(error) as Partial<Error>;
     if (name === 'SuspendedError') span.setAttribute('quorate.suspended', message);
     // A task that is postponed, skipped or suspended has not failed.

@@ -44,9 +44,11 @@ export interface Contract {
 
 const none = Closed({});
 const byId = Closed({ id: Id });
-const Session = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER });
-const bySession = Closed({ session: Session });
+const PositiveInteger = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER });
+/** A session is the number of one registration of a node. */
+const bySession = Closed({ session: PositiveInteger });
 const RevisionSchema = Type.Object({ revision: Type.Integer() });
+/** With `stale`, the manager that receives a read answers it, and may lack the latest writes. */
 const Consistency = Type.Enum(['linearizable', 'stale']);
 const Limit = Type.Integer({ minimum: 1, maximum: 1000 });
 const Fingerprint = Type.String({
@@ -63,6 +65,7 @@ const viewpoint = Query({
       "With `leader`, a follower asks the leader and returns the leader's response, if the leader can be reached",
   }),
 });
+/** The query of a read that has no other parameter. */
 const read = Query({ consistency: Consistency });
 
 const When = Type.Union([Type.Integer({ minimum: 0 }), Type.String({ maxLength: 64 })]);
@@ -113,6 +116,7 @@ const TaskQuerySchema = Query({
   order: Type.Enum(['newest', 'oldest']),
   ...PageFields,
 });
+/** The fields with which `cancelTasks` and `retryTasks` select their tasks. */
 const BulkFields = {
   filter: Query({
     ...TaskFilterFields,
@@ -472,7 +476,7 @@ const ROWS = {
   listResults: {
     query: Closed({
       task: Id,
-      epoch: Session,
+      epoch: PositiveInteger,
       children: Type.Optional(tasks.CheckpointName),
       failedChildren: Type.Optional(workers.HistoryIndex),
       cursor: Cursor,
@@ -482,7 +486,8 @@ const ROWS = {
   readHistory: {
     query: Closed({
       task: Id,
-      epoch: Session,
+      epoch: PositiveInteger,
+      /** The index of the first entry to return. `valuesFrom` is the same for checkpoint values. */
       from: workers.HistoryIndex,
       valuesFrom: Type.Optional(workers.HistoryIndex),
     }),
@@ -632,6 +637,7 @@ const ROWS = {
 >;
 
 type Rows = typeof ROWS;
+/** The rows with their defaults filled in, as `contracts` below does it for the values. */
 type Contracts = {
   readonly [Name in RouteName]: {
     readonly params: (typeof routes)[Name]['path'] extends `${string}:id${string}`

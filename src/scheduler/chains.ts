@@ -11,7 +11,7 @@
  *
  * - The tasks of a backlog have waited too long to be links, and tasks that start in the order of
  *   their arrival overtake nothing. So a backlog does not hold back its own prefetching.
- * - A link counts for PAUSE_MS. A chain with longer gaps waits for prefetched tasks at each link,
+ * - A link counts for MAX_GAP_MS. A chain with longer gaps waits for prefetched tasks at each link,
  *   but then such a wait is shorter than the gap.
  * - A chain can alternate between handlers on different nodes. While the chain goes on, its earlier
  *   links therefore count for up to LINK_TTL_MS.
@@ -34,7 +34,8 @@ import type { ClusterTime } from '../model/time.js';
 import { withResources } from './nodes/node-index.js';
 import type { NextTask } from './order/order.js';
 
-const PAUSE_MS = MAX_PREFETCH_WAIT_MS;
+/** A chain counts as going on while its links follow each other within this time. */
+const MAX_GAP_MS = MAX_PREFETCH_WAIT_MS;
 const LINK_TTL_MS = 1000;
 /** If a task has waited for longer than this, prefetched tasks were not the main cause. */
 const MAX_LINK_WAIT_MS = 2 * MAX_PREFETCH_WAIT_MS;
@@ -51,7 +52,7 @@ interface Link {
   /**
    * Until this time the link counts on all nodes, because its successor could go to any of them.
    */
-  spreadsUntil: ClusterTime;
+  countsEverywhereUntil: ClusterTime;
 }
 
 export class Chains {
@@ -60,6 +61,7 @@ export class Chains {
   #links: Link[] = [];
   /** The time of the latest placement of a link that is known to have overtaken a task. */
   #overtakenAt: ClusterTime = Number.NEGATIVE_INFINITY;
+  /** Placements after this time are not recorded. Each call of `watch` extends it. */
   #watchedUntil: ClusterTime = Number.NEGATIVE_INFINITY;
   /** When each node was last a candidate for prefetching. */
   readonly #candidateAt = new WeakMap<NodeEntry, ClusterTime>();
@@ -74,15 +76,16 @@ export class Chains {
   }
 
   /**
-   * Called whenever some nodes could prefetch. PERF: links are recorded only for a while after this
-   * call, so in a cluster that never prefetches, `onPlaced` returns immediately.
+   * Called whenever some nodes could prefetch. Remembers those nodes, and forgets expired links.
+   * PERF: links are recorded only for a while after this call, so in a cluster that never
+   * prefetches, `onPlaced` returns immediately.
    */
   watch(candidates: Iterable<{ readonly node: NodeEntry }>, nowMs: ClusterTime): void {
     for (const { node } of candidates) this.#candidateAt.set(node, nowMs);
     this.#watchedUntil = nowMs + LINK_TTL_MS;
 
-    const isChainActive = this.#overtakenAt > nowMs - PAUSE_MS;
-    const ttlMs = isChainActive ? LINK_TTL_MS : PAUSE_MS;
+    const isChainActive = this.#overtakenAt > nowMs - MAX_GAP_MS;
+    const ttlMs = isChainActive ? LINK_TTL_MS : MAX_GAP_MS;
     this.#links = this.#links.filter(({ placedAt }) => placedAt > nowMs - ttlMs);
   }
 
@@ -106,15 +109,17 @@ export class Chains {
     if (link === undefined) {
       const isPipelineStage = this.#recordStage(requirements, node, nowMs);
       link = {
+        // `requirements` may be the task itself. A copy does not keep its input in memory.
         requirements: withResources(requirements, requirements.options.resources),
         queue: schedulingQueueOf(requirements),
         group,
         priority,
         dueAt,
         placedAt: nowMs,
-        spreadsUntil: isPipelineStage ? nowMs + PAUSE_MS : 0,
+        countsEverywhereUntil: isPipelineStage ? nowMs + MAX_GAP_MS : 0,
       };
     } else {
+      // The known link moves to the end of the list.
       this.#links.splice(index, 1);
     }
 
@@ -125,7 +130,8 @@ export class Chains {
   }
 
   /**
-   * Returns true if the link looks like the next stage of a pipeline that moves from node to node.
+   * Sets `#latestStage` if these requirements are new, and the node could recently prefetch.
+   * Returns true if the stage before was placed on another node a moment ago, as in a pipeline.
    */
   #recordStage(requirements: Requirements, node: NodeEntry, nowMs: ClusterTime): boolean {
     const sinceMs = nowMs - MAX_LINK_WAIT_MS;
@@ -141,15 +147,18 @@ export class Chains {
    * Returns a test of whether a node should be kept free for a chain. The test is true if the node
    * may get the successor of a link, and that successor would go before the waiting task `next`.
    */
-  findAwaited(next: NextTask, nowMs: ClusterTime): (node: NodeEntry) => boolean {
+  createKeepFreeTest(next: NextTask, nowMs: ClusterTime): (node: NodeEntry) => boolean {
     if (this.#links.length === 0) return () => false;
     const dueAt = this.#getDueAt(next, nowMs);
     const links = this.#links.filter((link) => this.#overtakes(link, next, dueAt));
+    // A link that overtakes a task shows that the chain goes on, so `watch` keeps older links too.
     const latest = links.at(-1);
     if (latest !== undefined) this.#overtakenAt = Math.max(this.#overtakenAt, latest.placedAt);
 
     return (node) =>
-      links.some((link) => link.spreadsUntil > nowMs || canEverFit(node, link.requirements));
+      links.some(
+        (link) => link.countsEverywhereUntil > nowMs || canEverFit(node, link.requirements),
+      );
   }
 
   /** Whether the link's successor would go before this task, which has been due since `dueAt`. */
@@ -164,7 +173,8 @@ export class Chains {
     if (own.due >= MAX_PREFETCHED_TASKS) return false;
     if (dueAt < link.dueAt - MAX_PREFETCH_WAIT_MS) return true;
 
-    // A short backlog can be prefetched as fast as it arrives, so its tasks are never old.
+    // A short backlog can be prefetched as fast as it arrives, so its tasks are never old. It is
+    // recognized by its size instead: more than twice as many tasks as the link's side has.
     const other = this.#countTasks(queue, isSameQueue ? task.own.group : null);
     return other.due + other.active > 2 * Math.max(1, own.due + own.active);
   }
@@ -183,7 +193,10 @@ export class Chains {
     return { due, active: entry?.active ?? 0 };
   }
 
-  /** A task without a class is being submitted or released by a batch in flight. */
+  /**
+   * Since when the task could have started. A task without a class is only now being submitted or
+   * released, by a batch that has not been applied yet.
+   */
   #getDueAt({ task, schedulingClass }: NextTask, nowMs: ClusterTime): ClusterTime {
     if (schedulingClass === null) return nowMs;
     return Math.max(waitsSinceMs(task as TaskEntry), this.#state.graph.getReadyAt(task));

@@ -5,6 +5,9 @@
  *
  * This can only happen if some node could run both the mail and the video. An object of this class
  * serves one plan. PERF: it never looks at single nodes, but asks `NodeIndex.shareNode`.
+ *
+ * A *class* consists of the tasks of one queue with the same requirements, and its *scope* is the
+ * nodes that suit them. *Arrivals* are tasks whose submit or release has not been applied yet.
  */
 import type { QueueEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
 import type { TaskGroup, WaitingTask } from './in-flight/new-tasks.js';
@@ -38,13 +41,14 @@ export class LessUrgentWork {
     this.#classes = new Set(classes);
 
     for (const { requirements, tasks } of arrivals) {
-      for (const { options } of tasks) this.#add(requirements, options.priority);
+      for (const { options } of tasks) this.#recordPriority(requirements, options.priority);
     }
     for (const schedulingClass of classes) {
+      // The tasks without a group are in one list for each priority, with the lowest priority last.
       const last = schedulingClass.priorityQueues.at(-1);
       if (last === undefined) continue;
       const hasDueTasks = last.first !== null || last.requeued.items.length > 0;
-      if (hasDueTasks) this.#add(schedulingClass, last.priority);
+      if (hasDueTasks) this.#recordPriority(schedulingClass, last.priority);
     }
     for (const queue of new Set(classes.map(({ queueEntry }) => queueEntry)))
       this.#addGroups(queue);
@@ -78,6 +82,9 @@ export class LessUrgentWork {
     return classes.get(requirements as SchedulingClass)?.scope ?? nodes.scopeOf(requirements);
   }
 
+  /**
+   * Samples the priorities of a queue's grouped tasks. A *lane* has one group's tasks of a class.
+   */
   #addGroups({ groups }: QueueEntry): void {
     let reads = MAX_PRIORITY_READS;
     for (const { lanes } of groups.values()) {
@@ -85,13 +92,14 @@ export class LessUrgentWork {
       if (reads <= 0) break;
       for (const { due, schedulingClass } of lanes.values()) {
         if (!this.#classes.has(schedulingClass)) continue;
+        // `due` is a heap, so the least urgent tasks tend to be at its end.
         for (let n = due.items.length - 1; n >= 0 && reads > 0; n--, reads--)
-          this.#add(schedulingClass, (due.items[n] as WaitingTask).options.priority);
+          this.#recordPriority(schedulingClass, (due.items[n] as WaitingTask).options.priority);
       }
     }
   }
 
-  #add(requirements: Requirements, priority: number): void {
+  #recordPriority(requirements: Requirements, priority: number): void {
     this.#lowest.set(requirements, Math.min(priority, this.#lowest.get(requirements) ?? priority));
   }
 }

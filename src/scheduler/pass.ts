@@ -92,7 +92,7 @@ export class Pass {
   /** The tasks that wait for preempted jobs to end, or null if there are none (preemptions.ts). */
   readonly #preemptors: ReadonlyMap<TaskId, FirmReservation> | null;
   /** The classes whose volumes do not exist yet, and that have had no turn in this pass. */
-  #firstWriters: Set<SchedulingClass> | null = null;
+  #unservedWriters: Set<SchedulingClass> | null = null;
   #reservingClasses = 0;
   #passedLastAttempts = 0;
   /** Set when a reservation ends that may have kept earlier tasks of this pass from starting. */
@@ -147,17 +147,20 @@ export class Pass {
     const { task, schedulingClass } = next;
     if (this.#savesLastAttempt(next)) {
       this.#passedLastAttempts++;
+      // Beyond this limit, the task gets an ordinary search, which can skip its whole class.
       if (this.#passedLastAttempts <= MAX_PASSED_LAST_ATTEMPTS) {
         this.#order.skipTask();
         return;
       }
     }
 
+    // Setting a start aside may close the queue or group, so the order must be asked again.
     const hasKeptStart = this.#keepStartForHolder(next);
     if (hasKeptStart) return;
 
-    if (schedulingClass !== null && this.#firstWriters?.has(schedulingClass)) {
+    if (schedulingClass !== null && this.#unservedWriters?.has(schedulingClass)) {
       const outcome = this.#serveFirstWriter(task, schedulingClass);
+      // Without room, the job goes on to be set aside like any other task that finds no node.
       if (outcome !== 'noRoom') return;
     }
     this.#placeOrSetAside(next);
@@ -167,6 +170,7 @@ export class Pass {
     const { task, requirements, schedulingClass } = next;
     const search = this.#search;
     const classQuery = search.getClassQuery(requirements, schedulingClass);
+    // A *selective* task avoids some nodes, because it or similar tasks have failed there.
     const isSelective = search.isSelective(task);
     const query = isSelective ? search.narrowQuery(task, classQuery) : classQuery;
 
@@ -229,6 +233,7 @@ export class Pass {
     const own = reservations.findOwn(task, requirements);
     if (own === undefined) return;
     reservations.release(own);
+    // The rest of the node is free for others now. Classes that were passed over must get it first.
     if (this.#waitingClasses.size > 0) this.#mustRestart = true;
     else this.#addBucketsFor(own.indexed);
   }
@@ -352,6 +357,7 @@ export class Pass {
       return true;
     }
 
+    // A job whose volumes do not exist yet reserves under its requirements without the volumes.
     const writer = schedulingClass && firstWriters.waiting.get(schedulingClass);
     const isHolder = reservations.findOwn(task, writer?.requirements ?? requirements) !== undefined;
     if (isHolder) return false;
@@ -386,7 +392,7 @@ export class Pass {
       this.#allocateForFirstWriter(task, writer, query, found);
     }
 
-    this.#firstWriters?.delete(writer);
+    this.#unservedWriters?.delete(writer);
     // The job counts towards the limits and the fair share of its queue, although it has not
     // started yet.
     this.#order.take();
@@ -407,7 +413,7 @@ export class Pass {
       if (indexed === found) return true;
       return indexed !== undefined && !indexed.isReserved && nodes.fits(indexed, query);
     };
-    const node = firstWriters.choose(writer, task, [...allowed].filter(fits));
+    const node = firstWriters.grantTurn(writer, task, [...allowed].filter(fits));
 
     const indexed = nodes.get(node) as IndexedNode;
     nodes.allocate(indexed, requirements);
@@ -424,8 +430,8 @@ export class Pass {
     const { waiting } = this.#context.firstWriters;
     if (waiting.size === 0) return;
 
-    this.#firstWriters = new Set(waiting.keys());
-    for (const writer of this.#firstWriters) {
+    this.#unservedWriters = new Set(waiting.keys());
+    for (const writer of this.#unservedWriters) {
       if (writer.placeable > 0) this.#order.add(writer);
     }
   }

@@ -28,6 +28,10 @@
  * - A node whose handler has become slow reports no success, and so gets nothing more.
  * - Run times are in the leader's memory only. `assign` checks everything else again.
  *
+ * A batch of commands is *in flight* from its proposal until it is applied. A *class* consists of
+ * the tasks of one queue with the same requirements. A handler is *quick* on a node if its latest
+ * reported run time there is at most TARGET_WAIT_MS.
+ *
  * Rules: docs/reference/placement-rules.md#prefetching. Reasons:
  * docs/decisions/scheduling.md#prefetching.
  */
@@ -132,7 +136,7 @@ export class Prefetcher {
 
     chains.watch(candidates, nowMs);
     const order = new TaskOrder(state, inFlight, nowMs);
-    const lessUrgent = this.#readWaiting(order, candidates, nowMs);
+    const lessUrgent = this.#prepareOrderAndCandidates(order, candidates, nowMs);
 
     const pairs: AssignedPair[] = [];
     while (candidates.size > 0 && pairs.length < maxPairs) {
@@ -140,7 +144,7 @@ export class Prefetcher {
       if (next === null) break;
 
       const mayPrefetch = isPrefetchable(state, next.task, nowMs) && !lessUrgent.blocks(next);
-      const chosen = this.#choose(candidates, next, mayPrefetch, nowMs);
+      const chosen = this.#takeCandidate(candidates, next, mayPrefetch, nowMs);
       if (chosen === null) {
         order.skipClass();
         continue;
@@ -165,9 +169,13 @@ export class Prefetcher {
 
   /**
    * Adds the waiting tasks to the order, and removes the candidates that must stay free of
-   * prefetched tasks for their sake.
+   * prefetched tasks for their sake. Returns the index of their priorities.
    */
-  #readWaiting(order: TaskOrder, candidates: Set<Candidate>, nowMs: ClusterTime): LessUrgentWork {
+  #prepareOrderAndCandidates(
+    order: TaskOrder,
+    candidates: Set<Candidate>,
+    nowMs: ClusterTime,
+  ): LessUrgentWork {
     const { state, inFlight } = this.#context;
     const arrivals = inFlight.arrivals();
     order.addFreed();
@@ -176,7 +184,7 @@ export class Prefetcher {
     const arriving = groupByRequirements(arrivals).filter(
       ({ requirements }) => !isPaused(state.paused, schedulingQueueOf(requirements)),
     );
-    for (const { requirements } of arriving) dropAwaited(candidates, requirements);
+    for (const { requirements } of arriving) dropContestedNodes(candidates, requirements);
 
     const startable: SchedulingClass[] = [];
     for (const schedulingClass of state.queues.active) {
@@ -184,12 +192,9 @@ export class Prefetcher {
       if (isPaused(state.paused, name)) continue;
       order.add(schedulingClass);
       const waitsForLimit = this.#waitsForLimit(schedulingClass, order, nowMs);
-      dropAwaited(candidates, schedulingClass, waitsForLimit);
-      if (
-        waitsForLimit ||
-        (order.isOpen(name) && schedulingClass.placeable > schedulingClass.heldByGroup)
-      )
-        startable.push(schedulingClass);
+      dropContestedNodes(candidates, schedulingClass, waitsForLimit);
+      const hasUnheldTasks = schedulingClass.placeable > schedulingClass.heldByGroup;
+      if (waitsForLimit || (order.isOpen(name) && hasUnheldTasks)) startable.push(schedulingClass);
     }
 
     return new LessUrgentWork(this.#context, startable, arriving);
@@ -204,6 +209,7 @@ export class Prefetcher {
     const counts = new Map<string, number>();
     for (const [node, queues] of this.#latestQueues) {
       const change = this.#context.inFlight.usedBy(node)?.used.slots ?? 0;
+      // Each task beyond the node's slots is waiting, and those are the latest prefetched tasks.
       const excess = node.used.slots + change - node.capacity.slots;
       if (excess <= 0) this.#latestQueues.delete(node);
       else {
@@ -237,18 +243,20 @@ export class Prefetcher {
    * that nodes take turns. A candidate that is passed over is removed if it could run the task, so
    * that no later task is prefetched there first. Returns null if all candidates were passed over.
    */
-  #choose(
+  #takeCandidate(
     candidates: Set<Candidate>,
     next: NextTask,
     mayPrefetch: boolean,
     nowMs: ClusterTime,
   ): Candidate | null {
-    const isAwaited = mayPrefetch ? this.#context.chains.findAwaited(next, nowMs) : null;
+    const isKeptForChain = mayPrefetch
+      ? this.#context.chains.createKeepFreeTest(next, nowMs)
+      : null;
     for (const candidate of candidates) {
       if (
-        isAwaited !== null &&
+        isKeptForChain !== null &&
         this.#hasRoom(candidate, next, nowMs) &&
-        !isAwaited(candidate.node)
+        !isKeptForChain(candidate.node)
       ) {
         candidates.delete(candidate);
         candidates.add(candidate);
@@ -291,6 +299,7 @@ export class Prefetcher {
     return successes;
   }
 
+  /** The full nodes that report a quick success in these commands, and are allowed to prefetch. */
   #findCandidates(
     commands: readonly Command[],
     placed: readonly AssignedPair[],
@@ -323,6 +332,7 @@ export class Prefetcher {
 
   #hasRoom({ node, load, quickSlots }: Candidate, next: NextTask, nowMs: ClusterTime): boolean {
     const runMs = this.#getRunMs(node, handlerOf(next.task.run), nowMs);
+    // The task's position among those that wait on the node, which `quickSlots` work off together.
     const position = load.used.slots - node.capacity.slots + 1;
     const wouldStartInTime = runMs !== null && position * runMs <= TARGET_WAIT_MS * quickSlots;
     return wouldStartInTime && canPrefetchOn(node, next.requirements, load);
@@ -340,7 +350,11 @@ export class Prefetcher {
  * or for a resource that a running task holds there. When that wait ends, prefetched tasks would be
  * in the task's way.
  */
-function dropAwaited(candidates: Set<Candidate>, task: Requirements, waitsForLimit = false): void {
+function dropContestedNodes(
+  candidates: Set<Candidate>,
+  task: Requirements,
+  waitsForLimit = false,
+): void {
   for (const candidate of candidates) {
     const { node, load } = candidate;
     if (!canEverFit(node, task)) continue;

@@ -48,8 +48,11 @@ import { ApplicationSecretName } from './secrets.js';
 const MAX_PORTS = 16;
 const MAX_FILES = 32;
 
-const Optional = <Fields extends Record<string, TSchema>>(fields: Fields, description: string) =>
-  Type.Partial(Type.Object(fields), { ...closed, description });
+/** An object whose fields are all optional, and which rejects unknown fields. */
+const OptionalFields = <Fields extends Record<string, TSchema>>(
+  fields: Fields,
+  description: string,
+) => Type.Partial(Type.Object(fields), { ...closed, description });
 const Count = (minimum: number, maximum: number, description: string) =>
   Type.Integer({ minimum, maximum, description });
 const PortName = Type.String({ pattern: PORT_NAME_PATTERN });
@@ -63,7 +66,7 @@ const Words = (description: string) =>
     Type.Array(Type.String({ maxLength: 32_768 }), { minItems: 1, maxItems: 4096, description }),
   );
 
-export const ServiceDefinitionSchema = Optional(
+export const ServiceDefinitionSchema = OptionalFields(
   {
     image: Type.String({
       minLength: 1,
@@ -127,7 +130,7 @@ export const ServiceDefinitionSchema = Optional(
     mode: Type.Enum(['replicated', 'global'], {
       description: 'With `global`, the service runs one instance on each matching node',
     }),
-    resources: Optional(
+    resources: OptionalFields(
       {
         cpu: Type.Number({
           minimum: 0,
@@ -161,9 +164,10 @@ export const ServiceDefinitionSchema = Optional(
           "The service's ports by name. Unless a port is static, the worker picks a free port. An instance finds the number in a variable, such as QUORATE_PORT_HTTP for the port named http",
       },
     ),
-    healthCheck: Optional(
+    healthCheck: OptionalFields(
       {
         http: Type.String({
+          // A slash, followed by printable ASCII characters without spaces.
           pattern: '^/[\\x21-\\x7e]{0,1023}$',
           description: 'The path to request. The check passes if the status is from 200 to 399',
         }),
@@ -248,7 +252,7 @@ export const ServiceDefinitionSchema = Optional(
         entryPoints: Type.Optional(Names),
         middlewares: Type.Optional(Names),
         tls: Type.Optional(
-          Optional(
+          OptionalFields(
             { certResolver: Type.String({ maxLength: 128 }) },
             'Makes Traefik serve this route over TLS',
           ),
@@ -274,7 +278,7 @@ const ByName = <Value extends TSchema>(pattern: string, value: Value) =>
 const { id: _, ...ScheduleFields } = ScheduleBodySchema.properties;
 
 /** The file of `quorate apply`. */
-export const ManifestSchema = Optional(
+export const ManifestSchema = OptionalFields(
   {
     name: Type.String({
       pattern: APPLICATION_PATTERN,
@@ -306,6 +310,7 @@ export const ManifestSchema = Optional(
     services: ByName(SERVICE_ID_PATTERN, ServiceDefinitionSchema),
     volumes: ByName(VOLUME_NAME_PATTERN, VolumeDefinitionSchema),
     queues: ByName(ID_PATTERN, QueueOptionsSchema),
+    // An id of at most 96 characters, because a schedule's id prefixes the ids of its tasks.
     schedules: ByName('^[A-Za-z0-9][A-Za-z0-9._:-]{0,95}$', Closed(ScheduleFields)),
   },
   'Services, queues and schedules, by name',
@@ -382,13 +387,16 @@ export const ApplyResultSchema = Type.Object({
 /** What `apply` has changed, or would change. */
 export type ApplyResult = Static<typeof ApplyResultSchema>;
 
+/** What a worker reports about an instance. */
 export const InstanceStatusSchema = Type.Object({
   health: Type.Enum(HEALTH_STATES),
   message: Nullable(Type.String({ maxLength: 512 })),
   host: Type.String({ pattern: '^[A-Za-z0-9._:-]{1,253}$' }),
   ports: Type.Record(PortName, PortNumber, { maxProperties: MAX_PORTS, ...closed }),
+  /** How often this worker process has restarted the instance in place. */
   restarts: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
   imageDigest: Type.Optional(Type.String({ pattern: IMAGE_PIN_PATTERN })),
+  /** The paths that the image declares with VOLUME. */
   imageVolumes: Type.Optional(
     Type.Unsafe<readonly string[]>(
       Type.Array(Type.String({ maxLength: MAX_IMAGE_VOLUME_CHARS }), {
@@ -491,6 +499,7 @@ const ServiceSummarySchema = Type.Object({
         'The id of the latest `beforeRollout` task. That task may have been deleted since',
     }),
   ),
+  /** How many instances have failed in all, including those that are no longer listed. */
   failureCount: Type.Integer(),
   createdAt: Type.Number(),
   revision: Type.Integer(),
@@ -505,6 +514,7 @@ export const ServiceViewSchema = Type.Object({
     Type.Object({
       number: Type.Integer(),
       createdAt: Type.Number(),
+      /** What the version runs, as a text for people. */
       runs: Type.String(),
       changes: Differences('How this version differs from the previous version in this list'),
       imageDigest: Type.Optional(

@@ -2,6 +2,9 @@
  * The schemas for submitting, showing and changing tasks. The options of a task, such as `timeout`,
  * are defined as rows in model/options/, from which `requestFields` and `viewFields` derive
  * schemas.
+ *
+ * An *epoch* is a number that identifies one attempt in the whole cluster. A *revision* numbers the
+ * changes of the cluster's state.
  */
 
 import { type Static, Type } from 'typebox';
@@ -227,10 +230,13 @@ export const AttemptResultSchema = Type.Object({
   signal: Nullable(Type.String({ maxLength: 32 })),
   output: Type.String({ maxLength: 262_144 }),
   outputTruncated: Type.Boolean(),
+  /** How many earlier bytes were dropped from the beginning of `output`. */
   outputOffset: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+  /** The byte lengths of the alternating parts of stdout and stderr. Empty if all is stdout. */
   outputSegments: Type.Unsafe<readonly number[]>(
     Type.Array(Type.Integer({ minimum: 0, maximum: 262_144 }), { maxItems: 10_000 }),
   ),
+  /** The exact bytes if they are not UTF-8. The limit is the length of 262,144 bytes in base64. */
   outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
   outputTimes: Type.Optional(
     Type.Unsafe<readonly number[]>(
@@ -352,7 +358,9 @@ export const TaskViewFields = {
         'The newer task with the same unique key that has replaced and cancelled this task',
     }),
   ),
+  /** When the wait before the next attempt ends, or 0 if there is no such wait. */
   backoffUntil: Type.Number(),
+  /** A task that may have killed its worker runs alone until this time. It is 0 for other tasks. */
   quarantinedUntil: Type.Number(),
   submittedAt: Type.Number(),
   retriedAt: Type.Number({
@@ -367,7 +375,7 @@ export const TaskViewFields = {
   result: Nullable(AttemptResultSchema),
 };
 /** The fields that a task's view only has if they apply to that task. */
-const TaskLinksSchema = Type.Partial(
+const OptionalViewFieldsSchema = Type.Partial(
   Type.Object({
     retrying: Type.Optional(
       Type.Object(
@@ -430,8 +438,11 @@ const TaskLinksSchema = Type.Partial(
 export type TaskView = {
   // Spelled out, because TypeBox's own type for this many fields is too deep for the compiler.
   [Name in keyof typeof TaskViewFields]: Static<(typeof TaskViewFields)[Name]>;
-} & Static<typeof TaskLinksSchema>;
-const ALL_VIEW_FIELDS: Type.TProperties = { ...TaskViewFields, ...TaskLinksSchema.properties };
+} & Static<typeof OptionalViewFieldsSchema>;
+const ALL_VIEW_FIELDS: Type.TProperties = {
+  ...TaskViewFields,
+  ...OptionalViewFieldsSchema.properties,
+};
 export const TaskViewSchema = Type.Unsafe<TaskView>(Type.Object(ALL_VIEW_FIELDS));
 
 /**

@@ -1,3 +1,10 @@
+/*
+ * Explains a wait for other tasks. A *node* here is a task in the graph of dependencies, not a
+ * machine. It has an *edge* to each dependency, and `open` counts the edges for which it still
+ * waits. Its `parent` is the workflow that it belongs to, and `workflow` is set if it is a workflow
+ * itself. A node is *held* while the graph keeps its task from starting.
+ */
+
 import {
   type GraphNode,
   getEdgeState,
@@ -39,7 +46,7 @@ export function explainChain(
 
   const chain: TaskId[] = [];
   const sentences = [describeWait(start)];
-  const done = (unblock: string[] = []) => ({
+  const toExplanation = (unblock: string[] = []) => ({
     summary: sentences.join(' '),
     unblock,
     waitsFor: shorten(chain),
@@ -55,7 +62,7 @@ export function explainChain(
       sentences.push(
         `Task ${node.id} will end at ${time(node.graceUntil)} unless ${id} is retried.`,
       );
-      return done([`Retry the dependency: quorate retry ${id}.`]);
+      return toExplanation([`Retry the dependency: quorate retry ${id}.`]);
     }
 
     const id = skipEarlyEnds(state, findNext(state, node));
@@ -73,11 +80,11 @@ export function explainChain(
       const { summary, unblock } = explainOne(task);
       const through = chain.length === 1 ? '' : `, through ${chain.length - 1} more`;
       sentences.push(`It is held up by task ${id}${through}: ${summary}`);
-      return done(unblock.map((advice) => `For task ${id}: ${advice}`));
+      return toExplanation(unblock.map((advice) => `For task ${id}: ${advice}`));
     }
     node = next;
   }
-  return done();
+  return toExplanation();
 }
 
 /** Keeps the beginning of a long chain, and its last task. */
@@ -124,8 +131,10 @@ function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId 
   if (node.open > 0) return edges.find(isOpenEdge)?.target.id;
   if (node.waitsForKey) return uniqueKeys.getBlocker(tasks.get(node.id) as Task) ?? undefined;
   if (parent?.isOpen === false) return parent.record.id;
+  // The retry of a workflow visits its members in order, and may be waiting for one of them.
   const retry = waitsForRetry(node) ? parent?.record.retry : workflow?.record.retry;
   if (retry != null) return retry.waitsFor ?? undefined;
+  // A *joined* task will share the outcome of the task that holds its unique key.
   if (node.joined !== null) return node.joined.target.id;
 
   const awaitedWorkflow = waitsForArraySlot(node) ? parent : workflow;

@@ -115,6 +115,7 @@ function findCompetitionIfDue(state: ClusterState, task: TaskEntry, context: Exp
   const isDueJob = isJob(task.options) && queued !== 'delayed' && queued !== 'blocked';
   if (context.scheduler === null || !isDueJob) return null;
 
+  // A node counts even if it is full now.
   const usable = [...state.nodes.values()].filter((node) => canEverFit(node, schedulingClass));
   if (usable.length === 0) return null;
   return findCompetition(context.scheduler, task, schedulingClass, usable, context);
@@ -136,6 +137,7 @@ function findReservations(
     const others = listReservedAgainst(task, node, reservations, nowMs);
 
     for (const reserved of [...own, ...others]) {
+      // The other kinds of reserved room appear only in the verdicts of their nodes.
       if (reserved.reason !== 'largeTask' && reserved.reason !== 'preemption') continue;
       const { holder } = reserved;
       const { kind, priority } = holder.options;
@@ -151,9 +153,9 @@ function describePreemption({ id, status }: Task, { scheduler, canSee }: Explain
   if (status.preemption !== null) {
     const { by, count: times } = status.preemption;
     const preemptor = formatPreemptor(canSee(by.queue) ? by : null);
-    const safe = times >= MAX_PREEMPTIONS ? ' The task will not be preempted again.' : '';
+    const immunity = times >= MAX_PREEMPTIONS ? ' The task will not be preempted again.' : '';
     facts.push(
-      `It was preempted ${countOf(times, 'time')}, most recently for ${preemptor}.${safe}`,
+      `It was preempted ${countOf(times, 'time')}, most recently for ${preemptor}.${immunity}`,
     );
   }
 

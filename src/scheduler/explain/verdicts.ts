@@ -38,7 +38,8 @@ const SLOWED: Reason = {
   detail:
     'the node is slowed: tasks of this kind fail there more often than on other nodes, so they are only started at intervals',
 };
-export const FAILING: Reason = {
+/** This reason has the same code as SLOWED, so the summary recognizes it by identity. */
+export const KEEPS_LAST_ATTEMPT: Reason = {
   code: 'nodeSlowed',
   detail: 'the node fails most such tasks, so this task keeps its last attempt for another node',
 };
@@ -78,7 +79,7 @@ function judge(
 
   const obstacle = findQuarantineObstacle(node, task, nowMs);
   if (obstacle !== null) reasons.push(obstacle);
-  if (keepsLastAttempt(state, task, node)) reasons.push(FAILING);
+  if (keepsLastAttempt(state, task, node)) reasons.push(KEEPS_LAST_ATTEMPT);
   else if (excludesNode(state, task, node))
     reasons.push(isPaced(state, task, node) ? SLOWED : AVOIDED);
   return { node, reasons };

@@ -90,14 +90,16 @@ interface BatchEffect {
 const NO_IDS: ReadonlySet<TaskId> = new Set();
 
 export class InFlight {
+  /** The scheduler, which is told about each node and queue that a prediction changes. */
   observer: PlacementObserver | null = null;
-  /** The number of the last batch. */
+  /** How many batches have been added, which is also the number of the last batch. */
   added = 0;
+  /** The batches in flight, oldest first. The next three fields are sums over these batches. */
   readonly #effects: BatchEffect[] = [];
-  readonly #tasks = new Set<TaskId>();
+  readonly #assignedIds = new Set<TaskId>();
   readonly #succeeded = new Set<Epoch>();
-  readonly #used = new TransientMap<NodeEntry, NodeLoad>();
-  /** Stands in for the queuedSeq of the last task that a batch in flight submits. */
+  readonly #loadChanges = new TransientMap<NodeEntry, NodeLoad>();
+  /** Tasks are numbered in order of submission. This predicts the number of the latest submit. */
   #queuedSeq = 0;
 
   get isEmpty(): boolean {
@@ -129,12 +131,12 @@ export class InFlight {
 
   /** Whether a batch in flight assigns this task. */
   assigns({ id }: Pick<TaskSpec, 'id'>): boolean {
-    return this.#tasks.has(id);
+    return this.#assignedIds.has(id);
   }
 
   /** Resources that the batches will add to the node's usage (negative if freed), or null. */
   usedBy(node: NodeEntry): NodeLoad | null {
-    return this.#used.get(node) ?? null;
+    return this.#loadChanges.get(node) ?? null;
   }
 
   /** The tasks that the batches submit or release, and do not assign. */
@@ -185,9 +187,9 @@ export class InFlight {
     }
 
     // With a tick, a rate limit may have opened.
-    const opens =
+    const mayOpenRoom =
       added.uses.some(({ sign }) => sign < 0) || commands.some(({ type }) => type === 'tick');
-    return added.arrivals.length > 0 || (opens && this.#hasWaiting(state));
+    return added.arrivals.length > 0 || (mayOpenRoom && this.#hasWaiting(state));
   }
 
   /** Adds assignments to the last batch. */
@@ -204,10 +206,10 @@ export class InFlight {
       const node = state.nodes.get(nodeId);
       if (requirements === undefined || node === undefined) continue;
 
-      this.#tasks.add(taskId);
+      this.#assignedIds.add(taskId);
       effect.assigned.push({ node, task: requirements });
       effect.queues.start(requirements);
-      this.#use(node, requirements, 1);
+      this.#changeLoad(node, requirements, 1);
       effect.uses.push({ node, requirements, sign: 1 });
     }
   }
@@ -218,10 +220,10 @@ export class InFlight {
     if (index < 0) return;
 
     const { assigned, succeeded, uses } = this.#effects.splice(index, 1)[0] as BatchEffect;
-    for (const { task } of assigned) this.#tasks.delete(task.id);
+    for (const { task } of assigned) this.#assignedIds.delete(task.id);
     for (const epoch of succeeded) this.#succeeded.delete(epoch);
     for (const { node, requirements, sign } of uses)
-      this.#use(node, requirements, sign === 1 ? -1 : 1);
+      this.#changeLoad(node, requirements, sign === 1 ? -1 : 1);
   }
 
   #hasWaiting({ queues }: ClusterState): boolean {
@@ -261,6 +263,7 @@ export class InFlight {
     const isEnding = (id: TaskId): boolean =>
       ending.has(id) || this.#effects.some((batch) => batch.ending.has(id));
     const released = findReleasedTasks(state, successes, isEnding);
+    // Only `apply` knows whether a released task is the next of its ordered group.
     if (released === null || released.some((task) => isInOrderedGroup(state.queues, task)))
       return false;
 
@@ -269,6 +272,7 @@ export class InFlight {
 
     effect.ending = ending;
     effect.arrivals = arrivals;
+    // Only submits have a position. The released tasks arrive with the batch's last report.
     for (const [i, task] of arrivals.entries())
       effect.queues.arrive(task, positions[i] ?? startsAtReport);
 
@@ -278,7 +282,7 @@ export class InFlight {
 
   #recordSuccess(state: ClusterState, effect: BatchEffect, task: TaskEntry): void {
     const node = state.nodes.get(task.status.nodeId as NodeId) as NodeEntry;
-    this.#use(node, task.schedulingClass, -1);
+    this.#changeLoad(node, task.schedulingClass, -1);
     effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
     effect.queues.succeed(task);
     effect.succeeded.push(task.status.epoch);
@@ -299,10 +303,11 @@ export class InFlight {
   }
 
   /**
-   * Returns whether the turns of the arriving tasks' queues can be predicted. An empty queue is
-   * given its turn when a task arrives, so that turn depends on which tasks have started and ended
-   * before. The result is false if such a turn could matter, and some of those starts or ends are
-   * still in flight.
+   * Queues are served in rotation, and a queue's *turn* is its position in that rotation. Returns
+   * whether the turns of the arriving tasks' queues can be predicted, if this batch ends `ends`
+   * tasks. An empty queue is given its turn when a task arrives, so that turn depends on which
+   * tasks have started and ended before. The result is false if such a turn could matter, and some
+   * of those starts or ends are still in flight.
    */
   #knowsTurns(state: ClusterState, arrivals: readonly WaitingTask[], ends: number): boolean {
     if (arrivals.length === 0) return true;
@@ -321,13 +326,13 @@ export class InFlight {
     });
   }
 
-  #use(node: NodeEntry, requirements: Requirements, sign: 1 | -1): void {
-    const known = this.#used.get(node);
+  #changeLoad(node: NodeEntry, requirements: Requirements, sign: 1 | -1): void {
+    const known = this.#loadChanges.get(node);
     const load = known ?? createLoad();
     addUsage(load, requirements, sign);
     this.observer?.nodeChanged(node);
-    if (isIdle(load)) this.#used.delete(node);
-    else if (known === undefined) this.#used.set(node, load);
+    if (isIdle(load)) this.#loadChanges.delete(node);
+    else if (known === undefined) this.#loadChanges.set(node, load);
   }
 }
 
@@ -356,7 +361,8 @@ function readCommand(
     const task = node.assigned.get(taskId);
     if (task?.status.epoch !== epoch) continue;
     if (end !== 'succeeded' || !isJob(task.options) || getStopCause(task) !== null) return false;
-    // The success may open the node for tasks that have avoided it.
+    // An *outlier* fails some kind of task more often than other nodes. A success there may open
+    // the node for tasks that have avoided it.
     if (node.failureRates.some(({ isOutlier }) => isOutlier)) return false;
     successes.add(task);
   }

@@ -80,6 +80,7 @@ const RATIO_TOLERANCE = 0.05;
 /** Differs from every version of the nodes, so the next `refresh` computes the scarcity again. */
 const OUTDATED = -1;
 
+/** A *scope* stands for the tasks that suit the same groups of nodes, and is only a key here. */
 export class Packing<Scope> {
   readonly #groupsOf: (scope: Scope) => readonly NodeGroup[];
   /** The recent demand of each scope, with the least recently used scope first. */
@@ -88,6 +89,7 @@ export class Packing<Scope> {
   readonly #withDevices = createAmounts();
   /** The mean request of started tasks with CPU or memory, but no devices. */
   readonly #usual = { cpuMillis: 0, memoryMiB: 0, weight: 0 };
+  /** How many packed tasks have started since the scarcity was computed. */
   #starts = 0;
   /** The NodeIndex.version for which the scarcity was computed. */
   #version = OUTDATED;
@@ -136,6 +138,7 @@ export class Packing<Scope> {
       const groups = this.#groupsOf(scope);
       let pressure = 0;
       for (const name of RESOURCES) {
+        // Starting at 1 avoids a division by zero.
         let supply = 1;
         for (const { free } of groups) supply += free[name];
         pressure = Math.max(pressure, demand[name] / supply);
@@ -151,9 +154,10 @@ export class Packing<Scope> {
   /** Whether the task would leave free devices with too little CPU or memory to be used. */
   strandsDevices(free: NodeValues, requirements: Requirements): boolean {
     const usual = this.#withDevices;
-    const left = -free[MINUS_DEVICES] - sumDevices(requirements);
-    if (left <= 0 || usual.devices === 0) return false;
-    const factor = (GUARD_SHARE * left) / usual.devices;
+    const devicesLeft = -free[MINUS_DEVICES] - sumDevices(requirements);
+    if (devicesLeft <= 0 || usual.devices === 0) return false;
+    // `usual` holds sums, so dividing by its devices gives the CPU and memory for each device.
+    const factor = (GUARD_SHARE * devicesLeft) / usual.devices;
     return (
       free[CPU] - requirements.options.resources.cpuMillis < factor * usual.cpuMillis ||
       free[MEMORY] - requirements.options.resources.memoryMiB < factor * usual.memoryMiB
@@ -164,6 +168,7 @@ export class Packing<Scope> {
   strands({ values, group }: IndexedNode, requirements: Requirements): boolean {
     if (group.kinds.length > 0) return this.strandsDevices(values, requirements);
     const { cpuMillis, memoryMiB } = this.#usual;
+    // There is no usual ratio unless recent tasks have requested both resources.
     if (cpuMillis < 1 || memoryMiB < 1) return false;
 
     // All four are in units of the usual task.

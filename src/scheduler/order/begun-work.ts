@@ -2,6 +2,9 @@
  * Suppose that a handler sleeps between two steps, while 10,000 new tasks wait in its queue. Its
  * task has *begun*, and should not have to wait behind all of them when it wakes. This file chooses
  * the task's *place*, the number by which the due tasks of one priority are sorted.
+ *
+ * A new task's place is its number in the order of submission (`queuedSeq`). A task that has begun
+ * has a `begunPlace` between two such numbers, such as 41.5. For other tasks that field is 0.
  */
 
 import type { TaskEntry } from '../../cluster/state/entries.js';
@@ -32,7 +35,8 @@ export function findNextPlace(task: TaskEntry, lastSeq: number): number {
   const place = task.status.begunPlace || FIRST_PLACE;
   const { priority } = task.options;
   let nextNewPlace = Number.POSITIVE_INFINITY;
-  let lastBegun = place + 1;
+  // The task moves back by at least one place, even if no other task is behind it.
+  let lastBegunPlace = place + 1;
   let hasGivenUp = false;
   let lists = 0;
 
@@ -47,7 +51,7 @@ export function findNextPlace(task: TaskEntry, lastSeq: number): number {
         nextNewPlace = Math.min(nextNewPlace, placeOf(other));
         break;
       }
-      if (isBehind) lastBegun = Math.max(lastBegun, placeOf(other));
+      if (isBehind) lastBegunPlace = Math.max(lastBegunPlace, placeOf(other));
 
       visits++;
       if (visits === MAX_TASKS_PER_LIST) break;
@@ -60,7 +64,7 @@ export function findNextPlace(task: TaskEntry, lastSeq: number): number {
 
   if (Number.isFinite(nextNewPlace)) return justBehind(nextNewPlace);
   const unseenDistance = hasGivenUp ? (lastSeq - place) * BLIND_SHARE : 0;
-  return justBehind(lastBegun + unseenDistance);
+  return justBehind(lastBegunPlace + unseenDistance);
 }
 
 /** New tasks have whole numbers as places. FIRST_PLACE is a fraction, which lies between them. */
@@ -68,6 +72,7 @@ const justBehind = (place: number): number => Math.floor(place) + FIRST_PLACE;
 
 /** The due tasks of the task's queue and group, in several lists that are each in order. */
 function* listRivals({ lane, schedulingClass, options }: TaskEntry): Generator<Iterable<Task>> {
+  // Only a task in a group has a lane. The group has one lane for each set of requirements.
   if (lane !== null) {
     for (const { due } of lane.group.lanes.values()) yield due.sorted();
     return;

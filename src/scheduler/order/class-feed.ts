@@ -28,6 +28,7 @@ interface BucketSearch {
   isBlocked: boolean;
   /** How many of the bucket's candidates have not been examined yet. */
   unread: number;
+  /** The bucket's classes that have been added to the order. */
   readonly offered: SchedulingClass[];
 }
 
@@ -36,6 +37,7 @@ interface Candidate {
   readonly search: BucketSearch;
   readonly branch: ClassBranch;
   readonly isSubtree: boolean;
+  /** The priority, turn and age of the candidate's first task. */
   readonly rank: TurnRank;
 }
 
@@ -58,6 +60,7 @@ export class ClassFeed {
    * tasks with a group.
    */
   readonly #candidates = new Map<string, readonly [Heap<Candidate>, Heap<Candidate>]>();
+  /** How much one pass may park, beyond one item for each bucket (SchedulerOptions.budget). */
   readonly #budget: number;
   #countedBuckets = 0;
 
@@ -96,7 +99,10 @@ export class ClassFeed {
     return true;
   }
 
-  /** Must be called whenever the next task of the queue has changed. */
+  /**
+   * Adds classes to the order until no remaining candidate could have the queue's next task. Must
+   * be called whenever that task has changed.
+   */
   fill(queue: string): void {
     for (const heap of this.#candidates.get(queue) ?? []) {
       for (let next = heap.first; next !== undefined && !this.isOverBudget; next = heap.first) {
@@ -105,7 +111,7 @@ export class ClassFeed {
 
         heap.remove();
         search.unread--;
-        if (!this.#mayStart(next)) continue;
+        if (!this.#admitOrPark(next)) continue;
         if (isSubtree) {
           this.#push(search, branch.left, 'subtree');
           this.#push(search, branch, 'class');
@@ -122,7 +128,7 @@ export class ClassFeed {
   block(branch: ClassBranch): void {
     const search = this.#searches.get(branch.item.bucket);
     if (search !== undefined) search.isBlocked = true;
-    this.#park(branch, false);
+    this.#park(branch, 'class');
   }
 
   /** The buckets that were searched to the end, and whose offered classes are all `blocked`. */
@@ -133,6 +139,10 @@ export class ClassFeed {
     }
   }
 
+  /**
+   * Whether the queue has a limit, and one of its tasks has reserved a node. The pass then sets one
+   * of the allowed starts aside for that task.
+   */
   #mayKeepStart(queue: string): boolean {
     return (
       this.#order.isLimited(queue) &&
@@ -143,12 +153,13 @@ export class ClassFeed {
   /**
    * Whether the candidate may have a task that can start or reserve a node. Parks what cannot fit.
    */
-  #mayStart({ search, branch, isSubtree, rank }: Candidate): boolean {
+  #admitOrPark({ search, branch, isSubtree, rank }: Candidate): boolean {
     const { scope, tree } = search.bucket;
     // PERF: most buckets have one class, and the pass checks that anyway.
     if (branch === tree.root && isLeaf(branch)) return true;
 
-    // The tree stores negated CPU and memory, so a subtree's maxima are its smallest request.
+    // The tree stores negated CPU and memory, so a subtree's maxima are its smallest request. `| 0`
+    // turns the stored doubles, including -0, back into plain integers.
     const least = isSubtree ? branch.max : branch.values;
     const requirements = withResources(scope.requirements, {
       cpuMillis: -least[0] | 0,
@@ -159,13 +170,14 @@ export class ClassFeed {
 
     const query = { scope, requirements, since: parkedAt(least), accepts: null };
     if (this.#nodes.findBest(query) !== null) return true;
-    this.#park(branch, isSubtree);
+    this.#park(branch, isSubtree ? 'subtree' : 'class');
     return this.#reservations.mayAdmit(query, rank.priority);
   }
 
-  #park(branch: ClassBranch, isSubtree: boolean): void {
+  #park(branch: ClassBranch, extent: 'class' | 'subtree'): void {
+    // The clock rises when a node gains room. Parking again at the same clock is no progress.
     if (parkedAt(branch.values) < this.#nodes.clock) this.parked++;
-    park(branch, this.#nodes.clock, isSubtree);
+    park(branch, this.#nodes.clock, extent === 'subtree');
   }
 
   #push(search: BucketSearch, branch: ClassBranch | null, extent: 'class' | 'subtree'): void {

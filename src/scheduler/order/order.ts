@@ -97,10 +97,14 @@ interface LaneCursor {
   readonly rest: Iterator<Lane, void>;
 }
 
-/** A group or queue during the pass. Its rank has the priority and age of its next task. */
+/**
+ * A group or queue during the pass. `priority` and `queuedSeq` are the priority and the place in
+ * line of its next task. The lower `turn` goes first, and each start gives it the highest turn.
+ */
 interface Contender extends TurnRank {
   /** How many more starts the limits of the group or queue allow. */
   allowed: number;
+  /** The position in the heap of ready groups or queues, or -1 while it has nothing to start. */
   heapIndex: number;
 }
 
@@ -112,13 +116,17 @@ interface PassGroup extends Contender {
 
 interface PassQueue extends Contender {
   readonly name: string;
+  /** Undefined if the submit of the queue's first task has not been applied yet. */
   readonly entry: QueueEntry | undefined;
   readonly hasInstances: boolean;
   readonly settings: QueueSettings;
+  /** The slots that the queue uses, for rule 3. */
   slots: number;
+  /** The groups that the pass has looked at. Tasks without a group count as the group ''. */
   readonly groups: Map<string, PassGroup>;
   /** The predicted turns of the groups that batches in flight change. */
   readonly turns: ReadonlyMap<string, GroupTurn>;
+  /** The groups that have a task, and may start it. */
   readonly ready: Heap<PassGroup>;
   readonly cursors: Heap<LaneCursor>;
 }
@@ -157,10 +165,11 @@ export class TaskOrder {
   readonly #queues = new Map<string, PassQueue>();
   readonly #ready = new Heap<PassQueue>(queueFirst, setHeapIndex);
   /** The added classes, and whether each was skipped. */
-  readonly #skipped = new Map<Requirements, boolean>();
+  readonly #isSkippedByClass = new Map<Requirements, boolean>();
   /** Closed lanes that reports in flight, or the time since the last batch, may open. */
-  readonly #freed: ReadonlyMap<SchedulingClass, readonly Lane[]>;
+  readonly #freedLanes: ReadonlyMap<SchedulingClass, readonly Lane[]>;
   readonly #prefetched: ReadonlyMap<string, number> | null;
+  /** The highest turn so far. It begins beyond the turns of the starts in flight. */
   #turn: number;
 
   /**
@@ -178,7 +187,7 @@ export class TaskOrder {
     this.#inFlight = inFlight;
     this.#changes = inFlight.queueChanges();
     this.nowMs = nowMs;
-    this.#freed = this.#findFreed();
+    this.#freedLanes = this.#findFreedLanes();
     const starts = this.#changes.reduce((sum, batch) => sum + batch.starts, 0);
     this.#turn = state.queues.turn + TURN_INCREMENT * starts;
   }
@@ -189,16 +198,18 @@ export class TaskOrder {
   }
 
   /**
-   * Adds the due tasks of a class. A class may be added at any time during a pass, and adding it
-   * again does nothing. Returns false if the call adds no tasks.
+   * Adds the due tasks of a class. They come from three sources: the tasks without a group, the
+   * *open* lanes, whose groups may start a task, and the lanes that are about to open. A class may
+   * be added at any time during a pass, and adding it again does nothing. Returns false if the call
+   * adds no tasks.
    */
   add(schedulingClass: SchedulingClass): boolean {
     const queue = this.#getQueue(schedulingClass.queueEntry.name);
-    if (queue.allowed <= 0 || this.#skipped.has(schedulingClass)) return false;
-    this.#skipped.set(schedulingClass, false);
+    if (queue.allowed <= 0 || this.#isSkippedByClass.has(schedulingClass)) return false;
+    this.#isSkippedByClass.set(schedulingClass, false);
 
     const { priorityQueues, openLanes } = schedulingClass;
-    const freed = this.#freed.get(schedulingClass) ?? [];
+    const freed = this.#freedLanes.get(schedulingClass) ?? [];
     const hasUngrouped =
       priorityQueues.length > 0 &&
       this.#addStream(queue, ungroupedTasks(schedulingClass), schedulingClass, schedulingClass);
@@ -214,7 +225,7 @@ export class TaskOrder {
 
   /** Adds the classes with a lane that is about to open. */
   addFreed(): void {
-    for (const schedulingClass of this.#freed.keys()) this.add(schedulingClass);
+    for (const schedulingClass of this.#freedLanes.keys()) this.add(schedulingClass);
   }
 
   /**
@@ -241,6 +252,7 @@ export class TaskOrder {
       if (seen.has(group)) return false;
       seen.add(group);
 
+      // A *halt* is a failed task that blocks the rest of its ordered group.
       if (queue.entry?.halts.has(task.own.group)) return false;
       const last = queue.entry?.groups.get(task.own.group)?.last;
       return last == null || last.id === group.succeeded;
@@ -296,7 +308,8 @@ export class TaskOrder {
     group.allowed--;
 
     // If groups compete for the queue's limit, another start in this group would use up the turn
-    // that the reserved task needs.
+    // that the reserved task needs. `entry.groups` includes the task's own group, except that tasks
+    // without a group have an entry only in an ordered queue.
     const ownGroups = spec.own.group === '' && !entry?.settings.ordered ? 0 : 1;
     const hasRivals = entry !== undefined && entry.groups.size > ownGroups;
     if (hasRivals && entry.due.size > queue.allowed) group.allowed = 0;
@@ -324,7 +337,7 @@ export class TaskOrder {
 
   /** Passes over all tasks of this class, because they fit on no node. */
   skipClass(): void {
-    this.#skipped.set((this.peek() as NextTask).requirements, true);
+    this.#isSkippedByClass.set((this.peek() as NextTask).requirements, true);
     this.#rankQueue(this.#ready.first as PassQueue);
   }
 
@@ -341,7 +354,9 @@ export class TaskOrder {
       }
       if (group === undefined) break;
 
-      const isClassSkipped = this.#skipped.get((group.streams.first as Stream).requirements);
+      const isClassSkipped = this.#isSkippedByClass.get(
+        (group.streams.first as Stream).requirements,
+      );
       if (isClassSkipped) {
         group.streams.remove();
         rankGroup(queue, group);
@@ -357,7 +372,7 @@ export class TaskOrder {
 
   /** Turns the cursor's lane into a stream, and moves the cursor to the next lane of its class. */
   #advance(queue: PassQueue, cursor: LaneCursor): void {
-    if (this.#skipped.get(cursor.lane.schedulingClass)) {
+    if (this.#isSkippedByClass.get(cursor.lane.schedulingClass)) {
       queue.cursors.remove();
       return;
     }
@@ -382,10 +397,12 @@ export class TaskOrder {
     if (first?.id === this.#getGroup(queue, group.name).succeeded)
       first = first.next as TaskEntry | null;
     if (findHalt(group, first) !== null) return;
+    // 'grouped' means that the task is due, and not, for example, delayed or running.
     if (first?.lane === lane && first.queued === 'grouped')
       this.#addStream(queue, [first].values(), schedulingClass, schedulingClass);
   }
 
+  /** Adds tasks of one group and class. Returns false if none of them is left to place. */
   #addStream(
     queue: PassQueue,
     rest: Stream['rest'],
@@ -408,6 +425,7 @@ export class TaskOrder {
     return null;
   }
 
+  /** The pass's copy of a queue, made on first use from the state and the batches in flight. */
   #getQueue(name: string): PassQueue {
     let queue = this.#queues.get(name);
     if (queue !== undefined) return queue;
@@ -438,7 +456,7 @@ export class TaskOrder {
     return queue;
   }
 
-  #findFreed(): Map<SchedulingClass, Lane[]> {
+  #findFreedLanes(): Map<SchedulingClass, Lane[]> {
     const { throttledGroups } = this.#state.queues;
     const lanes = new Set<Lane>();
     const addClosed = (group: GroupEntry): void => {
@@ -461,6 +479,7 @@ export class TaskOrder {
     return groupBy(lanes, (lane) => lane.schedulingClass);
   }
 
+  /** Like `#getQueue`, for a group. A caller that has the group's entry passes it as `known`. */
   #getGroup(queue: PassQueue, name: string, known?: GroupEntry): PassGroup {
     let group = queue.groups.get(name);
     if (group !== undefined) return group;

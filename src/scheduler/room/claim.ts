@@ -21,6 +21,7 @@ import { DEVICE_PREFIX } from '../../model/places.js';
 import type { ClusterTime } from '../../model/time.js';
 import { CPU, type IndexedNode, MEMORY, SLOTS } from '../nodes/node-group.js';
 
+/** What `task` needs. `holder` only decides which kinds of devices are listed. */
 const amountsOf = (task: Requirements, holder: Requirements): number[] => [
   task.options.resources.cpuMillis,
   task.options.resources.memoryMiB,
@@ -82,9 +83,9 @@ export function computeClaim(
   const all = Array.from(running, (task) => amountsOf(task, holder));
 
   const claim = [...needed];
-  needed.forEach((amount, lacking) => {
-    const users = all.filter((amounts) => (amounts[lacking] as number) > 0);
-    if (amount <= (free[lacking] as number) || users.length === 0) return;
+  needed.forEach((amount, lackingIndex) => {
+    const users = all.filter((amounts) => (amounts[lackingIndex] as number) > 0);
+    if (amount <= (free[lackingIndex] as number) || users.length === 0) return;
 
     // Any of these tasks may be the one that ends, so count only on the least that they use.
     needed.forEach((whole, i) => {
@@ -155,7 +156,10 @@ export function computeFitTime(
   return Number.POSITIVE_INFINITY;
 }
 
-/** When timeouts will have made room for the holder; Infinity if they may never. */
+/**
+ * When timeouts will have made room for the holder, or Infinity if they may never. A *stuck* task
+ * has ignored its stop, so its timeout promises nothing.
+ */
 export const computeLatestFit = (indexed: IndexedNode, holder: Requirements): ClusterTime =>
   computeFitTime(indexed, holder, (task) =>
     task.status.stuckAt > 0 ? Number.POSITIVE_INFINITY : latestEnd(task.options, startOf(task)),

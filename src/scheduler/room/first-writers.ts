@@ -58,7 +58,7 @@ export class FirstWriters {
    * Gives the writer its turn on one of `nodes`. It picks the node with the fewest firm
    * reservations, so that writers that arrive together are spread over the nodes.
    */
-  choose(writer: SchedulingClass, task: TaskSpec, nodes: readonly NodeEntry[]): NodeEntry {
+  grantTurn(writer: SchedulingClass, task: TaskSpec, nodes: readonly NodeEntry[]): NodeEntry {
     const count = (node: NodeEntry): number => this.#firm.on(node).length;
     const best = nodes.reduce((a, b) => (count(b) < count(a) ? b : a));
     this.turns.set(writer, this.#firm.add('newVolume', best, task));

@@ -20,6 +20,7 @@ import { openBrowser, openPage } from './browser.js';
 t.setTimeout(600_000);
 
 const PROVIDER = '@ai-sdk/openai-compatible@3.0.103';
+/** The text of the example's scripted model: one line for each of its three calls. */
 const LINES = [
   'Let me look at your order.',
   'Your parcel is lost, so I will ask for a refund.',
@@ -27,6 +28,7 @@ const LINES = [
 ];
 const TEXT = LINES.join('\n');
 
+/** The folder in which the second test installs the example. The tests after it use that copy. */
 const project = temporary(t);
 const nodeFolder = fetchNode(22);
 const skip = nodeFolder === null && 'npm could not fetch Node.js 22';
@@ -116,9 +118,12 @@ t.test(
     const browser = await openBrowser(t);
     if (browser === null) return;
 
+    // `plainText` turns TLS off, and gives the reason.
     const plainText = 'the example is written for quorate dev';
     const cluster = await TestCluster.start(t, { workers: [], plainText });
 
+    // journaled-handlers.mjs appends each call of the model or of a tool to this file. It also
+    // makes the first `findOrder` and the first `model 1` hang, so that the test can kill them.
     writeFileSync(join(project, 'journal'), '');
     const readCalls = () =>
       readFileSync(join(project, 'journal'), 'utf8').trim().split('\n').join(', ');
@@ -129,7 +134,7 @@ t.test(
     let worker = startWorker();
     const url = String(await once(startNode(t, cluster, 'server.ts').stdout, 'data')).trim();
 
-    const { page, wrong } = await openPage(browser, url);
+    const { page, wrong: pageErrors } = await openPage(browser, url);
     page.setDefaultTimeout(120_000);
     await page.getByRole('button', { name: 'Ask' }).click();
     await page.waitForURL(/id=/);
@@ -137,18 +142,21 @@ t.test(
     const getShown = await recordTexts(page);
     t.equal((await fetch(`${url}/stream?id=${id}`)).status, 404, 'another user cannot read along');
 
+    // The first kill comes when one tool has finished, while the other hangs.
     const hasTracked = async () =>
       (await cluster.client.listCheckpoints(id)).some(({ name }) => name.startsWith('trackParcel'));
     await waitFor('the second tool, while the first still runs', hasTracked, readCalls);
     await worker.kill();
     worker = startWorker();
 
+    // The page is reloaded in the middle of the second answer.
     await page.getByText('Your parcel is lost,').waitFor();
     const shownBeforeReload = await getShown();
     await page.reload();
     await page.getByText('Your parcel is lost,').waitFor();
     await recordTexts(page);
 
+    // The second kill interrupts that answer, while the dashboard and the CLI follow it too.
     const dashboard = await openPage(browser, `${cluster.local.addresses[0]}/tasks/${id}`);
     const streamedSteps = dashboard.page.locator('.streamed-step pre');
     await streamedSteps.getByText('Your parcel is lost,').waitFor();
@@ -164,6 +172,7 @@ t.test(
     await streamedSteps.getByText('question').waitFor();
     t.same((await streamedSteps.allTextContents()).slice(0, 2), LINES.slice(0, 2), 'the dashboard');
 
+    // The last answer pauses until the file `leader-killed` exists.
     await approve.click();
     await page.getByText('You get 49').waitFor();
     t.notOk(await approve.isVisible());
@@ -172,9 +181,14 @@ t.test(
     await page.getByText('succeeded').waitFor();
 
     t.equal(readCalls(), `${calls}, refund, model 2`);
+    // The page has only ever shown a beginning of the final text, so nothing appeared twice.
     const shown = [...shownBeforeReload, ...(await getShown())];
-    t.same([shown.filter((text) => !TEXT.startsWith(text)), shown.at(-1), wrong], [[], TEXT, []]);
+    t.same(
+      [shown.filter((text) => !TEXT.startsWith(text)), shown.at(-1), pageErrors],
+      [[], TEXT, []],
+    );
 
+    // A terminal cannot take text back, so it keeps the interrupted half of the second line.
     const { stdout, stderr } = await following.done;
     const printed = stdout.split('\n').filter((line) => /^\w/.test(line));
     t.same(printed, LINES.toSpliced(1, 0, 'Your parcel is lost,'), 'the command line');

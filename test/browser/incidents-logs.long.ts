@@ -35,10 +35,10 @@ t.test('incidents', async (t) => {
   const untilSignal = (name: string) => `until [ -e ${directory}/${name} ]; do sleep 0.1; done`;
   const signal = (name: string) => writeFileSync(join(directory, name), '');
 
-  const { page, wrong } = await openPage(browser, cluster.local.addresses[0] as string);
+  const { page, wrong: pageErrors } = await openPage(browser, cluster.local.addresses[0] as string);
   page.setDefaultTimeout(90_000);
-  /** Begins at the overview, and makes these clicks. */
-  const click = async (...targets: Locator[]): Promise<void> => {
+  /** Opens the overview, and clicks the targets in order. */
+  const clickFromOverview = async (...targets: Locator[]): Promise<void> => {
     await page.goto(cluster.local.addresses[0] as string);
     for (const target of targets) await target.click();
   };
@@ -48,13 +48,23 @@ t.test('incidents', async (t) => {
   await t.test('an error occurred at a known time', async (t) => {
     // The error is far from both ends of the log, and no longer in the worker's memory.
     const requests = (name: string) => `seq -f 'GET /${name}/%g 200' 9000`;
-    const script = `${requests('cart')}; ${untilSignal('error')}; echo '${ERROR}' >&2; ${untilSignal('more')}; ${requests('orders')}; ${untilSignal('last')}; echo the last line; exec sleep 3600`;
+    const script = [
+      requests('cart'),
+      untilSignal('error'),
+      `echo '${ERROR}' >&2`,
+      untilSignal('more'),
+      requests('orders'),
+      untilSignal('last'),
+      'echo the last line',
+      'exec sleep 3600',
+    ].join('; ');
     await client.apply({ services: { shop: { command: ['/bin/sh', '-c', script] } } });
 
     const { id } = await waitFor('an instance', async () => {
       const { instances } = await client.services.get('shop');
       return instances[0];
     });
+    /** Waits until the log has `text`, and returns the time at which it was written. */
     const timeOf = (text: string): Promise<number> =>
       waitFor(text, async () => {
         for await (const { bytes, time } of client.logs(id, { last: 100, timestamps: true }))
@@ -62,6 +72,7 @@ t.test('incidents', async (t) => {
         return null;
       });
 
+    // The operator knows the first whole second after the last request before the error.
     const knownTime = Math.ceil(((await timeOf('/cart/9000')) + 1) / 1000) * 1000;
     await waitFor('the next second', () => Date.now() >= knownTime);
     signal('error');
@@ -69,13 +80,15 @@ t.test('incidents', async (t) => {
     signal('more');
     await timeOf('/orders/9000');
 
+    // The commands find the error.
     t.match(await run('status'), /^cluster/);
     t.match(await run('services'), /^shop /m);
     const since = new Date(knownTime).toISOString();
     const printed = await run('services', 'logs', 'shop', '--since', since, '--timestamps');
     t.equal(printed.split('\n')[0], `${id} | ${errorAt} ${ERROR}`);
 
-    await click(link('Services'), link('shop'), link(`Logs of ${id}`));
+    // So does the dashboard. The log has twice 9,000 requests, and the error.
+    await clickFromOverview(link('Services'), link('shop'), link(`Logs of ${id}`));
     const output = section(page, 'Output');
     const lines = output.locator('.log-line');
     await output.getByText('These are the last 2,000 of 18,001 lines').waitFor();
@@ -88,6 +101,7 @@ t.test('incidents', async (t) => {
     t.equal(await lines.first().textContent(), errorAt.slice(0, -1).replace('T', ' ') + ERROR);
     await takePicture(page, 'known-time');
 
+    // A search finds the error too, whatever its case.
     await output.getByLabel('Since').fill('');
     await output.getByLabel('Search').fill('DATABASE');
     await output.getByText('1 line matches.').waitFor();
@@ -96,6 +110,7 @@ t.test('incidents', async (t) => {
     t.match(await page.getByRole('dialog').boundingBox(), { x: 0, y: 0, ...page.viewportSize() });
     await takePicture(page, 'search');
 
+    // The match leads to the lines around it.
     await lines.first().getByRole('button').click();
     await output.getByText('These are the lines around that time').waitFor();
     t.equal(await output.getByLabel('Search').inputValue(), '');
@@ -110,6 +125,7 @@ t.test('incidents', async (t) => {
       return readFileSync(await (await begun).path(), 'utf8');
     };
 
+    // A download has timestamps only while the page shows them.
     t.match(await download(), new RegExp(`Z GET /cart/9000 200\n${errorAt} ${ERROR}\n`));
     await output.getByRole('button', { name: 'Times' }).click();
     t.equal(await output.locator('time').count(), 0);
@@ -118,6 +134,7 @@ t.test('incidents', async (t) => {
     t.ok((await download()) === Buffer.concat(chunks).toString(), 'the file has the exact bytes');
     await output.getByRole('button', { name: 'Times' }).click();
 
+    // The log fits on a phone.
     await page.setViewportSize({ width: 320, height: 700 });
     await output.scrollIntoViewIfNeeded();
     t.equal(await page.evaluate('document.documentElement.scrollWidth'), 320);
@@ -146,6 +163,7 @@ t.test('incidents', async (t) => {
         const [usage] = (await client.cluster.getUsage({ serviceId: 'search' })).tasks;
         return (usage?.memoryMiB ?? 0) >= minMiB && usage;
       });
+    // The leak grows until it takes more than 90% of the limit.
     await measure(goalMiB);
     for (goalMiB of [70, 130, 182]) {
       writeFileSync(goal, String(goalMiB));
@@ -157,6 +175,7 @@ t.test('incidents', async (t) => {
     const alert = `Instance ${id} uses 1[89]\\d of its 200 MiB of memory`;
     await waitFor('the alert', async () => new RegExp(alert).test(await run('status')));
 
+    // The commands show the growth.
     const growth = /grew from \d\d to 1[89]\d MiB in /;
     const details = await run('services', 'search');
     t.match(details, growth);
@@ -165,7 +184,8 @@ t.test('incidents', async (t) => {
     t.match(await run('services'), /^search .* 1[89]\d\/200MiB/m);
     t.match(await run('tasks', id), /^memory +1[89]\d of 200 MiB \(9\d%\); it grew/m);
 
-    await click();
+    // In the dashboard, the alert leads to the service and to its instance.
+    await clickFromOverview();
     const item = page.getByRole('listitem').filter({ hasText: new RegExp(alert) });
     await item.waitFor();
     await takePicture(page, 'leak-overview');
@@ -180,7 +200,8 @@ t.test('incidents', async (t) => {
     await section(page, 'CPU and memory').getByText(trend).waitFor();
     await takePicture(page, 'leak-instance');
 
-    await click(link('Services'));
+    // The lists show the memory too. The two replicas of `images` have 200 MiB each.
+    await clickFromOverview(link('Services'));
     await page.getByRole('row', { name: 'search' }).getByText(used).waitFor();
     await page.getByRole('row', { name: 'images' }).getByText('of 400 MiB').waitFor();
     await takePicture(page, 'leak-services');
@@ -189,5 +210,5 @@ t.test('incidents', async (t) => {
     await takePicture(page, 'leak-node');
   });
 
-  t.same(wrong, []);
+  t.same(pageErrors, []);
 });

@@ -66,7 +66,8 @@ async function startWebhooks(t: Test, respond: (customer: string) => number | nu
         { url: `http://127.0.0.1:${port}/${group}` },
         { id, group, maxAttempts: 10, backoff: { delay: '10s', maxDelay: '1h' } },
       ),
-    untilAlert: (code: string, isWanted = true) =>
+    /** Waits until the alert is present or, with `isWanted: false`, until it is over. */
+    untilAlert: (code: string, { isWanted = true } = {}) =>
       waitFor(
         `the alert ${code}`,
         async () => (await hasAlert(code)) === isWanted,
@@ -83,7 +84,7 @@ async function startWebhooks(t: Test, respond: (customer: string) => number | nu
   };
 }
 
-const times = (length: number): number[] => Array.from({ length }, (_, at) => at);
+const range = (length: number): number[] => Array.from({ length }, (_, at) => at);
 
 t.test('the causes of two incidents are near', async (t) => {
   const browser = await openBrowser(t);
@@ -92,15 +93,15 @@ t.test('the causes of two incidents are near', async (t) => {
   // Each alert takes half a minute, so both incidents begin now.
   let isDown = true;
   const outage = await startWebhooks(t, () => (isDown ? 503 : 200));
-  await Promise.all(times(300).map((at) => outage.send(`customer-${at % 10}`, `delivery-${at}`)));
+  await Promise.all(range(300).map((at) => outage.send(`customer-${at % 10}`, `delivery-${at}`)));
 
   const stuck = await startWebhooks(t, (customer) => (customer === 'acme' ? null : 200));
-  for (const at of times(20)) await stuck.send('acme', `acme-${at}`);
-  await Promise.all(times(39).map((at) => stuck.send(`customer-${at}`, `delivery-${at}`)));
+  for (const at of range(20)) await stuck.send('acme', `acme-${at}`);
+  await Promise.all(range(39).map((at) => stuck.send(`customer-${at}`, `delivery-${at}`)));
 
   await t.test('every receiver is down', async (t) => {
     await outage.untilAlert('queueFailing');
-    const { page, wrong } = await openPage(browser, outage.address);
+    const { page, wrong: pageErrors } = await openPage(browser, outage.address);
     page.setDefaultTimeout(90_000);
 
     const alert = page.getByRole('listitem').filter({ hasText: 'in queue deliver are failing' });
@@ -108,6 +109,7 @@ t.test('the causes of two incidents are near', async (t) => {
     await page.getByRole('slider', { name: 'Attempts over time' }).waitFor();
     t.equal(await page.locator('[data-title="Failed attempts"]').innerText(), '100%');
     t.equal(await page.locator('[data-title=Delayed]').innerText(), '0');
+    // `inspect` saves screenshots, and checks the page's accessibility.
     await inspect(t, page, 'outage-overview');
 
     await alert.getByRole('link').click();
@@ -123,24 +125,27 @@ t.test('the causes of two incidents are near', async (t) => {
     t.match(status, /in queue deliver are failing/);
     t.match(next, /\(retrying\) .*the receiver responded with 503/);
 
+    // The alert ends when deliveries succeed again.
     isDown = false;
-    await Promise.all(times(10).map((at) => outage.send(`customer-${at}`, `repaired-${at}`)));
-    await outage.untilAlert('queueFailing', false);
-    t.same(wrong, []);
+    await Promise.all(range(10).map((at) => outage.send(`customer-${at}`, `repaired-${at}`)));
+    await outage.untilAlert('queueFailing', { isWanted: false });
+    t.same(pageErrors, []);
     await page.close();
   });
 
   await t.test('one customer is stuck', async (t) => {
     await stuck.untilAlert('queueLate');
-    const { page, wrong } = await openPage(browser, stuck.address);
+    const { page, wrong: pageErrors } = await openPage(browser, stuck.address);
     page.setDefaultTimeout(90_000);
 
     const alert = page.getByRole('listitem').filter({ hasText: 'Group "acme" is held back' });
     await alert.getByRole('link').click();
     const row = page.locator('.groups tbody tr').first();
+    // Of acme's 20 deliveries, 2 run, which is the limit of a group, and 18 wait.
     t.match(await row.innerText(), /^acme\s+2\s+18\s+0\s.*2 at a time\s+acme-0 running for/s);
     await inspect(t, page, 'stuck-queue');
 
+    // A group without tasks can be looked up too.
     await page.getByRole('link', { name: 'Largest backlog' }).click();
     await page.getByLabel('Name of a group').fill('nobody');
     await page.keyboard.press('Enter');
@@ -150,12 +155,14 @@ t.test('the causes of two incidents are near', async (t) => {
     await row.getByRole('link', { name: 'acme-0' }).click();
     await page.getByText('/acme').first().waitFor();
 
+    // The list of tasks can be filtered by group.
     await page.goto(`${stuck.address}/tasks`);
     await page.getByRole('button', { name: 'Filters' }).click();
     await page.getByLabel('Group', { exact: true }).fill('customer-7');
     await page.keyboard.press('Enter');
     await page.locator('.task-list tbody tr:only-child', { hasText: 'customer-7' }).waitFor();
 
+    // The commands lead to the same cause.
     const { status, next } = await stuck.followStatus();
     t.match(status, /Group "acme" is held back/);
     t.match(next, /^acme +2 +18 +0 .* acme-0 \(for /m);
@@ -164,6 +171,6 @@ t.test('the causes of two incidents are near', async (t) => {
       await stuck.run('tasks', '--state', 'backlog', '--group', 'acme'),
       /acme-2 +pending \(backlog\)/,
     );
-    t.same(wrong, []);
+    t.same(pageErrors, []);
   });
 });

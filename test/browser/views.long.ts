@@ -78,17 +78,19 @@ t.test(
     };
 
     // One page goes through `quorate dashboard`, and the other directly to the leader.
-    const { page: proxied, wrong } = await openPage(browser, address);
+    const { page: proxied, wrong: pageErrors } = await openPage(browser, address);
     const oldLeader = await local.leader();
     const { page: direct } = await openPage(browser, local.addressOf(oldLeader));
     for (const page of [proxied, direct]) await page.getByText(/live, .* leads/).waitFor();
     t.equal(proxied.url(), new URL('/', address).href, 'the key has left the address bar');
     await checkLoginScope(t, proxied);
 
+    // A browser without that key is not let in.
     const { page: stranger } = await openPage(browser, proxied.url());
     await stranger.getByText('open the address that').waitFor();
     await stranger.close();
 
+    // The leader dies while a form is open.
     const form = await proxied.context().newPage();
     await form.goto(new URL('/tasks?handler=during', address).href);
     await form.getByRole('button', { name: 'Submit a task' }).click();
@@ -101,6 +103,7 @@ t.test(
     await direct.getByText('This manager does not respond.').waitFor();
     t.equal(await direct.getByRole('status').getByRole('link').count(), 2, 'it names the others');
 
+    // No worker has this handler, so the task misses its deadline and appears as a failure.
     await client.submit({
       id: 'after',
       maxAttempts: 1,
@@ -112,6 +115,7 @@ t.test(
     const newLeader = managers.find(({ role }) => role === 'leader')?.name;
     await proxied.getByText(`live, ${newLeader} leads`).waitFor();
 
+    // The page of the old leader catches up when its manager returns.
     await cluster.restart(oldLeader);
     await direct.getByText(/live, .* leads/).waitFor();
     await direct.getByRole('link', { name: 'after' }).waitFor();
@@ -120,7 +124,7 @@ t.test(
     await proxied.reload();
     await proxied.getByRole('listitem').getByText('1 failed').waitFor();
     t.match(proxied.url(), /\/queues\/nowhere$/, 'an address can be reloaded through the proxy');
-    t.same(wrong, []);
+    t.same(pageErrors, []);
   },
 );
 
@@ -129,6 +133,7 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   if (browser === null) return;
 
   const cluster = await InProcessCluster.open(t, 1, { tokens: true });
+  // The console key is the credential that a manager leaves in its data directory.
   const key = readConsoleKey(cluster.directoryOf(1));
   if (key === null) throw new Error('the manager left no key');
 
@@ -148,7 +153,10 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
     { timeoutMs: 60_000 },
   );
 
-  const { page, wrong } = await openPage(browser, `${cluster.at(1).apiAddress}/tasks/a`);
+  const { page, wrong: pageErrors } = await openPage(
+    browser,
+    `${cluster.at(1).apiAddress}/tasks/a`,
+  );
   await page.getByLabel('Token').fill('letmein');
   await page.keyboard.press('Enter');
   await page.getByRole('alert').getByText('this is not a valid token').waitFor();
@@ -163,7 +171,7 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
 
   await page.getByRole('button', { name: 'log out' }).click();
   await page.getByLabel('Token').waitFor();
-  t.same(wrong, []);
+  t.same(pageErrors, []);
 });
 
 t.test('a page explains conditions, forbidden secrets and errors in the right words', async (t) => {
@@ -187,6 +195,7 @@ t.test('a page explains conditions, forbidden secrets and errors in the right wo
   const cancel = page.getByRole('button', { name: 'Cancel' });
   t.equal(await cancel.count(), 1);
 
+  // The response now pretends that the task uses a secret, so this token may not cancel it.
   await page.route(/\/v1\/tasks\/last(\?|$)/, async (route) => {
     const task = await (await route.fetch()).json();
     await route.fulfill({ json: { ...task, secrets: ['shop:KEY'] } });
@@ -196,6 +205,7 @@ t.test('a page explains conditions, forbidden secrets and errors in the right wo
   t.equal(await cancel.count(), 0);
   await page.unrouteAll({ behavior: 'wait' });
 
+  // Two errors with the same status get different explanations.
   const json = { code: 'overloaded', detail: 'too many requests' };
   await page.route('**/v1/overview', (route) => route.fulfill({ status: 503, json }));
   t.match(await page.getByText(json.detail).innerText(), /^This page could not be updated/);
@@ -214,7 +224,7 @@ t.test('a lost node can be removed, and a drain can stop tasks at once', async (
   const { client } = cluster;
 
   await cluster.killWorker('w1');
-  const { page, wrong } = await openPage(browser, `${cluster.local.addresses[0]}/`);
+  const { page, wrong: pageErrors } = await openPage(browser, `${cluster.local.addresses[0]}/`);
   await page.getByRole('listitem').filter({ hasText: 'is lost: w1' }).getByRole('link').click();
   await page.getByText('Its worker stopped responding').waitFor();
 
@@ -233,7 +243,7 @@ t.test('a lost node can be removed, and a drain can stop tasks at once', async (
   await page.getByRole('button', { name: 'are you sure' }).click();
   await page.getByText('It is empty.').waitFor();
   t.match(await client.getTask(id), { state: 'pending', attempts: [{ outcome: 'released' }] });
-  t.same(wrong, []);
+  t.same(pageErrors, []);
 });
 
 t.test('a retry asks whether to repeat or to keep an aborted step', async (t) => {
@@ -249,6 +259,7 @@ t.test('a retry asks whether to repeat or to keep an aborted step', async (t) =>
     dataDir: join(cluster.root, 'worker'),
     logger: silentLogger,
     handlers: {
+      // The step's first run returns 'half' when it is aborted. A second run returns 'whole'.
       ask: (_, { step, taskId }) =>
         step('answer', async ({ signal }) => {
           if (begun.has(taskId)) return 'whole';
@@ -302,6 +313,7 @@ t.test(
     const transport = createHttpTransport();
     t.teardown(() => transport.close());
 
+    // The nodes have no workers. 32 parallel callers register them, and the long lease keeps them.
     const names = Array.from(
       { length: NODES },
       (_, at) => `rack-${Math.floor(at / 40)}-${at % 40}`,
@@ -326,6 +338,7 @@ t.test(
     };
     await Promise.all(Array.from({ length: 32 }, register));
 
+    // No node has the handler `x`, so its tasks stay pending. Each other queue gets a delayed task.
     for (let at = 0; at < PENDING; at += 5000)
       await cluster.client.submitMany(
         Array.from({ length: 5000 }, (_, more) => ({
@@ -341,7 +354,7 @@ t.test(
       })),
     );
 
-    const { page, wrong } = await openPage(browser, `${address}/`);
+    const { page, wrong: pageErrors } = await openPage(browser, `${address}/`);
     await page.getByRole('link', { name: '100,000' }).waitFor();
     t.equal(await page.getByRole('region', { name: 'Queues' }).getByRole('rowheader').count(), 10);
     await page.getByText('100,000 tasks of x cannot run on any node.').waitFor();
@@ -377,7 +390,7 @@ t.test(
     await page.getByRole('searchbox').fill('rack-124-39');
     await page.keyboard.press('Enter');
     await page.getByRole('link', { name: 'rack-124-39' }).waitFor();
-    t.same(wrong, []);
+    t.same(pageErrors, []);
   },
 );
 
@@ -403,6 +416,7 @@ async function measureLongestTask(browser: Browser, page: Page, address: string)
     }[];
   };
 
+  // Only the page's main thread counts. `tdur` is an event's CPU time in microseconds.
   const threads = traceEvents.filter(({ args }) => args?.name === 'CrRendererMain');
   const longest = traceEvents
     .filter(({ pid, tid }) => threads.some((thread) => thread.pid === pid && thread.tid === tid))

@@ -1,3 +1,7 @@
+/**
+ * A process writes batches to the real storage, and is killed at a random moment of each cycle.
+ * `runStorageKill` then reads the storage, and throws if an acknowledged batch is missing.
+ */
 import t from '../exact-tap.js';
 import { runStorageKill } from './storage-kill.js';
 
@@ -18,7 +22,8 @@ t.test(
   'a process that is killed before it has made its directory has written nothing',
   async (t) => {
     // This seed first kills the process while it opens, then reads a copy.
-    const report = await runStorageKill(1, 586961, (line) => t.comment(line), true);
+    const neverOpens = true;
+    const report = await runStorageKill(1, 586961, (line) => t.comment(line), neverOpens);
 
     t.equal(report.writes, 0);
     t.equal(report.killedWhileOpening, 1);

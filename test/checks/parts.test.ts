@@ -1,4 +1,8 @@
-/** The declarations of the parts, and what each part guards. */
+/**
+ * Checks the declarations of the parts of `make check`. A part is one program, and its tier says
+ * when it runs. Its `guards` are the paths that it tests: a change there "concerns" the part, which
+ * must then run again.
+ */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../exact-tap.js';
@@ -18,9 +22,10 @@ const find = (name: string) => PARTS.find((each) => each.name === name);
 const listConcerned = (path: string, parts = OTHERS) =>
   toNames(parts.filter((part) => concerns(part, path)));
 
-t.test('part names are unique', async (t) => {
+t.test('part names are unique, and found seeds belong to parts that take seeds', async (t) => {
   t.equal(new Set(toNames(PARTS)).size, PARTS.length);
 
+  // A seed that has once failed is kept under the name of its part, to be run again.
   const found = readFoundSeeds(join(packageRoot(), 'test/checks/found-seeds.json'));
   for (const name of Object.keys(found))
     t.ok(find(name)?.fuzzing ?? find(name)?.seeds, `${name} takes its found seeds`);
@@ -42,6 +47,7 @@ t.test('the shards of the nightly run contain each part exactly once', async (t)
 });
 
 t.test('a plain .ci/run runs exactly the tier ci, and only with fixed seeds', async (t) => {
+  // A plain run has the jobs from job_quick up to job_slow. They name parts with `check NAME...`.
   const jobs = /job_quick\(\).*(?=job_slow\(\))/s.exec(read('.ci/run'))?.[0] ?? '';
   const named = [...jobs.matchAll(/ check ([a-z0-9 -]+)/g)].flatMap(([, names = '']) =>
     names.trim().split(' '),
@@ -95,6 +101,7 @@ t.test('a changed page concerns only the checks of pages', async (t) => {
   t.same(listConcerned('docs/tutorial.md', PARTS), [...ofAllPages, 'tutorial'].sort());
 });
 
+// An excuse is a marked place where a checker accepts what looks like a broken promise.
 t.test('every excuse of a checker is in the list, and the list has no other', async (t) => {
   const listed = read('test/checks/excuses.md').matchAll(/^\| `([a-z-]+)` \|/gm);
   const marked = readdirSync(join(packageRoot(), 'test'), { recursive: true, encoding: 'utf8' })

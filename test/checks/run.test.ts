@@ -1,4 +1,8 @@
-/** Tests the runner of `make check` and its record, with small shell scripts as the parts. */
+/**
+ * Tests the runner of `make check`, with small shell scripts as the parts that it runs. The record
+ * is the file with the outcomes of earlier runs. A part's tier says when it runs: on every push
+ * (`ci`), for each release (`gate`), or when it has waited longest (`rotation`).
+ */
 import { execFileSync } from 'node:child_process';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -35,7 +39,7 @@ function createRunner(t: Test) {
   const folder = t.testdir({ 'seeds.json': '{}', records: {} });
   const localFile = join(folder, 'local');
   const foundSeedsFile = join(folder, 'seeds.json');
-  const open = (release = '1.0.0', file = localFile) =>
+  const openRecord = (release = '1.0.0', file = localFile) =>
     new CheckRecord(file, join(folder, 'records'), release);
 
   async function run(parts: Part[], given: TestOptions = {}) {
@@ -48,7 +52,7 @@ function createRunner(t: Test) {
       },
       now: () => (output.match(/^minute$/gm)?.length ?? 0) * 60_000,
       interruption: controller.signal,
-      record: open(),
+      record: openRecord(),
       commit: 'abc',
       trustedCommits: ['abc'],
       foundSeedsFile,
@@ -60,7 +64,7 @@ function createRunner(t: Test) {
     const isGood =
       rotationMinutes === undefined
         ? await runParts(parts.map(toJob), options)
-        : await runRotation(sortByWait(parts, open()).map(toJob), rotationMinutes, options);
+        : await runRotation(sortByWait(parts, openRecord()).map(toJob), rotationMinutes, options);
 
     const started = Array.from(output.matchAll(/^=== (\w+), on/gm), ([, name]) => name);
     return { isGood, output, started };
@@ -70,22 +74,22 @@ function createRunner(t: Test) {
   function addRun(name: string, daysAgo: number, more: Partial<Run> = {}): void {
     const startedAt = new Date(Date.now() - daysAgo * 86_400_000).toISOString();
     const code = { release: '1.0.0', commit: 'old', node: '24.1.0' };
-    open().add({ part: name, ...code, startedAt, seconds: 60, outcome: 'passed', ...more });
+    openRecord().add({ part: name, ...code, startedAt, seconds: 60, outcome: 'passed', ...more });
   }
 
-  return { run, open, addRun, folder, localFile, foundSeedsFile };
+  return { run, openRecord, addRun, folder, localFile, foundSeedsFile };
 }
 
 t.test(
   'every part runs, its output is forwarded, and the last line is the summary for CI',
   async (t) => {
-    const { run, open } = createRunner(t);
+    const { run, openRecord } = createRunner(t);
     const { isGood, output } = await run([part('one', 'echo seed 7'), part('two', '')]);
 
     t.equal(isGood, true);
     t.match(output, /one, on Node.js 24.1.0: a part\nseed 7\n/);
     t.match(output, /\n2 passed, 0 failed, 0 skipped\n$/);
-    t.match(open().listRuns('one'), [
+    t.match(openRecord().listRuns('one'), [
       { outcome: 'passed', seeds: '7', commit: 'abc', node: '24.1.0' },
     ]);
   },
@@ -136,7 +140,8 @@ t.test('a part that lacks a required tool fails', async (t) => {
 });
 
 t.test('tests that were skipped inside a part show in the record', async (t) => {
-  const { run, open } = createRunner(t);
+  const { run, openRecord } = createRunner(t);
+  /** A script that prints a reporter's summary: one skipped test, and 76 files of another part. */
   const print = (passed: number) => {
     const list = '  a test: no tape drive\n  files for `make check ONLY=e2e`: 76\n';
     const text = `\n${SKIPPED_HEADING}${list}\n${passed} passed, 0 failed, 77 skipped`;
@@ -145,8 +150,8 @@ t.test('tests that were skipped inside a part show in the record', async (t) => 
 
   await run([part('some', print(2)), part('all', print(0))]);
   const skippedTests = ['a test: no tape drive'];
-  t.match(open().listRuns('some'), [{ outcome: 'passed', skippedTests }]);
-  t.match(open().listRuns('all'), [{ outcome: 'skipped', why: skippedTests[0] }]);
+  t.match(openRecord().listRuns('some'), [{ outcome: 'passed', skippedTests }]);
+  t.match(openRecord().listRuns('all'), [{ outcome: 'skipped', why: skippedTests[0] }]);
 });
 
 t.test('the next run continues with the parts that have not passed on this commit', async (t) => {
@@ -164,6 +169,7 @@ t.test('the next run continues with the parts that have not passed on this commi
   t.same((await run(parts)).started, ['bad', 'unfit', 'unreached']);
   t.same((await run(parts)).started, ['bad', 'unfit']);
 
+  // The passes do not count for another commit, Node.js or selection of seeds, so all four rerun.
   const changes = [
     { trustedCommits: ['new'] },
     { setup: { node: '20.1.0' } },
@@ -174,14 +180,14 @@ t.test('the next run continues with the parts that have not passed on this commi
 });
 
 t.test('an interruption ends the part, is no failure, and loses no earlier pass', async (t) => {
-  const { run, open, foundSeedsFile } = createRunner(t);
+  const { run, openRecord, foundSeedsFile } = createRunner(t);
   const fuzzing = { minutes: 1, seedsPerRound: 1 };
   // The runner waits for the end of the output, which the shell's child keeps open too.
   const endless = part('two', 'sleep 1000 & echo interrupt; wait', { fuzzing });
 
   const { isGood, started } = await run([part('one', ''), endless, part('three', '')]);
   t.same({ isGood, started }, { isGood: false, started: ['one', 'two'] });
-  t.same(open().listRuns('two'), []);
+  t.same(openRecord().listRuns('two'), []);
   t.same(readFoundSeeds(foundSeedsFile), {});
 
   const parts = ['one', 'two', 'three'].map((name) => part(name, ''));
@@ -222,20 +228,24 @@ t.test('the rotation fills its budget with the parts that have waited longest', 
     part('unfit', '', { tools: ['no-such-program'] }),
     part('new', 'echo minute'),
   ];
+  // The numbers are days ago. The small run of `old` does not count as its turn.
   addRun('huge', 9, { seconds: 180 });
   addRun('old', 8);
   addRun('recent', 2);
   addRun('old', 1, { isSmall: true });
   const rotate = async () => (await run(parts, { rotationMinutes: 2.5 })).started;
 
+  // Parts that have never run come first. The budget has room for two parts of one minute, and
+  // `huge` runs only when it is the first that is not skipped.
   t.same(await rotate(), ['unfit', 'new', 'old']);
   t.same(await rotate(), ['unfit', 'huge'], 'a part beyond the budget gets its turn too');
   t.same(await rotate(), ['unfit', 'recent', 'new']);
 });
 
 t.test('only an open failure or a gap in the gate blocks a release', async (t) => {
-  const { open, addRun } = createRunner(t);
+  const { openRecord, addRun } = createRunner(t);
   const failed = { outcome: 'failed' } as const;
+  // The current release is 1.0.0. The runs are a day apart, from 30 days ago, and `{}` is a pass.
   const cases: [name: string, tier: Part['tier'], runs: Partial<Run>[], blocks: boolean][] = [
     ['never run', 'rotation', [], false],
     ['an old pass', 'rotation', [{ release: '0.9.0' }], false],
@@ -257,42 +267,53 @@ t.test('only an open failure or a gap in the gate blocks a release', async (t) =
 
   for (const [name, tier, runs, blocks] of cases) {
     for (const [at, run] of runs.entries()) addRun(name, 30 - at, run);
-    t.same(judgeRelease([part(name, '', { tier })], open()).blockers, blocks ? [name] : [], name);
+    t.same(
+      judgeRelease([part(name, '', { tier })], openRecord()).blockers,
+      blocks ? [name] : [],
+      name,
+    );
   }
   t.match(
-    judgeRelease([part('a pass after a failure', '')], open()).text,
+    judgeRelease([part('a pass after a failure', '')], openRecord()).text,
     /60 s {2}passed 29 days ago on old with Node.js 24.1.0, after 1 failed run\n/,
   );
 });
 
+// A reason is a note in the saved record that lets a release go ahead despite a failed part.
 t.test('a saved record works in another clone, and a reason lasts for one release', async (t) => {
-  const { run, open, folder } = createRunner(t);
-  writeFileSync(open().savedFile, JSON.stringify({ reasons: { bad: 'no tape drive' }, runs: [] }));
+  const { run, openRecord, folder } = createRunner(t);
+  writeFileSync(
+    openRecord().savedFile,
+    JSON.stringify({ reasons: { bad: 'no tape drive' }, runs: [] }),
+  );
   const parts = [part('good', ''), part('bad', FAIL)];
   await run(parts);
-  open().save();
-  t.equal(open().listRuns('bad').length, 1, 'a run in both files counts once');
+  openRecord().save();
+  t.equal(openRecord().listRuns('bad').length, 1, 'a run in both files counts once');
 
-  const judgeClone = (release: string) => judgeRelease(parts, open(release, join(folder, 'other')));
+  const judgeClone = (release: string) =>
+    judgeRelease(parts, openRecord(release, join(folder, 'other')));
   t.match(judgeClone('1.0.0').text, /bad has failed .* The recorded reason: no tape drive\n/);
   t.same(judgeClone('1.0.0').blockers, []);
   t.same(judgeClone('1.1.0').blockers, ['good', 'bad']);
 });
 
 t.test('a fuzzer repeats its found seeds, and then draws new seeds for its minutes', async (t) => {
-  const { run, open } = createRunner(t);
+  const { run, openRecord } = createRunner(t);
   const sim = part('sim', 'echo minute', { fuzzing: { minutes: 2, seedsPerRound: 2 } });
   const { output } = await run([withFoundSeeds(sim, { sim: [7, 8, 9] })]);
 
+  // The three found seeds fill two rounds. Two rounds of new seeds then take a minute each.
   const rounds = output.match(/(?<=^SEEDS=).*/gm) ?? [];
   t.match(rounds.join(' '), /^7,8 9 \d+\.\.\d+ \d+\.\.\d+$/);
   t.not(rounds[2], rounds[3]);
-  t.match(open().listRuns('sim'), [{ outcome: 'passed', seeds: rounds.join(',') }]);
+  t.match(openRecord().listRuns('sim'), [{ outcome: 'passed', seeds: rounds.join(',') }]);
 });
 
 t.test('a new seed that fails is kept once, and a crash keeps its whole round', async (t) => {
   const { run, foundSeedsFile } = createRunner(t);
   const fuzzing = { minutes: 1, seedsPerRound: 5 };
+  // This script blames the last seed of its range, such as 14 for SEEDS=10..14.
   const failLast = `echo "failed seeds: \${SEEDS##*..} (retries)"; ${FAIL}`;
   const parts = [part('sim', failLast, { fuzzing }), part('crash', FAIL, { fuzzing })];
 

@@ -9,13 +9,15 @@ const read = (path: string): string => readFileSync(join(packageRoot(), path), '
 
 /** The format allows only one link in each item, so a line with several links becomes several items. */
 function listItems(line: string, seen: Set<string>): string[] {
+  // Each match has the label and the path of `[label](path#anchor)`. A note follows after a colon.
   const links = [...line.matchAll(/\[([^\]]+)\]\(([^)#]+)(?:#[^)]*)?\)/g)];
   const note = links.length === 1 ? (/\)(: .*)$/.exec(line)?.[1] ?? '') : '';
   return links.flatMap(([, label, link = '']) => {
     const path = join('docs', link);
     if (seen.has(path)) return [];
     seen.add(path);
-    return [`- [${/^# (.+)/.exec(read(path))?.[1] ?? label}](${path})${note}`];
+    const title = /^# (.+)/.exec(read(path))?.[1] ?? label;
+    return [`- [${title}](${path})${note}`];
   });
 }
 

@@ -27,6 +27,7 @@ import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
 
+/** The id of a token, which has the form quorate_ROLE_CLUSTER_ID_SECRET. */
 const idOf = (token: string): string => token.split('_')[3] as string;
 
 function connect(t: Test, { address, token }: AgentAccess, options = {}): QuorateClient {
@@ -35,7 +36,11 @@ function connect(t: Test, { address, token }: AgentAccess, options = {}): Quorat
   return client;
 }
 
-/** Starts agent-app.ts. */
+/**
+ * Starts agent-app.ts, which embeds an agent and prints its events. Its handler `blocks` blocks
+ * until a file exists, and returns how often `onBlocked` was called. `hangs` hangs in its first
+ * attempt. `steps` stores its pid, and waits for the signal `go`.
+ */
 function startApp(t: Test, options: AgentOptions) {
   const file = join(import.meta.dirname, 'agent-app.js');
   const child = spawn(process.execPath, [file, JSON.stringify(options)]);
@@ -52,13 +57,13 @@ function startApp(t: Test, options: AgentOptions) {
     return exited;
   };
   t.teardown(() => kill());
-  const printed = (pattern: RegExp) =>
+  const untilPrinted = (pattern: RegExp) =>
     waitFor(
       String(pattern),
       () => pattern.test(output),
       () => output,
     );
-  return { child, exited, kill, printed, ready: () => printed(/^ready$/m) };
+  return { child, exited, kill, untilPrinted, ready: () => untilPrinted(/^ready$/m) };
 }
 
 /** The TCP ports on which a process listens (proc(5)). */
@@ -170,6 +175,7 @@ t.test('every end of an embedded agent frees its directory', async (t) => {
   const dataDir = temporary(t);
   const options = { dataDir, logger: silentLogger, handlers: { double: (n: number) => 2 * n } };
 
+  // Each of these failed starts must leave the directory free for the next.
   const abort = new AbortController();
   const aborted = startAgent({ ...options, signal: abort.signal });
   abort.abort(new Error('not now'));
@@ -182,6 +188,7 @@ t.test('every end of an embedded agent frees its directory', async (t) => {
     code: 'invalidConfig',
   });
 
+  // So must a close, which may be called several times.
   const { client, close, token } = await startAgent(options);
   t.equal(await client.run('double', 21, { id: 'kept' }), 42);
   await Promise.all([close(), close()]);
@@ -233,6 +240,7 @@ t.test('an embedded agent works without HTTP until another process calls it', as
   t.match(metrics, /^quorate_task_run_duration_seconds_count 2$/m);
   t.match(metrics, /^quorate_http_connections 0$/m);
   t.notOk(/^(process|nodejs)_/m.test(metrics), "the metrics of the process are the application's");
+  // There is one extra thread and still the first socket, until a client connects from outside.
   t.same([threads.length, readSocket()], [1, socket]);
 
   t.equal((await connect(t, agent).nodes.list()).length, 1);
@@ -276,18 +284,20 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
   const { term } = await client.cluster.getLeader();
   const go = join(terminal.home, 'go');
   const blocked = client.run('blocks', go, { maxAttempts: 1 });
-  await app.printed(/^blocked 1$/m);
+  await app.untilPrinted(/^blocked 1$/m);
   await client.submit('echo', 1, { id: 'meanwhile' });
   writeFileSync(go, '');
   t.same([await blocked, (await client.cluster.getLeader()).term], [1, term]);
 
   t.comment('the disk fails');
+  // With a limit of one byte for each file, every write of the manager fails.
   const limitFiles = (size: string) =>
     execFileSync('prlimit', [`--pid=${app.child.pid}`, `--fsize=${size}:`]);
   limitFiles('1');
   const unanswered = client.submit('echo', 2);
-  await app.printed(/^failed storageWriteFailed, exit code undefined$/m);
+  await app.untilPrinted(/^failed storageWriteFailed, exit code undefined$/m);
   limitFiles('unlimited');
+  // A line on stdin makes the application start its agent again.
   app.child.stdin.write('\n');
   t.equal((await client.waitFor((await unanswered).id)).state, 'succeeded');
 
@@ -385,6 +395,7 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
   t.teardown(() => other.close());
   await other.start();
 
+  // If the stop waited for this instance to move, it would take an hour.
   const web = {
     command: ['sleep', '3600'],
     ports: ['http'],
@@ -486,6 +497,7 @@ t.test(
     const addresses = await allocateAddresses();
     const port = Number(addresses[0]?.split(':')[1]);
     const terminal = new Terminal(t, { QUORATE_EXEC_USER: '' });
+    // The page's commands, with local directories and addresses.
     const commands = BLOCKS.filter(
       ({ page, language }) => page === 'docs/operations/agent.md' && language === 'sh',
     )

@@ -62,7 +62,10 @@ function install(): void {
   writeFileSync(join(bin, 'postgres'), WATCHED_POSTGRES, { mode: 0o755 });
 }
 
-/** Follows the README. The image has only a shell, so the rest is mounted. */
+/**
+ * Enables the lines that the example has commented out with `#>`, as its README says. The image has
+ * only a shell, so the rest is mounted.
+ */
 function toContainers(file: string): string {
   const mounts = ['/usr', '/lib', '/lib64', ROOT]
     .filter((path) => existsSync(path))
@@ -179,7 +182,8 @@ async function checkProxyToken(t: Test, { client }: TestCluster, host: string, t
   );
 }
 
-async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
+/** One story on two nodes: the shop is deployed, and then meets one fault after another. */
+async function checkShop(t: Test, { hasContainers }: { hasContainers: boolean }): Promise<void> {
   const startNode = async (): Promise<NetworkNode> => {
     const node = await NetworkNode.start();
     t.teardown(() => node.kill());
@@ -260,6 +264,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
     return waitFor(`${id} ${what}`, check, () => JSON.stringify({ ...last, definition: null }));
   };
 
+  /** Waits until each service has exactly its desired instances, all of them available. */
   const settle = async (): Promise<void> => {
     for (const id of SERVICES)
       await until(id, 'to settle', ({ counts: { available, desired }, instances }) =>
@@ -267,12 +272,14 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
       );
   };
 
+  // The shop starts, and customers begin to order.
   await requireApplied();
   const { acknowledged, stop, untilServed, requireNoFailure } = startCustomers(t, webNode.address);
   await untilServed('after the first start');
   const proxyToken = readFileSync(join(secrets, 'SHOP_METRICS_TOKEN'), 'utf8').trim();
   await checkProxyToken(t, cluster, webNode.address, proxyToken);
 
+  // Endless jobs take all free slots, and more of them wait.
   const jobs = Array.from({ length: BACKLOG }, (_, index) => `job-${index}`);
   for (const id of jobs)
     await client.submit({ id, run: { type: 'exec', argv: ['sleep', '1h'] }, priority: 1000 });
@@ -307,6 +314,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
     t.equal((await client.services.get('shop.db')).failureCount, before.failureCount + 1);
   };
 
+  // The database crashes, and is then updated.
   await crashServer();
   await untilServed('after a crash of the database');
 
@@ -315,6 +323,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   t.strictSame(query('show max_connections'), ['50']);
   await untilServed('after an update of the database');
 
+  // Two broken releases are rolled back, and no customer notices.
   const listAll = () => Promise.all(SERVICES.map(listInstances));
   const serving = await listAll();
   await requireNoFailure('a misspelt tag or program', async () => {
@@ -332,6 +341,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   });
   t.strictSame(await listAll(), serving, 'neither touches an instance');
 
+  // The file `slow` delays the server's start by 6 s, which is longer than this deadline.
   setMigration('');
   setFile('&update {', '&update { healthyDeadline: 2s,');
   await requireApplied();
@@ -343,6 +353,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   setFile();
   await requireApplied();
 
+  // The database's node is cut off, its worker restarts, and then the node reboots.
   const server = await listInstances('db');
   dbNode.setCutOff(true);
   await until('db', 'to be cut off', ({ instances }) => instances[0]?.state === 'unknown');
@@ -380,6 +391,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   await requireApplied(applying);
   await untilServed('after a migration');
 
+  // The load ends. Every acknowledged order must be stored, and get its receipt.
   await stop();
   for (const id of jobs.toReversed())
     if (['pending', 'assigned', 'running'].includes((await client.getTask(id)).state))
@@ -391,6 +403,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   for (const id of acknowledged) await client.waitFor(`receipt-${id}`, { timeout: '3m' });
   t.strictSame(findMissing(query('select id from orders where receipt_sent_at is not null')), []);
 
+  // WATCHED_POSTGRES has noted at each start whether the server was alone.
   const files = readdirSync(volumes, { recursive: true, encoding: 'utf8' });
   const readAll = (pattern: RegExp): string[] =>
     files
@@ -403,6 +416,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
     'servers have started at first, and after two crashes, an update and a reboot',
   );
 
+  // Finally, the database is restored from a backup.
   const { restoreArgs } = await addStore(t, cluster, 'minio');
   await client.volumes.backup('shop.db');
   t.match(await cluster.cli(...restoreArgs('shop.db')), { code: 0 });
@@ -417,10 +431,15 @@ const skip =
   (!existsSync(POSTGRES) && "NOT CHECKED: Debian's package postgresql-15 is not installed") ||
   (TRAEFIK === '' && "NOT CHECKED: conda-forge's package traefik is not installed") ||
   (PrivateEngine.missing() ?? false);
+// The file runs itself again in a private network, and only that second run has the tests.
 if (skip || !(await rerunInOwnNetwork(import.meta.filename))) {
   if (!skip) install();
   // The tests mostly wait for leases and delays.
   t.jobs = 2;
-  t.test('the shop as programs', { skip, timeout: 0 }, (t) => checkShop(t, false));
-  t.test('the shop as containers', { skip, timeout: 0 }, (t) => checkShop(t, true));
+  t.test('the shop as programs', { skip, timeout: 0 }, (t) =>
+    checkShop(t, { hasContainers: false }),
+  );
+  t.test('the shop as containers', { skip, timeout: 0 }, (t) =>
+    checkShop(t, { hasContainers: true }),
+  );
 }

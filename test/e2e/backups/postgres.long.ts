@@ -30,6 +30,7 @@ fi
 exec postgres -h '*' -k /tmp
 `;
 
+/** Builds the image from this machine's PostgreSQL and its libraries, without a registry. */
 function buildImage(t: Test, { engine }: NetworkNode): void {
   const names = ['postgres', 'initdb', 'psql', 'pg_ctl', 'pg_dump', 'pg_restore', 'pg_isready'];
   const programs = ['/bin/sh', '/bin/sleep', ...names.map((name) => join(POSTGRES, name))].join(
@@ -128,7 +129,10 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
   await client.volumes.create('shop.db', first.name);
   await apply(FILES[kind]);
 
-  /** Resolves with the lines of the result, or with null if the database cannot be reached. */
+  /**
+   * Resolves with the lines of the result, or with null if the query fails. A select from a missing
+   * table gives no lines, so that an empty database does not pass for an unreachable one.
+   */
   const query = ({ address }: NetworkNode, sql: string): Promise<string[] | null> =>
     promisify(execFile)(
       join(POSTGRES, 'psql'),
@@ -151,6 +155,7 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
     async () => (await client.volumes.get('shop.db')).backup?.state !== 'waiting',
   );
 
+  // The error of a failed restore quotes a row, which only the node's private log may show.
   if (kind === 'container') {
     await client.volumes.backup('shop.db');
     await apply(FILES[kind].replace(/restore: .*/, REJECTING_RESTORE));
@@ -166,6 +171,7 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
     await waitFor('the old database', () => query(first, 'select 1'));
   }
 
+  // `--test` rehearses a restore. It must pass now, and fail for contents that cannot be restored.
   const rehearse = async () => {
     await client.volumes.backup('shop.db');
     return cluster.cli(...restoreArgs('shop.db', '--test'));
@@ -173,9 +179,8 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
   t.match(await rehearse(), { code: 0 });
 
   // The small image of this test has no extensions.
-  for (const [create, drop, complaint] of kind === 'program'
-    ? [HANDMADE_ROLE, EARTH_INDEX]
-    : [HANDMADE_ROLE]) {
+  const unrestorable = kind === 'program' ? [HANDMADE_ROLE, EARTH_INDEX] : [HANDMADE_ROLE];
+  for (const [create, drop, complaint] of unrestorable) {
     t.ok(await query(first, create));
     const { code, stderr } = await rehearse();
     t.equal(code, 1);
@@ -183,6 +188,7 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
     t.ok(await query(first, drop));
   }
 
+  // A backup is made while orders are inserted.
   const acknowledged: string[] = [];
   let isLoading = true;
   const load = (async () => {
@@ -199,6 +205,7 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
   const afterDump = acknowledged.length;
   await waitFor('orders that no backup has', () => acknowledged.length >= afterDump + 5);
 
+  // The first machine goes down, and its worker stays away. The second machine takes the volume.
   await first.reboot();
   isLoading = false;
   await load;
@@ -213,7 +220,8 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
     if (code !== 0) failure = stderr;
   });
 
-  // The very first answer on the usual port must already have all the data.
+  // The very first answer on the usual port must already have all the data. The count of `filler`
+  // is negated, so that it differs from every order's id.
   const rows = await waitFor(
     'the restored database',
     () => {
@@ -233,6 +241,7 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
   t.notOk(rows.includes(acknowledged.at(-1) ?? ''), 'the last order is only on the lost machine');
   await waitForBackup(cluster, 'shop.db');
 
+  // The first machine returns, and sets its old data aside.
   await startWorker(first);
   const copy = await waitFor('the old data to be listed', async () =>
     (await client.volumes.listSetAside()).find(({ bytes }) => bytes !== null),
@@ -252,6 +261,7 @@ const skip =
   PrivateEngine.missing() ??
   (existsSync(POSTGRES) ? skipWithoutTools('minio') : 'postgresql is not installed');
 t.setTimeout(0);
+// The file runs itself again in a private network, and only that second run has the tests.
 if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
   for (const kind of ['container', 'program'] as const)
     t.test(`PostgreSQL as a ${kind}`, { skip, timeout: 0 }, (t) => loseMachine(t, kind));

@@ -1,6 +1,9 @@
 /**
  * "Restored" must mean that the data is back. Valkey and an application with SQLite are restored in
  * good and bad ways, and the worker is killed in between. Both run as programs, and in containers.
+ *
+ * A restore checks itself: it starts a temporary instance of the service on the restored data, and
+ * compares a new dump with the backup. With `--test`, it stops there and replaces nothing.
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
@@ -18,6 +21,7 @@ type Shop = Awaited<ReturnType<typeof openShop>>;
 const VALKEY = spawnSync('sh', ['-c', 'realpath "$(command -v valkey-server)"'], {
   encoding: 'utf8',
 }).stdout.trim();
+// Quorate fills in these placeholders when it starts a command.
 const CACHE = `\${volumes.cache}`;
 const PORT = `\${ports.cache}`;
 const DB = `\${volumes.db}/sub/app.db`;
@@ -25,6 +29,7 @@ const sh = (script: string): string[] => ['sh', '-ec', script];
 const run = (program: string, ...args: string[]): string =>
   execFileSync(program, args, { encoding: 'utf8' }).trim();
 
+/** Builds the image from this machine's programs and their libraries, without a registry. */
 function buildImage(t: Test, { engine }: NetworkNode): void {
   const tools = ['sh', 'sleep', 'cat', 'mkdir', 'sqlite3'].map((name) => `/bin/${name}`);
   const programs = [...tools, VALKEY, join(dirname(VALKEY), 'valkey-cli')].join(' ');
@@ -44,6 +49,7 @@ async function openShop(t: Test, kind: Kind) {
   fs.mkdirSync(at('config'));
   fs.mkdirSync(at('sockets'));
   fs.chmodSync(at('sockets'), 0o777);
+  // A gate is a point at which the test can hold a script. This file names the closed gate, if any.
   const closeGate = (name: string): void => fs.writeFileSync(at('config/gate'), name);
   closeGate('');
 
@@ -72,6 +78,8 @@ async function openShop(t: Test, kind: Kind) {
     ...(kind === 'container' && { image: 'shop:1', ulimits: { nofile: 1000 }, mounts }),
   });
 
+  // QUORATE_TEMPORARY_INSTANCE is 1 in a temporary instance. So a real start of the app inserts the
+  // mark `x` and increments `mails`, and a temporary start uses `x1` and `mails1`.
   const cacheScript = `[ "$QUORATE_TEMPORARY_INSTANCE" ] || socket='--unixsocket ${at('sockets/live')}'
     exec valkey-server --port ${PORT} --dir ${CACHE} --protected-mode no --repl-diskless-sync-delay 0 $socket`;
   const appScript = `mkdir -p \${volumes.db}/sub
@@ -134,10 +142,12 @@ async function openShop(t: Test, kind: Kind) {
     node,
     closeGate,
     settle,
+    /** Changes the backup commands. Without an argument, it returns to the working commands. */
     declare: (changes?: Parameters<typeof toManifest>[0]) => client.apply(toManifest(changes)),
     valkey: (...args: string[]) => run('valkey-cli', '-h', node.address, ...args),
     sql: (text: string) =>
       run('sqlite3', '-cmd', '.timeout 9000', at('volumes/shop.db/data/sub/app.db'), text),
+    /** The directories of unfinished restores. */
     listStaged: () =>
       fs.readdirSync(at('volumes')).filter((name) => /^\.(restore|tmp)-/.test(name)),
     async restore(name: string, backupId: string, ...flags: string[]) {
@@ -164,6 +174,7 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
   const instances = await shop.settle();
   t.match(await restore('shop.cache', id, '--test'), { code: 0, stdout: /has passed/ });
 
+  // This restore command tries every way to reach the live service and its data.
   const attack = `valkey-cli -h ${shop.node.address} flushall; valkey-cli -h 127.0.0.2 flushall; valkey-cli -s ${at('sockets/live')} flushall
     echo > ${at('sockets/written')}; echo > ${at('volumes')}/shop.db/data/written; cat > ${CACHE}/dump.rdb`;
   await declare({ cache: { restore: ['sh', '-c', attack] } });
@@ -179,6 +190,7 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
     'a test stops and leaves nothing',
   );
 
+  // Writing the file beside a running server restores nothing, and the check notices that.
   await declare({ cache: { restore: sh(`cat > ${CACHE}/dump.rdb`) } });
   t.match(
     await restore('shop.cache', id),
@@ -187,6 +199,7 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
   );
   t.equal(valkey('get', 'newest'), 'row');
 
+  // The proper recipe brings back the 5000 keys, without the newer key.
   await declare();
   t.match(await restore('shop.cache', id), {
     code: 0,
@@ -197,6 +210,7 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
     ['5000', ''],
   );
 
+  // After a change of the dump command, a smaller dump fails a test, but only warns in a restore.
   const smaller = { dump: sh('echo another format') };
   await declare({ cache: smaller });
   t.match(await restore('shop.cache', id, '--test'), {
@@ -208,6 +222,7 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
     stderr: /Warning: .*dump command has changed/,
   });
 
+  // Valkey never reads this file, so the restore passes only without its check.
   await declare({ cache: { restore: { file: 'ignored.rdb' } } });
   t.match(await restore('shop.cache', id), { code: 1, stderr: /a new dump has only/ });
   t.match(await restore('shop.cache', id, '--skip-check', 'cache'), {
@@ -280,6 +295,7 @@ async function nameOldPath(t: Test, shop: Shop): Promise<void> {
   t.equal(sql(COUNT), '5001', 'a path in a script does not lead to the old data');
   await declare();
 
+  // A restore command that writes no file into the volume fails.
   const elsewhere = { dump: ['echo', 'rows'], restore: sh(`cat; mkdir \${volumes.db}/folder`) };
   await client.apply({
     name: 'idle',
@@ -306,6 +322,8 @@ async function mountPipe(t: Test, shop: Shop): Promise<void> {
 
 async function killInEachPhase(t: Test, shop: Shop): Promise<void> {
   const { sql, at, proxy, listStaged } = shop;
+  // Both return a function that sets up a hold. That function in turn returns a predicate, which
+  // says whether the restore has reached the hold.
   const atGate = (name: string) => () => {
     shop.closeGate(name);
     return () =>
@@ -345,13 +363,15 @@ const skip =
   PrivateEngine.missing() ??
   (VALKEY ? skipWithoutTools('minio') : 'valkey-server is not installed');
 t.setTimeout(0);
+// The file runs itself again in a private network, and only that second run has the tests.
 if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
   for (const kind of ['program', 'container'] as const) {
     t.test(`a ${kind} is restored only if its data is back`, { skip, timeout: 0 }, async (t) => {
       const shop = await openShop(t, kind);
       await restoreCache(t, shop);
       await restoreSqlite(t, shop);
-      await (kind === 'program' ? nameOldPath : mountPipe)(t, shop);
+      if (kind === 'program') await nameOldPath(t, shop);
+      else await mountPipe(t, shop);
     });
     t.test(
       `the worker is killed during the restore of a ${kind}`,

@@ -36,6 +36,7 @@ import { remove, temporary } from '../../support/processes.js';
 
 const KEY = createRecoveryKey();
 const RECIPIENT = toRecipient(KEY.publicKey);
+/** The source of a backup of the cluster's state, as opposed to a volume's. */
 const STATE: BackupSource = { clusterId: 'one', timeline: '1.aaa', volume: null };
 const ONLY_NEWEST = { last: 1, hourly: 0, daily: 0 };
 const LARGE = randomBytes(PART_BYTES + 100_000);
@@ -71,6 +72,7 @@ const findNewest = async (store: ObjectStore) =>
 for (const kind of STORE_KINDS)
   t.test(kind, { skip: skipWithout(kind) }, async (t) => {
     const realStore = await startStore(t, kind);
+    // `proxy.decide` chooses the fate of each request from its method and URL.
     const proxy = await startFaultyProxy(t, realStore.address.endpoint);
 
     /** Opens a store under a prefix of the bucket, through the proxy, and clears its faults. */
@@ -99,7 +101,11 @@ for (const kind of STORE_KINDS)
 
     await t.test('the probe says which setting is wrong', async (t) => {
       const probe = async (changes = {}) =>
-        probeStore(await open('probe', changes, 1), 'one', systemRandom);
+        probeStore(
+          await open('probe', changes, /* maxAttempts */ 1),
+          STATE.clusterId,
+          systemRandom,
+        );
       t.equal(await probe(), null);
       t.same(await realStore.listKeys('probe/'), [], 'the probe leaves nothing behind');
 
@@ -176,6 +182,8 @@ for (const kind of STORE_KINDS)
       async (t) => {
         const store = await open('cut');
         const failure = new Error('the source failed');
+        // Three uploads fail: in their source, at their second part, and at their manifest. A
+        // backup has two objects, its data (.age) and its manifest (.json).
         const [broken, cut, unlisted] = [nextName(), nextName(), nextName()];
         await t.rejects(write(store, broken, encrypt(stream(LARGE, failure), RECIPIENT)), {
           message: failure.message,
@@ -248,6 +256,7 @@ for (const kind of STORE_KINDS)
     await t.test('retention deletes only older backups of the same source', async (t) => {
       const store = await open('prod');
       const volume = (name: string, id: string) => ({ ...STATE, volume: { name, id } });
+      // Some names are prefixes of others, which a careless listing would confuse.
       const sources = [
         STATE,
         { ...STATE, clusterId: 'one2' },

@@ -68,6 +68,7 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     [['dev', '--managers', '2'], /^error \[usage\]: .*--managers/],
   ];
 
+  // Wrong usage exits with 2.
   for (const [args, message] of usage) {
     const result = await cli(t, args, { managers: unreachable });
     t.equal(result.code, 2, args.join(' '));
@@ -75,6 +76,7 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     t.equal(result.stdout, '', 'nothing on stdout');
   }
 
+  // An unreachable cluster exits with 3.
   for (const args of [
     ['tasks', '--limit', '0'],
     ['nodes'],
@@ -83,14 +85,10 @@ t.test('wrong usage and an unreachable cluster', async (t) => {
     ['explain', 'x'],
     ['status'],
   ]) {
-    // The sort moves `-- true` to the end, behind the added flag.
-    const result = await cli(
-      t,
-      [...args, '--request-timeout', '1s'].sort(
-        (a, b) => Number(a === '--' || a === 'true') - Number(b === '--' || b === 'true'),
-      ),
-      { managers: unreachable },
-    );
+    // The flag must come before `--`, where the task's own command begins.
+    const endOfFlags = args.includes('--') ? args.indexOf('--') : args.length;
+    const withTimeout = args.toSpliced(endOfFlags, 0, '--request-timeout', '1s');
+    const result = await cli(t, withTimeout, { managers: unreachable });
     t.equal(result.code, 3, `${args.join(' ')}: ${result.stderr}`);
     t.match(result.stderr, /^error \[noLeader\]: [^\n]*http:\/\/127\.0\.0\.1:9[^\n]*\n/);
   }
@@ -130,6 +128,7 @@ t.test('dev: a whole cluster with one command, and nothing left after Ctrl-C', a
   const pids = events().flatMap(({ pid }) => (typeof pid === 'number' ? [pid] : []));
   t.equal(pids.length, 5, 'three managers and two workers');
 
+  // The cluster runs programs, with secrets too, and has sample handlers.
   const check = ['sh', '-c', 'test "$PASSWORD" = a-password'];
   t.match(await cli(t, ['run', '--secret', 'PASSWORD', '--', ...check], { managers }), { code: 0 });
   t.match(await cli(t, ['run', '--quiet', '--', 'echo', 'hello'], { managers }), {
@@ -160,6 +159,7 @@ t.test('dev: a whole cluster with one command, and nothing left after Ctrl-C', a
     { code: 0 },
   );
 
+  // It survives the death of a manager.
   const victim = events().find(({ event, manager }) => event === 'managerReady' && manager === 2);
   process.kill(victim?.['pid'] as number, 'SIGKILL');
   await waitFor(
@@ -244,6 +244,7 @@ t.test('dev: an error goes to stderr and names its file', async (t) => {
   });
   t.notMatch(wrong.stdout, /devFailed/);
 
+  // dev.json, in which the command keeps its settings, is damaged in several ways.
   const data = temporary(t);
   const dev = (path = data): Promise<CliResult> =>
     waitForExit('dev to end', startCli(t, ['dev', '--data-dir', path]));

@@ -12,6 +12,7 @@ t.setTimeout(900_000);
 
 const handler = (input: unknown, name = 'nobody') =>
   ({ type: 'handler', name, input }) as TaskRequest['run'];
+/** `count` keys and values that only task number `n` has. */
 const pairs = (count: number, n: number) =>
   Object.fromEntries(
     Array.from({ length: count }, (_, index) => [`K${n}_${index}`, `${n}.${index}`]),
@@ -24,7 +25,7 @@ const KINDS: Record<string, readonly [number, (n: number) => TaskRequest]> = {
   large: [300, () => ({ run: { type: 'exec', argv: ['x'.repeat(100_000)] } })],
   nonLatin: [2000, () => ({ run: handler(`語${'x'.repeat(2000)}`) })],
   objects: [500, () => ({ run: handler(OBJECTS.slice(0, 680)) })],
-  // Delayed tasks stay objects.
+  // The delay keeps these tasks as whole objects in the manager's heap.
   tiny: [4000, (n) => ({ run: handler(n), delay: '1h' })],
   distinct: [
     2000,
@@ -38,6 +39,8 @@ const KINDS: Record<string, readonly [number, (n: number) => TaskRequest]> = {
   programs: [100, (n) => ({ run: { type: 'exec', argv: ['true'], env: pairs(1024, n) } })],
 };
 
+/** A task number that filling the cluster never reaches. */
+const UNUSED_NUMBER = 1e9;
 const SMALL_HEAP = { NODE_OPTIONS: '--max-old-space-size=256' };
 const LONG_TIMEOUT = ['--request-timeout', '90s'];
 const { KIND, LONG } = process.env;
@@ -56,6 +59,7 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
       });
       const { local, client } = cluster;
 
+      // This submits until the error stateFull, and returns the ids of the accepted tasks.
       const ids = await submitUntil('stateFull', cluster, atOnce, getTask);
       const before = await client.cluster.getSettings();
       t.comment(`${ids.length} tasks, ${JSON.stringify(before)}`);
@@ -78,13 +82,16 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
       await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
       await Promise.all([1, 2, 3].map((id) => cluster.restart(id)));
       t.same(await client.cluster.getSettings(), before);
-      await t.rejects(client.submit(getTask(1e9)), { code: 'stateFull', retryAfterMs: 5000 });
+      await t.rejects(client.submit(getTask(UNUSED_NUMBER)), {
+        code: 'stateFull',
+        retryAfterMs: 5000,
+      });
       t.equal((await waitFor('a leader', () => local.view())).tasks.pending, ids.length);
       t.equal((await cluster.cli('tasks', ...LONG_TIMEOUT)).code, 0);
 
       // Cancelling tasks makes room, and a lower limit takes the room away again.
       await Promise.all(ids.slice(0, 128).map(async (id) => void (await client.cancel(id))));
-      await client.submit(getTask(1e9));
+      await client.submit(getTask(UNUSED_NUMBER));
 
       t.match(
         (await cluster.cli('settings', '--max-state-size', '8MiB', ...LONG_TIMEOUT)).stdout,

@@ -28,6 +28,7 @@ const getDigest = (text: string): string => createHash('sha256').update(text).di
  * Submits continuously, in batches and singly. The cluster must complete every acknowledged task.
  */
 class Load {
+  /** When each single submit was sent and answered. */
   readonly probes: Acknowledgement[] = [];
   readonly #cluster: TestCluster;
   readonly #client: QuorateClient;
@@ -68,9 +69,10 @@ class Load {
     await this.#probe.close();
   }
 
+  /** Returns a new task, and tells the cluster's verdict which digest to expect from it. */
   #task(id: string) {
     this.#cluster.expected.set(id, getDigest(id));
-    // One input in ten is a payload, and one in a hundred a large one.
+    // One input in ten is large enough to be stored apart, and one in a hundred is far larger.
     const count = this.#cluster.expected.size;
     let repeats = 0;
     if (count % 100 === 0) repeats = 10_000;
@@ -168,12 +170,14 @@ t.test(
   async (t) => {
     const cluster = await TestCluster.start(t);
     const load = new Load(cluster);
-    const broken = load.start();
-    broken.catch(() => {});
-    const { pauses, before } = await Promise.race([killLeaders(t, cluster, load), broken]);
+    const loadFailure = load.start();
+    loadFailure.catch(() => {});
+    const { pauses, before } = await Promise.race([killLeaders(t, cluster, load), loadFailure]);
     await load.stop();
     await cluster.settle();
 
+    // `faults` lists the broken guarantees, such as a lost task. An epoch is the number that fences
+    // an attempt, so each later attempt must have a larger epoch.
     const verdict = await cluster.verdict(before);
     t.strictSame(faults(verdict), {});
     t.equal(verdict.completedOnce, verdict.acknowledged);

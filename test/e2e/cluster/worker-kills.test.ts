@@ -30,6 +30,8 @@ t.test(
     const { client, local } = cluster;
     const recoveryMs: Record<string, number> = {};
 
+    // In the first round (null), the leader stays alive. The handler `stuckFirst` hangs in its
+    // first attempt, and returns at once in the second.
     for (const [round, leaderDiesMs] of [null, ...(LEADER_DIES_MS ?? [0])].entries()) {
       const name = leaderDiesMs === null ? 'alone' : `with the leader ${leaderDiesMs} ms later`;
       const node = `doomed-${round + 1}`;
@@ -86,11 +88,11 @@ t.test(
         .map(([name, ms]) => `${name} ${(ms / 1000).toFixed(1)} s`)
         .join(', ')} (promised: under ${PROMISED_MS / 1000} s)`,
     );
+    const isLongForm = LEADER_DIES_MS !== undefined;
+    const limitMs = isLongForm ? PROMISED_MS : 60_000;
     t.ok(
-      Object.values(recoveryMs).every(
-        (ms) => ms < (LEADER_DIES_MS === undefined ? 60_000 : PROMISED_MS),
-      ),
-      LEADER_DIES_MS === undefined ? 'the cluster did not hang' : 'within the promised time',
+      Object.values(recoveryMs).every((ms) => ms < limitMs),
+      isLongForm ? 'within the promised time' : 'the cluster did not hang',
     );
   },
 );
@@ -104,7 +106,7 @@ t.test(
     });
     const { client, local } = cluster;
 
-    // A real command, so that a real process must be gone.
+    // This program outlasts the drain on w1, and ends at once on any other node.
     const { id } = await client.submit({
       id: 'sleeper',
       run: {
@@ -118,6 +120,7 @@ t.test(
       maxAttempts: 2,
       backoff: { delay: 60_000 },
     });
+    // This handler finishes when the file exists, which will be during the drain.
     const file = join(temporary(t), 'end');
     const quick = await client.submit({
       id: 'quick',
@@ -171,6 +174,7 @@ t.test(
       'it used no attempt, and it did not back off',
     );
 
+    // The whole cluster stops right after it has acknowledged 200 more tasks.
     const submitted = await client.submitMany(
       Array.from({ length: 200 }, (_, index) => ({
         id: `last-${index}`,

@@ -1,4 +1,7 @@
-/** An application, its jobs and its worker while their container engine is down. */
+/**
+ * An application, its jobs and its worker while their container engine is down. With Docker's
+ * setting "live restore", containers keep running meanwhile. Without it, Docker stops them.
+ */
 import { execFileSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { createServer, type Socket } from 'node:net';
@@ -41,7 +44,7 @@ const job = (id: string) => ({
  * Stops the engine, and returns the function that starts it again. With `hangs`, calls wait in the
  * meantime instead of failing, as they do behind the socket of systemd.
  */
-async function stopEngine(t: Test, engine: PrivateEngine, hangs: boolean) {
+async function stopEngine(t: Test, engine: PrivateEngine, { hangs }: { hangs: boolean }) {
   await engine.end('SIGTERM');
 
   const sockets: Socket[] = [];
@@ -80,7 +83,10 @@ async function checkOutages(t: Test): Promise<void> {
     return found?.pid ?? t.fail(`${name} has no process`).toString();
   };
 
-  /** The first address of each of `count` lookups, without duplicates. This needs no engine. */
+  /**
+   * Looks `name` up `count` times in the container of `pid`, and returns the distinct first
+   * addresses. This needs no engine.
+   */
   const resolve = (pid: string, name: string, count = 1): string[] => {
     const script = `print join(".", unpack "C4", scalar gethostbyname "${name}"), " " for 1..${count}`;
     const command = ['--target', pid, '--mount', '--net', '/usr/bin/perl', '-e', script];
@@ -88,7 +94,7 @@ async function checkOutages(t: Test): Promise<void> {
     return [...new Set(output.match(/\S+/g))];
   };
 
-  const restartEngine = async (hasLiveRestore: boolean): Promise<void> => {
+  const restartEngine = async ({ hasLiveRestore }: { hasLiveRestore: boolean }): Promise<void> => {
     engine.hasLiveRestore = hasLiveRestore;
     await engine.end('SIGTERM');
     await engine.begin();
@@ -98,7 +104,7 @@ async function checkOutages(t: Test): Promise<void> {
       await waitFor(name, async () => (await getStates(name)) === 'healthy');
   };
 
-  await restartEngine(true);
+  await restartEngine({ hasLiveRestore: true });
   const healthCheck = { command: ['sh', '-c', 'true'], interval: '1s', failureThreshold: 1 };
   const services = {
     db: service({ hostname: 'primary', healthCheck }),
@@ -118,7 +124,8 @@ async function checkOutages(t: Test): Promise<void> {
       if (ENGINE === 'docker')
         await waitFor('the spread over both replicas', () => resolve(app, 'api', 40).length === 2);
 
-      const startEngine = await stopEngine(t, engine, hangs);
+      // Names still resolve without the engine.
+      const startEngine = await stopEngine(t, engine, { hangs });
       t.same([resolve(app, 'db', 20), resolve(app, 'primary')], [[address], [address]]);
       await waitFor('the name of the replicas', () => resolve(app, 'api').length > 0);
       t.equal(resolve(app, 'app').length, 1, 'its own name');
@@ -127,6 +134,7 @@ async function checkOutages(t: Test): Promise<void> {
         async () => (await client.nodes.get(node.name)).capabilities?.containers === false,
       );
 
+      // The worker also notices the death of an instance without the engine.
       t.equal(resolve(app, 'cache').length, 1);
       process.kill(Number(cache), 'SIGKILL');
       await waitFor('the exit to show', async () => (await getStates('cache')) === 'starting');
@@ -146,10 +154,11 @@ async function checkOutages(t: Test): Promise<void> {
     await client.submit(job('orphan'));
     const id = await waitFor('the job', () => findContainer('orphan') || null);
 
-    const startEngine = await stopEngine(t, engine, true);
+    const startEngine = await stopEngine(t, engine, { hangs: true });
     t.equal(await node.stopWorker('SIGTERM'), 0);
 
     await startEngine();
+    // The reaper is the process that removes the containers that a worker has left behind.
     await waitFor('the reaper', () => !engine.docker('ps', '-aq', '--no-trunc').includes(id));
     await client.cancel('orphan');
     await startWorker(node);
@@ -162,7 +171,7 @@ async function checkOutages(t: Test): Promise<void> {
     async (t) => {
       const [before, pid] = [await listInstances('db'), await findPid('db')];
 
-      const startEngine = await stopEngine(t, engine, false);
+      const startEngine = await stopEngine(t, engine, { hangs: false });
       t.equal(await node.stopWorker('SIGTERM'), 0);
       let isWaiting = false;
       const started = startWorker(node, (line) => {
@@ -180,7 +189,7 @@ async function checkOutages(t: Test): Promise<void> {
   );
 
   if (ENGINE !== 'docker') return;
-  await restartEngine(false);
+  await restartEngine({ hasLiveRestore: false });
   for (const hangs of [false, true])
     await t.test(`no live restore, and calls ${hangs ? 'hang' : 'fail'}`, UNLIMITED, async (t) => {
       const id = `stopped-${hangs}`;
@@ -188,7 +197,7 @@ async function checkOutages(t: Test): Promise<void> {
       await waitFor('the job', () => findContainer(id) || null);
       await untilHealthy();
 
-      const startEngine = await stopEngine(t, engine, hangs);
+      const startEngine = await stopEngine(t, engine, { hangs });
       await waitFor('the exit to show', async () => (await getStates('app')) === 'starting');
       await waitFor('the failed check', async () => (await getStates('db')).includes('unhealthy'));
       await waitFor('the note', async () =>
@@ -206,6 +215,7 @@ async function checkOutages(t: Test): Promise<void> {
 
   await t.test('a database has time to flush when Docker stops it', UNLIMITED, async (t) => {
     const source = temporary(t);
+    // The flush takes 12 s, which is more than Docker's default of 10 s.
     const script = `trap 'sleep 12; touch flushed; exit' TERM; touch ready; while :; do sleep 0.1; done`;
     const mounts = [{ source, target: '/data' }];
     await client.services.upsert(
@@ -220,5 +230,6 @@ async function checkOutages(t: Test): Promise<void> {
 }
 
 const missing = PrivateEngine.missing();
+// The file runs itself again in a private network, and only that second run has the test.
 if (missing !== null || !(await rerunInOwnNetwork(import.meta.filename)))
   t.test('outages of the container engine', { skip: missing ?? false, timeout: 0 }, checkOutages);

@@ -31,8 +31,13 @@ const on = ({ name }: NetworkNode) => ({
   constraints: [{ label: 'node.id', operator: 'in' as const, values: [name] }],
 });
 const service = (node: NetworkNode, command: string[], rest: object = {}) => ({
-  ...{ ...CONTAINER, ...on(node), command, user: 'worker' },
-  ...{ shutdownDelay: 0, update: { minHealthyTime: 0 }, ...rest },
+  ...CONTAINER,
+  ...on(node),
+  command,
+  user: 'worker',
+  shutdownDelay: 0,
+  update: { minHealthyTime: 0 },
+  ...rest,
 });
 
 async function checkNetworks(t: Test): Promise<void> {
@@ -71,6 +76,7 @@ async function checkNetworks(t: Test): Promise<void> {
   const cache = (node: NetworkNode) =>
     service(node, serve(6379, 'cache'), { ports: [{ name: 'tcp', static: 6379 }] });
 
+  // The subtests run in order on two applications, shop and blog, which each have a service `db`.
   const task = { run: { type: 'container', ...CONTAINER, command: ask('db:5432') }, ...on(here) };
   const app = { dependsOn: ['db'], beforeRollout: { command: ask('db:5432') } };
   await Promise.all([
@@ -81,34 +87,42 @@ async function checkNetworks(t: Test): Promise<void> {
     ),
     applyFile('blog', { db: database('blog') }),
   ]);
-  const [shop, blog] = [await findContainer('shop.app'), await findContainer('blog.db')];
+  const [shopContainer, blogContainer] = [
+    await findContainer('shop.app'),
+    await findContainer('blog.db'),
+  ];
   const untilAnswer = (address: string, answer: string) =>
     waitFor(
       answer,
-      () => askFrom(shop, address) === answer,
-      () => askFrom(shop, address),
+      () => askFrom(shopContainer, address) === answer,
+      () => askFrom(shopContainer, address),
     );
 
   await t.test('each application has its own db, also for migrations and schedules', async (t) => {
-    t.equal(askFrom(shop, 'db:5432'), `shop on ${here.name}`);
-    t.equal(askFrom(blog, 'db:5432'), `blog on ${here.name}`);
-    t.equal(askFrom(blog, 'localhost:5432'), `blog on ${here.name}`);
-    t.equal(askFrom(blog, `${blog}:5432`), `blog on ${here.name}`, "the container's own host name");
+    t.equal(askFrom(shopContainer, 'db:5432'), `shop on ${here.name}`);
+    t.equal(askFrom(blogContainer, 'db:5432'), `blog on ${here.name}`);
+    t.equal(askFrom(blogContainer, 'localhost:5432'), `blog on ${here.name}`);
+    t.equal(
+      askFrom(blogContainer, `${blogContainer}:5432`),
+      `blog on ${here.name}`,
+      "the container's own host name",
+    );
     const { taskId: id } = await client.schedules.run('shop.dump');
     t.equal((await client.waitFor(id)).result?.output, `shop on ${here.name}`);
   });
 
   await t.test('no other container reaches a private port, or joins the network', async (t) => {
     const format = '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}';
-    const address = `${engine.docker('inspect', '-f', format, blog)}:5432`;
-    t.equal(askFrom(blog, address), `blog on ${here.name}`);
-    t.equal(askFrom(shop, address), 'no answer');
-    t.equal(askFrom(shop, `${here.address}:5432`), 'no answer');
+    const address = `${engine.docker('inspect', '-f', format, blogContainer)}:5432`;
+    t.equal(askFrom(blogContainer, address), `blog on ${here.name}`);
+    t.equal(askFrom(shopContainer, address), 'no answer');
+    t.equal(askFrom(shopContainer, `${here.address}:5432`), 'no answer');
 
     await t.test('nor does a plain task', async (t) => {
       t.match(await runJob(here, { command: ask(address) }), { output: 'no answer' });
     });
 
+    // A task names one of the networks, first by its name and then by its id.
     for (const network of listNetworks(here, '{{.Name}} {{.ID}}').slice(0, 2))
       t.match(await runJob(here, { network }), {
         error: /^networkNotAllowed: .* belongs to an app/,
@@ -119,18 +133,18 @@ async function checkNetworks(t: Test): Promise<void> {
   await t.test('a name follows its service across nodes, in a running container', async (t) => {
     await applyFile('shop', { cache: cache(there) });
     await untilAnswer('cache:6379', `cache on ${there.name}`);
-    t.notMatch(engine.docker('exec', blog, 'cat', '/etc/hosts'), /cache/);
+    t.notMatch(engine.docker('exec', blogContainer, 'cat', '/etc/hosts'), /cache/);
 
     await here.stopWorker('SIGKILL');
     await startWorker(here);
-    t.equal(askFrom(shop, 'cache:6379'), `cache on ${there.name}`);
+    t.equal(askFrom(shopContainer, 'cache:6379'), `cache on ${there.name}`);
 
     await applyFile('shop', { cache: cache(here) });
     await untilAnswer('cache:6379', `cache on ${here.name}`);
-    t.equal(await findContainer('shop.app'), shop);
+    t.equal(await findContainer('shop.app'), shopContainer);
 
     await t.test('other applications reach it', async (t) => {
-      t.equal(askFrom(blog, `${here.address}:6379`), `cache on ${here.name}`);
+      t.equal(askFrom(blogContainer, `${here.address}:6379`), `cache on ${here.name}`);
       t.match(await runJob(here, { command: ask(`${here.address}:6379`) }), { exitCode: 0 });
     });
 
@@ -154,7 +168,8 @@ async function checkNetworks(t: Test): Promise<void> {
       const before = await release('one');
       t.match(before, ['queue', /^\d/, 'backend', /^\d/]);
       t.same(await release('two'), before);
-      for (const host of before) t.equal(askFrom(blog, `${host}:5432`), `two on ${here.name}`);
+      for (const host of before)
+        t.equal(askFrom(blogContainer, `${host}:5432`), `two on ${here.name}`);
     },
   );
 
@@ -176,15 +191,19 @@ async function checkNetworks(t: Test): Promise<void> {
       const format = '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}';
       return { id, finish, address: engine.docker('inspect', '-f', format, id) };
     };
+    /** How many addresses `api` has in a container. Perl returns four other fields before them. */
     const countAddresses = (id: string): string =>
       engine.docker('exec', id, ...PERL, '@found = gethostbyname "api"; print @found - 4');
 
     const first = await release('one');
-    t.equal(askFrom(shop, 'api:8000'), `one on ${here.name}`, 'none is healthy');
+    t.equal(askFrom(shopContainer, 'api:8000'), `one on ${here.name}`, 'none is healthy');
     await first.finish();
 
     const second = await release('two');
-    t.same([countAddresses(shop), askFrom(shop, 'api:8000')], ['1', `one on ${here.name}`]);
+    t.same(
+      [countAddresses(shopContainer), askFrom(shopContainer, 'api:8000')],
+      ['1', `one on ${here.name}`],
+    );
     t.equal(countAddresses(second.id), '2', 'it finds itself');
     await second.finish();
     await untilAnswer('api:8000', `two on ${here.name}`);
@@ -194,7 +213,11 @@ async function checkNetworks(t: Test): Promise<void> {
     await here.stopWorker('SIGKILL');
     await startWorker(here);
     const third = await release('three');
-    t.equal(askFrom(shop, `${first.address}:8000`), `two on ${here.name}`, 'it is not taken back');
+    t.equal(
+      askFrom(shopContainer, `${first.address}:8000`),
+      `two on ${here.name}`,
+      'it is not taken back',
+    );
     t.equal(
       askFrom(second.id, `${third.address}:8000`),
       `three on ${here.name}`,
@@ -235,5 +258,6 @@ async function checkNetworks(t: Test): Promise<void> {
 }
 
 const missing = PrivateEngine.missing();
+// The file runs itself again in a private network, and only that second run has the test.
 if (missing !== null || !(await rerunInOwnNetwork(import.meta.filename)))
   t.test('the networks of applications', { skip: missing ?? false, timeout: 0 }, checkNetworks);

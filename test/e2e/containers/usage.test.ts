@@ -11,17 +11,19 @@ const getScript = (file: string, cached = '/dev/null'): string =>
   `exec 3>${file}; rm ${file}; head -c 40M /dev/zero >&3; head -c 40M /dev/zero >${cached}; echo ready; while :; do :; done`;
 const resources = { cpuMillis: 100, memoryMiB: 128 };
 
+/** Checks the figures of a running task in the API, the CLI and the metrics, and cancels it. */
 async function checkUsage(t: Test, cluster: TestCluster, id: string): Promise<void> {
   const { client } = cluster;
   let seen: unknown;
-  // It uses as much CPU as its limit allows, or less on a busy machine.
+  // The task uses about its limit of 100 thousandths of a core, or less on a busy machine.
   const usage = await waitFor(
     'its figures',
     async () => {
       const [found] = (await client.cluster.getUsage({ taskId: id })).tasks;
       seen = found;
       const { cpuMillis = null, memoryMiB = null } = found ?? {};
-      return Math.abs((cpuMillis ?? 0) - 80) <= 50 && (memoryMiB ?? 0) >= 40 && found;
+      const cpu = cpuMillis ?? 0;
+      return cpu >= 30 && cpu <= 130 && (memoryMiB ?? 0) >= 40 && found;
     },
     () => JSON.stringify(seen),
   );
@@ -30,6 +32,7 @@ async function checkUsage(t: Test, cluster: TestCluster, id: string): Promise<vo
   t.ok((usage.memoryMiB as number) < 60, `${usage.memoryMiB} MiB`);
   t.match((await cluster.cli('stats', id)).stdout, / busy +w1 +0\.\d\d\/0\.1 +[45]\d\/128MiB /);
 
+  // The last target is the worker. Its metrics are by queue, and name no task.
   const targets = (await (
     await cluster.fetch(`${cluster.local.addresses[0]}/v1/prometheus/targets`)
   ).json()) as { targets: string[] }[];

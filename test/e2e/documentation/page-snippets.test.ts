@@ -19,6 +19,7 @@ import { BLOCKS, type Block, Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
 
+/** The blocks in these languages, except those of pages that have tests of their own. */
 const blocksIn = (...languages: string[]): Block[] =>
   BLOCKS.filter(({ language, page }) => languages.includes(language) && !isStackPage(page))
     // hosting.long.ts runs those of this page.
@@ -75,6 +76,7 @@ t.test(
     const [address] = cluster.local.addresses;
     await cluster.cli('run', '--id', 'example', '--', 'echo', 'output');
 
+    // The fragments run in a small project, which has the packages that they import.
     const terminal = new Terminal(t);
     const write = (name: string, text: string): void =>
       writeFileSync(join(terminal.home, name), text);
@@ -93,10 +95,11 @@ t.test(
     await terminal.run('cp submit-token worker-token');
 
     const printed: Record<string, string> = {};
-    for (const { page, heading, text } of blocksIn('ts', 'js').filter(
-      // Named files are programs. Three copies need three machines, which agent.test.ts imitates.
+    // Named files are programs. Three copies need three machines, which agent.test.ts imitates.
+    const fragments = blocksIn('ts', 'js').filter(
       ({ text, heading }) => !/^\/\/ \w+\.m?ts\n/.test(text) && heading !== 'Three copies',
-    ))
+    );
+    for (const { page, heading, text } of fragments)
       await t.test(`${page}, ${heading}`, async () => {
         write('fragment.js', transformSync(text, { loader: 'ts' }).code);
         printed[page] =
@@ -110,6 +113,7 @@ t.test(
     t.equal(printed['docs/operations/events.md'], 'task.succeeded\n');
     t.match((await cluster.cli('schedules')).stdout, /nightly/);
 
+    // Each JSON block must have the same fields as the real response for its page.
     const responses: Record<string, string> = {
       'docs/guides/logs.md': await (await fetch(`${address}/v1/tasks/example/log`)).text(),
       'docs/operations/events.md': (

@@ -25,7 +25,7 @@ t.test('a user finds a failed task and retries it', async (t) => {
   });
   await cluster.client.waitFor('broken');
 
-  const { page, wrong } = await openPage(browser, cluster.local.addresses[0] as string);
+  const { page, wrong: pageErrors } = await openPage(browser, cluster.local.addresses[0] as string);
   await page.getByRole('link', { name: 'See why' }).click();
   await page.getByText('exited with code 3: no disk 7').waitFor();
   await page.getByRole('link', { name: 'Task', exact: true }).click();
@@ -35,7 +35,8 @@ t.test('a user finds a failed task and retries it', async (t) => {
   await page.locator('.flow-timeline > ol > li').nth(1).waitFor();
   t.equal((await cluster.client.getTask('broken')).attempts.length, 2);
 
-  // All windows share six connections, so none of them may be held.
+  // A browser has six connections to a host for all its windows. So eight windows can load only if
+  // no page keeps a connection to itself.
   await cluster.client.submit({ id: 'long', run: { type: 'exec', argv: ['sleep', '300'] } });
   for (let windows = 1; windows < 8; windows++) {
     const next = await page.context().newPage();
@@ -43,5 +44,5 @@ t.test('a user finds a failed task and retries it', async (t) => {
     await next.getByText('live, ').waitFor();
   }
   await cluster.client.cancel('long');
-  t.same(wrong, [], 'no script failed, and the content security policy blocked nothing');
+  t.same(pageErrors, [], 'no script failed, and the content security policy blocked nothing');
 });

@@ -24,18 +24,18 @@ class Reader {
   readonly #stop = new AbortController();
   readonly done: Promise<void>;
 
-  constructor(options: QuorateClientOptions, everyEvents: number) {
+  constructor(options: QuorateClientOptions, eventsPerConnection: number) {
     this.#options = options;
-    this.done = this.#read(everyEvents);
+    this.done = this.#read(eventsPerConnection);
     this.done.catch(() => {});
   }
 
-  async #read(everyEvents: number): Promise<void> {
+  async #read(eventsPerConnection: number): Promise<void> {
     while (!this.#stop.signal.aborted) {
       const client = new QuorateClient({ ...this.#options, requestTimeout: 90_000 });
       const last = this.events.at(-1);
       try {
-        let left = everyEvents;
+        let left = eventsPerConnection;
         for await (const event of client.events({
           signal: this.#stop.signal,
           ...(last === undefined ? { since: 0 } : { after: last.cursor }),
@@ -84,6 +84,7 @@ t.test(
       for (const { id, error } of await cluster.client.submitMany(tasks)) t.equal(error, null, id);
     };
 
+    // Each round kills the leader once every reader has seen a third of the round's tasks succeed.
     for (const round of [1, 2]) {
       const enough = (round - 1) * TASKS + TASKS / 3;
       await submit(`round-${round}`);
@@ -100,6 +101,7 @@ t.test(
     }
     await cluster.settle();
 
+    // The audit record comes newest first. Each reader must have seen exactly its events.
     const record: AuditEvent[] = [];
     for await (const change of cluster.client.listAuditEvents()) record.push(change);
     record.reverse();
@@ -124,6 +126,7 @@ t.test(
       );
     }
 
+    // The commands `events` and `audit` read the same record.
     const ofOneTask = await cluster.cli('events', '--since', '1h', '--task', 'round-1-7', '--json');
     t.strictSame(
       ofOneTask.stdout
@@ -135,6 +138,7 @@ t.test(
 
     t.notMatch((await cluster.cli('audit')).stdout, /round-/, 'submits are not listed');
     t.match(await cluster.cli('nodes', 'drain', 'w1'), { code: 0 });
+    // `first` is the name of the admin's token.
     t.match(await cluster.cli('audit'), {
       code: 0,
       stdout: /first +setDraining +node w1 +- +ready +draining/,

@@ -44,7 +44,7 @@ function start(t: Test, command: string, env: NodeJS.ProcessEnv = {}) {
   };
   t.teardown(() => stop());
 
-  const printed = (pattern: RegExp) =>
+  const untilPrinted = (pattern: RegExp) =>
     waitFor(
       command,
       () => {
@@ -53,7 +53,7 @@ function start(t: Test, command: string, env: NodeJS.ProcessEnv = {}) {
       },
       () => text,
     );
-  return { child, stop, printed };
+  return { child, stop, untilPrinted };
 }
 
 interface Site {
@@ -62,10 +62,14 @@ interface Site {
   readonly inside: string;
 }
 
+/**
+ * Creates the users' network (10.9.0.2), and links it to the proxy's address (10.9.0.1). That
+ * address gets the name jobs.example, and a certificate that the users trust.
+ */
 async function createSite(t: Test): Promise<Site> {
   const folder = temporary(t);
-  const { child, printed } = start(t, "unshare --net sh -c 'echo ready; exec cat'");
-  await printed(/ready/);
+  const { child, untilPrinted } = start(t, "unshare --net sh -c 'echo ready; exec cat'");
+  await untilPrinted(/ready/);
   const inside = `nsenter -t ${child.pid} --net env NODE_EXTRA_CA_CERTS=${folder}/jobs.pem`;
   sh(
     `ip link add proxy type veth peer name users netns ${child.pid}
@@ -82,6 +86,7 @@ async function createSite(t: Test): Promise<Site> {
 /** Both proxies end a silent request after 3 s, and cut all connections in a reload. */
 async function startProxy(t: Test, site: Site, kind: 'nginx' | 'traefik', managers: number) {
   const folder = temporary(t);
+  // The page's managers 10.0.0.N become local ports. With one manager, all lead to that manager.
   const adapt = (text: string): string =>
     text
       .replaceAll('/etc/ssl', site.folder)
@@ -119,6 +124,7 @@ async function startProxy(t: Test, site: Site, kind: 'nginx' | 'traefik', manage
   };
 }
 
+/** A shell whose `quorate` runs among the users. It also has the page's function.mjs. */
 function openTerminal(t: Test, { inside }: Site): Terminal {
   const terminal = new Terminal(t);
   terminal.addProgram('quorate', `exec ${inside} '${process.execPath}' '${CLI}' "$@"`);
@@ -133,6 +139,7 @@ function openTerminal(t: Test, { inside }: Site): Terminal {
 
 async function testPlatform(t: Test, site: Site): Promise<void> {
   const platform = new Terminal(t, { PORT: '8081', QUORATE_EXEC_USER: undefined });
+  // The page's first two commands run on the platform, and the others on a user's machine.
   const [agent = '', create = '', ...commands] = PAGE.filter(
     ({ language }) => language === 'sh',
   ).flatMap(({ text }) => text.replaceAll(' /data', ' ./data').trim().split('\n'));
@@ -169,9 +176,10 @@ async function testCluster(t: Test, site: Site, kind: 'nginx' | 'traefik'): Prom
   t.teardown(() => cluster.close());
   const proxy = await startProxy(t, site, kind, 3);
 
+  // All traffic of the users is recorded, to be searched at the end.
   const captured = join(directory, 'capture');
   const capture = start(t, `${site.inside} tcpdump -i any -Z root -U -w ${captured}`);
-  await capture.printed(/listening on/);
+  await capture.untilPrinted(/listening on/);
 
   const createToken = async (role: 'submit' | 'worker') =>
     withSystemCa((await cluster.client.tokens.create({ name: role, role })).token);
@@ -190,9 +198,11 @@ async function testCluster(t: Test, site: Site, kind: 'nginx' | 'traefik'): Prom
   await waitFor('the access log', () => proxy.getRequests().length > 0);
   t.match(proxy.getRequests(), [/^POST \/v1\/tasks\S* 20\d$/], 'the first submit is one request');
 
+  // The CLI works through the proxy, once it trusts the system's certificates.
   const login = `quorate login jobs.example:443 --token-file ${cluster.tokenFile('admin')}`;
   await t.rejects(user.run(login), { message: /certificateUntrusted.*--system-ca/ });
   await user.run(`${login} --system-ca`);
+  // The pattern finds the role after each manager's address.
   t.same((await user.run('quorate status')).match(/(?<=:\d+ +)[a-z]+/g)?.sort(), [
     'follower',
     'follower',
@@ -200,21 +210,23 @@ async function testCluster(t: Test, site: Site, kind: 'nginx' | 'traefik'): Prom
   ]);
   t.match(JSON.parse(await user.run('quorate login --json')), { managers: [ADDRESS] });
 
+  // This application keeps three tasks running, and submits others until its stdin ends.
   const app = start(
     t,
     `${site.inside} ${process.execPath} ${join(import.meta.dirname, 'hosting-user.js')}`,
     tokens,
   );
-  await app.printed(/running/);
+  await app.untilPrinted(/running/);
   const seeProgress = async (): Promise<void> => {
     const count = async () => (await cluster.client.cluster.get()).tasks.succeeded;
     const before = await count();
     await waitFor(
       'more tasks',
-      async () => (await app.printed(/running/)) && (await count()) > before + 10,
+      async () => (await app.untilPrinted(/running/)) && (await count()) > before + 10,
     );
   };
 
+  // It meets a timeout of the proxy, the death of the leader, and two reloads.
   await waitFor('an idle timeout', () => proxy.getRequests().some((line) => line.endsWith(' 504')));
   const leader = await cluster.leader();
   await Promise.all([cluster.kill(cluster.managers.get(leader) as Child), proxy.reload()]);
@@ -223,7 +235,7 @@ async function testCluster(t: Test, site: Site, kind: 'nginx' | 'traefik'): Prom
   await seeProgress();
 
   app.child.stdin.end();
-  const seen = JSON.parse(await app.printed(/^\{"starts".*\n/m));
+  const seen = JSON.parse(await app.untilPrinted(/^\{"starts".*\n/m));
   t.equal(seen.starts, 3, 'each running task has finished in its first attempt');
   t.same(seen.events, seen.submitted, 'each submit has succeeded, and has one event');
 
@@ -240,6 +252,7 @@ async function testCluster(t: Test, site: Site, kind: 'nginx' | 'traefik'): Prom
 
 const skip =
   (process.getuid?.() !== 0 && 'NOT CHECKED: a network namespace needs root') || lacks('tcpdump');
+// The file runs itself again in a private network, and only that second run has the tests.
 if (skip) t.test('hosting behind a proxy', { skip }, async () => {});
 else if (!(await rerunInOwnNetwork(import.meta.filename)))
   t.test('hosting behind a proxy', async (t) => {

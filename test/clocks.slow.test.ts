@@ -23,6 +23,7 @@ const clocksByType = new Map<Type, string | undefined>();
 /** Returns 'Wall', 'Monotonic' or 'Cluster' for a time type, and undefined for any other type. */
 function clockOfType(type: Type | undefined): string | undefined {
   if (type === undefined) return undefined;
+  // The pattern also accepts unions, such as `0 | WallTime` and `WallTime | null`.
   if (!clocksByType.has(type))
     clocksByType.set(
       type,
@@ -49,6 +50,7 @@ function operandsOf(node: Node): readonly Node[] {
   if (is.isParenthesizedExpression(node)) return [node.expression];
   if (is.isConditionalExpression(node)) return [node.whenTrue, node.whenFalse];
   if (is.isCallExpression(node) && isMath(node)) return [...node.arguments];
+  // These are sums, differences, comparisons, `+=`, `-=` and `??`.
   return is.isBinaryExpression(node) &&
     /^([-+<>]=?|[=!]==|\?\?)$/.test(node.operatorToken.getText())
     ? [node.left, node.right]

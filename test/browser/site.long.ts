@@ -23,6 +23,7 @@ const TYPES: Record<string, string> = {
   '.css': 'text/css',
   '.svg': 'image/svg+xml',
 };
+/** Words, each with a page that must be among its first three results. */
 const SEARCHES = {
   retry: 'guides/attempts',
   backup: 'operations/backup',
@@ -44,6 +45,7 @@ const FIRST_RESULTS = {
   FlowProducer: 'guides/workflows',
   'dead-letter queue': 'guides/managing-tasks',
 };
+/** The pages whose width is checked, by the names of their screenshots. */
 const SHOWN_PAGES = {
   first: '',
   concepts: 'docs/concepts.html',
@@ -139,6 +141,7 @@ t.test('the site can be read and searched', async (t) => {
       await shoot(name);
     }
 
+    // The sidebar has the headings of the documentation's index.
     const sections = await page.locator('.VPSidebarItem.level-0 > .item').allTextContents();
     const index = readFileSync(join(ROOT, 'docs/README.md'), 'utf8');
     t.same(sections, index.match(/(?<=^## ).*/gm)?.slice());
@@ -146,6 +149,7 @@ t.test('the site can be read and searched', async (t) => {
     await page.locator('#local-search button').click();
     for (const [word, guide] of Object.entries(SEARCHES)) {
       await page.locator('#localsearch-input').fill(word);
+      // A highlighted beginning of the word shows that the results belong to this search.
       const marked = page.locator('.results a.result mark', { hasText: word.slice(0, 4) });
       await marked.first().waitFor();
       const results = (await page.locator('.results a.result').all()).slice(0, 3);

@@ -1,3 +1,7 @@
+/**
+ * Clients call real managers during faults, and the history of their calls must be linearizable. A
+ * stranded leader is one that is frozen, and wakes up cut off from the others.
+ */
 import t from '../exact-tap.js';
 import { runHistory } from './history.js';
 
@@ -19,6 +23,7 @@ t.test(
 
     t.same(run.faults, [], 'linearizable');
     t.same(run.unclean, [], 'every process ended cleanly');
+    // The run proves something only if it had enough operations, and reads that could be stale.
     t.ok(
       run.known > 50 && run.readsOfSleepers > 0,
       `${run.known} operations with a known outcome, ${run.readsOfSleepers} reads at frozen managers`,

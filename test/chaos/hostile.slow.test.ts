@@ -1,3 +1,4 @@
+/** Sends random requests and peer frames to a real manager. VISITS says how many. */
 import t from '../exact-tap.js';
 import { MAX_GROWTH_MIB, runHostile } from './hostile.js';
 
@@ -16,6 +17,7 @@ t.test('random requests and peer frames: no crash, no 500, no growth', async (t)
 
   t.same(faults, []);
   t.ok(grownMiB < MAX_GROWTH_MIB, `the heap grew by ${grownMiB} MiB`);
+  // The requests must be varied enough to get past the first validation.
   for (const status of ['200', '400', '404', '405', '409'])
     t.ok((responses[status] ?? 0) > 0, `${responses[status]} answers with ${status}`);
 });

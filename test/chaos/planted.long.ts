@@ -17,9 +17,11 @@ t.test(
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'quorate-planted-'));
     t.teardown(() => rmSync(directory, { recursive: true, force: true }));
+    // A slot is a copy of the build, and a mutant is a bug that can be planted there.
     const slot = new Slot(directory);
     await slot.break(MUTANTS.find(({ id }) => id === 'leader-reads-alone') as Mutant);
 
+    // This runs the test with that title on the copy. 'seen' means that the test has failed.
     t.match(await ask(slot, unit('a frozen leader that wakes up partitioned')), {
       kind: 'seen',
       text: containing('linearizable'),

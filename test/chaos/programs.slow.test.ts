@@ -9,6 +9,8 @@ t.test(
   'random programs leave no processes behind, and their results are reported correctly',
   async (t) => {
     t.comment(`SEED=${seed} PROGRAMS=${programs}`);
+    // `runPrograms` makes the checks of the title, and throws at a violation. `ends` counts the
+    // programs by the way in which they ended.
     const { ends } = await runPrograms(programs, seed, (line) => t.comment(line));
 
     t.equal(

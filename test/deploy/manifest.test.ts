@@ -39,6 +39,7 @@ t.test('managers in Kubernetes have the memory for the default limit of the stat
 
   const options = env.find(({ name }: { name: string }) => name === 'NODE_OPTIONS')?.value;
   const heapMiB = Number(/^--max-old-space-size=(\d+)$/.exec(options)?.[1]);
+  // The default limit of the state is 1 GiB.
   t.equal(computeHeapCapacity(heapMiB * 2 ** 20), 2 ** 30);
 
   const limitMiB = Number(/^(\d+)Gi$/.exec(resources.limits.memory)?.[1]) * 1024;
@@ -74,6 +75,7 @@ t.test('the compose file is marked for development, and published only on loopba
 t.test('the image tunes the allocator only for a manager, unless the user has', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-entrypoint-'));
   t.teardown(() => rmSync(folder, { recursive: true }));
+  // This stand-in for quorate prints the allocator's setting and its arguments, with commas.
   writeFileSync(join(folder, 'quorate'), '#!/bin/sh\nprintf %s, "$MALLOC_ARENA_MAX" "$@"', {
     mode: 0o755,
   });

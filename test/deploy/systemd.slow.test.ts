@@ -57,6 +57,7 @@ t.test('the units that run containers are ordered after the engine', async (t) =
 async function listen(t: Test): Promise<{ readonly socket: string; readonly messages: string[] }> {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-notify-'));
   const socket = join(folder, 'socket');
+  // The script binds the socket, prints `listens`, and then prints each datagram as a line.
   const script =
     'socket(S, AF_UNIX, SOCK_DGRAM, 0) && bind(S, sockaddr_un($ARGV[0])) or die; $| = 1; print "listens\\n"; while (defined recv(S, $m, 4096, 0)) { print "$m\\n" }';
   const perl = spawn('perl', ['-MSocket', '-e', script, socket], {
@@ -67,6 +68,7 @@ async function listen(t: Test): Promise<{ readonly socket: string; readonly mess
     rmSync(folder, { recursive: true, force: true });
   });
 
+  // BARRIER=1 comes from systemd-notify itself, which waits until its message was read.
   const messages: string[] = [];
   perl.stdout
     .setEncoding('utf8')
@@ -134,6 +136,7 @@ const skip = missing('systemd-notify') ?? false;
 t.test('a long stop extends the time limit of its unit', { skip }, async (t) => {
   const { socket, messages } = await listen(t);
 
+  // Every minute, a stopping process asks for three more minutes.
   mock.timers.enable({ apis: ['setInterval'] });
   serviceManager({ PATH: process.env['PATH'], NOTIFY_SOCKET: socket }).stopping();
   mock.timers.tick(60_000);

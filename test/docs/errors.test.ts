@@ -19,6 +19,7 @@ t.test('docs/reference/errors.md has every code with its cause and cure', async 
     t.equal(section === 'api', code in API_ERRORS, `${code} is in the right section`);
 
   const sections = Object.entries(SECTIONS).map(([name, title]) => {
+    // Only the table of the API has a column for the HTTP status.
     const ifApi = (cell: string): string[] => (name === 'api' ? [cell] : []);
     const rows = Object.entries(ERRORS)
       .filter(([, [section]]) => section === name)

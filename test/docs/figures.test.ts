@@ -8,6 +8,7 @@ import { checkFile } from './generated.js';
 import { listResults, type ResultName, readResult } from './results.js';
 import { drawSpeedChart } from './speed-chart.js';
 
+/** Matches from `<!-- make docs: NAME -->` up to `<!-- end -->`. Captures the marker and NAME. */
 const GENERATED = /^(<!-- make docs: ([\w-]+) -->\n)[\s\S]*?(?=^<!-- end -->$)/gm;
 
 t.test('the chart of README.md shows the committed results', async (t) => {

@@ -1,3 +1,4 @@
+/** Generates the reference of metrics, and compares it with the committed page. */
 import { Registry } from 'prom-client';
 import t from '../exact-tap.js';
 import { InProcessCluster } from '../unit/manager/in-process.js';

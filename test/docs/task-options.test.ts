@@ -11,8 +11,10 @@ import t from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 import { checkFile, formatTable } from './generated.js';
 
+/** Matches the lines of the table that follows the page's marker. */
 const GENERATED = /(?<=<!-- Generated from the rows .*-->\n)(?:\|.*\n)*/;
 
+/** The table's cell for an option. A `Row` is the definition of one option. */
 function describe({ description, defaultText, see, fields = {} }: Row): string {
   const parts = Object.entries(fields).map(
     ([name, field]) => `<br>\`${name}\`: ${documentRow({ ...field, hint: '' })}`,
@@ -58,6 +60,7 @@ t.test('docs/guides/queues.md lists the options for which a queue can have defau
 });
 
 t.test('editors show the description of each option in the types of the SDK', async (t) => {
+  // Each key is a type of the SDK, whose properties must have the docstrings of these options.
   const types: { readonly [type: string]: Rows } = {
     TaskRequest: REQUEST_ROWS,
     TaskOptions: REQUEST_ROWS,
@@ -68,6 +71,7 @@ t.test('editors show the description of each option in the types of the SDK', as
     "Extract<TaskRequest['run'], { type: 'container' }>": CONTAINER_ROWS,
   };
 
+  // A small project exports these types as T0, T1 and so on, so that the compiler can be asked.
   const directory = t.testdir();
   const [file, config] = [join(directory, 'use.ts'), join(directory, 'tsconfig.json')];
   const source = [

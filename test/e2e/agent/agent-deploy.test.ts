@@ -73,9 +73,11 @@ t.test('agents outlive the files of their package, but not their directory', asy
   const second = await deploy();
   t.match(await first.metrics(), /^quorate_tasks/m);
 
+  // The second agent takes over the manager, although its code is gone from the disk.
   await first.close();
   t.equal(await second.client.run('one', null), 1);
 
+  // An agent that joins with other options causes a warning that names them.
   const third = await deploy({ lease: '9s' });
   t.match(
     warnings.filter((text) => text.includes('other options')),
@@ -95,6 +97,7 @@ t.test('an agent finds its dependencies after they were moved or installed again
   const logger = { info() {}, warn() {}, error: (text: string) => errors.push(text) };
   const first = await start(t, old, { dataDir, logger });
 
+  // The first agent loses its dependencies. Its metrics work once a newer copy has joined.
   rmSync(join(old, '../../node_modules'));
   const metrics = first.metrics();
   forgetAgents();
@@ -121,6 +124,8 @@ t.test('an agent finds its dependencies after they were moved or installed again
 });
 
 t.test('a worker has loaded its Perl programs and its Docker client when it starts', async (t) => {
+  // `late` lists the files that the bundle loads on demand. The script prints whether there are
+  // such files, and which of them were not loaded.
   const script = `
     const { Worker } = require('./worker.cjs');
     const options = { handlers: {}, containers: true, dockerHost: '/absent', dataDir: null };
@@ -151,6 +156,7 @@ t.test('a client asks for its CA after the files of its package are gone', async
     secret: 'a'.repeat(SECRET_LENGTH),
   });
 
+  // The server only notes the attempt to connect, which shows that the client had the code for it.
   let hasConnected = false;
   const server = createServer((socket) => {
     socket.destroy();
@@ -175,6 +181,8 @@ t.test('the settings of backups and retention persist until an agent changes the
     return start(t, join(packageRoot(), 'dist/lib'), { dataDir, manager });
   };
 
+  // `script` is an agent without options. It takes over the manager from `old`, with the backup
+  // settings that a third agent has left meanwhile.
   const old = await open({ taskRetention: '30d' });
   const script = await open();
   await (await open({ backupEvery: '1s', backupTo })).close();
@@ -196,6 +204,7 @@ t.test('the settings of backups and retention persist until an agent changes the
 
 t.test('the threads of replaced handlers end, and start again when they are needed', async (t) => {
   const home = temporary(t);
+  /** Starts another agent with a new version of the handler, as a reload after an edit does. */
   const edit = (version: number) => {
     const file = join(home, `${version}.mjs`);
     writeFileSync(file, `export default { version: () => ${version} };`);
@@ -217,6 +226,7 @@ t.test('the threads of replaced handlers end, and start again when they are need
 
 t.test('workers of two copies of the package handle errors and signals together', async (t) => {
   const libs = JSON.stringify([install(t), join(packageRoot(), 'dist/lib')]);
+  /** Runs a process with one worker from each copy, which then executes `lastStatement`. */
   const run = (lastStatement: string) => {
     const script = `
       for (const lib of ${libs}) {
@@ -242,6 +252,10 @@ t.test(
   async (t) => {
     const lib = join(packageRoot(), 'dist/lib');
     const dataDir = join(temporary(t), 'data');
+    /**
+     * Runs an application that begins with `prelude`. Its one task, whose id is `p` and the pid,
+     * sends SIGTERM to its own process, and still uses the client during the shutdown.
+     */
     const run = (prelude: string) => {
       const script = `
       let agent;

@@ -16,6 +16,7 @@ import { Terminal } from '../pages.js';
 import type { Commands } from './joining-app.js';
 
 const mayMount = spawnSync('unshare', ['--mount', 'true']).status === 0;
+// This runs the file again with private mounts, and sets DISKS_IN to a folder for mount points.
 if (mayMount) enterMountNamespace(import.meta.filename);
 const MOUNTS = { skip: !mayMount && 'needs the right to mount a file system (root on Linux)' };
 
@@ -82,6 +83,7 @@ t.test('volumes leave the data directory, and outlive it', async (t) => {
     return agent.append(text).finally(() => agent.close());
   };
 
+  // Inside the data directory, volumes may only be in the folder `volumes`.
   await t.rejects(start(t, at('data'), { worker: { volumes: at('data/mine') } }), {
     code: 'invalidConfig',
   });
@@ -92,6 +94,7 @@ t.test('volumes leave the data directory, and outlive it', async (t) => {
   await t.rejects(restore('--data-dir data --replace'), /clusterRunning|storageLocked/);
   await first.close();
 
+  // A restore elsewhere says how to move the volumes. A restore in place keeps them.
   t.match(
     await restore('--data-dir other'),
     new RegExp(`mv ${at('data/volumes')} ${at('other-volumes')}`),
@@ -103,6 +106,7 @@ t.test('volumes leave the data directory, and outlive it', async (t) => {
   );
   t.equal(await appendOnce('b'), 'ab');
 
+  // By now the volumes are outside the data directory, so they survive its deletion.
   fs.rmSync(at('data'), { recursive: true });
   await restore('--data-dir data');
   t.equal(await appendOnce('c'), 'abc');
@@ -115,6 +119,7 @@ t.test('volumes stay on the disk of the data directory', MOUNTS, async (t) => {
   fs.symlinkSync(join(disk, 'data'), link);
   t.equal(findVolumesDir(link), join(disk, 'data-volumes'));
 
+  // The data directory is a mount point here, so the volumes stay inside it.
   const bound = mount('only disk/bound', '--bind', join(disk, 'data'));
   t.equal(findVolumesDir(bound), join(bound, 'volumes'));
 
@@ -151,6 +156,7 @@ async function startContained(t: Test, dataDir: string, options: AgentOptions) {
   t.teardown(() => child.kill('SIGKILL'));
   await once(child, 'message');
 
+  /** Calls one of the commands of joining-app.ts, and returns the reply. */
   const ask = async (name: keyof Commands) => child.send(name) && (await once(child, 'message'))[0];
   t.same(await ask('node'), { value: 'a' });
   return { child, ask };
@@ -166,6 +172,7 @@ t.test('a directory works at a second path, from another container', MOUNTS, asy
   t.match(await terminal.run('quorate status'), /leader/);
   t.match(await terminal.run('quorate run --managers ./data --handler echo --input 42'), /42/);
 
+  // An agent outside the container joins, and takes over when the first agent closes.
   const joined = await start(t, dataDir);
   t.equal(await joined.append('a'), 'a');
 
@@ -209,6 +216,7 @@ t.test(
 
     const first = await start(t, dataDir);
     await first.append('a');
+    // The reserve is a file that the manager keeps, so that it can free space on a full disk.
     await waitFor('the reserve', () => fs.existsSync(join(dataDir, 'reserve')));
     await first.close();
 

@@ -42,6 +42,7 @@ t.test('handlers end only their own process, which does not outlive its agent', 
   const at = (name: string): string => join(terminal.home, name);
   const command = `quorate agent --data-dir data --json --allow handlers --handlers jobs.mjs --listen 127.0.0.1:${await freePort(new Set(), null)}`;
 
+  // A single agent whose handlers cannot be loaded does not start.
   writeFileSync(at('jobs.mjs'), HANDLERS);
   writeFileSync(at('broken'), '');
   await t.rejects(terminal.run(command), /exited with 2:.*\[invalidHandlers\].*database is down/s);
@@ -49,6 +50,7 @@ t.test('handlers end only their own process, which does not outlive its agent', 
   rmSync(at('broken'));
   const { pid } = JSON.parse(await terminal.run(command));
   const { address, token } = readAccess(at('data')) as AgentAccess;
+  // The test takes a token of its own, because it will revoke the agent's token.
   const created = await connect(t, { address, token }).tokens.create({
     name: 'own',
     role: 'admin',
@@ -56,6 +58,7 @@ t.test('handlers end only their own process, which does not outlive its agent', 
   const client = connect(t, { address, token: created.token });
   const { term } = await client.cluster.getLeader();
 
+  // These handlers end the worker's process. The manager lives on, in the same Raft term.
   for (const name of ['leaks', 'exits']) {
     const { id } = await client.submit(name, null, { maxAttempts: 1, backoff: { delay: 0 } });
     t.equal((await client.waitFor(id)).state, 'failed', name);
@@ -67,10 +70,12 @@ t.test('handlers end only their own process, which does not outlive its agent', 
   process.kill(workerPid as number, 'SIGTERM');
   t.equal(await client.run('pid', null), workerPid, 'only its agent stops the worker');
 
+  // The agent replaces its revoked token.
   await client.tokens.revoke(idOf(token));
   await waitFor('a new token', () => readAccess(at('data'))?.token !== token);
   t.match(await terminal.run('quorate tokens'), /agent-/);
 
+  // Even a worker whose thread is blocked ends with its agent.
   await client.submit('blocks', null);
   await waitFor('the handler', () => existsSync(at('blocked')));
   process.kill(pid, 'SIGKILL');
@@ -83,12 +88,14 @@ t.test(
     const terminal = new Terminal(t);
     const at = (name: string): string => join(terminal.home, name);
     const port = await freePort(new Set(), null);
+    // The pid in the loopback addresses keeps parallel test runs apart.
     const initialCluster = ['a', 'b', 'c'].map(
       (name, index) => `${name}=127.${process.pid % 250}.2.${index + 1}:${port}`,
     );
     await terminal.run('quorate init --data-dir a --out admin-token');
     const token = readFileSync(at('admin-token'), 'utf8').trim();
 
+    // The handler `hold` keeps a task running until the test calls `release`.
     let release: (() => void) | undefined;
     const hold = () =>
       new Promise<void>((resolve) => {

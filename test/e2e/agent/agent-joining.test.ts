@@ -23,7 +23,11 @@ import type { Commands } from './joining-app.js';
 
 t.setTimeout(600_000);
 
-/** Starts joining-app.ts as a worker of node:cluster. */
+/**
+ * Starts joining-app.ts, which embeds an agent, as a worker of node:cluster. `ask` calls one of its
+ * commands: 'node' waits for its start, and returns its node id. Its handler `append` adds text to
+ * a file in the volume `notes`, and returns the whole file.
+ */
 function startApp(t: Test, options: AgentOptions) {
   const exec = join(import.meta.dirname, 'joining-app.js');
   cluster.setupPrimary({ exec, execArgv: [], args: [JSON.stringify(options)] });
@@ -90,6 +94,7 @@ t.test('processes that share a directory succeed each other under load', async (
   await exited;
   for (const text of await askAll('metrics')) t.match(text, /^quorate_tasks\{state="succeeded"\}/m);
   await progress();
+  // Both the killed attempt and its repetition have appended the text.
   t.equal(await interrupted, 'a!!', 'the volumes follow the manager');
 
   t.comment('an orderly end');
@@ -130,6 +135,7 @@ t.test('the volumes go to the process that has the handler, but not during a tas
 
   t.equal(await append('a'), 'a');
 
+  // While `hold` uses the volume in this process, `append` must wait in the other process.
   const holding = client.run('hold', null, options);
   await waitFor('the handler', () => finish !== null);
   const appending = append('c');
@@ -170,6 +176,7 @@ t.test('a long task keeps only its own volume, which later joins another', async
   const holding = run('hold', 'long');
   await waitFor('the handler', () => finish !== null);
 
+  // `notes` moves to the new process, while `long` stays in use here.
   await startApp(t, { dataDir }).ask('node');
   t.equal(await run('append', 'notes'), 'wa');
 
@@ -199,6 +206,7 @@ t.test('an agent with TLS is joined, but not at another address or by another us
   const agent = await startAgent({ ...options, logger: silentLogger, handlers: { one: () => 1 } });
   t.teardown(() => agent.close());
 
+  // An agent that has joined follows a new token, and survives the death of the first agent.
   const { token, client } = agent;
   await client.tokens.create({ name: 'other', role: 'admin' });
   const tokenId = token.split('_')[3] as string;
@@ -218,6 +226,7 @@ t.test('within a process, a newer handler replaces the older until it is closed'
   );
 
   let hanging = 0;
+  /** Starts an agent whose handlers return `version`. `from` chooses the copy of the package. */
   const start = async (version: number, more: Partial<AgentOptions> = {}, from = startAgent) => {
     const handlers = defineHandlers({
       version: () => version,
@@ -234,10 +243,12 @@ t.test('within a process, a newer handler replaces the older until it is closed'
     return agent;
   };
 
+  // Of three simultaneous starts, one is invalid. The other two share their handlers.
   const failing = t.rejects(start(0, { manager: { lease: '1' } }), { code: 'invalidConfig' });
   const [first, second] = await Promise.all([start(1), start(2, {}, copy.startAgent), failing]);
   t.same([await first.client.run('version', 0), await second.client.run('only1', 0)], [2, 1]);
 
+  // Invalid calls leave the running agents alone.
   await t.rejects(start(9, { listen: '127.0.0.1:1' }), { code: 'storageLocked' });
   await t.rejects(start(9, { handlers: { bad: 1 as never } }), { code: 'invalidRequest' });
   await t.rejects(second.close({ timeout: 'soon' }), RangeError);
@@ -246,6 +257,7 @@ t.test('within a process, a newer handler replaces the older until it is closed'
   symlinkSync(dataDir, join(home, 'link'));
   const third = await start(3, { dataDir: join(home, 'link'), worker: { capacity: { slots: 3 } } });
   t.equal(first.worker.slots, 3);
+  // The task hangs in version 3, and then runs in version 2 without waiting for its backoff.
   const released = first.client.run('hangsIn3', 0, { backoff: { delay: '1h' } });
   await waitFor('the handler', () => hanging === 1);
   await third.close({ timeout: 0 });

@@ -56,6 +56,7 @@ t.test(
     await start();
     nodeIds.push(...(await Promise.all(waiting)));
 
+    // Each worker got a suffix, and the agent has kept the plain name.
     for (const id of nodeIds) t.match(id, new RegExp(`^${name}-[0-9a-f]{8}$`));
     const { id } = await client.submit('own', null);
     t.match(await client.waitFor(id), { state: 'succeeded', attempts: [{ nodeId: name }] });

@@ -29,6 +29,8 @@ t.test(
 
     const { client, events, stop } = await start();
     await waitUntilFilled(client);
+
+    // The leader is killed, and the demo keeps working.
     const { leader, clusterName } = await client.cluster.get();
     t.equal(clusterName, 'demo');
 
@@ -41,6 +43,7 @@ t.test(
       ),
     );
 
+    // The instances of the demo's services answer, until the demo is stopped.
     const endpoints = [
       ...(await client.services.listEndpoints('api')),
       ...(await client.services.listEndpoints('checkout')),

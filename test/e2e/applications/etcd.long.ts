@@ -58,6 +58,7 @@ async function checkEtcd(t: Test): Promise<void> {
     nodes.map(({ address }) => `http://${address}:2379`).sort(),
   );
 
+  // During the update, one loop counts the members that are down, and another writes keys.
   const acknowledged: string[] = [];
   const wasDown = new Set<NetworkNode>();
   let [isUpdating, mostDown, refused] = [true, 0, 0];
@@ -92,12 +93,14 @@ async function checkEtcd(t: Test): Promise<void> {
   t.comment(`${acknowledged.length} writes during the update`);
   t.same({ mostDown, replaced: wasDown.size, refused }, { mostDown: 1, replaced: 3, refused: 0 });
 
+  // Every member runs the new image, and has every acknowledged key.
   for (const node of nodes) {
     const container = node.engine.docker('ps', '--quiet');
     t.equal(
       node.engine.docker('inspect', '--format', '{{.Image}}', container),
       node.engine.docker('inspect', '--format', '{{.Id}}', 'etcd:2'),
     );
+    // `.` follows `-` in ASCII, so this range has all keys that begin with `key-`.
     const range = { key: btoa('key-'), range_end: btoa('key.') };
     const stored = await call<{ kvs: { key: string }[] }>(node, 'kv/range', range);
     t.same(stored?.kvs.map(({ key }) => key).sort(), acknowledged.sort());
@@ -105,6 +108,7 @@ async function checkEtcd(t: Test): Promise<void> {
 }
 
 const missing = ETCD === '' ? 'etcd is not installed' : PrivateEngine.missing();
+// The file runs itself again in a private network, and only that second run has the test.
 if (missing !== null || !(await rerunInOwnNetwork(import.meta.filename)))
   t.test(
     'etcd keeps its quorum through an update',

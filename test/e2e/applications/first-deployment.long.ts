@@ -61,6 +61,7 @@ END
 const skip =
   NO_HTTPS || (spawnSync('docker-registry', ['--version']).error && 'docker-registry is missing');
 
+// The file runs itself again in a private network, and only that second run has the test.
 if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
   t.test('the guide deploys two releases behind HTTPS', { skip: skip || false }, async (t) => {
     const node = await NetworkNode.start({ hasFirewall: true });
@@ -105,6 +106,7 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
       }
     };
 
+    // `getCommands` selects the guide's commands by their heading. Step 1 creates the project.
     await runGuideCommand(getCommands(/^1/)[1] as string);
     packBuild(join(project, `quorate-${packageVersion()}.tgz`));
     writeFileSync(join(project, 'secrets.env'), SECRETS);
@@ -115,6 +117,7 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
         .replaceAll('replicas: 2', '$&\n    update: { minHealthyTime: 1s }'),
     );
 
+    // The agent starts in the node's network, in place of the guide's cluster.
     const { settings, machines } = parse(readFileSync(join(project, 'cluster.yaml'), 'utf8'));
     const dataDir = join(folder, 'agent');
     const agentFile = join(folder, 'agent.yaml');
@@ -145,12 +148,14 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
         ({ status, body }) => `${status} ${body}`,
         (error: Error) => error.message,
       );
+    /** The response that `visit` must return for this greeting. */
     const greet = (text: string): string => {
       const signature = createHmac('sha256', getSecret('SIGNING_KEY')).update(text).digest('hex');
       return `200 ${JSON.stringify({ text, signature })}`;
     };
     const [first, second] = [greet('Hello, Ada!'), greet('Welcome, Ada!')];
 
+    // Steps 3 to 5 deploy the first release.
     for (const command of getCommands(/^[345]/)) await runGuideCommand(command);
     let seen = '';
     const isServed = async (): Promise<boolean> => {
@@ -159,6 +164,7 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
     };
     await waitFor('the first release', isServed, () => seen);
 
+    // The second release changes the greeting, and is deployed while a visitor keeps calling.
     editFile(join(project, 'handlers.mjs'), (text) => text.replace('Hello', 'Welcome'));
     const [build = '', deploy = ''] = getCommands(/^Each later release/);
     await runGuideCommand(build);

@@ -66,6 +66,10 @@ exec postgres -h '*' -k /tmp
 
 /** Builds both images from this machine's files, because the test reaches no registry. */
 function buildImages(t: Test, engine: PrivateEngine): void {
+  /**
+   * Makes an image of `programs` and their libraries. The script `fill` adds more files, and
+   * `changes` are Dockerfile instructions.
+   */
   const build = (tag: string, programs: string[], fill: string, ...changes: string[]): void => {
     const script = `mkdir -p etc bin; mkdir -m 1777 tmp; chmod 755 .
       echo app:x:1000:1000::/data:/bin/sh > etc/passwd
@@ -114,6 +118,7 @@ t.test(
     t.teardown(() => engine.close());
     buildImages(t, engine);
 
+    // With these arguments, nsenter runs a command in the engine's network.
     const enter = ['--target', String(engine.pid), '--net'];
     const flags = ['--data-dir', data, '--config', devNull, '--docker-host', engine.socket];
     const agent = spawn(
@@ -153,6 +158,7 @@ t.test(
       return (await promisify(execFile)('nsenter', [...enter, 'sh', '-ec', script], options))
         .stdout;
     };
+    /** Returns the HTTP status of a request with Alice's password. */
     const logIn = (port: number): Promise<string> =>
       sh(
         `curl -s --noproxy '*' -o /dev/null -w '%{http_code}' -u alice:correct-horse http://127.0.0.1:${port}/api/v1/user`,

@@ -19,6 +19,7 @@ t.test(
   async (t) => {
     const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
     const { client, local } = cluster;
+    // `at(node, volume)` is the directory of a volume on that worker.
     const { at, startWorker } = createNotes(t, cluster);
     await startWorker('w1');
     const { key } = await addStore(t, cluster, 'minio');
@@ -51,6 +52,7 @@ t.test(
     for (const name of names) rmSync(at('w1', name), { recursive: true });
     await waitForStates('missing,missing,missing');
 
+    // The old backup of `cache` is offered, but not chosen.
     const [older] = await client.volumes.listBackups('cache');
     t.match(await client.volumes.planRestore('cache'), {
       volumes: [{ backup: null }],
@@ -59,6 +61,7 @@ t.test(
 
     const transport = createHttpTransport(local.credentials);
     t.teardown(() => transport.close());
+    /** Calls the API in the way that `LostVolumes` expects from the installer. */
     const call = async (name: never, input: object = {}) => {
       const request = { params: {}, query: {}, body: null, ...input } as never;
       const result = await transport.call(local.addresses[0] ?? '', name, request, {
@@ -81,6 +84,7 @@ t.test(
     const restore = (reinstalled: string[], keys: string[]) =>
       open('w1', reinstalled, keys).restore();
 
+    // `restore` returns its errors. It needs w1 to be among the reinstalled machines, and the key.
     t.same(await restore(['other'], [key]), []);
     t.notOk(existsSync(at('w1', 'saved')), 'the disk of a survivor may only be unmounted');
     t.match(await restore(['w1'], []), [{ code: 'recoveryKeyWrong' }]);

@@ -40,6 +40,7 @@ async function deploy({ client }: TestCluster, backup: object, release = 1): Pro
   );
 }
 
+// The subtests run in order, and share the cluster and the backups of the volume shop.db.
 t.test('backups of a volume', { skip: skipWithoutTools('garage'), timeout: 0 }, async (t) => {
   const folder = temporary(t);
   const at = (name: string): string => join(folder, name);
@@ -106,6 +107,7 @@ t.test('backups of a volume', { skip: skipWithoutTools('garage'), timeout: 0 }, 
       }
       t.match(await getStatus(), { state: 'waiting', taskId });
 
+      // The dump command now works. The release stays 4, so the instance is not replaced.
       await deploy(cluster, {}, 4);
       await waitForExit();
       await waitForBackup(cluster, 'shop.db');
@@ -114,6 +116,7 @@ t.test('backups of a volume', { skip: skipWithoutTools('garage'), timeout: 0 }, 
     },
   );
 
+  // This is the good backup of 1 MiB, to which later subtests refer.
   writeFileSync(at('old/shop.db/data/rows'), rows);
   const full = await client.volumes.backup('shop.db');
 
@@ -125,6 +128,7 @@ t.test('backups of a volume', { skip: skipWithoutTools('garage'), timeout: 0 }, 
       async () => (await client.volumes.listBackups('shop.db')).length <= 2,
     );
 
+    // Although the volume keeps only one backup, the good one stays beside the tiny new one.
     t.match(await listAlerts(), containing(`--backup ${full.id}`));
     t.match((await cluster.cli('volumes', 'backups', 'shop.db')).stdout, / \d{3} B .* 1\.0 MiB /s);
   });

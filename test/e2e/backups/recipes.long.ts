@@ -73,6 +73,7 @@ t.test('the recipes', { skip: skipWithoutTools('garage'), timeout: 0 }, async (t
 
   async function restoreWithRecipe(t: Test, name: string, recipeCase: RecipeCase): Promise<void> {
     const [service, volume, file] = [`${name}.db`, `${name}.data`, join(folder, `${name}.yaml`)];
+    /** Pipes statements into the database's own client, and returns its output. */
     const send = (statements: string) =>
       run(
         'services',
@@ -94,6 +95,7 @@ t.test('the recipes', { skip: skipWithoutTools('garage'), timeout: 0 }, async (t
     await send(recipeCase.fill);
     const { id } = await client.volumes.backup(volume);
 
+    // The data is damaged, and the password changes after the backup.
     await send(recipeCase.damage);
     await deploy('second-password');
     t.not(await send(recipeCase.read), recipeCase.expected, 'the data is lost');

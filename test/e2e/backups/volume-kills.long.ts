@@ -10,6 +10,8 @@ t.setTimeout(0);
 t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, async (t) => {
   const cluster = await TestCluster.start(t, { managers: 3, workers: [] });
   const { client } = cluster;
+  // `notes` is a service with the volumes notes.db (SQLite) and notes.files. Its commands pass
+  // gates: `notes.close(name)` holds a command there, so that the kill hits that phase.
   const notes = createNotes(t, cluster);
   const { at, query } = notes;
   const { proxy, key, keyFile } = await addStore(t, cluster, 'garage');
@@ -17,6 +19,7 @@ t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, a
   await notes.apply();
   await notes.waitUntilHealthy('w1');
 
+  // 9 MiB are uploaded in two parts.
   const large = randomBytes(9 << 20);
   writeFileSync(at('w1', 'notes.files', 'data', 'large'), large);
   query(at('w1', 'notes.db'), "create table notes (text); insert into notes values ('saved')");
@@ -39,6 +42,7 @@ t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, a
       };
     };
 
+  // Each kill opens the gate while its victim is down, and then starts the victim again.
   const kills = {
     async worker(open: () => void) {
       await cluster.killWorker('w1');
@@ -53,6 +57,7 @@ t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, a
   };
 
   for (const [victim, kill] of Object.entries(kills)) {
+    // For each phase: the volume to back up, and the function that holds the backup in that phase.
     const backups = {
       'the dump': ['notes.db', () => notes.close('dump')],
       'the upload': ['notes.files', closeStore(/partNumber=2/, 'cut')],

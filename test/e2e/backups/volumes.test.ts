@@ -1,6 +1,8 @@
 /**
  * Backups and restores of volumes, with real workers, SQLite and MinIO. Each test deploys its own
- * application (see `createNotes`) on its own worker, so no test depends on another.
+ * application on its own worker, so no test depends on another. `createNotes` describes that
+ * application: the service `app`, with SQLite in the volume `db` and plain files in `files`. Its
+ * `at(node, volume)` is the directory of a volume.
  */
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -279,6 +281,8 @@ t.test('on a shared manager and store', OPTIONS, async (t) => {
   });
 });
 
+// A restore loads its dump into a temporary instance of the service. Here, the service is itself a
+// worker, whose node is images-1.
 t.test('a worker in the temporary instance takes no tasks', OPTIONS, async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const { client } = cluster;
@@ -337,6 +341,7 @@ t.test(
     await addStore(t, cluster, 'minio');
     await notes.startWorker('w1');
 
+    // The first dump is held back until the key has been replaced.
     const dump = notes.close('dump');
     await notes.apply();
     await dump.reached();

@@ -89,6 +89,7 @@ t.test('the CLI commands', async (t) => {
       'its stderr and its progress messages',
     );
 
+    // The streams stay apart, unless they are merged. The byte \377 is not valid UTF-8.
     const alternating =
       'echo 1; sleep 0.1; echo 2 >&2; sleep 0.1; echo 3; sleep 0.1; printf "\\377" >&2';
     t.match(await cluster.cli('run', '--quiet', '--', 'sh', '-c', alternating), {
@@ -118,6 +119,7 @@ t.test('the CLI commands', async (t) => {
       stderr: '1\n',
     });
 
+    // The exit code is the program's, or 128 plus the number of its signal.
     t.match(await cluster.cli('run', '--quiet', '--', 'sh', '-c', 'exit 42'), {
       code: 42,
       stderr: '',
@@ -149,6 +151,7 @@ t.test('the CLI commands', async (t) => {
       stderr: /\nif ci\.yaml is a workflow, write: quorate run --file ci\.yaml\n$/,
     });
 
+    // A handler's value is printed as JSON. `digest` returns the SHA-256 of its text.
     const value = await cluster.cli(
       'run',
       '--quiet',
@@ -329,6 +332,7 @@ t.test('the CLI commands', async (t) => {
       cluster.local.addresses[0] as string,
       cluster.local.credentials,
     );
+    // The proxy withholds the response to the cancel, so the command sees the task's end first.
     proxy.holdAnswers(/cancel$/);
     const call = startCli(
       t,
@@ -371,6 +375,7 @@ t.test('the CLI commands', async (t) => {
       });
       t.match(await cluster.client.getTask(taskId), { state: 'cancelled' });
 
+      // Another command gets two signals while its submit is held back.
       (proxy.received as string[]).length = 0;
       proxy.hold(/^POST \/v1\/tasks$/);
       const second = startCli(t, ['run', '--quiet', '--', 'true'], { managers: [proxy.address] });
@@ -445,6 +450,7 @@ t.test('the CLI commands', async (t) => {
         run: { type: 'handler', name: 'digest', input: { text: `${index}` } },
       }),
     );
+    // Lines 601, 603 and 604 are invalid. Line 602 is empty, and is not counted.
     writeFileSync(
       file,
       [
@@ -483,6 +489,7 @@ t.test('the CLI commands', async (t) => {
   await t.test('tasks: lists, filters, one in full', async (t) => {
     const list = await cluster.cli('tasks', '--limit', '5');
     t.match(list.stdout, /^ID +STATE +NODE +ATTEMPT +EPOCH +AGE +RUN\n/);
+    // These are the heading and five tasks. The previous subtest has left 1,200 tasks.
     t.equal(list.stdout.trim().split('\n').length, 6);
     t.match(list.stderr, /the first 5; --limit 0 for all/);
     t.ok(
@@ -506,6 +513,7 @@ t.test('the CLI commands', async (t) => {
   });
 
   await t.test('retry: by filter and by id', async (t) => {
+    // The tasks fail until this file exists.
     const missing = join(temporary(t), 'missing');
     const ids = ['broken-1', 'broken-2', 'broken-3'];
     for (const id of ids)

@@ -41,6 +41,7 @@ for (const [shell, { start, setup }] of Object.entries(SHELLS)) {
     const path = (name: string): string => join(terminal.home, name);
     mkdirSync(path('deploy'));
     for (const name of ['deploy/my app.yaml', 'token']) writeFileSync(path(name), '');
+    // `record` appends the arguments after `quorate` to the file `lines`, joined with `|`.
     terminal.addProgram('record', 'shift; IFS="|"; echo "$*" >> lines');
 
     // Ctrl-A goes to the start of the line, where `record` is put before it.

@@ -18,7 +18,7 @@ t.test(
     });
     const { client } = cluster;
 
-    // Another task on the same worker, which must not be penalized.
+    // Another task on the same worker, which must not be penalized. It runs until it is cancelled.
     const beside = await client.submit({
       id: 'beside',
       run: { type: 'handler', name: 'stuckFirst' },
@@ -29,6 +29,7 @@ t.test(
       async () => (await client.getTask(beside.id)).state === 'running',
     );
 
+    // The handler `compute` blocks the main thread until this file exists.
     const file = join(temporary(t), 'end');
     const { id } = await client.submit({
       id: 'long',

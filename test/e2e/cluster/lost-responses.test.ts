@@ -10,6 +10,8 @@ import { startProxy } from '../proxy.js';
 t.setTimeout(0);
 
 const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+// The proxy passes each request on. `dropResponse` loses the next matching response, and
+// `holdAnswers` withholds the responses until `release`.
 const proxy = await startProxy(t, local.addressOf(1), local.credentials);
 const options = { managers: [proxy.address], env: { XDG_CONFIG_HOME: temporary(t) } };
 const isValid = async (text: string): Promise<boolean> =>
@@ -60,11 +62,13 @@ await t.test(
     proxy.dropResponse(/^POST/);
     t.ok(await isValid((await proxiedClient.tokens.create({ name: 'c', role: 'read' })).token));
 
+    // The pause lets the task be cancelled before it runs, so that it can be retried.
     await client.cluster.pause();
     const { id } = await client.submit('digest', { text: 'a' });
     await client.cancel(id);
     await client.cluster.resume();
 
+    // The response is lost only when the task has finished, so the SDK repeats its call after that.
     proxy.dropResponse(/retry$/, () => client.waitFor(id));
     t.match(await proxiedClient.retry(id), { state: 'succeeded' });
   },

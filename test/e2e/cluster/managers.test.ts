@@ -95,6 +95,7 @@ class Operator {
     return (this.#running.get(name) as CliCall).process;
   }
 
+  /** Waits for exactly these managers and roles. A disconnected manager counts as 'silent'. */
   waitForRoles(wanted: Record<string, string>): Promise<unknown> {
     let seen: Record<string, string> = {};
     const hasWantedRoles = async (): Promise<boolean> => {
@@ -147,6 +148,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   operator.start('m3');
   await operator.waitForRoles({ m1: 'leader', m2: 'follower', m3: 'follower' });
 
+  // A fourth manager asks for a name that is taken.
   await operator.run('join', first, '--data-dir', operator.dataOf('m4'));
   const another = operator.start('m2', 'm4');
   await waitFor(
@@ -193,6 +195,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   t.match(await waiting, { code: 0 }, 'it waits for m3');
   await operator.waitForRoles({ m1: 'follower', m2: 'leader', m3: 'follower' });
 
+  // The leader is removed, and cannot start again.
   t.match(await operator.run('managers', 'transfer', 'm1'), { code: 0 });
   const removed = operator.run('managers', 'remove', 'm1');
   const exitCode = await new Promise((resolve) => operator.process('m1').once('exit', resolve));
@@ -203,6 +206,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     stderr: /managerRemoved.*manager m1 is no longer a member of the cluster: it was removed/,
   });
 
+  // With --rejoin, it moves its old data aside, and returns as a new member.
   const second = (addresses[1] as string).replace('https://', '');
   t.match(await operator.run('join', second, '--data-dir', operator.dataOf('m1')), {
     code: 2,
@@ -230,6 +234,7 @@ t.test('--rejoin moves damaged data aside, unless it is in use or not of a manag
   t.match(await rejoin(foreign), { stderr: /storageDamaged/ });
   t.strictSame(list(foreign), ['db']);
 
+  // The manager's file `position` is overwritten in the first round, and deleted in the second.
   for (const damage of [(path: string) => writeFileSync(path, 'damaged'), rmSync]) {
     const directory = temporary(t);
     await cli(t, ['init', '--data-dir', directory]);
@@ -249,6 +254,7 @@ t.test('--rejoin moves damaged data aside, unless it is in use or not of a manag
     manager.process.kill('SIGKILL');
     await manager.done;
 
+    // Once the manager is dead, its data is moved aside, and only the marker `joining` is new.
     const files = list(join(directory, 'db'));
     const { code, stdout, stderr } = await rejoin(directory);
     t.equal(code, 0, stderr);

@@ -50,6 +50,7 @@ t.test('a rolling restart: each leader hands over, and nothing is lost', async (
   isStopped = true;
   await load;
   await cluster.settle();
+  // The verdict looks for each task of `cluster.acknowledged` in the managers' state.
   t.same((await cluster.verdict()).lost, []);
   t.comment(`${cluster.acknowledged.size} submits, the longest took ${Math.round(longestMs)} ms`);
 });

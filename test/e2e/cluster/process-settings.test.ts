@@ -14,12 +14,14 @@ import { Terminal } from '../pages.js';
 t.setTimeout(600_000);
 
 const run = promisify(execFile);
+/** The path of a built file, as a string literal for a script. */
 const built = (path: string): string => JSON.stringify(join(packageRoot(), 'dist', path));
 
 const START_AND_CLOSE = `
   require(${built('lib/agent.cjs')})
     .startAgent({ dataDir: 'data', handlers: { echo: (input) => input } })
     .then((agent) => agent.close())`;
+/** Prints at the exit whether LevelDB's native addon is still mapped into the process. */
 const PRINT_IF_LOADED = `process.on('exit', () =>
   console.log(/classic.level.*\\.node/.test(require('fs').readFileSync('/proc/self/maps', 'utf8'))));`;
 

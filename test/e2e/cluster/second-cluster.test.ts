@@ -60,6 +60,7 @@ t.test('a wiped manager refuses to create a second cluster, and rejoins', async 
   await Promise.all([stop(m1), stop(w1)]);
   rmSync(path('m1'), { recursive: true });
   await cli(t, ['init', '--data-dir', path('m1')]);
+  // Exit code 78 tells systemd not to restart the manager.
   const refusal = { code: 78, stderr: /\[clusterExists\].* quorate join https:\S+ --data-dir/ };
   t.match(await cli(t, managerArgs('m1')), refusal);
 
@@ -72,6 +73,7 @@ t.test('a wiped manager refuses to create a second cluster, and rejoins', async 
   );
   t.match(await cli(t, ['init', '--data-dir', path('m1')]), { code: 2 }, 'and after another init');
 
+  // The join tokens are deleted. Members that have joined no longer need them.
   for (const role of ['manager', 'worker']) rmSync(path(`${role}-token`));
   await Promise.all([start(managerArgs('m2')), start(managerArgs('m3'))]);
   t.pass('managers start without their token file');

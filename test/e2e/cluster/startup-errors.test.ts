@@ -15,7 +15,9 @@ const directory = temporary(t);
 const [data, token] = [join(directory, 'data'), join(directory, 'token')];
 await cli(t, ['init', '--data-dir', data, '--out', token]);
 const [api, peer] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
+/** No machine has this address, which is reserved for documentation. */
 const UNAVAILABLE = '192.0.2.1:7201';
+/** Valid arguments. A case repeats a flag to override it. */
 const manager = [
   'manager',
   '--tls',
@@ -39,7 +41,7 @@ const worker = [
   '--allow',
   'handlers',
 ];
-/** Under systemd there is also a child process. */
+/** With this variable of systemd, a child process sends notices. It must not delay the exit. */
 const env = { NOTIFY_SOCKET: join(directory, 'notify') };
 
 /** The flags for a module of handlers that keeps the event loop alive, as a database pool does. */

@@ -75,7 +75,7 @@ class ScriptedContainer {
 
   stopWorker(): void {
     this.#worker.copier.close();
-    this.#worker.logs.end(ASSIGNMENT, false);
+    this.#worker.logs.end(ASSIGNMENT, /* succeeded */ false);
     this.#worker.logs.close();
   }
 
@@ -84,6 +84,7 @@ class ScriptedContainer {
     this.#copied = this.#startWorker().resume(this.id);
   }
 
+  /** The container runs the file `next`, and deletes it. The rename makes the file appear whole. */
   #send(script: string): void {
     writeFileSync(join(this.#folder, 'draft'), script);
     renameSync(join(this.#folder, 'draft'), join(this.#folder, 'next'));
@@ -158,6 +159,10 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
   const start = (logConfig?: object) => new ScriptedContainer(engine, folder).start(logConfig);
 
   await t.test('no line is lost or repeated while a program keeps writing', async (t) => {
+    /**
+     * A loop writes `line` to both streams, and finally prints how often. Meanwhile, the worker
+     * restarts twice, and the markers `aa` and `bb` show that it copies again.
+     */
     const check = async (name: string, line: string, expect: (lines: number) => string) => {
       const container = await start();
       const loop = `n=0; until [ -e stop ]; do n=$((n+1)); echo ${line}; echo ${line} >&2; sleep 0.02; done`;
@@ -198,11 +203,13 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
     throw new Error('the worker always read the whole log');
   };
 
+  // With so small a limit, 10,000 lines make Docker rotate the log.
   const small = { ...LOG_CONFIG, Config: { ...LOG_CONFIG.Config, 'max-size': '64k' } };
 
   await t.test('a rotated log is continued, also within lines and secrets', async (t) => {
     const { stdout, stderr, result } = await runUntilContinued(async () => {
       const container = await start(small);
+      // The worker stops in the middle of the secret `swordfish`, so only its rest can be masked.
       await container.run('seq 10000; sleep 2.5; echo is swordfish; printf "half of swo"');
       await container.waitForText('half of');
       container.stopWorker();
@@ -242,6 +249,7 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
   await t.test('a progress bar, whose line does not end, is continued', async (t) => {
     /** Docker logs such a line in parts of 16 KiB, which are about 3,500 of these steps. */
     const draw = (from: number, to: number): string => `printf '%s\\r' $(seq ${from} ${to})`;
+    /** The worker sees 100 steps, is away until step `unseenSteps`, and then sees the rest. */
     const check = async (name: string, unseenSteps: number, steps: number) => {
       const { stdout, stderr } = await runUntilContinued(async () => {
         const container = await start();
@@ -276,6 +284,7 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
     const hidden = await new ContainerMeter(docker, id).measure();
     t.ok((hidden?.cpuMs ?? 0) > 0, 'the engine answers for a process in another namespace');
 
+    // The test's engine has its own pids. With the real pid, the meter can read the control group.
     const Pid = Number(
       readdirSync('/proc').find((pid) => tryReadFile(`/proc/${pid}/cgroup`)?.includes(id)),
     );

@@ -1,4 +1,7 @@
-/** Tasks in containers of a real engine, on a real worker of a real cluster. */
+/**
+ * Tasks in containers of a real engine, on a real worker of a real cluster. The subtests run in
+ * order, and share the worker n1 and the folder `data`, which containers mount at /in.
+ */
 import { execSync, spawnSync } from 'node:child_process';
 import {
   appendFileSync,
@@ -71,6 +74,9 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     maxAttempts: 1,
     ...more,
   });
+  /**
+   * A task that runs a script. `more` has options of the task, and `run` those of its container.
+   */
   const sh = (
     id: string,
     script: string,
@@ -109,6 +115,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       output: /^7\n\{"id":"source","state":"succeeded",.*"output":"one\\n","error":null\}\n$/,
     });
 
+    // A task fails if a result that it needs has been deleted.
     await client.waitFor('reader', WAIT);
     await client.deleteTask('reader:7');
     await client.submit(sh('too-late', 'true', { dependsOn: ['reader'] }));
@@ -182,6 +189,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
           result?.outputSegments,
           result?.error,
         ],
+        // The segments are 13 bytes of stdout and 4 of stderr.
         ['failed', 3, 'out ends b c\nerr\n', [13, 4], 'exited with code 3'],
       ],
       [
@@ -213,6 +221,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
           'unlimited',
           'cd /sys/fs/cgroup; cat /proc/self/oom_score_adj pids.max pids/pids.max memory.max memory/memory.limit_in_bytes 2>/dev/null',
         ),
+        // Even without resources, it is first in line for the OOM killer, and has limits for
+        // processes and memory. The script tries the files of both versions of control groups.
         ({ result }) => /^1000\n4096\n\d{9,14}\n$/.test(result?.output ?? ''),
         true,
       ],
@@ -334,6 +344,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         result: { error: /^imageNotFound/ },
       });
 
+      // A pull reports its progress. `pullHere` pulls in this process, without the worker.
       const messages: (string | null)[] = [];
       const pullHere = (name: string): Promise<void> =>
         pullImage(name, {
@@ -407,6 +418,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     const run = { mounts: [{ source: join(folder, 'data'), target: '/in' }] };
     const gate = (name: string): string => `until [ -e /in/${name} ]; do sleep 0.1; done`;
     const binary = 'seq 1000 | gzip; head -c 40000 /dev/zero; echo; seq 1000; printf open';
+    // While the worker is dead, one container waits, one exits, and one overflows its log.
     await client.submitMany([
       sh('goes-on', `${binary}; ${gate('go')}; ${binary}`, {}, run),
       sh('ends-alone', `echo alone; ${gate('killed')}; exit 7`, {}, run),
@@ -432,6 +444,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     );
 
     await cluster.startWorker('n1').ready;
+    // The dead worker's reaper finds containers by name, so the new worker renames them.
     t.not(getName('goes-on'), name, 'the guard of the dead worker no longer applies to it');
     writeFileSync(join(folder, 'data', 'go'), '');
 
@@ -481,6 +494,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   await t.test('a line that Podman has half written is not copied yet', onPodman, async (t) => {
     const { container, finish } = await startHeld('half', 'true');
     const path = engine.docker('inspect', '-f', '{{.LogPath}}', container);
+    // This is the prefix of a line in Podman's log file.
     const head = `${new Date().toISOString().slice(0, -1)}000000Z stdout F`;
 
     await killWorkerForRestart(t);
@@ -590,6 +604,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     await client.services.delete('db');
     await until('it is removed', async () => (await client.services.list()).length === 0);
 
+    // The four changes ran a, b, a and a, and each instance stopped before the next one started.
     t.equal(
       readFileSync(join(source, 'log'), 'utf8'),
       [...'abaa'].map((name) => `start ${name}\nstop ${name}\n`).join(''),

@@ -6,6 +6,7 @@ import { TestCluster, WAIT_MS, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
 const WAIT = { timeout: WAIT_MS };
+/** What the worker permits with `--grant`. Without a grant, it takes no task with that option. */
 const GRANTS = [
   'cap=NET_ADMIN',
   'cap=MKNOD',
@@ -21,12 +22,14 @@ const GRANTS = [
 /** A shell command that prints the lines with `word`. The test image has no grep. */
 const grep = (word: string, file: string): string =>
   `while read -r line; do case $line in *${word}*) echo $line;; esac; done < ${file}`;
+/** Prints the mask of capabilities in hexadecimal. NET_ADMIN is 0x1000, and MKNOD 0x8000000. */
 const CAPABILITIES = grep('CapEff', '/proc/self/status');
 const HOSTS = grep('.test', '/etc/hosts');
 const extraHosts = ['db.test=10.9.8.7', 'six.test:[fd00::1]', 'node.test:host-gateway'];
 const ADD_HOSTS =
   '--add-host db.test:10.9.8.7 --add-host six.test:fd00::1 --add-host node.test:host-gateway';
 
+/** Quorate's options, Docker's flags, a script that shows the effect, and its expected output. */
 const CASES: [options: object, flags: string, script: string, output: RegExp][] = [
   [{ extraHosts, network: 'bridge' }, ADD_HOSTS, HOSTS, /^[\d.]+ node.test$/m],
   [
@@ -142,6 +145,7 @@ t.test(
 
         if (ENGINE !== 'docker') return;
         t.equal(hosts, runPlain(ADD_HOSTS, HOSTS));
+        // Only one container has ever started with the label, so the migration did not have it.
         const filters = ['-f', 'event=start', '-f', 'label=traefik.enable'];
         t.equal(
           engine.docker('events', '--since', '1h', '--until', '0s', ...filters).split('\n').length,
@@ -175,6 +179,8 @@ t.test(
       await waitFor('the job', () => find('quorate.task=job') !== '');
       const web = find('traefik.enable');
 
+      // Of the earlier subtests' services, shop.web needs only this grant. `vpn` and the job need
+      // more.
       await cluster.killWorker('w1');
       await startWorker(['label=traefik.*']);
       t.equal(engine.docker('ps', '-q'), web);

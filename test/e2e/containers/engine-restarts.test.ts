@@ -15,14 +15,17 @@ import { temporary, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
 const EXITS_CLEANLY = `trap 'exit 0' TERM`;
+/** A released attempt is handed back to the cluster, so that its task runs again. */
 const INTERRUPTED = { state: 'released', result: { error: /engine was stopped or restarted/ } };
 const skip = PrivateEngine.missing('docker') ?? false;
 
 t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start({ kind: 'docker', isSocketActivated: true });
   const source = temporary(t);
+  // The executor is the part of a worker that runs containers. `key` identifies the worker, and
+  // `start` this run of it.
   const executor = createExecutor(engine.socket, { key: 'k', start: 'a1' });
-  t.teardown(() => executor.close(() => false).finally(() => engine.close()));
+  t.teardown(() => executor.close(/* isDetached */ () => false).finally(() => engine.close()));
   await executor.open();
 
   let epoch = 0;
@@ -58,6 +61,7 @@ t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) 
   });
 
   await t.test('a crash between two calls of the worker is noticed', { timeout: 0 }, async (t) => {
+    // The daemon is killed just before the worker begins to wait for the container.
     const { wait } = DockerClient.prototype;
     const delayed = mock.method(DockerClient.prototype, 'wait');
     t.teardown(() => delayed.mock.restore());

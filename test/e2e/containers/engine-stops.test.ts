@@ -18,6 +18,7 @@ import { temporary, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
 const EXITS_CLEANLY = `trap 'exit 0' TERM`;
+/** A released attempt is handed back to the cluster, so that its task runs again. */
 const INTERRUPTED = { state: 'released', result: { error: /engine was stopped or restarted/ } };
 /** The reason names no engine, because REQUIRED_TOOLS would take that name for a missing program. */
 const ON_DOCKER = {
@@ -72,8 +73,10 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
     });
   };
 
+  // The executor is the part of a worker that runs containers. `key` identifies the worker, and
+  // `start` this run of it. There are no containers to adopt, so that callback is empty.
   const executor = createExecutor(engine.socket, { key: 'k', start: 'a1' }, () => {}, clock);
-  t.teardown(() => executor.close(() => false).finally(() => engine.close()));
+  t.teardown(() => executor.close(/* isDetached */ () => false).finally(() => engine.close()));
   await executor.open();
 
   let epoch = 0;
@@ -209,6 +212,7 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
       return Number(seconds);
     };
 
+    // A job's timeout is rounded up, and kept between 10 and 60 s. An instance has no such maximum.
     const instance = { service: 'db', version: 1, ports: [], imageDigest: null };
     t.equal(await readSeconds(5000), 10);
     t.equal(await readSeconds(14_200), 15);
@@ -236,6 +240,7 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
     await waitFor('the searches', () => [good, bad, cancelled].every(({ id }) => watches.has(id)));
     await watches.get(good.id)?.wait('no-such-container', AbortSignal.abort());
 
+    // Three jobs exit while the engine is down. A timeout after the exit must not spoil a success.
     for (const job of [good, bad, cancelled]) job.finish();
     for (const job of [good, bad, cancelled]) await job.untilExitShows();
     good.attempt.stop('timeout', 0);

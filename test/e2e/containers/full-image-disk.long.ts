@@ -20,6 +20,7 @@ t.test('a full disk', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   engine.docker('login', '-u', 'a', '-p', 'secret', registry);
 
   const toImage = (tag: string | number): string => `${registry}/app:${tag}`;
+  /** Leaves an image with that much random data in the registry, but not in the engine. */
   const publish = (tag: string | number, dataMiB: number): void => {
     writeFileSync(join(engine.folder, 'image/data'), randomBytes(dataMiB << 20));
     const build = `docker import -c 'ENV PATH=/bin' - ${toImage(tag)}`;
@@ -56,6 +57,7 @@ t.test('a full disk', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
       const deployed = await client.services.waitFor('app', WAIT);
       t.match(deployed, { version: tag, failureCount: 0 }, `images: ${listTags()}`);
     }
+    // The newest three must stay. Whether 2 and 3 also fit may vary.
     t.match(listTags().join(), /^((2,)?3,)?4,5,6$/);
     t.ok(engine.docker('images', '-q', 'tiny'), 'an image that the worker did not pull stays');
   });

@@ -24,6 +24,7 @@ esac
 PATH='${process.env['PATH']}' exec runc "$@"
 `;
 
+/** Waits until the command has started, which shows in the timer for its timeout. */
 const untilStarted = (clock: ManualClock) =>
   waitFor('the start', () => clock.nextDueMs === clock.nowMs() + TIMING.timeout);
 
@@ -69,6 +70,7 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
     });
     return { clock, untilVerdict: () => waitFor('the verdict', () => verdict !== '' && verdict) };
   };
+  /** Begins a check whose command the engine cannot start until `release` is called. */
   const beginHeldCheck = async (t: Test) => {
     rmSync(join(folder, 'held'), { force: true });
     writeFileSync(join(folder, 'hold'), '');
@@ -104,6 +106,7 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
     t.equal(clock.pending, 1, 'only the timer for the next check is left');
   });
 
+  // The second command also closes its streams, which must not be taken for its end.
   for (const script of ['sleep 999', 'exec sleep 999 <&- >&- 2>&-'])
     await t.test(`a command that hangs times out: ${script}`, { timeout: 0 }, async (t) => {
       const { clock, untilVerdict } = beginCheck(t, script);
@@ -115,6 +118,10 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
   await t.test('an exit that is reported late still counts', { timeout: 0 }, async (t) => {
     let report: (() => void) | undefined;
     let runningAtTimeout: Promise<boolean> | undefined;
+    /**
+     * Runs the command, but withholds its result until `report` is called. It also records the
+     * engine's answer when the check asks whether the command still runs.
+     */
     const reportLate: CommandRunner = async (argv, signal, onStarted) => {
       const result = await docker.exec(id, argv, signal, (isRunning) =>
         onStarted(() => {

@@ -25,7 +25,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
   });
   const { client, local } = cluster;
 
-  /** Returns the id of the image. */
+  /** Builds the test image with one more Dockerfile instruction, and returns its id. */
   const build = (name: string, change: string): string => {
     execSync(
       `tar -C ${engine.folder}/image -c . | docker import -c 'ENV PATH=/bin' -c '${change}' - ${name}`,
@@ -51,6 +51,8 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       return cluster.cli('apply', join(folder, 'file.json'), ...flags);
     };
 
+    // Of the image's three VOLUMEs, only /lib/db is outside the service's volumes. The migration
+    // (`beforeRollout`) succeeds only if it can read db.ini.
     const { code, stderr } = await apply({
       command: ['sh', '-c', 'echo rows > /data/file; sleep 1000'],
       files: [{ target: '/data/conf/db.ini', content: 'exit 0' }],
@@ -63,9 +65,11 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     );
     t.match(await client.cluster.getAlerts(), [{ code: 'imageVolumeNotKept', subject: 'db' }]);
 
+    // A dry run repeats the warning for another tag, but not for another image.
     t.match(await apply({ image: 'database:2' }, '--dry-run'), { stdout: /VOLUME at \/lib\/db/ });
     t.notMatch((await apply({ image: IMAGE }, '--dry-run')).stdout, /VOLUME/);
 
+    // A migration can read the volume, but cannot write to it.
     const command = ['sh', '-c', 'cat /data/file >&2; echo more >> /data/file'];
     t.match(await apply({ beforeRollout: { command } }), {
       code: 1,
@@ -75,7 +79,9 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     await client.services.delete('db');
   });
 
-  /** Returns the output of a script, or its error. */
+  /**
+   * Returns a script's output and error. `more` is for its container, and `options` for its task.
+   */
   const runScript = async (image: string, script: string, more: object, options: object = {}) => {
     const command = ['sh', '-ec', script];
     const run = { type: 'container', image, network: 'none', command, ...more } as const;
@@ -86,6 +92,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
 
   await t.test('a volume gets the files of the image, and keeps a VOLUME below it', async (t) => {
     const shell = (cwd: string, script: string) => `${execSync(script, { cwd })}`.trim();
+    // The image's /site has what is hard to copy: links, a pipe, another owner and a setuid bit.
     shell(
       join(engine.folder, 'image'),
       `mkdir -p site/lib/db; ln -s site www; cd site; echo page > index; echo seed > lib/db/rows
@@ -97,9 +104,11 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     const run = (name: string, script: string, use: object = {}) =>
       runScript('site', script, {}, { volumes: [{ name, target: '/site', ...use }] });
 
+    // The first use fills the volume, and the second keeps its changes.
     t.equal(await run('site', `${append}; echo own > index`), 'page\nseed\nrow\n');
     t.equal(await run('site', append), 'own\nseed\nrow\nrow\n');
     const data = join(folder, 'volumes', 'site', 'data');
+    // The copy has the owners and the hard link, but neither the pipe nor the setuid bit.
     t.equal(
       shell(data, 'echo * new/logs/* $(stat -c %u:%g . lib/db) $(stat -c %u,%a,%h hard)'),
       'hard index lib new soft new/logs/a 70:71 70:71 70,750,2',
@@ -114,10 +123,12 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     shell(data, 'rm ../owned; echo mine > index');
     t.equal(await run('site', 'cat /site/index'), 'mine\n', 'files put there by hand stay');
 
+    // A symbolic link may lie on the way to a VOLUME, or be the target itself.
     shell(data, 'rm -r lib; ln -s new lib');
     t.equal(await run('site', 'ls /site/lib/'), 'logs\n');
     t.equal(await run('linked', 'cat /www/index', { target: '/www' }), 'page\n');
 
+    // A VOLUME below a mounted directory is filled and kept too.
     const mounts = [{ source: temporary(t), target: '/site' }] as const;
     shell(mounts[0].source, 'chmod 755 .');
     const script = 'echo row >> /site/lib/db/rows; echo > /site/new/logs/a';
@@ -136,6 +147,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       mounts: [mount],
     };
 
+    // This task is stored before the service takes the mount, so it may still run afterwards.
     await client.queues.pause('later');
     const { id } = await client.submit({ run, queue: 'later' });
     await client.services.upsert('owner', { ...idle, image: IMAGE, mounts: [mount] });
@@ -163,6 +175,9 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
 
   await t.test('a worker removes only what it has pulled, and nobody needs', async (t) => {
     const ids = new Map<string, string>();
+    /**
+     * Pushes a new image. Only `foreign` stays in the engine, so the worker must pull the others.
+     */
     const publish = (name: string, tag = name): string => {
       const image = `${registry}/app:${tag}`;
       ids.set(name, build(image, `ENV NAME=${name}`));
@@ -178,6 +193,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       t.match(await client.waitFor(id, LIMIT), { result: { error: null } }, image);
     };
 
+    // A service without replicas still needs its image, even after the tag has moved.
     await client.services.upsert('app', { ...idle, image: publish('pinned', 'latest') });
     await client.services.waitFor('app', LIMIT);
     await client.services.scale('app', 0);

@@ -48,6 +48,7 @@ t.test(
     await Promise.all([startWorker('w1', '--device', 'fpga=a,b'), startWorker('w2')]);
 
     const IDLE = 'while :; do sleep 0.1; done';
+    /** A service that runs `script` on the worker `node`. */
     const sh = (node: string, script: string, more: ServiceDefinition = {}): ServiceDefinition => ({
       image: IMAGE,
       network: 'none',
@@ -56,6 +57,7 @@ t.test(
       update: { minHealthyTime: 0 },
       ...more,
     });
+    /** Creates the folder `name`, and mounts it at /data. */
     const mount = (name: string): ServiceDefinition => {
       mkdirSync(at(name), { recursive: true });
       return { mounts: [{ source: at(name), target: '/data' }] };
@@ -82,6 +84,7 @@ t.test(
       for await (const { bytes } of client.logs(id)) text += bytes;
       return text;
     };
+    /** Reads a file, which is created empty if no container has written it yet. */
     const read = (...names: string[]): string => {
       appendFileSync(at(...names), '');
       return readFileSync(at(...names), 'utf8');
@@ -96,6 +99,8 @@ t.test(
     await t.test(
       'a container outlives its worker, with its variables, device and health check',
       async (t) => {
+        // The test steers the container with files: `talk` makes it print its secret, `sick` fails
+        // its health check, and `crash` ends it.
         const script = `echo start $A $QUORATE_DEVICE_FPGA >> /data/log
       until [ -e /data/crash ]; do [ -e /data/talk ] && echo $TOKEN; sleep 0.1; done
       rm /data/crash; exit 3`;
@@ -132,6 +137,7 @@ t.test(
           instances: [{ id, state: 'healthy' }],
         });
 
+        // The new worker still masks the secret.
         writeFileSync(at('kept', 'talk'), '');
         t.notMatch(
           await waitFor('its output', async () => (await readLog(id)) || null),
@@ -146,6 +152,7 @@ t.test(
           'it keeps its device',
         );
 
+        // It also continues the health check.
         writeFileSync(at('kept', 'sick'), '');
         await untilState('kept', 'unhealthy');
         rmSync(at('kept', 'sick'));
@@ -165,6 +172,7 @@ t.test(
         await untilState('kept', 'healthy');
         t.match(await readLog(id), /restarted in place: exited with code 3/);
 
+        // One more restart of the worker keeps the log.
         await stopWorker('w1', 'SIGTERM');
         await startWorker('w1', '--device', 'fpga=a,b');
         await waitFor('the note about the restart', async () =>
@@ -178,6 +186,9 @@ t.test(
     /** Like a database, it goes on writing for a while after its stop signal. */
     const writer = (name: string): string =>
       `trap 'sleep 1; echo stop ${name} >> /journal/log; exit' TERM; echo start ${name} >> /journal/log; ${IDLE}`;
+    /**
+     * A service that claims the directory `source`, and notes its start and stop in the journal.
+     */
     const writing = (node: string, name: string, source: string): ServiceDefinition =>
       sh(node, writer(name), {
         mounts: [
@@ -201,6 +212,7 @@ t.test(
           },
         });
 
+        // All four paths overlap. Whichever service starts, the others wait until it is deleted.
         const order: string[] = [];
         for (const left = new Set('abcd'); left.size > 0; ) {
           const holder = await waitFor('the next writer', () =>
@@ -255,6 +267,7 @@ t.test(
         },
       });
       for (const id of ['checked', 'unchecked']) await client.services.waitFor(id);
+      // Only without the init is the script process 1.
       t.same([read('checked', 'pid') === '1\n', read('unchecked', 'pid') === '1\n'], [true, false]);
 
       writeFileSync(at('checked', 'sick'), '');
@@ -264,6 +277,7 @@ t.test(
       await removeAll();
     });
 
+    // The next subtest starts the registry and sets `image`, which the subtest after it uses too.
     let image = '';
     const release = (name: string): void => {
       const base = engine.docker('create', IMAGE);
@@ -307,6 +321,7 @@ t.test(
         });
         await client.nodes.undrain('w1');
 
+        // The container dies and the tag moves, while both the worker and the manager are down.
         await stopWorker('w1', 'SIGTERM');
         await cluster.killLeader();
         engine.docker('kill', listRunning().trim());

@@ -29,6 +29,8 @@ function writePrograms(folder: string): void {
   // Byte 18 of an ELF header names the architecture.
   foreign.writeUInt16LE(RISC_V, 18);
 
+  // `windows` has a carriage return in its first line, `dynamic` names a missing loader, and the
+  // interpreter of `script` is a link to the program for another processor.
   const programs = {
     good: '#!/bin/sh -e\necho $RELEASE; exec sleep 3600\n',
     windows: '#!/bin/sh\r\n',
@@ -41,6 +43,7 @@ function writePrograms(folder: string): void {
   symlinkSync('foreign', join(folder, 'link'));
 }
 
+// The first three subtests run in order on the service `db`.
 t.test('preflights', { skip, timeout: 0 }, async (t) => {
   const folder = temporary(t);
   const at = (name: string): string => join(folder, name);
@@ -67,12 +70,14 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     return services.waitFor(id, { version: changes[0]?.version });
   };
 
+  /** Waits for a task's first output, which here is the name of its image's release. */
   const readLine = async (id = ''): Promise<string> => {
     for await (const { bytes } of client.logs(id, { follow: true })) return `${bytes}`.trim();
     return '';
   };
 
   const image = `${registry}/db:1`;
+  /** Moves the tag in the registry to a new image, in which RELEASE is `name`. */
   const release = (name: string): void => {
     const base = engine.docker('create', IMAGE);
     engine.docker('cp', at('programs'), `${base}:/`);
@@ -148,12 +153,14 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
   });
 
   await t.test('a replacement and a rollback need no registry', async (t) => {
+    // A restart would pull the tag again, so its preflight fails without the registry.
     engine.docker('logout', registry);
     const { instances } = await services.get('db');
     await services.restart('db');
     await t.rejects(services.waitFor('db'), { message: /Its preflight on node w1: image/ });
     t.strictSame((await services.get('db')).instances, instances);
 
+    // The replacement of an instance uses the image that the node already has.
     await client.cancel(instances[0]?.id as string);
     const { version } = await services.get('db');
     t.equal(await readLine((await services.waitFor('db', { version })).instances[0]?.id), 'second');
@@ -177,6 +184,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     await services.restart('built');
     t.equal(await readRelease(), 'first');
 
+    // Each new version takes the image that the tag names by then.
     await deploy('built', { ...local, env: { A: 'b' }, update: { ...update, maxSurge: 0 } });
     t.equal(await readRelease(), 'second');
     await deploy('built', local);

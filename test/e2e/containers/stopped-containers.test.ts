@@ -21,9 +21,13 @@ import { TestCluster, temporary, WAIT_MS, waitFor } from '../cluster.js';
 t.setTimeout(0);
 const REAPER = new URL('../../../src/worker/executors/docker/reaper.js', import.meta.url);
 const GATE = 'until [ -e go ]; do sleep 0.1; done';
+/**
+ * One job handles SIGTERM, and creates the file `told`. The other ignores the signal. Each creates
+ * a file with its own name when it is ready, and exits with 0 once `go` exists.
+ */
 const SCRIPTS = {
   // After the signal it looks as if it had always ignored it.
-  handles: `trap 'trap "" TERM; touch told; ${GATE}; exit 0' TERM; touch handles; sleep 999 & wait`,
+  // After the signal, this job ignores SIGTERM too, so its signal mask is like the other job's.
   ignores: `trap '' TERM; touch ignores; ${GATE}`,
 };
 
@@ -32,7 +36,10 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
   t.teardown(() => engine.close());
   const createHooks = () => ({ progress() {}, output: new AttemptOutput() });
 
-  /** The executor of one start of a worker, and the attempts that it has adopted. */
+  /**
+   * Opens the part of a worker that runs containers, and collects the attempts that it adopts.
+   * `key` identifies the worker, and `start` this run of it.
+   */
   const open = async (key: string, start: string) => {
     const adopted: RunningAttempt[] = [];
     const executor = createExecutor(engine.socket, { key, start }, ({ assignment }) => {
@@ -61,7 +68,7 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
       t.match(outcome, { state: 'released', result: { error: /may have run/ } });
       t.notOk(outcome.rejected, 'a task that runs at most once gets no other attempt');
       t.equal(start.mock.callCount(), 1);
-      await executor.close(() => false);
+      await executor.close(/* isDetached */ () => false);
       t.equal(engine.docker('ps', '-aq'), '');
     },
   );
@@ -88,27 +95,31 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
       });
       for (const name in SCRIPTS) await untilFile(name);
 
-      // The grace is long, so that the speed of the machine does not decide who sees the exit.
+      // This script starts a reaper and exits, as a dying worker does. The grace is long, so that
+      // the speed of the machine does not decide who sees the exit.
       const dies = `const { ContainerReaper } = await import('${REAPER}');
         new ContainerReaper('${engine.socket}', '${start}', console, { restartS: 0, graceS: 300 });`;
       if (sender === 'reaper') execFileSync(process.execPath, ['--input-type=module', '-e', dies]);
       else for (const attempt of attempts) attempt.stop('shutdown', 300_000);
       await untilFile('told');
+      // A container's name has its epoch and its start, such as `1.a1`, until a stop renames it.
       await waitFor(
         'both stops',
         () => !/\d\.a\d/.test(engine.docker('ps', '-a', '--format', '{{.Names}}')),
       );
 
+      // The first worker goes away, and leaves its containers running.
       for (const attempt of attempts) attempt.detach?.();
-      await first.executor.close(() => true);
+      await first.executor.close(/* isDetached */ () => true);
 
+      // The job that handled the signal may have cut its work short, so it must run again.
       const second = await open(sender, 'b2');
       writeFileSync(join(source, 'go'), '');
       t.match(await Promise.all(second.adopted.map(({ done }) => done)), [
         { state: 'released', result: { exitCode: 0, error: /told to stop/ } },
         { state: 'succeeded' },
       ]);
-      await second.executor.close(() => false);
+      await second.executor.close(/* isDetached */ () => false);
     });
 
   await t.test(

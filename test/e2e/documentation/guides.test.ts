@@ -13,7 +13,7 @@ import { InProcessCluster } from '../../unit/manager/in-process.js';
 
 t.setTimeout(300_000);
 
-/** File name to text. */
+/** The name and text of each block that begins with a file name, such as `// app.ts`. */
 const getExamples = (document: string): [string, string][] =>
   [
     ...readFileSync(join(packageRoot(), document), 'utf8').matchAll(
@@ -45,7 +45,10 @@ declare global {
 }
 `;
 
-/** Blocks that name no file, each as a module of its own. Node.js has another global Worker. */
+/**
+ * The blocks that name no .ts file, each as a module of its own. `Worker` is imported, because
+ * AROUND cannot declare it: there already is a global of that name.
+ */
 const getFragments = (document: string): string[] =>
   [
     ...readFileSync(join(packageRoot(), document), 'utf8').matchAll(
@@ -126,6 +129,7 @@ t.test(
     ]).ended;
     t.equal(compiled.output, '');
 
+    // The compiled worker and application run against a real manager.
     await cluster.start(1);
     const worker = run([join(folder, 'programs', 'worker.js')]);
     t.teardown(async () => {

@@ -53,6 +53,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
     /^docs\/operations\/deploy.md, systemd:|: (systemctl|timedatectl)\b/,
 };
 
+/** Every line of every shell block. `command` is the line without its trailing comment. */
 const ALL = BLOCKS.filter(({ language }) => language === 'sh').flatMap(({ page, heading, text }) =>
   text
     .trim()
@@ -67,6 +68,7 @@ const ALL = BLOCKS.filter(({ language }) => language === 'sh').flatMap(({ page, 
 const TO_RUN = ALL.filter(
   ({ label }) => !Object.values(EXCEPTIONS).some((pattern) => pattern.test(label)),
 );
+/** `follow` removes each command that it runs. The last test checks that none is left. */
 const uncovered = new Set(TO_RUN);
 
 type Replacements = Readonly<Record<string, string>>;
@@ -100,6 +102,7 @@ async function follow(
   return output;
 }
 
+/** A place is the name, directory and free ports of one manager. */
 const threePlaces = async (): Promise<[LocalManager, LocalManager, LocalManager]> =>
   (await allocateManagers(3, '.', null)) as [LocalManager, LocalManager, LocalManager];
 const getApi = ({ apiPort }: LocalManager): string => `127.0.0.1:${apiPort}`;
@@ -120,6 +123,7 @@ t.test(
   async (t) => {
     const port = await freePort(new Set(), null);
     const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
+    // These stand in for the programs that the pages' tasks run.
     terminal.addProgram('make', 'echo made $1');
     terminal.addProgram('python3', 'echo "GPUs $CUDA_VISIBLE_DEVICES, password $DB_PASSWORD"');
     mkdirSync(join(terminal.home, 'secrets'));
@@ -195,6 +199,7 @@ t.test(
     const [m1, m2, m3] = await threePlaces();
     // On the addresses of the page, TLS is the default.
     const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
+    /** Adapts a command to the manager at `place`. The page's m2 stands for any joining manager. */
     const on = (place: LocalManager): Replacements => ({
       ...withPeerPort(place),
       '/var/lib/quorate/manager': place.directory,
@@ -209,6 +214,7 @@ t.test(
         async () => (await terminal.run('quorate managers --json')).match(role)?.length === count,
       );
 
+    // Three managers and a worker are set up.
     await follow(terminal, 'docs/operations/tls.md', {
       only: /^quorate (init|login|tokens) |--name m1/,
       replace: on(m1),
@@ -236,6 +242,7 @@ t.test(
     await follow(terminal, 'docs/operations/backup.md', { heading: 'Back up to a file' });
     await follow(terminal, 'docs/operations/restore.md', { heading: 'Rehearse by hand' });
 
+    // The cluster stops, m1 loses its disk, and the backup is restored there.
     await terminal.stop();
     rmSync(join(terminal.home, m1.directory), { recursive: true });
     await follow(terminal, 'docs/operations/restore.md', {
@@ -249,6 +256,7 @@ t.test(
       only: /^quorate (status|resume)/,
     });
 
+    // m2 joins the restored cluster, which still has the task.
     await follow(terminal, 'docs/operations/restore.md', {
       heading: 'Restore a cluster by hand',
       only: /^quorate join/,
@@ -286,6 +294,7 @@ t.test(
     await terminal.run('quorate pause');
     await terminal.run('quorate submit --id kept -- echo hello');
 
+    // The thief has the certificate of m1 and all three tokens, which work at first.
     const stolen = readKeyring(join(terminal.home, m1.directory))?.own;
     writeFileSync(join(terminal.home, 'stolen.pem'), `${stolen?.certificate}${stolen?.key}`);
     const credentials = [

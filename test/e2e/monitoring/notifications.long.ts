@@ -32,7 +32,10 @@ async function until(what: string, condition: () => unknown, withinMs = THREE_MI
     if (Date.now() > deadline) throw new Error(`not within ${withinMs} ms: ${what}`);
 }
 
-/** Adds the channels `ops` and `dog`. The machine's own disk may be low, so its alerts are excluded. */
+/**
+ * Adds the channel `ops` for messages and the watchdog `dog` for heartbeats, and returns their
+ * inbox. The machine's own disk may be low, so its alerts are excluded.
+ */
 async function watch(t: Test, client: QuorateClient) {
   const receiver = await startReceiver(t);
   const exclude = ['diskLow', 'nodeDiskLow'] as const;
@@ -148,7 +151,7 @@ t.test('a dead worker, a dead leader and a lost majority are each announced', as
 
   const second = await cluster.leader();
 
-  // The ids 1, 2 and 3 add up to 6.
+  // The remaining follower dies too, so the majority is lost. The ids 1, 2 and 3 add up to 6.
   const other = 6 - first - second;
   await cluster.kill(getManager(cluster, other));
   const killedAt = Date.now();
@@ -171,7 +174,8 @@ t.test('a dead worker, a dead leader and a lost majority are each announced', as
   await inbox.waitForMessage(/RESOLVED: noLeader/, 3 * THREE_MINUTES_MS);
   await inbox.waitForMessage(/RESOLVED: managerSilent/);
 
-  // The majority was lost right after the second message, so that message may be repeated.
+  // There are three problems and two resolutions. The majority was lost right after the second
+  // message, so that message may be repeated.
   const headings = inbox.messages().map((text) => text.match(/^[A-Z]+: [^,]+/gm)?.join());
   t.comment(headings.join('; '));
   t.equal(new Set(headings).size, 5);
@@ -238,6 +242,8 @@ t.test('long errors reach Discord, and dead receivers delay nothing', async (t) 
   for (const command of block?.text.trim().split('\n') ?? []) output = await terminal.run(command);
   t.equal(output, 'ops: delivered, with status 200\n', 'the step of the first deployment');
 
+  // The receiver never answers at /hang, and nothing listens for `down`. Eight services then fail
+  // with long errors that contain a mention.
   await inbox.add('discord', { format: 'discord' });
   await inbox.add('hang');
   await inbox.add('down', { url: `http://127.0.0.1:${await freePort(new Set(), null)}` });
@@ -257,6 +263,7 @@ t.test('long errors reach Discord, and dead receivers delay nothing', async (t) 
   );
   t.notMatch(texts(), /@everyone/);
 
+  // A hanging request does not keep the manager from stopping.
   const attempts = inbox.to('/hang').length;
   await until('a request hangs', () => inbox.to('/hang').length > attempts);
   const stopped = await cluster.stopOne(getManager(cluster, 1));

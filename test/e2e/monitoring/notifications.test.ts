@@ -13,6 +13,8 @@ t.setTimeout(300_000);
 const open = (dataDir: string) => startAgent({ dataDir, name: 'app', logger: silentLogger });
 
 t.test('a channel works in an agent, and only a take-over with the key restores it', async (t) => {
+  // `url(path)` is an address of the test's HTTP server, and `to(path)` lists its requests. The
+  // word `hidden` marks the channel's secrets.
   const { url, to, requests } = await startReceiver(t);
   const home = temporary(t);
   const terminal = new Terminal(t, { QUORATE_MANAGERS: join(home, 'data') });
@@ -26,12 +28,14 @@ t.test('a channel works in an agent, and only a take-over with the key restores 
   t.equal(await terminal.run('quorate notify test ops'), 'ops: delivered, with status 200\n');
   t.match(to('/hidden'), [{ method: 'POST', headers: { authorization: 'Bearer hidden' } }]);
 
+  // The server redirects /moved to /elsewhere.
   await channels.upsert({ name: 'moved', format: 'slack', url: url('/moved') });
   t.match(await channels.test('moved'), { status: 307, error: /redirects are not followed/ });
   t.same(to('/elsewhere'), []);
   await channels.delete('moved');
   await t.rejects(channels.test('moved'), { code: 'channelNotFound' });
 
+  // One backup is made before the cluster has a recovery key, and one afterwards.
   await terminal.run('quorate backup without-key');
   await terminal.run('quorate backup key --recovery-key-file key');
   await terminal.run('quorate backup with-key');
@@ -59,6 +63,7 @@ t.test('a channel works in an agent, and only a take-over with the key restores 
     }
   };
 
+  // A drill sends nothing. Nor can a take-over without the key, which raises an alert about that.
   const before = requests.length;
   t.same(await restore('drill', 'with-key --with-secrets --recovery-key-file key'), [
     null,

@@ -70,6 +70,7 @@ t.test(
       return response?.ok === true ? ((await response.json()) as { data: Data }).data : null;
     };
 
+    // The latest answer of Prometheus, which a wait shows if it times out.
     let seen = '';
     const targets = async (): Promise<string> => {
       const data = await ask<{
@@ -107,6 +108,7 @@ t.test(
       () => seen,
     );
 
+    // The alert follows the death and the return of the leader.
     const { serverId } = await cluster.killLeader();
     await waitFor(
       'the alert',
@@ -122,6 +124,7 @@ t.test(
     );
     t.equal(await targets(), all);
 
+    // A new worker has the handler `work`, which fails.
     const handlers = join(import.meta.dirname, '../faulty-worker.js');
     startCli(t, ['worker', '--handlers', handlers, '--listen-metrics', '127.0.0.1:0'], {
       managers: cluster.local.addresses,
@@ -139,6 +142,7 @@ t.test(
         () => seen,
       );
 
+    // The counters must exist at 0, on all three managers, or the first failure is no increase.
     const finished = 'quorate_tasks_finished_total{handler="work",outcome="failed"}';
     const attempts = 'quorate_worker_attempts_total{handler="work",outcome="failed"}';
     await untilQuery(`count(${finished} == 0)`, 3);
@@ -150,6 +154,7 @@ t.test(
     for (const series of [finished, attempts])
       await untilQuery(`sum(increase(${series}[5m])) > bool 0`, 1);
 
+    // A service and a failing schedule give the remaining panels of the dashboard their data.
     const { client } = cluster;
     const run = (program: string) => ({ type: 'exec' as const, argv: [program] });
     await client.services.upsert('sleeper', { command: ['sleep', '600'] });

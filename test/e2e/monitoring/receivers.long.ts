@@ -34,6 +34,7 @@ async function serve(t: Test, program: string, args: string[], healthUrl: string
 }
 
 const SINCE = Date.now() - 60_000;
+/** One alert of a message. By default, it announces the loss of `node`. */
 const item = (node: string, fields: Partial<MessageItem> = {}): MessageItem => ({
   news: 'new',
   key: `node ${node}`,
@@ -92,6 +93,7 @@ t.test(
       };
     };
 
+    // Each step is one of our messages. Alertmanager gets its alerts, and must send the same JSON.
     const ended = { news: 'ended', endedAt: SINCE + 1000 } as const;
     const steps = [
       [item('w1'), item('w2')],

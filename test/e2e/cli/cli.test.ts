@@ -375,7 +375,7 @@ t.test('the CLI commands', async (t) => {
       });
       t.match(await cluster.client.getTask(taskId), { state: 'cancelled' });
 
-      // Another command gets two signals while its submit is held back.
+      // Another command gets two signals as soon as it has sent its submit.
       (proxy.received as string[]).length = 0;
       proxy.hold(/^POST \/v1\/tasks$/);
       const second = startCli(t, ['run', '--quiet', '--', 'true'], { managers: [proxy.address] });

@@ -7,6 +7,7 @@
  *   start      the history of this disk's starts (peer-book.ts)
  *   joining    how this disk joins a cluster; exists until it has joined (src/manager/bootstrap/)
  *   reserve    space that is freed when the disk is full (src/manager/shared/disk-watch.ts)
+ *   keys/      private keys
  *   agent/     the token and the worker of an agent (src/agent/files.ts)
  *   volumes/   an agent's volumes, if they cannot be kept beside the data directory
  *              (src/agent/volumes-dir.ts)
@@ -155,7 +156,7 @@ export const openFailed = (path: string, error: unknown): StorageError =>
 export const markDamaged = (directory: DataDirectory, text: string): Promise<void> =>
   writeFileDurably(join(directory.path, DAMAGED), `${text}\n`);
 
-/** Removes the files that mark damage. Called once the head has recorded what was lost. */
+/** Removes the files that mark damage. Called once the database itself records what was lost. */
 export async function unmarkDamaged(directory: DataDirectory): Promise<void> {
   for (const name of [DAMAGED, IN_DOUBT]) await fsp.rm(join(directory.path, name), { force: true });
   await syncPath(directory.path);
@@ -188,11 +189,11 @@ export async function prepareLockDirectory(directory: DataDirectory): Promise<st
  */
 export async function quarantineDatabase(directory: DataDirectory): Promise<void> {
   const kept = join(directory.path, QUARANTINE);
-  const known = await fsp.stat(kept).then(
+  const hasEarlierDatabase = await fsp.stat(kept).then(
     () => true,
     () => false,
   );
-  if (known) await fsp.rm(directory.databasePath, { recursive: true, force: true });
+  if (hasEarlierDatabase) await fsp.rm(directory.databasePath, { recursive: true, force: true });
   else
     await fsp.rename(directory.databasePath, kept).catch((error: NodeJS.ErrnoException) => {
       if (error.code !== 'ENOENT') throw error;

@@ -73,7 +73,9 @@ class Engine implements Storage {
   readonly #sweeper: Sweeper;
   #head: Head;
   #headHash: number;
+  /** The number of the last position that was written, whether as a slot or as a note. */
   #slotSequence: number;
+  /** The two slots are written in turn, so that a torn write leaves the other slot intact. */
   #nextSlot: 0 | 1;
   /**
    * The position in the newest slot, or null before begin(). Its `reach` limits which later
@@ -112,8 +114,10 @@ class Engine implements Storage {
     };
 
     this.#sweeper = new Sweeper(device, (error) =>
-      this.#fail('Deleting old records failed', error),
+      this.#recordFailure('Deleting old records failed', error),
     );
+    // Delete what an earlier process has left: compacted entries, replaced states, and snapshots
+    // that were staged but never became live.
     this.#sweeper.addLog(opened.oldestRecord, head.base.index + 1);
     this.#sweeper.addGenerations(1, head.generation);
     this.#sweeper.addGenerations(head.generation + 1, opened.nextGeneration);
@@ -126,7 +130,7 @@ class Engine implements Storage {
    */
   async begin(): Promise<void> {
     await this.#writeSlot(withReach(this.#getSettledPosition())).catch((error: unknown) => {
-      throw this.#fail('Writing the position file failed', error);
+      throw this.#recordFailure('Writing the position file failed', error);
     });
     this.#sweeper.start();
   }
@@ -182,11 +186,13 @@ class Engine implements Storage {
       lastHash: hash,
       applied: plan.applied,
       generation: stage?.generation ?? before.generation,
+      // The description of damage is kept only until its repair is complete.
       damage: plan.hardState.repair == null ? null : (before.damage ?? null),
     };
     records.put(HEAD_KEY, encoder.encodeText(HEAD_KEY, serializeHead(head)));
     const headHash = encoder.checksum;
 
+    // A crash may keep the position without its batch, so the position names the previous head too.
     const acknowledged = { sequence: before.sequence, hash: this.#headHash };
     const position = {
       ...settledPosition(head, headHash, this.#slotSequence + 1, this.#device.boot),
@@ -198,15 +204,15 @@ class Engine implements Storage {
     const write = async (): Promise<unknown> =>
       Promise.all([records.write(true), this.#writePosition(position)]);
     return write().then(
-      () => this.#committed(head, headHash, plan, stage),
+      () => this.#onCommitted(head, headHash, plan, stage),
       (error: unknown) => {
         this.#pendingWrite = null;
-        throw this.#fail('Writing to the data directory failed', error);
+        throw this.#recordFailure('Writing to the data directory failed', error);
       },
     );
   }
 
-  #committed(head: Head, headHash: number, plan: WritePlan, stage: Stage | null): void {
+  #onCommitted(head: Head, headHash: number, plan: WritePlan, stage: Stage | null): void {
     const { generation } = this.#head;
     this.#pendingWrite = null;
     this.#head = head;
@@ -248,10 +254,10 @@ class Engine implements Storage {
 
   #recordAt(index: number): { readonly term: number; readonly hash: number } {
     const key = logKey(index);
-    return decodeLogRecord(key, this.#get(key) ?? this.#missing(key));
+    return decodeLogRecord(key, this.#get(key) ?? this.#throwMissing(key));
   }
 
-  #missing(key: Uint8Array): never {
+  #throwMissing(key: Uint8Array): never {
     throw damaged(`The ${describeKey(key)} is missing`);
   }
 
@@ -325,7 +331,7 @@ class Engine implements Storage {
     const view = device.readView();
     // Read the head from the view and not from memory, because the view may already include the
     // pending batch.
-    const head = decodeHead(device.get(HEAD_KEY, view) ?? this.#missing(HEAD_KEY));
+    const head = decodeHead(device.get(HEAD_KEY, view) ?? this.#throwMissing(HEAD_KEY));
     const range = toRange(
       stateKey(head.generation, ''),
       generationEnd(head.generation),
@@ -408,7 +414,7 @@ class Engine implements Storage {
     // Each batch is synced: otherwise LevelDB may lose the end of one write-ahead file and keep a
     // later file.
     return batch.write(true).catch((error: unknown) => {
-      throw this.#fail('Writing a staged snapshot failed', error);
+      throw this.#recordFailure('Writing a staged snapshot failed', error);
     });
   }
 
@@ -439,7 +445,7 @@ class Engine implements Storage {
     }
   }
 
-  #fail(description: string, cause: unknown): StorageError {
+  #recordFailure(description: string, cause: unknown): StorageError {
     this.#failure ??= new StorageError(
       'storageWriteFailed',
       `${description}: ${formatErrorChain(cause)}. The write may or may not be on disk, and this process must not write again. Repair the disk or free space, then start the manager again.`,

@@ -81,7 +81,9 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
   const device = await openLevelDevice(directory, options);
   try {
     const storage = await openStorage(device, options);
-    if ((storage.recovered.hardState.repair ?? null) === null) await dropQuarantine(directory);
+    // A damaged database that was moved aside is kept until its data has been restored.
+    const isUnderRepair = storage.recovered.hardState.repair != null;
+    if (!isUnderRepair) await dropQuarantine(directory);
     return Object.assign(storage, { compactor: device.compactor, droppedTail: device.droppedTail });
   } catch (error) {
     await device.close().catch(() => undefined);
@@ -89,7 +91,7 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
   }
 }
 
-const locked = (path: string, options?: ErrorOptions): StorageError =>
+const lockedError = (path: string, options?: ErrorOptions): StorageError =>
   new StorageError(
     'storageLocked',
     `The data directory ${path} is in use by another process. Stop that one first; two managers never share a directory.`,
@@ -108,8 +110,10 @@ export const requireUnlocked = (path: string): Promise<void> =>
 
 /** Like `requireUnlocked`, but writes nothing in the directory, whose disk may be read-only. */
 export async function probeLock(path: string): Promise<void> {
-  if (isOpenExclusively(join(path, DATABASE, 'LOCK'))) throw locked(path);
+  if (isOpenExclusively(join(path, DATABASE, 'LOCK'))) throw lockedError(path);
 
+  // Open an empty database elsewhere, whose lock file is a link to the real one. Any error other
+  // than a held lock is ignored, because it says nothing about other processes.
   let databasePath: string | undefined;
   try {
     const lockFile = await fsp.realpath(resolve(path, DATABASE, 'LOCK'));
@@ -130,7 +134,7 @@ async function withLock<Result>(
   directory: DataDirectory,
   work: () => Promise<Result>,
 ): Promise<Result> {
-  if (isOpenExclusively(join(directory.databasePath, 'LOCK'))) throw locked(directory.path);
+  if (isOpenExclusively(join(directory.databasePath, 'LOCK'))) throw lockedError(directory.path);
 
   let lock: Database | null = null;
   try {
@@ -152,6 +156,7 @@ type Database = Level<Buffer, Buffer>;
 
 /** The options on which the sizes of a database's buffers depend. */
 type Owner = Pick<LevelStorageOptions, 'serverId' | 'isAlone'>;
+/** For an empty database that is opened only to take a lock. Its sizes do not matter. */
 const LOCK_HOLDER: Owner = { serverId: 1 as ServerId };
 
 const SYNCED = { sync: true } as const;
@@ -206,8 +211,9 @@ async function openChecked(
   const newest = newestPosition(position);
   const slots = { slots: position.slots, note: position.note, boot: readBootId() };
   const isComplete = (head: Head) => newest !== null && hasAllEntries(head, newest, slots);
+  // Without a readable position, any batch may have been acknowledged.
   const acknowledged = newest?.acknowledged.sequence ?? Number.POSITIVE_INFINITY;
-  const findTails = () => checkFiles(directory, acknowledged);
+  const findTails = () => findTornTails(directory, acknowledged);
 
   // Tails are dropped only while holding the lock. Without the lock, what looks like a torn tail
   // may be a write that another process is making.
@@ -283,7 +289,7 @@ async function openDatabase(
   } catch (error) {
     const cause = error instanceof Error && error.cause instanceof Error ? error.cause : error;
     const code = cause instanceof Error && 'code' in cause ? cause.code : null;
-    if (code === 'LEVEL_LOCKED') throw locked(directory.path, { cause: error });
+    if (code === 'LEVEL_LOCKED') throw lockedError(directory.path, { cause: error });
     const text = formatErrorChain(error);
     if (code === 'LEVEL_CORRUPTION' || /corrupt|does not exist|missing files|CURRENT/i.test(text))
       throw damaged(`The database in ${directory.path} does not open: ${text}`, error);
@@ -291,7 +297,11 @@ async function openDatabase(
   }
 }
 
-async function checkFiles(directory: DataDirectory, acknowledged: number): Promise<TornTail[]> {
+/**
+ * Verifies LevelDB's files, and rejects with `storageDamaged` for anything worse than torn tails.
+ * `acknowledged` is the number of the last batch that is known to be acknowledged.
+ */
+async function findTornTails(directory: DataDirectory, acknowledged: number): Promise<TornTail[]> {
   let before = await readManifestVersion(directory);
   for (;;) {
     const found = await inspectFiles(directory.databasePath, acknowledged).catch(
@@ -300,6 +310,7 @@ async function checkFiles(directory: DataDirectory, acknowledged: number): Promi
         throw error instanceof StorageError ? error : openFailed(directory.path, error);
       },
     );
+    // A string describes damage.
     if (typeof found !== 'string') return found;
 
     // This process does not hold the lock yet. If another process has changed the files meanwhile,

@@ -116,6 +116,10 @@ async function readInto(path: string, target: Buffer): Promise<number> {
   }
 }
 
+/**
+ * Like `inspectFiles`, for the write-ahead files. Two counters occur here: the `sequence` of a
+ * key's version is LevelDB's own, and the `sequence` of a head counts our batches.
+ */
 async function inspectLogs(
   path: string,
   files: readonly string[],
@@ -131,14 +135,14 @@ async function inspectLogs(
     if (tail === null) continue;
     const damage = `write-ahead file ${file} is damaged after byte ${tail.offset}, in a batch that was synced`;
     const before = logs.slice(0, index + 1).flatMap(({ records }) => records);
-    const last = findHeads(before).at(-1) ?? (await readTableHead(path, manifest));
-    if (last === undefined) return damage;
-    const head = toHead(last);
+    const headVersion = findHeads(before).at(-1) ?? (await readTableHead(path, manifest));
+    if (headVersion === undefined) return damage;
+    const head = toHead(headVersion);
 
     // Space that was never written can still show the records of a deleted file. Those records are
     // older, so they are ignored.
     const following = tail.records.filter(
-      (record) => (parseBatch(record)[0]?.sequence ?? 0) > last.sequence,
+      (record) => (parseBatch(record)[0]?.sequence ?? 0) > headVersion.sequence,
     );
     // Every batch is synced unless it has only deletions, and LevelDB appends nothing during a
     // sync. So the pending batch may be intact behind a torn batch, but nothing can follow the
@@ -184,6 +188,7 @@ function judgeTail(
 
   // LevelDB does not sync a file when it begins the next file. If the chain of heads continues in
   // the next file, then the tail held either deletions or a part of a snapshot.
+  // The tail is needed if that snapshot became live, which changes the head's generation.
   const hasInstalledSnapshot = laterHeads.some(({ generation }) => generation !== head.generation);
   const isNeeded = laterHeads.length > 0 ? hasInstalledSnapshot : head.sequence < acknowledged;
   if (!isNeeded) return 'torn';
@@ -198,7 +203,7 @@ function judgeTail(
  * our own records confirm the result.
  */
 function findCorrections(file: Buffer): readonly Correction[] {
-  const { records, tail, corrections } = readLog(file, true);
+  const { records, tail, corrections } = readLog(file, { corrects: true });
   const isIntact = (batch: readonly KeyVersion[]): boolean =>
     batch.length > 0 &&
     batch.every(({ key, value }) => value === null || isRecordIntact(key, value));

@@ -27,7 +27,9 @@ export interface Divergence {
 }
 
 interface Content {
+  /** The last boot that was seen of each other manager, by its server id. */
   readonly seen: { readonly [server: string]: BootRecord };
+  /** The addresses of the managers as text, and the log index at which they were committed. */
   readonly book: { readonly index: LogIndex; readonly text: string };
   readonly rejection?: DiskRejection;
   readonly divergence?: Divergence;
@@ -53,6 +55,8 @@ export class PeerStore {
   constructor(directory: string, onError: (error: Error) => void = () => {}) {
     this.#onError = onError;
     this.#path = join(directory, PEERS);
+    // A crash during `save` leaves the newest content in the temporary file. The result is
+    // undefined for a missing file, and null for a damaged file.
     const found = readChecksummed(getNextPath(this.#path)) ?? readChecksummed(this.#path);
     if (found != null) this.#content = found as Content;
     this.damage =
@@ -135,11 +139,11 @@ export class PeerStore {
  */
 export function recordBoot(
   directory: string,
-  after: (previous: BootRecord | null) => BootRecord,
+  createNext: (previous: BootRecord | null) => BootRecord,
 ): BootRecord {
   const path = join(directory, START);
   const before = readChecksummed(path) as BootRecord | null | undefined;
-  const start = after(before ?? null);
+  const start = createNext(before ?? null);
   writeChecksummed(path, start);
   return start;
 }

@@ -1,5 +1,11 @@
+/*
+ * Works out what a batch changes on disk, without writing anything. The starting point is the
+ * *head*, the record that says where the log and the state stand (head.ts). Each log record holds
+ * the checksum of the record before it, so the plan also says where that chain continues.
+ */
+
 import type { Entry, HardState, SnapshotMeta } from '../raft/entry.js';
-import { type LogIndex, logIndex, type Term } from '../raft/ids.js';
+import { type LogIndex, logIndex, NO_SERVER, type Term } from '../raft/ids.js';
 import { sameConfiguration } from '../raft/membership.js';
 import { type Head, hashMeta } from './head.js';
 import type { StorageBatch } from './storage.js';
@@ -13,6 +19,7 @@ export interface WritePlan {
   readonly hardState: HardState;
   /** The last compacted entry. The log begins after it. */
   readonly base: SnapshotMeta;
+  /** The checksum to which the first record after `base` refers. */
   readonly baseHash: number;
   /** New log entries, without a gap. */
   readonly entries: readonly Entry[];
@@ -28,6 +35,7 @@ export interface WritePlan {
   readonly sweepTo: number;
   /** The staged snapshot that becomes live, or null. */
   readonly snapshot: SnapshotMeta | null;
+  /** The last entry that the stored state includes after the batch. */
   readonly applied: SnapshotMeta;
   /** False if the batch's state changes belong to the state that the snapshot replaces. */
   readonly includeState: boolean;
@@ -41,7 +49,8 @@ const TERMS_RISE = 'terms in the log never decrease';
 
 function checkHardState(current: HardState, before: HardState): void {
   assert(current.term >= before.term, 'the term never decreases', current.term, before.term);
-  const keepsVote = current.term > before.term || before.vote === 0 || current.vote === before.vote;
+  const keepsVote =
+    current.term > before.term || before.vote === NO_SERVER || current.vote === before.vote;
   assert(
     keepsVote,
     'a vote never changes within its term',

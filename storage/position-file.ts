@@ -22,19 +22,22 @@ const BLOCKS = 4;
  * Older formats had no note. Their header is still read, so that the error message can name the
  * version.
  */
-const MIN_BLOCKS = 3;
-const NOTE = 3;
+const OLD_FORMAT_BLOCKS = 3;
+const NOTE_BLOCK = 3;
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
 
 /**
- * The file `position`. It holds a header with the identity, two synced slots and an unsynced note,
- * each of which takes 4 KiB. position.ts explains what the slots and the note are for.
+ * The file `position`, which records how far the database has got, so that lost batches can be
+ * noticed (position.ts). It has a header with the identity, and three places for that record: two
+ * synced *slots* and an unsynced *note*. Each takes 4 KiB. The public fields show the file as it
+ * was when it was opened.
  */
 export class PositionFile {
   readonly identityBytes: Uint8Array;
   readonly slots: readonly [Uint8Array, Uint8Array];
   readonly note: Uint8Array;
   readonly #syncedFile: SyncedFile;
+  /** A second descriptor of the same file, whose writes are not synced. */
   readonly #bufferedFile: number;
 
   private constructor(
@@ -47,7 +50,7 @@ export class PositionFile {
     this.#bufferedFile = bufferedFile;
     this.identityBytes = identityBytes;
     this.slots = [readBlock(content, 1), readBlock(content, 2)];
-    this.note = readBlock(content, NOTE);
+    this.note = readBlock(content, NOTE_BLOCK);
   }
 
   /** Creates the file durably, with empty slots. */
@@ -96,7 +99,7 @@ export class PositionFile {
    */
   async writeNote(bytes: Uint8Array): Promise<void> {
     checkWritten(
-      fs.writeSync(this.#bufferedFile, bytes, 0, bytes.byteLength, NOTE * BLOCK_BYTES),
+      fs.writeSync(this.#bufferedFile, bytes, 0, bytes.byteLength, NOTE_BLOCK * BLOCK_BYTES),
       bytes.byteLength,
     );
   }
@@ -116,13 +119,14 @@ export function parsePositionFile(
   return {
     identityBytes: parseHeader(content),
     slots: [readBlock(content, 1), readBlock(content, 2)],
-    note: readBlock(content, NOTE),
+    note: readBlock(content, NOTE_BLOCK),
   };
 }
 
 function parseHeader(content: Buffer): Buffer | null {
   const isComplete =
-    content.byteLength === BLOCKS * BLOCK_BYTES || content.byteLength === MIN_BLOCKS * BLOCK_BYTES;
+    content.byteLength === BLOCKS * BLOCK_BYTES ||
+    content.byteLength === OLD_FORMAT_BLOCKS * BLOCK_BYTES;
   if (!isComplete || !content.subarray(0, MAGIC.length).equals(MAGIC)) return null;
 
   const length = content.readUInt32BE(LENGTH_OFFSET);

@@ -73,13 +73,15 @@ export interface OpenResult {
   readonly firstBoot: boolean;
   readonly head: Head;
   readonly headHash: number;
+  /** The number of the newest entry of the position file. */
   readonly slotSequence: number;
-  /** The slot to write next. */
+  /** Which of the position file's two synced slots to write next. */
   readonly nextSlot: 0 | 1;
+  /** The newest entries of the log, up to `maxTailBytes`. */
   readonly tail: readonly Entry[];
   readonly configurations: readonly IndexedConfiguration[];
   readonly logSizes: readonly LogSize[];
-  /** The next generation that was never used on this device. */
+  /** The next unused *generation*, which is the number in the keys of one copy of the state. */
   readonly nextGeneration: number;
   /**
    * The index of the first log record on disk. It may be before the base of the log, because
@@ -100,6 +102,7 @@ export interface OpenResult {
  */
 export async function openDevice(device: Device, options: EngineOptions): Promise<OpenResult> {
   const opened = await openOrRepair(device, options);
+  // A dropped tail is an unreadable last write, which was cut off LevelDB's files.
   if (device.droppedTail == null) return opened;
   return { ...opened, ...(await recordDroppedTail(device, options, opened, device.droppedTail)) };
 }
@@ -118,17 +121,18 @@ async function openOrRepair(device: Device, options: EngineOptions): Promise<Ope
 }
 
 async function openIntact(device: Device, options: EngineOptions): Promise<OpenResult> {
+  // The identity is stored twice: in the database, and in the position file (`identityBytes`).
   const encodedIdentity = device.get(IDENTITY_KEY, null);
   if (encodedIdentity === undefined) {
     if (device.identityBytes !== null)
       throw damaged('The identity record is missing, though first boot was completed here');
-    return firstBoot(device, options);
+    return initializeDevice(device, options);
   }
 
   const identityBytes = decodeRecord(IDENTITY_KEY, encodedIdentity);
   // The first boot was interrupted. Nothing was acknowledged yet, so the first boot can start
   // again.
-  if (device.identityBytes === null) return firstBoot(device, options);
+  if (device.identityBytes === null) return initializeDevice(device, options);
 
   const identity = checkIdentity(identityBytes, device.identityBytes, options);
   const { head, hash, slotSequence } = checkHead(device);
@@ -144,12 +148,15 @@ async function openIntact(device: Device, options: EngineOptions): Promise<OpenR
     nextSlot: slotToOverwrite(device),
     ...log,
     nextGeneration: Math.max(head.generation, await newestGeneration(device)) + 1,
-    oldestRecord: await oldestRecord(device, head),
+    oldestRecord: await findOldestRecord(device, head),
     damage: head.damage ?? null,
   };
 }
 
-async function firstBoot(device: Device, options: EngineOptions): Promise<OpenResult> {
+/** Any positive number would do. 0 marks a slot of the position file that was never written. */
+const FIRST_SLOT_SEQUENCE = 2;
+
+async function initializeDevice(device: Device, options: EngineOptions): Promise<OpenResult> {
   const existing = device.get(HEAD_KEY, null);
   if (existing !== undefined && decodeHead(existing).sequence !== 1)
     throw damaged('First boot is marked as unfinished, but the database holds later writes');
@@ -181,7 +188,10 @@ async function firstBoot(device: Device, options: EngineOptions): Promise<OpenRe
   batch.put(HEAD_KEY, encoded);
   await batch.write(true);
   const hash = headHash(encoded);
-  await device.writeSlot(0, encodePosition(settledPosition(head, hash, 2, device.boot)));
+  await device.writeSlot(
+    0,
+    encodePosition(settledPosition(head, hash, FIRST_SLOT_SEQUENCE, device.boot)),
+  );
   await device.initialized();
 
   return {
@@ -189,7 +199,7 @@ async function firstBoot(device: Device, options: EngineOptions): Promise<OpenRe
     firstBoot: true,
     head,
     headHash: hash,
-    slotSequence: 2,
+    slotSequence: FIRST_SLOT_SEQUENCE,
     nextSlot: 1,
     tail: [],
     configurations: [],
@@ -321,6 +331,7 @@ async function checkLog(
   let dataBytes = 0;
   const configurations: IndexedConfiguration[] = [];
   const tail: LogRecord[] = [];
+  // The records before this index no longer fit into the tail. They are removed after each page.
   let tailFrom = 0;
   let tailBytes = 0;
   let last: ChainEnd = { index: head.base.index, term: head.base.term, hash: head.baseHash };
@@ -395,7 +406,7 @@ function toConfiguration(record: LogRecord): IndexedConfiguration {
   }
 }
 
-async function oldestRecord(device: Device, head: Head): Promise<number> {
+async function findOldestRecord(device: Device, head: Head): Promise<number> {
   const before = {
     ...toRange(logKey(0), logKey(head.base.index + 1), 1),
     limit: 1,

@@ -96,25 +96,27 @@ export async function repairDevice(
   if (newest === null) throw unrepairable(cause, HARD_STATE_UNKNOWN);
 
   const damage = device.damage ?? describeDamage(cause);
+  // A head is trusted only in a database that provably belongs to this directory.
   const found = hasIdentity(device, identityBytes) ? readHead(device) : null;
   const old = found?.head;
   const acknowledged = findAcknowledged(device, found, newest, cause);
 
   let kept: KeptData | null = null;
-  let isComplete = false;
+  let hasLostNothing = false;
   if (old !== undefined && (await isStateIntact(device, old))) {
     const log = await findIntactLog(device, old);
     const hasSameEnd = log.lastIndex === old.lastIndex && log.lastHash === old.lastHash;
     kept = { log, applied: old.applied, generation: old.generation };
-    isComplete = acknowledged.source === 'head' && hasSameEnd;
+    hasLostNothing = acknowledged.source === 'head' && hasSameEnd;
   }
 
   const configuration = old?.applied.configuration ?? options.bootstrap;
-  if (!isComplete && isOnlyVoter(configuration, options)) throw noPeers(cause);
+  if (!hasLostNothing && isOnlyVoter(configuration, options)) throw noPeers(cause);
   if (kept === null) kept = createEmptyData(configuration, (await newestGeneration(device)) + 1);
 
+  // An earlier repair may still be unfinished.
   const earlierMark = acknowledged.hardState.repair ?? null;
-  const mark = isComplete ? earlierMark : acknowledged.lost;
+  const mark = hasLostNothing ? earlierMark : acknowledged.lost;
   const head = createHead(acknowledged, kept, mark, old?.damage ?? damage);
 
   const encoded = encodeHead(head);

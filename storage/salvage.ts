@@ -54,6 +54,7 @@ export interface Remains {
    */
   readonly lastIndex: number;
   readonly hasUnknownEnd: boolean;
+  /** The highest Raft term that was found. */
   readonly term: number;
   /**
    * Returns whether the tables have lost records with gte <= key < lt. Older values may appear in
@@ -81,13 +82,14 @@ export function readRemains(directory: string): Remains {
 
   const tableHead = tables.get(toText(HEAD_KEY))?.read?.();
   const head = tableHead === undefined ? null : decodeHead(tableHead);
-  const last = written.flatMap((batch) => findHead(batch) ?? []).at(-1) ?? head;
-  const generation = last?.generation ?? findGeneration(tables);
+  const lastHead = written.flatMap((batch) => findHead(batch) ?? []).at(-1) ?? head;
+  const generation = lastHead?.generation ?? findGeneration(tables);
   const contents = new Contents(generation);
   contents.addTables(tables);
   contents.addBatches(written);
-  const { records, batches, entries, lastEntry } = contents;
+  const { records, batches, entries, highestIndex } = contents;
 
+  // The position file beside the database records the last batch a second time (position.ts).
   const positionPath = join(directory, POSITION);
   const position = parsePositionFile(
     existsSync(positionPath) ? readFileSync(positionPath) : Buffer.of(),
@@ -96,11 +98,11 @@ export function readRemains(directory: string): Remains {
   const newest = newestPosition(position);
   if (newest === null || position.identityBytes === null)
     findings.push('the position file is unreadable');
-  const isHeadCurrent = last !== null && last.sequence >= (newest?.next.sequence ?? 0);
+  const isHeadCurrent = lastHead !== null && lastHead.sequence >= (newest?.next.sequence ?? 0);
   // Only a clean stop leaves a position that no batch can follow.
   const wasClosed = newest !== null && newest.reach.sequence === newest.next.sequence;
   const mayLackBatches = !wasClosed && (database.hasLostEnd || !isHeadCurrent);
-  const wasUnderRepair = last?.hardState.repair != null;
+  const wasUnderRepair = lastHead?.hardState.repair != null;
 
   return {
     identity: identityBytes && decodeIdentity(identityBytes),
@@ -108,9 +110,9 @@ export function readRemains(directory: string): Remains {
     head,
     batches,
     entries,
-    lastIndex: isHeadCurrent ? last.lastIndex : (newest?.lastIndex ?? lastEntry),
+    lastIndex: isHeadCurrent ? lastHead.lastIndex : (newest?.lastIndex ?? highestIndex),
     hasUnknownEnd: mayLackBatches || wasUnderRepair,
-    term: Math.max(last?.hardState.term ?? 1, newest?.term ?? 1),
+    term: Math.max(lastHead?.hardState.term ?? 1, newest?.term ?? 1),
     hasLostRecords(range) {
       const gte = stateKey(generation, range?.gte ?? '');
       const lt = range === undefined ? generationEnd(generation) : stateKey(generation, range.lt);
@@ -150,7 +152,7 @@ class Contents {
   readonly records = new Map<string, () => Uint8Array>();
   readonly batches: Remains['batches'][number][] = [];
   readonly entries = new Map<number, () => Entry>();
-  lastEntry = 0;
+  highestIndex = 0;
   identityBytes: Uint8Array | null = null;
   readonly #liveGeneration: number;
 
@@ -195,10 +197,11 @@ class Contents {
 
     const index = parseLogIndex(key);
     this.entries.set(index, () => toEntry(decodeLogRecord(logKey(index), read())));
-    this.lastEntry = Math.max(this.lastEntry, index);
+    this.highestIndex = Math.max(this.highestIndex, index);
   }
 }
 
+/** Turns a key into a string for use in a Map. Latin-1 preserves every byte. */
 const toText = (key: Uint8Array): string => Buffer.from(key).toString('latin1');
 
 function findHead(batch: readonly KeyVersion[]): Head | null {
@@ -222,6 +225,7 @@ const mergeRanges = (ranges: readonly LostRange[]): LostRange[] =>
 
 function describeRange({ from, to }: LostRange): string {
   if (from === to) return `the ${describeKey(from)} is unreadable`;
+  // A range that begins just after a readable key has that key plus a zero byte as its start.
   const first = from.at(-1) === 0 ? from.subarray(0, -1) : from;
   return `some records between the ${describeKey(first)} and the ${describeKey(to)} are unreadable`;
 }
@@ -232,6 +236,7 @@ export function toChunks(
   clusterId: string,
   meta: SnapshotMeta,
 ): AsyncIterable<Uint8Array> {
+  // ChunkSource expects keys as they are on disk. It strips the generation, so any number will do.
   const keys = Array.from(records.keys(), (name) => stateKey(1, name)).sort(Buffer.compare);
   const range = { gte: stateKey(1, ''), lt: generationEnd(1) };
   return new ChunkSource({ clusterId, meta, id: 'salvage' }, range, async function* () {

@@ -21,6 +21,7 @@ import { type SnapshotSource, StorageError } from './storage.js';
 
 export const CHUNK_BYTES = 256 << 10;
 const FORMAT = 1;
+/** `QSN1` in ASCII. */
 const MAGIC = 0x51534e31;
 const HEADER_BYTES = 17;
 /** Where the fields of a chunk's header begin. */
@@ -54,6 +55,7 @@ const invalidSnapshot = (description: string): StorageError =>
 interface Checkpoint {
   readonly key: Uint8Array;
   readonly recordCount: number;
+  /** The running CRC-32 of the bodies. */
   readonly total: number;
 }
 
@@ -63,7 +65,7 @@ interface Checkpoint {
  */
 export class ChunkSource {
   readonly #first: Uint8Array;
-  readonly #stream: number;
+  readonly #streamId: number;
   readonly #pages: (gte: Uint8Array) => AsyncIterable<readonly DeviceRecord[]>;
   readonly #end: Uint8Array;
   readonly #mapValue: (key: string, value: Uint8Array) => Uint8Array;
@@ -86,8 +88,8 @@ export class ChunkSource {
       } satisfies SnapshotHeader),
     );
 
-    this.#stream = crc32(first);
-    this.#first = encodeChunk(this.#stream, 0, KIND.first, [first], first.byteLength);
+    this.#streamId = crc32(first);
+    this.#first = encodeChunk(this.#streamId, 0, KIND.first, [first], first.byteLength);
     this.#pages = pages;
     this.#mapValue = mapValue;
     this.#end = range.lt;
@@ -104,8 +106,10 @@ export class ChunkSource {
     let parts: Uint8Array[] = [];
     let bytes = 0;
 
+    // Completes the current chunk, and advances `number`. So `number > from` afterwards means that
+    // the caller wants the completed chunk. Earlier chunks are built only for their totals.
     const flush = (next: Uint8Array): Uint8Array => {
-      const full = encodeChunk(this.#stream, number, KIND.records, parts, bytes);
+      const full = encodeChunk(this.#streamId, number, KIND.records, parts, bytes);
       total = crc32(full.subarray(HEADER_BYTES, HEADER_BYTES + bytes), total);
       number += 1;
       if (this.#checkpoints.length < number)
@@ -144,7 +148,7 @@ export class ChunkSource {
     const last = Buffer.allocUnsafe(LAST_BODY_BYTES);
     writeUint53(last, recordCount, 0);
     last.writeUInt32BE(total, 8);
-    yield encodeChunk(this.#stream, number, KIND.last, [last], last.byteLength);
+    yield encodeChunk(this.#streamId, number, KIND.last, [last], last.byteLength);
   }
 }
 
@@ -178,10 +182,11 @@ export class ChunkReader {
   readonly #clusterId: string;
   readonly #meta: SnapshotMeta;
   readonly #source: Partial<SnapshotSource>;
-  #stream = 0;
+  #streamId = 0;
   #number = 0;
   #recordCount = 0;
-  #total = 0;
+  #totalChecksum = 0;
+  /** Whether the last chunk has been read and verified. */
   complete = false;
 
   constructor(clusterId: string, meta: SnapshotMeta, source: Partial<SnapshotSource> = {}) {
@@ -222,13 +227,13 @@ export class ChunkReader {
     if ((kind === KIND.first) !== (this.#number === 0))
       throw invalidSnapshot(`${label} has the wrong kind, ${kind}`);
     if (kind === KIND.first) this.#begin(body);
-    else if (view.getUint32(OFFSET.stream) !== this.#stream)
+    else if (view.getUint32(OFFSET.stream) !== this.#streamId)
       throw invalidSnapshot(`${label} belongs to another snapshot`);
 
     const records: (readonly [string, Uint8Array])[] = [];
     if (kind === KIND.records) {
       parseRecords(body, label, records);
-      this.#total = crc32(body, this.#total);
+      this.#totalChecksum = crc32(body, this.#totalChecksum);
       this.#recordCount += records.length;
     } else if (kind === KIND.last) {
       this.#end(body);
@@ -262,7 +267,7 @@ export class ChunkReader {
       );
     }
 
-    this.#stream = crc32(body);
+    this.#streamId = crc32(body);
   }
 
   #end(body: Uint8Array): void {
@@ -270,7 +275,7 @@ export class ChunkReader {
     if (body.byteLength !== LAST_BODY_BYTES)
       throw invalidSnapshot('The last snapshot chunk cannot be read');
     const recordCount = getUint53(view, 0);
-    if (recordCount !== this.#recordCount || view.getUint32(8) !== this.#total) {
+    if (recordCount !== this.#recordCount || view.getUint32(8) !== this.#totalChecksum) {
       throw invalidSnapshot(
         `The snapshot should have ${recordCount} records, but ${this.#recordCount} were received, or their content differs`,
       );

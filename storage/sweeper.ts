@@ -3,6 +3,7 @@ import { generationEnd, logKey, stateKey } from './keys.js';
 
 const BATCH_RECORDS = 256;
 const PAGE_BYTES = 64 << 10;
+const UNSYNCED = false;
 
 type SweepJob = {
   readonly kind: 'log' | 'generations';
@@ -17,15 +18,15 @@ type SweepJob = {
  */
 export class Sweeper {
   readonly #device: Device;
-  readonly #failed: (error: unknown) => void;
+  readonly #onError: (error: unknown) => void;
   readonly #jobs: SweepJob[] = [];
   #running: Promise<void> | null = null;
   #started = false;
   #halted = false;
 
-  constructor(device: Device, failed: (error: unknown) => void) {
+  constructor(device: Device, onError: (error: unknown) => void) {
     this.#device = device;
-    this.#failed = failed;
+    this.#onError = onError;
   }
 
   /** Deletes log records with from <= index < to. */
@@ -66,7 +67,7 @@ export class Sweeper {
 
     this.#running = this.#run()
       .catch((error: unknown) => {
-        this.#failed(error);
+        this.#onError(error);
       })
       .finally(() => {
         this.#running = null;
@@ -88,7 +89,7 @@ export class Sweeper {
       const batch = this.#device.batch();
       for (let index = offset; index < Math.min(to, offset + BATCH_RECORDS); index += 1)
         batch.delete(logKey(index));
-      await batch.write(false);
+      await batch.write(UNSYNCED);
     }
   }
 
@@ -98,7 +99,7 @@ export class Sweeper {
       for (let offset = 0; offset < page.length && !this.#halted; offset += BATCH_RECORDS) {
         const batch = this.#device.batch();
         for (const [key] of page.slice(offset, offset + BATCH_RECORDS)) batch.delete(key);
-        await batch.write(false);
+        await batch.write(UNSYNCED);
       }
       if (this.#halted) return;
     }

@@ -22,7 +22,7 @@ import { LAST_ASSIGNMENTS_MS } from './offered-handlers.js';
 import { parseCloseOptions, type WorkerCloseOptions } from './options.js';
 import { WorkerParts } from './parts.js';
 import { closeOnSignals } from './signals.js';
-import { findDevices, loadIdentity, openSecrets, openVolumes, type Startup } from './startup.js';
+import { addGpus, loadIdentity, openSecrets, openVolumes, type Startup } from './startup.js';
 
 /** How long a stopping worker waits for its last acknowledgements. */
 const LAST_ACKS_MS = 5000;
@@ -112,7 +112,7 @@ export class WorkerLifecycle {
     this.#openLogStore();
     if (options.listenMetrics !== undefined) await this.#serveMetrics(options.listenMetrics);
     if (isRealWorker) {
-      await findDevices(startup, parts.devices);
+      await addGpus(startup, parts.devices);
       await parts.claims.begin();
     }
     parts.secrets = await openSecrets(startup, parts.reregister);

@@ -236,7 +236,9 @@ export const isPortRange = ([first = 0, last = 0]: readonly number[]): boolean =
   first <= last &&
   last < 2 ** 16;
 
-/** Throws `invalidRequest` for an unknown option. */
+const isPrivilegedPort = (port: number): boolean => isPortRange([port, 1023]);
+
+/** Throws `invalidRequest` for an unknown option, and a RangeError for a bad address or port. */
 export function checkWorkerOptions(options: WorkerOptions): void {
   checkOptions('Worker', options, {
     nodeId: true,
@@ -290,7 +292,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     throw new RangeError(`bindAddress: expected an IP address, got ${bindAddress}`);
   if (portRange !== undefined && !isPortRange(portRange))
     throw new RangeError(`portRange: expected the first and the last port, got ${portRange}`);
-  if (options.allowPorts?.some((port) => !isPortRange([port, 1023])))
+  if (options.allowPorts?.some((port) => !isPrivilegedPort(port)))
     throw new RangeError(`allowPorts: expected ports below 1024, got ${options.allowPorts}`);
   checkOptions('Worker capacity', capacity, { slots: true, cpuMillis: true, memoryMiB: true });
 }

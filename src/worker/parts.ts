@@ -49,6 +49,7 @@ import { TaskMeter } from './task/task-meter.js';
 import { Volumes } from './volumes/volumes.js';
 
 export const MAX_SLOTS = 100_000;
+/** The timeout for asking the leader how long to wait for the replacements of instances. */
 const ASK_LEADER_MS = 2000;
 /**
  * A renamed node has a prefix of its old id and of its key, and must stay within 128 characters.
@@ -99,6 +100,7 @@ export class WorkerParts implements NodeFacts {
 
   capacity: Resources;
   isPaused = false;
+  /** The address at which others reach this node's instances, or null while it is unknown. */
   address: string | null;
 
   readonly #lifecycle: Lifecycle;
@@ -106,6 +108,7 @@ export class WorkerParts implements NodeFacts {
   /** Only an embedded agent has these, because it adds and removes handlers while it runs. */
   readonly #handlerSets: HandlerSets | undefined;
   #token: string | null;
+  /** Whether the user has set the slots. If not, loaded handlers may add to the default. */
   #hasChosenSlots: boolean;
 
   constructor(options: Startup['options'], lifecycle: Lifecycle) {
@@ -136,10 +139,12 @@ export class WorkerParts implements NodeFacts {
 
     this.executorSet = this.#createExecutorSet();
     this.containers = this.#createContainers();
+    // The executor without handlers gets the attempts whose handler is in no set.
     if (options.embedded?.onControls)
       this.#handlerSets = new HandlerSets(createHandlers({}, clock, logger).handler);
     this.startup = { options, isolation: this.executorSet.isolation, clock, random, logger };
     this.handlerNames = this.executorSet.handlers.then((info) => this.#onHandlersLoaded(info));
+    // Avoid an unhandled rejection. `start()` awaits this promise later, and reports the error.
     this.handlerNames.catch(() => {});
 
     this.events = new WorkerEmitter(logger);
@@ -379,7 +384,8 @@ export class WorkerParts implements NodeFacts {
           register: () => this.updateSpec(),
           listUsed: () => this.attempts.listVolumes(),
         });
-        if (this.#lifecycle.isStopping() || this.volumes.declared !== null) return;
+        const hasDirectory = this.volumes.declared !== null;
+        if (this.#lifecycle.isStopping() || hasDirectory) return;
 
         const opening = openVolumes(this.startup, this.volumes, path, { isGiven, mustWork: true });
         // If the worker stops in the meantime, it must wait for this before it can release the
@@ -413,6 +419,7 @@ export class WorkerParts implements NodeFacts {
     const { options } = this;
     const { nodeId, key } = this.identity;
     const newId = `${options.nodeId.slice(0, RENAMED_ID_CHARS)}-${key.slice(0, RENAMED_KEY_CHARS)}`;
+    // The node was renamed before. The session sees the unchanged id, and stops the worker.
     if (nodeId === newId) return;
     this.identity.rename(newId);
 

@@ -104,6 +104,7 @@ export class WorkerSession {
   readonly #outbox: Outbox;
   readonly #clock: Clock;
   readonly #logger: Logger;
+  /** Aborted by `close`, which is the last step of a shutdown, and ends `run`. */
   readonly #closing = new AbortController();
   readonly #finishedEpochs = new FinishedEpochs();
   readonly #sender: ReportSender;
@@ -118,18 +119,18 @@ export class WorkerSession {
   /** The worker's cluster and its latest timeline. The worker never joins a different cluster. */
   #cluster: ClusterRef | null = null;
   /** The worker wants no more assignments. */
-  #leaving = false;
+  #refusesAssignments = false;
   /** The process has been told to end, although the worker may still be taking tasks. */
-  #stopping = false;
+  #isShutdownAnnounced = false;
   /** The worker will leave its containers running, for the next worker process to adopt. */
-  #restarting = false;
-  /** The worker has changed its node spec. */
+  #keepsContainers = false;
+  /** Whether the node spec has changed since the last registration was sent. */
   #specChanged = false;
   /** The error code of the last rejected registration, so that repeats of it are not logged. */
   #rejectedWith: string | null = null;
   /** When to warn that registrations keep failing, or null if the last registration succeeded. */
   #warnAt: number | null = null;
-  /** The worker has registered without any capacity, so that it gets no more tasks. */
+  /** The value of `#refusesAssignments` when the last registration was sent. */
   #withoutCapacity = false;
   /** The callers of `updateSpec` that are waiting, split by whether their change has been sent. */
   readonly #specWaiters = { unsent: [] as (() => void)[], sent: [] as (() => void)[] };
@@ -145,6 +146,7 @@ export class WorkerSession {
       finishedEpochs: this.#finishedEpochs,
       stats: this.stats,
       sendHeartbeats: (...heartbeat) => this.#sendHeartbeats(...heartbeat),
+      // The complete set of assignments that follows a registration has arrived.
       onSetApplied: () => {
         for (const resolve of this.#specWaiters.sent.splice(0)) resolve();
       },
@@ -198,8 +200,8 @@ export class WorkerSession {
    * `timeoutMs`.
    */
   async stopAssignments(timeoutMs: number, isRestarting: boolean): Promise<void> {
-    this.#leaving = true;
-    this.#restarting = isRestarting;
+    this.#refusesAssignments = true;
+    this.#keepsContainers = isRestarting;
     const assignmentsArrived = this.updateSpec();
     if (this.stats.registrations === 0) return;
     await waitAtMost(this.#clock, timeoutMs, assignmentsArrived);
@@ -211,7 +213,7 @@ export class WorkerSession {
    * Both steps block the thread, for at most `timeoutMs` each.
    */
   reportSync(timeoutMs: number, isShutdown: boolean): void {
-    this.#stopping ||= isShutdown;
+    this.#isShutdownAnnounced ||= isShutdown;
     const leader = this.#leaderAddress;
     if (leader === null) return;
 
@@ -236,8 +238,9 @@ export class WorkerSession {
     if (reports.length > 0) connection.callSync(leader, 'reportNode', reports, timeoutMs);
   }
 
+  /** Tells the cluster that a kill may follow, for which no task is to blame. */
   announceShutdown(): void {
-    this.#stopping = true;
+    this.#isShutdownAnnounced = true;
     this.reregister();
   }
 
@@ -314,6 +317,7 @@ export class WorkerSession {
       if (leader !== null || this.#closing.signal.aborted) return leader;
 
       const rejection = this.#connection.permanentError();
+      // A worker that has never registered can simply take another node id.
       if (rejection?.code === 'nodeConflict' && this.#session === null) {
         this.#rename(rejection.detail);
         continue;
@@ -360,8 +364,8 @@ export class WorkerSession {
       ...this.#options.getSpec(),
       ...(this.#options.usage && { usage: this.#options.usage.measure() }),
       ...(this.#withoutCapacity ? { capacity: NO_CAPACITY } : {}),
-      ...(this.#leaving || this.#stopping ? { stopping: true } : {}),
-      ...(this.#restarting ? { restarting: true } : {}),
+      ...(this.#refusesAssignments || this.#isShutdownAnnounced ? { stopping: true } : {}),
+      ...(this.#keepsContainers ? { restarting: true } : {}),
       held: [...held.values()],
       ...(this.#session === null ? {} : { session: this.#session }),
     };
@@ -370,7 +374,7 @@ export class WorkerSession {
   /** Returns null if the registration has failed, and `run` must start over. */
   async #register(leader: string): Promise<RegisterResponse | null> {
     const { nodeId } = this.#options;
-    this.#withoutCapacity = this.#leaving;
+    this.#withoutCapacity = this.#refusesAssignments;
     this.#specChanged = false;
     this.#specWaiters.sent.push(...this.#specWaiters.unsent.splice(0));
     const body = this.#registration();
@@ -553,6 +557,7 @@ export class WorkerSession {
     return endReason ?? 'lost';
   }
 
+  /** Starts regular heartbeats. The connection is closed if nothing arrives for `silenceMs`. */
   #sendHeartbeats(
     address: string,
     { session, heartbeatMs: intervalMs }: RegisterResponse,

@@ -54,7 +54,7 @@ export async function loadIdentity({
 }
 
 /** Adds the configured GPUs, or else those that nvidia-smi lists. */
-export async function findDevices(
+export async function addGpus(
   { options, clock, logger }: Startup,
   devices: Devices,
 ): Promise<void> {
@@ -101,7 +101,8 @@ export async function openVolumes(
   const isolation = await startup.isolation.catch(() => null);
   const defaultDir = !isGiven && typeof source === 'string' ? source : null;
   const open = async (): Promise<void> => {
-    await volumes.open(source, isolation !== 'group');
+    const isSupervised = isolation !== 'group';
+    await volumes.open(source, isSupervised);
     if (defaultDir !== null) ignoreInGit(defaultDir);
   };
 
@@ -132,6 +133,7 @@ export function createUsageReporter(
     volumes: volumes ?? getIdentity().volumesDir,
     images: containers?.dataDir ?? null,
   });
+  // Containers run outside of the worker's control group, so with them the machine is measured.
   return new UsageReporter(
     measureUsage ?? createMeter(getDirectories, containers ? null : findOwnCgroup, clock),
     tasks,

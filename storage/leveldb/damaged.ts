@@ -54,13 +54,13 @@ export class DamagedDatabase {
    * the newest.
    */
   readonly #manifest: Manifest | null;
-  readonly #blocks = new Map<Handle, KeyVersion[]>();
+  readonly #blockCache = new Map<Handle, KeyVersion[]>();
   /**
    * The intact records that were found in damaged blocks. Their sequence numbers may be wrong,
    * because no checksum confirms them.
    */
   readonly #rescued: KeyVersion[] = [];
-  #sequence = 0;
+  #highestSequence = 0;
 
   constructor(path: string) {
     this.#path = path;
@@ -92,7 +92,7 @@ export class DamagedDatabase {
     for (const name of new Set([...listed, ...unlisted])) {
       for (const [handle, versions] of this.#readTable(name, tables?.get(name))) {
         for (const [index, version] of versions.entries()) {
-          this.#sequence = Math.max(this.#sequence, version.sequence);
+          this.#highestSequence = Math.max(this.#highestSequence, version.sequence);
           visit(version, this.#createReader(name, handle, index));
         }
       }
@@ -107,7 +107,7 @@ export class DamagedDatabase {
    */
   *readBatches(): Generator<KeyVersion[]> {
     for (const name of selectLogs(this.#names, this.#manifest?.logNumber ?? 0)) {
-      const { records, tail, corrections } = readLog(this.#read(name), true);
+      const { records, tail, corrections } = readLog(this.#read(name), { corrects: true });
       if (corrections.length > 0)
         this.findings.push(`${name}: flipped bits were corrected (${corrections.length})`);
       if (tail !== null)
@@ -121,8 +121,8 @@ export class DamagedDatabase {
         const sequence = batch.at(-1)?.sequence ?? 0;
         // Skip older batches, which come from an obsolete file or from the remains of a deleted
         // file.
-        if (sequence <= this.#sequence) continue;
-        this.#sequence = sequence;
+        if (sequence <= this.#highestSequence) continue;
+        this.#highestSequence = sequence;
         yield batch;
       }
     }
@@ -135,6 +135,7 @@ export class DamagedDatabase {
     const file = this.#read(name);
     const damage = this.#names.includes(name) ? findBlockDamage(file) : 'it is missing';
     const lostBefore = this.lostRanges.length;
+    // The lowest key that would be lost if the next block were unreadable.
     let from = info?.smallest.key ?? ALL_KEYS.from;
     const lastKey = info?.largest.key ?? ALL_KEYS.to;
 
@@ -189,10 +190,10 @@ export class DamagedDatabase {
     return () => {
       const { offset, size } = handle;
       const versions =
-        this.#blocks.get(handle) ??
+        this.#blockCache.get(handle) ??
         toVersions(this.#read(name, offset, size + TRAILER_BYTES), { offset: 0, size });
-      if (this.#blocks.size === MAX_CACHED_BLOCKS) this.#blocks.clear();
-      this.#blocks.set(handle, versions);
+      if (this.#blockCache.size === MAX_CACHED_BLOCKS) this.#blockCache.clear();
+      this.#blockCache.set(handle, versions);
       return versions[index]?.value as Buffer;
     };
   }
@@ -228,6 +229,7 @@ export class DamagedDatabase {
  * damage, and for an empty block.
  */
 function decodeBlock(file: Buffer, { offset, size }: Handle): [Buffer, Buffer][] {
+  // The checksum follows the block's content and one byte for its type, and covers both.
   const end = offset + size + 1;
   const block = correctBit(file.subarray(offset, end), file.readUInt32LE(end));
   const entries = block === null ? [] : readBlock(block, { offset: 0, size });

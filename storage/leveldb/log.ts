@@ -43,9 +43,10 @@ export interface LogTail {
 }
 
 /** Reads all whole records. With `corrects`, a fragment with one flipped bit counts as intact. */
-export function readLog(file: Buffer, corrects = false): LogFile {
+export function readLog(file: Buffer, { corrects = false } = {}): LogFile {
   const records: Buffer[] = [];
   let tail = null as LogTail | null;
+  // The fragments of the record that has begun, and the offset after the last whole record.
   let parts: Buffer[] = [];
   let intactBytes = 0;
   const corrections: Correction[] = [];
@@ -53,6 +54,7 @@ export function readLog(file: Buffer, corrects = false): LogFile {
   let isSearching = false;
 
   for (let offset = 0; offset < file.length; ) {
+    // Skip the padding at the end of a block.
     if (getSpace(offset) < 0) {
       offset++;
       continue;
@@ -105,6 +107,7 @@ export function readLog(file: Buffer, corrects = false): LogFile {
  */
 const getSpace = (offset: number): number => BLOCK_BYTES - (offset % BLOCK_BYTES) - HEADER_BYTES;
 
+/** Checks a fragment's type against its length. If its record continues, it must fill the block. */
 function isPlausible(file: Buffer, offset: number, length: number): boolean {
   const type = file[offset + TYPE_OFFSET];
   if (type === TYPE.first || type === TYPE.middle) return length === getSpace(offset);
@@ -136,6 +139,9 @@ function correctFragment(file: Buffer, offset: number): Buffer | null {
   return correctBit(file.subarray(offset + TYPE_OFFSET, end), file.readUInt32LE(offset));
 }
 
+/**
+ * Adds the checksum and the length. The type, which ends the header, is the fragment's first byte.
+ */
 function withHeader(fragment: Buffer): Buffer {
   const header = Buffer.alloc(HEADER_BYTES - 1);
   header.writeUInt32LE(mask(crc32c(fragment, 0, fragment.length)));
@@ -156,6 +162,7 @@ function classifyFault(file: Buffer, offset: number): LogTail['fault'] {
   for (let sector = offset - (offset % SECTOR_BYTES); sector < end; sector += SECTOR_BYTES) {
     if (isZero(Math.max(sector, offset), sector + SECTOR_BYTES)) return 'unwritten';
   }
+  // A write that stopped within a sector leaves zeros from there to the end of the file.
   return isZero(end - 1, file.length) ? 'unwritten' : 'garbled';
 }
 

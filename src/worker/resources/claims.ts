@@ -71,18 +71,18 @@ export class DeviceClaims {
 
   /** Returns the devices that could not be claimed. */
   async #claim(requested: DeviceIds): Promise<DeviceIds> {
-    const inUse = findOrphanedVariables();
+    const orphanVariables = findOrphanedVariables();
     const remaining: Record<string, string[]> = {};
     for (const [kind, ids] of Object.entries(requested)) {
       const variable = `${deviceVariable(kind)}=`;
-      const used = new Set(
-        inUse
+      const usedByOrphans = new Set(
+        orphanVariables
           .filter((item) => item.startsWith(variable))
           .flatMap((item) => item.slice(variable.length).split(',')),
       );
 
       for (const id of ids) {
-        const isClaimed = !used.has(id) && (await this.#lock(`quorate ${kind} ${id}`));
+        const isClaimed = !usedByOrphans.has(id) && (await this.#lock(`quorate ${kind} ${id}`));
         if (isClaimed) this.#devices.mark({ [kind]: [id] }, 'free');
         else remaining[kind] = [...(remaining[kind] ?? []), id];
       }
@@ -90,6 +90,10 @@ export class DeviceClaims {
     return remaining;
   }
 
+  /**
+   * Resolves to false only if another socket has the name. Where locking is impossible, because of
+   * another error or another system than Linux, the device counts as claimed.
+   */
   #lock(name: string): Promise<boolean> {
     if (process.platform !== 'linux') return Promise.resolve(true);
     return new Promise((resolve) => {

@@ -5,6 +5,7 @@ import type { Assignment } from '../../protocol/schemas/workers.js';
 /** A directory or file of this machine to which an instance writes. */
 export interface WriteAccess {
   readonly path: string;
+  /** Whether the mount allows other writers that have declared theirs as shared too. */
   readonly isShared: boolean;
   /** The first id identifies the path itself, and the others identify each directory above it. */
   readonly ids: readonly string[];
@@ -42,7 +43,7 @@ function areInConflict(first: WriteAccess, second: WriteAccess): boolean {
  * Two instances conflict if they write to the same directory or to nested ones, such as /data and
  * /data/db, unless both have declared their mounts as shared.
  */
-export function findConflict(
+export function describeConflict(
   writes: readonly WriteAccess[],
   others: Iterable<Writer>,
 ): string | null {

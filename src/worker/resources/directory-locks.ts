@@ -1,7 +1,7 @@
 import { resolve } from 'node:path';
 import type { Mount } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import { findConflict, getWritableMounts, type Writer, withParents } from './directories.js';
+import { describeConflict, getWritableMounts, type Writer, withParents } from './directories.js';
 
 /** Describes an assignment's writable mounts by their declared paths, without following links. */
 export const toWriter = (assignment: Assignment): Writer => ({
@@ -32,7 +32,7 @@ export class DirectoryLocks {
     onWaiting: (reason: string) => void,
   ): Promise<void> {
     while (!signal.aborted) {
-      const conflict = findConflict(writer.writes, this.#holders);
+      const conflict = describeConflict(writer.writes, this.#holders);
       if (conflict === null) return this.keep(writer);
       onWaiting(conflict);
 
@@ -52,9 +52,10 @@ export class DirectoryLocks {
    * Checks whether an instance of `service` with these mounts would have to wait for an instance of
    * another service. Returns a message that names the other instance, or null.
    */
-  findOtherService(service: string, mounts: readonly Mount[]): string | null {
+  describeConflictWithOthers(service: string, mounts: readonly Mount[]): string | null {
+    // The task id of an instance begins with its service and a colon.
     const others = [...this.#holders].filter(({ name }) => !name.startsWith(`${service}:`));
-    return findConflict(mounts.filter(({ readOnly }) => !readOnly).map(toAccess), others);
+    return describeConflict(mounts.filter(({ readOnly }) => !readOnly).map(toAccess), others);
   }
 
   /** Takes the directories without checking for conflicts, as for an instance that already runs. */

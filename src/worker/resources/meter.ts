@@ -9,8 +9,11 @@ import { withParents } from './directories.js';
 /** The kernel counts in ticks, so a shorter time gives no meaningful share. */
 const MIN_SAMPLE_MS = 500;
 
+/** The largest amount that the schema of a usage report accepts. */
+const MAX_REPORTED_MIB = 2 ** 40;
+
 const toMiB = (bytes: number): number =>
-  Math.min(2 ** 40, Math.max(0, Math.floor(bytes / 2 ** 20)));
+  Math.min(MAX_REPORTED_MIB, Math.max(0, Math.floor(bytes / 2 ** 20)));
 
 type FindCgroup = typeof findOwnCgroup;
 
@@ -114,6 +117,7 @@ function readGroupCpu(cgroup: CgroupPath, accounting: CgroupPath, clock: Clock):
   const found = findLimiting('cpu', cgroup, cpus().length * 1000);
   if (found === null) return null;
 
+  // Version 1 counts nanoseconds, and version 2 counts microseconds.
   const busyMs =
     cgroup.version === 1
       ? readCounter(join(accounting.mount, relative(cgroup.mount, found.group)), 'cpuacct.usage') /
@@ -133,6 +137,7 @@ const findExisting = (path: string): string =>
 function measureDisk(path: string): DiskUsage | null {
   try {
     const { bsize, blocks, bfree, bavail } = statfsSync(path);
+    // The total leaves out the free blocks that are reserved for root.
     return { freeMiB: toMiB(bavail * bsize), totalMiB: toMiB((blocks - bfree + bavail) * bsize) };
   } catch {
     return null;

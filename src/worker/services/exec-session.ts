@@ -23,6 +23,7 @@ const MAX_OUTPUT_PARTS = 4096;
  * too, so a repeated step does no harm.
  */
 export class ExecSession implements CommandOutput {
+  /** The size of the unconfirmed output. */
   bufferedBytes = 0;
   readonly #spec: ExecSpec;
   readonly #target: ExecTarget;
@@ -30,12 +31,18 @@ export class ExecSession implements CommandOutput {
   /** The unconfirmed output, which begins at `#confirmedBytes`. */
   #output: { readonly stream: OutputStream; bytes: Buffer }[] = [];
   #confirmedBytes = 0;
+  /** How much input was passed to the command, which is also the offset of the next input. */
   #stdinBytes = 0;
+  /** Set from a write to the command's stdin until there is room for the next write. */
   #isWriting = false;
   #hasInputEnded = false;
   #phase: 'created' | 'running' | 'ended' = 'created';
+  /** Null until the command has started, which happens some time after the phase is `running`. */
   #command: RunningCommand | null = null;
   #exitCode: number | null = null;
+  /**
+   * Set once the command was killed or could not start. Only a closing step succeeds after that.
+   */
   #failure: QuorateError | null = null;
   readonly #waiters = new Set<() => void>();
 
@@ -49,19 +56,19 @@ export class ExecSession implements CommandOutput {
   async step({ stdin, outputFrom, terminal, close }: ExecStep): Promise<ExecProgress> {
     if (close) {
       this.kill('it was closed');
-      await this.#until(() => this.#phase !== 'running');
-      return this.#progress();
+      await this.#waitBrieflyFor(() => this.#phase !== 'running');
+      return this.#buildResponse();
     }
 
     if (this.#phase === 'created') void this.#run();
     if (outputFrom !== undefined) this.#confirmOutput(outputFrom);
 
-    await this.#until(() => this.#canRespond(stdin, outputFrom));
+    await this.#waitBrieflyFor(() => this.#canRespond(stdin, outputFrom));
 
     if (this.#failure !== null) throw this.#failure;
     if (terminal !== undefined) this.#command?.resize?.(terminal);
     if (stdin !== undefined) this.#acceptInput(stdin);
-    return this.#progress(outputFrom);
+    return this.#buildResponse(outputFrom);
   }
 
   /** A step that both reads and writes is answered as soon as either is possible. */
@@ -88,10 +95,12 @@ export class ExecSession implements CommandOutput {
     this.#output = [];
     this.bufferedBytes = 0;
     this.#command?.kill();
+    // A paused command must drain its output in order to end.
     this.#command?.resume();
     this.#wake();
   }
 
+  /** Receives the command's output. Returns false if the command must pause. */
   write(stream: OutputStream, bytes: Uint8Array): boolean {
     if (this.#failure !== null) return true;
     this.#output.push({ stream, bytes: Buffer.from(bytes) });
@@ -131,6 +140,7 @@ export class ExecSession implements CommandOutput {
 
   #acceptInput({ from, data, end }: NonNullable<ExecStep['stdin']>): void {
     const bytes = Buffer.from(data, 'base64');
+    // A repeated step brings bytes that the command already has.
     const fresh = bytes.subarray(this.#stdinBytes - from);
     if (bytes.toString('base64') !== data) throw invalid('stdin.data: expected padded base64');
     if (from > this.#stdinBytes) throw invalid(`stdin.from: expected at most ${this.#stdinBytes}`);
@@ -172,7 +182,11 @@ export class ExecSession implements CommandOutput {
     if (this.#hasRoom) this.#command?.resume();
   }
 
-  #progress(outputFrom?: number): ExecProgress {
+  /**
+   * Builds the response to a step. It has output only if the step has asked for the first
+   * unconfirmed byte, and the exit code only after all output has been confirmed.
+   */
+  #buildResponse(outputFrom?: number): ExecProgress {
     const runs: { readonly stream: OutputStream; readonly parts: Buffer[] }[] = [];
     let room = outputFrom === this.#confirmedBytes ? EXEC_CHUNK_BYTES : 0;
     for (const { stream, bytes } of this.#output) {
@@ -192,7 +206,8 @@ export class ExecSession implements CommandOutput {
     };
   }
 
-  #until(condition: () => boolean): Promise<void> {
+  /** Resolves when the condition is true, or else after EXEC_WAIT_MS. */
+  #waitBrieflyFor(condition: () => boolean): Promise<void> {
     return new Promise((resolve) => {
       const finish = (): void => {
         timer.cancel();

@@ -108,28 +108,39 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   readonly service: string;
   /** The services that this instance depends on. The list can change while the instance runs. */
   dependsOn: readonly string[];
+  /**
+   * The longest time from unlisting the instance to killing it, apart from waiting for dependents.
+   */
   readonly stopMs: number;
   readonly #launch: InstanceLaunch;
   readonly #host: InstanceHost;
+  /** The directories to which this instance writes, for locking them. */
   readonly #writer: Writer;
+  /** The ports that the instance has taken on this machine, by name. */
   readonly #ports: Record<string, number> = {};
   #address = '';
   /** What the current run was started with. */
   #resources: AttemptResources | null = null;
+  /** The executor's handle for the latest run, or null before the first run. */
   #run: RunningAttempt | null = null;
   /** Aborts at the end of the current run. null unless its program or container runs. */
-  #running: AbortController | null = null;
+  #runLifetime: AbortController | null = null;
+  /** Set if processes have outlived the latest run. Resolves when they have ended too. */
   #leftover: Promise<void> | null = null;
   /** Ends what goes on beside the run: the wait for its mounts, its checks, or its backoff. */
   #activity = new AbortController();
   /** null before the first report of this process. */
   #health: InstanceStatus['health'] | null = null;
+  /** Once the digest is known, every restart in place uses exactly that image. */
   #imageDigest: string | null;
   #imageVolumes: readonly string[] | undefined;
   #restarts = 0;
+  /** Whether any run has started, here or under an earlier process of the worker. */
   #hasStarted: boolean;
+  /** Whether proxies may ever have known the instance. This is assumed for an adopted instance. */
   #wasListed: boolean;
   #stopReason: StopReason | null = null;
+  /** The time from the signal to the kill: the shortest that `unlistAndStop` was given. */
   #graceMs = Number.POSITIVE_INFINITY;
   /** When the shutdown delay ends. A second request to stop can only bring this time forward. */
   #signalAt = Number.POSITIVE_INFINITY;
@@ -167,11 +178,11 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
 
   get execTarget(): ExecTarget | null {
     const start = this.#run?.startCommand?.bind(this.#run);
-    return start && this.#running ? { start, ended: this.#running.signal } : null;
+    return start && this.#runLifetime ? { start, ended: this.#runLifetime.signal } : null;
   }
 
   get isHealthy(): boolean {
-    return this.#health === 'healthy' && this.#running !== null && this.#stopReason === null;
+    return this.#health === 'healthy' && this.#runLifetime !== null && this.#stopReason === null;
   }
 
   get volumes(): NonNullable<Assignment['volumes']> {
@@ -196,6 +207,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
         path: findPath(use),
         localName: toLocalName(assignment.application, use.name),
       }));
+    // Only `fill` is needed, so the run and the directory for its files are empty.
     return argv.map(resolveRun({}, assignment, { ...resources, volumes }, '').fill);
   }
 
@@ -208,6 +220,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     return getMaxStopWait(this.service, [...this.#host.instances]);
   }
 
+  /** Stops watching the instance, but leaves it running for the worker's next process to adopt. */
   detach(): void {
     this.#host.instances.delete(this);
     this.#activity.abort();
@@ -266,10 +279,12 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     return this.#leftover;
   }
 
+  /** An exclusive instance may run only while it holds a lease from the cluster. */
   get #isExclusive(): boolean {
     return this.#launch.assignment.leaseDuration !== undefined;
   }
 
+  /** Whether a container engine forwards ports of this machine to the instance. */
   get #isPublished(): boolean {
     const { run } = this.#launch.assignment;
     return run.type === 'container' && run.network !== 'host';
@@ -288,14 +303,15 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
       this.#run = this.#start(resources);
       const outcome = await this.#run.done;
 
-      this.#running?.abort();
-      this.#running = null;
+      this.#runLifetime?.abort();
+      this.#runLifetime = null;
       this.#activity.abort();
       this.#leftover = this.#run.leftover?.() ?? null;
 
       if (clock.nowMs() - startedAt >= STABLE_MS) backoffMs = MIN_BACKOFF_MS;
       const reason = outcome.result.error ?? 'it ended with exit code 0';
-      if (!(await this.#shouldRestart(reason, backoffMs))) return outcome;
+      const mustRestart = await this.#backOffForRestart(reason, backoffMs);
+      if (!mustRestart) return outcome;
 
       this.#restarts++;
       backoffMs = Math.min(2 * backoffMs, MAX_BACKOFF_MS);
@@ -355,13 +371,14 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     this.#activity = new AbortController();
     const { signal } = this.#activity;
 
-    let started: StartedContainer | undefined;
+    let startedContainer: StartedContainer | undefined;
     let hasExited = false;
     const onStarted = (container?: StartedContainer): void => {
-      started = container;
+      startedContainer = container;
       this.#hasStarted = true;
-      this.#running = new AbortController();
-      setMaxListeners(0, this.#running.signal);
+      this.#runLifetime = new AbortController();
+      // Each command that runs in the instance listens to this signal.
+      setMaxListeners(0, this.#runLifetime.signal);
       this.#imageDigest ??= container?.imageDigest ?? null;
       this.#imageVolumes = container?.imageVolumes;
       if (signal.aborted) return;
@@ -387,7 +404,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     // engine does not move the replica.
     const onExited = (): void => {
       hasExited = true;
-      started?.setHealthy?.(false);
+      startedContainer?.setHealthy?.(false);
       if (!signal.aborted && this.#health !== 'unhealthy')
         this.#setHealth('restarting', 'its container has exited');
     };
@@ -429,7 +446,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
    * The outcome cannot be used for this test. Once sent, it could arrive late, and end an instance
    * that is serving again.
    */
-  async #shouldRestart(reason: string, backoffMs: number): Promise<boolean> {
+  async #backOffForRestart(reason: string, backoffMs: number): Promise<boolean> {
     if (!this.#hasStarted || this.#isExclusive) return false;
     if (this.#stopReason !== null || this.#leftover !== null) return false;
 

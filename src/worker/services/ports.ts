@@ -15,6 +15,8 @@ const DEFAULT_RANGE = [20_000, 32_000] as const;
  */
 const STATIC_TRIES = 20;
 const STATIC_RETRY_MS = 250;
+/** Any port would do for looking up a route. */
+const DISCARD_PORT = 9;
 
 /** Hands out free ports in turn, so that a proxy with an old list does not reach a new instance. */
 export class PortPool {
@@ -123,6 +125,7 @@ export async function chooseBindAddress(
   const isAllowed = bindAddress === undefined || bindAddress === own || isLoopbackIp(own);
   if (isAllowed) return own;
 
+  // Only an address of this machine can be listened on. Port 0 means any free port.
   const isLocal = (await tryListen(0, undefined, own)) !== 'EADDRNOTAVAIL';
   if (isLocal && isWildcardAddress(bindAddress)) return own;
   // Behind NAT, the advertised address leads to the bind address.
@@ -152,6 +155,7 @@ const isLoopbackIp = (address: string): boolean => /^127\.|^::1$/.test(address);
 /** The address from which this machine reaches the first manager that it has a route to. */
 export async function findOwnAddress(managers: readonly string[]): Promise<string> {
   for (const manager of managers) {
+    // A URL has brackets around an IPv6 address.
     const host = new URL(manager).hostname.replace(/^\[|\]$/g, '');
     const target = await lookup(host).catch(() => null);
     if (target === null) continue;
@@ -159,7 +163,7 @@ export async function findOwnAddress(managers: readonly string[]): Promise<strin
     // Connecting a UDP socket chooses the route, and sends nothing.
     const socket = createSocket(target.family === 6 ? 'udp6' : 'udp4');
     try {
-      socket.connect(9, target.address);
+      socket.connect(DISCARD_PORT, target.address);
       await once(socket, 'connect');
       return socket.address().address;
     } catch {

@@ -39,6 +39,7 @@ export function startPreflight(
     if (signal.aborted) return stoppedBeforeStart(signal.reason, assignment.timeout);
 
     run = executor.preflight?.(assignment, hooks, resources);
+    // An executor without a preflight has nothing more to test.
     if (run === undefined) return createOutcome('succeeded', {});
     // Drop `rejected`, which would offer the task to another node. A preflight must test this node.
     const { rejected: _, ...outcome } = await run.done;
@@ -59,6 +60,7 @@ async function checkPorts({ preflight, run }: Assignment, host: InstanceHost, si
     const address = await host.getAddress();
     const isPublished = run.type === 'container' && run.network !== 'host';
     const bound = isPublished ? await host.getBindAddress(address, port) : address;
+    // Skip a port that an instance of this worker holds, such as the old version.
     if (!host.ports.isInUse(port.static as number))
       await waitUntilFree(port, bound ?? address, host.clock, signal);
   }
@@ -75,7 +77,7 @@ async function checkMounts(assignment: Assignment, host: InstanceHost, signal: A
 
   const deadline = host.clock.nowMs() + maxWait;
   while (!signal.aborted) {
-    const conflict = host.directories.findOtherService(service, run.mounts ?? []);
+    const conflict = host.directories.describeConflictWithOthers(service, run.mounts ?? []);
     if (conflict === null) return;
     if (host.clock.nowMs() >= deadline) throw new Error(conflict);
     await pause(host.clock, WRITER_POLL_MS, signal);

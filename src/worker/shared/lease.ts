@@ -16,6 +16,7 @@ const IS_RELEASED = 1;
 /** The descriptor of the deadline file. It is negated during a write. */
 const FILE = 2;
 const NO_FILE = 0n;
+const MEMORY_BYTES = 3 * BigInt64Array.BYTES_PER_ELEMENT;
 
 /**
  * The lease of an exclusive attempt, in shared memory. The connection thread extends it and tells
@@ -27,7 +28,10 @@ export class SharedLease {
   readonly #clock: Clock;
 
   /** `clock` must show the same time in both threads. */
-  constructor(clock: Clock, memory: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(24))) {
+  constructor(
+    clock: Clock,
+    memory: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(MEMORY_BYTES)),
+  ) {
     this.#clock = clock;
     this.memory = memory;
   }

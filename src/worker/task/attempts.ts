@@ -109,6 +109,7 @@ export class Attempts {
   readonly #reservedRateGuard = new RateGuard();
   readonly #deviceQueue: DeviceQueue;
   readonly #idleWaiters: (() => void)[] = [];
+  /** The upper limit of the time that an attempt gets to stop. `close` lowers it. */
   #maxGraceMs = Number.POSITIVE_INFINITY;
   #closed = false;
   /** Whether close() leaves adoptable attempts running. */
@@ -203,6 +204,7 @@ export class Attempts {
     return [...this.#byEpoch.values()].some(({ isAdoptable }) => isAdoptable);
   }
 
+  /** `adopted` is given if an earlier process of the worker has started the attempt's container. */
   start(assignment: Assignment, adopted: AdoptedAttempt | null = null): void {
     if (this.#byEpoch.has(assignment.epoch)) return;
     if (this.#closed) {
@@ -211,7 +213,7 @@ export class Attempts {
       return;
     }
 
-    if (adopted === null && !this.#admit(assignment, this.#rateGuard)) {
+    if (adopted === null && !this.#tryChargeStart(assignment, this.#rateGuard)) {
       const error = 'it reached its worker late, and would have exceeded the rate limit';
       this.#report(assignment, asUnstarted(createOutcome('released', { error })));
       return;
@@ -226,11 +228,17 @@ export class Attempts {
       this.#begin(attempt);
       return;
     }
+    // Only the newest attempt of a task counts, so it replaces any successor that is waiting.
     if (earlier.successor !== null) this.#remove(earlier.successor);
     earlier.successor = attempt;
     this.stop(earlier.assignment.epoch, 'superseded');
   }
 
+  /**
+   * Tells an attempt to stop. The first reason counts, except that `superseded` overrides any
+   * other. The cause `drain` releases the task like `shutdown`, but the worker stays, and so it
+   * still waits for code that outlives the stop timeout.
+   */
   stop(epoch: number, cause: StopReason | 'drain', maxGraceMs = this.#maxGraceMs): void {
     const reason = toStopReason(cause);
     const attempt = this.#byEpoch.get(epoch);
@@ -428,6 +436,7 @@ export class Attempts {
     }
   }
 
+  /** Whether `close` leaves this attempt running, for the worker's next process to adopt. */
   #isKept(attempt: Attempt): boolean {
     return this.#keepsAdoptable && attempt.isAdoptable;
   }
@@ -513,7 +522,7 @@ export class Attempts {
 
     if (refusal !== null) {
       this.#releaseUnstarted(attempt, refusal);
-    } else if (this.#admit(attempt.assignment, this.#reservedRateGuard)) {
+    } else if (this.#tryChargeStart(attempt.assignment, this.#reservedRateGuard)) {
       this.#deviceQueue.add(attempt);
     } else {
       const error = 'it got its thread or process late, and would have exceeded the rate limit';
@@ -522,10 +531,11 @@ export class Attempts {
   }
 
   /** Charges a start to the task's rate limits. Returns false if the start would exceed a limit. */
-  #admit({ rateLimits }: Assignment, guard: RateGuard): boolean {
+  #tryChargeStart({ rateLimits }: Assignment, guard: RateGuard): boolean {
     return !rateLimits || guard.admit(rateLimits, this.#clock.nowMs());
   }
 
+  /** Returns a task whose code has not run to the cluster, without costing it an attempt. */
   #releaseUnstarted(attempt: Attempt, error: string): void {
     const { assignment, successor } = attempt;
     this.#remove(attempt);
@@ -567,6 +577,7 @@ export class Attempts {
     );
   }
 
+  /** Cancels the timeout of an attempt. With `isRunning`, the whole timeout begins again. */
   #resetTimeout(epoch: number, isRunning: boolean): void {
     const attempt = this.#byEpoch.get(epoch);
     if (!attempt?.timeoutTimer || attempt.isStopping) return;
@@ -603,6 +614,9 @@ export class Attempts {
     this.#end(attempt, outcome, attempt.isAbandoned ? leftover : null);
   }
 
+  /**
+   * `leftover` is null unless some of the attempt's code still runs. It resolves when that ends.
+   */
   #end(attempt: Attempt, outcome: ExecutionOutcome, leftover: Promise<void> | null): void {
     const { assignment, successor } = attempt;
     if (assignment.devices !== undefined) this.#deviceQueue.release(attempt, leftover);
@@ -622,7 +636,8 @@ export class Attempts {
       const reported = attempt.history?.toReported(outcome) ?? outcome;
       const holdsLease = attempt.lease !== null && leftover !== null;
       const item = this.#report(assignment, reported, holdsLease);
-      if (this.#options.getSlots) this.prefetched.onOutcome(attempt, item, reported.bytes);
+      const acceptsPrefetched = this.#options.getSlots !== undefined;
+      if (acceptsPrefetched) this.prefetched.onOutcome(attempt, item, reported.bytes);
     }
 
     if (successor !== null) this.#begin(successor);

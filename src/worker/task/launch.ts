@@ -54,12 +54,15 @@ export const executorFailure = ({ assignment }: Attempt, error: unknown): Execut
 /** Never throws. An attempt that cannot start is returned as already failed. */
 export function launch(attempt: Attempt, options: LaunchOptions): RunningAttempt {
   const { type } = attempt.assignment.run;
+  // A volume task is a backup or a restore. A reservation is a thread or process that was set aside
+  // for this attempt, and acts as its executor.
   const executor = attempt.assignment.volumeTask
     ? createVolumeTaskExecutor(toVolumeTaskHost(options))
     : (attempt.reservation ?? options.executors[type]);
 
   try {
-    const secretsFailure = readSecrets(attempt, options);
+    // The secrets come first, because the hooks need the attempt's mask.
+    const secretsFailure = attachSecrets(attempt, options);
     const hooks = createHooks(attempt, options);
     if (executor === undefined)
       return finishedAttempt(
@@ -93,7 +96,7 @@ const toVolumeTaskHost = (options: LaunchOptions): VolumeTaskHost => ({
   instanceHost: options.instanceHost,
   leader: options.resultSource(),
   findExecutor: ({ run }) => options.executors[run.type],
-  readSecrets: (assignment) => readValues({ assignment }, options),
+  readSecrets: (assignment) => readSecretValues({ assignment }, options),
 });
 
 export function openHistory(attempt: Attempt, options: LaunchOptions): RemoteHistory {
@@ -128,6 +131,9 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
   };
 }
 
+/**
+ * Starts a preflight (the test of a service's new version), a plain task or a service's instance.
+ */
 function execute(
   attempt: Attempt,
   baseExecutor: Executor,
@@ -149,6 +155,7 @@ function execute(
     if (!attempt.isSuperseded)
       outbox.health(taskId, epoch, { ...status, message: masked }, onAccepted);
   };
+  // For the sake of older workers, `ports` leaves out the ports that have a `bind` address.
   const ports = options.allPorts ?? options.ports;
   const instance = {
     assignment,
@@ -162,13 +169,16 @@ function execute(
   return new InstanceAttempt(instance, instanceHost);
 }
 
-/** Reads the attempt's secrets. Returns a failure if one is missing, otherwise null. */
-function readSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome | null {
+/**
+ * Gives the attempt its secrets, and the mask that hides them in its output. An adopted attempt
+ * already has the values. Returns a failure if a secret is missing, otherwise null.
+ */
+function attachSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome | null {
   const { secrets } = attempt.assignment;
   if (secrets === undefined || secrets.length === 0) return null;
   try {
     if (!attempt.isAdopted)
-      attempt.resources = { ...attempt.resources, ...readValues(attempt, options) };
+      attempt.resources = { ...attempt.resources, ...readSecretValues(attempt, options) };
     attempt.mask = new SecretMask(attempt.resources.secrets);
     return null;
   } catch (error) {
@@ -181,7 +191,7 @@ function readSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome
  * and its value comes with the assignment. A worker's secret is referred to by its name, and is
  * read from a file. If a secret is missing, the other kind is never used as a fallback.
  */
-function readValues({ assignment }: Pick<Attempt, 'assignment'>, options: LaunchOptions) {
+function readSecretValues({ assignment }: Pick<Attempt, 'assignment'>, options: LaunchOptions) {
   const { secrets: entries = [], secretValues = {}, config, run } = assignment;
   const names = entries.filter((entry) => !isSecretId(entry));
   const source = options.secrets();

@@ -25,6 +25,7 @@ export class OutputPrinter {
   /** The number of lines that were dropped since the worker started. */
   droppedLines = 0;
   readonly #stdout: Writable;
+  /** Makes sure that the next write to stdout cannot block (stdout-relay.ts). */
   readonly #beforeWrite: () => void;
   readonly #getNodeId: () => string;
   readonly #clock: Clock;
@@ -95,14 +96,16 @@ export class OutputPrinter {
 
   flush(): void {
     if (this.#batch === '') return;
-    const [batch, lines, dropped] = [this.#batch, this.#batchLines, this.droppedLines];
+    const batch = this.#batch;
+    const lines = this.#batchLines;
+    const droppedAtWrite = this.droppedLines;
     this.#batch = '';
     this.#batchLines = 0;
 
     this.#beforeWrite();
     this.#stdout.write(Buffer.from(batch), (error) => {
       if (error) this.#drop(lines, error.message);
-      else if (dropped === this.droppedLines) this.#reportRecovery();
+      else if (droppedAtWrite === this.droppedLines) this.#reportRecovery();
     });
   }
 

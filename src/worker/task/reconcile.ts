@@ -39,18 +39,20 @@ export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcileP
   const assignments = update.type === 'set' ? update.assignments : update.start;
 
   if (update.type === 'set') {
-    const desired = new Set<number>();
-    for (const assignment of assignments) desired.add(assignment.epoch);
-    for (const stop of update.stop) desired.add(stop.epoch);
-    for (const epoch of update.later ?? []) desired.add(epoch);
+    const listed = new Set<number>();
+    for (const assignment of assignments) listed.add(assignment.epoch);
+    for (const stop of update.stop) listed.add(stop.epoch);
+    // `later` names the assignments that will follow in further updates.
+    for (const epoch of update.later ?? []) listed.add(epoch);
     for (const epoch of local.running) {
-      if (!desired.has(epoch)) plan.stop.push({ epoch, reason: 'superseded' });
+      if (!listed.has(epoch)) plan.stop.push({ epoch, reason: 'superseded' });
     }
   }
 
   for (const stop of update.stop) {
     const reason = getStopReason(stop);
     if (local.isKnown(stop.epoch)) plan.stop.push({ epoch: stop.epoch, reason });
+    // The cluster expects no report about a superseded attempt.
     else if (stop.reason !== 'superseded') plan.neverStarted.push(stop);
   }
 

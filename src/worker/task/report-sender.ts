@@ -84,6 +84,7 @@ export class ReportSender {
       this.#sentAt = clock.nowMs();
       const { nodeId, connection } = this.#options;
       const { generations } = this.#options.volumes;
+      // A report also carries the new write counters of volumes, and the run times of handlers.
       const volumes = generations.listUnreported();
       const runTimes = this.#options.attempts.prefetched.takeRunTimes();
       const body = { session, items, ...(volumes && { volumes }), ...(runTimes && { runTimes }) };
@@ -133,6 +134,7 @@ export class ReportSender {
       const { taskId, epoch, state } = items[index] as PendingReport;
       const verdict = verdicts[index];
       if (state !== 'running') this.#finishedEpochs.add(epoch, revision);
+      // These two verdicts mean that the cluster no longer counts the attempt.
       if (verdict !== 'superseded' && verdict !== 'unknown') continue;
       logger.log('info', 'the cluster did not accept the report of an attempt', {
         taskId,
@@ -209,6 +211,7 @@ export class ReportSender {
     }
 
     const error = `the report of this attempt was rejected: ${detail}`.slice(0, 1000);
+    // A handler is waiting for this write to its task's history, and is told why it has failed.
     if (item.state === 'running' && item.write !== undefined) {
       // The worker does not validate the options of children, so they are the likely cause.
       const hasChildren = item.write.entries.some(({ kind }) => kind === 'children');
@@ -228,7 +231,7 @@ export class ReportSender {
   #waitForItems(): Promise<void> {
     return new Promise((resolve) => {
       this.#endWait = resolve;
-      if (this.#options.outbox.size > 0) this.#onItem(true);
+      if (this.#options.outbox.size > 0) this.#wakeSoon();
     });
   }
 

@@ -39,31 +39,42 @@ const COUNT_BYTES = 8;
 const SCRIPT = `
 const write = require('node:util').promisify(require('node:fs').write);
 const worker = Number(process.argv[1]);
-let [printed, confirmed, seen, isConfirming] = [0, 0, -1, false];
+const [CONFIRMATIONS_FD, SHARED_STDOUT_FD] = [1, 3];
+const ATOMIC_BYTES = 4096;
+let printed = 0;
+let confirmed = 0;
+let printedAtLastCheck = -1;
+let isConfirming = false;
+
 process.title = 'quorate stdout';
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
+
 setInterval(() => {
-  if (process.ppid !== worker && printed === seen) process.kill(process.pid, 'SIGKILL');
-  seen = printed;
+  const isOrphan = process.ppid !== worker;
+  if (isOrphan && printed === printedAtLastCheck) process.kill(process.pid, 'SIGKILL');
+  printedAtLastCheck = printed;
 }, ${LAST_LINES_MS}).unref();
+
 async function confirm() {
   isConfirming = true;
   while (confirmed < printed) {
     const count = Buffer.alloc(${COUNT_BYTES});
     confirmed = printed;
     count.writeDoubleLE(confirmed);
-    await write(1, count).catch(() => {});
+    await write(CONFIRMATIONS_FD, count).catch(() => {});
   }
   isConfirming = false;
 }
+
 (async () => {
   for await (let rest of process.stdin) {
     while (rest.length > 0) {
       const NEWLINE = 10;
-      const lineEnd = Math.max(rest.indexOf(NEWLINE), rest.lastIndexOf(NEWLINE, 4095));
+      // Take all whole lines that fit into an atomic write, or else one longer line.
+      const lineEnd = Math.max(rest.indexOf(NEWLINE), rest.lastIndexOf(NEWLINE, ATOMIC_BYTES - 1));
       const length = lineEnd < 0 ? rest.length : lineEnd + 1;
       try {
-        const { bytesWritten } = await write(3, rest, 0, length);
+        const { bytesWritten } = await write(SHARED_STDOUT_FD, rest, 0, length);
         rest = rest.subarray(bytesWritten);
         printed += bytesWritten;
       } catch (error) {
@@ -160,6 +171,7 @@ class StdoutRelay {
         this.#sentBytes += length;
       } catch {
         // The pipe is full, or the relay has ended and its event is still to come.
+        // Keep this process alive until the rest has been sent.
         this.#child.ref();
         return;
       }
@@ -200,6 +212,7 @@ class StdoutRelay {
     });
   }
 
+  /** Several confirmations may arrive together. Each is a total, so only the last one matters. */
   #onConfirmed(counts: Buffer): void {
     this.#printedBytes = counts.readDoubleLE(counts.length - COUNT_BYTES);
     this.#send();
@@ -230,6 +243,7 @@ class StdoutRelay {
         this.#onConfirmed(counts.subarray(0, length));
       } catch (error) {
         if ((error as NodeJS.ErrnoException).code !== 'EAGAIN') return;
+        // Nobody notifies this buffer, so the call is a synchronous sleep of 1 ms.
         Atomics.wait(pause, 0, 0, 1);
       }
     }

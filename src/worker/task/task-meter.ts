@@ -105,7 +105,11 @@ export class TaskMeter {
   }
 }
 
-const toMiB = (bytes: number): number => Math.min(2 ** 40, Math.max(0, Math.ceil(bytes / 2 ** 20)));
+/** The largest amount that the schema of a usage report accepts. */
+const MAX_REPORTED_MIB = 2 ** 40;
+
+const toMiB = (bytes: number): number =>
+  Math.min(MAX_REPORTED_MIB, Math.max(0, Math.ceil(bytes / 2 ** 20)));
 
 /**
  * The CPU counter falls if an instance was restarted in place or has lost a process. The usage then

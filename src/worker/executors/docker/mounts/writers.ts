@@ -5,7 +5,7 @@
 import { realpath, stat } from 'node:fs/promises';
 import type { Mount } from '../../../../model/model.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
-import { findConflict, type WriteAccess, withParents } from '../../../resources/directories.js';
+import { describeConflict, type WriteAccess, withParents } from '../../../resources/directories.js';
 import type { DockerClient } from '../client.js';
 
 /** The label with the WriteAccess list of a container, which every worker on the engine reads. */
@@ -42,5 +42,5 @@ export async function describeWriteConflict(
       name: `${Labels['quorate.task']} (container ${Id.slice(0, 12)})`,
       writes: JSON.parse(Labels[WRITES_LABEL] as string) as WriteAccess[],
     }));
-  return findConflict(writes, others);
+  return describeConflict(writes, others);
 }

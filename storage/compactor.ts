@@ -1,3 +1,10 @@
+/*
+ * LevelDB collects writes in a *write buffer* in memory, and then stores them in sorted files
+ * called *tables*. The tables form *levels*, from the newest data in level 0 to the oldest in the
+ * last level. A deleted record keeps its space until a *compaction* merges its table with the table
+ * that has the deletion.
+ */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import { END_KEY, HEAD_KEY, LOG } from './keys.js';
 
@@ -24,8 +31,8 @@ const LEVEL_1_BYTES = 10 << 20;
 const LEVELS = 7;
 const POLL_MS = 50;
 /**
- * No record has this key. It lies within the key range of every write buffer, because every batch
- * writes the head.
+ * No record has this key. It lies within the key range of every write buffer, because it sorts
+ * right after HEAD_KEY, which every batch writes.
  */
 const UNUSED_KEY = Buffer.concat([HEAD_KEY, Uint8Array.of(0)]);
 
@@ -57,6 +64,7 @@ export class Compactor {
 
   /** Records a written deletion for the next compaction. The caller must not reuse `key`. */
   deleted(key: Buffer): void {
+    // All log entries are one kind, which is named by the first byte alone.
     const kind = key.toString('latin1', 0, key[0] === LOG ? 1 : KIND_BYTES);
     const range = this.#deleted.get(kind);
     if (range === undefined) this.#deleted.set(kind, { first: key, last: key });

@@ -1,6 +1,7 @@
 /**
  * The port to a disk. A device is an ordered key-value store with atomic batches. Beside the store
- * it keeps two slots and a note, each a few bytes long (position.ts explains them). There are two
+ * it records how far the store has got, so that lost batches can be noticed (position.ts). That
+ * record goes into one of two synced *slots*, or into an unsynced *note*. There are two
  * implementations: LevelDB with a position file (level-storage.ts), and the simulator's disk
  * (test/sim/disk.ts).
  */
@@ -62,6 +63,7 @@ export interface Device {
   close(): Promise<void>;
 }
 
+/** The unreadable end of a file, which was cut off when the device was opened. */
 export interface DroppedTail {
   readonly description: string;
   /** False if the dropped bytes look like a write that was never finished. */

@@ -32,7 +32,9 @@ import { type RepairOptions, validateSlots } from './repair.js';
 interface OpenHead {
   readonly head: Head;
   readonly headHash: number;
+  /** The number of the newest position in the position file. */
   readonly slotSequence: number;
+  /** The file has two synced places for a position, called *slots*, which are written in turn. */
   readonly nextSlot: 0 | 1;
   readonly damage: string | null;
 }
@@ -48,6 +50,7 @@ export async function recordDroppedTail(
   tail: DroppedTail,
 ): Promise<OpenHead> {
   const { head: old, nextSlot } = opened;
+  // The device would not have opened without a readable position.
   const newest = newestPosition(device) as Position;
   const mayNeedMark = tail.isInDoubt && !isInEveryQuorum(opened, serverId);
   const mark = mayNeedMark ? findMark(device, old, newest, tail) : null;
@@ -95,6 +98,7 @@ export async function recordDroppedTail(
  * voters has every committed entry. A mark would only block such a cluster.
  */
 function isInEveryQuorum({ configurations, head }: OpenLog, serverId: ServerId): boolean {
+  // `outgoing` is set only while the set of voters is changing.
   const { voters, outgoing } = (configurations.at(-1) ?? head.base).configuration;
   return outgoing === null && voters.length <= 2 && voters.includes(serverId);
 }

@@ -12,6 +12,7 @@ import type { LogIndex } from '../raft/ids.js';
  */
 export const FORMAT_VERSION = 6;
 
+/** The first bytes of the keys of log entries and state records: `l` and `s`. */
 export const LOG = 0x6c;
 export const STATE = 0x73;
 const LOG_KEY_BYTES = 9;
@@ -33,6 +34,7 @@ export function logKey(index: LogIndex | number): Buffer {
   return key;
 }
 
+/** This key sorts after every log entry. */
 export const LOG_END: Uint8Array = Buffer.from('m');
 
 export function parseLogIndex(key: Uint8Array): number {
@@ -42,6 +44,7 @@ export function parseLogIndex(key: Uint8Array): number {
     : Number.NaN;
 }
 
+/** A *generation* is one copy of the state. Each snapshot that is received gets a new number. */
 export function stateKey(generation: number, key: string): Buffer {
   const bytes = Buffer.allocUnsafe(STATE_PREFIX_BYTES + Buffer.byteLength(key));
   bytes[0] = STATE;

@@ -22,6 +22,8 @@ const SCRATCH_BYTES = 4 << 20;
 export function createBatches(
   write: (operations: Operation[], sync: boolean) => Promise<void>,
 ): () => DeviceBatch {
+  // A batch copies its values into a scratch buffer, and leaves that buffer here for the next
+  // batch.
   let spare: Buffer | null = null;
   return () => {
     const operations: Operation[] = [];

@@ -39,6 +39,7 @@ export interface Position {
    * the newest.
    */
   readonly slotSequence: number;
+  /** The number and checksum of the last head that is known to be durable. */
   readonly acknowledged: { readonly sequence: number; readonly hash: number };
   /** The head of the pending batch. It equals `acknowledged` if no write was pending. */
   readonly next: { readonly sequence: number; readonly hash: number };
@@ -89,6 +90,7 @@ export function encodePosition(
   setUint53(view, position.reach.sequence, 64);
   setUint53(view, position.reach.index, 72);
   view.setUint32(80, position.boot);
+  // These eight bytes are unused.
   setUint53(view, 0, 84);
   view.setUint32(SLOT_BYTES - 4, crc32(bytes.subarray(0, SLOT_BYTES - 4)));
   return bytes;

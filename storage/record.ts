@@ -128,6 +128,7 @@ export class RecordEncoder {
 
   encodeEntry(key: Uint8Array, entry: Entry, previousHash: number): Buffer {
     const value = this.#reserve(CHECKSUM_BYTES + LOG_HEADER_BYTES + encodedEntryBytes(entry));
+    // These offsets include the checksum, so they are 4 higher than those in `decodeLogRecord`.
     writeUint53(value, entry.index, 4);
     writeUint53(value, entry.term, 12);
     value.writeUInt32BE(entry.data.byteLength, 20);

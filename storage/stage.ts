@@ -2,6 +2,10 @@ import type { SnapshotMeta } from '../raft/entry.js';
 import type { ChunkReader } from './snapshots.js';
 import { type SnapshotStage, StorageError } from './storage.js';
 
+/**
+ * A stage is `open` while chunks arrive, and `finished` when all are on disk. The engine then sets
+ * it to `live` with the write that installs it. An aborted stage is `dropped`.
+ */
 export type StageState = 'open' | 'finished' | 'dropped' | 'live';
 
 /** The operations that a stage needs from the storage. */
@@ -14,8 +18,8 @@ export interface StageWork {
 }
 
 /**
- * Writes an incoming snapshot to a new generation of state records. The generation becomes live
- * once the head names it.
+ * Writes an incoming snapshot beside the live state. Its keys begin with a new number, the
+ * *generation*, so that a single later write can switch to it (engine.ts).
  */
 export class Stage implements SnapshotStage {
   readonly meta: SnapshotMeta;
@@ -23,6 +27,7 @@ export class Stage implements SnapshotStage {
   state: StageState = 'open';
   readonly #reader: ChunkReader;
   readonly #work: StageWork;
+  /** Resolves when all chunks so far are on disk. */
   #adding: Promise<void> = Promise.resolve();
 
   constructor(meta: SnapshotMeta, generation: number, reader: ChunkReader, work: StageWork) {

@@ -19,8 +19,8 @@ export interface StateChange {
  */
 export interface StorageBatch {
   /**
-   * Raft's write requests, sorted by seq. A request that has a `snapshot` makes the matching staged
-   * snapshot live.
+   * Raft's write requests, in the order in which Raft has made them. A request that has a
+   * `snapshot` makes the matching staged snapshot live.
    */
   readonly writes: readonly WriteRequest[];
   /** Changes of the state machine. Empty if `applied` is null. */
@@ -39,7 +39,10 @@ export interface StorageBatch {
 export interface StorageIdentity {
   readonly clusterId: string;
   readonly serverId: ServerId;
-  /** A random value that is chosen at first boot. A wiped directory gets a new value (trap A7). */
+  /**
+   * A random value that is chosen at first boot. A wiped directory gets a new value, so that it is
+   * not mistaken for the old one, whose votes and entries it has forgotten.
+   */
   readonly incarnation: string;
 }
 
@@ -140,7 +143,7 @@ export interface Storage {
   readonly recovered: RecoveredState;
   /**
    * Resolves when the batch is durable (fdatasync has returned). After the first rejection the
-   * process must stop (raft/README.md, R4).
+   * process must stop, because it cannot know what is on the disk.
    */
   write(batch: StorageBatch): Promise<void>;
   /**

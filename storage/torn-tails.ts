@@ -54,6 +54,7 @@ async function recordLastWrite(
 ): Promise<void> {
   if (verdict !== 'garbled' && readLastWrite(path)?.verdict === 'garbled') return;
   const text = JSON.stringify({ verdict, writtenAt: (await fsp.stat(file)).mtime });
+  // The record is only for an alert, so a full disk must not prevent the start.
   await writeFileDurably(join(path, LAST_WRITE), `${text}\n`).catch((error) => {
     if (error.code !== 'ENOSPC') throw error;
   });
@@ -105,6 +106,8 @@ export async function dropTails(
   const parts: string[] = [];
   for (const { file, offset, head, isInDoubt } of tails) {
     const path = join(directory.databasePath, file);
+    // `head` says where the log ends without this tail. It is null if the tail cannot hold the last
+    // batch.
     if (head !== null && !isComplete(head)) {
       mayHaveLost = true;
       await recordLastWrite(directory, path, isInDoubt ? 'garbled' : 'incomplete');
@@ -133,6 +136,7 @@ export async function dropTails(
  */
 async function keepTail(folder: string, name: string, bytes: Buffer): Promise<string | null> {
   const path = join(folder, name);
+  // A copy is named after LevelDB's file, and LevelDB numbers its files in rising order.
   const getNumber = (file: string): number => Number(/\d+/.exec(file));
   try {
     await createDirectory(folder);

@@ -27,6 +27,7 @@ export function writeBufferBytes(
   isAlone = false,
 ): number {
   const fraction = (server * GOLDEN_RATIO) % 1;
+  // The buffer reaches its full size on a sixth of a large disk, which is about 7 GiB.
   const scale = Math.min(1, 6 * scaleFor(diskBytes));
   const mib = (MIN_BUFFER_MIB + (MAX_BUFFER_MIB - MIN_BUFFER_MIB) * fraction) * scale;
   return Math.round((isAlone ? Math.min(mib, LONE_BUFFER_MIB) : mib) * MIB);

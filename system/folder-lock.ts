@@ -51,6 +51,7 @@ export async function lockFolder(
   if (isWindows) return lockOnWindows(path, accept);
 
   const name = createRandomName(6);
+  // The path of a socket is limited to about 100 bytes, so the folder is reached by a short alias.
   const parent = openShortPath(dirname(path));
   const lock = join(parent.path, basename(path));
   const own = `${lock}.${name}`;
@@ -74,6 +75,7 @@ export async function lockFolder(
   } catch (error) {
     await release();
     rmSync(own, { recursive: true, force: true });
+    // Another process has renamed its folder first.
     if (hasCode(error, 'ENOTEMPTY', 'EEXIST')) return null;
     throw error;
   } finally {
@@ -138,6 +140,7 @@ async function isListening(path: string): Promise<boolean> {
     await once(socket, 'connect');
     return true;
   } catch (error) {
+    // Only these errors prove that nobody listens. In doubt, the lock counts as held.
     return !hasCode(error, 'ECONNREFUSED', 'ENOENT', 'ENOTSOCK');
   } finally {
     socket.destroy();

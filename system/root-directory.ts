@@ -78,6 +78,7 @@ export function createOwnDirectory(location: string, mode: number): void {
 
     fs.fchownSync(descriptor, 0, stats.gid);
     fs.fchmodSync(descriptor, stats.mode & ~(WRITABLE_BY_OTHERS | STICKY));
+    // Another user may have added an entry just before losing the right to do so.
     for (const name of fs.readdirSync(real)) requireRootOwner(join(real, name));
   } finally {
     fs.closeSync(descriptor);

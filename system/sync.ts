@@ -46,7 +46,9 @@ export async function writeAndSync(
   }
 }
 
-/** Like `writeAndSync`, for a small file. */
+/**
+ * The blocking form of `writeAndSync`, for a small file. The last `Sync` is Node's usual suffix.
+ */
 export const writeAndSyncSync = (path: string, text: string, mode = 0o666): void =>
   fs.writeFileSync(path, text, { flush: true, mode });
 

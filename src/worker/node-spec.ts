@@ -40,6 +40,7 @@ export function describeNode(node: NodeFacts): NodeSpec {
   // Each start is a new incarnation, so the cluster knows that the attempts of the previous
   // incarnation are gone.
   const incarnation = [identity.key, node.startId, identity.bootId].filter(Boolean).join('.');
+  // A worker inside the temporary instance of a restore would see a half-loaded database.
   const takesNoTasks = node.isPaused || isInTemporaryInstance();
 
   return {

@@ -28,6 +28,7 @@ interface OfferedHandlersDeps {
   readonly logger: Logger;
   readonly getSlots: () => number;
   readonly isStopping: () => boolean;
+  /** Called when `capabilities` has changed, so that the worker registers again. */
   readonly onChange: () => void;
   /** Registers again, and resolves when all earlier assignments have arrived. */
   readonly updateSpec: () => Promise<void>;
@@ -39,7 +40,7 @@ interface OfferedHandlersDeps {
 export class OfferedHandlers {
   readonly #deps: OfferedHandlersDeps;
   #capabilities: Omit<Capabilities, 'programs'> = { handlers: [] };
-  /** null until the handlers are loaded. */
+  /** Where the current description of the handlers is read from, or null until they are loaded. */
   #loaded: { readonly info: HandlerInfo } | null = null;
 
   constructor(deps: OfferedHandlersDeps) {
@@ -69,6 +70,10 @@ export class OfferedHandlers {
     if (this.#loaded !== null) warnOfShortBatches(this.#loaded.info, getSlots(), logger);
   }
 
+  /**
+   * A batched handler needs a slot for each item of a batch. Throws if the slots allow only batches
+   * of one item, warns if they shorten a batch, and returns `info` unchanged.
+   */
   #checkBatches(info: HandlerInfo): HandlerInfo {
     const { getSlots, logger } = this.#deps;
     refuseBatchesOfOne(info, getSlots());
@@ -136,7 +141,9 @@ function toCapabilities(
   return {
     features: [...Object.keys(FEATURES), ...(options.prefetch === false ? [] : [PREFETCH_FEATURE])],
     allows: listAllowed(options),
+    // A limit of 0 means that none of the handler's processes is ready.
     handlers: names.filter((name) => concurrency[name] !== 0),
+    // Workers with the same variant probably accept and reject the same tasks.
     variant: fingerprint([schemas, containers, labels?.['version']]),
     ...(limits.length > 0 && { concurrency: Object.fromEntries(limits) }),
   };

@@ -28,6 +28,7 @@ export const isInTemporaryInstance = (): boolean => process.env[TEMPORARY_VARIAB
 export function findOwnInstance(): OwnInstance | null {
   const { QUORATE_TASK_ID: id, QUORATE_STOP_TIMEOUT_MS: text } = process.env;
   const limitMs = Number(text);
+  // The negated comparison also catches NaN, which results from a missing variable.
   if (id === undefined || !(limitMs >= 0)) return null;
   const reserveMs = Math.min(RESERVE_MS, Math.floor(limitMs / 2));
   return { nodeId: id.replace(':', '-'), timeout: limitMs - reserveMs, stopTimeout: reserveMs / 2 };

@@ -37,6 +37,8 @@ export class UsageReporter {
     signal: AbortSignal,
   ): Promise<void> {
     let taskUsage: AttemptUsage[] = [];
+    // One request does two things: it reports the usage, and asks about `images`. Nothing needs the
+    // `unneeded` ones, and only older versions of services need the `older` ones.
     const report: ImageAdvisor['judge'] = async (images) => {
       const body = { session, items: [], usage: this.measure(), taskUsage, images };
       const input = { params: { id }, query: {}, body };
@@ -68,6 +70,7 @@ export class UsageReporter {
         }));
       if (signal.aborted) return;
 
+      // The regular report asks about no images. `removeOld` asks through the advisor.
       await report([]);
       // The end of a session must not wait for a slow engine.
       void this.#images?.removeOld();

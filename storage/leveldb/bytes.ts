@@ -24,7 +24,9 @@ export function parseInternalKey(bytes: Buffer, value: Buffer | null = null): Ke
   const end = bytes.length - 8;
   return {
     key: bytes.subarray(0, end),
+    // Node.js reads at most six bytes as a number, and no real sequence needs the seventh.
     sequence: bytes.readUIntLE(end + 1, 6),
+    // Type 0 is a deletion.
     value: bytes.readUInt8(end) === 0 ? null : value,
   };
 }
@@ -101,6 +103,7 @@ function createTables(): Int32Array {
     tables[byte] = crc;
   }
 
+  // Table n, which begins at 256 * n, has the effect of a byte that is followed by n more bytes.
   for (let offset = 256; offset < tables.length; offset += 1) {
     const crc = tables[offset - 256] as number;
     tables[offset] = (crc >>> 8) ^ (tables[crc & 255] as number);
@@ -117,6 +120,7 @@ export function crc32c(bytes: Uint8Array, from: number, to: number, before = 0):
   let crc = ~before;
   let offset = from;
 
+  // This is the algorithm "slicing-by-8". A short input is not worth creating the view.
   if (to - from >= 64) {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
     for (; offset + 8 <= to; offset += 8) {

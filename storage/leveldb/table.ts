@@ -5,6 +5,7 @@
 import { uncompress } from 'snappyjs';
 import { Cursor, crc32c, type Handle, type KeyVersion, parseInternalKey, unmask } from './bytes.js';
 
+/** A block is followed by its type of compression (1 byte) and its checksum (4 bytes). */
 export const TRAILER_BYTES = 5;
 const FOOTER_BYTES = 48;
 const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex');
@@ -36,6 +37,7 @@ export function findBlockDamage(file: Buffer): string | null {
         return `the block at byte ${block.offset} does not match its checksum`;
     }
 
+    // The blocks must fill the file up to its footer, or some bytes would have no checksum.
     const covered = [...blocks, metaindex, index].sort((a, b) => a.offset - b.offset);
     let end = 0;
     for (const block of covered) {
@@ -55,6 +57,7 @@ export function readFooter(file: Buffer): { readonly metaindex: Handle; readonly
   return { metaindex: handles.handle(), index: handles.handle() };
 }
 
+/** Decodes a *handle*, which is the offset and size of a block. */
 export const toHandle = (value: Buffer): Handle => new Cursor(value, 0, value.length).handle();
 
 /**
@@ -102,8 +105,9 @@ function blockContent(file: Buffer, { offset, size }: Handle): Buffer | null {
 }
 
 /**
- * A block: entries (shared, unshared, valueLength as varints, key, value), then restart points(4
- * each), then their count(4).
+ * Visits the entries of a block. An entry stores how many bytes its key shares with the previous
+ * key, the lengths of the rest of its key and of its value, and then those two. The block ends with
+ * *restart points* for binary search and their count, 4 bytes each, which are skipped here.
  */
 function forEachEntry(
   block: Buffer,
@@ -141,6 +145,7 @@ export function guessVersions(file: Buffer, { offset, size }: Handle): KeyVersio
   const content = blockContent(file, { offset, size }) ?? file.subarray(offset, offset + size);
   let key = Buffer.alloc(0);
   try {
+    // Append a count of 0 restart points, so that all of the content is read as entries.
     forEachEntry(Buffer.concat([content, Buffer.alloc(4)]), (value, sharedBytes, keySuffix) => {
       key = Buffer.concat([key.subarray(0, sharedBytes), keySuffix]);
       versions.push(parseInternalKey(key, value));

@@ -89,7 +89,7 @@ export interface RestoredFile {
 
 export const NO_ATTEMPT_RESOURCES: AttemptResources = { devices: {}, secrets: {} };
 
-/** `QUORATE_DEVICE_GPU` */
+/** The variable that lists an attempt's devices of one kind, such as `QUORATE_DEVICE_GPU`. */
 export const deviceVariable = (kind: string): string => `QUORATE_DEVICE_${toUpperName(kind)}`;
 const toUpperName = (name: string): string => name.toUpperCase().replaceAll('-', '_');
 
@@ -139,6 +139,7 @@ export function toEnvironment(
  */
 export const FILES_VARIABLE = 'QUORATE_FILES_DIR';
 
+/** A file for an attempt, with all references in its content filled in. */
 export interface ResolvedFile extends FilePermissions {
   readonly target: string;
   readonly content: string;

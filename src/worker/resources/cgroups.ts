@@ -95,6 +95,7 @@ export function readEffectiveLimit(
 export function readLimit(controller: CgroupController, version: 1 | 2, group: string): number {
   const readFields = (name: string): string[] =>
     (tryReadFile(join(group, name)) ?? '').trim().split(' ');
+  // An unlimited resource reads `max` or `-1`, or has no file.
   const amount = (text: string | undefined): number =>
     text !== undefined && /^\d+$/.test(text) ? Number(text) : Number.POSITIVE_INFINITY;
 
@@ -106,6 +107,7 @@ export function readLimit(controller: CgroupController, version: 1 | 2, group: s
       ? [readFields('cpu.cfs_quota_us')[0], readFields('cpu.cfs_period_us')[0]]
       : readFields('cpu.max');
   const millicores = (1000 * amount(quota)) / Number(period);
+  // Without the files, the result is NaN.
   return millicores > 0 ? millicores : Number.POSITIVE_INFINITY;
 }
 
@@ -124,11 +126,14 @@ export function ownLimits(): { readonly cpuMillis: number; readonly memoryMiB: n
 /** The default limit on the processes and threads of one attempt. */
 export const DEFAULT_MAX_PROCESSES = 4096;
 
-/** The memory for all tasks. The rest is reserved for the kernel, the worker and a manager. */
+/**
+ * The memory for all tasks. The kernel, the worker and a manager keep 5% plus 384 MiB, but never
+ * more than half.
+ */
 export const allocatableMiB = (totalMiB: number): number =>
   Math.floor(Math.max(totalMiB / 2, totalMiB * 0.95 - 384));
 
-/** The memory that tasks may use here. A configured capacity can only lower it. */
+/** The memory that tasks may use here. A configured capacity (0 for none) can only lower it. */
 export const maxTaskMemoryMiB = (capacityMiB = 0): number =>
   Math.min(capacityMiB || Number.POSITIVE_INFINITY, allocatableMiB(ownLimits().memoryMiB));
 
@@ -171,6 +176,7 @@ export interface ResourceSample {
 
 /** The memory figures of a sample, from a group's total usage and the fields of its memory.stat. */
 export function toMemoryFigures(usedBytes: number, stat: { readonly [name: string]: number }) {
+  // In version 1, only the fields with `total_` include the groups below this group.
   const read = (name: string): number => stat[`total_${name}`] ?? stat[name] ?? 0;
   const memoryBytes = Math.max(0, usedBytes - read('inactive_file'));
   // The kernel's caches of file names and inodes can be freed too.

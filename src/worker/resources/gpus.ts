@@ -73,6 +73,7 @@ export function parseGpuList(text: string, environment: NodeJS.ProcessEnv = {}):
   let gpus = new Map<number, Gpu>();
   let instances: string[] = [];
   for (const [, index, uuid = ''] of text.matchAll(/^(?:GPU (\d+):)?.*\(UUID: ([^)\s]+)\)/gm)) {
+    // A line without an index is a MIG instance, which joins the list of the GPU above it.
     if (index === undefined) {
       instances.push(uuid);
     } else {

@@ -1,3 +1,8 @@
+/*
+ * Reads facts about processes from /proc. A *supervisor* is the small parent process under which
+ * the worker runs a task's program, and which can outlive the worker.
+ */
+
 import { readdirSync } from 'node:fs';
 import { tryReadFile } from './cgroups.js';
 
@@ -7,6 +12,7 @@ import { tryReadFile } from './cgroups.js';
  */
 export const OWN_PROCESS_KEY = readProcessKey(process.pid);
 
+/** Returns `PID.START_TIME`, or '' if the process has ended or /proc cannot be read. */
 export function readProcessKey(pid: number | string): string {
   const stat = tryReadFile(`/proc/${pid}/stat`);
   if (stat === null) return '';

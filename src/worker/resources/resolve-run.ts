@@ -22,6 +22,9 @@ export const POSITIONS_VARIABLE = 'QUORATE_SECRET_POSITIONS';
 const MAX_FILLED_CHARS = 8 << 20;
 
 type Source = { readonly variable: string } | { readonly file: string };
+/**
+ * Where the value of a secret stands in a variable or file. With `isUrl`, it is percent-encoded.
+ */
 type Position = Source & { readonly start: number; readonly end: number; readonly isUrl: boolean };
 
 /**
@@ -83,6 +86,7 @@ export function resolveRun<Run extends FillableRun>(
     let result = '';
     let consumed = 0;
     for (const match of text.matchAll(SECRET_REFERENCE)) {
+      // A reference reads `${secrets.NAME}` or `${secrets.NAME.url}`, and `$$` escapes it.
       const [reference, name = '', url] = match;
       const { index } = match;
       result += fill(text.slice(consumed, index));

@@ -14,6 +14,7 @@ export interface ExecSessionsOptions {
 
 interface Entry {
   readonly session: ExecSession;
+  /** The token that has created the command. No other token may drive it. */
   readonly tokenId: string;
   /** Counted in ticks, so that time in which a handler blocked this process does not count. */
   silentMs: number;

@@ -12,6 +12,7 @@ import { checkHttp, checkTcp } from './checks.js';
 /** One run of an instance, as its checks see it. */
 export interface CheckTarget {
   readonly options: InstanceOptions;
+  /** The HEALTHCHECK of the container's image, if it has any. */
   readonly imageCheck: StartedContainer['healthCheck'];
   /** How long the instance has run under an earlier process of the worker. */
   readonly ranMs: number;
@@ -64,6 +65,8 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
     return;
   }
 
+  // An instance is *starting* until it first passes a check, or until this time is over. While it
+  // is starting, failed checks do not make it unhealthy.
   const limitMs = Math.max(options.healthyDeadline, check.startPeriod ?? 0);
   let deadline = clock.nowMs() - ranMs + limitMs;
   let isStarting = ranMs < limitMs;
@@ -128,6 +131,8 @@ async function checkInTime(
       const limitMs = check.timeout + ENGINE_DELAY_MS;
       const engineProblem = `the container engine did not complete the check within ${limitMs / 1000} s`;
       timers.push(clock.after(limitMs, () => fail(engineProblem)));
+      // The check's own timeout begins only when the command has started. If the command has ended
+      // in time, and the engine is merely slow to say so, the check does not time out.
       const { error, output } = await target.runCommand(check.argv, signal, (isRunning) => {
         const timeOutIfRunning = async (): Promise<void> => {
           if (await isRunning()) timeOut();
@@ -140,6 +145,7 @@ async function checkInTime(
     timers.push(clock.after(check.timeout, timeOut));
     const endpoint = target.getEndpoint(check.port);
     if (check.type === 'http') return checkHttp(endpoint, check, signal);
+    // A named port is reached through the engine's proxy, and a numbered port directly.
     const isProxied = target.isPublished && typeof check.port === 'string';
     return checkTcp(endpoint, isProxied, clock, signal);
   };

@@ -22,6 +22,7 @@ export class ReplacementWait {
   async run(ended: Promise<void>): Promise<void> {
     const startedAt = this.#clock.nowMs();
     let waitMs = 0;
+    // `waitAtMost` returns true as soon as `ended` has resolved.
     while (!(await waitAtMost(this.#clock, POLL_MS, ended))) {
       waitMs = (await this.#askLeader()) ?? waitMs;
       this.longestMs = Math.max(this.longestMs, waitMs);

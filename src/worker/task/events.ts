@@ -86,6 +86,7 @@ export class WorkerEmitter {
     const { succeeded, failed, retrying } = this.#listeners;
     if (succeeded.size + failed.size + retrying.size === 0) return null;
 
+    // The decision is the state that the cluster has given the task after this outcome.
     return (decision) => {
       const [handler, input] = run.type === 'handler' ? [run.name, inputOf(run)] : [null, null];
       const common = { taskId, epoch, attempt, maxAttempts, handler, input };

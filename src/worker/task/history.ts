@@ -26,7 +26,7 @@ export interface HistoryOptions {
  * stopping. `HistoryPort` describes the methods that the handler's executor calls.
  */
 export class RemoteHistory implements HistoryPort {
-  /** Whether a write has found the state of the cluster full. */
+  /** Whether a write was refused because the cluster's state had reached its size limit. */
   hasWaitedForRoom = false;
   readonly #assignment: Assignment;
   readonly #options: HistoryOptions;
@@ -39,6 +39,7 @@ export class RemoteHistory implements HistoryPort {
   /** The retries of parallel steps pass the rate guard one by one. */
   #lastRetry = Promise.resolve();
   #suspendsAfterStop = false;
+  /** The greatest length of the history that the managers have announced. */
   #length = 0;
   #listener: ((length: number) => void) | null = null;
   #isWorkerClosing = false;
@@ -49,6 +50,7 @@ export class RemoteHistory implements HistoryPort {
     this.#options = options;
   }
 
+  /** True in a test cluster, whose clock stands still, so that streamed chunks need no timer. */
   get sendsChunksAtOnce(): boolean {
     return this.#options.resultSource().connection.progressIntervalMs === 0;
   }
@@ -60,6 +62,9 @@ export class RemoteHistory implements HistoryPort {
     return result;
   }
 
+  /**
+   * Reads the entries from index `from`. Without `valuesFrom`, the page has no checkpoint values.
+   */
   read(from: number, valuesFrom?: number): Promise<HistoryPage> {
     const { resultSource, resultCache } = this.#options;
     const fetch = (range: { from: number; valuesFrom?: number }) =>
@@ -88,6 +93,7 @@ export class RemoteHistory implements HistoryPort {
     });
   }
 
+  /** Resolves when the worker's own check of the rate limits allows the retry of a step. */
   admitRetry(): Promise<void> {
     this.#lastRetry = this.#lastRetry.then(() => this.#passGuard());
     return this.#lastRetry;
@@ -127,6 +133,7 @@ export class RemoteHistory implements HistoryPort {
   toReported(outcome: ExecutionOutcome): ExecutionOutcome {
     const isStopped = outcome.state === 'timedOut' || outcome.state === 'released';
     if (!this.#suspendsAfterStop || !isStopped) return outcome;
+    // A suspended task resumes as soon as its history is longer than `length`.
     return { ...outcome, state: 'released', suspend: { length: 0 } };
   }
 

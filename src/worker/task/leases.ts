@@ -33,6 +33,7 @@ export class Lease {
     const terms = { taskId, epoch, durationMs, graceMs: this.#graceMs };
     this.shared = options.connection.holdLease(terms, () => {
       this.#watch();
+      // `#watch` releases a lease that was granted too late to be of use.
       if (!this.shared.isReleased) options.onAcquired();
     });
   }
@@ -46,6 +47,9 @@ export class Lease {
     this.#timer?.cancel();
   }
 
+  /**
+   * Sleeps until only the grace period is left, and sleeps on if the lease was renewed meanwhile.
+   */
   #watch(): void {
     const { isReleased, remainingMs } = this.shared;
     if (isReleased) return;

@@ -9,6 +9,7 @@ import type { OutputStoreFactory, ReopenedStore } from '../executors/output.js';
 import { StoredLog } from './stored-log.js';
 
 interface Entry {
+  /** The number that identifies the attempt in the cluster. */
   readonly epoch: number;
   readonly log: StoredLog;
   readonly taskId: string;
@@ -123,6 +124,10 @@ export class LogStore implements OutputStoreFactory {
     return entry.log;
   }
 
+  /**
+   * Continues a log that an earlier process has begun, for an adopted attempt. Null if there is
+   * none.
+   */
   reopen({ taskId, epoch }: Assignment): ReopenedStore | null {
     const entry = this.#entries.get(epoch);
     if (entry?.taskId !== taskId || entry.finishedAt === null) return null;
@@ -172,6 +177,7 @@ export class LogStore implements OutputStoreFactory {
     if (isRetained(entry)) {
       // Count whole disk blocks, because nothing else limits the number of tiny retained logs.
       this.#retained.bytes += entry.log.roundUp();
+      // The rounding may have taken the store over its limit.
       this.#makeRoom(0);
     } else if (how === 'inResult') {
       this.#remove(epoch);

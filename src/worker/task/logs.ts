@@ -17,6 +17,7 @@ const MAX_FINISHED_BYTES = 4 << 20;
 export class TaskLogs {
   readonly #clock: Clock;
   readonly #logger: Logger;
+  /** By the attempt's epoch. */
   readonly #running = new TransientMap<number, AttemptOutput>();
   /** Oldest first. */
   readonly #finished = new Map<number, { output: AttemptOutput; bytes: number }>();

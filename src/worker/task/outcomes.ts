@@ -58,6 +58,7 @@ export function toOutcomeItem(
     epoch: assignment.epoch,
     state: outcome.state,
     result,
+    // Hints tell the leader when and where the task's next attempt may run.
     ...pickHints(holdsLease ? { lease: 'held' } : hints),
     ...(outcome.suspend && { suspend: outcome.suspend }),
   };

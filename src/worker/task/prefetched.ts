@@ -27,7 +27,7 @@ const COOLDOWN_MS = 1000;
 const DECAY = 0.8;
 /** Caps the recorded run time, so that a handler counts as quick again after 14 quick successes. */
 const MAX_RUN_MS = 1000;
-/** A larger result is not copied to the connection thread. */
+/** A larger result is left out of `#successes`. */
 const MAX_KEPT_BYTES = 16 << 10;
 
 export interface PrefetchedOptions {
@@ -49,8 +49,8 @@ export class PrefetchedAttempts {
   #timer: Timer | null = null;
   #isAdmissionDue = false;
   /**
-   * The successes since the last report, each with its last progress, that have not been passed to
-   * the connection thread yet.
+   * The successes since the last report, each with its last progress. `claim` passes them to the
+   * thread that holds the connections, which reports them if the next handler blocks this thread.
    */
   #successes: PendingReport[] = [];
   /**
@@ -107,6 +107,7 @@ export class PrefetchedAttempts {
     this.#options.clock.soon(() => {
       this.#isAdmissionDue = false;
       for (const attempt of this.#queued) {
+        // A queued attempt counts as using a slot, although it has none yet.
         const idleSlots = this.#options.countFreeSlots() + this.#queued.size;
         if (idleSlots < 1) return;
         this.#queued.delete(attempt);
@@ -116,8 +117,8 @@ export class PrefetchedAttempts {
   }
 
   /**
-   * Called just before an admitted attempt starts. If it returns false, the attempt was handed
-   * back.
+   * Called just before an admitted attempt starts. Returns false, and hands the attempt back, if it
+   * has expired or the connection thread has already returned it to the leader.
    */
   claim(attempt: Attempt): boolean {
     const { clock, getConnection } = this.#options;
@@ -149,6 +150,7 @@ export class PrefetchedAttempts {
 
   /** Called after the outcome of an attempt that has run was put into the outbox. */
   onOutcome({ assignment, history, startedAt }: Attempt, item: OutcomeItem, bytes: number): void {
+    // The handler has asked its whole queue or group to wait, which may include prefetched tasks.
     if (item.postpone?.queue || item.postpone?.group) {
       this.#holdingEpoch = item.epoch;
       this.handBackAll();
@@ -169,8 +171,12 @@ export class PrefetchedAttempts {
     this.#successes.push(item);
   }
 
-  /** Returns the run times for the report that is being sent, or null if there are none. */
+  /**
+   * Returns the run times for the report that is being sent, or null if there are none. The leader
+   * prefetches only for quick handlers, so during a cooldown every handler is reported as slow.
+   */
   takeRunTimes(): RunTime[] | null {
+    // The outbox is sending these successes itself now.
     this.#successes = [];
     if (this.#succeeded.size === 0) return null;
 

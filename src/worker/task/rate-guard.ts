@@ -12,6 +12,7 @@ const PERIOD_MS = 5000;
  * blocked or cut off, and without this check they would all start together.
  */
 export class RateGuard {
+  /** The token buckets that were charged in this period, and in the period before it. */
   #buckets = new Map<string, RateBucket>();
   #older = new Map<string, RateBucket>();
   #period = 0;

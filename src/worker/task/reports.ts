@@ -23,6 +23,7 @@ interface Entry {
 const isOutcome = (item: PendingReport): item is OutcomeItem => item.state !== 'running';
 export const isProgress = (item: PendingReport): boolean =>
   item.state === 'running' && item.progress != null;
+/** The approximate size of a `running` item as JSON, without its progress or other content. */
 const RUNNING_BYTES = 150;
 
 /**
@@ -46,6 +47,7 @@ export class Outbox {
   #inFlight: Entry[] = [];
   /** Outcomes that were not acknowledged yet, pending or in flight. */
   readonly #outcomes = new TransientMap<number, Entry>();
+  /** Counts down from 0, so that the key of a write never equals an epoch, which is positive. */
   #lastWriteKey = 0;
   readonly #drainWaiters: (() => void)[] = [];
 
@@ -58,6 +60,7 @@ export class Outbox {
     return this.#outcomes.has(epoch);
   }
 
+  /** Whether a listener is waiting to hear what the cluster makes of this attempt's outcome. */
   awaitsDecision(epoch: number): boolean {
     return this.#outcomes.get(epoch)?.onDecided != null;
   }
@@ -206,6 +209,7 @@ export class Outbox {
     this.#wakeIfDrained();
   }
 
+  /** Whether the state in this sent item has been replaced or dropped since it was sent. */
   #isReplaced(entry: Entry): boolean {
     const { epoch } = entry.item;
     if (isOutcome(entry.item)) return this.#outcomes.get(epoch) !== entry;

@@ -39,7 +39,7 @@ interface LogPart {
   bytes: number;
 }
 
-/** What a log needs from its store. */
+/** What a log needs from its store (log-store.ts). */
 export interface LogSpace {
   /** A new part is begun once the last one is this long. */
   readonly maxPartBytes: number;
@@ -53,6 +53,7 @@ export interface LogSpace {
  * synchronous, so a slow disk cannot fill memory.
  */
 export class StoredLog implements OutputStore {
+  /** The length of the whole output, including what was dropped or found no room. */
   total = 0;
   /** The disk space of all parts. */
   bytes = 0;
@@ -63,6 +64,7 @@ export class StoredLog implements OutputStore {
   /** The files of the last part. If null, the next write begins a new part. */
   #files: { readonly data: number; readonly segments: number; readonly times: number } | null =
     null;
+  /** The stream of the last write to the last part. */
   #stream: OutputStream = 'stdout';
   /** The time of the last mark in the last part. */
   #time: WallTime | null = null;
@@ -97,6 +99,8 @@ export class StoredLog implements OutputStore {
   append(stream: OutputStream, chunk: Uint8Array, time: WallTime | null = null): void {
     if (chunk.length === 0 || this.#hasFailed) return;
     if ((this.#parts.at(-1)?.length ?? 0) >= this.#space.maxPartBytes) this.end();
+    // Reserve room for a switch, needed or not. A chunk without room leaves a gap between two
+    // parts.
     const bytes = chunk.length + POSITION_BYTES + (time === this.#time ? 0 : MARK_BYTES);
     if (this.#space.reserve(bytes)) this.#write(stream, chunk, time, bytes);
     else this.end();
@@ -164,6 +168,9 @@ export class StoredLog implements OutputStore {
     while (this.#parts.length > 0) this.dropOldest();
   }
 
+  /**
+   * Reads from `position`, or from the next byte that is kept. A negative one counts from the end.
+   */
   async read(position: number): Promise<OutputChunk> {
     const from = position < 0 ? Math.max(0, this.total + position) : position;
     const part = this.#parts.find((candidate) => from < candidate.from + candidate.length);
@@ -180,6 +187,9 @@ export class StoredLog implements OutputStore {
     }
   }
 
+  /**
+   * The position of the first line from `since` on, or null if no stored line is older than that.
+   */
   async findSince(since: WallTime): Promise<number | null> {
     // The lengths are copied, because the last part may grow during the search.
     for (const { from, length } of this.#parts.map((part) => ({ ...part })).reverse()) {
@@ -194,6 +204,7 @@ export class StoredLog implements OutputStore {
     return null;
   }
 
+  /** Closes the files of the last part. The log may go on: another write would begin a new part. */
   end(): void {
     const files = this.#files;
     this.#files = null;
@@ -309,6 +320,10 @@ async function readPositions(file: FileHandle, index: number, count: number): Pr
   );
 }
 
+/**
+ * Returns the lengths of the alternating stretches of stdout and stderr between two positions. The
+ * list begins with stdout, so its first length is 0 if the range begins with stderr.
+ */
 function toSegments(from: number, to: number, { before, next }: Switches): number[] {
   if (from === to) return [];
   const segments = before % 2 === 0 ? [] : [0];

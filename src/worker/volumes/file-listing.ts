@@ -23,6 +23,7 @@ export function* digestListing(root: string): Generator<void, string> {
         // Tools for copying leave out sockets and the like.
         if (entry.isDirectory() || entry.isFile() || entry.isSymbolicLink()) {
           const size = entry.isFile() ? lstatSync(toPath(name)).size : '';
+          // XOR makes the digest independent of the order of the entries.
           digest ^= createHash('sha256').update(`${size} ${name}`).digest().readBigUInt64BE();
         }
         yield;

@@ -8,6 +8,9 @@ import { MAX_SET_ASIDE_COPIES, VOLUME_ID_PATTERN, type VolumeRef } from '../../m
 
 const NAME = new RegExp(VOLUME_NAME_PATTERN);
 const ID = new RegExp(VOLUME_ID_PATTERN);
+/**
+ * If a copy's path is taken, its id is cut to this length, to leave room for a suffix like `-2`.
+ */
 const MAX_ID_CHARS = 60;
 
 /**
@@ -43,6 +46,9 @@ export class SetAsideCopies {
     return path;
   }
 
+  /**
+   * Lists the copies, and begins to measure new ones. `onMeasured` is called when a size is known.
+   */
   list(): SetAsideCopy[] {
     const entries = fs.existsSync(this.#path) ? fs.readdirSync(this.#path).sort() : [];
     return entries.slice(0, MAX_SET_ASIDE_COPIES).flatMap((entry) => {

@@ -39,7 +39,10 @@ export class StagedVolumes {
     return data;
   }
 
-  /** Makes the directory's data durable, and then writes the marks that turn it into a volume. */
+  /**
+   * Makes the directory's data durable, and then writes the files `id`, `generation` and `cluster`,
+   * which turn it into a volume. Generation 0 means that no task has written to it yet.
+   */
   async complete(epoch: number, { name, id }: VolumeRef, cluster: string | null): Promise<void> {
     const directory = this.#getPath(epoch, name);
     // One sync of the file system is much faster than a sync of each of many small files.

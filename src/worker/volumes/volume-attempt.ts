@@ -64,6 +64,8 @@ export function startWithVolumes(
   const { writers, execUser } = host;
   // A health check is not a separate writer, because its instance already holds the volumes.
   const written = (assignment.volumes ?? []).filter((use) => !use.readOnly && !resources.isCheck);
+  // The locks were made for directories. Here `ids` is what they compare, and `path` is only the
+  // text for their messages.
   const writer = {
     name: assignment.taskId,
     writes: written.map(({ name, shared }) => ({

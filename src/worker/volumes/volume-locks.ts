@@ -76,6 +76,7 @@ export class VolumeLocks {
     this.#held.delete(name);
     await lock?.release();
     try {
+      // If the volume is gone, the folder of its lock is no longer needed.
       if (!existsSync(join(this.directory, name))) rmdirSync(this.#getPath(name));
     } catch {
       // Another process has taken or removed the lock's folder.

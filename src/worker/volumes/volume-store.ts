@@ -111,6 +111,7 @@ export class VolumeDirectory implements VolumeStore {
     }
   }
 
+  /** Also starts to compute or check the listing of each volume that needs it. */
   list(accepts = (_name: string) => true): DeclaredVolume[] {
     const names = fs.existsSync(this.#path) ? fs.readdirSync(this.#path).sort() : [];
     return names.flatMap((name) => {
@@ -159,6 +160,7 @@ export class VolumeDirectory implements VolumeStore {
       // This fails if a directory with content has the name.
       fs.renameSync(temporary, join(this.#path, name));
     } finally {
+      // After a successful rename, there is nothing left to remove.
       this.#removals.begin(temporary);
     }
     syncDirectorySync(this.#path);

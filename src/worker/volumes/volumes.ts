@@ -74,9 +74,14 @@ interface SharingWorker {
 export class Volumes {
   /** What the next registration will declare. Null if this worker keeps no volumes. */
   declared: readonly DeclaredVolume[] | null = null;
+  /** The data of replaced volumes, which stays on the disk until somebody deletes it. */
   setAsideCopies: readonly SetAsideCopy[] = [];
-  /** The mark of this worker's cluster, or null before its first registration. */
+  /**
+   * The id of the cluster that is stored with each volume, by which another cluster's volumes are
+   * recognized. Null before the first registration.
+   */
   originId: string | null = null;
+  /** The counters that rise with each writer of a volume, and so reveal an outdated copy. */
   readonly generations = new Generations((volume, expected) =>
     this.#storeGeneration(volume, expected),
   );
@@ -90,6 +95,10 @@ export class Volumes {
   #volumeLocks: VolumeLocks | null = null;
   /** The directory that is open, or that `openOnDemand` waits for. */
   #path: string | null = null;
+  /**
+   * `keeps` says by name whether to take or to free a volume. The *owner* locks the directory, and
+   * takes all other volumes. A worker that shares nothing is always the owner.
+   */
   #share: VolumeShare = { isOwner: true, keeps: new Map(), deleted: [] };
   #lockingQueue: Promise<unknown> = Promise.resolve();
   #scanTimer: Timer | null = null;
@@ -100,6 +109,7 @@ export class Volumes {
   #hasFailedChange = false;
   /** The function that opens a deferred directory. Null unless the directory is deferred. */
   #openDeferred: (() => Promise<void>) | null = null;
+  /** Set while a deferred directory is being opened. */
   #opening: Promise<void> | null = null;
   /**
    * Until this time, a killed worker's programs may still be running. This is only needed if
@@ -181,6 +191,7 @@ export class Volumes {
       // Register before unlocking. Until the cluster knows that these volumes are leaving, it may
       // assign further tasks that use them.
       if (leaving.length > 0) await worker.register();
+      // Check again, because such a task may have arrived during the registration.
       for (const name of leaving.filter(isIdle)) {
         store.endListing(name);
         await locks.release(name);
@@ -297,6 +308,7 @@ export class Volumes {
   change(changes: VolumeChanges): void {
     const { create, install = [], deleteCopies = [] } = changes;
     const directoryExists = () => this.#path !== null && existsSync(this.#path);
+    // A deferred directory has no store yet, so the changes are made once it has been opened.
     if (create.length > 0 || directoryExists())
       void this.#openDeferred?.().then(() => this.change(changes));
 
@@ -496,6 +508,7 @@ export class Volumes {
     let isFirstRun = true;
     return {
       start: (assignment, hooks, resources = NO_ATTEMPT_RESOURCES) => {
+        // Later runs, such as restarts in place, are started by this worker.
         const isRunning = isAdopted && isFirstRun;
         isFirstRun = false;
         return startWithVolumes(host, executor, { assignment, hooks, resources, isRunning });
@@ -533,6 +546,7 @@ export class Volumes {
       const onDisk = this.#holdsLock(volume.name) ? this.#findOwn(volume) : null;
       const isCurrent = onDisk !== null && generationOf(onDisk) >= generationOf(volume);
       if (path === null || !isCurrent) {
+        // The scan tells the leader what is really on the disk.
         this.#scanIfOpen();
         const problem =
           onDisk === null ? 'is not on this node any more' : 'was replaced by an outdated copy';

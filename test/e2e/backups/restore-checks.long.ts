@@ -372,6 +372,13 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
       await restoreSqlite(t, shop);
       if (kind === 'program') await nameOldPath(t, shop);
       else await mountPipe(t, shop);
+
+      const listContainers = () => shop.node.engine.docker('ps', '--all', '--format={{.Names}}');
+      await waitFor(
+        'the temporary containers of the restores to be removed',
+        () => !/^quorate-\d+-\d+\./m.test(listContainers()),
+        listContainers,
+      );
     });
     t.test(
       `the worker is killed during the restore of a ${kind}`,

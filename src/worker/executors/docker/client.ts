@@ -76,6 +76,8 @@ export interface LogRange {
 
 /** The default timeout. It is long, because removing a large container is slow on a slow disk. */
 const TIMEOUT_MS = 60_000;
+/** Our containers are named quorate-EPOCH.OWNER, or quorate-EPOCH-NUMBER.OWNER in a restore. */
+const OWN_NAME = /^\/quorate-\d+(-\d+)?\./;
 /** For requests that wait for a container, a registry or a large copy. */
 export const NO_TIMEOUT = null;
 const SIGKILL = 9;
@@ -174,7 +176,7 @@ export class DockerClient {
       throw error;
     });
 
-    return listed.filter(({ Names }) => Names.some((name) => /^\/quorate-\d+\./.test(name)));
+    return listed.filter(({ Names }) => Names.some((name) => OWN_NAME.test(name)));
   }
 
   /**

@@ -355,7 +355,7 @@ t.test('the CLI commands', async (t) => {
         cluster.local.addresses[0] as string,
         cluster.local.credentials,
       );
-      proxy.hold(/^POST \/v1\/tasks$/);
+      proxy.hold(/^POST \/v1\/tasks\/batch$/);
       const submitting = (): boolean => proxy.received.includes('POST /v1/tasks/batch');
       const first = startCli(t, ['run', '--', 'sleep', '600'], { managers: [proxy.address] });
       await waitFor('the submit', submitting);
@@ -377,7 +377,7 @@ t.test('the CLI commands', async (t) => {
 
       // Another command gets two signals as soon as it has sent its submit.
       (proxy.received as string[]).length = 0;
-      proxy.hold(/^POST \/v1\/tasks$/);
+      proxy.hold(/^POST \/v1\/tasks\/batch$/);
       const second = startCli(t, ['run', '--quiet', '--', 'true'], { managers: [proxy.address] });
       await waitFor('the submit', submitting);
 

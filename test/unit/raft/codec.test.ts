@@ -16,6 +16,7 @@ import {
 import t from '../../exact-tap.js';
 import { entry, ix, sid, tm } from './network.js';
 
+// Generators of random values. Numbers are small, large, or at the edges of 32 and 53 bits.
 const number = fc.oneof(
   fc.nat(300),
   fc.maxSafeNat(),
@@ -171,6 +172,7 @@ t.test(
 
     fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), isRejectedOrCanonical), RUNS);
 
+    // A valid message with one flipped bit.
     fc.assert(
       fc.property(message, fc.nat(), fc.integer({ min: 0, max: 7 }), (value, place, bit) => {
         const bytes = concat(encodeMessage(value));
@@ -180,6 +182,7 @@ t.test(
       RUNS,
     );
 
+    // A valid message that is cut short, or has one byte too many.
     fc.assert(
       fc.property(message, fc.nat(), (value, cut) => {
         const bytes = concat(encodeMessage(value));
@@ -197,6 +200,7 @@ t.test(
       'every code occurs',
     );
 
+    // The other two decoders also throw nothing but DecodeError.
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
         for (const decode of [decodeEntry, decodeConfiguration]) {
@@ -232,6 +236,7 @@ t.test(
   (t) => {
     const large = { ...entry(2, 1), data: new Uint8Array(5000) };
     const chunks = encodeMessage(appendOf([entry(1, 1), large, entry(3, 1), entry(4, 1)]));
+    // The chunks are everything before the large data, that data itself, and everything after it.
     t.equal(chunks.length, 3);
     t.equal(chunks[1], large.data);
 
@@ -252,21 +257,24 @@ t.test(
       (decodeMessage(concat(manyChunks)) as unknown as { entries: unknown[] }).entries.length,
       3000,
     );
-
-    t.throws(
-      () =>
-        encodeConfiguration({
-          voters: Array.from({ length: 70_000 }, (_, i) => (i + 1) as never),
-          outgoing: null,
-          learners: [],
-          next: null,
-          book: '',
-        }),
-      RangeError,
-    );
     t.end();
   },
 );
+
+t.test('a list of voters that overflows its 16-bit count cannot be encoded', (t) => {
+  t.throws(
+    () =>
+      encodeConfiguration({
+        voters: Array.from({ length: 70_000 }, (_, i) => (i + 1) as never),
+        outgoing: null,
+        learners: [],
+        next: null,
+        book: '',
+      }),
+    RangeError,
+  );
+  t.end();
+});
 
 /** Sorts keys and turns bytes into hex, so that equal values have equal JSON. */
 function toComparable(value: unknown): unknown {

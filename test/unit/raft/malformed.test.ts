@@ -1,4 +1,8 @@
-/** Every incoming message gets an outcome code, and a malformed one changes nothing. */
+/**
+ * Every incoming message gets an outcome code, and a malformed one changes nothing.
+ *
+ * A `Solo` is one Raft core, server 1 of three, whose peers and disk the test plays.
+ */
 
 import fc from 'fast-check';
 import {
@@ -61,9 +65,10 @@ const ROLES: readonly (() => Solo)[] = [
   () => Solo.leading({ instantDisk: true }),
 ];
 
+/** The core's state as a string, for comparisons. */
 const stateOf = ({ raft }: Solo): string => getNumbers(raft).join();
 
-/** No field of a message may hold any of these. */
+/** No field of a message may hold any of these, apart from the exceptions in `corruptions`. */
 const JUNK = [
   undefined,
   null,
@@ -87,7 +92,7 @@ function* corruptions(value: unknown, junk: unknown): Generator<unknown> {
     const copy = (): Record<string, unknown> =>
       (Array.isArray(value) ? [...value] : { ...value }) as Record<string, unknown>;
     const inner = (value as Record<string, unknown>)[key];
-    // This value is valid in some fields.
+    // In a configuration, `outgoing` and `next` may be null, and the address book is any string.
     const isValidHere =
       (junk === null && (key === 'outgoing' || key === 'next')) || (junk === '1' && key === 'book');
     if (!isValidHere) yield Object.assign(copy(), { [key]: junk });
@@ -102,6 +107,7 @@ function* corruptions(value: unknown, junk: unknown): Generator<unknown> {
   }
 }
 
+/** Delivers the message, and returns whether the core has ignored it without changing its state. */
 function isIgnored(solo: Solo, message: unknown): boolean {
   const before = stateOf(solo);
   const { code } = solo.raft.step({ type: 'message', message: message as Message });
@@ -129,6 +135,7 @@ for (const type of MESSAGE_TYPES) {
         'the core keeps running',
       );
     }
+    // Even a message with only a header gives 4 roles x 13 junk values x 4 fields.
     t.ok(count > 150, `${count} messages`);
     t.end();
   });
@@ -177,6 +184,7 @@ t.test(
       { ...configurationOf(1, 2), learners: ids(3) },
       configurationOf(),
     );
+    // A draw of 4 gives a configuration entry. Commands add 1, as indexes and terms begin at 1.
     const entries = fc
       .array(fc.tuple(small, small, configuration), { maxLength: 3 })
       .map((list) =>
@@ -285,6 +293,7 @@ t.test('the core refuses an incomplete initial state, and names the missing part
       );
   }
 
+  // This part is optional, so the loop above, which includes `undefined`, cannot cover it.
   for (const name of ['configurations'])
     t.throws(start({ ...complete, [name]: 7 }), {
       name: 'RangeError',

@@ -1,6 +1,17 @@
 /**
  * Membership changes across changes of leader: paper section 6, thesis chapter 4, and traps A21,
  * A34 to A43 and A49 (docs/internals/raft-traps.md).
+ *
+ * A `Solo` is one Raft core, by default server 1 of three, whose peers and disk the test plays.
+ * Calls such as `append`, `accept` and `askVote` hand it a peer's message, `take` removes and
+ * returns what it has sent, and `persist` completes its writes. `log` and `terms` list the term of
+ * each entry. A `Network` is a whole cluster, which throws if a step breaks a safety property of
+ * the Raft paper's figure 3. Its `wire` has the messages in transit, and a server's `machine` has
+ * the applied entries.
+ *
+ * `joint(old, new)` is the configuration between two sets of voters, and has the old set in
+ * `outgoing`. `next` is a change that waits for new voters to catch up. `withLearner` gives a
+ * leader of 1, 2 and 3 whose committed entry 2 has added the learner 4.
  */
 
 import { isVoter, UNKNOWN_CLUSTER } from '../../../raft/index.js';
@@ -19,8 +30,8 @@ import { ix, Network, sid, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
 t.test("A34 at most one of two leaders' competing changes is committed", (t) => {
-  // Leader 1 has appended its change and is cut off; leader 2 knows nothing of it, and makes
-  // another one.
+  // The first leader is cut off, and appends a change. The second leader knows nothing of that
+  // change, and makes another one.
   const network = new Network({
     count: 5,
     configuration: { ...voters(4), voters: ids(1, 2, 3, 4) },
@@ -108,6 +119,7 @@ t.test('A37 a new leader completes the joint change that the old leader began', 
       configuration: { outgoing: [1, 2, 3] },
     });
 
+    // Entry 3 is the new leader's noop. Once it is committed, the final configuration follows.
     solo.accept({ from: 3, matchIndex: 3 });
     t.match(solo.raft.status(), {
       commit: 3,
@@ -125,6 +137,7 @@ t.test(
     const network = new Network({ count: 5, configuration: voters(3) });
     const first = network.elect();
 
+    // Server 4 is down, so the change waits for it, also after the leader has died.
     network.crash(4);
     t.equal(network.change(first.id, [1, 2, 3, 4]).code, 'proposed');
     network.tick(2 * ELECTION_TICKS);
@@ -139,6 +152,7 @@ t.test(
     network.restart(first.id);
     t.same(network.finishChange().raft.status().configuration, configurationOf(1, 2, 3, 4));
 
+    // A second change waits for server 5, and is withdrawn before that server returns.
     network.crash(5);
     const third = network.elect();
     t.equal(network.change(third.id, [1, 2, 3, 4, 5]).code, 'proposed');
@@ -265,7 +279,8 @@ t.test(
     voter.askVote({ from: 9, term: 5, lastIndex: 0, lastTerm: 0 });
     t.match(voter.take('voteResponse'), [{ granted: true, term: 5 }], 'an unknown candidate');
 
-    // End to end: an entry that 4 lacks makes it a voter, 1 is down, and 2 needs the vote of 4.
+    // In a whole cluster: an entry that server 4 lacks makes it a voter. The leader then dies, and
+    // its successor needs the vote of server 4.
     const network = new Network({ count: 4, configuration: { ...voters(3), learners: ids(4) } });
     const leader = network.elect();
     network.tick(ELECTION_TICKS);
@@ -291,8 +306,10 @@ t.test('A21 a removed server wins no election, and its term deposes no leader', 
   const removed = first.id === 4 ? 3 : 4;
   const rest = [1, 2, 3, 4].filter((server) => server !== removed);
 
-  for (const way of ['knows', 'does not know']) {
-    if (way === 'does not know') {
+  for (const isCutOff of [false, true]) {
+    const way = isCutOff ? 'removed while it was cut off' : 'removed while it was connected';
+    if (isCutOff) {
+      // The first round has removed the server, so add it again.
       t.equal(network.change(network.elect().id, [1, 2, 3, 4]).code, 'proposed');
       network.finishChange();
       network.isolate(removed);
@@ -316,10 +333,14 @@ t.test('A21 a removed server wins no election, and its term deposes no leader', 
     t.ok(network.at(removed).raft.term <= term);
     t.equal(
       isVoter(network.at(removed).raft.status().configuration, sid(removed)),
-      way === 'does not know',
+      isCutOff,
+      'only a server that was cut off still has the old configuration',
     );
   }
+  t.end();
+});
 
+t.test('A21 the term of a non-member deposes a leader only if the non-member leads', (t) => {
   // Server 9 is not a member, so its higher terms must not depose the leader.
   const solo = withLearner(t);
   for (const type of [
@@ -392,31 +413,36 @@ t.test(
       const currentLeader = network.finishChange();
       t.equal(currentLeader.id, stays);
 
+      // The other of the servers 1 and 2 is no longer needed.
       network.crash(3 - stays);
       t.equal(network.propose(stays, 'alone').code, 'proposed');
       network.settle();
       t.equal(currentLeader.raft.commit, currentLeader.raft.lastIndex);
     }
-
-    // The leader removes itself, and dies before the other server takes over. Both still count, so
-    // the other waits.
-    const network = new Network({ count: 2, seed: 5 });
-    const leader = network.elect();
-    const other = 3 - leader.id;
-    network.change(leader.id, [other]);
-    while (leader.raft.transferringTo === 0) network.deliver();
-
-    network.wire = [];
-    network.crash(leader.id);
-    network.tick(10 * ELECTION_TICKS);
-    t.equal(network.leader(), null);
-
-    // The change continues as soon as the old leader returns.
-    network.restart(leader.id);
-    t.equal(network.finishChange().id, other);
     t.end();
   },
 );
+
+t.test('A43 shrinking from two servers to one waits for a leader that dies midway', (t) => {
+  // The leader removes itself, and dies before the other server takes over. Both still count, so
+  // the other waits.
+  const network = new Network({ count: 2, seed: 5 });
+  const leader = network.elect();
+  const other = 3 - leader.id;
+  network.change(leader.id, [other]);
+  // Run until the leader has chosen its successor.
+  while (leader.raft.transferringTo === 0) network.deliver();
+
+  network.wire = [];
+  network.crash(leader.id);
+  network.tick(10 * ELECTION_TICKS);
+  t.equal(network.leader(), null);
+
+  // The change continues as soon as the old leader returns.
+  network.restart(leader.id);
+  t.equal(network.finishChange().id, other);
+  t.end();
+});
 
 t.test(
   'thesis 4.2.2: a server that its latest configuration excludes is never needed as a leader, and does not campaign',
@@ -463,6 +489,7 @@ t.test(
     t.match(solo.raft.status(), { commit: 3, lastIndex: 3 });
     t.match(solo.take('timeoutNow'), [{ to: 4 }]);
 
+    // Server 4 never campaigns, so the transfer times out.
     for (let left = ELECTION_TICKS; left > 0; left -= 1) {
       solo.tick();
       solo.accept({ from: 2, matchIndex: 3 });

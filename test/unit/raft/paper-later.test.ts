@@ -1,6 +1,14 @@
 /**
  * One test for each rule in the paper (extended version) from section 6 on, and in the thesis. For
  * membership see membership.test.ts.
+ *
+ * Each title begins with its section of the Raft paper, or of Ongaro's thesis. A `Solo` is one Raft
+ * core, by default server 1 of three, whose peers and disk the test plays. Calls such as `append`,
+ * `accept` and `askVote` hand it a peer's message, `take` removes and returns what it has sent, and
+ * `persist` completes its writes. `log` and `terms` list the term of each entry. `Solo.leading` has
+ * won an election and appended a noop, which is entry 1 of an empty log. A `Network` is a whole
+ * cluster, which throws if a step breaks a safety property of the Raft paper's figure 3. Its `wire`
+ * has the messages in transit, and a server's `machine` has the applied entries.
  */
 
 import { createEffects, DEFAULT_OPTIONS, InvariantError, Raft } from '../../../raft/index.js';
@@ -32,6 +40,7 @@ t.test(
 );
 
 t.test('6 joint configurations: a quorum needs both majorities, for votes and for commits', (t) => {
+  // The voters change from 1, 4 and 5 (`outgoing`) to 1, 2 and 3.
   const configuration = {
     voters: [1, 2, 3].map(sid),
     outgoing: [1, 4, 5].map(sid),
@@ -166,7 +175,7 @@ t.test('7 a snapshot that contains nothing new is refused', (t) => {
   );
   t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 3 }]);
   t.same(
-    solo.pendingWrites.filter((order) => order.snapshot !== null),
+    solo.pendingWrites.filter((write) => write.snapshot !== null),
     [],
   );
   t.end();
@@ -239,6 +248,7 @@ t.test(
     network.propose(leader.id, 'x');
     network.settle();
 
+    // `context` is the id of a read. The checker must know when a read began, to judge its result.
     network.checker.readStarted(1);
     network.step(follower.id, { type: 'read', context: 1 });
     network.settle();
@@ -264,6 +274,7 @@ t.test(
     solo.step({ type: 'propose', commands: [text('a'), text('b')] });
     solo.step({ type: 'read', context: 5 });
 
+    // Only server 2 responds, and two of five are no quorum.
     for (let i = 0; i < OPTIONS.electionTicks - 1; i += 1) {
       solo.tick();
       solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 1 });
@@ -296,6 +307,7 @@ t.test('thesis 9.6 a pre-vote raises no term and uses up no vote', (t) => {
 t.test('a single server elects itself, but commits only durable entries', (t) => {
   const solo = new Solo({ count: 1 });
   solo.tick(2 * OPTIONS.electionTicks);
+  // The first write has its vote, and the second write its noop.
   t.equal(solo.role, 'candidate');
 
   solo.persist();
@@ -361,6 +373,8 @@ t.test('invalid options and recovered states are refused with a specific error',
   t.end();
 });
 
+// The shell is the code that drives the core. Here it reports a write that was never issued,
+// applies an uncommitted entry, and compacts beyond the end of the log.
 t.test('a shell that breaks its contract gets a specific error', (t) => {
   t.throws(() => new Solo().step({ type: 'persisted', seq: 5 as never }), {
     code: 'invariant',
@@ -375,7 +389,10 @@ t.test('a shell that breaks its contract gets a specific error', (t) => {
       }),
     InvariantError,
   );
+  t.end();
+});
 
+t.test('a new core has no effects to drain', (t) => {
   const effects = createEffects();
   t.equal(new Solo().raft.drain(effects), false);
   t.end();

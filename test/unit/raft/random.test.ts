@@ -1,11 +1,15 @@
 /**
  * Seeded random runs against the checkers: loss, duplication, reordering, slow disks, crashes at
  * any write, partitions, compaction and membership changes.
+ *
+ * A `Network` is a whole cluster, which throws if a step breaks a safety property of the Raft
+ * paper's figure 3. Its `wire` has the messages in transit, and a server's `machine` has the
+ * applied entries.
  */
 
 import type { RaftOptions } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
-import { Network, type NetworkSettings, Prng, sid, voters } from './network.js';
+import { Network, type NetworkSettings, Prng, type Server, sid, voters } from './network.js';
 
 const ELECTION_TICKS = 6;
 const SMALL_LIMITS: Partial<RaftOptions> = {
@@ -29,7 +33,9 @@ interface RunCounts {
   snapshots: number;
   reads: number;
   changes: number;
+  /** Committed joint configurations. */
   joint: number;
+  /** Committed configurations in which a change waited for new voters to catch up. */
   waited: number;
   transfers: number;
 }
@@ -48,16 +54,17 @@ const ZERO_COUNTS: RunCounts = {
 };
 
 /** Six servers, of which three are initial members. A removed one keeps running, and may return. */
-const MOVING_COUNT = 6;
+const COUNT_WITH_CHANGES = 6;
 
 /** Each step rolls a number below 100, which selects the event. Throws if a checker fails. */
 function run(seed: number, settings: NetworkSettings, steps: number): RunCounts {
   const { count } = settings;
-  const changesMembership = count === MOVING_COUNT;
+  const changesMembership = count === COUNT_WITH_CHANGES;
   const random = new Prng(seed);
   const network = new Network({ ...settings, seed, options: SMALL_LIMITS, lazyDisk: true });
   const counts: RunCounts = { ...ZERO_COUNTS };
   const terms = new Set<number>();
+  // The id of the latest read.
   let context = 0;
   // The fault rate varies by run, because only calm runs make much progress.
   const faultLevel = random.below(4);
@@ -71,21 +78,19 @@ function run(seed: number, settings: NetworkSettings, steps: number): RunCounts 
       if (network.wire.length === 0) continue;
       const place = random.chance(70) ? 0 : random.below(network.wire.length);
       if (random.chance(faultLevel * 4)) {
-        const lost = network.wire.splice(place, 1)[0];
-        if (lost?.type === 'state')
-          network.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
+        loseMessages(network, place, 1);
       } else {
-        if (network.wire[place]?.type === 'state') counts.snapshots += 1;
-        network.deliver(
-          place,
-          network.wire[place]?.type !== 'state' && random.chance(faultLevel * 4),
-        );
+        const isSnapshot = network.wire[place]?.type === 'state';
+        if (isSnapshot) counts.snapshots += 1;
+        const isDuplicated = !isSnapshot && random.chance(faultLevel * 4);
+        network.deliver(place, isDuplicated);
       }
     } else if (dice < 68) {
       if (server.up) network.persist(id, 1 + random.below(3));
     } else if (dice < 76) {
       network.step(id, { type: 'tick' });
     } else if (dice < 90) {
+      // Request a transfer, a membership change or some commands, now and then from a non-leader.
       const leader = random.chance(90) ? network.leader() : server;
       if (leader?.up !== true) continue;
       if (changesMembership && random.chance(5)) {
@@ -112,14 +117,7 @@ function run(seed: number, settings: NetworkSettings, steps: number): RunCounts 
       network.checker.readStarted(context);
       network.step(id, { type: 'read', context });
     } else if (dice < 94) {
-      if (
-        server.up &&
-        server.machine.length > server.disk.base.index + 2 &&
-        server.pendingWrites.length === 0 &&
-        server.raft.status().applied > server.disk.base.index + 2
-      ) {
-        network.compact(id, server.raft.status().applied - random.below(2));
-      }
+      if (canCompact(server)) network.compact(id, server.raft.status().applied - random.below(2));
     } else if (dice < 95) {
       network.step(id, { type: 'unreachable', server: network.at(1 + random.below(count)).id });
     } else if (dice < 96) {
@@ -130,18 +128,16 @@ function run(seed: number, settings: NetworkSettings, steps: number): RunCounts 
       network.heal();
     } else if (server.up) {
       if (random.chance(faultLevel * 20)) {
+        // Some of the pending writes still reach the disk.
         network.crash(id, random.below(server.pendingWrites.length + 1));
         counts.crashes += 1;
       }
     } else {
+      // The server starts with at most five entries in memory.
       network.restart(id, random.below(6));
     }
 
-    if (network.wire.length > 300) {
-      for (const lost of network.wire.splice(0, 150))
-        if (lost.type === 'state')
-          network.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
-    }
+    if (network.wire.length > 300) loseMessages(network, 0, 150);
     for (const peer of network.servers)
       if (peer.up && peer.raft.isLeader) terms.add(peer.raft.term);
   }
@@ -156,6 +152,21 @@ function run(seed: number, settings: NetworkSettings, steps: number): RunCounts 
     if (configuration.next !== null) counts.waited += 1;
   }
   return counts;
+}
+
+/** Drops messages in transit. Only the sender of a snapshot (type 'state') learns of the loss. */
+function loseMessages(network: Network, position: number, count: number): void {
+  for (const lost of network.wire.splice(position, count)) {
+    if (lost.type === 'state')
+      network.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
+  }
+}
+
+/** Whether a server's disk is idle, and it has applied three entries or more since its snapshot. */
+function canCompact(server: Server): boolean {
+  if (!server.up || server.pendingWrites.length > 0) return false;
+  const minIndex = server.disk.base.index + 3;
+  return server.machine.length >= minIndex && server.raft.status().applied >= minIndex;
 }
 
 /** Ends all faults. The cluster must then converge (liveness). */
@@ -211,8 +222,9 @@ t.test('figure 3 holds after every step of a random run, and a healed cluster co
   for (let seed = first; seed < first + runs; seed += 1) {
     let counts: RunCounts;
     try {
+      // Every second run changes the membership, and has more steps.
       if (seed % 2 === 0)
-        counts = run(seed, { count: MOVING_COUNT, configuration: voters(3) }, 6000);
+        counts = run(seed, { count: COUNT_WITH_CHANGES, configuration: voters(3) }, 6000);
       else counts = run(seed, { count: chooseServerCount(seed) }, 2500);
     } catch (error) {
       t.fail(`seed ${seed}: ${(error as Error).stack}`);

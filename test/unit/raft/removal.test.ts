@@ -1,4 +1,12 @@
-/** A removed server learns of its removal, and never leads again (trap A58). */
+/**
+ * A removed server learns of its removal, and never leads again. A58 is the number of this fault in
+ * docs/internals/raft-traps.md. A server's `removedAt` is 0 until it learns of its removal, and a
+ * log index from then on.
+ *
+ * A `Solo` is one Raft core whose peers the test plays. A `Network` is a whole cluster, which
+ * throws if a step breaks a safety property of the Raft paper's figure 3. Its `wire` has the
+ * messages in transit, and a server's `machine` has the applied entries.
+ */
 
 import { isVoter, members, UNKNOWN_CLUSTER } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
@@ -13,12 +21,13 @@ import {
 import { Network, Prng, sid, voters } from './network.js';
 import { Solo } from './solo.js';
 
+type Membership = readonly [voters: readonly number[], learners: readonly number[]];
+
 interface Scenario {
   readonly name: string;
-  /** The initial members: voters, then learners. */
-  readonly before: readonly [readonly number[], readonly number[]];
+  readonly before: Membership;
   /** The target membership, given the leader and another voter. */
-  readonly to: (leader: number, other: number) => readonly [readonly number[], readonly number[]];
+  readonly to: (leader: number, other: number) => Membership;
 }
 
 const without = (list: readonly number[], ...gone: number[]): number[] =>
@@ -73,7 +82,25 @@ const SCENARIOS: readonly Scenario[] = [
 
 const RUNS = 20;
 
-/** Lets time pass while messages are reordered, lost and duplicated. */
+/** Each run has one of these faults, unless the fault would cost its scenario the quorum. */
+const FAULTS = ['none', 'nonVoterCutOff', 'nonVoterDown', 'leaderDiesAfterChange'] as const;
+
+/** One run of a scenario. */
+interface Run {
+  readonly network: Network;
+  readonly random: Prng;
+  /** Names the seed and the fault in error messages. */
+  readonly label: string;
+  readonly targetVoters: readonly number[];
+  readonly targetLearners: readonly number[];
+  /** The initial members that do not vote in the end: removed, demoted, or still learners. */
+  readonly nonVoters: readonly number[];
+}
+
+/**
+ * Lets up to `ticks` pass while messages are reordered, lost and duplicated. Snapshots (type
+ * 'state') are only reordered. `done` is called before each tick.
+ */
 function tickUnreliably(
   network: Network,
   random: Prng,
@@ -91,104 +118,112 @@ function tickUnreliably(
   }
 }
 
+/** Requests the change from whichever server leads, until the change is committed. */
+function commitChange({ network, random, label, targetVoters, targetLearners }: Run): void {
+  const requestAndCheckCommitted = (): boolean => {
+    const leader = network.leader();
+    if (leader !== null) network.change(leader.id, targetVoters, targetLearners);
+
+    const committed = network.checker.configurations.at(-1)?.configuration;
+    if (committed === undefined) return false;
+    const isFinal = committed.outgoing === null && committed.next === null;
+    return isFinal && committed.voters.join() === [...targetVoters].sort().join();
+  };
+
+  tickUnreliably(network, random, 400, requestAndCheckCommitted);
+  if (!requestAndCheckCommitted()) throw new Error(`${label}: the change was not done`);
+}
+
+/** Ticks until all non-voters know their new role. Throws if one of them leads a new term. */
+function expectNonVotersToLearn({ network, random, label, targetLearners, nonVoters }: Run): void {
+  const knowsItsRole = (id: number): boolean => {
+    const { removedAt, configuration } = network.at(id).raft.status();
+    if (!targetLearners.includes(id)) return removedAt > 0;
+    const isLearner = configuration.learners.includes(sid(id)) && !isVoter(configuration, sid(id));
+    return removedAt === 0 && isLearner;
+  };
+
+  // A former leader may keep leading in its old term until it learns of the next term.
+  const oldTerms = network.servers.map((server) => server.raft.term);
+  const leadsNewTerm = (id: number): boolean => {
+    const { raft } = network.at(id);
+    return raft.isLeader && raft.term > (oldTerms[id - 1] as number);
+  };
+
+  tickUnreliably(network, random, 12 * ELECTION_TICKS, () => {
+    if (nonVoters.some(leadsNewTerm)) throw new Error(`${label}: a non-voter leads`);
+    return nonVoters.every(knowsItsRole);
+  });
+
+  if (!nonVoters.every(knowsItsRole)) {
+    const statuses = JSON.stringify(nonVoters.map((id) => network.at(id).raft.status()));
+    throw new Error(`${label}: not all of ${nonVoters} know their role: ${statuses}`);
+  }
+}
+
+/** Ticks for six election timeouts. Throws if a non-voter campaigns meanwhile. */
+function expectNoCampaign({ network, random, label, nonVoters }: Run): void {
+  for (let tick = 0; tick < 6 * ELECTION_TICKS; tick += 1) {
+    if (nonVoters.some((id) => network.at(id).raft.status().role !== 'follower'))
+      throw new Error(`${label}: a non-voter campaigns`);
+    tickUnreliably(network, random, 1);
+  }
+}
+
+/** Throws if a check fails. The seed chooses the fault, and whether it lasts beyond the change. */
+function runScenario(scenario: Scenario, seed: number): void {
+  const fault = FAULTS[seed % FAULTS.length];
+  const healsLate = seed % 3 === 0;
+  const label = `seed ${seed}, fault ${fault}`;
+
+  const [initialVoters, initialLearners] = scenario.before;
+  const random = new Prng(seed);
+  const network = new Network({
+    count: 5,
+    seed,
+    configuration: { ...voters(initialVoters.length), learners: ids(...initialLearners) },
+  });
+  const leader = network.elect();
+  network.tick(ELECTION_TICKS);
+
+  const [other] = without(initialVoters, leader.id) as [number];
+  const [targetVoters, targetLearners] = scenario.to(leader.id, other);
+  const nonVoters = without([...initialVoters, ...initialLearners], ...targetVoters);
+  const run: Run = { network, random, label, targetVoters, targetLearners, nonVoters };
+
+  // A single follower may miss its own removal or demotion, if the old voters can do without it.
+  const affectsOneFollower = nonVoters.length === 1 && nonVoters[0] !== leader.id;
+  const absentId = affectsOneFollower && initialVoters.length > 2 ? (nonVoters[0] as number) : null;
+  if (absentId !== null && fault === 'nonVoterCutOff') network.isolate(absentId);
+  if (absentId !== null && fault === 'nonVoterDown') network.crash(absentId);
+  commitChange(run);
+
+  // If the leader dies now, the other servers have to inform the non-voters.
+  const canLoseVoter = targetVoters.length > 2;
+  const lastLeader = network.leader();
+  const isLedByVoter = lastLeader !== null && targetVoters.includes(lastLeader.id);
+  const leaderDies = fault === 'leaderDiesAfterChange' && canLoseVoter && isLedByVoter;
+  if (leaderDies) network.crash(lastLeader.id);
+
+  if (healsLate) tickUnreliably(network, random, random.below(6 * ELECTION_TICKS));
+  network.heal();
+  if (absentId !== null && !network.at(absentId).up) network.restart(absentId);
+  expectNonVotersToLearn(run);
+
+  // Even the loss of the leader makes no non-voter stand for election.
+  if (canLoseVoter && !leaderDies) network.crash(network.elect().id);
+  expectNoCampaign(run);
+
+  const { progress, configuration } = network.elect().raft.status();
+  if (progress.some((peer) => !members(configuration).includes(peer.server)))
+    throw new Error(`${label}: the leader still replicates to a removed server`);
+}
+
 for (const scenario of SCENARIOS) {
   t.test(
     `A58 ${scenario.name}: it learns of it under any leader, despite lost, duplicated or late messages, and never leads again`,
     (t) => {
-      const [initialVoters, learners] = scenario.before;
-      for (let seed = 1; seed <= RUNS; seed += 1) {
-        const random = new Prng(seed);
-        const network = new Network({
-          count: 5,
-          seed,
-          configuration: { ...voters(initialVoters.length), learners: ids(...learners) },
-        });
-        const leader = network.elect();
-        network.tick(ELECTION_TICKS);
-
-        const [other] = without(initialVoters, leader.id) as [number];
-        const [targetVoters, targetLearners] = scenario.to(leader.id, other);
-        const leaving = [...initialVoters, ...learners].filter((id) => !targetVoters.includes(id));
-        const meanwhile = [
-          'nothing',
-          'it is cut off',
-          'it is down',
-          'the leader dies when it is done',
-        ][seed % 4];
-
-        /** Asks the current leader for the change, and returns whether the change is committed. */
-        const requestUntilDone = () => {
-          const currentLeader = network.leader();
-          if (currentLeader !== null)
-            network.change(currentLeader.id, targetVoters, targetLearners);
-          const newest = network.checker.configurations.at(-1)?.configuration;
-          return (
-            newest?.outgoing === null &&
-            newest.next === null &&
-            newest.voters.join() === [...targetVoters].sort().join()
-          );
-        };
-
-        // A server whose vote the joint step needs must stay up.
-        const mayBeAway =
-          scenario.name !== 'one of two is removed' &&
-          leaving.length === 1 &&
-          leaving[0] !== leader.id;
-        const away = mayBeAway ? (leaving[0] as number) : null;
-        if (away !== null && meanwhile === 'it is cut off') network.isolate(away);
-        if (away !== null && meanwhile === 'it is down') network.crash(away);
-        tickUnreliably(network, random, 400, requestUntilDone);
-        if (!requestUntilDone()) throw new Error(`seed ${seed}: the change was not done`);
-
-        const lastLeader = network.leader();
-        const leaderDies =
-          meanwhile === 'the leader dies when it is done' &&
-          targetVoters.length > 2 &&
-          lastLeader !== null &&
-          targetVoters.includes(lastLeader.id);
-        if (leaderDies) network.crash(lastLeader.id);
-        if (seed % 3 === 0) tickUnreliably(network, random, random.below(6 * ELECTION_TICKS));
-        network.heal();
-        if (away !== null && !network.at(away).up) network.restart(away);
-
-        const areInformed = () =>
-          leaving.every((id) => {
-            const { removedAt, configuration } = network.at(id).raft.status();
-            return targetLearners.includes(id)
-              ? removedAt === 0 &&
-                  configuration.learners.includes(sid(id)) &&
-                  !isVoter(configuration, sid(id))
-              : removedAt > 0;
-          });
-        // A leaving server may keep leading in its old term until it learns of the next term.
-        const terms = network.servers.map((server) => server.raft.term);
-        tickUnreliably(network, random, 12 * ELECTION_TICKS, () => {
-          const leadsNewTerm = (id: number) =>
-            network.at(id).raft.isLeader && network.at(id).raft.term > (terms[id - 1] as number);
-          if (leaving.some(leadsNewTerm))
-            throw new Error(`seed ${seed}: a removed server leads, ${meanwhile}`);
-          return areInformed();
-        });
-        if (!areInformed())
-          throw new Error(
-            `seed ${seed}: ${leaving} do not know it, ${meanwhile}: ${JSON.stringify(leaving.map((id) => network.at(id).raft.status()))}`,
-          );
-
-        // The cluster loses its leader once more: a removed server still does not stand for
-        // election.
-        if (targetVoters.length > 2 && !leaderDies) network.crash(network.elect().id);
-        tickUnreliably(network, random, 6 * ELECTION_TICKS, () => {
-          if (leaving.some((id) => network.at(id).raft.status().role !== 'follower'))
-            throw new Error(`seed ${seed}: a removed server campaigns`);
-          return false;
-        });
-
-        const { progress, configuration } = network.elect().raft.status();
-        if (progress.some((peer) => !members(configuration).includes(peer.server)))
-          throw new Error(
-            `seed ${seed}: the leader still sends to a server that knows that it is out`,
-          );
-      }
+      for (let seed = 1; seed <= RUNS; seed += 1) runScenario(scenario, seed);
       t.pass(`${RUNS} runs`);
       t.end();
     },
@@ -236,13 +271,16 @@ t.test(
 );
 
 t.test('A58 a server ignores a removal notice that is older than the entry that added it', (t) => {
-  // Added by entry 3 of term 2, which is committed; a later entry of its own may still be replaced.
+  // Entry 2 adds server 3 as a learner, and is committed. Entry 3 makes it a voter, but is not
+  // committed, so an entry of a later term may still replace it.
   const added = [
     configurationEntry(1, 1, configurationOf(1, 2)),
     configurationEntry(2, 2, { ...configurationOf(1, 2), learners: ids(3) }),
     configurationEntry(3, 2, joint([1, 2], [1, 2, 3])),
   ];
 
+  // A notice names the sender's last committed entry. The notice counts if that entry is at index 3
+  // or later, or has a later term than entry 3.
   for (const [index, indexTerm, code] of [
     [1, 1, 'ignored'],
     [2, 2, 'ignored'],

@@ -1,4 +1,15 @@
-/** A server whose disk has lost entries that it may have acknowledged (raft/repair.ts). */
+/**
+ * A server whose disk has lost entries that it may have acknowledged is *under repair*, and does
+ * not vote until it has them back (raft/repair.ts). Its *mark*, `hardState.repair`, is the highest
+ * index and term that it may have acknowledged. `repairUntil` shows that index, or 0 once repaired.
+ *
+ * A `Solo` is one Raft core, by default server 1 of three, whose peers and disk the test plays.
+ * Calls such as `append`, `accept` and `askVote` hand it a peer's message, `take` removes and
+ * returns what it has sent, and `persist` completes its writes. `log` and `terms` list the term of
+ * each entry. A `Network` is a whole cluster, which throws if a step breaks a safety property of
+ * the Raft paper's figure 3. Its `wire` has the messages in transit, and a server's `machine` has
+ * the applied entries.
+ */
 
 import { Raft, type RaftOptions } from '../../../raft/index.js';
 import { CONTEXT_SPACING } from '../../../raft/state.js';
@@ -60,6 +71,7 @@ t.test(
     solo.append({ from: 2, term: 3, prevIndex: 5, prevTerm: 3, terms: [], commit: 5 });
     t.equal(solo.raft.status().repairUntil, 0);
 
+    // It votes again, but like any server only after an election timeout without its leader.
     solo.askVote({ from: 3, term: 9, lastIndex: 50, lastTerm: 3 });
     solo.tick(OPTIONS.electionTicks);
     solo.askVote({ from: 3, term: 9, lastIndex: 50, lastTerm: 3 });
@@ -170,6 +182,8 @@ t.test("a repair ends at the end of the leader's log, without a new entry or ter
   solo.heartbeat({ from: 2, term: 1, commit: 2 });
   const context = solo.take('repairRequest')[0]?.context as number;
 
+  // `context` ties a response to its request. Other runs of this server would use contexts that
+  // differ by multiples of CONTEXT_SPACING.
   for (const other of [context - CONTEXT_SPACING, context + CONTEXT_SPACING])
     solo.receive(2, { type: 'repairResponse', term: 1, context: other, lastIndex: 2 });
   t.equal(solo.raft.status().repairUntil, 130, 'a response to another run does not count');
@@ -199,6 +213,7 @@ t.test('the bound of a repair includes uncommitted entries, and only a leader gi
 
 t.test('an old copy of a disk does not commit entries that the leader has replaced since', (t) => {
   const solo = new Solo({ log: [1, 1, 1, 1], instantDisk: true });
+  // The leader's entry 3 has term 2, but this disk's has term 1. So at most two entries are valid.
   solo.receive(2, { type: 'heartbeat', term: 2, commit: 3, commitTerm: 2, round: 1 });
   t.equal(solo.raft.commit, 0);
   t.ok(solo.raft.isRepairing);
@@ -208,6 +223,7 @@ t.test('an old copy of a disk does not commit entries that the leader has replac
 
 t.test('a copy that was taken during a repair does not trust its old mark', (t) => {
   const solo = damagedSolo({ log: [1], term: 1 }, { index: 2, term: 1 });
+  // The heartbeat shows that this server once acknowledged entry 9, far beyond its mark.
   solo.heartbeat({ from: 2, term: 1, commit: 9 });
   solo.append({ from: 2, term: 1, prevIndex: 1, prevTerm: 1, terms: [1], commit: 2 });
   t.ok(solo.raft.isRepairing);
@@ -223,7 +239,10 @@ const SMALL_LIMITS: Partial<RaftOptions> = {
   maxApplyBytes: 200,
 };
 
-/** At most one disk is damaged at a time, as the safety argument requires. */
+/**
+ * Each step rolls a number below 100, which selects the event. At most one disk is damaged at a
+ * time, as the safety argument requires.
+ */
 function run(seed: number): { damages: number; repaired: number; committed: number } {
   const random = new Prng(seed);
   const count = seed % 3 === 0 ? 5 : 3;
@@ -240,7 +259,9 @@ function run(seed: number): { damages: number; repaired: number; committed: numb
     if (dice < 50) {
       if (network.wire.length === 0) continue;
       const place = random.chance(80) ? 0 : random.below(network.wire.length);
-      network.deliver(place, network.wire[place]?.type !== 'state' && random.chance(4));
+      const isSnapshot = network.wire[place]?.type === 'state';
+      const isDuplicated = !isSnapshot && random.chance(4);
+      network.deliver(place, isDuplicated);
     } else if (dice < 70) {
       if (server.up) network.persist(id, 1 + random.below(3));
     } else if (dice < 80) {
@@ -264,14 +285,13 @@ function run(seed: number): { damages: number; repaired: number; committed: numb
     } else if (server.up) {
       if (!random.chance(30)) continue;
       network.crash(id, random.below(server.pendingWrites.length + 1));
-      if (
-        random.chance(60) &&
-        network.servers.every(
-          (peer) => peer === server || (peer.disk.hardState.repair ?? null) === null,
-        )
-      ) {
+      const areOthersIntact = network.servers.every(
+        (peer) => peer === server || (peer.disk.hardState.repair ?? null) === null,
+      );
+      if (random.chance(60) && areOthersIntact) {
         damages += 1;
         const { base, last } = server.disk;
+        // The disk loses everything (0), or its log from a random index on.
         network.damage(
           id,
           random.chance(30) ? 0 : base.index + 1 + random.below(Math.max(1, last - base.index)),
@@ -285,6 +305,7 @@ function run(seed: number): { damages: number; repaired: number; committed: numb
     if (wasDamaged && !isDamaged) repaired += 1;
     wasDamaged = isDamaged;
 
+    // Drop the oldest messages of an overfull network. The sender of a snapshot learns of the loss.
     if (network.wire.length > 300)
       for (const lost of network.wire.splice(0, 150))
         if (lost.type === 'state')
@@ -301,6 +322,7 @@ function healAndCheckRepairs(network: Network, seed: number): void {
   for (const server of network.servers) if (!server.up) network.restart(server.id);
   network.settle();
   network.tick(60);
+  // There must be a leader by now, without another tick.
   const leader = network.elect(0);
   network.tick(20);
   if (network.servers.some(({ raft }) => raft.isRepairing))
@@ -339,6 +361,7 @@ t.test(
     }
 
     t.comment(JSON.stringify(total));
+    // Runs in which little happens would prove nothing.
     t.ok(
       total.damages > runs && total.repaired > runs / 2 && total.committed > runs * 10,
       JSON.stringify(total),

@@ -1,4 +1,15 @@
-/** Leadership transfer (thesis 3.10). Each test covers one rule or one trap. */
+/**
+ * Leadership transfer (section 3.10 of Ongaro's thesis): the leader brings a successor up to date,
+ * and then sends it TimeoutNow, which makes it campaign. Traps such as A48 are faults that other
+ * systems had (docs/internals/raft-traps.md).
+ *
+ * A `Solo` is one Raft core, by default server 1 of three, whose peers and disk the test plays.
+ * Calls such as `append`, `accept` and `askVote` hand it a peer's message, `take` removes and
+ * returns what it has sent, and `persist` completes its writes. `log` and `terms` list the term of
+ * each entry. A `Network` is a whole cluster, which throws if a step breaks a safety property of
+ * the Raft paper's figure 3. Its `wire` has the messages in transit, and a server's `machine` has
+ * the applied entries.
+ */
 
 import { DEFAULT_OPTIONS, NO_SERVER, type StepResult } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
@@ -6,6 +17,7 @@ import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';
 
 const { electionTicks } = OPTIONS;
+/** Without `to`, the leader chooses its successor. */
 const transfer = (solo: Solo, to = 0): StepResult =>
   solo.step({ type: 'transferLeadership', to: sid(to) });
 const propose = (solo: Solo, value = 'x'): StepResult =>
@@ -69,6 +81,7 @@ t.test(
     solo.persist();
     t.equal(solo.take('timeoutNow').length, 1);
 
+    // The successor's campaign deposes the leader, which has no proposal left to reject.
     solo.askVote({
       from: 2,
       term: solo.raft.term + 1,
@@ -155,6 +168,7 @@ t.test('TimeoutNow is resent when the successor answers a later heartbeat in the
 t.test(
   'a successor must be a voter that stays in the cluster and has answered within an election timeout',
   (t) => {
+    // A joint configuration, in which server 3 replaces server 4.
     const configuration = {
       ...Solo.leading().raft.status().configuration,
       voters: [1, 2, 3].map(sid),
@@ -278,8 +292,8 @@ t.test(
 t.test(
   'TimeoutNow is accepted only from the leader of the current term, and only by a server that can lead',
   (t) => {
-    const cases: [what: string, make: () => Solo, from: number, term: number][] = [
-      ['no leader is known', () => new Solo({ term: 1 }), 2, 1],
+    const cases: [what: string, make: () => Solo, timeoutNow: { from: number; term: number }][] = [
+      ['no leader is known', () => new Solo({ term: 1 }), { from: 2, term: 1 }],
       [
         'another leads',
         () => {
@@ -287,8 +301,7 @@ t.test(
           solo.heartbeat({ from: 3, term: 1 });
           return solo;
         },
-        2,
-        1,
+        { from: 2, term: 1 },
       ],
       [
         'an old term',
@@ -297,8 +310,7 @@ t.test(
           solo.heartbeat({ from: 2, term: 2 });
           return solo;
         },
-        2,
-        1,
+        { from: 2, term: 1 },
       ],
       [
         'a newer term, whose leader was never heard',
@@ -307,10 +319,9 @@ t.test(
           solo.heartbeat({ from: 2, term: 1 });
           return solo;
         },
-        2,
-        5,
+        { from: 2, term: 5 },
       ],
-      ['it leads itself', () => Solo.leading(), 2, 1],
+      ['it leads itself', () => Solo.leading(), { from: 2, term: 1 }],
       [
         'a learner',
         () => {
@@ -323,8 +334,7 @@ t.test(
           solo.heartbeat({ from: 2, term: 1 });
           return solo;
         },
-        2,
-        1,
+        { from: 2, term: 1 },
       ],
       [
         'its disk has stalled (trap A22)',
@@ -337,8 +347,7 @@ t.test(
           }
           return solo;
         },
-        2,
-        1,
+        { from: 2, term: 1 },
       ],
       [
         'its log is being read from storage',
@@ -347,8 +356,7 @@ t.test(
           solo.heartbeat({ from: 2, term: 1 });
           return solo;
         },
-        2,
-        1,
+        { from: 2, term: 1 },
       ],
       [
         'a snapshot is being installed',
@@ -361,12 +369,11 @@ t.test(
           });
           return solo;
         },
-        2,
-        1,
+        { from: 2, term: 1 },
       ],
     ];
 
-    for (const [what, make, from, term] of cases) {
+    for (const [what, make, { from, term }] of cases) {
       const solo = make();
       const { role } = solo;
       t.equal(solo.receive(from, { type: 'timeoutNow', term }).code, 'ignored', what);
@@ -381,6 +388,7 @@ t.test(
 t.test(
   'only the vote request of a transfer is considered by servers that still hear from their leader (thesis 4.2.3)',
   (t) => {
+    // `granted` is the expected number of votes.
     for (const [isTransfer, granted] of [
       [true, 1],
       [false, 0],
@@ -420,6 +428,7 @@ t.test(
       t.ok(next?.raft.hasCommitInTerm, 'without a single tick');
       t.equal(leader.raft.leader, next?.id);
       t.equal(leader.raft.transferringTo, NO_SERVER);
+      // Every server has applied the last command. Entries are recorded as "term:kind:data".
       t.equal(
         network.servers.filter((server) => server.machine.some((command) => command.endsWith(':c')))
           .length,
@@ -471,6 +480,7 @@ t.test(
   (t) => {
     let totalTransfers = 0;
     for (let seed = 1; seed <= 60; seed += 1) {
+      // Runs alternate between five and three servers.
       const network = new Network({ count: 3 + (seed % 2) * 2, seed, lazyDisk: true });
       const { random } = network;
       let transfers = 0;
@@ -479,6 +489,8 @@ t.test(
         const dice = random.below(100);
         const id = 1 + random.below(network.servers.length);
         const server = network.at(id);
+        // Deliver a message (5% twice), complete writes, tick, propose, transfer, lose a message,
+        // crash a server if all are up, or restart one.
         if (dice < 45)
           network.deliver(random.below(Math.max(1, network.wire.length)), random.chance(5));
         else if (dice < 60) network.persist(id, 1 + random.below(3));
@@ -497,6 +509,7 @@ t.test(
         else if (!server.up) network.restart(id);
       }
 
+      // The faults end.
       for (const server of network.servers) if (!server.up) network.restart(server.id);
       network.lazyDisk = false;
       network.settle();

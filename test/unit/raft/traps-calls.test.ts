@@ -1,6 +1,15 @@
 /**
  * Faults that real systems had (docs/internals/raft-traps.md), by number: reads, and misuse of the
  * core by its caller.
+ *
+ * A `Solo` is one Raft core, by default server 1 of three, whose peers and disk the test plays.
+ * Calls such as `append`, `accept` and `askVote` hand it a peer's message, `take` removes and
+ * returns what it has sent, and `persist` completes its writes. `log` and `terms` list the term of
+ * each entry. `Solo.leading` has won an election and appended a noop, which is entry 1 of an empty
+ * log.
+ *
+ * A read has the id `context`. The leader grants it when a majority has answered a numbered `round`
+ * of heartbeats that began after the read.
  */
 
 import {
@@ -48,6 +57,8 @@ t.test(
     solo.step({ type: 'read', context: 7 });
     const first = solo.take('heartbeat', 2)[0]?.round ?? 0;
 
+    // Nobody answers the round. An acknowledgement keeps the leader in office while the read
+    // expires.
     solo.tick(OPTIONS.electionTicks - 1);
     solo.accept({ from: 2, matchIndex: 1 });
     solo.tick(1);
@@ -81,6 +92,7 @@ t.test('A45 an answer to a read from before a crash matches no forwarded read', 
     return { solo, context: solo.take('readIndexRequest')[0]?.context ?? 0 };
   };
 
+  // The two seeds stand for the same server before and after a crash.
   const before = forwardRead(1);
   const after = forwardRead(2);
   t.not(before.context, after.context);
@@ -110,6 +122,7 @@ t.test('A45 an answer to a read from before a crash matches no forwarded read', 
 
 t.test('concurrent reads share one round, and one request to the leader', (t) => {
   const solo = Solo.leading({ instantDisk: false });
+  // `raft.step` leaves the effects in the core until `drain`, so the reads arrive together.
   for (let i = 0; i < 9; i += 1) solo.raft.step({ type: 'read', context: i });
   solo.drain();
   t.equal(solo.take('heartbeat').length, 2);
@@ -149,6 +162,7 @@ t.test('A50 a burst of ticks acts like any other ticks: nothing depends on real 
 t.test('A51 the core never mutates its inputs, or values that it has returned', (t) => {
   const network = new Network({ count: 3, options: { maxTailBytes: 200 } });
   const leader = network.elect();
+  // Any later write to a frozen object throws.
   const deepFreeze = (value: unknown): void => {
     if (
       typeof value !== 'object' ||
@@ -165,7 +179,7 @@ t.test('A51 the core never mutates its inputs, or values that it has returned', 
     network.propose(leader.id, `command ${i}`);
     for (const message of network.wire) deepFreeze(message);
     for (const server of network.servers)
-      for (const order of server.pendingWrites) deepFreeze(order);
+      for (const write of server.pendingWrites) deepFreeze(write);
     network.settle();
     if (i % 20 === 19) network.tick(3);
   }
@@ -199,6 +213,9 @@ t.test('A52 a re-entrant call is refused with a specific error', (t) => {
 t.test(
   'A53 the same events give the same effects, byte for byte, and a clone behaves identically and independently',
   (t) => {
+    /**
+     * Runs 500 seeded events, and returns the states of all cores after each, encoded as numbers.
+     */
     const trace = ({ clones }: { clones: boolean }): number[] => {
       const numbers: number[] = [];
       const network = new Network({
@@ -226,15 +243,7 @@ t.test(
           server.raft = copy;
           for (let ticks = 0; ticks < 15; ticks += 1) old.step({ type: 'tick' });
           old.step({ type: 'propose', commands: [text('nobody')] });
-          old.drain({
-            writes: [],
-            send: [],
-            apply: [],
-            reads: [],
-            fetch: [],
-            rejected: [],
-            snapshots: [],
-          });
+          old.drain(createEffects());
         }
         for (const server of network.servers) numbers.push(...getNumbers(server.raft));
       }
@@ -257,6 +266,7 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
       random.chance(80)
         ? random.below(6)
         : (edgeNumbers[random.below(edgeNumbers.length)] as number);
+    // Every third run has a leader. The others have a follower with 0 to 3 committed entries.
     const solo =
       seed % 3 === 0
         ? Solo.leading({ instantDisk: true })
@@ -289,6 +299,7 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
         ),
       );
 
+      // One set of fields serves all types of message.
       const outcome = solo.receive(random.below(5), {
         type: MESSAGE_TYPES[random.below(MESSAGE_TYPES.length)] as (typeof MESSAGE_TYPES)[number],
         term: drawNumber(),

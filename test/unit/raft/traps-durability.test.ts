@@ -1,6 +1,14 @@
 /**
  * Faults that real systems had (docs/internals/raft-traps.md), by number: what must be durable, and
  * who may lead.
+ *
+ * A `Solo` is one Raft core, by default server 1 of three, whose peers and disk the test plays.
+ * Calls such as `append`, `accept` and `askVote` hand it a peer's message, `take` removes and
+ * returns what it has sent, and `persist` completes its writes. `log` and `terms` list the term of
+ * each entry. `Solo.leading` has won an election and appended a noop, which is entry 1 of an empty
+ * log. A `Network` is a whole cluster, which throws if a step breaks a safety property of the Raft
+ * paper's figure 3. Its `wire` has the messages in transit, and a server's `machine` has the
+ * applied entries. With `lazyDisk`, its writes also wait for `persist`.
  */
 
 import { Raft } from '../../../raft/index.js';
@@ -77,6 +85,8 @@ t.test('A1 a vote is sent only once it is durable, and not at all if the term ha
 t.test('A1 a crash at each write of an election leaves at most one vote in a term', (t) => {
   for (let survivingWrites = 0; survivingWrites < 4; survivingWrites += 1) {
     const network = new Network({ count: 3, lazyDisk: true, seed: survivingWrites + 1 });
+    // The servers take turns to time out. Each election advances by six messages and writes. Then a
+    // server crashes, and only its first `survivingWrites` pending writes reach the disk.
     for (let round = 0; round < 6; round += 1) {
       const id = 1 + (round % 3);
       for (let i = 0; i < 3 * OPTIONS.electionTicks; i += 1) network.step(id, { type: 'tick' });
@@ -170,7 +180,7 @@ t.test(
     t.same(
       solo.take('appendResponse'),
       [],
-      'the first write contains 1/2, but the second will remove it',
+      'the first write contains entry 1 of term 2, but the second will remove it',
     );
     t.equal(solo.raft.status().durableIndex, 0);
 
@@ -311,6 +321,7 @@ t.test(
       network.settle();
       network.tick(6 * OPTIONS.electionTicks);
       t.same(slow.machine, network.leader()?.machine);
+      // The noop and the 12 commands.
       t.equal(slow.machine.length >= 13, true);
     }
     t.end();
@@ -365,12 +376,16 @@ t.test('A16 when a server with a higher term returns, a leader is elected in bou
 
       network.heal();
       network.tick(8 * OPTIONS.electionTicks);
+      // `elect(0)` throws unless there is a leader already.
       const currentLeader = network.elect(0);
       t.ok(currentLeader.raft.term > bump);
       t.same(isolated.machine, currentLeader.machine);
     }
   }
+  t.end();
+});
 
+t.test('A16 a refused pre-vote brings an outdated server to the current term', (t) => {
   const solo = new Solo({ term: 3, log: [1], instantDisk: true });
   solo.askPreVote({ from: 2, term: 2, lastIndex: 9, lastTerm: 1 });
   t.match(
@@ -390,8 +405,9 @@ t.test(
   'A18 a remembered leader does not block elections: any connected majority elects one in bounded time',
   (t) => {
     for (const count of [2, 3, 5]) {
-      for (let down = 0; down < (count - 1) / 2; down += 1) {
-        const network = new Network({ count, seed: count * 10 + down });
+      // Five servers run with two seeds, and smaller clusters with one.
+      for (let variant = 0; variant < (count - 1) / 2; variant += 1) {
+        const network = new Network({ count, seed: count * 10 + variant });
         for (let round = 0; round < 5; round += 1) {
           const leader = network.elect(6 * OPTIONS.electionTicks);
           if (count === 2) {
@@ -417,6 +433,7 @@ t.test(
   },
 );
 
+// The lease is the time after a heartbeat in which a follower refuses to vote.
 t.test(
   'A18 the lease ends after the minimum election timeout, even if the leader is remembered',
   (t) => {
@@ -506,6 +523,7 @@ t.test(
     const solo = Solo.leading();
     solo.step({ type: 'propose', commands: [text('a')] });
 
+    // The leader waits four times the limit, because the others have not committed without it.
     for (let i = 0; i < 4 * OPTIONS.maxWriteTicks; i += 1) {
       if (solo.role !== 'leader') t.fail(`it stepped down after ${i} ticks`);
       solo.tick();
@@ -583,28 +601,32 @@ t.test(
 
     solo.tick(OPTIONS.heartbeatTicks);
     t.equal(solo.take('heartbeat').length, 2, 'and not again: one round to two peers');
-
-    const atOnce = Solo.leading({ instantDisk: true });
-    atOnce.step({ type: 'propose', commands: [text('a')] });
-    atOnce.accept({ from: 2, matchIndex: 2 });
-    t.match(
-      atOnce.take('heartbeat'),
-      [{ to: 2, commit: 2 }],
-      'without the option it is sent at once',
-    );
-
-    t.throws(
-      () => new Solo({ options: { ...OPTIONS, commitWithTick: 1 as unknown as boolean } }),
-      /commitWithTick must be true or false/,
-    );
     t.end();
   },
 );
+
+t.test('commitWithTick is off by default, and must be a boolean', (t) => {
+  const atOnce = Solo.leading({ instantDisk: true });
+  atOnce.step({ type: 'propose', commands: [text('a')] });
+  atOnce.accept({ from: 2, matchIndex: 2 });
+  t.match(
+    atOnce.take('heartbeat'),
+    [{ to: 2, commit: 2 }],
+    'without the option it is sent at once',
+  );
+
+  t.throws(
+    () => new Solo({ options: { ...OPTIONS, commitWithTick: 1 as unknown as boolean } }),
+    /commitWithTick must be true or false/,
+  );
+  t.end();
+});
 
 t.test(
   'every proposal is applied or reported as lost, and one covered by a snapshot counts as lost',
   (t) => {
     const solo = Solo.leading();
+    // The commands become the entries 2, 3 and 4.
     solo.step({ type: 'propose', commands: [text('a'), text('b'), text('c')] });
     solo.accept({ from: 2, matchIndex: 3 });
     solo.accept({ from: 3, matchIndex: 3 });
@@ -624,6 +646,7 @@ t.test(
     ]);
 
     solo.persist();
+    // Only the noop, which has no data, was ever applied.
     t.same(
       solo.applied.map(({ data }) => getText(data)),
       [''],

@@ -1,4 +1,15 @@
-/** Faults that real systems had (docs/internals/raft-traps.md), by number: log and replication. */
+/**
+ * Faults that real systems had (docs/internals/raft-traps.md), by number: log and replication.
+ *
+ * A `Solo` is one Raft core, by default server 1 of three, whose peers and disk the test plays.
+ * Calls such as `append`, `accept` and `askVote` hand it a peer's message, `take` removes and
+ * returns what it has sent, and `persist` completes its writes. `log` and `terms` list the term of
+ * each entry. `Solo.leading` has won an election and appended a noop, which is entry 1 of an empty
+ * log.
+ *
+ * A leader's `progress[0]` describes server 2: `match` is the last entry that it has acknowledged,
+ * `next` is the next entry to send, and the *window* holds the appends in flight.
+ */
 
 import type { Entry } from '../../../raft/index.js';
 import { entryCost, RaftLog } from '../../../raft/log.js';
@@ -148,6 +159,7 @@ t.test('A28 the byte count of a window is the sum of its appends', (t) => {
   let inFlight: { last: number; cost: number }[] = [];
 
   for (let i = 0; i < 5000; i += 1) {
+    // Send an append into a window of seven, acknowledge some appends, or reset the window.
     const dice = random.below(10);
     if (dice < 5 && inFlight.length < 7) {
       const cost = random.below(1000);
@@ -177,6 +189,7 @@ t.test('A29 a heartbeat recovers a full window whose messages were all lost', (t
   t.equal(solo.take('appendRequest', 2).length, 2, 'the window is full');
   t.match(solo.raft.status().progress[0], { inflightCount: 2, next: 4 });
 
+  // The peer answers heartbeats, but acknowledges nothing.
   solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 0 });
   solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 0 });
   const probe = solo.take('appendRequest', 2);
@@ -223,6 +236,7 @@ t.test(
       [3],
     );
 
+    // The large command is entry 22. Acknowledge the entries before it, so that it is sent.
     solo.step({ type: 'propose', commands: [text('y'.repeat(2000))] });
     solo.accept({ from: 2, matchIndex: 7 });
     solo.accept({ from: 2, matchIndex: 10 });
@@ -256,6 +270,9 @@ t.test('appends coalesce: proposals between two drains share one append and one 
 t.test(
   'A30 the snapshot state ends with a matching response, with snapshotSent, or with a timeout',
   (t) => {
+    /**
+     * A leader whose log has the entries 51 to 53. Server 2 has only 10, so it needs a snapshot.
+     */
     const start = (): Solo => {
       const solo = Solo.leading(
         { base: { index: 50, term: 1 }, log: [1, 1], term: 1, instantDisk: true },
@@ -293,6 +310,7 @@ t.test(
     t.equal(failed.snapshots.length, 2, 'it is retried when the peer next responds');
 
     const silent = start();
+    // A snapshot times out after 20 election timeouts. Server 3 keeps the leader in office.
     for (let i = 0; i < 21 * OPTIONS.electionTicks; i += 1) {
       silent.tick();
       silent.receive(3, { type: 'heartbeatResponse', term: 2, round: 1 });
@@ -357,6 +375,7 @@ t.test(
         t.equal(leader.machine.length, 61, 'the noop and 60 commands');
 
         network.crash(leader.id);
+        // Only two entries are in memory after the restart.
         network.restart(leader.id, 2);
         network.tick(6 * OPTIONS.electionTicks);
         for (const server of network.servers) t.same(server.machine, network.checker.committed);
@@ -368,6 +387,7 @@ t.test(
 
 t.test('A32 each drain returns the next batch, without an event in between', (t) => {
   const cost = entryCost(entry(1, 1, 'x'));
+  // Two entries fit into a batch. The 8 bytes allow for data that is a little longer than 'x'.
   const solo = new Solo({ log: [1, 1, 1, 1, 1], options: { maxApplyBytes: 2 * cost + 8 } });
   solo.raft.step({
     type: 'message',
@@ -392,6 +412,8 @@ t.test(
   'old entries are fetched: to apply them, for a peer, and above the commit index after a start',
   (t) => {
     const log = [1, 1, 1, 1, 1, 1];
+    // Only the entries 5 and 6 are in memory, so the core asks its storage for the others in order
+    // to apply them. `to` is exclusive, and the storage may return fewer entries.
     const solo = new Solo({ log, commit: 6, tail: 2, instantDisk: true });
     t.match(solo.fetches, [{ from: 1, to: 5 }]);
 
@@ -411,6 +433,7 @@ t.test(
     );
     t.equal(solo.step({ type: 'fetched', id: 999, entries: [] }).code, 'ignored');
 
+    // A leader fetches for server 2, which has only entry 1.
     const leader = Solo.leading(
       { log, commit: 6, applied: 6, tail: 2, instantDisk: true },
       { noopAcknowledged: false },
@@ -441,28 +464,35 @@ t.test(
     leader.step({ type: 'unreachable', server: sid(2) });
     leader.refuse({ from: 2, rejectedIndex: 3, hintIndex: 0, hintTerm: 0 });
 
-    const gap = new Solo({ log: [1, 2, 2, 2], commit: 1, applied: 1, tail: 1, instantDisk: true });
+    // A follower takes no part until its uncommitted entries are in memory.
+    const restarted = new Solo({
+      log: [1, 2, 2, 2],
+      commit: 1,
+      applied: 1,
+      tail: 1,
+      instantDisk: true,
+    });
     t.match(
-      gap.fetches,
+      restarted.fetches,
       [{ from: 1, to: 4 }],
       'the entries that may conflict, and the preceding term',
     );
-    t.match(gap.append({ from: 2, term: 3, prevIndex: 2, prevTerm: 1, terms: [3] }), {
+    t.match(restarted.append({ from: 2, term: 3, prevIndex: 2, prevTerm: 1, terms: [3] }), {
       code: 'ignored',
       reason: /read from storage/,
     });
-    t.equal(gap.step({ type: 'campaign' }).code, 'ignored');
+    t.equal(restarted.step({ type: 'campaign' }).code, 'ignored');
 
-    gap.step({
+    restarted.step({
       type: 'fetched',
-      id: gap.fetches[0]?.id ?? 0,
+      id: restarted.fetches[0]?.id ?? 0,
       entries: [entry(1, 1), entry(2, 2), entry(3, 2)],
     });
-    gap.append({ from: 2, term: 3, prevIndex: 2, prevTerm: 1, terms: [3] });
-    t.match(gap.take('appendResponse'), [{ accepted: false, hintIndex: 1, hintTerm: 1 }]);
+    restarted.append({ from: 2, term: 3, prevIndex: 2, prevTerm: 1, terms: [3] });
+    t.match(restarted.take('appendResponse'), [{ accepted: false, hintIndex: 1, hintTerm: 1 }]);
 
-    gap.append({ from: 2, term: 3, prevIndex: 1, prevTerm: 1, terms: [3] });
-    t.same(gap.terms, [1, 3]);
+    restarted.append({ from: 2, term: 3, prevIndex: 1, prevTerm: 1, terms: [3] });
+    t.same(restarted.terms, [1, 3]);
     t.end();
   },
 );
@@ -492,14 +522,20 @@ t.test('A33 the limit on uncommitted entries counts exactly those entries', (t) 
     }
   }
   t.ok(busy > 50);
+  t.end();
+});
 
+t.test('A33 the number of uncommitted entries is limited too', (t) => {
   const countLimited = Solo.leading({ instantDisk: true, options: { maxUncommittedCount: 2 } });
   t.same(
     [1, 2, 3].map(() => countLimited.step({ type: 'propose', commands: [text('')] }).code),
     ['proposed', 'proposed', 'busy'],
   );
   t.equal(countLimited.step({ type: 'propose', commands: [] }).code, 'ignored');
+  t.end();
+});
 
+t.test('A33 the limit on uncommitted entries includes those of earlier leaders', (t) => {
   const newLeader = Solo.leading(
     { log: [1, 1, 1], instantDisk: true, options: { maxUncommittedBytes: 200 } },
     { noopAcknowledged: false },
@@ -542,9 +578,11 @@ t.test('compaction frees entries, and the log keeps working', (t) => {
 t.test('the log agrees with a plain array under appends, truncation, trimming and fetches', (t) => {
   for (let seed = 1; seed <= 40; seed += 1) {
     const random = new Prng(seed);
+    // The model has the term of each entry. `trim` drops entries from memory, `prepend` brings them
+    // back, and `log.first` is the oldest entry in memory.
     const model: number[] = [];
     const log = new RaftLog(ix(0), tm(0), ix(0), tm(0), []);
-    let floor = 0;
+    let trimmedTo = 0;
 
     for (let i = 0; i < 300; i += 1) {
       const dice = random.below(10);
@@ -552,15 +590,15 @@ t.test('the log agrees with a plain array under appends, truncation, trimming an
       if (dice < 6) {
         model.push(lastTerm + random.below(2));
         log.append(entry(model.length, model[model.length - 1] as number));
-      } else if (dice < 7 && model.length > floor + 1) {
+      } else if (dice < 7 && model.length > trimmedTo + 1) {
         const from =
-          Math.max(log.first, floor + 1) +
-          random.below(model.length - Math.max(log.first, floor + 1) + 1);
+          Math.max(log.first, trimmedTo + 1) +
+          random.below(model.length - Math.max(log.first, trimmedTo + 1) + 1);
         model.length = from - 1;
         log.truncate(ix(from));
       } else if (dice < 9) {
-        floor = Math.max(floor, random.below(model.length + 1));
-        log.trim(ix(floor), random.below(2000));
+        trimmedTo = Math.max(trimmedTo, random.below(model.length + 1));
+        log.trim(ix(trimmedTo), random.below(2000));
       } else if (log.first > 1 + log.baseIndex) {
         const from = Math.max(log.baseIndex + 1, log.first - 3);
         log.prepend(
@@ -593,6 +631,7 @@ t.test('the log agrees with a plain array under appends, truncation, trimming an
 t.test(
   "the numeric encoding of the state reflects every bit, length, kind and term of the log's entries",
   (t) => {
+    /** The hash, in two halves, by which the model checker tells logs apart. */
     const identityOf = (...entries: Entry[]): string => {
       const tail = entries.map((held, i) => ({ ...held, index: ix(i + 1) }));
       const { a, b } = getIdentity(new RaftLog(ix(0), tm(0), ix(entries.length), tm(1), tail));

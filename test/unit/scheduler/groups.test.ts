@@ -6,6 +6,7 @@ import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { loadBuild, ReplayCluster } from '../../support/scheduler/cluster.js';
 
+// `ReplayCluster` runs the state machine and scheduler of any build. Here it is the current one.
 const build = await loadBuild(packageRoot());
 
 /** A node with ten slots, all taken, and `tasks` tasks in each of the groups. */
@@ -27,11 +28,13 @@ function createBusyCluster(groups: readonly string[], tasks = 50) {
   return { submit, step, steps: (length: number) => Array.from({ length }, step) };
 }
 
+/** Names of groups. Those with the prefix `b` have a backlog, and `light` ones a task or two. */
 const names = (length: number, prefix: string) => Array.from({ length }, (_, i) => prefix + i);
 
 t.test('groups that had nothing due go first, in order of arrival', async (t) => {
   for (const groups of [[''], ['b0'], names(100, 'b')]) {
     const { submit, steps } = createBusyCluster(groups, 2000 / groups.length);
+    // Give every busy group a turn first, so that none of them still counts as new.
     steps(150);
 
     for (const group of [...names(5, 'light'), 'light0']) submit(group);
@@ -57,6 +60,7 @@ t.test('the last of 4,000 light users waits as little as the first', async (t) =
   const { submit, step, steps } = createBusyCluster(names(100, 'b'));
   steps(150);
 
+  // Each light group must get the very next slot. The slot after that goes to a busy group.
   const overtaken = names(4000, 'light').filter((group) => {
     submit(group);
     const nextGroup = step();
@@ -67,7 +71,7 @@ t.test('the last of 4,000 light users waits as little as the first', async (t) =
 });
 
 t.test('no stream of new groups starves the busy ones', async (t) => {
-  const streams: [string, (i: number) => string[], number][] = [
+  const streams: [name: string, groupsToSubmit: (step: number) => string[], minStarts: number][] = [
     ['one for each free slot', (i) => [`new${i}`], 10],
     ['the same one again and again', (i) => (i % 8 === 0 ? [] : ['new']), 10],
     // Each round is longer than the last, as ever more groups are busy.

@@ -1,6 +1,9 @@
 /**
  * A batch is in flight while the leader has proposed it, but has not applied it. The scheduler
  * predicts the effect of such batches, so that it can fill a slot without waiting for a commit.
+ *
+ * A *pair* assigns one task to one node. `plan` returns the pairs that a new scheduler would
+ * choose.
  */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
@@ -16,6 +19,8 @@ import { plan } from '../../plan.js';
 import { slow } from '../../slow.js';
 import { handler, item, Replica, register, submit } from '../cluster/helpers.js';
 
+/** The limit for one plan. No test comes near it. */
+const MAX_PAIRS = 100;
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as const;
 
 /** A leader's state, and the batches that it has proposed but not yet applied. */
@@ -38,7 +43,7 @@ class Leader {
    * Returns the assigned pairs, as "task:node".
    */
   propose(...commands: Command[]): string[] {
-    const pairs = this.inFlight.add(this.state, commands) ? this.scheduler.plan(100) : [];
+    const pairs = this.inFlight.add(this.state, commands) ? this.scheduler.plan(MAX_PAIRS) : [];
     if (pairs.length > 0) {
       commands.push({ type: 'assign', pairs });
       this.inFlight.complete(this.state, pairs);
@@ -55,6 +60,7 @@ class Leader {
     return outcomes;
   }
 
+  /** Builds a worker's report about the current attempts of these tasks, without applying it. */
   report(
     node: string,
     ends: readonly (readonly [string, (typeof ENDS)[number] | 'running'])[],
@@ -92,8 +98,8 @@ t.test(
     t.same(leader.propose(), [], 'a batch without reports is left as it is');
     leader.commit();
 
-    leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
-    t.same(plan(leader.state, 100), [], 'full');
+    leader.apply({ type: 'assign', pairs: plan(leader.state, MAX_PAIRS) });
+    t.same(plan(leader.state, MAX_PAIRS), [], 'full');
 
     t.same(
       leader.propose(leader.report('n', [['a', 'running']])),
@@ -103,7 +109,7 @@ t.test(
 
     t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['c:n']);
     t.same(
-      plan(leader.state, 100, leader.inFlight),
+      plan(leader.state, MAX_PAIRS, leader.inFlight),
       [],
       'slots and tasks in flight are not assigned again',
     );
@@ -111,13 +117,11 @@ t.test(
     t.equal(leader.state.counts.assigned, 2, 'a plan changes nothing');
 
     leader.commit();
-    for (const [tasks, free] of [
-      ['b,c', 0],
-      ['c,d', 0],
-    ] as const) {
+    // That was the batch with the running report. Each of the other two replaces one task.
+    for (const tasks of ['b,c', 'c,d']) {
       t.equal(countRejectedPairs(leader.commit()), 0);
       t.equal([...(leader.state.nodes.get(nodeId('n'))?.assigned.keys() ?? [])].join(), tasks);
-      t.equal(plan(leader.state, 100, leader.inFlight).length, free);
+      t.equal(plan(leader.state, MAX_PAIRS, leader.inFlight).length, 0);
     }
     t.ok(leader.hasNoPredictions());
   },
@@ -179,7 +183,7 @@ t.test('a task that may not start yet is not assigned in its batch', async (t) =
 t.test('a wrong prediction costs only one rejected pair', async (t) => {
   const leader = new Leader();
   leader.apply(register('n', { capacity: { slots: 1 } }), submit('a'));
-  leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+  leader.apply({ type: 'assign', pairs: plan(leader.state, MAX_PAIRS) });
 
   const success = leader.report('n', [['a', 'succeeded']]);
   leader.propose(success);
@@ -197,6 +201,8 @@ t.test('a wrong prediction costs only one rejected pair', async (t) => {
   ]);
   t.ok(leader.hasNoPredictions());
 
+  // Reports that the state machine will reject free no slot. The first one becomes outdated because
+  // its node registers again.
   const old = leader.report('n', [['b', 'succeeded']]);
   const {
     status: { epoch },
@@ -235,11 +241,12 @@ t.test(
       register('n', { capacity: { slots: 2 } }),
       ...['a', 'b', 'c', 'd'].map((id) => submit(id)),
     );
-    leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+    leader.apply({ type: 'assign', pairs: plan(leader.state, MAX_PAIRS) });
 
     leader.propose(leader.report('n', [['a', 'succeeded']]));
     leader.propose(leader.report('n', [['b', 'succeeded']]));
 
+    // Undo the newer batch first. Undoing it twice must do no harm.
     const last = leader.batches.pop() as Command[];
     leader.inFlight.remove(last);
     leader.inFlight.remove(last);
@@ -253,6 +260,22 @@ t.test(
     t.ok(leader.hasNoPredictions());
   },
 );
+
+/** For a `noise` of 0 to 5, adds a command that can spoil the prediction for the node `name`. */
+function addNoise(
+  commands: Command[],
+  move: { noise: number; leader: Leader; name: string; taskCount: number },
+): void {
+  const { noise, leader, name, taskCount } = move;
+  if (noise === 0) commands.unshift({ type: 'setDraining', nodeId: nodeId(name), draining: true });
+  if (noise === 1) commands.unshift({ type: 'setDraining', nodeId: nodeId(name), draining: false });
+  if (noise === 2)
+    commands.unshift({ type: 'cancel', taskId: `t${taskCount - 1}` as never, reason: '' });
+  if (noise === 3)
+    commands.unshift(register(name, { incarnation: `i${taskCount}`, capacity: { slots: 2 } }));
+  if (noise === 4) commands.unshift({ type: 'removeNode', nodeId: nodeId(name) });
+  if (noise === 5) commands.push({ type: 'assign', pairs: plan(leader.state, 2) });
+}
 
 slow.test(
   'random pipelines: right predictions are all accepted and fill as much as planning after each commit; wrong ones leave the state valid',
@@ -286,7 +309,7 @@ slow.test(
           ...slots.map((count, i) => register(`n${i}`, { capacity: { slots: count + 1 } })),
           ...newSubmits(12),
         );
-        leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+        leader.apply({ type: 'assign', pairs: plan(leader.state, MAX_PAIRS) });
 
         /** Reported already, not applied yet. */
         const reported = new Set<string>();
@@ -314,16 +337,7 @@ slow.test(
             ),
           ];
 
-          if (noisy && noise === 0)
-            commands.unshift({ type: 'setDraining', nodeId: nodeId(name), draining: true });
-          if (noisy && noise === 1)
-            commands.unshift({ type: 'setDraining', nodeId: nodeId(name), draining: false });
-          if (noisy && noise === 2)
-            commands.unshift({ type: 'cancel', taskId: `t${next - 1}` as never, reason: '' });
-          if (noisy && noise === 3)
-            commands.unshift(register(name, { incarnation: `i${next}`, capacity: { slots: 2 } }));
-          if (noisy && noise === 4) commands.unshift({ type: 'removeNode', nodeId: nodeId(name) });
-          if (noisy && noise === 5) commands.push({ type: 'assign', pairs: plan(leader.state, 2) });
+          if (noisy) addNoise(commands, { noise, leader, name, taskCount: next });
 
           pairs += leader.propose(...commands, ...newSubmits(added)).length;
           while (leader.batches.length > depth) {
@@ -335,7 +349,10 @@ slow.test(
 
         while (leader.batches.length > 0) leader.commit();
         assert.ok(leader.hasNoPredictions(), 'no prediction outlives its batch');
-        assert.deepEqual(plan(leader.state, 100, leader.inFlight), plan(leader.state, 100));
+        assert.deepEqual(
+          plan(leader.state, MAX_PAIRS, leader.inFlight),
+          plan(leader.state, MAX_PAIRS),
+        );
       };
 
     const arbitraries = [
@@ -368,8 +385,9 @@ t.test(
       ...[submit('a'), submit('b'), after('c', 'a', 'b'), after('d', 'c')],
       ...[submit('x'), submit('y'), submit('z')],
     );
-    leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+    leader.apply({ type: 'assign', pairs: plan(leader.state, MAX_PAIRS) });
 
+    // Task c still waits for b, so x gets the first free slot.
     t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['x:n']);
     t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['c:n']);
     t.equal(countRejectedPairs([...leader.commit(), ...leader.commit()]), 0);
@@ -383,7 +401,7 @@ t.test(
       'the effect of a failure is not predicted',
     );
     t.same(leader.propose(leader.report('n', [['d', 'succeeded']])), [], 'also for later batches');
-    t.same(plan(leader.state, 100, leader.inFlight), [], 'and no pass uses their slots');
+    t.same(plan(leader.state, MAX_PAIRS, leader.inFlight), [], 'and no pass uses their slots');
   },
 );
 
@@ -394,7 +412,7 @@ t.test('a success that is reported twice frees its slot once', async (t) => {
       register('n', { capacity: { slots: 1 } }),
       ...['a', 'b', 'c'].map((id) => submit(id)),
     );
-    leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+    leader.apply({ type: 'assign', pairs: plan(leader.state, MAX_PAIRS) });
 
     const success = () => leader.report('n', [['a', 'succeeded']]);
     const pairs = isOneBatch

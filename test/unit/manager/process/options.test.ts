@@ -1,4 +1,9 @@
-/** How the flags of `quorate manager` become its settings. */
+/**
+ * How the flags of `quorate manager` become its settings.
+ *
+ * In the result, `expected` lists the managers of --initial-cluster, and `settings.at` has the
+ * addresses that this manager advertises. By default, the peer port is 100 above the API port.
+ */
 import { resolve } from 'node:path';
 import { command } from '../../../../src/cli/commands/manager.js';
 import { type ManagerOptions, parseManagerOptions } from '../../../../src/manager/options.js';
@@ -43,7 +48,9 @@ t.test('valid options are turned into settings', async (t) => {
     expected,
     'or by spaces',
   );
+});
 
+t.test('addresses have defaults, and labels, durations and sizes are parsed', async (t) => {
   t.same(
     parseManagerOptions({ ...GOOD, name: 'm3' }).settings.listen.api,
     { host: 'localhost', port: 7103 },
@@ -81,18 +88,28 @@ t.test('valid options are turned into settings', async (t) => {
     keep: 24,
     directory: resolve('b'),
   });
-
-  const open: ManagerOptions = { name: 'm1', dataDir: 'd', listen: '0.0.0.0:7101', insecure: true };
-  t.same(parseManagerOptions({ ...open, advertise: '10.0.0.1' }).settings.at, {
-    peer: '10.0.0.1:7201',
-    api: 'http://10.0.0.1:7101',
-  });
-  t.same(
-    parseManagerOptions({ ...open, advertise: '10.0.0.1:80', advertisePeer: '10.0.0.2:81' })
-      .settings.at,
-    { peer: '10.0.0.2:81', api: 'http://10.0.0.1:80' },
-  );
 });
+
+t.test(
+  'an advertised address without a port gets the port on which the manager listens',
+  async (t) => {
+    const open: ManagerOptions = {
+      name: 'm1',
+      dataDir: 'd',
+      listen: '0.0.0.0:7101',
+      insecure: true,
+    };
+    t.same(parseManagerOptions({ ...open, advertise: '10.0.0.1' }).settings.at, {
+      peer: '10.0.0.1:7201',
+      api: 'http://10.0.0.1:7101',
+    });
+    t.same(
+      parseManagerOptions({ ...open, advertise: '10.0.0.1:80', advertisePeer: '10.0.0.2:81' })
+        .settings.at,
+      { peer: '10.0.0.2:81', api: 'http://10.0.0.1:80' },
+    );
+  },
+);
 
 t.test('TLS and tokens are on by default for addresses other than loopback', async (t) => {
   const beyond: ManagerOptions = { name: 'm1', dataDir: 'd', listen: '10.0.0.1:7101' };

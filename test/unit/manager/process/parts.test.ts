@@ -1,5 +1,10 @@
 /**
  * Small parts of a manager: watches, timeouts, clocks, queues, size estimates and assignment lines.
+ *
+ * A *watch* is the stream of lines that tells a worker its assignments: first the whole `set`, and
+ * then each `change`. `open`, `flush` and `tick` of `Watches` take the current time. An *epoch*
+ * identifies one attempt of a task. `track(promise).text` is 'waiting' or the result as JSON, and
+ * `await tick()` lets promises settle.
  */
 
 import { logIndex, term } from '../../../../raft/ids.js';
@@ -22,6 +27,9 @@ import { ManualClock } from '../../../manual-clock.js';
 import { SimRandom } from '../../../sim/random.js';
 import { BLANK_SPEC, readHeld, readInline } from '../../cluster/helpers.js';
 import { tick, track } from '../promises.js';
+
+const NODE = 'n' as never;
+const SESSION = 1 as never;
 
 /** A task with this status, for a state in which only `tasks` is filled. */
 const fakeTask = (id: string, status: object, input = 'null'): never =>
@@ -53,8 +61,8 @@ t.test(
     const state = createState();
     const watches = createWatches(state);
     const node = { assigned: new Map() };
-    state.nodes.set('n' as never, node as never);
-    const watch = watches.open('n' as never, 1 as never, 0);
+    state.nodes.set(NODE, node as never);
+    const watch = watches.open(NODE, SESSION, 0);
     const next = async (): Promise<unknown> => (await watch.next()).value;
     t.match(await next(), { type: 'set', term: 3, assignments: [], stop: [] });
 
@@ -63,10 +71,10 @@ t.test(
       ['b', 6],
     ] as const) {
       state.tasks.add(fakeTask(id, { epoch, nodeId: 'n', state: 'assigned', attempt: 1 }));
-      watches.assigned('n' as never, id as never, epoch as never);
+      watches.assigned(NODE, id as never, epoch as never);
     }
-    watches.stop('n' as never, { taskId: 'a', epoch: 5, reason: 'superseded' });
-    watches.stop('n' as never, { taskId: 'old', epoch: 2, reason: 'superseded' });
+    watches.stop(NODE, { taskId: 'a', epoch: 5, reason: 'superseded' });
+    watches.stop(NODE, { taskId: 'old', epoch: 2, reason: 'superseded' });
     watches.flush(0);
     t.match(await next(), {
       type: 'change',
@@ -95,7 +103,8 @@ t.test(
     const state = createState();
     const watches = createWatches(state);
     const node = { assigned: new Map() };
-    state.nodes.set('n' as never, node as never);
+    state.nodes.set(NODE, node as never);
+    // A line ends with the assignment that brings it to 4 MiB, so it takes three of these inputs.
     const inputText = JSON.stringify('x'.repeat(1_500_000));
     const assign = (epoch: number, taskState: string, cancelRequested = false): void => {
       const id = `t${epoch}`;
@@ -105,10 +114,11 @@ t.test(
       node.assigned.set(id, task);
     };
 
+    // Attempt 5 is already running, and attempt 6 is being cancelled.
     for (let epoch = 1; epoch <= 6; epoch++)
       assign(epoch, epoch === 5 ? 'running' : 'assigned', epoch === 6);
 
-    const watch = watches.open('n' as never, 1 as never, 0);
+    const watch = watches.open(NODE, SESSION, 0);
     const next = async (): Promise<unknown> => (await watch.next()).value;
     t.match(await next(), {
       type: 'set',
@@ -126,7 +136,7 @@ t.test(
 
     for (let epoch = 7; epoch <= 11; epoch++) {
       assign(epoch, 'assigned');
-      watches.assigned('n' as never, `t${epoch}` as never, epoch as never);
+      watches.assigned(NODE, `t${epoch}` as never, epoch as never);
     }
     watches.flush(0);
     t.match(await next(), { type: 'change', start: [{ epoch: 7 }, { epoch: 8 }, { epoch: 9 }] });
@@ -173,21 +183,22 @@ t.test('thousands of watches are served in batches, and each gets its line once'
 
 t.test('a watch gets a heartbeat only after a whole interval without a line', async (t) => {
   const watches = createWatches();
-  const watch = watches.open('n' as never, 1 as never, 0);
+  const watch = watches.open(NODE, SESSION, 0);
   await watch.next();
 
   const change = watch.next();
-  watches.stop('n' as never, { taskId: 'a', epoch: 1, reason: 'cancelled' });
+  watches.stop(NODE, { taskId: 'a', epoch: 1, reason: 'cancelled' });
   watches.flush(600);
   await change;
 
   const heartbeat = track(watch.next());
   // An attempt that is over before it was sent makes no line, and is not remembered.
-  watches.assigned('n' as never, 'b' as never, 2 as never);
-  watches.stop('n' as never, { taskId: 'b', epoch: 2, reason: 'superseded' });
+  watches.assigned(NODE, 'b' as never, 2 as never);
+  watches.stop(NODE, { taskId: 'b', epoch: 2, reason: 'superseded' });
   watches.flush(900);
-  t.same([...watches.getUnconfirmed('n' as never)], []);
+  t.same([...watches.getUnconfirmed(NODE)], []);
 
+  // The last line was sent at 600.
   watches.tick(1599);
   await tick();
   t.equal(heartbeat.text, 'waiting');
@@ -222,6 +233,7 @@ t.test(
     }
 
     // An attempt is due after its timeout, its stop timeout of 500 ms, and 5 s of grace.
+    // The arguments are the time, and the most attempts to return.
     t.same(timeouts.due(6499, 10, state), []);
     t.same(timeouts.due(8500, 1, state), [{ taskId: 'a', epoch: 7 }]);
 
@@ -245,6 +257,8 @@ t.test(
 t.test('the cluster clock is monotonic and converges on the date', async (t) => {
   const clock = new ManualClock();
   clock.wallOffsetMs = 50_000 - clock.nowMs();
+  // A cluster clock starts from the time in the state (0 in a new cluster), and the time that the
+  // previous leader has handed over (null if there is none).
   const time = new ClusterClock(clock, 0, null);
   t.equal(time.nowMs(), 50_000, 'a new cluster starts at the wall clock time');
 
@@ -254,6 +268,8 @@ t.test('the cluster clock is monotonic and converges on the date', async (t) => 
   clock.set(900);
   t.equal(time.nowMs(), 50_010, 'it never runs backwards');
 
+  // `synchronize` takes the date. It evens out a small difference gradually and returns null, but
+  // returns a command for a large one.
   const uncorrected = { startAt: 0, downtimeMs: 0, aheadMs: 0 };
   for (const byMs of [-1500, 0, 1500]) {
     clock.set(0);
@@ -280,6 +296,7 @@ t.test('the cluster clock is monotonic and converges on the date', async (t) => 
   t.equal(other.synchronize(10_000, { ...uncorrected, aheadMs: -60_000 }), null);
   t.equal(other.nowMs(), 70_000);
 
+  // The whole cluster was down, so the difference from the date counts as downtime.
   const woken = new ClusterClock(clock, 60_000, null);
   t.equal(woken.nowMs(), 60_000, 'the downtime is not known yet');
   t.same(woken.synchronize(99_000, uncorrected), {
@@ -298,6 +315,7 @@ t.test('the cluster clock is monotonic and converges on the date', async (t) => 
 t.test(
   'the size of JSON is estimated, and values that cannot be stored are detected',
   async (t) => {
+    // The second argument of `measureJson` is the maximum depth.
     let deep: unknown = 'x';
     for (let index = 0; index < 64; index += 1) deep = index % 2 === 0 ? [deep] : { a: deep };
     t.ok(measureJson(deep, 64) > 0);
@@ -313,10 +331,12 @@ t.test(
     ]) {
       const size = measureJson(value, 9);
       const text = JSON.stringify(value);
+      // An array or object counts as 32 bytes, which is 30 more than its brackets.
       const exact = Buffer.byteLength(text) + 30 * (text.match(/[[{]/g)?.length ?? 0);
       t.ok(size >= exact * 0.7 && size <= exact * 2 + 16, `${size} for ${exact}`);
     }
 
+    // Three bytes for each character and two quotes make 3,002 bytes.
     const euro = '€'.repeat(1000);
     t.equal(largerThan(euro, measureJson(euro, 1), 3002), false);
     t.equal(largerThan(euro, measureJson(euro, 1), 3001), true, 'bytes, not characters');
@@ -361,6 +381,8 @@ t.test('compaction keeps the retained bytes, and what is not durable yet', async
   };
 
   apply(1, 8);
+  // `due` takes the position of the durable state, and whether a snapshot is being sent. It returns
+  // how far to compact.
   t.equal(compaction.due(at(8), false), null);
 
   apply(9, 20);

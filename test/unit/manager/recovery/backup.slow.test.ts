@@ -134,6 +134,7 @@ t.test(
   async (t) => {
     const closed: string[] = [];
     const clock = new ManualClock();
+    /** An endless snapshot. `closed` records the end of its chunks, and of the snapshot itself. */
     const createSnapshot = (name: string) => ({
       meta: HEADER.meta,
       get: () => undefined,
@@ -142,7 +143,7 @@ t.test(
         try {
           for (;;) yield randomBytes(60_000);
         } finally {
-          closed.push(`${name}: what reads`);
+          closed.push(`${name}: chunks`);
         }
       },
       close: async () => void closed.push(name),
@@ -162,12 +163,14 @@ t.test(
       return backup[Symbol.asyncIterator]();
     };
 
-    const abandoned = await createTestBackup('left');
+    // A reader that gives up closes the snapshot at once.
+    const abandoned = await createTestBackup('abandoned');
     await abandoned.next();
     await abandoned.return?.();
     await until(() => closed.length === 2, 'both are closed');
-    t.same(closed.splice(0), ['left: what reads', 'left']);
+    t.same(closed.splice(0), ['abandoned: chunks', 'abandoned']);
 
+    // Readers that take nothing, or too little, lose their snapshots after one period.
     await createTestBackup('unread');
     const slow = await createTestBackup('slow');
     await slow.next();
@@ -216,9 +219,11 @@ t.test('a backup from any manager contains everything acknowledged before it', a
     const keys: string[] = [];
     for await (const chunk of chunks()) for (const [key] of reader.read(chunk)) keys.push(key);
     t.ok(reader.complete, 'the state is complete');
+    // `m` is the key of the state's metadata.
     t.ok(keys.includes('m'));
   }
 
+  // A download from a closed port reports why it has failed.
   t.match(await download('http://127.0.0.1:1', 'getBackup', 1000), {
     kind: 'unreachable',
     reason: /ECONNREFUSED/,
@@ -263,15 +268,16 @@ t.test(
     await clock.advance(60_000);
     t.notOk(existsSync(directory), 'a follower makes no backups');
 
+    // The manager becomes the leader, and makes three backups, of which two are kept.
     replica.leadership = {};
     const names: string[] = [];
     const times: number[] = [];
     for (let created = 1; created <= 3; created += 1) {
-      const due = async (): Promise<boolean> => {
+      const advanceAndCheck = async (): Promise<boolean> => {
         await clock.advance(10_000);
         return first.stats.succeeded === created;
       };
-      await until(due, `backup ${created}`);
+      await until(advanceAndCheck, `backup ${created}`);
       names.push((await readdir(directory)).sort().at(-1) as string);
       times.push(first.stats.newestAt as number);
     }
@@ -283,6 +289,7 @@ t.test(
       );
     await until(async () => (await readdir(directory)).length === 2, 'the oldest goes');
     t.same((await readdir(directory)).sort(), names.slice(1));
+    // A name has the cluster's id and the date, which for a ManualClock begins on this day.
     t.match(names[0], /^c-2023-11-14T\d\d-\d\d-\d\dZ\.backup$/);
     t.same((await openBackup(join(directory, names[2] as string))).header.createdBy, 'm1');
     await first.stop();
@@ -291,6 +298,7 @@ t.test(
     await until(() => second.stats.newestAt !== null, 'it has seen them');
     t.equal(second.stats.succeeded, 0, "a new leader continues the previous leader's schedule");
 
+    // The next backup fails, and is tried again.
     fails = true;
     // Advance in steps, because the next check is scheduled only after disk I/O.
     await until(async () => {
@@ -306,6 +314,7 @@ t.test(
     }, 'it is tried again');
     await second.stop();
 
+    // The clock is set back by a year, so the existing backups seem to come from the future.
     clock.wallOffsetMs -= 365 * 86_400_000;
     const third = start();
     await until(() => third.stats.succeeded === 1, 'a backup after the clock was set back');

@@ -1,6 +1,10 @@
 /**
  * How `quorate recover` changes a survivor's directory. lost-majority.slow.test.ts covers it with
  * running managers.
+ *
+ * A recovery begins a new *timeline*, a branch of the cluster's history, named NUMBER.NONCE. The
+ * fixture `founded` is on timeline `2.test`. To *void* a command is to leave it out when the log is
+ * replayed. An *epoch* is the number that each assignment gets, counted from 1.
  */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -116,6 +120,7 @@ const assign = (...ids: string[]): Command => ({
 });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 const RAISE_VERSION: Command = { type: 'setVersion', number: 4, release: '0.7.0' };
+/** Names a command by its log entry and its position in that entry. Both count from 1. */
 const commandAt = (index: number, position: number) => ({ index: logIndex(index), position });
 
 t.test('recover counts the tasks that are only in the log', async (t) => {
@@ -130,6 +135,7 @@ t.test('recover counts the tasks that are only in the log', async (t) => {
 
 for (const stored of [0, 1])
   t.test(`a voided command leaves no attempt with a reused epoch (${stored} stored)`, async (t) => {
+    // The tasks old, bad and next get the epochs 1, 2 and 3.
     const done = item('bad', 2, 'succeeded');
     const directory = await withLog(
       t,
@@ -159,8 +165,10 @@ for (const stored of [0, 1])
       const { tasks, epoch } = await readState(path);
       return [epoch, ...['old', 'next', 'last'].map((id) => tasks.get(taskId(id))?.status.state)];
     };
-    // The first number is the epoch, which the recovery has moved far beyond all used epochs.
+    // The first number is the newest epoch. The recovery moves it beyond all used epochs: to a
+    // million for each of the 7 seconds since 2026 began, plus the gap of 2^40 between timelines.
     t.strictSame(await states(directory), [7e6 + 2 ** 40, 'assigned', 'pending', 'pending']);
+    // The recovery has kept a copy of the directory as it was before.
     const copy = recovery.backup as string;
     t.strictSame(await states(copy), [3, 'assigned', 'assigned', 'pending'], 'the copy');
   });
@@ -187,6 +195,7 @@ t.test('recover voids only a single command that the stored state lacks', async 
 });
 
 t.test('a throw outside the commands blames none of them, and disk damage keeps its code', (t) => {
+  /** Makes one field of the state throw. `deadlines` is read before the commands, `graph` after. */
   const apply = (key: 'deadlines' | 'graph', error: Error) => () => {
     const state = Object.defineProperty(createState(), key, {
       get() {

@@ -59,6 +59,9 @@ interface Fixture {
   start(directory: string): Promise<RunningManager>;
 }
 
+/**
+ * Prepares the directory `m1` of a single manager with TLS and a recovery key, but starts nothing.
+ */
 async function open(t: Test): Promise<Fixture> {
   const cluster = await InProcessCluster.create(t, 1, { tls: true });
   const { adminToken: token } = await cluster.init();
@@ -104,6 +107,8 @@ t.test(
       'the recovery key and the CA are in the state',
     );
 
+    // The tasks are named after their state in the backup. `running` holds the only slot until it
+    // is aborted, so `waiting` stays pending.
     const started: string[] = [];
     const ended: string[] = [];
     let shouldHang = true;
@@ -145,10 +150,12 @@ t.test(
     const content = gunzipSync(readFileSync(join(folder, 'backup'))).toString('latin1');
     t.notMatch(content, /PRIVATE KEY/, 'the key of the CA is not stored in the clear');
 
+    // The cluster accepts one more task, and is then lost.
     const { epoch, session } = old.replica.state;
     await client.submit({ id: 'later', run });
     await old.stop();
 
+    // Only the recovery key opens the certificate authorities (CAs) in the backup.
     t.throws(() => decryptCas(backup.header, createRecoveryKey().text), {
       code: 'recoveryKeyWrong',
     });
@@ -168,6 +175,7 @@ t.test(
       'the directory is not empty any more',
     );
 
+    // The restored manager is on a new timeline, which is a new branch of the cluster's history.
     const restored = await fixture.start(directory);
     t.equal(
       `${restored.replica.members.book.timeline.number}.${restored.replica.members.book.timeline.nonce}`,
@@ -187,6 +195,7 @@ t.test(
       'tasks submitted after the backup are lost',
     );
 
+    // Epochs number attempts, and sessions number registrations. A new timeline skips 2^40 of each.
     t.ok(restored.replica.state.epoch >= epoch + 2 ** 40, 'no epoch is reused');
     t.ok(restored.replica.state.session >= session + 2 ** 40);
     t.same([...restored.replica.state.paused.keys()], [ALL_SERVICES, ALL_TASKS]);
@@ -234,8 +243,8 @@ t.test(
     };
 
     const options = { directory, name: 'm1', takeOver: { cas: null }, ...RANDOM_AND_TIME };
-    const other = { ...backup, header: { ...backup.header, recordVersion: 1 } };
-    await t.rejects(restore(other, options), { code: 'backupFormat' });
+    const oldFormat = { ...backup, header: { ...backup.header, recordVersion: 1 } };
+    await t.rejects(restore(oldFormat, options), { code: 'backupFormat' });
     await t.rejects(
       restore({ ...backup, header: { ...backup.header, clusterVersion: 99 } }, options),
       { code: 'backupFormat' },
@@ -247,6 +256,7 @@ t.test(
     t.equal(await readIdentity(directory), null, 'the directory has no identity');
 
     await restore(backup, options);
+    // The failed restore has left none of its unfinished files behind.
     t.notOk(
       (await readdir(directory)).includes('creating') || existsSync(join(directory, 'filling')),
     );

@@ -1,4 +1,11 @@
-/** Queued proposals and reads: batching, limits, and their outcomes when leadership is lost. */
+/**
+ * Queued proposals and reads: batching, limits, and their outcomes when leadership is lost.
+ *
+ * `add(commands, bytes, kind, nowMs)` queues a proposal, and `pack` appends the queue to the log in
+ * batches. When an entry is committed, `take` returns its batch, and `resolve` answers the writers.
+ * `track(promise).text` is 'waiting', the result as JSON, or the error code. `tick` lets promises
+ * settle.
+ */
 
 import { logIndex, term } from '../../../../raft/ids.js';
 import { decodeBatch, encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
@@ -15,6 +22,10 @@ import type { QuorateError } from '../../../../src/protocol/errors.js';
 import t from '../../../exact-tap.js';
 import { tick, track } from '../promises.js';
 
+// For `Proposals.pack`: the time of a batch, and the command that the leader adds at its end.
+const fixedTime = () => 1;
+const noLeaderCommand = () => null;
+
 /** Any command will do here. The id tells the commands apart. */
 const commandFor = (id: string): Command => ({ type: 'cancel', taskId: id as never, reason: '' });
 const ok = (index: number): Outcome => ({ code: 'ok', revision: revision(index) });
@@ -30,13 +41,13 @@ function createLog(responses: AppendResult[] = []): {
     batches,
     pack: (proposals) =>
       proposals.pack(
-        () => 1,
+        fixedTime,
         (batch) => {
           batches.push(batch);
           return new Uint8Array(1);
         },
         () => responses.shift() ?? { index: logIndex(batches.length), term: term(1) },
-        () => null,
+        noLeaderCommand,
       ),
   };
 }
@@ -49,6 +60,7 @@ t.test(
 
     const first = track(proposals.add([commandFor('a'), commandFor('b')], 10, 'client', 0));
     const second = track(proposals.add([commandFor('c')], 10, 'client', 0));
+    // Three more commands exceed the clients' limit of five. Workers and the leader still get in.
     const overLimit = track(
       proposals.add([commandFor('d'), commandFor('e'), commandFor('f')], 10, 'client', 0),
     );
@@ -98,6 +110,7 @@ t.test(
   async (t) => {
     const proposals = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
     const { batches, pack } = createLog([{ index: logIndex(1), term: term(1) }, 'busy']);
+    // No two proposals of this size fit into one batch.
     for (const id of ['a', 'b', 'c']) track(proposals.add([commandFor(id)], 600_000, 'client', 0));
 
     t.equal(pack(proposals), true);
@@ -135,7 +148,7 @@ t.test(
         const responses: AppendResult[] = busy ? ['busy'] : [];
         const pack = (): boolean =>
           proposals.pack(
-            () => 1,
+            fixedTime,
             (batch) => {
               batches.push(batch);
               return new Uint8Array(1);
@@ -151,6 +164,7 @@ t.test(
         if (busy) pack();
         const inFlight = proposals.take(logIndex(1), term(1));
         t.equal(batches[0]?.commands.length, commandCount + 1);
+        // Each outcome carries the id of its command in `state`, to show which writer receives it.
         proposals.resolve(
           inFlight as NonNullable<typeof inFlight>,
           (inFlight?.batch.commands ?? []).map(
@@ -182,6 +196,7 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
     index: logIndex(index),
     term: term(inTerm),
   });
+  /** Adds a proposal at time 0, which gets this place in the log. With null, it stays queued. */
   const propose = (placement: AppendResult | null): { text: string } => {
     const seen = track(proposals.add([commandFor('x')], 1, 'client', 0));
     if (placement !== null) createLog([placement]).pack(proposals);
@@ -207,6 +222,7 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   );
   t.equal(proposals.take(logIndex(6), term(3)), null, 'another entry has replaced it');
   await tick();
+  // The first proposal still waits, because the test has taken its batch without resolving it.
   t.same([first.text, second.text, third.text], ['waiting', 'outcomeUnknown', 'outcomeUnknown']);
 
   const again = propose(placed(9, 5));
@@ -220,6 +236,7 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   );
   t.not(proposals.take(logIndex(9), term(7)), null);
 
+  // Proposals that time out in the log may still be committed.
   const late = propose(placed(11, 7));
   const skipped = propose(placed(12, 7));
   proposals.expire(99);
@@ -229,6 +246,7 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   await tick();
   t.equal(late.text, 'outcomeUnknown');
 
+  // A snapshot replaces the log up to entry 12.
   proposals.skippedTo(logIndex(12));
   await tick();
   t.equal(skipped.text, 'outcomeUnknown');
@@ -252,7 +270,11 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
 t.test(
   'reads: waiting reads share a round, a lost round is retried, and each read is served at its index',
   async (t) => {
-    const reads = new Reads(5000, 1000);
+    // A round is one numbered request to the leader for the index that its readers must wait for.
+    // `add`, `begin` and `expire` take the current time.
+    const readTimeoutMs = 5000;
+    const roundTimeoutMs = 1000;
+    const reads = new Reads(readTimeoutMs, roundTimeoutMs);
     const requested: number[] = [];
     const sendRequest = (context: number): boolean => {
       requested.push(context);
@@ -265,6 +287,8 @@ t.test(
     const c = track(reads.add(1));
     t.same(requested, [1]);
 
+    // Round 2 begins for c. Round 1 is granted at index 10, so a and b will resolve, without a
+    // value.
     reads.begin(1, sendRequest);
     reads.granted(1, true, logIndex(10));
     reads.applied(logIndex(9));
@@ -286,6 +310,7 @@ t.test(
     await tick();
     t.equal(c.text, 'waiting', 'a response to the previous round is ignored (trap A45)');
 
+    // A read fails if the leader refuses (c), if it times out (d), or if no leader is known (e).
     reads.granted(3, false, logIndex(0));
     await tick();
     t.equal(c.text, 'noLeader');
@@ -304,6 +329,7 @@ t.test(
       track(reads.add(9000));
       reads.begin(9000, sendRequest);
     }
+    // There were three rounds before these.
     t.equal(requested.length, 7, 'at most four rounds at once');
   },
 );
@@ -318,6 +344,7 @@ t.test('proposals: a command that cannot be encoded fails only its own request',
   const add = (...commands: Command[]) =>
     proposals.add(commands, 10, 'client', 0).catch((error: QuorateError) => error.code);
 
+  // The second proposal contains Infinity, and the third is nested too deeply.
   const results = [
     add(commandFor('a')),
     add(commandFor('b'), withExtra('1e999')),
@@ -328,7 +355,7 @@ t.test('proposals: a command that cannot be encoded fails only its own request',
   const written: Command[] = [];
   let completed: readonly Command[] = [];
   proposals.pack(
-    () => 1,
+    fixedTime,
     encodeBatch,
     (data) => {
       written.push(...decodeBatch(data).commands);
@@ -359,7 +386,7 @@ t.test('proposals: no entry exceeds the limit, whatever the callers have estimat
 
   const appended: number[] = [];
   proposals.pack(
-    () => 1,
+    fixedTime,
     ({ commands }) =>
       new Uint8Array(
         commands.reduce(
@@ -371,9 +398,10 @@ t.test('proposals: no entry exceeds the limit, whatever the callers have estimat
       appended.push(data.length / tenth);
       return { index: logIndex(appended.length), term: term(1) };
     },
-    () => null,
+    noLeaderCommand,
   );
 
+  // 11 fits into no entry, and 5 does not fit beside 6.
   t.same(appended, [6, 5 + 1]);
   await t.rejects(results[1] as Promise<unknown>, { code: 'bodyTooLarge' });
   t.same([proposals.pendingCommands, proposals.pendingBytes], [3, 3]);

@@ -1,4 +1,9 @@
-/** Sending a snapshot between two real disks, over a link that breaks or damages chunks. */
+/**
+ * Sending a snapshot between two real disks, over a link that breaks or damages chunks.
+ *
+ * The storage's fixtures are `meta(index, term)`, `hard(term, vote, commit)` for Raft's hard state,
+ * and `run(from, to, term)` for log entries. `state` reads all records.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -22,6 +27,7 @@ t.setTimeout(120_000);
 /** One manager's snapshots on a real disk. */
 class Side {
   readonly clock = new ManualClock();
+  /** For each outgoing stream that has ended, whether it has succeeded. */
   readonly sent: boolean[] = [];
   readonly installed: SnapshotMeta[] = [];
   readonly failed: StorageError[] = [];
@@ -69,7 +75,6 @@ class Link implements PeerTransport {
   change: (chunk: Uint8Array, number: number) => Uint8Array = (chunk) => chunk;
   /** For each stream, the sequence numbers of the chunks that it carried. */
   readonly streams: number[][] = [];
-  reads: number[] = [];
 
   async start(): Promise<void> {}
   send(): void {}
@@ -97,6 +102,7 @@ class Link implements PeerTransport {
       for (const pass of [0, 1]) {
         for await (const chunk of reader.chunks(pass === 0 ? 0 : next)) {
           if (numbers.length >= breakAfter) throw new Error('the link broke');
+          // A chunk has its sequence number at offset 8.
           numbers.push(Buffer.from(chunk).readUInt32BE(8));
           yield link.change(chunk, numbers.length - 1);
           if (pass === 0) break;
@@ -171,6 +177,7 @@ t.test(
       await from.storage.write(
         batch({ state: [put('t/0000', `later ${stream}`)], applied: meta(41 + stream, 4) }),
       );
+      // Skip the backoff after the previous failure.
       from.clock.jump(10_000);
       stream += 1;
       await untilStreamsEnded(from, stream);
@@ -208,6 +215,7 @@ t.test('a transfer starts over after a timeout, a new leader or a damaged chunk'
   t.same(await sendSnapshot(3), [0, 1, 2]);
   t.ok(from.snapshots.sending, 'the snapshot is kept for a retry');
 
+  // The sender keeps its snapshot for 30 s, and the receiver keeps the chunks for 60 s.
   from.clock.jump(31_000);
   t.notOk(from.snapshots.sending, 'but not for long');
   await from.storage.write(batch({ state: [put('t/0000', 'later')], applied: meta(41, 4) }));
@@ -217,6 +225,7 @@ t.test('a transfer starts over after a timeout, a new leader or a damaged chunk'
   to.clock.jump(61_000);
   t.same(await sendSnapshot(3), [0, 1, 2], 'the receiver discarded its staged chunks');
 
+  // This stream resumes, but its second chunk has a flipped bit.
   link.change = (chunk, number) => {
     if (number !== 1) return chunk;
     const copy = Uint8Array.from(chunk);
@@ -252,6 +261,7 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
 
   const pauses: number[] = [];
   for (let count = 1; count <= 9; count += 1) {
+    // The second request of each round must not start another stream.
     const startedAt = from.clock.nowMs();
     from.snapshots.send(serverId(2), from.term);
     from.snapshots.send(serverId(2), from.term);
@@ -270,6 +280,7 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
     t.ok(pause >= ms && pause <= ms + 60, `pause ${index + 1}: ${pause} ms`);
   }
 
+  // Closing must also work while a send is under way.
   from.snapshots.send(serverId(2), term(9));
   from.term = term(9);
   await from.snapshots.close();
@@ -314,6 +325,8 @@ t.test(
         logger,
       });
 
+    // The sender has read `created` chunks, up to the number `last`, and the receiver has finished
+    // `taken`. Each of the 60 chunks is filled with its number, which the receiver adds to `seen`.
     let created = 0;
     let taken = 0;
     let mostInFlight = 0;
@@ -394,6 +407,7 @@ t.test(
       `at most ${mostInFlight} chunks, ${mostInFlight * CHUNK_BYTES} bytes, were in flight; the window is ${WINDOW}`,
     );
 
+    // In a second transfer, the receiver asks to continue at chunk 55.
     seen.length = 0;
     created = 0;
     taken = 0;

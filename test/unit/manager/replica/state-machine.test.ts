@@ -10,6 +10,10 @@ import { deferred } from '../../../sim/deferred.js';
 import { submit } from '../../cluster/helpers.js';
 
 const FLUSH_MS = 1000;
+const LOG_RETENTION_BYTES = 1;
+/** Tells the compaction that no snapshot is being sent. */
+const NOT_STREAMING = false;
+
 const meta = (index: number, term: number): SnapshotMeta => ({
   index: index as LogIndex,
   term: term as Term,
@@ -34,7 +38,14 @@ t.test('the old state is not written during or after the installation of a snaps
       yield* [];
     },
   } as unknown as Storage;
-  const machine = new StateMachine(storage, clock, { uint32: () => 0xffff_ffff }, FLUSH_MS, 1);
+  const machine = new StateMachine(
+    storage,
+    clock,
+    { uint32: () => 0xffff_ffff },
+    FLUSH_MS,
+    LOG_RETENTION_BYTES,
+  );
+  // With null in place of a decoded batch, the machine decodes the entry itself.
   for (let index = 1; index <= 3; index += 1) machine.apply(tickEntry(index), null);
   await clock.advance(2 * FLUSH_MS);
 
@@ -42,13 +53,13 @@ t.test('the old state is not written during or after the installation of a snaps
   // that batch or later would corrupt the new state.
   machine.replacing = meta(9, 2);
   t.equal(machine.takeWrite(), null, 'while the switch is being written');
-  t.equal(machine.takeCompaction(false), null);
+  t.equal(machine.takeCompaction(NOT_STREAMING), null);
 
   for (const index of [4, 10]) machine.queued.push(tickEntry(index));
   const replaced = machine.replace(meta(9, 2));
   await clock.advance(2 * FLUSH_MS);
   t.equal(machine.takeWrite(), null, 'while the new state is read');
-  t.equal(machine.takeCompaction(false), null);
+  t.equal(machine.takeCompaction(NOT_STREAMING), null);
 
   barrier.resolve();
   await replaced;
@@ -68,20 +79,30 @@ t.test('the old state is not written during or after the installation of a snaps
 });
 
 t.test('a write that has begun reads no texts from the records of a snapshot', async (t) => {
-  // Each slice of the encoding ends after its first packs.
+  // Tasks are stored in records called packs, which a write encodes in slices of limited time. To
+  // encode a pack, it may read the tasks' texts (input, labels, headers) back from the disk. This
+  // clock jumps at every reading, so that each slice ends after its first packs.
   let nowMs = 0;
   const clock = Object.assign(new ManualClock(), { nowMs: () => (nowMs += FLUSH_MS) });
   const storage = {
     recovered: { applied: meta(0, 0), base: meta(0, 0), logSizes: [] },
     getState: () => undefined,
   } as unknown as Storage;
-  const machine = new StateMachine(storage, clock, { uint32: () => 0 }, FLUSH_MS, 1);
+  const machine = new StateMachine(
+    storage,
+    clock,
+    { uint32: () => 0 },
+    FLUSH_MS,
+    LOG_RETENTION_BYTES,
+  );
 
   const commands = Array.from({ length: 200 }, (_, n) => submit(`t${n}`));
+  // The write becomes due, but is not ready: it still has slices to encode.
   machine.apply(tickEntry(1), { at: 1, commands });
   t.equal(machine.takeWrite(), null);
   t.equal(machine.encodeSlice(), true);
 
+  // Once a snapshot is replacing the state, no further pack is encoded.
   const { dirtyPacks } = machine.state.tasks;
   machine.replacing = meta(9, 2);
   t.same([machine.encodeSlice(), machine.state.tasks.dirtyPacks], [false, dirtyPacks]);

@@ -1,4 +1,10 @@
-/** When the state is persisted, and how much of the log can then be compacted. */
+/**
+ * When the state is persisted, and how much of the log can then be compacted.
+ *
+ * `applied` tells the writer of a log entry, `take` returns a write if one is due and ready, and
+ * `written` reports it as durable. The writer scales its interval and most limits by a random
+ * factor between 2/3 and 1. Traps are listed in docs/internals/raft-traps.md.
+ */
 
 import { encodeConfiguration } from '../../../../raft/codec.js';
 import type { EntryKind } from '../../../../raft/entry.js';
@@ -13,13 +19,18 @@ import { seededRandom } from '../../../support/seeded-random.js';
 import { Cluster } from '../../cluster/helpers.js';
 import { VirtualCluster } from '../helpers.js';
 
+const FLUSH_INTERVAL_MS = 1000;
+const LOG_RETENTION_BYTES = 8000;
+/** Tells the compaction that no snapshot is being sent. */
+const NOT_STREAMING = false;
+
 t.test(
   'the persisted state and the base of the log carry the configuration at their index (trap A42)',
   async (t) => {
     const clock = new ManualClock();
     const begin = plainConfiguration([serverId(1)]);
     const later = plainConfiguration([serverId(2)]);
-    const writer = new StateWriter(clock, seededRandom(1), 1000, 8000, {
+    const writer = new StateWriter(clock, seededRandom(1), FLUSH_INTERVAL_MS, LOG_RETENTION_BYTES, {
       index: logIndex(0),
       term: term(0),
       configuration: begin,
@@ -45,14 +56,14 @@ t.test(
     apply(4, 10, 'command', new Uint8Array(936));
     t.match(write(10), { index: 10, configuration: later });
     t.match(
-      writer.compaction(false),
+      writer.compaction(NOT_STREAMING),
       { index: 1, configuration: begin },
       'an older index has the older configuration',
     );
 
     apply(11, 14, 'command', new Uint8Array(936));
     write(14);
-    t.match(writer.compaction(false), { index: 6, configuration: later });
+    t.match(writer.compaction(NOT_STREAMING), { index: 6, configuration: later });
     t.equal(write(14), undefined);
 
     writer.replaced({ index: logIndex(20), term: term(1), configuration: begin });
@@ -76,9 +87,10 @@ t.test(
     const isWriteDue = (changedUnfinished: number, changedFinished: number): boolean => {
       const writer = new StateWriter(
         new ManualClock(),
+        // This makes the random factor 1.
         { uint32: () => 0xffff_ffff },
-        1000,
-        8000,
+        FLUSH_INTERVAL_MS,
+        LOG_RETENTION_BYTES,
         begin,
       );
       writer.applied({
@@ -94,11 +106,14 @@ t.test(
       return writer.take(state, logIndex(1), term(1)) !== null;
     };
 
+    // A write is due above 6,000 changed unfinished tasks.
     t.same([isWriteDue(5900, 0), isWriteDue(6100, 0)], [false, true]);
+    // That holds only while fewer than half as many tasks have finished.
     t.same(
       [isWriteDue(6100, 2000), isWriteDue(6100, 4000), isWriteDue(14_000, 8000)],
       [true, false, false],
     );
+    // Above 30,000 changed tasks in all, a write is always due.
     t.same(
       [isWriteDue(10_000, 15_000), isWriteDue(14_000, 17_000), isWriteDue(0, 31_000)],
       [false, true, true],
@@ -116,7 +131,7 @@ t.test(
     };
     const measureWaits = async (seed: number): Promise<number[]> => {
       const clock = new ManualClock();
-      const writer = new StateWriter(clock, seededRandom(seed), 900, 8000, begin);
+      const writer = new StateWriter(clock, seededRandom(seed), 900, LOG_RETENTION_BYTES, begin);
       const waited: number[] = [];
       for (let index = 1; index <= 4; index += 1) {
         writer.applied({
@@ -157,6 +172,7 @@ t.test('a write that is encoded in slices includes the changes made in between',
   const ids = Array.from({ length: 500 }, (_, index) => `t${index}`);
   await sim.wait(Promise.all(ids.map((id) => sim.submit(leader, { id }))));
 
+  // Each reading of this clock uses up a slice, and also the writer's interval of 1 ms.
   let nowMs = 0;
   const slowClock = { ...leader.process.clock, nowMs: () => (nowMs += 20) };
   const base = {
@@ -164,7 +180,7 @@ t.test('a write that is encoded in slices includes the changes made in between',
     term: term(0),
     configuration: plainConfiguration([serverId(1)]),
   };
-  const writer = new StateWriter(slowClock, seededRandom(1), 1, 8000, base);
+  const writer = new StateWriter(slowClock, seededRandom(1), 1, LOG_RETENTION_BYTES, base);
   writer.applied({ index: logIndex(1), term: term(1), kind: 'command', data: new Uint8Array() });
   t.equal(writer.take(state, logIndex(1), term(1)), null, 'one slice is not enough');
 
@@ -173,6 +189,7 @@ t.test('a write that is encoded in slices includes the changes made in between',
   while (writer.encodeSlice(state));
   const { changes = [] } = writer.take(state, logIndex(1), term(1)) ?? {};
 
+  // Compare only the records of unfinished tasks, whose keys share a prefix.
   const expected = state.tasks.records();
   const prefix = expected[0]?.key.slice(0, 2) as string;
   const format = (records: typeof changes) =>
@@ -194,10 +211,16 @@ t.test('a write is due at 1 MiB of finished tasks, or at up to 1.5 MiB with peer
   const countWrites = (...voters: number[]): number => {
     const position = { index: logIndex(0), term: term(0) };
     const configuration = plainConfiguration(voters.map(serverId));
-    const writer = new StateWriter(new ManualClock(), seededRandom(1), 1000, 8000, {
-      ...position,
-      configuration,
-    });
+    const writer = new StateWriter(
+      new ManualClock(),
+      seededRandom(1),
+      FLUSH_INTERVAL_MS,
+      LOG_RETENTION_BYTES,
+      {
+        ...position,
+        configuration,
+      },
+    );
 
     const state = createState();
     let writes = 0;
@@ -214,5 +237,6 @@ t.test('a write is due at 1 MiB of finished tasks, or at up to 1.5 MiB with peer
     return writes;
   };
 
+  // 60 tasks of 40 kB are 2.3 MiB, which reaches the lower limit twice and the higher one once.
   t.same([countWrites(1), countWrites(1, 2, 3)], [2, 1]);
 });

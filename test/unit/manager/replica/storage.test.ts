@@ -1,4 +1,9 @@
-/** Bounded queues, failed writes, compaction, snapshots and restarts. Uses virtual time. */
+/**
+ * Bounded queues, failed writes, compaction, snapshots and restarts. Uses virtual time.
+ *
+ * Time passes only inside `sim.wait`, `sim.until` and `sim.elapse`. `sim.codeOf` waits for the
+ * error code of a call, and `sim.checkAll` checks the invariants of every running manager's state.
+ */
 
 import type { QuorateError } from '../../../../src/protocol/errors.js';
 import t from '../../../exact-tap.js';
@@ -16,6 +21,7 @@ t.test('a full queue rejects submits at once, but reports still pass', async (t)
       (error: QuorateError) => codes.push(`${error.code} ${error.retryAfterMs}`),
     ),
   );
+  // The task does not exist. Any verdict shows that the report has passed the full queue.
   const report = sim.report(leader, 'n1', session, [succeeded('zzz', 1)]);
   t.same((await sim.wait(report)).verdicts, ['unknown'], 'reports have their own limit');
 
@@ -71,6 +77,7 @@ t.test(
     });
     const [late] = sim.followers as [typeof sim.leader];
 
+    // The follower misses 1,000 tasks, some of which finish.
     sim.crash(late);
     const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 5 }));
     for (let round = 0; round < 20; round += 1) {
@@ -107,6 +114,7 @@ t.test(
     t.equal(late.replica.state.tasks.size, sim.leader.replica.state.tasks.size);
     t.same(late.replica.state.counts, sim.leader.replica.state.counts);
 
+    // `state.tasks` has only the unfinished tasks.
     const finishedId = [...Array(20).keys()]
       .flatMap((round) => [...Array(50).keys()].map((at) => `r${round}-${at}`))
       .find((id) => !sim.leader.replica.state.tasks.has(id as never)) as string;
@@ -117,7 +125,7 @@ t.test(
     );
     sim.checkAll();
 
-    // It takes over, and nothing is missing.
+    // The two others crash and only one returns, so every quorum now includes the late follower.
     for (const manager of sim.managers) if (manager !== late) sim.crash(manager);
     const other = sim.managers.find((manager) => manager !== late) as typeof late;
     await sim.wait(sim.boot(other));
@@ -182,6 +190,7 @@ t.test(
     }
 
     await sim.wait(sim.boot(late));
+    // In the follower's old state, the task is unfinished, so this call waits.
     const longPoll = sim.call(late, 'getTask', {
       params: { id: 'awaited' },
       query: { consistency: 'stale', wait: WAIT_MS },
@@ -284,6 +293,7 @@ t.test('a manager that restarts often keeps as much of its log as one that does 
   }
 
   const kept = indexes.filter((index) => index >= leader.replica.status().firstIndex).length;
+  // The log retains 30,000 bytes, including the overhead of entries and the entries of restarts.
   t.ok(kept >= 20 && kept <= 34, `the log has ${kept} submits of about 1 kB`);
   t.equal(leader.replica.state.tasks.size, 60);
   sim.checkAll();

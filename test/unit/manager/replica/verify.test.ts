@@ -1,6 +1,9 @@
 /**
  * Managers compare digests of their states. A manager that differs from the majority takes itself
  * out of service. Uses virtual time.
+ *
+ * `differingKinds` names records by the prefix of their keys: `t` for unfinished tasks, and `f` for
+ * finished ones.
  */
 import { serverId } from '../../../../raft/ids.js';
 import { verifyState } from '../../../../src/client/verify.js';
@@ -52,10 +55,24 @@ const getStatus = ({ managers }: Verification, { id }: VirtualManager) => manage
 const getDiverged = (sim: VirtualCluster): number[] =>
   sim.managers.filter(({ replica }) => replica.verifier.divergence !== null).map(({ id }) => id);
 
+/** Calls every route that depends on the state, and returns those that the manager serves. */
+async function listServedRoutes(sim: VirtualCluster, manager: VirtualManager): Promise<string[]> {
+  const served: string[] = [];
+  for (const [name, { where }] of Object.entries(routes)) {
+    // Local routes stay available, except for the backup, which would hand out the state.
+    if (where === 'local' && name !== 'getBackup') continue;
+    for (const query of [{}, { consistency: 'stale', session: 1 }]) {
+      const call = async () => sim.call(manager, name as JsonRoute, { params: { id: 'a' }, query });
+      if (!['noLeader', 'shuttingDown'].includes(await sim.codeOf(call()))) served.push(name);
+    }
+  }
+  return served;
+}
+
 async function dump(storage: Storage): Promise<unknown> {
   const snapshot = await storage.openSnapshot();
   const chunks: string[] = [];
-  // The first chunk has the number of the last write.
+  // The first chunk has the number of the last write, so any write changes the dump.
   for await (const chunk of snapshot.chunks()) chunks.push(Buffer.from(chunk).toString('base64'));
   await snapshot.close();
   return chunks;
@@ -128,6 +145,7 @@ for (const role of ['leader', 'follower'])
       await sim.wait(sim.submit(sim.leader, { id: 'waiting' }));
       t.equal((await verify(sim)).outcome, 'consistent');
 
+      // The states diverge while a long poll is open at the faulty manager.
       plantRule(faulty, 1);
       await sim.wait(sim.submit(sim.leader, { id: 'a' }));
       await sim.wait(sim.call(sim.leader, 'cancelTask', { params: { id: 'a' }, body: {} }));
@@ -141,6 +159,7 @@ for (const role of ['leader', 'follower'])
       t.match(result, { outcome: 'mismatch', done: true, differingKinds: ['f'] });
       t.equal(getStatus(result, faulty), 'diverged');
 
+      // The poll must end now, long before its 50 s are over.
       await sim.elapse(200);
       await sim.wait(
         poll.catch(() => undefined),
@@ -154,17 +173,9 @@ for (const role of ['leader', 'follower'])
         await sim.elapse(3000);
         t.same(getDiverged(sim), [faulty.id], when);
 
-        const served: string[] = [];
-        for (const [name, { where }] of Object.entries(routes)) {
-          if (where === 'local' && name !== 'getBackup') continue;
-          for (const query of [{}, { consistency: 'stale', session: 1 }]) {
-            const call = async () =>
-              sim.call(faulty, name as JsonRoute, { params: { id: 'a' }, query });
-            if (!['noLeader', 'shuttingDown'].includes(await sim.codeOf(call()))) served.push(name);
-          }
-        }
-        t.same(served, [], 'it serves nothing from its state');
+        t.same(await listServedRoutes(sim, faulty), [], 'it serves nothing from its state');
 
+        // Its readiness, its role and an alert all show the divergence.
         t.match(
           await sim.wait(new Readiness(faulty.replica, faulty.process.clock).check()),
           /differed/,
@@ -181,6 +192,7 @@ for (const role of ['leader', 'follower'])
         });
         t.same(await sim.wait(sim.call(faulty, 'getAlerts', {})), { alerts: alerts.slice(0, 1) });
 
+        // It cannot become the leader, and the quorum now needs both other managers.
         t.notOk(await sim.wait(sim.leader.replica.transferTo(faulty.config.serverId)));
         const other = sim.followers.find((follower) => follower !== faulty) as VirtualManager;
         const okToStop = await sim.wait(
@@ -215,6 +227,7 @@ t.test('the managers compare by themselves, and a failover does not postpone tha
   plantRule(faulty, 1);
   await sim.wait(sim.submit(first));
 
+  // The comparison is due 3 s after the crash. A new interval of 10 s would miss the wait below.
   await sim.elapse(7000);
   sim.crash(first);
   t.same(getDiverged(sim), []);

@@ -1,6 +1,10 @@
 /**
  * Certificates follow membership: a leader and two followers with TLS, and real workers.
  * The tests share the cluster.
+ *
+ * The leader is m1. A manager's certificate names its server id, such as '2' for m2. The followers
+ * have joined with `managerToken`, whose name is `managers`. `withToken` and `withKeys` give a
+ * transport that authenticates with a token or with a certificate.
  */
 import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
@@ -163,6 +167,7 @@ t.test('only a member obtains the token of its agent', async (t) => {
 });
 
 t.test('a token obtains no certificate for a stranger, nor for a member', async (t) => {
+  // The key in m2's entry of the address book must not pass as its secret.
   const joinSecret = m1.replica.members.managers[1]?.key;
   for (const token of [managerToken, adminToken])
     for (const name of ['99', '1', '2'])
@@ -179,6 +184,7 @@ t.test(
   'a manager acts neither as a user nor as another manager, and its join is audited',
   async (t) => {
     const third = withKeys(getKeys('m3'));
+    // The second argument is the server id to which the claimed caller is bound.
     for (const header of [
       forgeCaller('admin', null),
       forgeCaller('admin', '3'),
@@ -224,7 +230,8 @@ t.test('only current members can forward calls and renew their certificates', as
     ONLY_DIRECTLY,
   );
 
-  // A member can send any book in its handshake, both before and after the removal.
+  // In a handshake, m4 could send an address book that lists it and claims to be the newest. That
+  // must not keep m4 trusted, whether the book arrives before or after the removal.
   const forged = { index: logIndex(1e9), text: `${m1.replica.members.known.text} ` };
   for (const { replica } of managers) replica.members.learn(forged);
   await admin.managers.delete('m4');
@@ -235,6 +242,7 @@ t.test('only current members can forward calls and renew their certificates', as
   );
   for (const { replica } of managers) replica.members.learn(forged);
 
+  // Server 99 has a correctly signed certificate, but has never been a member.
   const key = newKey();
   const holder = { clusterId, kind: 'manager', name: '99', token: '' } as const;
   const stranger = withKeys({
@@ -331,6 +339,8 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
     'a renewal cannot change the key',
   );
 
+  // A worker that cannot have the name gets a suffix. The name passes on only after its owner has
+  // stopped, and only to a worker with the same token.
   t.match((await startWorker(t, 'n', ours, 'twin')).nodeId, /^n-/);
   await first.close();
   t.match((await startWorker(t, 'n', theirs, 'stranger')).nodeId, /^n-/);
@@ -355,6 +365,7 @@ t.test(
   async (t) => {
     const { token } = await admin.tokens.create({ name: 'machines', role: 'worker' });
     await (await startWorker(t, 'dead', token, 'dead')).close();
+    // Register the node again without a worker behind it, as if the worker had been killed.
     const registration = {
       id: 'dead',
       incarnation: 'dead.1',
@@ -395,6 +406,7 @@ t.test("a worker with another cluster's token no longer trusts its stored CA", a
     return keys.tls(m1.apiAddress).finally(() => keys.close());
   };
 
+  // Replace the parts of the token that identify the cluster and its CA.
   const foreign = token.replace(/_[0-9a-f]{8}_/, '_00000000_').replace(/.{32}$/, '0'.repeat(32));
   await t.rejects(connect(foreign), { code: 'certificateUntrusted' });
   for (const own of [token, null]) t.equal((await connect(own)).key, workerKeys('moved').key);
@@ -432,6 +444,7 @@ t.test(
   'a running manager renews its certificate within seconds after its clock is set back',
   async (t) => {
     let aheadMs = 10 * DAY_MS;
+    // The date is ten days ahead at first, and timers of up to 10 s fire at once.
     const clock = {
       ...systemClock,
       wallMs: () => Date.now() + aheadMs,
@@ -496,6 +509,7 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
   );
 });
 
+// Each recovery begins a new timeline, and a manager stops when it is shown proof of a newer one.
 t.test('a worker that claims a newer timeline without proof stops no manager', async (t) => {
   const { token } = await admin.tokens.create({ name: 'liars', role: 'worker' });
   await (await startWorker(t, 'liar', token, 'liar')).close();

@@ -41,6 +41,7 @@ const handler = (name: string) => ({ type: 'handler', name }) as const;
 
 /** The id of the other team's queue, handler, schedule and pending task. */
 const FOREIGN = 'foreign';
+/** The id, handler and queue of the other team's task that has failed. */
 const FINISHED = 'foreign-failed';
 await admin.queues.upsert(FOREIGN, { concurrency: 7 });
 await admin.submit(FOREIGN, FOREIGN, { id: FOREIGN, unique: 'k' });
@@ -111,11 +112,13 @@ t.test('the chart of a team has only its queues', async (t) => {
 });
 
 t.test('a team works within its queues, and counts only them', async (t) => {
+  // The first test has left the succeeded tasks own-1 and own-2.
   await team.queues.upsert('billing-echo', { retention: { succeeded: 0 } });
   await team.schedule('own', 'billing-echo', 1, { every: '1h' });
   await team.submit('billing-echo', 1, { id: 'later', delay: '1h' });
 
   const tasks = { pending: 1, assigned: 0, running: 0, succeeded: 2, failed: 0, cancelled: 0 };
+  // The admin asks first, so that a response that was shared between callers would show.
   await admin.cluster.getOverview();
   const overview = await team.cluster.getOverview();
   t.same([overview.cluster.tasks, (await team.cluster.get()).tasks], [tasks, tasks]);
@@ -149,6 +152,7 @@ t.test('a team works within its queues, and counts only them', async (t) => {
 });
 
 t.test("no route shows or changes another team's work", async (t) => {
+  /** The records of the state that mention the other team. */
   const dump = (): string[] =>
     liveRecords(m1.replica.state)
       .map(({ value }) => String(value))
@@ -188,6 +192,7 @@ t.test("no route shows or changes another team's work", async (t) => {
   );
 
   const before = dump();
+  /** Valid bodies that refer to `id` wherever they can. Other routes get an empty object. */
   const bodies = (id: string): Partial<Record<RouteName, object>> => ({
     submitTask: { id: 'new', run: handler(id) },
     submitTasks: [{ id: 'new', run: handler(id) }],
@@ -246,7 +251,8 @@ t.test("no route shows or changes another team's work", async (t) => {
           { params: { id }, query, body } as never,
           { timeoutMs: 60_000, ...credentials },
         );
-        // The admin has put that handler into a queue of this team.
+        // The first test has put the handler `foreign` into a queue of this team, so the team may
+        // see that mention. `set` is the id that pollWaits gives to each new set of waits.
         return JSON.stringify(result)
           .replaceAll('"foreign","queue":"billing-mixed"', '')
           .replace(/"set":"\w+"/, '')
@@ -258,7 +264,9 @@ t.test("no route shows or changes another team's work", async (t) => {
       const refusal =
         name === 'continueExec' ? /instance ID has ended/ : /NotFound|permissionDenied/;
       const problems = [
+        // The response leaks a name, or the request has not even reached the check.
         /foreign|invalidRequest|unreachable/.test(unused),
+        // A route that is closed to limited tokens does not say so.
         scoped === 'deny' && !unused.includes('is limited to'),
       ];
       const foreignBody = JSON.stringify(bodies(FOREIGN)[name] ?? '');
@@ -319,6 +327,7 @@ t.test('a scope covers dependencies, and every task of a workflow', async (t) =>
     await t.rejects(team.schedules.upsert(schedule.id, schedule), NOT_FOUND);
   }
 
+  // A workflow with a task of each team is hidden from this team.
   const tasks = [
     { id: 'own', run, dependsOn: ['other'] },
     { id: 'other', run: handler(FOREIGN) },
@@ -332,6 +341,7 @@ t.test('a scope covers dependencies, and every task of a workflow', async (t) =>
   t.match(await team.explain('mixed:own'), { summary: /a task of another queue\.$/, waitsFor: [] });
   await admin.cancel('mixed');
 
+  // The role `submit` may neither start nor cancel programs, even in its own queues.
   const program = {
     run: { type: 'exec', argv: ['true'] as string[] },
     queue: 'billing-x',
@@ -359,6 +369,7 @@ t.test('a caller that has joined a task gets its result, and never cancels it', 
   await team.queues.pause('billing-echo');
   const unique = { key: 'join', onConflict: 'ignore' } as const;
   const coalesce = { key: 'newest', onConflict: 'coalesce' } as const;
+  /** Calls `run`, and aborts it at once. */
   const giveUp = (input: string, options: object) => {
     const controller = new AbortController();
     const result = team.run('billing-echo', input, { ...options, signal: controller.signal });
@@ -373,6 +384,7 @@ t.test('a caller that has joined a task gets its result, and never cancels it', 
   ]);
   await until(() => m1.replica.state.tasks.has('old' as never), 'the first input');
 
+  // The first three calls join an existing task. Only the last creates one, and so cancels it.
   await giveUp('third', { unique });
   await giveUp('first', { id: 'shared', unique });
   await giveUp('new', { unique: coalesce });
@@ -392,6 +404,7 @@ t.test('a live log comes only from a worker with the token that owns its node', 
   }
   await team.cancel(id);
 
+  // The node is connected with the token `impostor`, but belongs to the token `owner`.
   const requests = new WorkerRequests(systemClock);
   requests.opened('n', { send: () => t.fail('the impostor was asked') } as never, 'impostor');
   const request = { taskId: id, epoch: 1, from: 0, waitMs: 0 };
@@ -467,6 +480,7 @@ t.test('only its own runs make a schedule healthy', async (t) => {
   const task = { run: handler('billing-idle'), queue: 'billing-echo' };
   await admin.schedules.upsert('report', { every: '1h', task });
 
+  // These tasks imitate the ids and the label of the schedule's runs.
   const forged = { run, labels: { schedule: 'report' } };
   await submitter.submit({ ...forged, id: 'report:forged' });
   await submitter.submit({ ...forged, id: 'report:array', array: { from: 1, to: 2 } });
@@ -570,6 +584,7 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
   t.strictSame(await getRouters(), { [service]: { rule, entryPoints: ['web'], service } });
 
   await t.rejects(apply(team, { host: 'pay.example' }), DENIED, 'a token without hosts');
+  // Routes that could match a host which was not granted.
   for (const route of [
     { rule: 'Host(`pay.example`)' },
     { pathPrefix: '/' },
@@ -579,6 +594,7 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
   ])
     await t.rejects(apply(deployer, route), DENIED, JSON.stringify(route));
 
+  // Malformed routes, and attempts to inject text into Traefik's rule.
   for (const route of [
     {},
     { host: 'pay.example', rule: 'PathPrefix(`/`)' },
@@ -592,6 +608,7 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
   ])
     await t.rejects(apply(deployer, route), INVALID, JSON.stringify(route));
 
+  // The service has had two versions, so the admin's rule becomes version 3.
   await apply(admin, { rule: 'Host(`shop.example`)' }, '2');
   await apply(admin, undefined, '3');
   await t.rejects(deployer.services.rollback(service, 3), DENIED, 'a rollback to that rule');
@@ -632,6 +649,7 @@ t.test('what the dashboard offers a token is what the manager lets it do', async
       await admin.workflows.submit({ id: `${id}-w`, tasks });
       await admin.schedules.upsert(id, { every: '1h', workflow: { tasks } });
 
+      // The dashboard decides by these three values which actions it offers.
       const offered = [
         findDenial(rights, { run, options: { queue } }) === null,
         (await client.getTask(`${id}-w`)).canChange,
@@ -686,6 +704,7 @@ t.test(
         token: await createToken('sweeper', 'submit'),
       }),
     );
+    // Of three labelled tasks, the foreign one is invisible, and the program needs a higher role.
     t.match(await submitter.cancelTasks({ label: 'sweep=yes' }), {
       total: 2,
       changed: 1,

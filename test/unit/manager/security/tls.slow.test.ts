@@ -1,4 +1,9 @@
-/** Authentication over TLS: a real manager, and callers with every kind of invalid certificate. */
+/**
+ * Authentication over TLS: a real manager, and callers with every kind of invalid certificate.
+ *
+ * By default, `withCertificate({})` is the worker of node n1. `at` is when the certificate was
+ * issued, so one from 400 days ago has expired.
+ */
 import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -72,11 +77,11 @@ interface Fixture {
 async function open(
   t: Test,
   overrides: ManagerOptions = {},
-  transport: Partial<OpenOptions> = {},
+  openOptions: Partial<OpenOptions> = {},
 ): Promise<Fixture> {
   const cluster = await InProcessCluster.create(t, 1, { tls: true });
   const { clusterId, adminToken: admin } = await cluster.init();
-  const manager = await cluster.start(1, overrides, transport);
+  const manager = await cluster.start(1, overrides, openOptions);
   await until(
     () =>
       manager.replica.state.access.tokens.size === 1 &&
@@ -171,7 +176,7 @@ const registration = (id: string): RequestInput<'registerNode'> => ({
   },
 });
 
-const forNode = (
+const certificateRequest = (
   name: string,
   kind: 'worker' | 'manager' = 'worker',
 ): RequestInput<'issueCertificate'> => ({
@@ -210,12 +215,12 @@ t.test("a worker's certificate is valid for its own node only", async (t) => {
     /^certificateUntrusted: .*node n1.*node n2/,
   );
   t.match(
-    await ask(withCertificate({}), 'issueCertificate', forNode('n2')),
+    await ask(withCertificate({}), 'issueCertificate', certificateRequest('n2')),
     /^certificateUntrusted/,
     'it cannot get a certificate for another node',
   );
   t.match(
-    await ask(withCertificate({}), 'issueCertificate', forNode('1', 'manager')),
+    await ask(withCertificate({}), 'issueCertificate', certificateRequest('1', 'manager')),
     /^permissionDenied/,
     "it cannot get a manager's certificate",
   );
@@ -238,7 +243,7 @@ t.test('certificates of another CA or cluster are rejected', async (t) => {
     await ask(
       withCertificate({ kind: 'manager', name: '1' }, { issuer: stranger }),
       'issueCertificate',
-      forNode('1', 'manager'),
+      certificateRequest('1', 'manager'),
     ),
     /^certificateUntrusted/,
   );
@@ -256,8 +261,11 @@ t.test(
       await ask(expired(), 'registerNode', registration('n1')),
       new RegExp(`^certificateExpired: .*from .* to .*here it is .*${year}`),
     );
-    t.equal(await ask(expired(), 'issueCertificate', forNode('n1')), 'admitted');
-    t.match(await ask(expired(), 'issueCertificate', forNode('n2')), /^certificateUntrusted/);
+    t.equal(await ask(expired(), 'issueCertificate', certificateRequest('n1')), 'admitted');
+    t.match(
+      await ask(expired(), 'issueCertificate', certificateRequest('n2')),
+      /^certificateUntrusted/,
+    );
 
     t.match(
       await ask(
@@ -276,14 +284,17 @@ t.test(
     );
 
     t.match(
-      await ask(expired(), 'issueCertificate', forNode('n1')),
+      await ask(expired(), 'issueCertificate', certificateRequest('n1')),
       /^certificateRevoked: .*revoked/,
     );
     t.match(
       await ask(withCertificate({ token: id }), 'registerNode', registration('n1')),
       /^certificateRevoked: .*revoked/,
     );
-    t.match(await ask(withToken(token), 'issueCertificate', forNode('n1')), /^tokenInvalid/);
+    t.match(
+      await ask(withToken(token), 'issueCertificate', certificateRequest('n1')),
+      /^tokenInvalid/,
+    );
     t.ok(manager.replica.isLeader);
   },
 );
@@ -294,7 +305,7 @@ t.test(
     const { ask, createToken, withToken } = await open(t);
     const { token } = await createToken('worker');
     t.match(
-      await ask(withToken(token), 'issueCertificate', forNode('2', 'manager')),
+      await ask(withToken(token), 'issueCertificate', certificateRequest('2', 'manager')),
       /^permissionDenied: .*worker.*manager/,
     );
 
@@ -303,7 +314,7 @@ t.test(
       await ask(
         withToken((await other.createToken('worker')).token),
         'issueCertificate',
-        forNode('n1'),
+        certificateRequest('n1'),
       ),
       /certificateUntrusted/,
       'the token was not sent to the wrong cluster',
@@ -324,6 +335,7 @@ t.test('a program without a token is told how to pass one', async (t) => {
 t.test("a forwarded caller identity is trusted only with a manager's certificate", async (t) => {
   const { ask, withCertificate, createToken, withToken } = await open(t);
   const caller = { role: 'manager', boundTo: '1', token: '', key: '' };
+  // With this header, a manager tells the leader who has made a call that it forwards.
   const authorization = `Quorate ${Buffer.from(JSON.stringify(caller)).toString('base64url')}`;
   const forwarding = (transport: UnaryTransport): UnaryTransport => ({
     call: (address, name, input, options) =>
@@ -375,6 +387,7 @@ t.test('the CA is rotated without interruption, and the old one is dropped', asy
     'admitted',
   );
 
+  // This connection stays open while the old CA is dropped, which needs `force` while it is in use.
   const kept = withCertificate({ name: 'n3' });
   t.equal(await ask(kept, 'registerNode', registration('n3')), 'admitted');
   t.match(await ask(asAdmin, 'pruneCa', EMPTY_INPUT), /^caInUse: .*nodes .*: n1, n2, n3/);
@@ -567,6 +580,7 @@ t.test('quorate dashboard proxies to a manager that only token holders trust', a
   await proxy.listen(0);
   t.teardown(() => proxy.close());
 
+  // Do as a browser does: exchange the key in the proxy's link for a login.
   const address = new URL(proxy.address('reusable'));
   const login = await sendRequest(address.origin, 'POST', '/v1/login', undefined, {
     authorization: `Key ${address.searchParams.get('login')}`,

@@ -1,4 +1,8 @@
-/** Tokens and their roles, on real managers over plain HTTP. */
+/**
+ * Tokens and their roles, on real managers over plain HTTP.
+ *
+ * A *scoped* token is limited to some queues. route-roles.ts lists by hand who may call each route.
+ */
 import fastify from 'fastify';
 import { createHttpTransport } from '../../../../src/client/http-call.js';
 import type { Authorizer } from '../../../../src/manager/api/access/authorizer.js';
@@ -30,6 +34,7 @@ async function tryRoute(
 ): Promise<string> {
   const headers: Record<string, string> =
     token === null ? {} : { authorization: `Bearer ${token}` };
+  // The request is invalid on purpose, so that it changes nothing if it is admitted.
   const response = await sendRequest(
     base,
     method,
@@ -58,6 +63,7 @@ interface Fixture {
 async function open(t: Test, count = 1): Promise<Fixture> {
   const cluster = await InProcessCluster.open(t, count, { tokens: true });
   const id = await cluster.leads();
+  // A manager leaves a key in its data directory, with which the first token can be created.
   const key = readConsoleKey(cluster.directoryOf(id));
   if (key === null) throw new Error('the manager left no key');
 
@@ -142,6 +148,7 @@ t.test(
       'the error tells a locked-out admin what to do',
     );
 
+    // These paths are not in the table of routes.
     const plain = { method: 'GET' } as const;
     for (const path of ['/healthz', '/readyz', '/v1/openapi.json'])
       t.equal(await tryRoute(leader, { ...plain, path }, null), 'admitted', path);
@@ -167,14 +174,14 @@ t.test(
     t.teardown(() => transport.close());
 
     const rejections = new Set<string>();
-    const isIn = async (): Promise<boolean> => {
+    const tryFirstToken = async (): Promise<boolean> => {
       const result = await transport.call(manager.apiAddress, 'whoAmI', EMPTY_INPUT, {
         timeoutMs: CALL_MS,
       });
       if (result.kind === 'rejected') rejections.add(result.problem.code);
       return result.kind === 'ok';
     };
-    await until(isIn, () => `the first token, not ${[...rejections].join(', ')}`);
+    await until(tryFirstToken, () => `the first token, not ${[...rejections].join(', ')}`);
 
     rejections.delete('noLeader');
     t.strictSame([...rejections], []);
@@ -209,6 +216,7 @@ t.test('malformed, foreign and expired tokens are rejected', async (t) => {
     'tokenInvalid',
     'the id is known, the secret is wrong',
   );
+  // The eight hex digits in a token identify its cluster.
   t.equal(
     await tryRoute(leader, routes.listTasks, admin.replace(/_[0-9a-f]{8}_/, '_00000000_')),
     'tokenWrongCluster',
@@ -365,6 +373,8 @@ t.test(
       ];
       const before = await snapshot();
 
+      // `code` is expected for programs and containers, and undefined means success. The submit
+      // succeeds, but must not replace the other task. For a handler, every call succeeds.
       for (const [code, method, path, body] of [
         ['permissionDenied', 'POST', `tasks/${id}/cancel`],
         ['permissionDenied', 'POST', `tasks/${id}/retry`],
@@ -387,6 +397,7 @@ t.test(
       every: '1h',
       task: { run: handler },
     });
+    // The schedule `handler` was deleted above, and `other` belongs to another token.
     t.strictSame((await send(admin, 'DELETE', `tokens/${execute.id}`)).schedules, [
       'container',
       'exec',

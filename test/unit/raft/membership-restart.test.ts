@@ -1,6 +1,16 @@
 /**
  * Configurations after truncation, after a restart, in snapshots, and encoded: paper sections 6 and
  * 7, trap A42.
+ *
+ * Traps are listed in docs/internals/raft-traps.md, and rules such as R6 in raft/README.md. A
+ * `Solo` is one Raft core, by default server 1 of three, whose peers and disk the test plays. Calls
+ * such as `append`, `accept` and `askVote` hand it a peer's message, `take` removes and returns
+ * what it has sent, and `persist` completes its writes. `log` and `terms` list the term of each
+ * entry.
+ *
+ * `joint(old, new)` is the configuration between two sets of voters, and has the old set in
+ * `outgoing`. `next` is a change that waits for new voters to catch up. `withLearner` gives a
+ * leader of 1, 2 and 3 whose committed entry 2 has added the learner 4.
  */
 
 import {
@@ -44,6 +54,7 @@ t.test(
     t.same(solo.raft.status().configuration, configurationOf(1, 2, 4));
     t.same(solo.raft.configurationAt(ix(2)), joint([1, 2, 3], [1, 2, 4]));
 
+    // New leaders overwrite first entry 3, and then entry 2.
     solo.append({ from: 3, term: 2, prevIndex: 2, prevTerm: 1, terms: [2] });
     t.match(solo.raft.status(), {
       configuration: joint([1, 2, 3], [1, 2, 4]),
@@ -53,6 +64,7 @@ t.test(
     solo.append({ from: 1, term: 3, prevIndex: 1, prevTerm: 1, terms: [3] });
     t.match(solo.raft.status(), { configuration: configurationOf(1, 2, 3), configurationIndex: 0 });
 
+    // A leader's own joint configuration, entry 3, is overwritten.
     const leader = withLearner(t);
     change(leader, 1, 2, 4);
     leader.append({ from: 2, term: 2, prevIndex: 2, prevTerm: 1, terms: [2] });
@@ -81,6 +93,7 @@ t.test(
     });
     const { configurations: _left, ...withoutConfigurations } = init;
 
+    // The tail is the newest `count` of the five entries, which a restart loads into memory.
     for (const count of [1, 2, 3, 4, 5]) {
       const raft = new Raft({ ...init, tail: tail.slice(-count), configurations }, OPTIONS);
       t.match(raft.status(), { configuration: configurationOf(1, 2, 4), configurationIndex: 3 });
@@ -140,12 +153,14 @@ t.test('A42 a snapshot carries exactly the configuration at its index', (t) => {
     term: tm(1),
     configuration,
   });
+  // A compaction must not claim a configuration that the log does not have at that index.
   const other = new Solo({ id: 2, instantDisk: true, log: [1, 1], commit: 2 });
   t.throws(
     () => other.step({ type: 'compacted', meta: meta(2, configurationOf(1, 2, 4)) }),
     InvariantError,
   );
 
+  // Compact up to an index before the configuration in entry 3, and then beyond it.
   t.equal(solo.step({ type: 'compacted', meta: meta(2, configurationOf(1, 2, 3)) }).code, 'ok');
   t.match(solo.raft.status(), { configurationIndex: 3 });
 
@@ -153,6 +168,7 @@ t.test('A42 a snapshot carries exactly the configuration at its index', (t) => {
   t.match(solo.raft.status(), { configurationIndex: 4, configuration: { outgoing: [1, 2, 3] } });
   t.equal(solo.raft.configurationAt(ix(2)), null);
 
+  // A server that lacks the entries adopts the snapshot's configuration.
   const behind = new Solo({ id: 2, instantDisk: true, log: [1] });
   t.equal(
     behind.receive(1, {
@@ -213,6 +229,7 @@ t.test('A42 servers that catch up by snapshot and by log agree on the membership
   for (const server of network.servers)
     t.same(server.raft.status().configuration, configurationOf(1, 2, 3, 4, 5));
 
+  // Restart with only one entry in memory.
   network.crash(5);
   network.restart(5, 1);
   t.same(network.at(5).raft.status().configuration, configurationOf(1, 2, 3, 4, 5));
@@ -275,6 +292,7 @@ t.test('configurations written by an older version are read correctly', (t) => {
     next: { voters: ids(1, 4, 5), learners: ids(2) },
   };
   t.same(decodeConfiguration(encodeConfiguration(full)), full);
+  // The first byte has an unknown flag.
   t.throws(() => decodeConfiguration(Uint8Array.from([8, 0, 0, 0, 0])), { code: 'range' });
   t.end();
 });

@@ -1,6 +1,18 @@
 /**
  * Paper section 6 and thesis chapter 4: how a configuration changes, and the traps about it
  * (docs/internals/raft-traps.md, A35, A39, A41).
+ *
+ * A `Solo` is one Raft core, by default server 1 of three, whose peers and disk the test plays.
+ * Calls such as `append`, `accept` and `askVote` hand it a peer's message, `take` removes and
+ * returns what it has sent, and `persist` completes its writes. `log` and `terms` list the term of
+ * each entry. `Solo.leading` has won an election and appended a noop, which is entry 1 of an empty
+ * log. A `Network` is a whole cluster, which throws if a step breaks a safety property of the Raft
+ * paper's figure 3. Its `wire` has the messages in transit, and a server's `machine` has the
+ * applied entries.
+ *
+ * `joint(old, new)` is the configuration between two sets of voters, and has the old set in
+ * `outgoing`. `next` is a change that waits for new voters to catch up. `withLearner` gives a
+ * leader of 1, 2 and 3 whose committed entry 2 has added the learner 4.
  */
 
 import { isVoter } from '../../../raft/index.js';
@@ -65,6 +77,7 @@ t.test(
   '6 in the joint state a quorum needs both majorities, and the new configuration then follows automatically',
   (t) => {
     const solo = withLearner(t);
+    // Entry 3 is the joint configuration, and entry 4 will be the final one.
     change(solo, 1, 4);
 
     solo.accept({ from: 4, matchIndex: 3 });
@@ -115,6 +128,7 @@ t.test(
 );
 
 t.test('6 joint: an election needs both majorities', (t) => {
+  // With server 1, the first two servers are a majority of one set. `needed` completes the other.
   for (const [oneMajority, needed] of [
     [[2, 3], 4],
     [[4, 5], 2],
@@ -262,6 +276,7 @@ t.test(
     change(solo, 1, 2, 3, 4);
     t.same(solo.raft.status().configuration, joint([1, 2, 3], [1, 2, 3, 4]));
 
+    // Commit the joint configuration, and then the final one.
     for (const index of [3, 4])
       for (const peer of [2, 3, 4]) solo.accept({ from: peer, matchIndex: index });
     t.match(solo.raft.status(), { commit: 4, configuration: configurationOf(1, 2, 3, 4) });
@@ -295,6 +310,9 @@ t.test(
 
 t.test('the address book is part of every configuration, and can change on its own', (t) => {
   const solo = withLearner(t);
+  /**
+   * The address book is an opaque string for Raft. Server 4 stays a learner unless it is a voter.
+   */
   const setBook = (book: string, ...voters: number[]) =>
     solo.step({
       type: 'changeMembership',
@@ -382,6 +400,7 @@ t.test(
     leader.step({ type: 'transferLeadership', to: sid(2) });
     t.match(ask(leader, 1, 2), { code: 'rejected', reason: 'transferInProgress' });
 
+    // The transfer times out. A response from server 2 keeps the leader in office meanwhile.
     leader.tick(ELECTION_TICKS - 1);
     leader.accept({ from: 2, matchIndex: lastIndex });
     leader.tick();
@@ -411,6 +430,7 @@ t.test(
 t.test(
   'A39 a proposed change is applied or reported as lost, and entries that the leader adds itself are not reported',
   (t) => {
+    // The log becomes: 3 a, 4 the joint configuration, 5 b, 6 c, 7 the final configuration, 8 d.
     const solo = withLearner(t);
     solo.step({ type: 'propose', commands: [text('a')] });
     change(solo, 1, 2, 4);
@@ -491,6 +511,7 @@ t.test('A41 a leaving leader tries another successor if the first does not take 
   const others = [1, 2, 3, 4].filter((server) => server !== leader.id);
   t.equal(network.change(leader.id, others).code, 'proposed');
 
+  // Run until the leader has chosen its successor.
   while (leader.raft.transferringTo === 0) network.deliver();
   const successor = leader.raft.transferringTo;
   network.crash(successor);

@@ -1,6 +1,14 @@
 /**
  * One test for each rule in section 5 and figure 2 of the paper (extended version), named by its
  * section. Later sections are in paper-later.test.ts.
+ *
+ * Numbers such as A15 refer to docs/internals/raft-traps.md. A `Solo` is one Raft core, by default
+ * server 1 of three, whose peers and disk the test plays. Calls such as `append`, `accept` and
+ * `askVote` hand it a peer's message, `take` removes and returns what it has sent, and `persist`
+ * completes its writes. `log` and `terms` list the term of each entry. `Solo.leading` has won an
+ * election and appended a noop, which is entry 1 of an empty log. A `Network` is a whole cluster,
+ * which throws if a step breaks a safety property of the Raft paper's figure 3. Its `wire` has the
+ * messages in transit, and a server's `machine` has the applied entries.
  */
 
 import t from '../../exact-tap.js';
@@ -11,6 +19,7 @@ import { Solo } from './solo.js';
 t.test('5.1 servers start as followers, and stay followers while they hear from a leader', (t) => {
   const solo = new Solo();
   t.equal(solo.role, 'follower');
+  // The id 0 means that no leader is known.
   t.equal(solo.raft.leader, 0);
 
   for (let i = 0; i < 100; i += 1) {
@@ -211,6 +220,7 @@ t.test('5.2 a cluster elects one leader, and another when it dies', (t) => {
     const first = network.elect(3 * OPTIONS.electionTicks);
     t.equal(network.servers.filter((server) => server.raft.isLeader).length, 1);
 
+    // A smaller cluster has no majority without its leader.
     if (count < 3) continue;
     network.crash(first.id);
     t.not(network.elect(6 * OPTIONS.electionTicks).id, first.id);
@@ -362,6 +372,8 @@ t.test('5.3 figure 7: a leader makes every kind of follower log match its own', 
     );
     const follower = new Solo({ count: 2, id: 2, log, term: 8, instantDisk: true, commit: 1 });
 
+    // `Solo.leading` has discarded the first append. Report the link as broken and then as working,
+    // so that the leader probes again. Then pass messages to and fro until none are left.
     leader.tick(OPTIONS.heartbeatTicks);
     leader.step({ type: 'unreachable', server: sid(2) });
     let rounds = 0;
@@ -372,6 +384,7 @@ t.test('5.3 figure 7: a leader makes every kind of follower log match its own', 
       for (const message of follower.sent.splice(0)) leader.step({ type: 'message', message });
     }
 
+    // Entry 11 is the noop of the leader's term 9.
     t.same(follower.terms, [...leaderLog, 9], `after ${rounds} rounds`);
     t.ok(rounds < 8, `whole terms are skipped: ${rounds} rounds`);
     t.equal(follower.raft.commit, 11);
@@ -445,6 +458,7 @@ t.test('5.4.2 only entries of the current term are committed by counting replica
 t.test('5.5 a repeated append has no effect', (t) => {
   const solo = new Solo({ instantDisk: true });
   solo.append({ from: 2, term: 1, prevIndex: 0, prevTerm: 0, terms: [1, 1, 1], commit: 1 });
+  // `getNumbers` encodes the state of the core.
   const before = getNumbers(solo.raft);
   solo.take('appendResponse');
 

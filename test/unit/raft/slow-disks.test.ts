@@ -1,4 +1,9 @@
-/** Elections and commits on slow disks, and reports of a dead leader (docs/decisions/failover.md). */
+/**
+ * Elections and commits on slow disks, and reports of a dead leader (docs/decisions/failover.md).
+ *
+ * A `Network` is a cluster of Raft cores, and a `Solo` is one core whose peers the test plays. In a
+ * `Solo`, and with `lazyDisk`, a write stays pending until `persist`.
+ */
 import t from '../../exact-tap.js';
 import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';
@@ -14,6 +19,7 @@ function withSlowDisks(network: Network, syncTicks: readonly number[]): () => vo
 
       batch.ticksLeft -= 1;
       if (batch.ticksLeft > 0) continue;
+      // The batch is durable. All writes that have queued up meanwhile form the next batch.
       network.persist(id, batch.count);
       batch.count = pendingWrites.length;
       batch.ticksLeft = batch.count === 0 ? 0 : (syncTicks[index] as number);
@@ -33,6 +39,7 @@ t.test('slow disks: a leader is elected and stays', async (t) => {
   ])
     for (let seed = 1; seed <= 4; seed++) {
       const network = new Network({ count: syncTicks.length, seed, lazyDisk: true });
+      // In half of the runs, one server is down.
       if (seed % 2 === 0) network.crash(3);
       const tick = withSlowDisks(network, syncTicks);
 
@@ -40,6 +47,7 @@ t.test('slow disks: a leader is elected and stays', async (t) => {
       const raft = network.leader()?.raft;
       const term = raft?.term;
 
+      // Propose 20 commands. The same leader must commit at least half of them.
       for (let count = 0; count < 200 && raft !== undefined; count++) {
         if (count % 10 === 0) network.propose(raft.id, 'a');
         tick();
@@ -69,6 +77,8 @@ t.test('a leader applies ahead of its disk only within a limited size', async (t
     solo.step({ type: 'propose', commands: [text('a'.repeat(300))] });
     for (const peer of [2, 3]) solo.accept({ from: peer, matchIndex: index });
   }
+  // `delivered` is the last entry handed out to be applied. Each command costs 364 bytes, so only
+  // entries 2 and 3 fit into the sum of the two limits.
   t.match(solo.raft.state, { commit: 6, delivered: 3 });
 
   solo.persist();
@@ -81,6 +91,7 @@ t.test('a report that the leader is down needs a majority', async (t) => {
     [[2, 3], 2],
   ] as const) {
     const network = new Network({ count: 3 });
+    // Let an election timeout pass without a winner, and then elect server 1.
     for (const id of [1, 2, 3]) network.isolate(id);
     network.tick(OPTIONS.electionTicks);
     network.heal();
@@ -99,6 +110,7 @@ t.test('pre-votes that cross do not split the vote', async (t) => {
   network.crash(3);
   for (const id of [1, 2]) network.step(id, { type: 'campaign' });
   network.settle();
+  // Each server has granted the other's pre-vote and given up its own, so no election has begun.
   t.same([network.at(1).raft.term, network.at(2).raft.term], [0, 0]);
 });
 
@@ -107,6 +119,7 @@ t.test('a leader sends heartbeats with every tick that follows a stall', async (
   solo.sent.length = 0;
   for (let count = 0; count < 2; count++) {
     solo.step({ type: 'tick', stalled: true });
+    // There is one heartbeat for each peer.
     t.equal(solo.take('heartbeat').length, 2);
   }
 });

@@ -3,11 +3,13 @@
 import t from '../../exact-tap.js';
 import { Network, voters } from './network.js';
 
+// A server keeps `spareTailBytes` in any case, and up to `maxTailBytes` for a peer that lags.
 const options = { spareTailBytes: 300, maxTailBytes: 3000 };
 
 /** Commits `count` entries that cost 100 bytes each, and returns the size of the leader's tail. */
 function tailBytesAfter(network: Network, leader: number, count: number): number {
   for (let sent = 0; sent < count; sent++) {
+    // An entry costs its data plus 64 bytes.
     network.propose(leader, 'x'.repeat(36));
     network.settle();
   }
@@ -21,6 +23,7 @@ t.test('a leader keeps a long tail only while a peer needs it', async (t) => {
   t.equal(tailBytesAfter(network, id, 20), 300);
   t.equal(network.at(follower).raft.state.log.bytes, 300);
 
+  // The follower misses 2,000 bytes, and then 4,000, which is more than the maximum.
   network.isolate(follower);
   t.equal(tailBytesAfter(network, id, 20), 2000);
   t.equal(tailBytesAfter(network, id, 20), 3000);

@@ -1,4 +1,11 @@
-/** Traps that other systems reported in 2025 and 2026: A54 to A57. A58 is in removal.test.ts. */
+/**
+ * Traps that other systems reported in 2025 and 2026: A54 to A57. A58 is in removal.test.ts.
+ *
+ * A trap is a known way to get Raft wrong (docs/internals/raft-traps.md). A `Solo` is one core
+ * whose peers and disk the test plays, and `log` lists the terms of its entries. A `Network` is a
+ * whole cluster, which throws if a step breaks a safety property of the Raft paper's figure 3. Its
+ * `wire` has the messages in transit, and a server's `machine` has the applied entries.
+ */
 
 import t from '../../exact-tap.js';
 import {
@@ -136,6 +143,7 @@ t.test(
         (server) => server !== oldLeader.id,
       ) as [number, number, number, number];
 
+      // Only `bridge` still hears the old leader, and `second` and `third` need its vote.
       network.crash(dead);
       for (const server of [second, third]) {
         network.cut.add(`${oldLeader.id}>${server}`);

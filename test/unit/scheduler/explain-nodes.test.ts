@@ -1,4 +1,10 @@
-/** What `explain` says about the nodes that cannot run a task, and what it advises. */
+/**
+ * What `explain` says about the nodes that cannot run a task, and what it advises.
+ *
+ * `unblock` is the advice. `Cluster` is a state machine in memory, whose clock `at` begins at
+ * 1,000,000 ms. `one(command, code)` applies a command and asserts its outcome, and `place` runs
+ * the scheduler and returns the node of each task that it has placed.
+ */
 
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import type { TaskEntry } from '../../../src/cluster/state/state.js';
@@ -21,6 +27,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
     nodes: [],
   });
 
+  // A node appears, first in the wrong zone and then in a right one.
   cluster.register('n', { labels: { zone: 'z' } });
   t.match(explainTask('a').nodes, [
     {
@@ -46,6 +53,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
   cluster.report('a', 'running');
   t.match(explainTask('a').summary, /Running on node n/);
 
+  // Task a holds the only slot.
   cluster.submit('b');
   t.match(explainTask('b'), {
     summary: /could run it when other tasks end/,
@@ -59,6 +67,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
     ],
   });
 
+  // Three tasks wait for a time. The backoff of 40 ms begins now, and the other waits 10 ms later.
   cluster.report('a', 'failed', { exitCode: 3 });
   cluster.wait(10).one({ type: 'tick' }, 'ok');
   t.match(explainTask('a'), {
@@ -88,6 +97,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
     nodes: [{ reasons: [{ code: 'memoryInsufficient' }] }],
   });
 
+  // The node is drained, and then lost.
   cluster.one({ type: 'setDraining', nodeId: nodeId('n'), draining: true }, 'ok');
   t.match(explainTask('b'), {
     unblock: [/Undrain node n/],
@@ -104,6 +114,7 @@ t.test('explain says why a task waits, and what would help', async (t) => {
     nodes: [{ reasons: [{ code: 'nodeLost' }] }],
   });
 
+  // A stopping worker registers without capacity, which hides the real size of its node.
   cluster.register('n', {
     labels: { zone: 'x' },
     capacity: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
@@ -179,6 +190,7 @@ t.test('devices and secrets are considered in placement and in explain', async (
   ]);
 
   // A stale plan, and a plan made while others were in flight.
+  // Task b does not fit, so its assignment is refused, which the epoch 0 shows.
   t.same(
     cluster.one(
       { type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] },
@@ -238,6 +250,7 @@ t.test(
 );
 
 t.test('explain lists at most 100 nodes, closest fit first, and gives the total', async (t) => {
+  // A single state machine, without the checks that `Cluster` makes after each batch.
   const { state, apply } = bare();
   const nodes = Array.from({ length: 150 }, (_, i) =>
     register(`n${i}`, {

@@ -1,4 +1,9 @@
-/** What `explain` says about a pending task: why it waits, its position, and what would help. */
+/**
+ * What `explain` says about a pending task: why it waits, its position, and what would help.
+ *
+ * `Cluster` is a state machine in memory, and `place` runs one pass of the scheduler. By default, a
+ * node has four slots, and a task is in the queue `work`. `canSee` limits a caller to some queues.
+ */
 
 import { PENDING_REASONS } from '../../../src/model/queue.js';
 import type { ExplainContext } from '../../../src/scheduler/explain/context.js';
@@ -26,6 +31,8 @@ t.test('a pending task has one reason, on leader and follower', async (t) => {
   cluster.place();
   cluster.suspend('suspended', [{ kind: 'wait', name: 'go' }]);
 
+  // `holder` takes the unique key that `dependency` will wait for, and `first` uses up the
+  // concurrency of the queue `one`. They keep two of the three slots.
   cluster.apply(submit('backoff'), submit('holder', { unique }), submit('first', { queue: 'one' }));
   cluster.place();
   cluster.report('backoff', 'failed');
@@ -45,6 +52,7 @@ t.test('a pending task has one reason, on leader and follower', async (t) => {
   for (const reason of PENDING_REASONS.filter((candidate) => candidate !== 'nodeSlowed')) {
     const { id } = cluster.task(reason);
     t.equal(findPendingReason(cluster.state, id, cluster.at, cluster.scheduler), reason);
+    // A follower has no scheduler.
     t.equal(findPendingReason(cluster.follower.state, id, cluster.at, null), reason);
   }
 
@@ -94,6 +102,7 @@ slow.test('the position of a task is its real turn among all groups', async (t) 
 
   const estimates = ids.map((id) => explainTask(cluster, id).position);
 
+  // Run the tasks one by one. With `running` at index 0, a task's index is its real position.
   const started = ['running'];
   while (started.length <= ids.length) {
     cluster.report(started.at(-1) as string, 'succeeded');
@@ -190,6 +199,7 @@ t.test('explain shows the reservation, and advises a priority only if it helps',
   );
   t.same([advice('large'), advice('small')], [undefined, 'priority 6.']);
 
+  // No priority is higher than 1000, so there is none to advise.
   for (const id of ['a', 'b']) cluster.submit(id, { resources: { slots: 4 }, priority: 1000 });
   cluster.place();
   t.same([advice('a'), advice('b'), explainTask(cluster, 'b').position], [undefined, undefined, 2]);

@@ -50,6 +50,7 @@ const NO_EVENTS = {
   snapshot: async () => false,
 };
 
+// Runs the tests that every transport must pass.
 transportContract('TLS', () => tcpWorld((id) => getKeys(id)));
 
 /**
@@ -97,6 +98,7 @@ async function tryConnect(
     commitTerm: term(0),
     round: 1,
   };
+  // A transport may drop messages while it has no connection, so keep sending.
   const resender = setInterval(() => transports[1]?.send(message), 50);
   t.teardown(() => clearInterval(resender));
 
@@ -119,11 +121,14 @@ t.test('dropping a CA ends the open connections that relied on it', async (t) =>
     onChange: (listener: () => void) => void listeners.push(listener),
   };
 
+  // Server 2 has a stolen certificate of the old CA. It trusts both CAs, so only server 1 can
+  // object.
   const thief = getKeys(2);
   thief.tls.ca.push(next.certificate);
   const { received, logs } = await tryConnect(t, thief, keys);
   await until(() => received.length > 0, 'a message');
 
+  // From now on, server 1 trusts only the new CA.
   keys.tls = getKeys(1, { by: next }).tls;
   for (const listener of listeners) listener();
   received.length = 0;

@@ -1,4 +1,10 @@
-/** On a slow link, a long append delays the heartbeats behind it. That must cause no election. */
+/**
+ * On a slow link, a long append delays the heartbeats behind it. That must cause no election.
+ *
+ * While a long message (a *frame*) arrives, the receiver *reports* it to Raft as a sign of life.
+ * During such a transfer, the election timeout of 500 ms (10 ticks) is extended by a *grace* of
+ * 1,500 ms. The clusters here run on virtual time.
+ */
 import { randomBytes } from 'node:crypto';
 import { serverId, term } from '../../../../raft/ids.js';
 import { FrameProgress } from '../../../../src/manager/peers/frame-progress.js';
@@ -37,6 +43,7 @@ t.test('the election timeout is longer during a transfer, and as before after it
   delay.recordTransfer(heartbeat.from, 1450);
   delay.record(heartbeat, 1500);
 
+  // The grace ends 2,000 ms after the last sign of the transfer.
   t.same([delay.getGraceTicks(1500), delay.getGraceTicks(3500)], [30, 0]);
 });
 
@@ -67,6 +74,7 @@ t.test('a leader stays if the first responses to a long append are lost', async 
   t.same([await sim.wait(submitted), countStepDowns()], ['accepted', 0]);
 });
 
+// Only an append of 64 KiB or more gets the grace. Both times include a margin of 200 ms.
 for (const [inputBytes, withinMs] of [
   [1000, 700],
   [100_000, 2200],
@@ -108,6 +116,7 @@ t.test('a leader that dies during a long append is replaced at once', async (t) 
   const { sim, leader, links, hasNewLeader } = await stallTransfer();
   links[1]?.reportReceiving(serverId(leader.id));
 
+  // Both followers find the leader's port closed.
   for (const link of links) link?.refuse(serverId(leader.id));
   await sim.elapse(200);
 

@@ -15,15 +15,19 @@ t.test(
         Number(execFileSync(process.execPath, [...flags, '-e', script], { env: { NODE_OPTIONS } })),
       ) / MEBI;
 
+    // The capacity is (old space - 96 MiB) / 2.5.
     t.equal(getCapacityMiB('--max-old-space-size=256'), 64);
     t.equal(getCapacityMiB('--max-old-space-size=1376 --max-semi-space-size=64'), 512);
+    // The command line overrides NODE_OPTIONS.
     t.equal(getCapacityMiB('--max-old-space-size=256', '--max_old_space_size=2656'), 1024);
+    // The young generation takes three semi-spaces, which leaves 448 - 3 * 64 = 256 MiB.
     t.equal(getCapacityMiB('', '--max-heap-size=448', '--max-semi-space-size=64'), 64);
   },
 );
 
 t.test("a manager's thread holds as large a backlog as its process would", async (t) => {
   const url = new URL('../../../../src/manager/shared/heap-size.js', import.meta.url);
+  // The script prints the old space of its process, and then of a thread with a manager's limits.
   const print = 'console.log(String(heap.getOldSpaceBytes()))';
   const script = `import("${url}").then((heap) => {
     ${print};
@@ -35,6 +39,7 @@ t.test("a manager's thread holds as large a backlog as its process would", async
       .split('\n', 2)
       .map((bytes) => Number(bytes) / MEBI);
 
+  // The defaults make the comparison fail if a line is missing.
   const [ofProcess = 1, ofThread = 0] = measure();
   t.ok(ofThread >= ofProcess, `${ofThread} MiB against ${ofProcess}`);
   t.same(measure('--max-old-space-size=256', '--max-semi-space-size=64'), [256, 256]);

@@ -1,4 +1,10 @@
-/** Which V8 flags a manager sets to slow down the growth of a small heap. */
+/**
+ * Which V8 flags a manager sets to slow down the growth of a small heap.
+ *
+ * A chooser is created with the user's own flags. Given a heap, it returns the flags to change.
+ * `semi` is a semi-space of the young generation, `live` the live old objects, and `limit` the
+ * maximum of the old generation.
+ */
 import { createFlagChooser, NEWEST_RELEASE } from '../../../../src/manager/heap-growth.js';
 import t from '../../../exact-tap.js';
 import { NODES } from '../../../support/fetch-node.js';
@@ -24,6 +30,8 @@ t.test('the flags follow the size of the heap, and are set only when they change
   t.same(choose(heap()), [SLOW_YOUNG_GROWTH, SLOW_OLD_GROWTH]);
   t.same(choose(heap()), []);
 
+  // V8's defaults return: the factor 2 when the semi-space is small for the state, and the
+  // percentage 0 above 256 MiB of live objects.
   t.same(choose(heap({ live: 60 })), ['--semi-space-growth-factor=2']);
   t.same(choose(heap({ live: 200, semi: 16 })), [], 'a backlog of some 400,000 tasks');
   t.same(choose(heap({ live: 300, semi: 64 })), ['--heap-growing-percent=0']);
@@ -46,6 +54,7 @@ t.test("the user's flags win", async (t) => {
 });
 
 t.test('every supported release gets the flags, and an unknown one gets none', async (t) => {
+  // `NODES` lists the releases of Node.js that are tested.
   t.equal(NEWEST_RELEASE, NODES.at(-1));
   t.same(createFlagChooser('', NEWEST_RELEASE + 1)(heap()), []);
 });

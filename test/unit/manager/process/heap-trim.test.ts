@@ -7,6 +7,8 @@ const MIB = 1 << 20;
 
 t.test('the heap is collected once after a load, and only where a pause is harmless', async (t) => {
   const clock = new ManualClock();
+  // `commands` counts all applied commands, and more than 50 new ones in 5 s are a load. In this
+  // fake heap, `heapMiB` falls to 30 when it is shrunk, and `oldMiB` to 20 when it is collected.
   const current = { commands: 0, liveMiB: 0, hasPeers: false, heapMiB: 100, oldMiB: 20 };
   const stop = trimHeap(
     {
@@ -38,9 +40,11 @@ t.test('the heap is collected once after a load, and only where a pause is harml
   t.equal(await heapAfter({ hasPeers: true }), 100, 'not after a peer has joined');
   t.equal(await heapAfter({ hasPeers: false, liveMiB: 170 }), 100, 'not with a huge backlog');
   t.equal(await heapAfter({ liveMiB: 1, commands: 1010 }), 30);
+  // Another shrinking needs a growth of more than 16 MiB.
   t.equal(await heapAfter({ heapMiB: 40 }), 40, 'not for a small gain');
   t.equal(await heapAfter({ heapMiB: 50 }), 30);
 
+  // The garbage is first 30 MiB, and then 40 MiB.
   await heapAfter({ commands: 2000, oldMiB: 50 });
   t.equal(current.oldMiB, 50);
   await heapAfter({ commands: 3000, oldMiB: 60 });
@@ -48,6 +52,7 @@ t.test('the heap is collected once after a load, and only where a pause is harml
 
   await heapAfter({ commands: 4000, oldMiB: 60, liveMiB: 120 });
   t.equal(current.oldMiB, 60, 'but not with a large backlog');
+  // The growth must now exceed a third of the 120 MiB that are live.
   t.equal(await heapAfter({ heapMiB: 60 }), 60, 'whose heap is shrunk only for a larger gain');
   t.equal(await heapAfter({ heapMiB: 80 }), 30);
 

@@ -1,4 +1,9 @@
-/** Whole managers on real sockets and disks, while they stop, move, are replaced or fail. */
+/**
+ * Whole managers on real sockets and disks, while they stop, move, are replaced or fail.
+ *
+ * Managers are named by their ids. `cluster.at(id)` is the running manager, `leads()` waits for the
+ * id of a leader, and `ask` repeats a call until its last argument accepts the response.
+ */
 import { mkdtemp, rename, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -43,6 +48,7 @@ t.test(
       cluster.at(leaderInfo.leader?.serverId as number).apiAddress,
     );
 
+    // While the follower is down, 1,000 tasks join the first 3, and the log is compacted.
     const { lastIndex } = cluster.at(follower).replica.status();
     await cluster.stop(follower);
     for (let round = 0; round < 5; round += 1)
@@ -58,6 +64,7 @@ t.test(
     await until(() => back.replica.state.tasks.size === 1003, 'it has caught up');
     t.ok(back.replica.stats.snapshots.installed > 0, 'it caught up by a snapshot');
 
+    // The leader stops, and the other two continue.
     const old = await cluster.leads();
     await cluster.stop(old);
     await until(() => cluster.leader !== null && cluster.leader !== old, 'another one leads');
@@ -73,6 +80,7 @@ t.test(
     await until(hasOnePeer, () => `one peer linked: ${text}`);
     t.match(text, /quorate_peer_messages_total\{direction="received"\} [1-9]/);
 
+    // A second manager stops, which leaves no quorum.
     await cluster.stop([...cluster.running.keys()].find((id) => id !== last) as number);
     await until(
       async () => (await fetch(`${cluster.at(last).apiAddress}/readyz`)).status === 503,
@@ -106,6 +114,7 @@ t.test(
       stop = resolve;
     });
 
+    /** Resolves when the manager has become a member, or with null if it is stopped before that. */
     const start = async (index: number): Promise<RunningManager | null> =>
       openManager(
         {
@@ -151,6 +160,8 @@ t.test(
       { timeoutMs: 1000 },
     );
 
+    // With the third manager, they would normally bootstrap. Wait for the expected refusal or for a
+    // sign that they go ahead, so that a failure shows at once.
     managers.push(start(2));
     for (const index of [0, 1]) {
       let reply = '';
@@ -195,6 +206,7 @@ t.test(
     await until(allVote, 'it has caught up and votes, and the old server is out');
     await until(() => fresh.replica.state.tasks.size === 3, 'it holds everything');
 
+    // The old disk returns in place of the new one.
     const logger = memoryLogger();
     await cluster.stop(follower);
     const back = await cluster.start(follower, { dataDir: old }, { logger: () => logger });
@@ -257,6 +269,7 @@ t.test('managers find each other after one, or all three, have changed address',
     'the address book has its new address',
   );
 
+  // Now all three move at once, and only --initial-cluster has the new addresses.
   for (const id of [1, 2, 3]) await cluster.stop(id);
   const ports = await Promise.all(
     [1, 2, 3].map(async () => ({ api: await freePort(), peer: await freePort() })),

@@ -1,3 +1,7 @@
+/**
+ * Many rounds of the scenario in lost-majority.ts, which also has the assertions: two of three
+ * managers lose their disks, and the cluster is recovered from the third.
+ */
 import t from '../../../exact-tap.js';
 import { lostMajority } from './lost-majority.js';
 

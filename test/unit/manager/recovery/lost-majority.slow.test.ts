@@ -1,3 +1,7 @@
+/**
+ * One round of the scenario in lost-majority.ts, which also has the assertions.
+ * lost-majority.long.ts runs many rounds.
+ */
 import t from '../../../exact-tap.js';
 import { lostMajority } from './lost-majority.js';
 

@@ -1,4 +1,10 @@
-/** Random states lose records or get old ones back, and a real manager then works on the result. */
+/**
+ * Random states lose records or get old ones back, and a real manager then works on the result.
+ *
+ * `reconcile` repairs, in place, the records that were saved from a damaged disk, and reports what
+ * is lost. A `Run` is one manager on virtual time, and a `Draw` makes up the arguments of its API
+ * calls.
+ */
 import assert from 'node:assert/strict';
 import { payloadKey, rangeOf } from '../../../../src/cluster/codec/records.js';
 import { applyBatch } from '../../../../src/cluster/commands/apply.js';
@@ -22,6 +28,7 @@ import { batch, OPTIONS } from '../../storage/helpers.js';
 t.setTimeout(0);
 
 const SEEDS = Number(process.env['SEEDS'] ?? 10);
+/** The range of all keys. */
 const ALL = { gte: '', lt: '~', limit: 1e9, reverse: false };
 const WEIGHTS = Object.fromEntries(
   Object.entries(CALLS).map(([name, { weight }]) => [name, weight]),
@@ -33,6 +40,9 @@ async function readRecords(storage: Storage): Promise<Records> {
   return records;
 }
 
+/**
+ * Loads a state. Throws if it breaks an invariant, or if its event log cannot be read to the end.
+ */
 async function loadAndCheck(records: Records, index: number) {
   const { state } = await replay(toStoredState(records, index), []);
   checkInvariants(state);
@@ -60,7 +70,9 @@ for (let seed = 1; seed <= SEEDS; seed++)
     const { cluster, random } = run;
     const manager = cluster.manager(1);
     const draw = new Draw(run);
+    // Earlier versions of the database. The first is empty, and stands for missing records.
     const history = [new Records()];
+    /** Makes two registrations and then random calls. Adds to `history` after every 30 calls. */
     const makeRandomCalls = async (): Promise<void> => {
       for (let iteration = 1; iteration <= 150; iteration++) {
         await cluster.wait(
@@ -76,6 +88,8 @@ for (let seed = 1; seed <= SEEDS; seed++)
       }
     };
 
+    // Build a state, and crash the manager. Its disk needs the clock of a live process to be
+    // opened.
     await makeRandomCalls();
     cluster.crash(manager);
     manager.process = cluster.scheduler.newProcess('m1', {
@@ -99,6 +113,7 @@ for (let seed = 1; seed <= SEEDS; seed++)
     assert.deepEqual(describe(records), describe(intact));
 
     // If a pack of tasks is missing, its tasks fail and are reported as lost.
+    // A pack is a record with several unfinished tasks, whose key begins with `t/`.
     for (const key of intact.keys({ gte: 't/', lt: 't0' })) {
       records = new Records(new Map(intact.readers));
       records.set(key, null);
@@ -120,6 +135,7 @@ for (let seed = 1; seed <= SEEDS; seed++)
 
     // If a record of a history is missing, only its task fails.
     for (const { id, status } of before.tasks.values()) {
+      // Only a task that has recorded steps has such a history.
       if (status.history === null) continue;
       for (const key of intact.keys(rangeOf(payloadKey(status.history.id)))) {
         records = new Records(new Map(intact.readers));
@@ -139,6 +155,7 @@ for (let seed = 1; seed <= SEEDS; seed++)
         const source = random.chance(share) ? random.pick(history) : intact;
         records.set(key, source.get(key) ?? null);
       }
+      // Losing the nodes takes one revision, so begin one before the index that the storage has.
       reconcile(records, revision(applied.index - 1));
       await loseNodes(records, applied.index);
       await loadAndCheck(records, applied.index);

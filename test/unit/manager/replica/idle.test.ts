@@ -1,4 +1,10 @@
-/** What a manager does at rest and for a single task, counted in virtual time. */
+/**
+ * What a manager does at rest and for a single task, counted in virtual time.
+ *
+ * A manager ticks every 50 ms, but *sleeps* through ticks in which nothing is due. One delivery has
+ * at most four ticks, and a delivery that is four or more ticks late is a *stall*. Time passes only
+ * inside `sim.wait`, `sim.until` and `sim.elapse`.
+ */
 
 import type { Leadership } from '../../../../src/manager/leadership/leadership.js';
 import { Ticker } from '../../../../src/manager/replica/ticker.js';
@@ -53,6 +59,7 @@ t.test(
   'a sleep is not a stall, but a stall at its end may have begun with the sleep',
   async (t) => {
     const { clock, ticker, delivered, fireAt } = startTicker(10);
+    // Each sleep is planned for 500 ms. The first ends on time, and the second 1,000 ms late.
     for (const nowMs of [50, 550, 2050]) await fireAt(nowMs);
     t.strictSame(delivered.slice(1), [
       [4, 0, 0],
@@ -70,6 +77,8 @@ t.test('before a message, the ticker catches up on the ticks that it slept throu
   const { clock, ticker, delivered, fireAt } = startTicker(3);
   await fireAt(50);
 
+  // At 99, no tick has passed. At 160, two have. At 340, three more have, but the last tick of a
+  // sleep is left to the timer. 5000 is a stall.
   for (const nowMs of [99, 160, 340, 5000]) {
     clock.set(nowMs);
     ticker.catchUp();
@@ -92,6 +101,7 @@ t.test('periodic checks fall on the same moments, once for each period', async (
     return nextDueMs;
   };
 
+  // A call just before a boundary counts as that boundary's own timer, which has fired early.
   t.strictSame([1000, 1001, 1700, 1999].map(dueAt), [2000, 2000, 2000, 3000]);
 });
 
@@ -195,6 +205,7 @@ t.test('sleeping tasks add no timer, pass or write', async (t) => {
       ['n1', session],
       ['n2', secondSession],
     ] as const) {
+      // Each attempt records its wait as the first step of its history, and then gives up its slot.
       const items = [...(state.nodes.get(nodeId(id))?.assigned.values() ?? [])].flatMap(
         ({ id: taskId, status: { epoch } }) => [
           {
@@ -211,6 +222,7 @@ t.test('sleeping tasks add no timer, pass or write', async (t) => {
     }
   }
 
+  // Only n1 sends heartbeats, so remove n2 before it can be lost during the measurement.
   await sim.wait(sim.call(leader, 'removeNode', { params: { id: 'n2' } }));
   await sim.elapse(MINUTE_MS);
   t.equal(state.queues.byName.get('work')?.counts.suspended, count);
@@ -228,6 +240,7 @@ t.test('three managers at rest wake only for heartbeats', async (t) => {
   const works = managers.map(measureWork);
   await sim.elapse(MINUTE_MS);
 
+  // The leader wakes ten times a second, and sends two heartbeats. Followers only respond.
   t.strictSame(
     timers.map(({ fired }) => fired),
     [600, 0, 0],
@@ -339,6 +352,7 @@ t.test('sleeping followers campaign one to two election timeouts after a heartbe
     );
 
     const waitedMs = sim.scheduler.nowMs - sentAt;
+    // The election timeout is 500 ms.
     t.ok(waitedMs >= 500 - TICK_MS && waitedMs <= 1000, `seed ${seed}: ${waitedMs} ms`);
   }
 });
@@ -347,6 +361,7 @@ t.test('a pause of all managers at once causes no election and loses no node', a
   const { sim } = await openIdle(3);
   const { term } = sim.leader.replica.status();
 
+  // The pauses lie on both sides of a stall and of the election timeout. The last exceeds a lease.
   for (const pauseMs of [130, 260, 330, 390, 520, 710, 20_000]) {
     for (const { process } of sim.managers) process.pause();
     await sim.elapse(pauseMs);

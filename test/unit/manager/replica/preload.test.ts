@@ -1,4 +1,8 @@
-/** The index of finished tasks is built while the storage opens and checks its records. */
+/**
+ * The index of finished tasks is built while the storage opens and checks its records.
+ *
+ * `begin` returns the function that visits each record. `take` hands over the result once, or null.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -11,6 +15,7 @@ import { openLevelStorage } from '../../../../storage/level-storage.js';
 import t from '../../../exact-tap.js';
 import { batch, hard, meta, OPTIONS, run } from '../../storage/helpers.js';
 
+/** A pack is a record of finished tasks. This one has only the task with the number `first`. */
 const createPack = (first: number) => ({
   key: finishedKey(first),
   value: encodeFinishedPack(
@@ -40,6 +45,7 @@ t.test(
 
     const storage = await open();
     const state = [1, 2, 3, 4, 5].map(createPack);
+    // Store the packs as the state after the log entries 1 and 2 of term 1.
     await storage.write(
       batch({ hardState: hard(1, 0, 0), entries: run(1, 2, 1), state, applied: meta(2, 1) }),
     );
@@ -58,6 +64,7 @@ t.test(
     await database.put(key, (await database.get(key)).fill(1, 5000, 5001));
     await database.close();
 
+    // The storage discards the damaged state, so the packs before the damage must not stay indexed.
     const repaired = await open();
     await repaired.close();
     t.match(repaired.recovered.damage, /does not match its checksum/);
@@ -69,6 +76,7 @@ t.test('a pack of a newer build is left to the restore, which reports it', async
   const preload = new FinishedPreload();
   const visit = preload.begin();
 
+  // The first byte is the version of the record's format.
   visit(finishedKey(1), Uint8Array.of(99));
   visit(finishedKey(2), createPack(2).value);
 

@@ -1,4 +1,9 @@
-/** Managers whose backlog is large enough for its texts to leave memory. Uses virtual time. */
+/**
+ * Managers whose backlog is large enough for its texts to leave memory. Uses virtual time.
+ *
+ * The *texts* of a task are its input, labels and headers, and `heldBytes` counts those in memory.
+ * On disk, several tasks share a record, called a *pack*, whose key begins with `t/`.
+ */
 
 import { getTextBudget } from '../../../../src/cluster/state/usage.js';
 import t from '../../../exact-tap.js';
@@ -14,12 +19,14 @@ const TASKS = Array.from({ length: 800 }, (_, n) => ({
 /** How many records the 800 tasks take on disk. */
 const PACKS = 51;
 
+/** Opens a cluster whose state may have only 8 MiB, so that `TASKS` is a large backlog. */
 async function open(options: VirtualClusterOptions = {}) {
   const sim = await VirtualCluster.open(options);
   await sim.wait(sim.call(sim.leader, 'updateSettings', { body: { maxStateBytes: 8 << 20 } }));
   return sim;
 }
 
+/** Submits the tasks in log entries of 50, and waits until they are written. */
 async function fill(sim: VirtualCluster): Promise<void> {
   for (let from = 0; from < TASKS.length; from += 50)
     await sim.wait(sim.call(sim.leader, 'submitTasks', { body: TASKS.slice(from, from + 50) }));
@@ -33,6 +40,7 @@ t.test('a list uses the packs that it scans, and a bulk cancel reads each once',
   const { storagePort: storage, state } = leader.replica;
   t.equal(state.tasks.texts.heldBytes, 0);
 
+  // Record the reads of single packs. A scan does not go through `getState`.
   const read: string[] = [];
   const getState = storage.getState.bind(storage);
   storage.getState = (key) => {
@@ -62,6 +70,7 @@ t.test('a follower with a slow disk holds no more texts than the limit counts', 
   const { state } = replica;
   const { texts } = state.tasks;
 
+  // The texts take the most memory just before some are dropped.
   let mostBytes = 0;
   const drop = texts.drop.bind(texts);
   texts.drop = (maxBytes) => {
@@ -72,6 +81,7 @@ t.test('a follower with a slow disk holds no more texts than the limit counts', 
   await fill(sim);
   t.equal(state.tasks.size, TASKS.length);
   const excess = mostBytes - getTextBudget(state);
+  // An entry has 50 tasks, each with less than 2,400 bytes of texts.
   t.ok(excess > 0 && excess <= 50 * 2400, `${excess} bytes are at most one entry`);
 });
 
@@ -85,6 +95,7 @@ t.test('a manager that cannot read a pack stops, and one with a snapshot serves 
   await sim.wait(sim.boot(follower));
   await sim.until(() => follower.replica.stats.snapshots.installed === 1, 'it has a snapshot');
 
+  // The leader's disk loses its packs. The error names the invariant that this breaks.
   leader.replica.storagePort.getState = () => undefined;
   t.equal(await sim.codeOf(sim.call(leader, 'getTask', { params: { id: 't4' } })), 'shuttingDown');
   t.match(leader.fatal?.message, /a task without its texts has a record/);

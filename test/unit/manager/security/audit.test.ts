@@ -28,6 +28,7 @@ type Machine =
   | 'recordCertificate'
   | 'createNodeToken'
   | 'relayExec';
+/** The names of all routes that are neither GET nor read-only. */
 type Change = {
   [Name in JsonRoute]: (typeof routes)[Name] extends { method: 'GET' } | { readOnly: true }
     ? never
@@ -161,6 +162,7 @@ const listOperations: (tokenId: () => string) => Record<ByPeople, Operation> = (
   },
   revokeToken: {
     input: {
+      // The id is known only after `createToken` has run.
       get params() {
         return { id: tokenId() };
       },
@@ -240,6 +242,7 @@ t.test('each route that changes something is recorded with its caller', async (t
       sim.call(leader, 'listAuditEvents', { query: { actor: 'boss', limit: 2 } }, { caller: boss }),
     );
     // A change of a volume is followed by one of its node.
+    // The newest event comes first.
     const own = events.filter(({ kind }) => kind !== 'node' || !route.endsWith('Volume'));
     t.equal(own.map(({ action, type, id }) => `${action} ${type} ${id}`)[0], event, route);
   }
@@ -252,6 +255,7 @@ t.test('each route that changes something is recorded with its caller', async (t
       EVENT_TYPES.includes(type) && EVENT_ACTIONS.includes(action),
       `${action} ${type} is a valid filter`,
     );
+  // Each operation has one event, except for submitTask, submitTasks and submitWorkflow.
   t.equal(
     events.filter(({ kind, action }) => kind !== 'node' || !action.endsWith('Volume')).length,
     Object.keys(operations).length - 3,

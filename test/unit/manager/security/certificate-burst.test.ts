@@ -57,6 +57,7 @@ t.test(
       ),
     );
 
+    // Request 101 is rejected at once. Two passes then sign two certificates.
     await nextPass();
     await nextPass();
     t.same(outcomes, ['overloaded', 'n0', 'n1']);

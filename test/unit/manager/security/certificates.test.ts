@@ -25,6 +25,8 @@ const signedBy = (ca: CertificateAuthority): string =>
     nowMs,
   });
 
+// Three generations of a cluster's CA. The last argument is the predecessor, which signs the new
+// CA.
 const first = createCa(systemRandom, 'c1', nowMs, null);
 const second = createCa(systemRandom, 'c1', nowMs, first);
 const third = createCa(systemRandom, 'c1', nowMs, second);

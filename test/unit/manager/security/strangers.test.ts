@@ -55,6 +55,7 @@ t.test(
     const strangers: Socket[] = [];
     for (let index = 0; index < 10; index += 1) {
       strangers.push(await openSocket());
+      // The friend, and `index + 1` strangers.
       await until(
         () => server.stats.connections() + server.stats.connectionsDropped === index + 2,
         'the server has seen the connection',
@@ -108,6 +109,7 @@ t.test('no request without a token waits for its body, or holds memory for it', 
     return null;
   };
 
+  // Each request announces a body, but never sends it. The response must come anyway.
   const statuses = {
     'POST /nowhere': 404,
     'DELETE /v1/nowhere': 404,

@@ -382,10 +382,8 @@ t.test('A16 when a server with a higher term returns, a leader is elected in bou
       t.same(isolated.machine, currentLeader.machine);
     }
   }
-  t.end();
-});
 
-t.test('A16 a refused pre-vote brings an outdated server to the current term', (t) => {
+  // A refused pre-vote brings an outdated server to the current term.
   const solo = new Solo({ term: 3, log: [1], instantDisk: true });
   solo.askPreVote({ from: 2, term: 2, lastIndex: 9, lastTerm: 1 });
   t.match(

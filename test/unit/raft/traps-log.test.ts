@@ -522,20 +522,16 @@ t.test('A33 the limit on uncommitted entries counts exactly those entries', (t) 
     }
   }
   t.ok(busy > 50);
-  t.end();
-});
 
-t.test('A33 the number of uncommitted entries is limited too', (t) => {
+  // The number of uncommitted entries is limited too.
   const countLimited = Solo.leading({ instantDisk: true, options: { maxUncommittedCount: 2 } });
   t.same(
     [1, 2, 3].map(() => countLimited.step({ type: 'propose', commands: [text('')] }).code),
     ['proposed', 'proposed', 'busy'],
   );
   t.equal(countLimited.step({ type: 'propose', commands: [] }).code, 'ignored');
-  t.end();
-});
 
-t.test('A33 the limit on uncommitted entries includes those of earlier leaders', (t) => {
+  // The limit on uncommitted entries includes those of earlier leaders.
   const newLeader = Solo.leading(
     { log: [1, 1, 1], instantDisk: true, options: { maxUncommittedBytes: 200 } },
     { noopAcknowledged: false },

@@ -14,7 +14,7 @@ const REPORTER = join(import.meta.dirname, 'reporter.js');
 const TAP = join(packageRoot(), 'node_modules/tap/dist/esm/index.js');
 const IMPORT = `import t from ${JSON.stringify(TAP)};`;
 
-/** Runs one test file, and returns the reporter's output. */
+/** Runs one test file, and returns the reporter's output. `requiredTools` may not be skipped. */
 function run(
   t: { teardown(handler: () => void): void },
   body: string,
@@ -25,6 +25,7 @@ function run(
   const file = join(directory, 'sample.test.mjs');
   writeFileSync(file, `${IMPORT}\n${body}`);
 
+  // With these two variables, the child would take itself for a part of this test run.
   const { NODE_TEST_CONTEXT: _, TAP: __, ...env } = process.env;
   const { status, stdout } = spawnSync(
     process.execPath,

@@ -8,7 +8,11 @@ import t, { type Test } from './exact-tap.js';
 const locate = (name: string): string => JSON.stringify(import.meta.resolve(name));
 const HEADER = `import t from ${locate('./exact-tap.js')}; import { slow } from ${locate('./slow.js')};`;
 
-/** Runs a group of these test files. Creates the file `printed` when there is any output. */
+/**
+ * Runs these test files as a group, which is one process. A group in `slow-groups` runs only their
+ * slow tests. Creates the file `printed` as soon as there is output, so that a test can wait for
+ * it.
+ */
 async function run(t: Test, sources: string[], folder = 'groups') {
   const files = sources.map((_, at) => ({ path: `../${at}.mjs`, slowOnly: folder !== 'groups' }));
   const cwd = t.testdir({

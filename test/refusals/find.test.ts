@@ -1,4 +1,9 @@
-/** Runs the coverage check of refusals on a small module, and closes the gaps step by step. */
+/**
+ * Runs the coverage check of refusals on a small module, and closes the gaps step by step.
+ *
+ * A refusal is code that rejects a command, such as `return stale()`. A gap is a refusal, or an
+ * operand of its condition, that no test has exercised. Line numbers refer to `SOURCE`.
+ */
 import t from '../exact-tap.js';
 import { findRefusals, parseModule } from './find.js';
 import { instrument, listGaps } from './instrument.js';
@@ -23,6 +28,7 @@ function apply(n: number): Outcome {
 t.test('each refusal and operand is named with its line until a test asserts it', async (t) => {
   const module = parseModule('a.ts', SOURCE);
   const refusals = findRefusals([module], [], new Set(['ok', 'stale']));
+  // This is the `apply` of SOURCE, with probes that record which operands decided each call.
   const apply = new Function('probes', `${instrument(module, refusals)} return apply;`)(probes);
   const refuse = (n: number) => probes.recordRefusal(() => apply(n));
 
@@ -36,6 +42,7 @@ t.test('each refusal and operand is named with its line until a test asserts it'
     'a.ts:13: no test is refused here: { code: "stale", reason }',
   ]);
 
+  // 0 and 5 reach every refusal, but not through every operand.
   t.same([0, 5].map(refuse), [{ code: 'stale' }, { code: 'stale', reason: 'five' }]);
   t.same(listGaps(refusals), [
     'a.ts:7: no test makes this false: n === 5',
@@ -44,6 +51,7 @@ t.test('each refusal and operand is named with its line until a test asserts it'
     'a.ts:13: no test makes this true: reason === null',
   ]);
 
+  // 3 and 9 are refused by the remaining operands, and 1 is accepted.
   for (const n of [3, 9]) refuse(n);
   apply(1);
   t.same(listGaps(refusals), []);

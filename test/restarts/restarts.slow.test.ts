@@ -1,6 +1,10 @@
 /**
  * A replica that restarts must reach the same state as one that keeps running. `run.finish()` makes
  * that comparison. The first test makes random calls, and the others are specific cases.
+ *
+ * `Run.open(seed)` starts a manager in virtual time. `run.watch` collects a node's assignments in
+ * `run.attempts`, by epoch: the cluster numbers all attempts from 1. `cluster.wait` lets time pass
+ * until a promise settles.
  */
 import t from '../exact-tap.js';
 import { running } from '../unit/manager/helpers.js';
@@ -47,6 +51,7 @@ t.test(
     }
 
     const { replica } = leader;
+    // Finished records are numbered in order, and the purge takes all of them.
     t.equal(replica.state.finishedSeq, 9);
     await cluster.wait(replica.propose([{ type: 'purge', upTo: 9 }], 0));
     await t.resolves(run.finish());
@@ -64,6 +69,7 @@ t.test('loading keeps an expired hold of a queue whose rate limit is still close
 
   await cluster.wait(cluster.submit(leader, { id: 't1' }));
   await cluster.until(() => run.attempts.has(1), 'the task is assigned');
+  // The task holds its queue for 1 s. That hold expires below, while the rate limit lasts an hour.
   const postpone = { delay: 1000, queue: true };
   const items = [running('t1', 1), { taskId: 't1', epoch: 1, state: 'released', postpone }];
   const { verdicts } = await cluster.wait(cluster.report(leader, 'n1', session, items));
@@ -89,6 +95,7 @@ t.test('a postponed group stays so without tasks and settings, until its time', 
 
   await cluster.wait(cluster.submit(leader, { id: 't2', group: 'g' }));
   await cluster.elapse(1500);
+  // The group is postponed for 2 s, so t2 has not been assigned yet.
   t.equal(run.attempts.has(2), false);
 
   await cluster.until(() => run.attempts.has(2), 'the next task is assigned');
@@ -107,6 +114,7 @@ t.test('expired tokens that a rejected createToken deletes are deleted on disk t
   t.equal(await create({ name: 'bob' }), 'ok');
 
   await cluster.elapse(2000);
+  // The token of ann has expired, so this call deletes it before it is rejected.
   t.equal(await create({ name: 'bob' }), 'nameConflict');
   await t.resolves(run.finish());
 });

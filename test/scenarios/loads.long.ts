@@ -1,4 +1,8 @@
-/** Plays the scenarios again under the background loads of loads.ts. See README.md. */
+/**
+ * Plays the scenarios again under the background loads of loads.ts. See README.md.
+ *
+ * A scenario measures some figures, and `checkPlay` asserts that each is within its bound.
+ */
 import t from '../exact-tap.js';
 import { checkPlay } from './check.js';
 import { listUnderLoad, loadScenarios } from './scenario.js';

@@ -1,4 +1,8 @@
-/** Plays each scenario of this folder. See README.md. */
+/**
+ * Plays each scenario of this folder. See README.md.
+ *
+ * A scenario measures some figures, and `checkPlay` asserts that each is within its bound.
+ */
 import t from '../exact-tap.js';
 import { checkPlay } from './check.js';
 import { loadScenarios } from './scenario.js';

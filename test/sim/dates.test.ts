@@ -1,4 +1,9 @@
-/** A single manager is its own majority, so each jump of its clock corrects the date. */
+/**
+ * A single manager is its own majority, so each jump of its clock corrects the date.
+ *
+ * `runSeed` simulates a cluster under random load, with the faults of a profile for `faultsMs`. Its
+ * `failure` is the first rule that a checker saw broken.
+ */
 import { slow } from '../slow.js';
 import { runSeed } from './run.js';
 
@@ -12,6 +17,7 @@ slow.test('tasks keep their dates while the clock jumps', { timeout: 120_000 }, 
       workers: 1,
       clients: 3,
       thinkMs: 150,
+      // The only fault is a jump of the wall clock, about every 700 ms.
       profile: { ...plan.profile, faults: { jumpWall: 1 }, everyMs: 700 },
     }),
   });

@@ -1,4 +1,4 @@
-/** Usage is not in the log, so each new leader must learn it before it places a volume. */
+/** Disk usage is not in the log, so a new leader must learn it before it places a volume. */
 import { slow } from '../slow.js';
 import { Scenario } from './story.js';
 import { USAGE } from './volumes.js';
@@ -13,7 +13,9 @@ slow.test('a nearly full disk gets no new volume, also right after a failover', 
   for (const worker of world.workers) if (worker.nodeId !== 'w3') worker.usage = FULL;
 
   await scenario.run(async () => {
+    // Once this job runs, all workers have registered.
     await scenario.begin('job', { ms: 100, fate: 'ok' });
+    // Each volume is placed by another leader. Only w3 has room.
     for (const name of ['a', 'b', 'c']) {
       const leader = await scenario.until('a leader', () => scenario.leader);
       const run = { type: 'handler', name: 'work', input: { ms: 100, fate: 'ok' } };

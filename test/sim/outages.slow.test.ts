@@ -13,9 +13,11 @@ const TWO_LEASES_MS = 12_000;
 
 /** Plays a story in a cluster whose workers are running tasks that never end. */
 function play(seed: number, story: (scenario: Scenario) => Promise<void>): Promise<void> {
+  // `hurried: null` means that no manager's clock runs at double speed.
   const plan = { managers: 3, workers: WORKERS, hurried: null };
   const scenario = new Scenario('outage', seed, plan);
   const { world, random } = scenario;
+  // An attempt to connect is repeated during a cut, as TCP repeats its SYN.
   world.network.repeatsConnects = true;
 
   return scenario.run(async () => {
@@ -62,6 +64,7 @@ t.test('a dead node is lost after two leases, although the network fails again',
       const { world } = scenario;
       world.workers[0]?.crash();
 
+      // Together these take 12.5 s, just over two leases.
       await cutOffWorkers(scenario, 5000);
       await world.scheduler.sleep(3500);
       await cutOffWorkers(scenario, 4000);

@@ -1,4 +1,10 @@
-/** A backlog of quick tasks under the usual faults (checkers/prefetch.ts). */
+/**
+ * A backlog of quick tasks under the usual faults (checkers/prefetch.ts).
+ *
+ * A worker prefetches a task by taking it before a slot is free. `runSeed` simulates a cluster
+ * under random load, with the faults of a profile for `faultsMs`. Its `failure` is the first rule
+ * that a checker saw broken, and its `counts` show that the cases of interest occurred.
+ */
 import t from '../exact-tap.js';
 import { slow } from '../slow.js';
 import type { ProfileName } from './profiles.js';

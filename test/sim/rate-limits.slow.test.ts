@@ -35,6 +35,7 @@ function runBacklog(
   });
 }
 
+/** The settings for one start in `per` milliseconds. */
 const SCOPES = {
   queue: (per: number): QueueOptions => ({ rateLimit: { max: 1, per } }),
   group: (per: number): QueueOptions => ({ perGroup: { rateLimit: { max: 1, per } } }),
@@ -59,6 +60,7 @@ for (const [scope, onePer] of Object.entries(SCOPES)) {
     t.test(`${scope}: overdue tasks do not start together after ${name}`, async (t) => {
       const starts = await runBacklog(onePer(300), disturb);
       const gapMs = Math.min(...starts.slice(1).map((at, n) => at - (starts[n] as number)));
+      // The interval of 300 ms, less the worker's tolerance of 100 ms (rate-guard.ts) and a margin.
       t.ok(gapMs >= 190, `at least ${gapMs} ms between starts`);
     });
 }

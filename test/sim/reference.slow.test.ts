@@ -1,4 +1,10 @@
-/** Generated handlers, with a fault at every point, against plain async functions (README.md). */
+/**
+ * Generated handlers, with a fault at every point, against plain async functions (README.md).
+ *
+ * A trial runs a generated program once as a durable task. A point is a moment at which a fault can
+ * strike, such as a commit or either end of a step. `judge` throws if the trial differs from the
+ * same program run as a plain function.
+ */
 import t from '../exact-tap.js';
 import { SimRandom } from './random.js';
 import { FAULTS, type Fault, ProgramCluster, Trial } from './reference/cluster.js';
@@ -30,6 +36,8 @@ async function check(
   const random = new SimRandom(seed, 'program');
   const program = generate(random, size);
   const cluster = new ProgramCluster(seed);
+  // The first trial has no faults, and counts the points. The loops below reuse this variable, so
+  // that an error can name the faults of its trial.
   let trial = new Trial([]);
   const trials = [trial];
 
@@ -55,6 +63,7 @@ t.test('a handler equals its plain function, with a fault at every point', async
   for (const seed of listSeeds(2)) if (!t.equal(await check(seed, 6, everywhere), null)) break;
 });
 
+/** One trial for each kind of fault, at a random point, with a second fault soon after. */
 const anywhere: FaultPlan = (points, random) =>
   FAULTS.map((fault) => {
     const point = random.between(0, points);
@@ -89,6 +98,7 @@ t.test('a task survives any number of crashes, if a step finishes between them',
     maxAttempts: null,
   } as const;
   const program: Program = { body: { type: 'loop', times: 60, body }, joins: false };
+  // Twelve crashes, one at every 20th point.
   const trial = new Trial(Array.from({ length: 12 }, (_, n) => [20 * (n + 1), 'crash']));
   const cluster = new ProgramCluster(1);
 

@@ -1,4 +1,9 @@
-/** Retries in their slots under a rate limit and a timeout, with three managers in virtual time. */
+/**
+ * Retries in their slots under a rate limit and a timeout, with three managers in virtual time.
+ *
+ * One handler runs 20 steps in parallel, and each step fails once. The handler keeps its slot on
+ * the worker while the retries wait for the rate limit, which takes longer than its timeout.
+ */
 
 import type { Handlers } from '../../src/worker/index.js';
 import t from '../exact-tap.js';
@@ -20,6 +25,7 @@ const DISTURBANCES = {
 
 for (const [name, disturb] of Object.entries(DISTURBANCES))
   t.test(`retries keep their run, their order and their distance through ${name}`, async (t) => {
+    /** When each step was retried, by its number, in the order of the retries. */
     const retries = new Map<number, number>();
     let runs = 0;
     const handlers = (): Handlers => ({
@@ -58,6 +64,8 @@ for (const [name, disturb] of Object.entries(DISTURBANCES))
 
     const times = [...retries.values()];
     const gapMs = Math.min(...times.slice(1).map((at, n) => at - (times[n] as number)));
+    // The handler ran once, and the steps were retried in the order 0, 1, 2 and so on.
     t.same([runs, [...retries.keys()]], [1, [...times.keys()]]);
+    // The interval of 600 ms, less the worker's tolerance of 100 ms (rate-guard.ts) and a margin.
     t.ok(gapMs >= 490, `at least ${gapMs} ms between retries`);
   });

@@ -1,4 +1,11 @@
-/** Handlers with steps under the usual faults (checkers/steps.ts). The other load is light. */
+/**
+ * Handlers with steps under the usual faults (checkers/steps.ts). The other load is light.
+ *
+ * `runSeed` simulates a cluster under random load, with the faults of a profile for `faultsMs`. Its
+ * `failure` is the first rule that a checker saw broken, and its `counts` show that the cases of
+ * interest occurred. `thinkMs` is the mean pause of a client. `hurried: null` means that no
+ * manager's clock runs at double speed.
+ */
 import t from '../exact-tap.js';
 import { slow } from '../slow.js';
 import type { ProfileName } from './profiles.js';

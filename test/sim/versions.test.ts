@@ -5,6 +5,7 @@ import { Scenario } from './story.js';
 
 const CONTEXT = { forwarded: false, signal: new AbortController().signal };
 
+/** A simulated service whose program works (`good`) or does not exist (`missing`). */
 const define = (fate: string, more: ServiceDefinition = {}): ServiceDefinition => ({
   command: ['serve', fate],
   labels: { fate },
@@ -21,6 +22,7 @@ slow.test(
     const call = (name: 'apply' | 'submitTask', body: object) =>
       scenario.leader?.server.handlers?.[name]({ params: {}, query: {}, body } as never, CONTEXT);
 
+    /** Applies the chain web -> api -> db, and waits until the rollout of web has this outcome. */
     const release = async (tag: string, db: ServiceDefinition, outcome: string): Promise<void> => {
       const api = define('good', { dependsOn: ['svc-db'] });
       const web = define('good', { dependsOn: ['svc-api'], env: { TAG: tag } });
@@ -34,6 +36,7 @@ slow.test(
       await scenario.begin('job', input);
       await release('1', define('good'), 'complete');
 
+      // These jobs never end, and form the backlog.
       for (let index = 0; index < 20; index++)
         await call('submitTask', {
           id: `job-${index}`,
@@ -49,6 +52,8 @@ slow.test(
       await release('4', define('good', { env: { A: 'b' } }), 'complete');
     });
 
+    // Releases 2 and 3 failed their checks. Had they stopped an instance, `run` would have
+    // rejected.
     t.equal(oracle.versions.stats.preflightFailures, 2);
   },
 );

@@ -1,4 +1,9 @@
-/** Stories about workers that stop, are removed, or lose their leader. */
+/**
+ * Stories about workers that stop, are removed, or lose their leader.
+ *
+ * `scenario.begin` submits a task and waits until it runs. Its `fate` says what the handler does. A
+ * suspect is a task that may have killed its workers, and therefore runs alone.
+ */
 
 import t from '../exact-tap.js';
 import { Scenario } from './story.js';
@@ -37,6 +42,7 @@ t.test(
         );
       }
 
+      // A second task can start beside the first on the only worker.
       await scenario.begin('second', { ms: 600_000, fate: 'hang' });
       t.match(scenario.task('first')?.status, {
         state: 'running',
@@ -68,6 +74,7 @@ t.test(
           () => scenario.leader !== old && scenario.leader,
         );
         await world.scheduler.sleep(1000);
+        // Each of the four workers watches the new leader for assignments.
         t.equal(next.replica?.leadership?.watches.size, 4);
         t.match(scenario.task('held')?.status, { state: 'running', attempt: 1 });
       });

@@ -1,3 +1,7 @@
+/**
+ * Runs tap in a tiny project whose dist is out of date. compile.js must first transpile the changed
+ * sources, and run the bundler, for which library.js stands in.
+ */
 import { spawnSync } from 'node:child_process';
 import {
   appendFileSync,
@@ -34,8 +38,11 @@ t.test('`tap FILE.ts` runs the sources as they are now', async (t) => {
   for (const path of ['.taprc', 'test/tap'])
     cpSync(join(packageRoot(), path), join(cwd, path), { recursive: true });
   symlinkSync(join(packageRoot(), 'node_modules'), join(cwd, 'node_modules'));
+  // This file marks the time of the last build.
   writeFileSync(join(cwd, 'dist/.built'), '');
 
+  // Two changes follow it. A moved file keeps its old time of modification, but must be noticed
+  // too.
   renameSync(join(cwd, 'older.ts'), join(cwd, 'src/word.ts'));
   appendFileSync(join(cwd, 'test/a.test.ts'), `throw new Error('the word is ' + word);`);
   const { status, stdout, stderr } = spawnSync('node_modules/.bin/tap', ['test/a.test.ts'], {
@@ -43,6 +50,7 @@ t.test('`tap FILE.ts` runs the sources as they are now', async (t) => {
     env: { PATH: process.env['PATH'] },
     encoding: 'utf8',
   });
+  // The sample test throws on purpose, to show which word it has imported.
   t.equal(status, 1);
   t.match(stdout + stderr, /the word is new/);
   t.match(stdout + stderr, /bundled/);

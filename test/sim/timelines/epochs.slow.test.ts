@@ -1,4 +1,11 @@
-/** Epochs never repeat or go back, however often a cluster is restored or recovered. */
+/**
+ * Epochs never repeat or go back, however often a cluster is restored or recovered.
+ *
+ * An epoch is the number of an attempt. The simulated cluster itself fails a test if an epoch
+ * repeats. `story` gives each test a cluster with one manager, m1, in virtual time. `startRecorder`
+ * starts a worker with the handlers `echo`, `fail` and `hang`, and returns the growing list of
+ * their inputs.
+ */
 import { chooseStart } from '../../../src/manager/bootstrap/counters.js';
 import t from '../../exact-tap.js';
 import { exclusiveProgram } from '../programs.js';
@@ -24,6 +31,7 @@ async function finishAll(cluster: TimelineCluster): Promise<void> {
   await cluster.until('the end of all tasks', () => cluster.replica.state.tasks.size === 0);
 }
 
+/** Plays one of `SEQUENCES`, and returns how many tasks the worker has run. */
 async function playSequence(cluster: TimelineCluster, sequence: string): Promise<number> {
   const inputs = await startRecorder(cluster);
   const backups = new Map<string | undefined, SimBackup>();
@@ -47,6 +55,7 @@ for (const sequence of SEQUENCES)
     `a surviving worker runs every task under a new epoch: ${sequence}`,
     story(async (t, cluster) => {
       t.equal(await playSequence(cluster, sequence), 3 * sequence.split(', ').length);
+      // A restore derives the next epoch from the date, which is in 2055 here.
       t.match(String(cluster.replica.state.epoch), /^\d{15}$/);
     }),
   );
@@ -54,6 +63,7 @@ for (const sequence of SEQUENCES)
 t.test(
   'a surviving worker runs its tasks even if a restore repeats epochs',
   story(async (t, cluster) => {
+    // This also makes a restore keep the counters of its backup.
     cluster.checksEpochs = false;
     t.equal(await playSequence(cluster, 'save a, restore a, restore a'), 9);
   }),
@@ -65,7 +75,9 @@ t.test('under a wrong clock, epochs rise above the backup and keep within 15 dig
     const first = chooseStart(saved, Date.parse(date));
     const second = chooseStart(saved, Date.parse(date) + 60_000);
 
+    // A restore skips 2 ** 40 epochs, which the old cluster may have used since the backup.
     t.ok(Number.isInteger(first) && first >= saved + 2 ** 40 && first < 1e15, date);
+    // Epochs advance by 1,000 for each millisecond of the clock.
     t.ok(second > first + 1e7, `${date}: a second restore begins above the first`);
   }
 });

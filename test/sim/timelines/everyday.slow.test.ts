@@ -1,4 +1,10 @@
-/** Schedules, keys and locks that are used more than once. Other job queues get these cases wrong. */
+/**
+ * Schedules, keys and locks that are used more than once. Other job queues get these cases wrong.
+ *
+ * `story` gives each test a cluster with one manager, m1, in virtual time. `startRecorder` starts a
+ * worker with the handlers `echo`, `fail` and `hang`, and returns the growing list of their inputs.
+ * `exclusiveProgram` takes a key, a running time and a lease.
+ */
 import t from '../../exact-tap.js';
 import { exclusiveProgram } from '../programs.js';
 import { startRecorder, story } from './story.js';
@@ -49,6 +55,7 @@ t.test(
     });
     await cluster.advance(5500);
 
+    // Two runs, at 2 s and at 4 s, with two attempts each.
     const failed = await cluster.client.listTasks({ state: 'failed' });
     t.same(
       failed.map(({ attempts }) => attempts.length),
@@ -57,6 +64,8 @@ t.test(
   }),
 );
 
+// Of the bursts 1, 2 and 3, 4, a throttle runs only the very first input, and a debounce the last
+// of each.
 for (const [name, options, expected] of [
   ['throttle', { unique: { key: 'k', onConflict: 'ignore', ttl: '1h' } }, [1]],
   ['debounce', { unique: { key: 'k', onConflict: 'coalesce' }, delay: 500 }, [2, 4]],

@@ -1,4 +1,11 @@
-/** What a crash of the only manager must not change. Other job queues get each of these cases wrong. */
+/**
+ * What a crash of the only manager must not change. Other job queues get each of these cases wrong.
+ *
+ * `story` gives each test a cluster with one manager, m1, in virtual time. `startRecorder` starts a
+ * worker with the handlers `echo`, `fail` and `hang`, and returns the growing list of their inputs.
+ * A restore leaves the cluster paused. The number given to `restore` or `restart` is the downtime
+ * in milliseconds.
+ */
 import t from '../../exact-tap.js';
 import type { TimelineCluster } from './cluster.js';
 import { startRecorder, story } from './story.js';
@@ -88,6 +95,7 @@ t.test(
     await client.deleteTask('only');
 
     await cluster.restart();
+    // After the flush, the next start loads the stored state instead of replaying the log.
     await cluster.replica.flush();
     await cluster.restart();
     t.equal(await client.run('epoch', null), 2);
@@ -103,6 +111,8 @@ t.test(
       await client.submit('fail', null, { id, delay, maxAttempts: 1 });
     await client.waitFor('a');
 
+    // The first restart replays the log, and the second loads the state. Lists show the newest
+    // first.
     for (const source of ['the log', 'the stored state']) {
       await cluster.restart();
       const failed = await client.listTasks({ state: 'failed' });

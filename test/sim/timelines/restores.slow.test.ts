@@ -1,4 +1,11 @@
-/** What becomes of tasks, schedules and services whose worker or caller outlives a restore. */
+/**
+ * What becomes of tasks, schedules and services whose worker or caller outlives a restore.
+ *
+ * `story` gives each test a cluster with one manager, m1, in virtual time. `startRecorder` starts a
+ * worker with the handlers `echo`, `fail` and `hang`, and returns the growing list of their inputs.
+ * A restore leaves the cluster paused. The number given to `restore` or `restart` is the downtime
+ * in milliseconds. `exclusiveProgram` takes a key, a running time and a lease.
+ */
 
 import { RESTORE_REASON } from '../../../src/model/attempts.js';
 import type { HandlerContext } from '../../../src/worker/index.js';
@@ -144,6 +151,7 @@ t.test(
   }),
 );
 
+// The pause lasts a little over 14 s, so it covers the runs at 4, 8 and 12 s.
 for (const { options, submitted, missedRuns } of [
   { options: { catchUp: 'latest' }, submitted: 1, missedRuns: 2 },
   { options: { catchUp: 'all' }, submitted: 3, missedRuns: 0 },
@@ -179,6 +187,7 @@ t.test(
     await client.schedules.resume('s');
     await client.cluster.resume();
     await cluster.advance(200);
+    // The runs at 2 s and 4 s are skipped.
     t.match(await client.schedules.get('s'), { submitted: 0, skipped: 2 });
   }),
 );
@@ -223,6 +232,7 @@ const REMEDIES = {
   'does nothing': async () => {},
 } satisfies Record<string, (cluster: TimelineCluster) => Promise<unknown>>;
 
+// At cluster version 5, the wait times out during the pause, so a repeated signal comes too late.
 for (const [version, remedy, state, expectedCalls] of [
   [6, 'sends the signal again', 'succeeded', ['hold']],
   [6, 'cancels with force', 'cancelled', ['hold']],
@@ -264,6 +274,7 @@ t.test(
     await startRecorder(cluster);
     await client.run('echo', null, { id: 'done', maxAttempts: 1 });
     await client.submit({ ...exclusiveProgram('k', 1e6, 5000), id: 'exclusive', maxAttempts: 1 });
+    // No worker has the handler `absent`. Of each three tasks, only the first may never run twice.
     for (const [id, handler] of [
       ['running', 'hang'],
       ['pending', 'absent'],

@@ -23,7 +23,9 @@ for (const isShared of [false, true])
       const waiting = new Set<number>();
       const toDirectory = (id: number) => join(root, isShared ? 'shared' : `m${id}`);
 
+      /** Starts the backup schedule of a fake manager with an empty state. */
       const startManager = (serverId: number) => {
+        // A follower calls this once a backup is due, so the call shows that it is waiting.
         const listBackupManagers = () => {
           waiting.add(serverId);
           return [1, 2, 3].map((id) => ({ id }));

@@ -7,6 +7,7 @@ async function writeHeader(...identities: string[]): Promise<Buffer> {
   const encrypter = new Encrypter();
   for (const identity of identities) encrypter.addRecipient(await identityToRecipient(identity));
   const file = Buffer.from(await encrypter.encrypt('data'));
+  // The header ends with the line that begins with three dashes.
   return file.subarray(0, file.indexOf('\n', file.indexOf('--- ')) + 1);
 }
 

@@ -1,4 +1,10 @@
-/** Which backups in a store expire, and which backup counts as the newest. */
+/**
+ * Which backups in a store expire, and which backup counts as the newest.
+ *
+ * A timeline such as `9.a` is a stretch of history, whose number rises with each restore. A backup
+ * has the objects `age` (its data) and `json` (its manifest). `upload` marks a multipart upload.
+ * `prune` returns how many backups it has deleted.
+ */
 
 import { chooseBackup, describeLaterBackup, listBackups } from '../../../src/backups/catalog.js';
 import { createBackupName, toKey } from '../../../src/backups/layout.js';

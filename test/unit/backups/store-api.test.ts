@@ -20,6 +20,7 @@ t.test('a backup is overdue after three intervals, until a backup arrives', asyn
   };
 
   await sim.wait(sim.call(sim.leader, 'setBackupStore', { body }));
+  // Three intervals are 60 s.
   await sim.elapse(55_000);
   t.equal(await isOverdue(), false);
 
@@ -31,6 +32,7 @@ t.test('a backup is overdue after three intervals, until a backup arrives', asyn
   const place = { to: STORE.to, endpoint: null };
   const backup = toStoredBackup('b');
   const startedAt = replica.clusterMs();
+  // This is what the leader proposes after an upload.
   await sim.wait(replica.propose([{ type: 'recordBackup', place, backup, startedAt }], 1));
   t.equal(await isOverdue(), false);
 });
@@ -44,6 +46,7 @@ t.test(
 
     t.match(await sim.wait(set(body)), { changed: true, recipient: /^age1/ });
     const { revision } = sim.leader.replica.state;
+    // The same settings in another notation.
     t.match(await sim.wait(set({ to: `${body.to}/`, every: 20_000 })), { changed: false });
     t.equal(sim.leader.replica.state.revision, revision);
 

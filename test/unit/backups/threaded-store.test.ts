@@ -31,6 +31,7 @@ slow.test(
 );
 
 slow.test('an abort ends the calls and the downloads of one store only', async (t) => {
+  // The key `whole` gets a full response, `half` one that never ends, and any other key none.
   const server = createServer(({ url }, response) => {
     if (url?.includes('whole')) response.end('all of it');
     else if (url?.includes('half')) response.write('half of it');

@@ -18,6 +18,7 @@ t.test('the share of CPU time stolen by a hypervisor is computed from two sample
   );
 
   const after = cpuTimes(stat('cpu  200 0 100 850 10 0 0 90 70 0'));
+  // Steal has grown from 40 to 90, and the total from 1,000 to 1,250.
   t.equal(stolenShare(before, after), 50 / 250);
   t.equal(stolenShare(after, after), null, 'no time has passed');
   t.end();
@@ -34,6 +35,7 @@ t.test('the stolen share is unknown on other systems, and on kernels that do not
 });
 
 t.test('a machine is at rest when it used almost no CPU between two samples', async (t) => {
+  /** Each sample is as busy as the next percentage, and fully busy once they run out. */
   const createSampler = (...busyPercents: number[]): (() => CpuTimes) => {
     let total = 0;
     let idle = 0;

@@ -1,6 +1,9 @@
 /**
  * How a command finds a local agent through its data directory, and how it avoids sending the
  * agent's token to another process on the same port.
+ *
+ * An agent is a manager and a worker in one process. `writeAccess` stores its address and token,
+ * and `markServing` records this process as the running agent.
  */
 import { once } from 'node:events';
 import { chownSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -52,6 +55,7 @@ t.test(
     symlinkSync(STALE_PROCESS, join(getAgentFolder(dataDir), 'process'));
     t.throws(() => requireAccess(dataDir), /its agent is not running/, 'its process id is reused');
 
+    // With TLS, another process cannot pose as the agent.
     writeAccess(dataDir, { ...access, address: 'https://127.0.0.1:7101' });
     t.equal(requireAccess(dataDir).token, 'secret');
   },
@@ -92,6 +96,7 @@ t.test('a command finds the agent that runs in its folder', async (t) => {
   const address = `http://127.0.0.1:${port}`;
   await t.resolves(throwIfAgentStopped(address, folder), 'a manager may still be starting');
 
+  // Two agents have run below this folder, and both have stopped.
   const [near, deep] = [`${folder}/jobs`, `${folder}/var/jobs`];
   for (const dataDir of [near, deep]) {
     mkdirSync(getAgentFolder(dataDir), { recursive: true });
@@ -107,6 +112,7 @@ t.test('a command finds the agent that runs in its folder', async (t) => {
   for (const dataDir of [near, deep]) markServing(dataDir);
   t.same([chooseLocalAgent(folder), chooseLocalAgent(near)], [near, near]);
 
+  // In the root of a project, the search goes deeper and finds both.
   writeFileSync(join(folder, 'package.json'), '{}');
   t.throws(() => chooseLocalAgent(folder), /--managers \S+jobs or --managers \S+var\/jobs$/);
 
@@ -141,6 +147,7 @@ t.test('agents in one folder need no choice only if they are one cluster', async
 
 t.test('only managers of its own cluster stand in for the default address', async (t) => {
   const address = 'http://127.0.0.1:7101';
+  // Three servers: one of the same cluster, one of another, and one that is no manager.
   const responses = [{ managers: [{ address }] }, { managers: [{ address: 'http://m:1' }] }, null];
   const candidates: string[] = [];
   for (const body of responses) {
@@ -174,6 +181,8 @@ t.test('a running command sends nothing to whoever takes the port of its agent',
   await dashboard.listen(0);
   t.teardown(() => dashboard.close());
 
+  // The transport and the dashboard each try one request, which goes out only while the agent
+  // serves.
   for (const [change, expectedRequests] of [
     [unmarkServing, 0],
     [markServing, 2],

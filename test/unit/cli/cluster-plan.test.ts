@@ -1,7 +1,12 @@
 /**
  * The safety rules of `quorate cluster apply`, tested on its pure plan. test/machines has real
  * machines. In a story, a1 is an agent, m2 a manager and w3 a worker, and the first member leads.
- * cluster-story.ts describes the other fields.
+ *
+ * `members` are in the cluster, and `file` lists the machines of cluster.yaml (by default the
+ * members). The cluster has lost contact with those in `down`, and SSH fails for those in
+ * `unreached`. `facts` overrides what is found on a machine. Members run the release `OLD`, and
+ * have run the prepare script "first". The step `update` rewrites files without a restart, and
+ * `confirm` finishes an interrupted step.
  */
 import { describeInterruptions, type RunningTask } from '../../../src/installer/describe.js';
 import { checkReplacedDisks } from '../../../src/installer/disks.js';
@@ -93,6 +98,7 @@ t.test('a second run plans nothing', async (t) => {
 
 t.test('adding machines restarts no other machine', async (t) => {
   t.match(plan({ members: 'a1 w4', file: 'a1 a2 a3 w4 w5' }), {
+    // w4 only gets the addresses of the new managers.
     steps: ['join a2', 'join a3', 'join w5', 'update w4'],
   });
 });
@@ -177,6 +183,7 @@ t.test('machines of two clusters are refused', async (t) => {
     plan({ ...THREE_MANAGERS, down: 'w4', facts: { w4: { cluster: 'theirs' } } }),
     refused('different clusters'),
   );
+  // A worker that is connected belongs to this cluster, whatever its disk says.
   t.match(plan({ ...THREE_MANAGERS, facts: { w4: { cluster: 'before the restore' } } }), {
     refusals: [],
   });
@@ -210,6 +217,7 @@ t.test('recover is suggested only if most of the voters have empty disks', async
     refused('quorate recover'),
   );
 
+  /** In these stories, a majority of the voters may still have its data. */
   const others: Story[] = [
     { ...THREE_MANAGERS, cluster, facts: { a2: EMPTY }, unreached: 'a3' },
     { ...THREE_MANAGERS, cluster, facts: { a2: EMPTY, a3: STOPPED }, hasStarted: true },
@@ -438,6 +446,7 @@ t.test('a running manager that has lost its address is restarted if that can hel
 });
 
 t.test('a machine that the prepare script has rebooted comes back before the next', async (t) => {
+  // An interrupted run has noted on a1 that it was preparing w4.
   const a1 = { preparing: { name: 'w4', checksum: 'second' } };
   const story = { ...THREE_MANAGERS, prepare: 'second', down: 'w4' };
   const rebooted = toSituation({ ...story, facts: { a1, w4: { rebootedFor: 'second' } } });
@@ -452,6 +461,7 @@ t.test('a machine that the prepare script has rebooted comes back before the nex
     skipped: [containing('w4 cannot be reached'), containing('w4 has not come back')],
   });
 
+  // The user can go on by changing the script, or by taking w4 out of the file.
   const steps = ['prepare a1', 'prepare a2', 'prepare a3'];
   t.match(plan({ ...absent, prepare: 'corrected' }), { steps });
   t.match(plan({ ...absent, file: 'a1 a2 a3' }), { steps });

@@ -30,6 +30,7 @@ t.test('a login discovers managers that joined later, but none of another cluste
     current: 'a',
     contexts: { a: { managers: ['https://10.0.0.1:7101'], token } },
   });
+  // The advice for an unreachable address depends on whether the login has that address.
   const hint = (address: string) => getUnreachableHint({ managers: [address], credentials: {} });
   t.match(await hint('https://10.0.0.1:7101'), /^You are logged in to the cluster a\. Check/);
   t.match(await hint('https://10.9.9.9:7101'), /^Check that the managers are running/);
@@ -45,6 +46,8 @@ t.test('a login discovers managers that joined later, but none of another cluste
   updateContextManagers(all.slice(1));
   t.strictSame(currentContext()?.managers, all.slice(1), 'one was removed');
 
+  // The second argument of the update lists addresses that have worked. An address without TLS is
+  // not added.
   const [proxy, tunnel, gone] = ['https://jobs.example', 'https://localhost:1', 'https://gone:1'];
   const managers = [proxy, tunnel, gone, ...all];
   writeContexts({ current: 'a', contexts: { a: { managers, aliases: [proxy], token } } });

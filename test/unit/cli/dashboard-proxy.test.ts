@@ -1,4 +1,9 @@
-/** `quorate dashboard`, a proxy for a local browser. */
+/**
+ * `quorate dashboard`, a proxy for a local browser.
+ *
+ * `sendRequest` takes a base URL, a method, a path, a body and headers. `isProblem` asserts the
+ * code and the text of an error response.
+ */
 
 import { DashboardProxy } from '../../../src/cli/lib/dashboard-proxy.js';
 import { createHttpTransport } from '../../../src/client/http-call.js';
@@ -14,6 +19,7 @@ t.test(
   'the dashboard proxy admits only the browser that opened its link, and survives the loss of managers',
   async (t) => {
     const cluster = await InProcessCluster.open(t, 3, { tokens: true });
+    // The manager's own key creates the token with which the proxy calls the cluster.
     const key = readConsoleKey(cluster.directoryOf(1));
     if (key === null) throw new Error('the manager left no key');
     const transport = createHttpTransport({ token: key.token });

@@ -10,7 +10,7 @@ t.setTimeout(200_000);
 
 const HOST = join(import.meta.dirname, 'lifetime-host.js');
 
-/** Starts lifetime-host.ts with the given command, and collects its output. */
+/** Starts lifetime-host.ts with the given command, which prints its pid and its stop signal. */
 async function serve(
   t: Test,
   command: string,

@@ -11,6 +11,7 @@ import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
 const root = packageRoot();
+// cli-reference.md is left out because it is generated from the commands.
 const documents = [
   'README.md',
   'CONTRIBUTING.md',
@@ -19,13 +20,16 @@ const documents = [
   ...DOC_PAGES,
 ].filter((path) => path !== 'docs/reference/cli-reference.md');
 
+/** A shell word, parts of which may be quoted. */
 const WORD = /(?:'[^']*'|"[^"]*"|[^\s'"|&;>()]+)+/;
 const OPERATOR = /&&|\|\||[|&;>()\n]/;
+/** A comment, a word or an operator. */
 const TOKEN = new RegExp(`(?<=^|\\s)#.*|${WORD.source}|${OPERATOR.source}`, 'gm');
 
 /** The arguments of each `quorate` command in a shell script. */
 function commandsIn(shell: string): string[][] {
   const commands: string[][] = [];
+  // The arguments so far, or null outside of a `quorate` command.
   let current: string[] | null = null;
   let previousToken = '';
   for (const [token] of shell.replaceAll('\\\n', ' ').matchAll(TOKEN)) {

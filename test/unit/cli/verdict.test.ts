@@ -1,6 +1,9 @@
 /**
  * The demo kills processes, collects evidence, and judges whether the cluster kept its promises.
  * These tests give the judge correct evidence, and then evidence with one violation at a time.
+ *
+ * An epoch is the unique number of an attempt. The journal is what the handlers themselves wrote
+ * when they began and ended.
  */
 import t from '../../exact-tap.js';
 import {
@@ -111,6 +114,7 @@ t.test('the evidence of a correct cluster passes', async (t) => {
 });
 
 t.test('each kind of violation is reported', async (t) => {
+  // Each violation, with the field of the verdict that must report it.
   const violations: Record<string, [keyof Verdict, Evidence]> = {
     'a task is gone': ['lost', evidence((tasks) => ({ tasks: tasks.slice(1), before: [] }))],
     'a task never finished': [

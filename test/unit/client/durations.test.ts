@@ -7,6 +7,7 @@ const managers = ['http://127.0.0.1:1'];
 t.test('duration options take a text with a unit, or milliseconds', async (t) => {
   for (const duration of ['0.05s', 50]) {
     const client = new QuorateClient({ managers, requestTimeout: duration });
+    // The limit of this call is its wait plus the request timeout.
     await t.rejects(client.getTask('a', { wait: duration }), { message: /within 100 ms/ });
     await t.rejects(client.waitFor('a', { timeout: duration }), { message: /after 50 ms/ });
     await client.close();

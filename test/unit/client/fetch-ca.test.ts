@@ -1,3 +1,6 @@
+/**
+ * A token contains the fingerprint of its cluster's CA, which a client fetches on first contact.
+ */
 import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:https';
@@ -42,6 +45,7 @@ t.test(
     t.teardown(() => void server.close());
     await once(server, 'listening');
 
+    // Each response in turn. The last hides the other CA behind the real one, in a single text.
     for (body of [
       null,
       { certificates: [1, null, 'x', otherCa.certificate] },

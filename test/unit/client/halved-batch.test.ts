@@ -1,6 +1,9 @@
 /**
  * A batch that is rejected as a whole is sent again in halves. The halves inherit the batch's
  * deadline, and the knowledge that an earlier try may have been committed.
+ *
+ * `cluster.intercept` decides the fate of each call: a result, 'hang', 'lose' (it is executed, but
+ * its answer is lost), or null to let it pass.
  */
 
 import { toRejectedResult } from '../../../src/client/errors.js';

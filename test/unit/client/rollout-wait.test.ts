@@ -12,6 +12,7 @@ t.test(
     const starting = await cluster.get('web');
 
     let calls = 0;
+    /** First an unfinished rollout, then an outage, and then the error of a closed client. */
     async function getService() {
       calls += 1;
       if (calls === 1) return starting;

@@ -1,4 +1,11 @@
-/** How `waitFor` and `run` wait for a task, against a fake cluster in virtual time. */
+/**
+ * How `waitFor` and `run` wait for a task, against a fake cluster in virtual time.
+ *
+ * `setUp` gives a client of three fake managers, of which m1 leads. `track` shows a promise's
+ * outcome without awaiting it. `clock.until` advances time up to a limit, and returns how long it
+ * took. `cluster.intercept` decides the fate of each call: a result, 'hang', 'lose' (it is
+ * executed, but its answer is lost), or null to let it pass.
+ */
 
 import { Client } from '../../../src/client/client.js';
 import { WaitTimeoutError } from '../../../src/client/index.js';
@@ -119,6 +126,7 @@ t.test('waitFor: waiters take turns when they outnumber the long polls', async (
     'the last waiter had its turn',
     60_000,
   );
+  // With 200 polls at a time, the last of 450 waiters is in the third turn.
   t.ok(tookMs < 25_000);
 
   for (const task of cluster.tasks.values()) task.state = 'succeeded';
@@ -148,6 +156,7 @@ t.test(
     await settle();
     t.equal(cluster.polling, 200);
 
+    // All 200 long polls are taken, so these waiters are queued.
     const limited = track(client.waitFor('a', { timeout: 300 }));
     const aborter = new AbortController();
     const aborted = track(client.waitFor('a', { signal: aborter.signal }));
@@ -182,6 +191,7 @@ t.test(
 
 t.test('a caller who gives up still cancels at managers that know no callerId', async (t) => {
   const { clock, cluster, client } = setUp();
+  // Like an older manager, this rejects the newer fields of a submit and a cancel.
   cluster.intercept = ({ input }) => {
     const [field] = /callerId|unlessJoined/.exec(JSON.stringify(input.body)) ?? [];
     if (field === undefined) return null;

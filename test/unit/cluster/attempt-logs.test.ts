@@ -18,6 +18,7 @@ t.test('the logs of a task are bounded, and adding one writes few records', asyn
   }
 
   // A task keeps 1000 logs, of which only the newest 64 still have their output.
+  // So the last add has changed three records: one is new, one lost its output, and one is gone.
   t.equal(logs.dirty.size, 3);
   t.equal(logs.get(id).length, 1000);
   t.equal(
@@ -25,9 +26,11 @@ t.test('the logs of a task are bounded, and adding one writes few records', asyn
     1000 - 64,
   );
 
+  // A restart reads the records in the order of their keys.
   for (const [, record] of [...logs.records()].sort(([a], [b]) => (a < b ? -1 : 1)))
     restored.add(...record);
   t.equal(restored.bytes, logs.bytes);
+  // `take` removes the logs that it returns.
   t.equal(JSON.stringify(restored.get(id)), JSON.stringify(logs.take(id)));
   t.equal(logs.bytes, 0);
 });

@@ -1,6 +1,12 @@
 /**
  * Delays and deadlines take effect at the time of a batch, identically on every replica and across
  * restarts.
+ *
+ * `Cluster` applies commands to three replicas that must agree. `one(command, code)` asserts the
+ * outcome, `place` runs the scheduler and returns the node of each task that it assigns, and `wait`
+ * advances `at`, the time of the next batch. Attempts are numbered from 1 by their epoch, and the
+ * epoch 0 means a refused assignment. `bare` is a single replica, whose batches have the times 1,
+ * 2, 3 and so on.
  */
 
 import { MAX_RELEASED_PER_BATCH } from '../../../src/cluster/state/queue.js';
@@ -170,6 +176,7 @@ t.test(
     apply(tick);
     t.equal(state.counts.failed, 0);
 
+    // From time 3 on, each batch fails 2,000 tasks.
     for (const failed of [2000, 4000, 4500]) {
       const last = { taskId: taskId('t4499'), nodeId: nodeId('n') };
       t.same(apply({ type: 'assign', pairs: [last] }).outcomes, [
@@ -198,6 +205,7 @@ t.test('when more tasks become due than one batch handles, the next batch contin
   t.match(apply({ type: 'assign', pairs: [{ taskId: last, nodeId: nodeId('n') }] }), {
     outcomes: [{ epochs: [1] }],
   });
+  // Five tasks were left after the second batch, and one of them is now assigned.
   t.equal(state.queues.delayed.items.length, 4, 'it can be assigned before it has been moved');
   checkInvariants(state);
 });

@@ -1,4 +1,11 @@
-/** An exclusive attempt that is given up stays open until its lease has run out. */
+/**
+ * An exclusive attempt that is given up stays open until its lease has run out.
+ *
+ * Until then its `revocation` holds the outcome that it will get. `Cluster` applies commands to
+ * three replicas that must agree. `one(command, code)` asserts the outcome, `place` runs the
+ * scheduler and returns the node of each task that it assigns, and `wait` advances `at`, the time
+ * of the next batch.
+ */
 
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -23,6 +30,7 @@ const expire = (cluster: Cluster): Command => ({
   epoch: cluster.task('a').status.epoch,
 });
 
+/** The worker hands the attempt back. Only `expired` says that it has killed the program. */
 const report = (cluster: Cluster, lease: 'held' | 'expired'): Command => ({
   type: 'report',
   nodeId: NODE,
@@ -43,6 +51,7 @@ t.test('an exclusive attempt without proof of its end waits for its lease', asyn
     ],
     [() => ({ type: 'removeNode', nodeId: NODE }), 'lost'],
     [() => register('n', { incarnation: 'another' }), 'lost'],
+    // The same worker registers again, without the attempt.
     [() => register('n', {}), 'lost'],
     [() => ({ type: 'cancel', taskId: TASK, reason: '', force: true }), 'cancelled'],
     [(cluster) => report(cluster, 'held'), 'released'],
@@ -50,6 +59,7 @@ t.test('an exclusive attempt without proof of its end waits for its lease', asyn
 
   for (const [command, outcome] of endings) {
     const cluster = withRunningTask();
+    // A lease that has not been revoked cannot be expired.
     cluster.one(expire(cluster), 'stale');
 
     cluster.apply(command(cluster));

@@ -1,6 +1,6 @@
 /**
- * House rules, each with its reason: arrows point down, no cycles, pure folders are pure, a port's
- * package has one importer.
+ * Rules for the structure of the code, checked on its text: which module may import which, no import
+ * cycles, no I/O in pure folders, and a single importer for each replaceable package.
  */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
@@ -185,6 +185,7 @@ const ONE_IMPORTER: Record<string, string> = {
 interface Source {
   readonly path: string;
   readonly text: string;
+  /** The text without comments, and with every string emptied except for `node:` imports. */
   readonly code: string;
   readonly imports: readonly { readonly from: string; readonly typeOnly: boolean }[];
 }
@@ -198,10 +199,7 @@ function walk(folder: string): string[] {
   });
 }
 
-/**
- * Strips comments and strings, so that prose does not match a rule. Import lines keep their
- * strings.
- */
+/** Strips comments, so that prose matches no rule. Slashes after a colon or a quote stay. */
 function withoutComments(text: string): string {
   return text.replace(/\/\*[\s\S]*?\*\//g, '').replace(/(^|[^:'"`])\/\/.*$/gm, '$1');
 }
@@ -209,6 +207,8 @@ function withoutComments(text: string): string {
 function readSource(file: string): Source {
   const text = readFileSync(file, 'utf8');
   const bare = withoutComments(text);
+  // The groups are the keyword `type`, the path of a static import or export, and that of
+  // `import()`.
   const imports = [
     ...bare.matchAll(
       /(?:^|\n)\s*(?:import|export)\s+(type\s+)?(?:[^'";]*?\sfrom\s+)?['"]([^'"]+)['"]|\bimport\(\s*['"]([^'"]+)['"]\s*\)/g,
@@ -224,7 +224,7 @@ function readSource(file: string): Source {
   return { path: relative(root, file), text, code, imports };
 }
 
-function roomOf(path: string): string {
+function moduleOf(path: string): string {
   if (path === 'src/index.ts') return path;
   const parts = path.split('/');
   if (parts[0] !== 'src') return parts[0] as string;
@@ -238,7 +238,7 @@ const sources = ['raft', 'system', 'storage', 'src', 'examples']
   .filter(({ path }) => !/^examples\/.+\//.test(path));
 
 /** Resolves a relative import to its file. Returns null for a package. */
-function target(source: Source, from: string): string | null {
+function resolveImport(source: Source, from: string): string | null {
   if (!from.startsWith('.')) return null;
   const file = relative(root, resolve(root, dirname(source.path), from)).replace(/\.js$/, '.ts');
   return existsSync(join(root, `${file}x`)) ? `${file}x` : file;
@@ -254,21 +254,21 @@ t.test(
   async (t) => {
     const broken: string[] = [];
     for (const source of sources) {
-      const room = roomOf(source.path);
-      const allowed = ARROWS[room];
+      const ownModule = moduleOf(source.path);
+      const allowed = ARROWS[ownModule];
       if (allowed === undefined) {
         broken.push(
-          `${source.path}: the module ${room} is missing from ARROWS in test/structure.test.ts; add it there`,
+          `${source.path}: the module ${ownModule} is missing from ARROWS in test/structure.test.ts; add it there`,
         );
         continue;
       }
       for (const { from } of source.imports) {
-        const file = target(source, from);
+        const file = resolveImport(source, from);
         if (file === null) continue;
-        const to = roomOf(file);
-        if (to !== room && !allowed.includes(to) && !allowed.includes(file))
+        const to = moduleOf(file);
+        if (to !== ownModule && !allowed.includes(to) && !allowed.includes(file))
           broken.push(
-            `${source.path} imports ${file}: ${room} may import ${allowed.join(', ') || 'nothing'}, not ${to}`,
+            `${source.path} imports ${file}: ${ownModule} may import ${allowed.join(', ') || 'nothing'}, not ${to}`,
           );
       }
     }
@@ -292,18 +292,18 @@ t.test(
 t.test('inside a folder, a layer imports only lower layers', async (t) => {
   const broken: string[] = [];
   for (const [folder, layers] of Object.entries(LAYERS)) {
-    const floorOf = (path: string): number => {
+    const layerOf = (path: string): number => {
       const rest = path.slice(folder.length + 1).split('/');
       return rest.length === 1 ? layers.length : layers.indexOf(rest[0] as string);
     };
     for (const source of sources.filter((each) => each.path.startsWith(`${folder}/`))) {
-      if (floorOf(source.path) < 0)
+      if (layerOf(source.path) < 0)
         broken.push(
           `${source.path}: its folder is missing from LAYERS in test/structure.test.ts; add it there`,
         );
       for (const { from } of source.imports) {
-        const file = target(source, from);
-        if (file?.startsWith(`${folder}/`) && floorOf(file) > floorOf(source.path))
+        const file = resolveImport(source, from);
+        if (file?.startsWith(`${folder}/`) && layerOf(file) > layerOf(source.path))
           broken.push(
             `${source.path} imports ${file}, from a higher layer: the order is ${layers.join(', ')}, then the files of ${folder} itself`,
           );
@@ -320,7 +320,9 @@ t.test(
     const graph = new Map(
       sources.map((source) => [
         source.path,
-        source.imports.map((each) => target(source, each.from)).filter((file) => file !== null),
+        source.imports
+          .map((each) => resolveImport(source, each.from))
+          .filter((file) => file !== null),
       ]),
     );
     const done = new Set<string>();
@@ -341,7 +343,7 @@ t.test(
 
 t.test('pure folders are pure: one seed must replay a whole cluster', async (t) => {
   const broken: string[] = [];
-  for (const source of sources.filter((each) => PURE.includes(roomOf(each.path)))) {
+  for (const source of sources.filter((each) => PURE.includes(moduleOf(each.path)))) {
     for (const [pattern, reason] of IMPURE) {
       const found = pattern.exec(source.code);
       if (found !== null) broken.push(`${source.path} has "${found[0]}": ${reason}`);
@@ -350,9 +352,9 @@ t.test('pure folders are pure: one seed must replay a whole cluster', async (t) 
   t.same(broken, []);
 });
 
-t.test('time, randomness and stderr are each accessed through one file in src/', async (t) => {
+t.test('time and randomness are each accessed through one file in src/', async (t) => {
   const broken: string[] = [];
-  const entryPoints: readonly [RegExp, string, readonly string[]][] = [
+  const rules: readonly [pattern: RegExp, entryPoint: string, excepted: readonly string[]][] = [
     [
       /\bDate\.now\b|\bperformance\.now\b|(?<!response\.)\bset(?:Timeout|Interval|Immediate)\(/,
       'src/shared/clock.ts',
@@ -367,7 +369,7 @@ t.test('time, randomness and stderr are each accessed through one file in src/',
     [/\bMath\.random\b|\brandomBytes\b|\brandomUUID\b/, 'src/shared/random.ts', []],
   ];
   for (const source of sources.filter((each) => each.path.startsWith('src/'))) {
-    for (const [pattern, entryPoint, excepted] of entryPoints) {
+    for (const [pattern, entryPoint, excepted] of rules) {
       if (source.path === entryPoint || excepted.some((path) => source.path.startsWith(path)))
         continue;
       const found = pattern.exec(source.code);
@@ -418,7 +420,7 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
       .flatMap((folder) => walk(join(root, folder)))
       .map(readSource)
       .concat(sources)
-      .flatMap((source) => source.imports.map((each) => target(source, each.from))),
+      .flatMap((source) => source.imports.map((each) => resolveImport(source, each.from))),
   );
   for (const source of sources)
     if (!read.has(source.path) && !entryPoints.includes(source.path))
@@ -434,6 +436,7 @@ t.test('tests compare exactly: a loose assertion passes on a wrong result', asyn
     ],
     // tap takes a string in this place for the title, and then accepts any error.
     [
+      // The pattern finds a call whose second argument is missing or is a string.
       /\bt\.(?:throws|rejects)\((?:[^(),]|\((?:[^()]|\([^()]*\))*\))*(?:,\s*'')?,?\s*\)/,
       'give a pattern for the error',
     ],
@@ -454,7 +457,7 @@ t.test('tests import nothing from bench/: what both need is in test/support', as
   const importing = walk(join(root, 'test'))
     .map(readSource)
     .filter((source) =>
-      source.imports.some(({ from }) => target(source, from)?.startsWith('bench/')),
+      source.imports.some(({ from }) => resolveImport(source, from)?.startsWith('bench/')),
     );
   t.same(
     importing.map(({ path }) => path),
@@ -505,18 +508,22 @@ t.test('no code is generated, and one file sets flags of V8', async (t) => {
   t.same(offenders, ['src/manager/heap-growth.ts']);
 });
 
-/** What shows how a replica has packed its records, or whether it has written them. */
+/**
+ * A replica stores finished tasks together in packs. These names reveal how it has packed them, or
+ * whether it has written them.
+ */
 const PACKING =
   /\b(?:packs?|\w*Pack(?:s|Cache|Summary)?|\w*Heads?|heads|headBytes|unflushed\w*|dirtyCount|addedBytes|writeSeq|writtenSeq|takenRevision|finishedKey|packKey)\b|\bfinished\.(?:index|open|dirty)\b|\brecorder\.(?:all|users)\b|\blookup\(/;
 
 t.test('commands and their queries do not see packs, which differ between replicas', async (t) => {
   const reached = new Set(sources.filter(({ path }) => path.startsWith('src/cluster/commands/')));
   const broken: string[] = [];
+  // The set grows during the loop, by the queries that its files import.
   for (const source of reached) {
     const name = PACKING.exec(source.code)?.[0];
     if (name !== undefined) broken.push(`${source.path} uses ${name}`);
     for (const { from } of source.imports) {
-      const file = target(source, from) ?? '';
+      const file = resolveImport(source, from) ?? '';
       if (/\/(finished-pack|finished-index|pack-header|event-log)\.ts$/.test(file))
         broken.push(`${source.path} imports ${file}`);
       if (file.startsWith('src/cluster/queries/'))

@@ -24,7 +24,7 @@ export const ASKED: readonly Mutant[] = [
     'src/cluster/commands/unique-keys.ts',
     'backoffUntil = replaced.status.backoffUntil;',
     'backoffUntil = 0;',
-    unit('U4: new input does not end a backoff'),
+    unit('new input does not end a backoff'),
   ),
   mutant(
     'delay-forgotten',

@@ -12,7 +12,7 @@ const ROUNDS = Number(process.env['ROUNDS'] ?? '200');
 const BASE = process.env['BASE_BUILD'];
 
 const load = (file: string) => import(resolve(BASE ?? '', 'dist/src', file));
-const previous =
+const previousBuild =
   BASE === undefined
     ? undefined
     : {
@@ -24,11 +24,14 @@ const previous =
 t.test(`no restart shows in the state, with SEEDS=${SEEDS} ROUNDS=${ROUNDS}`, async (t) => {
   const coverage = new Coverage();
   for (const seed of getSeeds(SEEDS))
-    await t.resolves(runSeed(seed, ROUNDS, coverage, previous), `seed ${seed}`);
+    await t.resolves(runSeed(seed, ROUNDS, coverage, previousBuild), `seed ${seed}`);
 
   // A replay of a few seeds cannot reach everything.
-  if (coverage.entries > 3000) t.same(coverage.missingCommands, [], 'every command was applied');
-  if (coverage.entries > 3000 && previous === undefined)
+  const isLongRun = coverage.entries > 3000;
+  if (isLongRun) t.same(coverage.missingCommands, [], 'every command was applied');
+  // Beside an earlier build, most rounds run at an older cluster version, which may lack new
+  // fields.
+  if (isLongRun && previousBuild === undefined)
     t.same([...coverage.missingFields], [], 'every new field was applied');
   t.comment(`${coverage.entries} entries`);
 });

@@ -1,6 +1,8 @@
 /**
- * How soon a dead worker's task runs elsewhere when leaders die as well (docs/decisions/failover.md).
- * Whole managers and workers, virtual time.
+ * How soon a dead worker's task runs elsewhere when leaders die as well
+ * (docs/decisions/failover.md). Whole managers and workers, virtual time.
+ *
+ * `scenario.begin` submits a task and waits until it runs.
  */
 import t from '../exact-tap.js';
 import { Scenario } from './story.js';
@@ -15,24 +17,23 @@ const TASK = 'orphan';
  */
 function msUntilItRunsElsewhere(
   seed: number,
-  managers: number,
-  leadersDieAtMs: readonly number[],
+  { managers, leadersDieAtMs }: { managers: number; leadersDieAtMs: readonly number[] },
 ): Promise<number> {
   const scenario = new Scenario('dead worker', seed, { managers, workers: 4 });
   const { world, random } = scenario;
 
   return scenario.run(async () => {
     const {
-      status: { nodeId: first },
+      status: { nodeId: deadNodeId },
     } = await scenario.begin(TASK, { ms: 600_000, fate: 'hang' });
 
     await world.scheduler.sleep(random.real(0, 3000));
-    world.workers.find(({ nodeId }) => nodeId === first)?.crash();
+    world.workers.find(({ nodeId }) => nodeId === deadNodeId)?.crash();
     const diedMs = world.scheduler.nowMs;
 
     const runsElsewhere = (): boolean => {
       const task = scenario.task(TASK);
-      return task?.status.state === 'running' && task.status.nodeId !== first;
+      return task?.status.state === 'running' && task.status.nodeId !== deadNodeId;
     };
 
     for (const atMs of leadersDieAtMs) {
@@ -51,16 +52,21 @@ function msUntilItRunsElsewhere(
 const DELAYS_MS = Array.from({ length: 14 }, (_, at) => at * 500);
 
 t.test("a dead worker's task runs elsewhere within 10 s, whenever the leader dies", async (t) => {
-  for (const [at, atMs] of DELAYS_MS.entries()) {
-    const tookMs = await msUntilItRunsElsewhere(at + 1, 3, [atMs]);
+  for (const [index, atMs] of DELAYS_MS.entries()) {
+    const seed = index + 1;
+    const tookMs = await msUntilItRunsElsewhere(seed, { managers: 3, leadersDieAtMs: [atMs] });
     t.ok(tookMs < 10_000, `${tookMs} ms, with the leader dead ${atMs} ms after the worker`);
   }
 });
 
 t.test("a dead worker's task runs elsewhere within 18 s if two leaders die in a row", async (t) => {
-  for (const [at, atMs] of DELAYS_MS.entries()) {
-    const secondMs = at % 2 === 0 ? 5500 : 2500;
-    const tookMs = await msUntilItRunsElsewhere(at + 1, 5, [atMs, secondMs]);
+  for (const [index, atMs] of DELAYS_MS.entries()) {
+    const secondMs = index % 2 === 0 ? 5500 : 2500;
+    const seed = index + 1;
+    const tookMs = await msUntilItRunsElsewhere(seed, {
+      managers: 5,
+      leadersDieAtMs: [atMs, secondMs],
+    });
     t.ok(
       tookMs < 18_000,
       `${tookMs} ms, with the first dead after ${atMs} ms and the second after ${secondMs} ms more`,

@@ -1,4 +1,9 @@
-/** Each way in which an exclusive attempt can lose its lease while its program still runs. */
+/**
+ * Each way in which an exclusive attempt can lose its lease while its program still runs.
+ *
+ * The checker `world.exclusive` watches the simulated programs. `story.run` rejects as soon as two
+ * of them overlap, so every test asserts that too.
+ */
 
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import t from '../exact-tap.js';
@@ -12,10 +17,13 @@ t.setTimeout(0);
 const CONTEXT = { forwarded: false, signal: new AbortController().signal };
 /** Longer than the lease of a node, so that a plain task would overlap. */
 const LEASE_MS = 20_000;
+/** Runs for an hour, so it never ends by itself. */
 const PROGRAM = exclusiveProgram('key', 3_600_000, LEASE_MS);
 
 class Story extends Scenario {
+  // `planted` puts a deliberate bug into the managers.
   constructor(seed: number, planted: Planted = {}) {
+    // Clocks drift, but none is `hurried` to double speed.
     const plan = { managers: 3, workers: 2, exclusive: true, hurried: null, clockDrift: 0.04 };
     super('exclusive', seed, plan, planted);
   }
@@ -51,11 +59,12 @@ class Story extends Scenario {
   strandWithLeader(worker: SimWorker): void {
     const { network, managers, workers } = this.world;
     const { endpoint } = this.leader as SimManager;
-    for (const other of managers.filter((box) => box.endpoint !== endpoint))
+    for (const other of managers.filter((manager) => manager.endpoint !== endpoint))
       for (const end of [endpoint, worker.nodeId]) network.cutBoth(end, other.endpoint);
     for (const other of workers) if (other !== worker) network.cutBoth(other.nodeId, endpoint);
   }
 
+  /** Waits until programs have been started `count` times in all. */
   untilRuns(count: number): Promise<true> {
     return this.until(`start ${count}`, () => this.world.exclusive.stats.runs === count);
   }
@@ -78,9 +87,9 @@ const FAULTS: Record<string, (story: Story, worker: SimWorker) => unknown> = {
   async 'its node is removed, and the date jumps while all managers are down'(story, worker) {
     worker.process?.pause();
     await story.removeNode(worker.nodeId);
-    for (const box of story.world.managers) story.world.crashManager(box);
+    for (const manager of story.world.managers) story.world.crashManager(manager);
     story.world.weekend();
-    for (const box of story.world.managers) story.world.startManager(box);
+    for (const manager of story.world.managers) story.world.startManager(manager);
   },
   async 'it is cancelled by force, and retried'(story, worker) {
     worker.process?.pause();
@@ -139,6 +148,7 @@ t.test('an attempt outlives failovers, but not the quorum', async (t) => {
   await story.run(async () => {
     await story.start(() => story.submit({ leaseDuration: '10s' }));
 
+    // Three failovers leave the first run alone.
     for (let failovers = 0; failovers < 3; failovers++) {
       const leader = story.leader as SimManager;
       world.crashManager(leader);
@@ -148,7 +158,8 @@ t.test('an attempt outlives failovers, but not the quorum', async (t) => {
     }
     t.same([world.exclusive.stats.runs, world.exclusive.running.size], [1, 1]);
 
-    for (const box of world.managers) if (box !== story.leader) world.crashManager(box);
+    // Without a quorum, the lease cannot be renewed.
+    for (const manager of world.managers) if (manager !== story.leader) world.crashManager(manager);
     await story.until('the end of the attempt', () => world.exclusive.running.size === 0);
 
     world.heal();

@@ -28,6 +28,7 @@ t.test(
       logRetentionBytes: 1 << 20,
     };
 
+    /** The highest log index that the network lets through. */
     let carriedUpTo = EVERYTHING;
     const shortened = (message: Message): Message =>
       message.type === 'appendRequest'
@@ -51,53 +52,54 @@ t.test(
     async function play(world: World): Promise<void> {
       const s1 = await untilLeader(world, 0);
       await until(world, 'a first commit everywhere', () =>
-        world.managers.every((box) => getStatus(box).commit === getStatus(s1).lastIndex),
+        world.managers.every((manager) => getStatus(manager).commit === getStatus(s1).lastIndex),
       );
-      const agreed = getStatus(s1).lastIndex;
+      const agreedIndex = getStatus(s1).lastIndex;
       const firstTerm = getStatus(s1).term;
-      const disputed = (agreed + 1) as LogIndex;
-      const [s2, ...rest] = world.managers.filter((box) => box !== s1) as [
+      const disputedIndex = (agreedIndex + 1) as LogIndex;
+      const [s2, ...rest] = world.managers.filter((manager) => manager !== s1) as [
         SimManager,
         ...SimManager[],
       ];
 
       // (a) S1 leads, and its entry reaches S2 alone.
-      for (const box of rest) world.network.cutBoth(s1.endpoint, box.endpoint);
+      for (const manager of rest) world.network.cutBoth(s1.endpoint, manager.endpoint);
       s1.replica?.propose([{ type: 'tick' }], 16, 'internal').catch(() => {});
-      await until(world, 'the entry on S2', () => getStatus(s2).lastIndex === disputed);
+      await until(world, 'the entry on S2', () => getStatus(s2).lastIndex === disputedIndex);
       await world.scheduler.sleep(50);
 
       // (b) S1 crashes; S5 leads a later term, with another entry at the same index, which reaches
       // nobody.
-      for (const box of rest) world.network.cutBoth(s2.endpoint, box.endpoint);
+      for (const manager of rest) world.network.cutBoth(s2.endpoint, manager.endpoint);
       world.crashManager(s1);
       carriedUpTo = NOTHING;
       const s5 = await untilLeader(world, firstTerm);
       const secondTerm = getStatus(s5).term;
       await world.scheduler.sleep(50);
-      t.equal(getStatus(s5).lastIndex, disputed);
+      t.equal(getStatus(s5).lastIndex, disputedIndex);
       world.crashManager(s5);
 
       // (c) S1 or S2 leads a third term and brings the old entry to a majority, but nothing of its
       // own term.
-      carriedUpTo = disputed;
+      carriedUpTo = disputedIndex;
       world.network.heal();
       world.startManager(s1);
       const thirdLeader = await untilLeader(world, secondTerm);
       t.ok(thirdLeader === s1 || thirdLeader === s2, 'only a server that has the entry can win');
-      const others = world.managers.filter((box) => box !== s5 && box !== thirdLeader);
+      const others = world.managers.filter((manager) => manager !== s5 && manager !== thirdLeader);
       await until(world, 'the entry on four servers', () =>
-        others.every((box) => getStatus(box).lastIndex === disputed),
+        others.every((manager) => getStatus(manager).lastIndex === disputedIndex),
       );
       await world.scheduler.sleep(300);
       t.equal(world.leader, thirdLeader);
-      t.equal(getStatus(thirdLeader).commit, agreed, '(c) on four of five, and not committed');
+      t.equal(getStatus(thirdLeader).commit, agreedIndex, '(c) on four of five, and not committed');
 
       // (d) It crashes, and S5 comes back and overwrites the entry everywhere.
       world.crashManager(thirdLeader);
-      for (const box of others)
+      // The others cannot reach each other, so only S5 can collect a majority.
+      for (const manager of others)
         for (const other of others)
-          if (box !== other) world.network.cut(box.endpoint, other.endpoint);
+          if (manager !== other) world.network.cut(manager.endpoint, other.endpoint);
       carriedUpTo = EVERYTHING;
       world.startManager(s5);
       const lastLeader = await untilLeader(world, getStatus(others[0] as SimManager).term);
@@ -105,24 +107,28 @@ t.test(
 
       world.heal();
       await until(world, 'agreement', () =>
-        world.managers.every((box) => box.replica !== null && getStatus(box).commit > disputed),
+        world.managers.every(
+          (manager) => manager.replica !== null && getStatus(manager).commit > disputedIndex,
+        ),
       );
       // A manager may learn of a commit before its own disk has the entries.
       const { lastIndex, term } = getStatus(world.leader as SimManager);
       await until(world, 'the last entry on all disks', () =>
-        world.managers.every((box) => box.record.durable?.at(lastIndex)?.term === term),
+        world.managers.every((manager) => manager.record.durable?.at(lastIndex)?.term === term),
       );
       t.ok(
-        world.managers.every((box) => box.record.durable?.at(disputed)?.term === secondTerm),
+        world.managers.every(
+          (manager) => manager.record.durable?.at(disputedIndex)?.term === secondTerm,
+        ),
         '(d) the entry of the second term is the one committed',
       );
     }
   },
 );
 
-const getStatus = (box: SimManager) => {
-  if (box.replica === null) throw new Error(`${box.endpoint} is not running`);
-  return box.replica.status();
+const getStatus = (manager: SimManager) => {
+  if (manager.replica === null) throw new Error(`${manager.endpoint} is not running`);
+  return manager.replica.status();
 };
 
 async function untilLeader(world: World, afterTerm: number): Promise<SimManager> {

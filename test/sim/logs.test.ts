@@ -12,7 +12,9 @@ import { logLine } from './workers.js';
 
 t.setTimeout(0);
 
+const TASK_ID = 'told';
 const LINES = 300;
+/** The whole log of the attempt with this epoch. */
 const getText = (epoch: number): string =>
   Array.from({ length: LINES }, (_, line) => `${logLine(epoch, line)}\n`).join('');
 
@@ -23,6 +25,7 @@ interface Seen {
   readonly faults: number;
 }
 
+/** Follows the log of a task whose first attempt fails, and checks each chunk as it arrives. */
 function follow(seed: number): Promise<Seen> {
   const scenario = new Scenario('followed log', seed, { managers: 3, workers: 2 });
   const { world, random } = scenario;
@@ -70,7 +73,7 @@ function follow(seed: number): Promise<Seen> {
   };
 
   return scenario.run(async () => {
-    await scenario.begin('told', { ms: 15_000, fate: 'failFirst', lines: LINES });
+    await scenario.begin(TASK_ID, { ms: 15_000, fate: 'failFirst', lines: LINES });
 
     let isOver = false;
     let faults = 0;
@@ -94,12 +97,12 @@ function follow(seed: number): Promise<Seen> {
     };
 
     const faultsEnded = injectFaults();
-    for await (const chunk of client.logs('told', { follow: true, after: { epoch: 0, from: 0 } }))
+    for await (const chunk of client.logs(TASK_ID, { follow: true, after: { epoch: 0, from: 0 } }))
       if (chunk.bytes.length > 0) checkChunk(chunk);
     isOver = true;
     await faultsEnded;
 
-    const { attempts } = await client.getTask('told');
+    const { attempts } = await client.getTask(TASK_ID);
     return { read, attempts, faults };
   });
 }
@@ -124,6 +127,7 @@ slow.test(
         }
     }
 
+    // The seeds must have exercised enough to prove something.
     t.ok(faults > 100 && wholeLogs > 20, `${faults} faults, ${wholeLogs} whole logs`);
   },
 );

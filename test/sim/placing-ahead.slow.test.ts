@@ -1,6 +1,10 @@
 /**
  * A leader with batches in flight places ahead. A twin applies each batch at once, and only then
  * makes a plan. Both must start the same tasks in the same order.
+ *
+ * A batch of commands is in flight from its proposal until it is applied. To place ahead is to
+ * foresee its effects, and to add the assignments to that same batch, which saves a commit. A pair
+ * is a task and its node. An `assign` gives each pair an epoch, or 0 if it rejects the pair.
  */
 import assert from 'node:assert/strict';
 import { toTemplate } from '../../src/cluster/commands/links.js';
@@ -68,20 +72,25 @@ function drawWorkflow(random: SimRandom, id: string): FullSpec {
  */
 function simulate(seed: number, groupedQueue?: string) {
   const random = new SimRandom(seed, 'placing ahead');
+  // Two empty state machines, without Raft.
   const [leader, twin] = [bare(), bare()];
   const scheduler = new Scheduler(leader.state).attach();
   const { inFlight } = scheduler;
-  const batches: { at: number; commands: Command[]; isWrong: boolean }[] = [];
-  const reported = new Set<number>();
+  /** The batches that the twin has applied and the leader has not, oldest first. */
+  const batches: { at: number; commands: Command[]; hasRejectedPair: boolean }[] = [];
+  const reportedEpochs = new Set<number>();
   const ids: string[] = [];
   const counts = { ahead: 0, released: 0, late: 0 };
   let at = 1_000_000;
 
+  /** Mostly ends an attempt. Otherwise submits or cancels a task, unless the backlog is long. */
   const drawCommand = (): Command => {
     const node = random.pick([...leader.state.nodes.values()]);
-    const task = [...node.assigned.values()].find(({ status }) => !reported.has(status.epoch));
+    const task = [...node.assigned.values()].find(
+      ({ status }) => !reportedEpochs.has(status.epoch),
+    );
     if (task !== undefined && random.chance(0.75)) {
-      reported.add(task.status.epoch);
+      reportedEpochs.add(task.status.epoch);
       const fails = groupedQueue === undefined && random.chance(0.1);
       const items = [item(task.id, task.status.epoch, fails ? 'failed' : 'succeeded')];
       if (groupedQueue === undefined && random.chance(0.1)) {
@@ -92,8 +101,11 @@ function simulate(seed: number, groupedQueue?: string) {
     }
 
     if (leader.state.counts.pending > 15) return { type: 'tick' };
-    if (groupedQueue !== undefined)
-      return { type: 'submit', task: drawGroupedTask(random, `t${ids.push('')}`, groupedQueue) };
+    if (groupedQueue !== undefined) {
+      const id = `t${ids.length + 1}`;
+      ids.push(id);
+      return { type: 'submit', task: drawGroupedTask(random, id, groupedQueue) };
+    }
     if (ids.length > 0 && random.chance(0.04))
       return { type: 'cancel', taskId: taskId(random.pick(ids.slice(-8))), reason: '' };
 
@@ -110,17 +122,20 @@ function simulate(seed: number, groupedQueue?: string) {
     const [outcome] = twin.applyAt(at, { type: 'assign', pairs }).outcomes;
     const started = pairs.filter((_, i) => outcome?.code === 'assigned' && outcome.epochs[i]);
     const actual = started.map((pair) => pair.taskId);
-    (batches.at(-1) as { isWrong: boolean }).isWrong ||= started.length < pairs.length;
+    (batches.at(-1) as { hasRejectedPair: boolean }).hasRejectedPair ||=
+      started.length < pairs.length;
 
     // A rejected pair leaves its slot to a later pass.
-    const isExact = !batches.some(({ isWrong }) => isWrong) && twin.state.health.rates === 0;
+    const isExact =
+      !batches.some(({ hasRejectedPair }) => hasRejectedPair) && twin.state.health.rates === 0;
     assert.deepEqual(actual, isExact ? expected : expected.slice(0, actual.length), `seed ${seed}`);
   };
 
+  /** Puts a batch in flight, and places ahead if its effects can be foreseen. */
   const propose = (commands: Command[]): void => {
     const [first] = twin.applyAt(at, ...commands).outcomes;
-    const isWrong = first?.code === 'assigned' && first.epochs.some((epoch) => epoch === 0);
-    batches.push({ at, commands, isWrong });
+    const hasRejectedPair = first?.code === 'assigned' && first.epochs.some((epoch) => epoch === 0);
+    batches.push({ at, commands, hasRejectedPair });
     if (!inFlight.add(leader.state, commands, at)) return;
 
     const pairs = scheduler.plan(100, at);
@@ -149,7 +164,9 @@ function simulate(seed: number, groupedQueue?: string) {
     at += random.pick([0, 5, 20]);
     propose(Array.from({ length: random.between(1, 3) }, drawCommand));
 
-    for (const depth = random.between(0, seed % 3); batches.length > depth; ) {
+    // The leader catches up, except for up to two batches. What it places only now is late.
+    const keptInFlight = random.between(0, seed % 3);
+    while (batches.length > keptInFlight) {
       const batch = batches.shift() as (typeof batches)[number];
       leader.applyAt(batch.at, ...batch.commands);
       inFlight.remove(batch.commands);
@@ -165,9 +182,10 @@ t.test('placing ahead starts the same tasks in the same order', async (t) => {
   const first = Array.from({ length: Number(process.env.SEEDS ?? 30) }, (_, i) => i + 1);
   // 37, 127, 241: a rate limit opens again while the start that closed it is in flight.
   // 119, 542, 872: a batch releases a task that has to wait, and starts another of its queue.
-  const seeds = [...first, 37, 127, 241, 119, 542, 872].map((seed) => simulate(seed));
+  const results = [...first, 37, 127, 241, 119, 542, 872].map((seed) => simulate(seed));
   const sum = (field: 'ahead' | 'released') =>
-    seeds.reduce((total, result) => total + result[field], 0);
+    results.reduce((total, result) => total + result[field], 0);
+  // `simulate` has asserted the order. These totals show that it had enough to compare.
   t.ok(sum('ahead') > 300 && sum('released') > 30, `${sum('ahead')}, ${sum('released')} released`);
 });
 

@@ -7,8 +7,9 @@ import { runSeed } from './run.js';
 import type { World } from './world.js';
 
 /**
- * Tests the checkers by planting bugs in the ports. One of the listed checkers must find each bug
- * within a few seeds. Otherwise a passing simulation would prove nothing.
+ * Tests the checkers by planting bugs in a manager's storage, messages and handlers. One of the
+ * listed checkers must find each bug within a few seeds. Otherwise a passing simulation would prove
+ * nothing.
  */
 
 // The number of seeds bounds each search, so this limit only has to catch a hang.
@@ -19,15 +20,21 @@ interface Bug {
   readonly what: string;
   /** The checkers that may report the bug. */
   readonly checkers: readonly string[];
+  /**
+   * Returns the wrappers that contain the bug. `inner` is the correct part, and `box` its manager.
+   */
   readonly planted: () => Planted;
+  /** The mix of faults that exposes the bug. */
   readonly profile?: 'crashes' | 'storm' | 'partitions' | 'quiet';
+  /** Adjusts the cluster and the load that the seed has drawn. */
   readonly change?: (plan: Plan) => Plan;
   readonly faultsMs?: number;
 }
 
 /** Reports a write as durable when it is only queued. A crash loses the queue. */
 function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
-  let last: Promise<void> = Promise.resolve();
+  let lastWrite: Promise<void> = Promise.resolve();
+  // Reads must see queued values. `by` is the last batch that wrote the key.
   const queued = new Map<
     string,
     { readonly value: Uint8Array | null; readonly by: StorageBatch }
@@ -47,7 +54,7 @@ function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
         for (const { key } of kept.state) if (queued.get(key)?.by === kept) queued.delete(key);
       };
 
-      last = last
+      lastWrite = lastWrite
         .then(() => world.scheduler.sleep(40))
         .then(() =>
           world.managers.find((box) => box.endpoint === endpoint)?.process?.alive === true
@@ -81,6 +88,7 @@ function altered(inner: Storage, changes: Partial<Storage>): Storage {
   };
 }
 
+/** The checkers that can notice a lost write. */
 const SAFETY = [
   'commit',
   'log matching',
@@ -96,6 +104,7 @@ const SAFETY = [
   'term',
   'vote',
 ];
+/** Three busy managers that keep their whole logs. */
 const noCompaction = (plan: Plan): Plan => ({
   ...plan,
   managers: 3,
@@ -146,6 +155,7 @@ const BUGS: readonly Bug[] = [
             inner.write({
               ...batch,
               state:
+                // Manager 2 drops the writes of task records (t/), but still deletes them.
                 box.config.serverId === 2
                   ? batch.state.filter(
                       (change) => !change.key.startsWith('t/') || change.value === null,
@@ -174,6 +184,7 @@ const BUGS: readonly Bug[] = [
     profile: 'storm',
     change: noCompaction,
     planted: () => {
+      // The last index that was sent to each follower, whether or not it arrived.
       const sent = new Map<number, number>();
       return {
         message: (message) => {

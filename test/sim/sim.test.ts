@@ -1,4 +1,10 @@
-/** A small campaign of seeds, and tests of the simulator's own parts. */
+/**
+ * A small campaign of seeds, and tests of the simulator's own parts.
+ *
+ * `runSeed` simulates a cluster under random load, with the faults of a profile for `faultsMs`. Its
+ * `failure` is the first rule that a checker saw broken, and its `counts` show that the cases of
+ * interest occurred. `planted` wraps a part of each manager, such as its storage.
+ */
 
 import { type SnapshotStage, type Storage, StorageError } from '../../storage/storage.js';
 import t from '../exact-tap.js';
@@ -29,7 +35,7 @@ t.test('a few short seeds pass every checker', { timeout: 200_000 }, async (t) =
 });
 
 slow.test(
-  'a campaign of seeds passes every checker and covers the common faults (P1, P3, P4)',
+  'a campaign of seeds passes every checker and covers the common faults',
   { timeout: 580_000 },
   async (t) => {
     const totals = new RunTotals();
@@ -49,6 +55,7 @@ slow.test(
     );
 
     // Rarer events need more seeds. `make check` requires all of them.
+    // `SOMETIMES` lists the counters that a full campaign must reach.
     const often = [
       'raft.leaderChanges',
       'crashes',
@@ -109,6 +116,7 @@ slow.test(
     for (const [at, [fault, counter]] of Object.entries(faults).entries()) {
       const change = (plan: Plan): Plan => ({
         ...plan,
+        // Every second run begins with empty disks, which must found the cluster.
         founds: at % 2 === 0,
         profile: { ...plan.profile, faults: { [fault]: 1 }, everyMs: 1500 },
       });
@@ -186,6 +194,7 @@ slow.test(
               },
               add: async (chunk) => {
                 await stage.add(chunk);
+                // After the second chunk, cut the receiver off for 1.5 s, at most four times.
                 if (stage.next !== 2 || cuts > 3) return;
                 cuts++;
                 const others = managers.filter((one) => one !== box);
@@ -217,7 +226,7 @@ slow.test(
   async (t) => {
     // Covers a retried drain and a stalled write that fails. If a change in the random draws moves
     // them all before the heal, pick new seeds.
-    for (const [late, seeds] of [
+    for (const [lateEvent, seeds] of [
       [/the operator's drain of w\d ended: done/, [6323, 8024]],
       [/m\d stops itself: .* EIO/, [8288, 8304, 8324]],
     ] as const) {
@@ -227,9 +236,9 @@ slow.test(
         t.equal(failure, null, `seed ${seed}`);
 
         const healedAt = log.findIndex((line) => line.endsWith('  heal'));
-        if (healedAt >= 0 && log.slice(healedAt).some((line) => late.test(line))) seen += 1;
+        if (healedAt >= 0 && log.slice(healedAt).some((line) => lateEvent.test(line))) seen += 1;
       }
-      t.ok(seen > 0, `${late} after the heal in ${seen} of ${seeds.length} seeds`);
+      t.ok(seen > 0, `${lateEvent} after the heal in ${seen} of ${seeds.length} seeds`);
     }
   },
 );
@@ -357,6 +366,7 @@ t.test('random values depend only on the seed', async (t) => {
 
 t.test('the Raft checker detects violations that are fed to it directly', async (t) => {
   const checker = new RaftChecker(3);
+  // Three members whose disks hold nothing.
   for (const id of [1, 2, 3])
     checker.member(id, { durable: null, issued: null, underWay: null, opened() {} } as never);
 
@@ -372,10 +382,11 @@ t.test('the Raft checker detects violations that are fed to it directly', async 
     /no quorum of disks holds/,
   );
 
+  // Server 1 starts for the second time.
   checker.booted(1, 2);
   t.throws(
     () => checker.observe(1, { ...base, role: 'leader', term: 4 }),
     /both lead term 4/,
-    'the same server, but a later start of it (trap A0)',
+    'the same server, but a later start of it',
   );
 });

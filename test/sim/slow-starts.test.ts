@@ -7,12 +7,16 @@ import { Scenario } from './story.js';
 const CONTEXT = { forwarded: false, signal: new AbortController().signal };
 
 /** Stops the worker of the only instance. Returns how long that took, and how long none was healthy. */
-function stopWorker(startMs: number, workers: number, more: ServiceDefinition = {}) {
+function stopWorker(
+  { startMs, workers }: { startMs: number; workers: number },
+  more: ServiceDefinition = {},
+) {
   const scenario = new Scenario('slow start', 1, { managers: 1, workers, services: true });
   const { world } = scenario;
   const findHealthy = () => listLive(world.oracle.state, 'svc-a').find((each) => each.isHealthy);
 
   return scenario.run(async () => {
+    // This job never ends, so every stop takes at least the 10 s of `drainMs`.
     await scenario.begin('job', { ms: 600_000, fate: 'hang' });
     const definition = {
       command: ['serve', 'good'],
@@ -33,8 +37,10 @@ function stopWorker(startMs: number, workers: number, more: ServiceDefinition = 
     const seconds = { stop: 0, down: 0 };
     const worker = world.workers.find((each) => each.nodeId === nodeId);
     worker?.stop({ drainMs: 10_000, graceMs: 100 }, () => {});
+    // A volume ties the instance to its node.
     const canMove = workers > 1 && more.volumes === undefined;
 
+    // Count the seconds until the worker has ended and, if possible, a replacement is healthy.
     while (worker?.process || (canMove && !findHealthy() && seconds.down < 100)) {
       await world.scheduler.sleep(1000);
       if (worker?.process) seconds.stop++;
@@ -45,17 +51,20 @@ function stopWorker(startMs: number, workers: number, more: ServiceDefinition = 
 }
 
 slow.test('a stopping worker waits for a replacement that needs 30 s', async (t) => {
-  t.strictSame(await stopWorker(30_000, 2), { stop: 30, down: 0 });
+  t.strictSame(await stopWorker({ startMs: 30_000, workers: 2 }), { stop: 30, down: 0 });
 });
 
 slow.test(
   'a stopping worker waits no longer than healthyDeadline, and the replacement may take longer',
   async (t) => {
-    t.strictSame(await stopWorker(75_000, 2), { stop: 70, down: 5 });
+    // The worker gives up after 70 s, which is 5 s before the replacement is healthy.
+    t.strictSame(await stopWorker({ startMs: 75_000, workers: 2 }), { stop: 70, down: 5 });
   },
 );
 
 slow.test('a stopping worker does not wait if no replacement can start', async (t) => {
-  t.match(await stopWorker(30_000, 1), { stop: 10 });
-  t.match(await stopWorker(30_000, 2, { volumes: [{ name: 'data' }] }), { stop: 10 });
+  t.match(await stopWorker({ startMs: 30_000, workers: 1 }), { stop: 10 });
+  t.match(await stopWorker({ startMs: 30_000, workers: 2 }, { volumes: [{ name: 'data' }] }), {
+    stop: 10,
+  });
 });

@@ -1,4 +1,10 @@
-/** Whole managers with slow disks, and the replacement of a leader, in virtual time. */
+/**
+ * Whole managers with slow disks, and the replacement of a leader, in virtual time.
+ *
+ * `scenario.begin` submits a task and waits until it runs. `throttle(runMs, pauseMs)` lets a
+ * process run and pause in turn, as a CPU quota does. One election in the statistics means that the
+ * first leader still leads.
+ */
 import t from '../exact-tap.js';
 import type { SimManager } from './box.js';
 import { PROFILES } from './profiles.js';
@@ -15,6 +21,7 @@ function play(
   const scenario = new Scenario('slow', seed, {
     managers: 3,
     workers: 1,
+    // No manager's clock runs at double speed.
     hurried: null,
     profile: PROFILES.slow,
     ...plan,
@@ -25,7 +32,7 @@ function play(
   });
 }
 
-async function measure({ world }: Scenario, work: Promise<unknown>): Promise<number> {
+async function measureMs({ world }: Scenario, work: Promise<unknown>): Promise<number> {
   const startedAt = world.scheduler.nowMs;
   await work;
   return world.scheduler.nowMs - startedAt;
@@ -55,11 +62,11 @@ t.test('with syncs of 2 s the cluster works, and replaces a dead leader', (t) =>
 t.test('a leader whose disk hangs commits on the others, and is replaced', (t) =>
   play(2, { profile: PROFILES.quiet }, async (scenario, leader) => {
     leader.syncMs = 3_600_000;
-    t.ok((await measure(scenario, scenario.begin('first', WORK))) < 1000);
+    t.ok((await measureMs(scenario, scenario.begin('first', WORK))) < 1000);
     t.equal(scenario.leader?.endpoint, leader.endpoint);
 
     const replaced = scenario.until('another', () => scenario.leader !== leader && scenario.leader);
-    t.ok((await measure(scenario, replaced)) < 8000);
+    t.ok((await measureMs(scenario, replaced)) < 8000);
   }),
 );
 
@@ -67,15 +74,16 @@ t.test('a killed leader is replaced long before the election timeout', async (t)
   for (let seed = 1; seed <= 6; seed++)
     await play(seed, { managers: seed > 4 ? 5 : 3 }, async (scenario, leader) => {
       const { world } = scenario;
-      // The manager with the first turn has an older log in half of the seeds.
+      // The manager with the first turn to campaign has an older log in half of the seeds.
       const first = world.managers.find((box) => box !== leader) as SimManager;
       if (seed % 2 === 0) world.network.cut(leader.endpoint, first.endpoint);
       await scenario.begin('first', WORK);
       world.network.heal();
 
+      // The peers find the dead leader's port closed, and need not wait for a timeout.
       world.network.reportsDeaths = true;
       world.crashManager(leader);
-      const ms = await measure(
+      const ms = await measureMs(
         scenario,
         scenario.until('a new leader', () => scenario.leader),
       );
@@ -90,6 +98,7 @@ t.test('one flapping link, or a follower that stalls, does not unseat the leader
     for (let count = 0; count < 20; count++) {
       if (count === 10) follower.process?.throttle(5, 900);
       world.network.cutBoth(leader.endpoint, follower.endpoint);
+      // The follower is also told, wrongly, that the leader's port is closed.
       follower.reaches.get(follower.config.serverId)?.reportRefused(leader.config.serverId);
       await world.scheduler.sleep(random.real(0, 800));
       world.network.heal();
@@ -111,7 +120,7 @@ t.test('a leader that is short of CPU survives a long pause, but is replaced if 
 
     leader.process?.throttle(25, 60_000);
     const replaced = scenario.until('another', () => scenario.leader !== leader && scenario.leader);
-    t.ok((await measure(scenario, replaced)) < 4000);
+    t.ok((await measureMs(scenario, replaced)) < 4000);
   }),
 );
 

@@ -14,8 +14,8 @@ import { Scenario } from './story.js';
 
 t.setTimeout(0);
 
-/** The `upgradeAfterMs` of a simulated cluster. */
-const AFTER_MS = 700;
+/** How long all managers must support a newer version before a simulated cluster moves to it. */
+const UPGRADE_AFTER_MS = 700;
 const CURRENT = getNewestVersion(THIS_BUILD);
 
 t.test(
@@ -44,6 +44,10 @@ t.test(
       );
     };
 
+    /**
+     * In the simulation, only `NEXT_BUILD` accepts `logRetention`. Returns "taken" or an error
+     * code.
+     */
     const submitWithNewOption = async (id: string): Promise<string> => {
       const body = {
         id,
@@ -75,23 +79,26 @@ t.test(
 
       await restartWithBuild(m1, NEXT_BUILD);
       await restartWithBuild(m2, NEXT_BUILD);
-      await world.scheduler.sleep(3 * AFTER_MS);
+      await world.scheduler.sleep(3 * UPGRADE_AFTER_MS);
       t.equal(version().next, null, 'one manager does not support the newer version');
 
+      // With the last manager, the newer version is announced as `next`, but is not yet in force.
       await restartWithBuild(m3, NEXT_BUILD);
       t.equal(await submitWithNewOption('b'), 'upgradeUnfinished');
       await scenario.until('all managers support the newer version', () => version().next !== null);
       t.equal(version().number, CURRENT);
 
+      // A rollback in that time calls the upgrade off.
       await restartWithBuild(m2, THIS_BUILD);
       await scenario.until('one manager has been rolled back', () => version().next === null);
-      await world.scheduler.sleep(3 * AFTER_MS);
+      await world.scheduler.sleep(3 * UPGRADE_AFTER_MS);
       t.equal(version().number, CURRENT, 'so nothing changes');
 
       await restartWithBuild(m2, NEXT_BUILD);
       await scenario.until('the cluster version has risen', () => version().number === CURRENT + 1);
       t.equal(await submitWithNewOption('c'), 'taken');
 
+      // Now the old build cannot start. The simulated operator then replaces it.
       t.equal(world.stats.tooOld, 0);
       m3.build = THIS_BUILD;
       world.crashManager(m3);
@@ -108,6 +115,7 @@ t.test(
 slow.test(
   'builds change during crashes and partitions: every build can read the log, and the cluster version eventually rises',
   async (t) => {
+    // Changes of build, and uses of a new feature that were accepted and refused.
     const sums = { builds: 0, news: 0, newsRefused: 0 };
     for (let seed = 1; seed <= 8; seed += 1) {
       const { failure, counts } = await runSeed(seed, { profile: 'upgrades', faultsMs: 1500 });

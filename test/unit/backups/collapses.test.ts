@@ -36,7 +36,8 @@ function createVolume() {
       };
 
       await store.put(toKey(draft, 'age'), toPart('data'));
-      const manifest = { ...draft, collapses: await listCollapses(store, draft, false) };
+      const mayShrink = false;
+      const manifest = { ...draft, collapses: await listCollapses(store, draft, mayShrink) };
       await writeManifest(store, manifest);
       await prune(store, manifest, { last: 1, hourly: 0, daily: 0 });
       return manifest;
@@ -47,6 +48,7 @@ function createVolume() {
 t.test('each collapse protects its predecessor for 14 days', async (t) => {
   const { backUp, listDays } = createVolume();
   await backUp(1, 100e6);
+  // The volume collapses on day 2, and again on day 3.
   await backUp(2, 2.2e6);
   await backUp(3, 786);
   await backUp(15, 786);

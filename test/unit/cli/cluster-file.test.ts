@@ -150,12 +150,14 @@ t.test('Node.js is downloaded once, and used only with the pinned checksum', asy
       arm64: createHash('sha256').update(archive).digest('hex'),
     },
   };
+  /** Takes an architecture, the path of the user's own Node.js if any, and where to download. */
   const pack = async (...args: Parameters<typeof openRuntime>) => {
     const runtime = await openRuntime(...args);
     const packedPath = await runtime.pack();
     return gunzipSync(readFileSync(packedPath));
   };
 
+  // The server has only the archive for arm64, and only version 1. A failure caches nothing.
   await t.rejects(pack('x64', undefined, download), {
     code: 'releaseUnavailable',
     message: containing('has the checksum'),
@@ -165,6 +167,7 @@ t.test('Node.js is downloaded once, and used only with the pinned checksum', asy
   });
   t.same(readdirSync(join(folder, 'quorate')), []);
 
+  // The second call uses the cache.
   requests.length = 0;
   t.same(
     [await pack('arm64', undefined, download), await pack('arm64', undefined, download)],
@@ -172,6 +175,7 @@ t.test('Node.js is downloaded once, and used only with the pinned checksum', asy
   );
   t.same(requests, ['/v1/node-v1-linux-arm64.tar.gz']);
 
+  // The user's own executable must fit the architecture.
   writeFileSync(join(folder, 'node'), executable);
   t.same(await pack('arm64', join(folder, 'node')), executable);
   await t.rejects(pack('x64', join(folder, 'node')), {
@@ -212,20 +216,26 @@ t.test("a machine's build is the release if its files and its Node.js are the sa
     path,
     await toArchive({ 'package/package.json': manifest, 'package/dist/bin/quorate.js': '' }),
   );
-  const pinned = await openRelease({ package: { path }, node: {} });
-  const own = await openRelease({ package: { path }, node: { x64: node } });
+  const withPinnedNode = await openRelease({ package: { path }, node: {} });
+  const withOwnNode = await openRelease({ package: { path }, node: { x64: node } });
 
   const hash = (text: string): string => createHash('sha256').update(text).digest('hex');
   const lines = [`${hash(manifest)}  package.json\n`, `${hash('')}  dist/bin/quorate.js\n`];
-  const runtime = own.getRuntime('x64').id;
+  const runtime = withOwnNode.getRuntime('x64').id;
+  // What a machine reports: the name of its release, a checksum of its files, and its Node.js.
   const build = { release: '0.7.0-aaaa', contents: hash(lines.sort().join('')), runtime };
 
-  t.equal(own.matches(build, 'x64'), true);
-  t.equal(own.matches({ ...build, contents: 'other' }, 'x64'), false);
-  t.equal(own.matches({ ...build, runtime: 'other' }, 'x64'), false);
-  t.equal(own.matches({ ...build, release: own.getId('x64'), contents: 'edited' }, 'x64'), true);
-  t.equal(pinned.matches({ ...build, runtime: 'an older pin' }, 'x64'), true);
-  t.equal(pinned.matches({ ...build, release: own.getId('x64') }, 'x64'), false);
+  t.equal(withOwnNode.matches(build, 'x64'), true);
+  t.equal(withOwnNode.matches({ ...build, contents: 'other' }, 'x64'), false);
+  t.equal(withOwnNode.matches({ ...build, runtime: 'other' }, 'x64'), false);
+  // If the name is equal, the files are not compared.
+  t.equal(
+    withOwnNode.matches({ ...build, release: withOwnNode.getId('x64'), contents: 'edited' }, 'x64'),
+    true,
+  );
+  // Without `node` in the file, any pinned Node.js will do, but not one that the user had supplied.
+  t.equal(withPinnedNode.matches({ ...build, runtime: 'an older pin' }, 'x64'), true);
+  t.equal(withPinnedNode.matches({ ...build, release: withOwnNode.getId('x64') }, 'x64'), false);
 });
 
 t.test('each dependency is placed where Node.js finds the version that it needs', async (t) => {

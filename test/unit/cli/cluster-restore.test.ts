@@ -1,6 +1,11 @@
 /**
  * The decisions of `quorate cluster apply` about the store and `--restore`. test/machines has real
  * machines. In a story (cluster-story.ts), a1 is an agent, m2 a manager and w3 a worker.
+ *
+ * `members` are in the cluster, and `file` lists the machines of cluster.yaml (by default the
+ * members). The cluster has lost contact with those in `down`, and SSH fails for those in
+ * `unreached`. `facts` overrides what is found on a machine. The `check` functions return their
+ * refusals. A drill restores a copy beside the real cluster.
  */
 import { clusterDigest } from '../../../src/client/fetch-ca.js';
 import {
@@ -24,6 +29,7 @@ import { DEFAULT_RETENTION } from '../../../src/model/backups/store.js';
 import t from '../../exact-tap.js';
 import { formatStep, leaderless, toSituation } from './cluster-story.js';
 
+/** The note that a restore leaves on the machines. The founder gets the backup. */
 const RECORD: RestoreRecord = {
   founder: 'a1',
   isDrill: false,
@@ -49,6 +55,7 @@ t.test('the first manager gets the backup, and a worker that has survived rejoin
   t.same(checkForRestore(situation), []);
 
   const { steps, skipped } = planRestore(situation, RECORD);
+  // The first two steps upload and check the release.
   t.same(steps.map(formatStep).slice(2), [
     'restore a1',
     'join m2',
@@ -58,6 +65,7 @@ t.test('the first manager gets the backup, and a worker that has survived rejoin
   ]);
   t.match(skipped, [/^w6 cannot be reached/]);
 
+  // Without `OURS`, w4 belongs to another cluster than the backup.
   t.match(planRestore(toSituation(story), RECORD), {
     refusals: [/another cluster.*w4/],
     steps: [],
@@ -79,6 +87,7 @@ t.test('a restore is refused if an old manager answers, and asks after weaker si
   t.match(checkOldManagers(toManagers('leaderless', 'gone', 'gone')), [/quorate recover/]);
   t.same(checkOldManagers(toManagers('hanging', 'gone', 'gone')), []);
 
+  // This cluster has missed a backup: its newest is older than the interval.
   const dead = { managers: toManagers('gone'), newestBackupAgeMs: 1_000_000, everyMs: 900_000 };
   const empty = toSituation({ file: 'a1 a2 a3 w4', unreached: 'w4' });
   t.same(listSignsOfLife(empty, dead), []);
@@ -107,7 +116,9 @@ t.test('an interrupted restore continues, and never makes a second cluster', asy
   t.same(findUnfinished(toSituation({ ...story, members: 'a1' })), RECORD);
   t.equal(findUnfinished(toSituation({ ...story, members: 'a2' })), null);
   t.match(checkForRestore(toSituation({ ...story, unreached: 'a1' })), [/two clusters/]);
+});
 
+t.test('an interrupted restore cannot continue with other options', async (t) => {
   const request = { isDrill: false, backup: undefined, clusterId: undefined };
   t.same(checkContinuation(RECORD, request), []);
   t.same(checkContinuation(RECORD, { ...request, backup: 'b1', clusterId: 'old' }), []);

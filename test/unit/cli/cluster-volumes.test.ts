@@ -9,11 +9,15 @@ import t from '../../exact-tap.js';
 interface Situation {
   /** Each node has one volume, such as `of-a1`. The file has a1, and the new machines b1 and b2. */
   readonly nodes?: readonly string[];
+  /** What the manager's plan says about each volume. */
   readonly planned?: { readonly hasOtherCopy?: boolean; readonly isDump?: boolean };
+  /** A drill restores a copy beside the real cluster. */
   readonly isDrill?: boolean;
+  /** The names after --lost. */
   readonly lostNodes?: readonly string[];
-  /** The volume whose check fails, and the names from --skip-check. */
-  readonly expired?: string;
+  /** The volume whose check fails. */
+  readonly failingVolume?: string;
+  /** The names after --skip-check. */
   readonly uncheckedVolumes?: readonly string[];
   readonly fullNodes?: readonly string[];
   /** The backups of volumes in the store. The cluster's own backup was made at 100. */
@@ -48,7 +52,7 @@ async function restore(situation: Situation) {
     },
     restoreVolume({ params, body }) {
       begun.push(`${params.id} on ${body.nodeId}`);
-      const isRefused = params.id === situation.expired && !body.volumes[0]?.skipCheck;
+      const isRefused = params.id === situation.failingVolume && !body.volumes[0]?.skipCheck;
       return { taskId: isRefused ? 'failed' : 'succeeded' };
     },
     listBackups: () => ({
@@ -58,6 +62,7 @@ async function restore(situation: Situation) {
       })),
     }),
     getNode({ params: { id } }) {
+      // w2 is the only known node without a volume.
       if (id !== 'w2') throw new QuorateError('nodeNotFound', `there is no node ${id}`);
       return {};
     },
@@ -156,7 +161,7 @@ t.test("a volume that is newer than the cluster's backup is named", async (t) =>
 });
 
 t.test('a failed check holds up no other volume, and --skip-check names one volume', async (t) => {
-  const situation = { nodes: ['a2', 'a3'], expired: 'of-a2' };
+  const situation = { nodes: ['a2', 'a3'], failingVolume: 'of-a2' };
   t.match(await restore({ ...situation, uncheckedVolumes: ['of-a3'] }), {
     errors: [{ message: /of-a2 was not restored: the reason.*\nthe advice$/ }],
     begun: ['of-a2 on b1', 'of-a3 on b2'],

@@ -173,25 +173,31 @@ t.test(
       );
       t.notMatch(error.message, /secret\b/);
     }
-
-    for (const text of ['', '# nothing\n', '{}', '---\n'])
-      t.same(await readSettings(writeConfig(text), known), new Map(), JSON.stringify(text));
-    t.equal(await readSettings(join(folder, 'none.yaml'), known), null);
-
-    await t.rejects(
-      loadConfiguration(manager(), { file: join(folder, 'none.yaml'), environment: {} }),
-      { message: /--config .*: there is no such file/ },
-    );
-    await t.rejects(
-      loadConfiguration(manager(), { file: devNull, environment: { QUORATE_TLS: 'yes' } }),
-      { message: 'QUORATE_TLS: expected true or false, got "yes"' },
-    );
-    await t.rejects(
-      loadConfiguration(manager(), { file: devNull, environment: { QUORATE_LOG_LEVEL: 'loud' } }),
-      { message: /^QUORATE_LOG_LEVEL loud: Allowed choices/ },
-    );
   },
 );
+
+t.test('a file may be empty, and may be missing unless --config names it', async (t) => {
+  const known = listSettings(manager()).map(({ key }) => key);
+  for (const text of ['', '# nothing\n', '{}', '---\n'])
+    t.same(await readSettings(writeConfig(text), known), new Map(), JSON.stringify(text));
+  t.equal(await readSettings(join(folder, 'none.yaml'), known), null);
+
+  await t.rejects(
+    loadConfiguration(manager(), { file: join(folder, 'none.yaml'), environment: {} }),
+    { message: /--config .*: there is no such file/ },
+  );
+});
+
+t.test('a wrong value in the environment names its variable', async (t) => {
+  await t.rejects(
+    loadConfiguration(manager(), { file: devNull, environment: { QUORATE_TLS: 'yes' } }),
+    { message: 'QUORATE_TLS: expected true or false, got "yes"' },
+  );
+  await t.rejects(
+    loadConfiguration(manager(), { file: devNull, environment: { QUORATE_LOG_LEVEL: 'loud' } }),
+    { message: /^QUORATE_LOG_LEVEL loud: Allowed choices/ },
+  );
+});
 
 t.test('an error about a flag names the setting as the user wrote it', async (t) => {
   const dataDir = join(folder, 'unused');
@@ -256,6 +262,7 @@ function quorate(
 t.test(
   'quorate config check refuses what the manager refuses before it touches the network',
   async (t) => {
+    /** Creates the data directory of a manager that is about to join the cluster at `api`. */
     const prepare = (name: string, api: string): Promise<string> =>
       prepareDirectory(join(folder, name), {
         key: 'k',
@@ -292,8 +299,10 @@ t.test(
   },
 );
 
+/** A token whose secret part is all "s", so that /ssss/ finds a leak. */
+const secret = `quorate_manager_01234567_abcdefgh_${'s'.repeat(40)}_${'a'.repeat(32)}`;
+
 t.test('quorate config check prints the effective settings, and no token', async (t) => {
-  const secret = `quorate_manager_01234567_abcdefgh_${'s'.repeat(40)}_${'a'.repeat(32)}`;
   const path = writeConfig(
     `name: m1\ndataDir: ${join(folder, 'none')}\ninitialCluster: { m1: 10.0.0.1:7101 }\nlease: 9s\n`,
   );
@@ -310,7 +319,9 @@ t.test('quorate config check prints the effective settings, and no token', async
   t.match(good.stdout, /\nManager m1 serves https:\/\/10\.0\.0\.1:7101 \(TLS, /);
   t.match(good.stderr, /QUORATE_TICKS has no effect; did you mean QUORATE_TICK\?/);
   t.notMatch(good.stdout + good.stderr, /ssss/);
+});
 
+t.test('quorate config check recognises the file of a worker', async (t) => {
   const workerConfig = writeConfig(
     'managers:\n  - https://10.0.0.1:7101\n  - https://10.0.0.2:7101\nnode: build-1\n',
   );
@@ -318,7 +329,9 @@ t.test('quorate config check prints the effective settings, and no token', async
     status: 0,
     stdout: /Worker build-1 connects to https:\/\/10\.0\.0\.1:7101, https:\/\/10\.0\.0\.2:7101,/,
   });
+});
 
+t.test('quorate config check names the line of a wrong setting', async (t) => {
   const bad = writeConfig('name: m1\ndataDir: /nowhere\nlease: 2s\n');
   t.match(quorate(t, ['config', 'check', bad]), {
     status: 2,
@@ -332,7 +345,9 @@ t.test('quorate config check prints the effective settings, and no token', async
     { status: 2, stdout: '', stderr: containing(`error [invalidConfig]: ${bad}:3: lease 2s`) },
     'a real start reports the same error',
   );
+});
 
+t.test('quorate config check hides a token that was given as tokenFile', async (t) => {
   const mistaken = writeConfig(`tokenFile: ${secret}\nmanagers: http://127.0.0.1:7101`);
   const leaking = quorate(t, ['config', 'check', mistaken]);
   t.match(leaking, {

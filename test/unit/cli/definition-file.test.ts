@@ -36,7 +36,9 @@ t.test('a command is written alike in a workflow, a schedule and a service', asy
       },
     );
   }
+});
 
+t.test('the schema for editors accepts the short forms of a command', async (t) => {
   const schema = Compile(JSON.parse(formatFileSchema(ManifestSchema)));
   t.ok(
     schema.Check({ services: { a: { run: 'a b' } }, schedules: { b: { task: { run: ['a'] } } } }),
@@ -105,7 +107,9 @@ t.test('a command in another form gets the form to write', async (t) => {
     ],
   ] as const)
     t.throws(() => read(text), { code: 'invalidRequest', message: `${path}:2: ${expected}` });
+});
 
+t.test('a misspelled field of a workflow gets a suggestion', async (t) => {
   read('id: a', 'task: []');
   await t.rejects(readWorkflowFile(path, {} as TaskFlags, []), {
     message: `${path}:2: task: unknown field; did you mean tasks?`,
@@ -136,7 +140,10 @@ t.test('what a manager rejects gets its line and field', async (t) => {
   t.teardown(() => cluster.close());
   const { client } = cluster;
 
-  /** Sends the content of a file, and matches the error's text after the file's path. */
+  /**
+   * Sends the content of a file, and matches the error's text after the file's path. `field` is
+   * where the request holds that content, if it is not the whole body.
+   */
   const expectError = async (
     lines: string[],
     send: (body: never) => Promise<unknown>,
@@ -148,6 +155,8 @@ t.test('what a manager rejects gets its line and field', async (t) => {
     t.match((error as Error).message.slice(path.length), expected);
   };
 
+  // Each case adds fields to the task `test`, from line 5 on. It is sent alone and within a
+  // schedule.
   const tasks = ['tasks:', '  - { id: build, run: a, dependsOn: [] }', '  - id: test'];
   for (const [fields, expected] of [
     [['run: a', 'timout: 1s'], /^:5: tasks\[1\]\.timout: unknown field; did you mean timeout\?$/],

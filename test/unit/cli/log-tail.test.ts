@@ -1,16 +1,22 @@
+/** `quorate logs --tail`. In a chunk, `skipped` counts the bytes that are missing before it. */
 import { tail } from '../../../src/cli/commands/logs.js';
 import type { Client } from '../../../src/client/client.js';
 import t from '../../exact-tap.js';
 
 /** Returns the text of each chunk that `--tail` prints, for a log that consists of these chunks. */
-async function readTail(lines: number, texts: readonly string[], skipped = 0): Promise<string[]> {
+async function readTail(
+  lines: number,
+  texts: readonly string[],
+  { skipped = 0 } = {},
+): Promise<string[]> {
   const logs = async function* () {
     for (const [index, text] of texts.entries())
       yield { bytes: Buffer.from(text), missing: null, skipped: index === 0 ? skipped : 0 };
   };
 
+  const follow = false;
   const printed: string[] = [];
-  for await (const { bytes } of tail({ logs } as unknown as Client, 'task', lines, false))
+  for await (const { bytes } of tail({ logs } as unknown as Client, 'task', lines, follow))
     printed.push(bytes.toString());
   return printed;
 }
@@ -21,5 +27,9 @@ t.test('--tail leaves out the chunks before its first line', async (t) => {
   t.same(await readTail(2, texts), ['c\n', 'd\n']);
   t.same(await readTail(9, texts), texts);
   t.same(await readTail(0, texts), [''], 'the last chunk says where the log continues');
-  t.same(await readTail(1, texts, 100), ['', 'd\n'], 'a chunk that reports a gap stays');
+  t.same(
+    await readTail(1, texts, { skipped: 100 }),
+    ['', 'd\n'],
+    'a chunk that reports a gap stays',
+  );
 });

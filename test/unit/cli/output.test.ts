@@ -119,6 +119,7 @@ t.test(
       ['ID    N  TEXT', 'a     1  short', 'bbb  22  x'].join('\n'),
     );
 
+    // The third argument is the width of the terminal.
     const narrow = formatTable(columns, [['a', '1', 'x'.repeat(100)]], 30).split('\n');
     t.ok(
       narrow.every((line) => line.length <= 30),
@@ -139,6 +140,8 @@ t.test(
   },
 );
 
+const ID_AND_TEXT = [{ title: 'ID' }, { title: 'TEXT', shrinks: true }];
+
 t.test('a long cell does not lengthen other rows, even in a table of 200,000 rows', async (t) => {
   const long = task({ run: { type: 'handler', name: 'big', input: 'x'.repeat(1 << 20) } });
   const drawn = formatTaskTable(
@@ -151,44 +154,46 @@ t.test('a long cell does not lengthen other rows, even in a table of 200,000 row
   );
   t.match(drawn.split('\n')[1], /big "x+…$/);
 
-  const columns = [{ title: 'ID' }, { title: 'TEXT', shrinks: true }];
   t.equal(
-    formatTable(columns, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length,
+    formatTable(ID_AND_TEXT, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length,
     'ID  '.length + 5000,
     'other columns are not truncated without a terminal',
   );
 
-  const uncut = formatTable(columns, [
+  const uncut = formatTable(ID_AND_TEXT, [
     ['a', 'x'.repeat(1 << 20)],
     ...Array.from({ length: 200_000 }, () => ['b', 'y']),
   ]);
   t.ok(uncut.length < 4 << 20, `${uncut.length} characters`);
+});
 
+t.test('wide characters and emoji are aligned, and are never cut in half', async (t) => {
   t.equal(
-    formatTable(columns, [
+    formatTable(ID_AND_TEXT, [
       ['漢字', 'a'],
       ['b', 'c'],
     ]),
     'ID    TEXT\n漢字  a\nb     c',
     'a wide character takes two cells',
   );
-  t.equal(formatTable(columns, [['a', '漢'.repeat(20)]], 14).split('\n')[1], 'a   漢漢漢漢…');
-  t.equal(formatTable(columns, [['a', '🙂'.repeat(20)]], 14).split('\n')[1], 'a   🙂🙂🙂🙂…');
+  t.equal(formatTable(ID_AND_TEXT, [['a', '漢'.repeat(20)]], 14).split('\n')[1], 'a   漢漢漢漢…');
+  t.equal(formatTable(ID_AND_TEXT, [['a', '🙂'.repeat(20)]], 14).split('\n')[1], 'a   🙂🙂🙂🙂…');
 
   for (const emoji of ['👩‍💻', '👍🏽', '✅']) {
     t.equal(
-      formatTable(columns, [[emoji, 'x']]),
-      formatTable(columns, [['ab', 'x']]).replace('ab', emoji),
+      formatTable(ID_AND_TEXT, [[emoji, 'x']]),
+      formatTable(ID_AND_TEXT, [['ab', 'x']]).replace('ab', emoji),
       `${emoji} is two cells wide`,
     );
     t.equal(
-      formatTable(columns, [['a', emoji.repeat(2000)]], 13).split('\n')[1],
+      formatTable(ID_AND_TEXT, [['a', emoji.repeat(2000)]], 13).split('\n')[1],
       `a   ${emoji.repeat(4)}…`,
     );
   }
 });
 
 t.test("control sequences in a task's fields never reach the terminal", async (t) => {
+  // These clear the screen, set the title, hide text and change the colour.
   const escapes = '\u001b[2J\u001b]0;title\u0007\u009b8m\u001b[31mred';
   const hostile = task({
     state: 'failed',
@@ -274,7 +279,7 @@ t.test('progress is shown as a bar if a width is given, and as text otherwise', 
   );
 });
 
-t.test('tasks are formatted for people', async (t) => {
+t.test('commands and constraints are shown as a user would type them', async (t) => {
   t.equal(formatRun({ type: 'exec', argv: ['sh', '-c', "echo 'x'"] }), "sh -c 'echo '\\''x'\\'''");
   t.equal(
     formatRun({ type: 'container', image: 'alpine:3', command: ['echo', 'a b'] }),
@@ -293,7 +298,9 @@ t.test('tasks are formatted for people', async (t) => {
     ),
     'z notin a; g; !g',
   );
+});
 
+t.test('a task is shown as a row, and in detail', async (t) => {
   t.equal(
     formatTaskTable([task()], NOW_MS),
     [
@@ -429,7 +436,9 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
     /^[0-9a-f-]{36}$/,
     'it gets an id, so that retrying is safe',
   );
+});
 
+t.test('flags such as --env reach only the kinds of run that have them', async (t) => {
   const defaults = { env: { A: 'flag', B: 'flag' } };
   t.strictSame(
     parseTaskLine(
@@ -469,6 +478,9 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
       JSON.parse(run),
       'invalid input is left for the manager to refuse',
     );
+});
+
+t.test('a line of --file that is no task is a usage error', async (t) => {
   for (const text of ['', '{', '[]', '1', 'null', '{}', '{"id":"a b","run":{}}'])
     t.throws(() => parseTaskLine(text, {}), { name: 'UsageError' }, JSON.stringify(text));
 });
@@ -509,7 +521,9 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
     });
     t.match(spec, run.type !== 'handler' ? { run } : { input: '{"deep":[1]}' });
   }
+});
 
+t.test('--file refuses a task whose environment was hidden', async (t) => {
   const hidden = task({ run: { type: 'exec', argv: ['true'], env: { A: '(hidden)' }, cwd: null } });
   t.throws(() => parseTaskLine(JSON.stringify(hidden), {}), {
     name: 'UsageError',

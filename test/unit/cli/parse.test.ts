@@ -50,6 +50,7 @@ t.test('memory is given in MiB, and CPU in cores', async (t) => {
     '2GiB': 2048,
     '0.5GiB': 512,
     '1TiB': 1_048_576,
+    // Decimal units are converted and rounded up: 512 MB are 488.3 MiB.
     '1MB': 1,
     '512MB': 489,
     '512Mi': 512,
@@ -215,7 +216,9 @@ t.test('flags are turned into a task request', async (t) => {
     id: 'fixed',
     run: { type: 'handler', name: 'resize', input: { w: 1 } },
   });
+});
 
+t.test('missing, conflicting and invalid task flags are usage errors', async (t) => {
   t.throws(
     () => buildTaskRequest({}, [], fixedId),
     usageError(/nothing to run: quorate submit \[flags\] -- COMMAND/),
@@ -255,7 +258,7 @@ t.test('flags are turned into a task request', async (t) => {
   );
 });
 
-t.test('every error has a one-line message and a meaningful exit code', async (t) => {
+t.test('every error has a one-line message', async (t) => {
   t.equal(
     formatError(new QuorateError('taskNotFound', 'task x: there is none\n  ask again')),
     'error [taskNotFound]: task x: there is none ask again',
@@ -270,7 +273,9 @@ t.test('every error has a one-line message and a meaningful exit code', async (t
     'error [internal]: no',
   );
   t.equal(formatError('thrown text'), 'error [internal]: thrown text');
+});
 
+t.test('every error has a meaningful exit code', async (t) => {
   t.equal(toExitCode(new UsageError('no')), EXIT.usage);
   t.equal(toExitCode(new ExitError(42)), 42);
   t.equal(toExitCode(new Error('anything')), EXIT.failed);

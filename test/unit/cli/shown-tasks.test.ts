@@ -16,6 +16,7 @@ import { packageRoot } from '../../support/package-root.js';
 
 t.test('pending tasks have the names of concepts.md', async (t) => {
   const page = readFileSync(join(packageRoot(), 'docs/concepts.md'), 'utf8');
+  // Table rows with a bold name in the first cell, and its reasons in the last.
   const rows = [...page.matchAll(/^\| \*\*(\w+)\*\* \|.*\| (.*) \|$/gm)];
   t.same(
     rows.map(([, name, reasons]) => [name, reasons?.match(/\w+/g)]),
@@ -46,9 +47,11 @@ t.test(
     const runsPerAttempt = (retriedAt: number) =>
       groupRuns({ attempts, retriedAt }).map(({ length }) => length);
 
+    // `retriedAt` is the time of a retry by hand, or 0. A retry at 15 separates the first two runs.
     t.same(runsPerAttempt(0), [2, 1]);
     t.same(runsPerAttempt(15), [1, 1, 1]);
 
+    // The stored count leaves out a suspended attempt. It is shown, unless a retry came after it.
     t.equal(getShownAttempt({ attempt: 1, attempts, retriedAt: 0 }), 2);
     t.equal(getShownAttempt({ attempt: 0, attempts, retriedAt: 40 }), 0);
   },
@@ -57,6 +60,7 @@ t.test(
 const period =
   (kind: Period['kind']) =>
   (from: number, ms: number): Period => ({ kind, from, to: from + ms });
+/** Each takes a start and a length. `work` is a step, and `run` is a run of the handler. */
 const [work, run, wait] = [period('work'), period('run'), period('wait')];
 
 /** The width of each period, in percent of the axis. */
@@ -74,7 +78,9 @@ t.test('a timeline folds long waits, and keeps one scale for the rest', async (t
     t.same(measure(...steps), [9.1, 9, 81.9], `a wait of ${ms} ms`);
     t.same(measure(...steps, run(0, ms + 1000)), [9.1, 9, 81.9, 100], 'also within a run');
   }
+});
 
+t.test('a timeline folds only long, idle times between work', async (t) => {
   t.same(measure(wait(0, 500), run(500, 500)), [50, 50], 'a short wait is to scale');
   t.same(measure(wait(0, 2000), run(2000, 8000)), [20, 80], 'and so is one beside longer work');
   t.same(
@@ -85,7 +91,9 @@ t.test('a timeline folds long waits, and keeps one scale for the rest', async (t
   t.same(measure(run(0, 50), run(60_000, 50)), [45.5, 45.5], 'the time before a retry is folded');
   t.same(measure(wait(0, 70_000), wait(0, 7000)), [100, 10], 'waits alone are to scale');
   t.same(measure(work(5, 0)), [0]);
+});
 
+t.test('a timeline of 200 steps and waits gives 60 % to the steps', async (t) => {
   const loop = Array.from({ length: 200 }, (_, n) => [
     work(n * 60_000, 10),
     wait(n * 60_000 + 10, 59_990),

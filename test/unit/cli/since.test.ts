@@ -1,11 +1,13 @@
 import { clusterNowMs, parseSince } from '../../../src/cli/lib/date.js';
 import t from '../../exact-tap.js';
 
-t.test('--since takes durations, dates and times of day', async (t) => {
+t.test('--since takes a duration', async (t) => {
   const before = clusterNowMs();
   const ago = parseSince('10m');
   t.ok(ago >= before - 600_000 && ago <= clusterNowMs() - 600_000);
+});
 
+t.test('--since takes dates and Unix times', async (t) => {
   const utc = Date.UTC(2026, 2, 1, 14, 5);
   for (const text of ['2026-03-01T14:05:00Z', '2026-03-01 14:05:00.000Z', '2026-03-01T15:05+01:00'])
     t.equal(parseSince(text), utc, text);
@@ -14,14 +16,19 @@ t.test('--since takes durations, dates and times of day', async (t) => {
   t.equal(parseSince('2028-02-29T00:00Z'), Date.UTC(2028, 1, 29));
   t.equal(parseSince('0'), 0, 'as for docker logs');
   t.equal(parseSince('2026-03-01'), new Date(2026, 2, 1).getTime());
+});
 
+t.test('--since takes a time of day', async (t) => {
+  const before = clusterNowMs();
   // A time of day lies within the last day, which has 25 hours when the clocks go back.
   for (const text of ['00:00:00', '23:59:59']) {
     const time = parseSince(text);
     t.equal(new Date(time).toTimeString().slice(0, 8), text);
     t.ok(time <= clusterNowMs() && time > before - 25 * 3_600_000, 'it is the last such time');
   }
+});
 
+t.test('--since refuses other texts, and dates that do not exist', async (t) => {
   for (const text of [
     '10',
     'yesterday',

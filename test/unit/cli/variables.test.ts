@@ -1,4 +1,4 @@
-/** Variables and `source` in the file of `apply`. The first table has the results of Compose 5.5.1. */
+/** Variables and `source` in the file of `apply`. "Compose" means Docker Compose 5.5.1. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
@@ -46,7 +46,8 @@ t.test('from cluster version 5, ${cluster.managers} stays where the leader fills
     V: '${cluster.managers}',
   });
 
-  file.setManagers(['https://a:7101'], true);
+  const isFilledByLeader = true;
+  file.setManagers(['https://a:7101'], isFilledByLeader);
   const escaped = '$${cluster.managers}';
   t.same(file.content, {
     services: { a: { env: { A: '${cluster.managers}', B: escaped, C: escaped } } },
@@ -116,6 +117,7 @@ t.test('a value never changes the structure, and has the type of its field', asy
   const X = 'a b"\n    replicas: 9 # ]}, ${ports.http}';
   t.same(readService(['image: ${X}', 'run: echo ${X}'], { X }), {
     image: X,
+    // The dollar is doubled, so that the cluster does not take it for a reference.
     command: ['echo', X.replace('$', '$$$$')],
   });
 
@@ -159,6 +161,7 @@ t.test('references, parameters and the names of a matrix are left to the cluster
     schedules: { a: { workflow: workflow(...both) } },
   });
 
+  // S is a parameter of both tasks. E is in the matrix of the first, and a variable in the second.
   const written = ['${S}', '$${S}', '${E}', '${T}'];
   t.same(
     read([JSON.stringify(file(written, written))], { T: 't' }).content,
@@ -239,6 +242,7 @@ t.test('an application takes variables from .env, and refuses $NAME without brac
 
   t.same(readApplication(image).content['services'], { a: { image: 's:15' } });
   t.same([...readApplication(image).takenFromDotEnv], ['VERSION']);
+  // A file without `name` is no application, and ignores .env.
   t.same(readService([image]), { image: 's:latest' });
 
   for (const field of ['env: { A: $U }', 'run: [serve, $VERSION]'])

@@ -1,5 +1,11 @@
 /**
  * How the client finds the leader, fails over and gives up, against a fake cluster in virtual time.
+ *
+ * `setUp` gives a client of three fake managers, of which m1 leads. `track` shows a promise's
+ * outcome without awaiting it. `clock.until` advances time up to a limit, and returns how long it
+ * took. `cluster.intercept` decides the fate of each call: a result, 'hang', 'lose' (it is
+ * executed, but its answer is lost), or null to let it pass. The number in a `refusal` is the pause
+ * that it asks for.
  */
 
 import { QuorateClient } from '../../../src/client/index.js';
@@ -84,6 +90,7 @@ t.test(
       message: /POST \/v1\/tasks.*3000 ms.*http:\/\/m1:1.*ECONNREFUSED.*m2.*m3.*majority/,
     });
 
+    // The managers return, but refuse every submit.
     cluster.down.clear();
     cluster.intercept = ({ name }) =>
       name === 'submitTasks' ? refusal('overloaded', 'full', 100) : null;
@@ -91,6 +98,7 @@ t.test(
     await clock.until(() => shed.done, 'gives up', 10_000);
     t.match(shed.error, { code: 'overloaded' });
 
+    // They execute submits, but every answer is lost.
     cluster.intercept = ({ name }) => (name === 'submitTasks' ? 'lose' : null);
     const unknown = track(client.submit({ id: 'y', run }));
     await clock.until(() => unknown.done, 'gives up', 10_000);
@@ -99,6 +107,7 @@ t.test(
     await clock.until(() => read.done, 'read', 1000);
     t.match(read.value, { id: 'y' }, 'the task had been created');
 
+    // They answer nothing at all.
     cluster.intercept = () => 'hang';
     const hung = track(client.getTask('y'));
     await clock.until(() => hung.done, 'gives up', 10_000);
@@ -120,7 +129,7 @@ t.test('a permanent refusal is not retried', async (t) => {
   t.equal(cluster.count('listTasks'), 1);
 });
 
-t.test('cancel and removeNode succeed when their first answer was lost', async (t) => {
+t.test('cancel succeeds when its first answer was lost', async (t) => {
   const { clock, cluster, client } = setUp();
   await client.submit({ id: 'a', run });
 
@@ -130,7 +139,10 @@ t.test('cancel and removeNode succeed when their first answer was lost', async (
   await clock.until(() => cancelled.done, 'cancelled');
   t.match(cancelled.value, { state: 'cancelled' });
   await t.rejects(client.cancel('a'), { code: 'taskFinished' });
+});
 
+t.test('removeNode succeeds when its first answer was lost', async (t) => {
+  const { clock, cluster, client } = setUp();
   cluster.nodes.set('n', {
     id: 'n',
     incarnation: 'i',
@@ -139,7 +151,7 @@ t.test('cancel and removeNode succeed when their first answer was lost', async (
     assigned: new Map(),
     stops: new Set(),
   });
-  times = 0;
+  let times = 0;
   cluster.intercept = ({ name }) => (name === 'removeNode' && times++ === 0 ? 'lose' : null);
 
   const removed = track(client.nodes.delete('n'));
@@ -237,37 +249,8 @@ t.test(
       random: seededRandom(3),
     });
 
-    for (const address of [
-      'foo',
-      '127.0.0.1:7101',
-      'ftp://h:1',
-      'http://h:1/v1',
-      'http://h:1?x',
-      '',
-    ]) {
-      const error = {
-        code: 'invalidConfig',
-        message: /^managers: .* is not the base URL of a manager/,
-      };
-      t.throws(() => new QuorateClient({ managers: ['http://m1:1', address] }), error, address);
-    }
-
-    for (const managers of [undefined, null, 'http://m1:1'])
-      t.throws(() => new QuorateClient({ managers } as never), {
-        code: 'invalidConfig',
-        message: /^managers: expected an array of base URLs/,
-      });
-    t.throws(() => new QuorateClient({ managers: ['http://me:secret@m1:1'] }), {
-      code: 'invalidConfig',
-      message: /^managers: [^@]*$/,
-    });
-    t.throws(
-      () =>
-        new Managers({ addresses: [], transport: cluster.port(), clock, random: seededRandom(3) }),
-      TypeError,
-    );
-
     cluster.term = 7;
+    // `find` takes a time limit, or null to search for ever.
     t.equal(await managers.find(1000), 'http://m1:1');
 
     cluster.elect('http://m2:1');
@@ -287,6 +270,7 @@ t.test(
     await clock.advance(3000);
     t.equal(found.value, 'http://m3:1');
 
+    // Without any leader, the search ends with null. The election has raised the term from 3 to 4.
     managers.failed('http://m3:1', 'gone');
     cluster.elect(null);
     const nobody = track(managers.find(2000));
@@ -295,6 +279,41 @@ t.test(
     t.match(managers.summary(), /m1:1: knows no leader in term 4; .*m3:1/);
   },
 );
+
+t.test('managers: anything but a list of base URLs is refused', async (t) => {
+  const clock = new ManualClock();
+  const cluster = new FakeCluster(clock);
+
+  for (const address of [
+    'foo',
+    '127.0.0.1:7101',
+    'ftp://h:1',
+    'http://h:1/v1',
+    'http://h:1?x',
+    '',
+  ]) {
+    const error = {
+      code: 'invalidConfig',
+      message: /^managers: .* is not the base URL of a manager/,
+    };
+    t.throws(() => new QuorateClient({ managers: ['http://m1:1', address] }), error, address);
+  }
+
+  for (const managers of [undefined, null, 'http://m1:1'])
+    t.throws(() => new QuorateClient({ managers } as never), {
+      code: 'invalidConfig',
+      message: /^managers: expected an array of base URLs/,
+    });
+  t.throws(() => new QuorateClient({ managers: ['http://me:secret@m1:1'] }), {
+    code: 'invalidConfig',
+    message: /^managers: [^@]*$/,
+  });
+  t.throws(
+    () =>
+      new Managers({ addresses: [], transport: cluster.port(), clock, random: seededRandom(3) }),
+    TypeError,
+  );
+});
 
 t.test('a frozen manager does not slow down the search for the leader', async (t) => {
   const { clock, cluster, client } = setUp();
@@ -315,13 +334,14 @@ t.test(
     clock.pollMs = 100;
     await client.submit({ id: 'a', run });
 
-    // The old leader restarts from a disk of the previous timeline, and claims to lead.
+    // A restore begins a new timeline, with a higher number. The client moves from 1.a to 2.b.
     cluster.cluster = { id: 'fake', timeline: '2.b' };
     cluster.kill('http://m1:1');
     cluster.elect('http://m2:1');
     const after = track(client.submit({ id: 'b', run }));
     await clock.until(() => after.done, 'the new timeline is followed', 5000);
 
+    // Then all managers claim an older timeline, another cluster, or a rival of the same number.
     for (const stranger of [
       { id: 'fake', timeline: '1.a' },
       { id: 'other', timeline: '9.z' },
@@ -424,11 +444,11 @@ t.test(
       submitMany: (client) => client.submitMany([{ run }]),
     };
     for (const [name, call] of Object.entries(calls))
-      for (const shedQuestions of [0, 1]) {
+      for (const refusedLookups of [0, 1]) {
         const { clock, cluster, client } = setUp({ managers: ['http://m1:1'] });
-        let questions = 0;
+        let lookups = 0;
         cluster.intercept = (request) =>
-          request.name === 'getCluster' && ++questions <= shedQuestions
+          request.name === 'getCluster' && ++lookups <= refusedLookups
             ? refusal('overloaded')
             : null;
 
@@ -436,7 +456,7 @@ t.test(
           await call(client);
           await clock.advance(10);
         }
-        t.equal(questions, shedQuestions + 1, `${name}: it asks until it has the other addresses`);
+        t.equal(lookups, refusedLookups + 1, `${name}: it asks until it has the other addresses`);
 
         cluster.down.add('http://m1:1');
         cluster.leader = 'http://m2:1';
@@ -452,6 +472,7 @@ t.test(
 t.test(
   'a waiting call asks only the followers who leads, and later if the cluster is busy',
   async (t) => {
+    // A response can say that the cluster is busy. After 15 idle seconds, that no longer counts.
     for (const [isBusy, idleMs, firstCheckMs] of [
       [false, 0, 750],
       [true, 0, 3000],
@@ -502,6 +523,7 @@ t.test('a silent manager gets no new connection for each probe', async (t) => {
   const read = track(client.getTask('a'));
   await clock.until(() => read.done, 'the call gives up', 5000);
 
+  // One probe for each manager.
   t.equal(cluster.count('getLeader'), 3);
   t.match(read.error?.message, /not reached \(no response within 1000 ms\)/);
 });

@@ -32,27 +32,27 @@ function setUp(options: Pick<QuorateClientOptions, 'middleware'> = {}) {
     ...options,
   });
 
-  const pause = async () => {
+  const letClientSend = async () => {
     await clock.advance(1);
     await settle();
   };
   const deliver = async () => {
     for (const open of gates.splice(0)) open();
-    await pause();
+    await letClientSend();
   };
   const submit = (id: string, more: object = { group: 'g' }) => client.submit({ id, run, ...more });
-  return { client, sent, pause, deliver, submit };
+  return { client, sent, letClientSend, deliver, submit };
 }
 
 t.test('a group has one request in flight, and other tasks pass it', async (t) => {
-  const { client, sent, pause, deliver, submit } = setUp();
+  const { client, sent, letClientSend, deliver, submit } = setUp();
 
   const calls: Promise<unknown>[] = [submit('a')];
-  await pause();
+  await letClientSend();
 
   // `b` waits for `a`. `x` has no group and `y` is in another queue, so both pass.
   calls.push(submit('b'), submit('x', {}), submit('y', { group: 'g', queue: 'other' }));
-  await pause();
+  await letClientSend();
 
   // These wait too: they are in the group, or depend on such a task, or share its call.
   calls.push(submit('c', { group: 'g', queue: 'work' }), submit('d', { dependsOn: ['c'] }));
@@ -62,7 +62,7 @@ t.test('a group has one request in flight, and other tasks pass it', async (t) =
       { id: 'f', run },
     ]),
   );
-  await pause();
+  await letClientSend();
   t.same(sent, ['a', 'xy']);
 
   await deliver();
@@ -72,17 +72,18 @@ t.test('a group has one request in flight, and other tasks pass it', async (t) =
 });
 
 t.test('the request of a run with a group does not wait for its result', async (t) => {
-  const { client, sent, pause } = setUp();
+  const { client, sent, letClientSend } = setUp();
   for (const options of [{ id: 'a', group: 'g' }, { id: 'b' }]) {
     client.run('work', null, options).catch(() => {});
-    await pause();
+    await letClientSend();
   }
+  // "waits" marks a request that stays open for the result, which would hold up a group.
   t.same(sent, ['a', 'b waits']);
   await client.close();
 });
 
 t.test('middleware that is slow, refuses or submits a task keeps the order', async (t) => {
-  const { client, sent, pause, deliver, submit }: ReturnType<typeof setUp> = setUp({
+  const { client, sent, letClientSend, deliver, submit }: ReturnType<typeof setUp> = setUp({
     middleware: [
       async (task, next) => {
         if (task.id === 'a') await submit('n');
@@ -97,10 +98,11 @@ t.test('middleware that is slow, refuses or submits a task keeps the order', asy
     submit('c'),
     submit('d'),
   ]);
-  await pause();
+  await letClientSend();
   await deliver();
   await deliver();
 
+  // The middleware of `a` has submitted `n` first, `c` was refused, and `d` has not overtaken.
   t.same(sent, ['n', 'abd']);
   t.same(
     (await calls).map(({ status }) => status),
@@ -118,6 +120,7 @@ t.test('a part of a large request does not overtake one that must be sent again'
       ? Promise.reject(new QuorateError('overloaded', 'try again'))
       : propose(commands, ...rest);
 
+  // Each task is so large that the leader proposes it as a part of its own. The second part fails.
   const body = ['a', 'b', 'c'].map((id) => ({
     id,
     group: 'g',

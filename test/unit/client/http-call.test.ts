@@ -1,4 +1,9 @@
-/** The calls of the client's HTTP transport, against real servers on loopback. */
+/**
+ * The calls of the client's HTTP transport, against real servers on loopback.
+ *
+ * A call never throws. Its result is `ok`, `rejected` or `unreachable`, where `sent` says whether
+ * the request may have arrived. `PATIENT` is a timeout that no test reaches.
+ */
 
 import { once } from 'node:events';
 import type { ServerResponse } from 'node:http';
@@ -123,6 +128,7 @@ t.test('a refusal is returned as a problem, and any other answer is described', 
     t.match(await ask(), { kind: 'rejected', problem: { code: 'internal', detail: expected } });
   }
 
+  // A body that cannot be serialized is refused without a request.
   const circle: Record<string, unknown> = {};
   circle['self'] = circle;
   const bad = await transport.call(
@@ -137,7 +143,7 @@ t.test('a refusal is returned as a problem, and any other answer is described', 
   });
 });
 
-t.test('an unreachable result says whether the request may have arrived', async (t) => {
+t.test('a request without a connection counts as not sent', async (t) => {
   const transport = openTransport(t);
   const nobody = `http://127.0.0.1:${await freePort()}`;
   const refused = await transport.call(nobody, 'getLeader', leaderInput, PATIENT);
@@ -146,7 +152,11 @@ t.test('an unreachable result says whether the request may have arrived', async 
     kind: 'unreachable',
     sent: false,
   });
+});
 
+t.test('an unreachable result says whether the request may have arrived', async (t) => {
+  const transport = openTransport(t);
+  // This server resets the connection of a POST, and never answers a GET.
   let received = 0;
   const { address, server } = await listen(t, (request, _response) => {
     received++;
@@ -169,6 +179,7 @@ t.test('an unreachable result says whether the request may have arrived', async 
     'each call has its own deadline',
   );
 
+  // A call that is aborted on its way was sent. A later call with the same signal is not.
   const aborter = new AbortController();
   const aborted = transport.call(address, 'getLeader', leaderInput, {
     timeoutMs: PATIENCE_MS,
@@ -199,7 +210,7 @@ t.test('an unreachable result says whether the request may have arrived', async 
   });
 });
 
-t.test('connections are reused, and connecting ends on a timeout or an abort', async (t) => {
+t.test('connections are reused', async (t) => {
   let connections = 0;
   const { address, server } = await listen(t, (_request, response) => sendJson(response, 200, {}));
   server.on('connection', () => connections++);
@@ -210,30 +221,36 @@ t.test('connections are reused, and connecting ends on a timeout or an abort', a
       kind: 'ok',
     });
   t.equal(connections, 1);
-
-  // Accepts connections and stays silent, so a TLS handshake never completes.
-  const clock = new ManualClock();
-  const mute = createTcpServer(() => {});
-  await new Promise<void>((resolve) => mute.listen(0, '127.0.0.1', resolve));
-  t.teardown(() => mute.close());
-  const muteAddress = `https://127.0.0.1:${(mute.address() as AddressInfo).port}`;
-
-  const impatient = openTransport(t, { clock, connectTimeout: 100 });
-  const longCall = impatient.call(muteAddress, 'getLeader', leaderInput, { timeoutMs: 1000 });
-  const shortCall = impatient.call(muteAddress, 'getLeader', leaderInput, { timeoutMs: 50 });
-  await waitUntil('both wait for their connection', () => clock.pending === 4);
-  await clock.advance(100);
-  t.match(await shortCall, {
-    kind: 'unreachable',
-    sent: false,
-    reason: /no response within 50 ms/,
-  });
-  t.match(await longCall, {
-    kind: 'unreachable',
-    sent: false,
-    reason: /no connection within 100 ms/,
-  });
 });
+
+t.test(
+  "connecting ends at the call's timeout or the connect timeout, whichever is first",
+  async (t) => {
+    // Accepts connections and stays silent, so a TLS handshake never completes.
+    const clock = new ManualClock();
+    const mute = createTcpServer(() => {});
+    await new Promise<void>((resolve) => mute.listen(0, '127.0.0.1', resolve));
+    t.teardown(() => mute.close());
+    const muteAddress = `https://127.0.0.1:${(mute.address() as AddressInfo).port}`;
+
+    const impatient = openTransport(t, { clock, connectTimeout: 100 });
+    const longCall = impatient.call(muteAddress, 'getLeader', leaderInput, { timeoutMs: 1000 });
+    const shortCall = impatient.call(muteAddress, 'getLeader', leaderInput, { timeoutMs: 50 });
+    // Each call has a timer for its response, and one for its connection.
+    await waitUntil('both wait for their connection', () => clock.pending === 4);
+    await clock.advance(100);
+    t.match(await shortCall, {
+      kind: 'unreachable',
+      sent: false,
+      reason: /no response within 50 ms/,
+    });
+    t.match(await longCall, {
+      kind: 'unreachable',
+      sent: false,
+      reason: /no connection within 100 ms/,
+    });
+  },
+);
 
 t.test('connections are limited and reused, and aborting a queued call closes none', async (t) => {
   const held: ServerResponse[] = [];
@@ -250,6 +267,7 @@ t.test('connections are limited and reused, and aborting a queued call closes no
 
   const first = [post(PATIENCE_MS), post(PATIENCE_MS), post(PATIENCE_MS), post(PATIENCE_MS)];
   await waitUntil('four side by side, not one after the other', () => held.length === 4);
+  // Two more calls time out in the queue.
   t.match(await Promise.all([post(50), post(50)]), [
     { kind: 'unreachable', sent: false },
     { kind: 'unreachable', sent: false },
@@ -277,6 +295,7 @@ t.test('connections are limited and reused, and aborting a queued call closes no
   for (const response of held) sendJson(response, 200, {});
   const results = await Promise.all([...first, ...queued, poll, heartbeats]);
   t.ok(results.every((result) => result.kind === 'ok'));
+  // Four of the pool, one for the long poll, and one for the report.
   t.equal(connections, 6);
 });
 
@@ -325,6 +344,7 @@ t.test('a failed request frees its connection, however it fails', async (t) => {
     );
 
   const aborter = new AbortController();
+  // All five share one connection, so the last succeeds only if each failure frees it.
   const results = Promise.all([
     get('a', { signal: aborter.signal }),
     get('large'),
@@ -390,6 +410,7 @@ t.test('a manager whose handshake is late gets no further connections', async (t
   const address = `https://127.0.0.1:${(server.address() as { port: number }).port}`;
   const clock = new ManualClock();
   let handshakes = 0;
+  // The transport calls this before each TLS handshake, which the server never answers.
   const trust = async () => {
     handshakes++;
     return {};
@@ -429,9 +450,9 @@ async function serveQuietLogs(t: Test) {
   return { address, readers };
 }
 
-for (const [count, limits] of [
-  [300, {}],
-  [2, { maxPollConnections: 2 }],
+for (const { count, limits, canFollowMore } of [
+  { count: 300, limits: {}, canFollowMore: true },
+  { count: 2, limits: { maxPollConnections: 2 }, canFollowMore: false },
 ] as const)
   t.test(`following ${count} quiet logs does not delay the other calls of a client`, async (t) => {
     const { address, readers } = await serveQuietLogs(t);
@@ -446,5 +467,5 @@ for (const [count, limits] of [
     await waitUntil('all logs are followed', () => readers.size === count);
 
     t.match(await client.getTask('done', { wait: '20s' }), { state: 'succeeded' });
-    if (count === 300) t.equal(String((await follow('done')).value?.bytes), 'bye');
+    if (canFollowMore) t.equal(String((await follow('done')).value?.bytes), 'bye');
   });

@@ -45,6 +45,7 @@ t.test(
           response.end();
           return;
         }
+        // Single bytes at first, which cut the multi-byte characters apart, and then large chunks.
         const size = offset < 400 ? 1 : 9973;
         response.write(bytes.subarray(offset, offset + size));
         offset += size;
@@ -66,28 +67,31 @@ t.test(
   },
 );
 
+/** The session number selects the server's behaviour. The last three send one valid line first. */
+const SESSION = { refused: 1, unanswered: 2, silent: 3, invalidJson: 4, overlong: 5 };
+
 t.test(
   'watch: handles refusal, an unreachable server, silence, abort, early exit and invalid data',
   async (t) => {
-    // The session selects the server's behaviour: 1 refuses, and 2 never answers. The others send
-    // one line, followed by silence (3), invalid JSON (4) or an overlong line (5).
-    const arrivedSessions: (string | null)[] = [];
+    const arrivedSessions: number[] = [];
     const { address, sockets } = await listen(t, (request, response) => {
-      const session = new URL(request.url as string, 'http://x').searchParams.get('session');
+      const session = Number(
+        new URL(request.url as string, 'http://x').searchParams.get('session'),
+      );
       arrivedSessions.push(session);
-      if (session === '1')
+      if (session === SESSION.refused)
         sendJson(
           response,
           409,
           problem('sessionSuperseded', 'another'),
           'application/problem+json',
         );
-      else if (session === '2') return;
+      else if (session === SESSION.unanswered) return;
       else {
         response.writeHead(200);
         response.write('{"type":"heartbeat","term":1,"revision":1}\n');
-        if (session === '4') response.write('this is no JSON\n');
-        if (session === '5') response.write(`"${'x'.repeat(5000)}`);
+        if (session === SESSION.invalidJson) response.write('this is no JSON\n');
+        if (session === SESSION.overlong) response.write(`"${'x'.repeat(5000)}`);
       }
     });
     const clock = new ManualClock();
@@ -99,10 +103,13 @@ t.test(
         { silenceMs: 300, signal },
       );
 
-    t.same(await watch(1), { kind: 'rejected', problem: problem('sessionSuperseded', 'another') });
+    t.same(await watch(SESSION.refused), {
+      kind: 'rejected',
+      problem: problem('sessionSuperseded', 'another'),
+    });
 
-    const unanswered = watch(2);
-    await waitUntil('the request arrives', () => arrivedSessions.includes('2'));
+    const unanswered = watch(SESSION.unanswered);
+    await waitUntil('the request arrives', () => arrivedSessions.includes(SESSION.unanswered));
     await clock.advance(300);
     t.match(await unanswered, {
       kind: 'unreachable',
@@ -110,7 +117,8 @@ t.test(
       reason: /no response within 300 ms/,
     });
 
-    t.match(await watch(3, undefined, `http://127.0.0.1:${await freePort()}`), {
+    // Nothing listens at this address.
+    t.match(await watch(SESSION.silent, undefined, `http://127.0.0.1:${await freePort()}`), {
       kind: 'unreachable',
       sent: false,
     });
@@ -121,24 +129,26 @@ t.test(
       if (opened.kind === 'ok') for await (const _ of opened.lines) count++;
       return count;
     };
-    const silent = countLines(await watch(3));
+    const silent = countLines(await watch(SESSION.silent));
     await waitUntil('a line is read', () => count === 1);
     await clock.advance(300);
     t.equal(await silent, 1, 'silence ends it');
 
-    t.equal(await countLines(await watch(4)), 1, 'invalid JSON ends it');
-    t.equal(await countLines(await watch(5)), 1, 'an overlong line ends it');
+    t.equal(await countLines(await watch(SESSION.invalidJson)), 1, 'invalid JSON ends it');
+    t.equal(await countLines(await watch(SESSION.overlong)), 1, 'an overlong line ends it');
 
     const aborter = new AbortController();
-    const opened = await watch(3, aborter.signal);
+    const opened = await watch(SESSION.silent, aborter.signal);
     aborter.abort();
     t.equal(await countLines(opened), 1, 'what came before the abort can still be read');
 
-    const left = await watch(3);
+    // A reader that leaves its loop closes the connection.
+    const left = await watch(SESSION.silent);
     if (left.kind === 'ok') for await (const _ of left.lines) break;
     await waitUntil('no connection is left open', () => sockets.size === 0);
 
-    const last = await watch(3);
+    // Closing the transport ends an open stream.
+    const last = await watch(SESSION.silent);
     await transport.close();
     t.equal(await countLines(last), 1);
   },
@@ -185,6 +195,7 @@ t.test('watch: a stalled reader causes back pressure instead of buffering', asyn
 
   let count = 0;
   for await (const _ of opened.lines) count++;
+  // 64 MiB in lines of about 8 kB.
   t.ok(count > 8000, `a slow reader does not trigger the silence timeout: ${count} lines in total`);
 });
 
@@ -195,6 +206,7 @@ t.test(
       `\ufeff1\n\n \r\n"漢🎉"\n${'x'.repeat(17)}\n${'y'.repeat(16)}\n${'z'.repeat(40)}\nlast`,
     );
     for (let size = 1; size <= bytes.length; size++) {
+      // A line above 16 bytes keeps its number, but its text is null.
       const splitter = new LineSplitter(16);
       const lines = [];
       for (let at = 0; at < bytes.length; at += size)

@@ -1,4 +1,10 @@
-/** A client that reaches the managers through one address, in virtual time. */
+/**
+ * A client that reaches the managers through one address, in virtual time.
+ *
+ * `requests` lists each call by its route, with " at ADDRESS" if it bypassed the proxy.
+ * `usesSystemCas` means that the client trusts public certificates instead of the CA of its
+ * cluster.
+ */
 
 import { QuorateClient } from '../../../src/client/index.js';
 import { createAddressPolicy } from '../../../src/client/learned-address.js';
@@ -68,21 +74,26 @@ t.test('a learned address is never weaker than the given ones', async (t) => {
     [['http+unix://a'], false, []],
   ] as const)
     t.same(named.filter(createAddressPolicy(given, usesSystemCas).allows), expected);
-
-  for (const usesSystemCas of [true, false]) {
-    const { cluster, client, requests, time } = setUp('https://proxy', {
-      usesSystemCas,
-      isDirect: true,
-    });
-    cluster.intercept = () => (requests.length === 1 ? 'lose' : null);
-
-    for (let n = 0; n < 3; n++) await time(client.submit({ run }));
-    t.same(
-      requests.filter((request) => request.includes(' at ')),
-      [],
-    );
-  }
 });
+
+t.test(
+  'a client of an HTTPS proxy never calls a manager over HTTP, even after a lost answer',
+  async (t) => {
+    for (const usesSystemCas of [true, false]) {
+      const { cluster, client, requests, time } = setUp('https://proxy', {
+        usesSystemCas,
+        isDirect: true,
+      });
+      cluster.intercept = () => (requests.length === 1 ? 'lose' : null);
+
+      for (let n = 0; n < 3; n++) await time(client.submit({ run }));
+      t.same(
+        requests.filter((request) => request.includes(' at ')),
+        [],
+      );
+    }
+  },
+);
 
 t.test('no submit waits for a leader that cannot be reached', async (t) => {
   for (const [proxy, others] of [
@@ -124,6 +135,7 @@ t.test(
       const ms = await time(client.submit({ run }));
       t.ok(ms >= 1000 && ms < 1200, `${status}: ${ms} ms`);
     }
+    // Four submits that were each sent twice, and one more request.
     t.equal(requests.length, 9, 'one probe, for the retry window');
 
     cluster.intercept = () => proxyError(502);

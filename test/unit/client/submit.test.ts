@@ -1,4 +1,12 @@
-/** How the client batches and retries submits, against a fake cluster in virtual time. */
+/**
+ * How the client batches and retries submits, against a fake cluster in virtual time.
+ *
+ * `setUp` gives a client of three fake managers, of which m1 leads. `track` shows a promise's
+ * outcome without awaiting it. `clock.until` advances time up to a limit, and returns how long it
+ * took. `cluster.intercept` decides the fate of each call: a result, 'hang', 'lose' (it is
+ * executed, but its answer is lost), or null to let it pass. `settle` runs all pending promise
+ * callbacks.
+ */
 
 import { randomBytes } from 'node:crypto';
 import { QuorateClient, QuorateError } from '../../../src/client/index.js';
@@ -23,6 +31,11 @@ t.test('an input is serialized at the call, and sent exactly', async (t) => {
   const { run } = withPayload(request) as { run: { input: unknown; payload: EncodedPayload } };
   input.text = 'changed';
 
+  // An input of this size is compressed with Brotli.
+  t.same([run.input, run.payload.encoding, decodeValue(run.payload)], [undefined, 'br', expected]);
+});
+
+t.test('small inputs are sent as JSON texts, also those of an array', async (t) => {
   const arrayTask = {
     run: { type: 'handler', name: 'work' },
     array: { inputs: [{ a: 1 }, null] },
@@ -32,7 +45,6 @@ t.test('an input is serialized at the call, and sent exactly', async (t) => {
     ...arrayTask.run,
     payload: '0',
   });
-  t.same([run.input, run.payload.encoding, decodeValue(run.payload)], [undefined, 'br', expected]);
 });
 
 t.test(
@@ -52,6 +64,7 @@ t.test(
     t.equal(cluster.count('submitTasks'), 1);
     t.same([...cluster.tasks.keys()], ['a', 'b', 'c']);
 
+    // These refusals keep the next requests in flight for a second.
     cluster.intercept = ({ name }) =>
       name === 'submitTasks' ? refusal('overloaded', 'wait', 1000) : null;
     const slow = [client.submit({ id: 'd', run })];
@@ -87,6 +100,7 @@ t.test(
 t.test('submit: callers that submit again immediately are batched again', async (t) => {
   const { cluster, client } = setUp();
   const caller = async (name: string): Promise<void> => {
+    // The wrapper adds the promise hops of an application's own async function.
     for (let i = 0; i < 20; i++) await (async () => client.submit({ id: `${name}-${i}`, run }))();
   };
 
@@ -116,6 +130,7 @@ t.test(
     );
     t.equal(cluster.tasks.size, 50, 'no duplicates');
     t.same([...ids].sort(), ids);
+    // A UUID of version 7, which sorts by time.
     t.match(ids[0], /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab]/);
   },
 );
@@ -143,11 +158,20 @@ t.test(
       message: /^task\.priority: expected/,
     });
     t.match(submits[20]?.error, { code: 'taskConflict' });
+    // The 38 accepted tasks, and `taken`.
     t.equal(cluster.tasks.size, 39);
     t.ok(
       cluster.count('submitTasks') < 15,
       `bisecting took ${cluster.count('submitTasks')} requests`,
     );
+  },
+);
+
+t.test(
+  'submitMany: the error lists the outcome of each task, and valid tasks are accepted',
+  async (t) => {
+    const { cluster, client } = setUp();
+    await client.submit({ id: 'taken', run });
 
     const many = client.submitMany([
       { id: 'm1', run },
@@ -167,33 +191,36 @@ t.test(
       ],
     });
     t.ok(cluster.tasks.has('m1') && cluster.tasks.has('m3'), 'the others were accepted');
-
-    t.same(await client.submitMany([]), []);
-    for (const [given, kind] of [
-      [null, 'null'],
-      [[], 'an array'],
-      [7, 'number'],
-      [undefined, 'undefined'],
-    ] as const) {
-      const error = {
-        name: 'QuorateError',
-        code: 'invalidRequest',
-        message: `task: expected an object, got ${kind}`,
-      };
-      await t.rejects(client.submit(given as never), error);
-      const mixed = client.submitMany([{ id: 'm4', run }, given as never]);
-      await t.rejects(mixed, {
-        name: 'TasksRejectedError',
-        results: [{ id: 'm4', error: null }, { error: { code: 'invalidRequest' } }],
-      });
-    }
-
-    await t.rejects(client.submitMany(null as never), {
-      code: 'invalidRequest',
-      message: 'tasks: expected an array, got null',
-    });
   },
 );
+
+t.test('an empty list is accepted, and arguments of the wrong type are refused', async (t) => {
+  const { client } = setUp();
+  t.same(await client.submitMany([]), []);
+  for (const [given, kind] of [
+    [null, 'null'],
+    [[], 'an array'],
+    [7, 'number'],
+    [undefined, 'undefined'],
+  ] as const) {
+    const error = {
+      name: 'QuorateError',
+      code: 'invalidRequest',
+      message: `task: expected an object, got ${kind}`,
+    };
+    await t.rejects(client.submit(given as never), error);
+    const mixed = client.submitMany([{ id: 'm4', run }, given as never]);
+    await t.rejects(mixed, {
+      name: 'TasksRejectedError',
+      results: [{ id: 'm4', error: null }, { error: { code: 'invalidRequest' } }],
+    });
+  }
+
+  await t.rejects(client.submitMany(null as never), {
+    code: 'invalidRequest',
+    message: 'tasks: expected an array, got null',
+  });
+});
 
 t.test('submitMany: sends requests of at most 1000 tasks and 4 MiB, in order', async (t) => {
   const { cluster, client } = setUp();
@@ -229,7 +256,9 @@ t.test('submitMany: sends requests of at most 1000 tasks and 4 MiB, in order', a
       .map((call) => (call.input.body as unknown[]).length),
     [3, 3, 1],
   );
+});
 
+t.test('the size of a circular task gets a fixed estimate', async (t) => {
   const circle: unknown[] = [];
   for (let i = 0; i < 10; i++) circle.push(circle);
   t.equal(estimateBytes({ run: circle } as never), 256, 'a circular task is left to its request');
@@ -261,6 +290,7 @@ t.test('submit: tasks of a request that met a change of leader are sent again', 
 t.test(
   'submitMany: a single task is retried after the same errors as a whole request',
   async (t) => {
+    // The first response accepts this many of the two tasks, and rejects the rest with `code`.
     for (const code of RETRYABLE_CODES)
       for (const accepted of [1, 0]) {
         const { clock, cluster, client } = setUp();
@@ -339,6 +369,7 @@ t.test(
     const clock = new ManualClock();
     const cluster = new FakeCluster(clock);
     const port = cluster.port();
+    // A refusal takes this long. A last try with less time left would end with an unknown outcome.
     const refusalMs = 600;
     const call: typeof port.call = async (address, name, input, options) => {
       if (name !== 'submitTasks') return port.call(address, name, input, options);

@@ -1,4 +1,12 @@
-/** What each end of an attempt costs its task. */
+/**
+ * What each end of an attempt costs its task.
+ *
+ * `Cluster` applies commands to three replicas that must agree. `one(command, code)` asserts the
+ * outcome, `place` runs the scheduler and returns the node of each task that it assigns, and `wait`
+ * advances `at`, the time of the next batch. Attempts are numbered from 1 by their epoch, and the
+ * epoch 0 means a refused assignment. `item(task, epoch, state)` is what a worker reports about an
+ * attempt.
+ */
 
 import { toAssignment } from '../../../src/cluster/queries/views.js';
 import { listTrouble } from '../../../src/manager/alerts/trouble.js';
@@ -50,6 +58,7 @@ t.test('a kill during a shutdown costs nothing, however often it happens', async
   cluster.submit('once', { maxAttempts: 1 });
 
   for (let start = 1; start <= 12; start++) {
+    // A new incarnation is a new process of the worker. Each is killed while it is stopping.
     const incarnation = `worker.${start}`;
     cluster.register('n', { incarnation });
     t.match(cluster.task('a').status, {
@@ -83,6 +92,7 @@ t.test("the response to a report has the cluster's decision, also if it is repea
     item('final', 3, 'failed', { nonRetryable: true }),
     item('unwanted', 4, 'failed'),
   ];
+  // Only the three failures get a decision.
   const decisions = ['pending', 'failed', 'cancelled'].map((state, i) => ({ epoch: i + 2, state }));
   t.same(sendReport(cluster, ...items).decisions, decisions);
 
@@ -91,7 +101,15 @@ t.test("the response to a report has the cluster's decision, also if it is repea
 });
 
 t.test('a stuck task holds its key and slot, and keeps its output however it ends', async (t) => {
-  for (const end of ['force', 'restart', 'silence'] as const) {
+  const cancelByForce = (cluster: Cluster) =>
+    cluster.one({ type: 'cancel', taskId: taskId('a'), reason: '', force: true }, 'ok');
+  const restartWorker = (cluster: Cluster) => cluster.register('n', { incarnation: 'second' });
+
+  for (const { end, state, error } of [
+    { end: cancelByForce, state: 'cancelled', error: /by force/ },
+    { end: restartWorker, state: 'failed', error: /^deadline: / },
+    { end: loseNode, state: 'failed', error: /^deadline: / },
+  ]) {
     const cluster = new Cluster();
     const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'reject' } as const;
     cluster.register('n', { capacity: { slots: 1 } });
@@ -100,6 +118,7 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
     cluster.place();
 
     const task = cluster.task('a');
+    // At the deadline, the worker reports that it cannot stop the task.
     const stuck = { ...NOTHING, output: 'so far' };
     sendReport(cluster.wait(10), {
       taskId: task.id,
@@ -113,14 +132,10 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
     t.same(cluster.place(), {});
     t.match(listTrouble(cluster.state), [{ text: /^Task a is stuck on node n/ }]);
 
-    if (end === 'force')
-      cluster.one({ type: 'cancel', taskId: task.id, reason: '', force: true }, 'ok');
-    else if (end === 'restart') cluster.register('n', { incarnation: 'second' });
-    else loseNode(cluster);
-
+    end(cluster);
     t.match(cluster.task('a').status, {
-      state: end === 'force' ? 'cancelled' : 'failed',
-      result: { output: 'so far', error: end === 'force' ? /by force/ : /^deadline: / },
+      state,
+      result: { output: 'so far', error },
     });
     t.equal(cluster.node('n').used.slots, 0);
     t.same(listTrouble(cluster.state), []);
@@ -169,6 +184,7 @@ t.test("a handler's concurrency holds on its worker, and leaves the slots to oth
 
   limit(2);
   for (const id of ['b', 'c', 'd']) cluster.submit(id);
+  // This handler has no limit, although every object inherits a property of its name.
   cluster.submit('other', { run: { type: 'handler', name: 'constructor' } });
   t.same(cluster.place(), { b: 'n', other: 'n' });
 
@@ -197,6 +213,7 @@ t.test('at a drain deadline, tasks are stopped and run elsewhere at no cost', as
   cluster.apply({ ...drain, deadlineMs: 100 }, { ...drain, draining: false });
   t.same(stopsAfter(100), [], 'an undrain clears the deadline');
 
+  // Later drains neither clear nor extend the deadline.
   cluster.apply({ ...drain, deadlineMs: 100 }, drain, { ...drain, deadlineMs: 500 });
   t.same(stopsAfter(99), []);
   t.same(stopsAfter(1), ['drain', 'drain', 'drain']);

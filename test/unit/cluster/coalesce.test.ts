@@ -1,4 +1,12 @@
-/** Unique keys where they meet retries, limits and bulk calls. */
+/**
+ * Unique keys where they meet retries, limits and bulk calls.
+ *
+ * With `coalesce`, a new task takes the place of a waiting task with its key, and waits for a
+ * running one. `replace` also cancels the running task. `Cluster` applies commands to three
+ * replicas that must agree. `one(command, code)` asserts the outcome, `place` runs the scheduler
+ * and returns the node of each task that it assigns, and `wait` advances `at`, the time of the next
+ * batch.
+ */
 
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import type { NodeEntry } from '../../../src/cluster/state/entries.js';
@@ -50,6 +58,7 @@ t.test('new input does not bring a postponed task back to the front', async (t) 
 });
 
 t.test('after a restart, a postponed task does not push the backlog into the heap', async (t) => {
+  // Tasks that arrive in order are `listed`, which is cheaper than the heap that sorts the others.
   const { restarted } = withPostponed();
   restarted.restart();
   t.same(
@@ -67,6 +76,7 @@ for (const mode of ['replace', 'coalesce'] as const) {
       const due = () => (option === 'delay' ? { delay: 1000 } : { runAt: cluster.at + 1000 });
       for (const id of 'abcd') cluster.wait(700).apply(submit(id, { unique, ...due() }));
 
+      // 2,100 ms have passed since the first submit, so maxWait ends in 400 ms.
       cluster.wait(399).apply({ type: 'tick' });
       t.same(startTasks(cluster), [], option);
 
@@ -75,7 +85,7 @@ for (const mode of ['replace', 'coalesce'] as const) {
     }
   });
 
-  t.test(`U1, ${mode}: the last input runs, in every state of the earlier task`, async (t) => {
+  t.test(`${mode}: the last input runs, in every state of the earlier task`, async (t) => {
     for (const state of ['delayed', 'due', 'assigned', 'running', 'failed', 'succeeded'] as const) {
       const cluster = new Cluster();
       cluster.register('n');
@@ -85,6 +95,7 @@ for (const mode of ['replace', 'coalesce'] as const) {
         cluster.report('first', state);
 
       cluster.apply(submitKeyed('second', mode), submitKeyed('last', mode));
+      // A repeat of a replaced submit does not bring its input back.
       cluster.one(submitKeyed('second', mode), 'existing');
       if (state === 'assigned' || state === 'running') cluster.report('first', 'succeeded');
 
@@ -93,7 +104,7 @@ for (const mode of ['replace', 'coalesce'] as const) {
     }
   });
 
-  t.test(`U2, ${mode}: of five inputs in one period, the fifth runs`, async (t) => {
+  t.test(`${mode}: of five inputs in one period, the fifth runs`, async (t) => {
     const cluster = new Cluster();
     cluster.register('n');
 
@@ -106,7 +117,7 @@ for (const mode of ['replace', 'coalesce'] as const) {
     t.same(startTasks(cluster), ['e']);
   });
 
-  t.test(`U4: new input does not end a backoff (${mode})`, async (t) => {
+  t.test(`new input does not end a backoff (${mode})`, async (t) => {
     const cluster = withRunning();
     cluster.report('first', 'failed');
     cluster.apply(submitKeyed('a', mode));
@@ -133,7 +144,7 @@ for (const mode of ['replace', 'coalesce'] as const) {
   });
 }
 
-t.test('U3, U6: one task runs with all its attempts, and then the newest', async (t) => {
+t.test('one task runs with all its attempts, and then the newest', async (t) => {
   const cluster = withRunning();
   cluster.apply(submitKeyed('a'), submitKeyed('b'));
   t.match(cluster.task('a').status, { state: 'cancelled', replacedBy: 'b' });
@@ -157,14 +168,14 @@ t.test('replace cancels both the running and the waiting task', async (t) => {
   t.same(startTasks(cluster), ['b']);
 });
 
-t.test('U5: a retry is rejected while another task holds the key', async (t) => {
+t.test('a retry is rejected while another task holds the key', async (t) => {
   const cluster = withRunning({ maxAttempts: 1 });
   cluster.apply(submitKeyed('a'));
   cluster.report('first', 'failed');
   t.equal(cluster.one({ type: 'retry', taskId: taskId('first') }, 'uniqueConflict').holder, 'a');
 });
 
-t.test('U7: the same key twice in one call equals two calls', async (t) => {
+t.test('the same key twice in one call equals two calls', async (t) => {
   for (const mode of MODES) {
     const commands = [submitKeyed('a', mode), submitKeyed('b', mode)];
     const [bulk, single] = [[commands], commands.map((command) => [command])].map((calls) => {

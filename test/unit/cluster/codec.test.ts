@@ -1,4 +1,11 @@
-/** Encoding and decoding of log entries and state records. */
+/**
+ * Encoding and decoding of log entries and state records.
+ *
+ * A batch is the commands of one log entry, and a pack is a record with several tasks. Both begin
+ * with a byte for the format version. The key of a record begins with t (unfinished tasks), f
+ * (finished tasks), n (a node) or m (metadata). `bare` gives an empty state machine, and
+ * `takeChanges` returns the records that it would write.
+ */
 
 import type { CodecError } from '../../../src/cluster/codec/bytes.js';
 import { validateJson } from '../../../src/cluster/codec/json.js';
@@ -44,14 +51,14 @@ const UNUSUAL_STRINGS = [
   '\u007f',
 ];
 
-t.test('a batch round-trips, including unusual strings', async (t) => {
+/** Commands of many types, of which the first four submit the tasks a to d, and a result. */
+function createUnusualCommands() {
   const env = Object.fromEntries(
     UNUSUAL_STRINGS.map((value, i) => [value === '__proto__' ? '__proto__' : `V${i}`, value]),
   );
+  // Unlike a literal, JSON.parse makes `__proto__` an ordinary key.
   const input = JSON.parse(
-    JSON.stringify(UNUSUAL_STRINGS)
-      .replace(/^/, '{"__proto__":{"x":1},"constructor":null,"list":')
-      .replace(/$/, '}'),
+    `{"__proto__":{"x":1},"constructor":null,"list":${JSON.stringify(UNUSUAL_STRINGS)}}`,
   ) as Json;
   const result = {
     exitCode: -1,
@@ -142,6 +149,11 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
     { type: 'purge', upTo: 7 },
     { type: 'tick' },
   ];
+  return { commands, result };
+}
+
+t.test('a batch round-trips, including unusual strings', async (t) => {
+  const { commands } = createUnusualCommands();
   const batch: CommandBatch = { at: 1_700_000_000_123, commands };
 
   const bytes = encodeBatch(batch);
@@ -152,7 +164,10 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
     'including the order of keys',
   );
   t.same(decodeBatch(encodeBatch({ at: 0, commands: [] })), { at: 0, commands: [] });
+});
 
+t.test('records round-trip, including unusual strings', async (t) => {
+  const { commands, result } = createUnusualCommands();
   const { state, apply } = bare();
   apply(...commands.slice(0, 4), register('n', { labels: { zone: UNUSUAL_STRINGS.join('') } }), {
     type: 'assign',
@@ -209,7 +224,7 @@ const UNUSUAL_OPTIONS: readonly Partial<SpecRequest>[] = [
   { stopTimeout: 5001 },
 ];
 
-t.test('default options are encoded in one character, and other options by name', async (t) => {
+t.test('default options take less space, and other options and results round-trip', async (t) => {
   const { state, apply } = bare();
   const variants: Partial<SpecRequest>[] = [{}, ...UNUSUAL_OPTIONS];
   const plain = {
@@ -410,6 +425,7 @@ t.test(
         json,
       );
 
+    // No kind of record has this key.
     t.throws(() => new StateRestorer().add('x/a', good), { code: 'invariant' });
   },
 );
@@ -490,6 +506,7 @@ t.test('a truncated or overlong batch or record is never decoded as a valid one'
     message: /more texts than tasks/,
   });
 
+  // A task that has run is encoded as a line, after a header line.
   const lines = encodeUnfinishedPack(fresh.map((task) => withStatus(task, { attempt: 1 })));
   const line = lines.indexOf(NEWLINE) + 1;
   for (let length = line + 1; length < lines.length; length++)
@@ -566,6 +583,7 @@ t.test(
     apply(submit('f', { run: handler }));
     const tasks = [...state.tasks.values()].sort((a, b) => a.queuedSeq - b.queuedSeq) as FullTask[];
 
+    /** A run is a series of neighbours with the same batch and options. Returns their lengths. */
     const runsIn = (packed: readonly FullTask[]): unknown[] => {
       const bytes = Buffer.from(encodeUnfinishedPack(packed));
       const text = bytes.toString('utf8', 1, bytes.indexOf(TAB));
@@ -578,6 +596,7 @@ t.test(
     const views = (packed: readonly FullTask[]) =>
       JSON.stringify(packed.map((task) => taskView(task, readInline)));
 
+    // The runs are ab, c, de and f.
     t.same(runsIn(tasks), [2, 1, 2, 1]);
     t.equal(decodedViews(tasks), views(tasks));
     t.same(decodeTaskIds(encodeUnfinishedPack(tasks)), ['a', 'b', 'c', 'd', 'e', 'f']);
@@ -594,6 +613,7 @@ t.test(
     t.same(runsIn(apart), [1, 1]);
     t.equal(decodedViews(apart), views(apart));
 
+    // A single task prevents runs if it has had an attempt, has a tab in its id, or is a program.
     for (const mixed of [
       tasks.map((task) => (task.id === 'b' ? withStatus(task, { attempt: 1 }) : task)),
       tasks.map((task) => (task.id === 'e' ? { ...task, id: taskId('e\te') } : task)),
@@ -650,6 +670,7 @@ t.test(
       result: NO_RESULT,
     });
 
+    // Each variant changes one field, which the short encoding must not swallow.
     const variants: Partial<TaskStatus>[] = [
       { state: 'failed' },
       { attempt: 2 },
@@ -693,6 +714,8 @@ t.test(
       t.equal(
         JSON.stringify(read[at]),
         JSON.stringify(tasks[at]),
+        // The message names the variant. Each series has one more task before and after its
+        // variants.
         JSON.stringify(variants[(at % (variants.length + 2)) - 1] ?? 'as usual'),
       );
 

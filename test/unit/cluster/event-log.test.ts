@@ -1,4 +1,11 @@
-/** The event log: what it contains, what it never contains, and how much of it is kept. */
+/**
+ * The event log: what it contains, what it never contains, and how much of it is kept.
+ *
+ * The recorder has two logs: `all`, and `users` for what people did. A log is stored in packs of
+ * events, numbered from `first` to `last`. An event's position is the revision of its batch and its
+ * index in that batch. `changesIn` reads a whole log, an `EventTail` reads on from a position, and
+ * both look up written packs with `replica.finished`.
+ */
 
 import { EventReader } from '../../../src/cluster/codec/event-reader.js';
 import {
@@ -29,6 +36,12 @@ const lineOf = (change: Event): string =>
   ].join(' ');
 const eventLines = ({ leader }: Cluster): string[] =>
   changesIn(leader.state.recorder.all, leader.finished).map(lineOf);
+
+/** Writes the replica's changes to its records. */
+function flush(replica: Replica): void {
+  replica.take();
+  replica.durable();
+}
 
 const token = {
   id: 'k1',
@@ -85,6 +98,7 @@ t.test(
       { type: 'tick' },
     );
 
+    // Each call above is one revision. The repeated report (6) and removal (12) record nothing.
     t.same(eventLines(cluster), [
       '1 0 anybody submit task.pending a - -',
       '2 0 anybody submit task.pending b - -',
@@ -106,9 +120,9 @@ t.test(
       '14 0 root removeManager manager.changed m3 - -',
     ]);
 
-    const { recorder: history } = cluster.leader.state;
+    const { recorder } = cluster.leader.state;
     t.same(
-      changesIn(history.users, cluster.leader.finished).map(lineOf),
+      changesIn(recorder.users, cluster.leader.finished).map(lineOf),
       eventLines(cluster).filter((line) => /alice|root/.test(line)),
       'changes by people are also in a separate record, at the same positions',
     );
@@ -163,8 +177,7 @@ t.test('the record contains no inputs, outputs or env values', async (t) => {
   cluster.report('b', 'failed', { error: 'SECRET-6' });
   cluster.apply({ type: 'cancel', taskId: taskId('b'), reason: 'SECRET-7', actor: 'alice' });
 
-  cluster.leader.take();
-  cluster.leader.durable();
+  flush(cluster.leader);
 
   const packs = [...cluster.leader.records].filter(
     ([key]) => key.startsWith(ALL_EVENTS_PREFIX) || key.startsWith(USER_EVENTS_PREFIX),
@@ -183,6 +196,7 @@ const submitEight = (replica: Replica, index: number, atMs: number): void => {
 t.test(
   'changes beyond the age or size limit are dropped pack by pack, but changes by users are kept',
   async (t) => {
+    // First only the size is limited, and then only the age. Batch n has the time n.
     for (const retention of [
       { ageMs: 1e12, maxBytes: 20_000 },
       { ageMs: 500, maxBytes: 1e12 },
@@ -201,13 +215,10 @@ t.test(
 
       for (let index = 2; index < 1500; index++) {
         submitEight(replica, index, index);
-        if (index % 10 === 0) {
-          replica.take();
-          replica.durable();
-        }
+        if (index % 10 === 0) flush(replica);
       }
 
-      const { all, users: people } = replica.state.recorder;
+      const { all, users } = replica.state.recorder;
       const packs = [...replica.records.keys()].filter((key) => key.startsWith(ALL_EVENTS_PREFIX));
       t.ok(
         packs.length > 3 && packs.length <= all.last - all.first + 1,
@@ -224,13 +235,14 @@ t.test(
       const first = changes[0] as Event;
       t.ok(all.begin.revision < first.revision, 'the record begins after the dropped changes');
       t.equal(changes.length, (1500 - first.revision) * 8, 'and has no gap');
+      // Only whole packs are dropped, so somewhat more than the limit may remain.
       if (retention.maxBytes < 1e12) t.ok(all.bytes < retention.maxBytes + 20_000, `${all.bytes}`);
       else
         t.ok(
           first.at > 1500 - retention.ageMs - 400 && first.at <= 1500 - retention.ageMs,
           `${first.at}`,
         );
-      t.equal(changesIn(people, replica.finished)[0]?.action, 'promoteManager');
+      t.equal(changesIn(users, replica.finished)[0]?.action, 'promoteManager');
     }
   },
 );
@@ -243,6 +255,7 @@ t.test(
     const { all } = replica.state.recorder;
     submitEight(replica, 1, 1);
 
+    // This reader stops within the first pack, which is dropped below.
     const lost = new EventTail(all, { revision: 1, index: 3 }, {}, replica.finished);
     t.equal(lost.next(5).length, 2);
     const early = new EventTail(all, { revision: 1, index: 0 }, {}, replica.finished);
@@ -253,10 +266,7 @@ t.test(
     const submitUntil = (until: () => boolean): void => {
       for (; !until(); next++) {
         submitEight(replica, next, next);
-        if (next % 10 === 0) {
-          replica.take();
-          replica.durable();
-        }
+        if (next % 10 === 0) flush(replica);
       }
     };
 
@@ -280,24 +290,21 @@ t.test(
       () => new EventTail(all, begin, {}, replica.finished),
     ) as [EventTail, EventTail, EventTail];
     const read: Event[] = [];
-    const late: Event[] = [];
+    const readSlowly: Event[] = [];
 
     for (let index = 1; index <= 200; index++) {
       submitEight(replica, index, index);
       const found = one.next(100);
       read.push(...found);
       t.ok(other.next(100).every((change, at) => change === found[at]));
-      if (index <= 5) late.push(...slow.next(7));
-      if (index % 20 === 0) {
-        replica.take();
-        replica.durable();
-      }
+      if (index <= 5) readSlowly.push(...slow.next(7));
+      if (index % 20 === 0) flush(replica);
     }
 
     t.ok(all.last > 3, `${all.last}`);
-    while (!slow.atEnd) late.push(...slow.next(7));
+    while (!slow.atEnd) readSlowly.push(...slow.next(7));
     t.same(read, changesIn(all, replica.finished));
-    t.same(late, read);
+    t.same(readSlowly, read);
   },
 );
 
@@ -305,10 +312,7 @@ t.test('a search skips packs that do not mention the search term', async (t) => 
   const replica = new Replica();
   for (let index = 1; index < 400; index++) {
     submitEight(replica, index, index);
-    if (index % 20 === 0) {
-      replica.take();
-      replica.durable();
-    }
+    if (index % 20 === 0) flush(replica);
   }
 
   const { all } = replica.state.recorder;
@@ -324,9 +328,9 @@ t.test(
   async (t) => {
     const replica = new Replica();
     submitEight(replica, 7, 7);
-    replica.take();
-    replica.durable();
+    flush(replica);
 
+    // Only the metadata (m) and the tasks (t/) are loaded, without any events.
     const restore = new StateRestorer();
     for (const key of ['m', ...[...replica.records.keys()].filter((each) => each.startsWith('t/'))])
       restore.add(key, replica.records.get(key) as Uint8Array);
@@ -337,8 +341,7 @@ t.test(
 t.test('reading a damaged pack throws', async (t) => {
   const replica = new Replica();
   submitEight(replica, 1, 1);
-  replica.take();
-  replica.durable();
+  flush(replica);
 
   const pack = replica.records.get(eventPackKey(ALL_EVENTS_PREFIX, 1)) as Uint8Array;
   t.throws(() => new EventReader().read(pack.subarray(0, pack.length - 1)), { code: 'damaged' });

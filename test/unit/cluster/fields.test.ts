@@ -2,6 +2,9 @@
  * A field is declared in one table (model/model.ts) and nowhere else. This file adds a new field to
  * each table, then loads the rest of src/cluster, and checks that the field appears wherever tasks,
  * attempts, results and nodes do.
+ *
+ * The new fields are `probe` (a plain field), `rack` (a placement option) and `remindAt` (a time).
+ * `cluster.one(command, code)` applies a command and asserts its outcome.
  */
 
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
@@ -38,6 +41,7 @@ for (const table of [PLACEMENT_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, SHARED_OPT
 for (const table of [TIME_OPTIONS, TASK_OPTIONS, STORED_OPTIONS, OWN_OPTIONS])
   Object.assign(table, { remindAt: 0 });
 (TIME_OPTION_NAMES as string[]).push('remindAt');
+// In a request, each new field is parsed like an existing field of its type.
 Object.assign(REQUEST_ROWS, {
   probe: TASK_ROWS.group,
   rack: TASK_ROWS.group,
@@ -57,7 +61,7 @@ const { toAssignment, findTask, nodeView, taskView } = await import(
 );
 
 /** Untyped, because no options type knows the field. */
-const OWN: object = { probe: 'own' };
+const CUSTOM: object = { probe: 'own' };
 const USUAL = { probe: 'usual' };
 
 t.test('a field added only to its table reaches every replica, record and view', async (t) => {
@@ -79,22 +83,22 @@ t.test('a field added only to its table reaches every replica, record and view',
   // Task options: among tasks that differ only in this field, alone, and on a program.
   cluster.apply(
     submit('usual'),
-    submit('a', OWN),
-    submit('b', OWN),
-    submit('exec', { run: { type: 'exec', argv: ['true'] }, ...OWN }),
+    submit('a', CUSTOM),
+    submit('b', CUSTOM),
+    submit('exec', { run: { type: 'exec', argv: ['true'] }, ...CUSTOM }),
   );
   matchOnAllReplicas(task('usual'), { options: USUAL });
-  for (const id of ['a', 'b', 'exec']) matchOnAllReplicas(task(id), { options: OWN });
-  cluster.one(submit('a', OWN), 'existing');
+  for (const id of ['a', 'b', 'exec']) matchOnAllReplicas(task(id), { options: CUSTOM });
+  cluster.one(submit('a', CUSTOM), 'existing');
   cluster.one(submit('a'), 'taskConflict');
-  cluster.one(submit('usual', OWN), 'taskConflict');
+  cluster.one(submit('usual', CUSTOM), 'taskConflict');
 
   // Fields that a worker registers for its node.
-  cluster.one({ ...register('n', {}), ...OWN } as ReturnType<typeof register>, 'registered');
+  cluster.one({ ...register('n', {}), ...CUSTOM } as ReturnType<typeof register>, 'registered');
   cluster.one(register('m', { capacity: { slots: 0 } }), 'registered');
   matchOnAllReplicas(
     (replica) => ['n', 'm'].map((id) => nodeView(replica.state.nodes.get(nodeId(id)) as NodeEntry)),
-    [OWN, USUAL],
+    [CUSTOM, USUAL],
   );
 
   // Status fields of a task and its attempt. No command sets them, so the test sets them in every
@@ -102,37 +106,37 @@ t.test('a field added only to its table reaches every replica, record and view',
   cluster.place();
   for (const { state } of Object.values(replicas)) {
     const entry = state.tasks.get(taskId('a')) as TaskEntry;
-    Object.assign(entry.status, OWN);
-    Object.assign(entry.status.attempts[0] as object, OWN);
+    Object.assign(entry.status, CUSTOM);
+    Object.assign(entry.status.attempts[0] as object, CUSTOM);
     state.tasks.markDirty(entry);
   }
   cluster.apply({ type: 'tick' });
-  matchOnAllReplicas(task('a'), { status: { ...OWN, attempts: [OWN] }, options: OWN });
-  matchOnAllReplicas(task('b'), { status: { ...USUAL, attempts: [USUAL] }, options: OWN });
-  t.match(taskView(cluster.task('a'), readInline), { ...OWN, attempts: [OWN] });
-  t.match(toAssignment(cluster.task('a'), readInline), OWN);
+  matchOnAllReplicas(task('a'), { status: { ...CUSTOM, attempts: [CUSTOM] }, options: CUSTOM });
+  matchOnAllReplicas(task('b'), { status: { ...USUAL, attempts: [USUAL] }, options: CUSTOM });
+  t.match(taskView(cluster.task('a'), readInline), { ...CUSTOM, attempts: [CUSTOM] });
+  t.match(toAssignment(cluster.task('a'), readInline), CUSTOM);
   t.match(toAssignment(cluster.task('usual'), readInline), USUAL);
 
   // Result fields: one attempt finishes with the defaults, and one with another value.
   for (const id of ['a', 'b', 'usual']) cluster.report(id, 'running');
-  cluster.report('a', 'succeeded', OWN);
+  cluster.report('a', 'succeeded', CUSTOM);
   cluster.report('b', 'succeeded');
   matchOnAllReplicas(task('a'), {
-    status: { state: 'succeeded', ...OWN, attempts: [OWN], result: OWN },
-    options: OWN,
+    status: { state: 'succeeded', ...CUSTOM, attempts: [CUSTOM], result: CUSTOM },
+    options: CUSTOM,
   });
   matchOnAllReplicas(task('b'), {
     status: { state: 'succeeded', ...USUAL, attempts: [USUAL], result: USUAL },
-    options: OWN,
+    options: CUSTOM,
   });
-  t.match(taskView(cluster.task('a'), readInline), { result: OWN });
+  t.match(taskView(cluster.task('a'), readInline), { result: CUSTOM });
 });
 
 t.test('an added option survives in a backlog of several packs', async (t) => {
   const cluster = new Cluster();
   cluster.apply(
     ...Array.from({ length: 40 }, (_, at) =>
-      submit(`t${at}`, { run: handler, ...(at % 7 === 0 ? OWN : {}) }),
+      submit(`t${at}`, { run: handler, ...(at % 7 === 0 ? CUSTOM : {}) }),
     ),
   );
   cluster.register('n', { capacity: { slots: 40 } });
@@ -141,7 +145,7 @@ t.test('an added option survives in a backlog of several packs', async (t) => {
   for (const replica of [cluster.leader, cluster.follower, cluster.restarted])
     for (let at = 0; at < 40; at++)
       t.match(findTask(replica.state, taskId(`t${at}`), replica.finished), {
-        options: at % 7 === 0 ? OWN : USUAL,
+        options: at % 7 === 0 ? CUSTOM : USUAL,
       });
 });
 
@@ -172,6 +176,7 @@ t.test(
       ),
     });
 
+    // The date is 5 s ahead of the cluster's own time, in which options are stored.
     cluster.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
     cluster.one(submitNow(), 'submitted');
     const task = cluster.state.tasks.get(taskId('a')) as TaskEntry;
@@ -184,6 +189,7 @@ t.test(
       request,
     );
 
+    // After another correction, the same date still makes the same task.
     cluster.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 9000 });
     cluster.one(submitNow(), 'existing');
   },

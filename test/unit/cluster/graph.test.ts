@@ -1,4 +1,11 @@
-/** Dependencies, arrays and workflows: their expansion, cancellation, retry and purge. */
+/**
+ * Dependencies, arrays and workflows: their expansion, cancellation, retry and purge.
+ *
+ * `Cluster` applies commands to three replicas that must agree. `one(command, code)` asserts the
+ * outcome, `place` runs the scheduler and returns the node of each task that it assigns, and `wait`
+ * advances `at`, the time of the next batch. A `purge` deletes the tasks that finished first, up to
+ * the number `upTo`.
+ */
 
 import { randomBytes } from 'node:crypto';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
@@ -59,6 +66,7 @@ t.test('the work of a submit is weighed by all the tasks that it creates', async
   ]);
 
   t.equal(countTasks(toSpec('plain', {})), 1);
+  // An array and a workflow each count as a task themselves.
   t.equal(countTasks(toSpec('array', { array })), 51);
   t.equal(graph.type === 'submit' && countTasks(graph.task), 53);
 });
@@ -71,6 +79,7 @@ slow.test(
     const [live, restarted] = replicas;
     let index = 0;
 
+    /** Applies a batch to both replicas. Its `work` is how many tasks it has queued or finished. */
     const apply = (...commands: Command[]) => {
       const batch = { at: 1e6 + ++index, commands };
       const before = live.state.queuedSeq + live.state.finishedSeq;
@@ -107,6 +116,7 @@ slow.test(
 
     finish(cancel('array'));
 
+    // Cancelling the head of a long chain ends all of it.
     const chain = Array.from(
       { length: size },
       (_, n) => [`:${n}`, n === 0 ? {} : { dependsOn: [`:${n - 1}`] }] as const,
@@ -126,7 +136,11 @@ t.test('an array that does not fit the state is rejected whole', async (t) => {
 });
 
 /** Runs random commands, and returns every start with the results that it gets. */
-function play(seed: number, purges: boolean, totals: Record<string, number>): string[] {
+function play(
+  seed: number,
+  { purges }: { purges: boolean },
+  totals: Record<string, number>,
+): string[] {
   const cluster = new Cluster();
   const checker = new WorkflowChecker();
   const tail = new EventTail(
@@ -153,7 +167,7 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
 
   apply(register('n', { capacity: { slots: 3 } }));
   const starts: string[] = [];
-  const everything: string[] = [];
+  const workflowsAndMembers: string[] = [];
   for (let iteration = 0; iteration < 70; iteration++) {
     // Only calls about unfinished tasks are the same with and without purges.
     const unfinished = [...cluster.state.graph.nodes.keys()].sort();
@@ -178,7 +192,7 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
           names.map((name, at) => [name, drawLinks([...names.slice(0, at), ...earlier])]),
         ),
       );
-      everything.push(id, ...names.map((name) => id + name));
+      workflowsAndMembers.push(id, ...names.map((name) => id + name));
     } else if (action === 'place') {
       const pairs = cluster.scheduler.plan(10);
       apply({ type: 'assign', pairs });
@@ -201,7 +215,8 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
     } else if (action === 'cancel' && unfinished.length > 0)
       apply({ ...cancel(random.pick(unfinished)), ...(random.chance(0.3) && { force: true }) });
     else if (action === 'retry') {
-      const candidates = seed % 2 === 0 ? [] : everything;
+      // Even seeds never retry, so that their runs with and without purges can be compared.
+      const candidates = seed % 2 === 0 ? [] : workflowsAndMembers;
       if (candidates.length > 0) apply(retry(random.pick(candidates)));
     } else if (action === 'wait') cluster.wait(100_000);
 
@@ -216,11 +231,12 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
 slow.test('random graphs keep their promises on every replica, whatever is purged', async (t) => {
   const totals: Record<string, number> = {};
   for (let seed = 1; seed <= Number(process.env['GRAPH_SEEDS'] ?? 8); seed++) {
-    const [kept, purged] = [false, true].map((purges) => play(seed, purges, totals));
+    const [kept, purged] = [false, true].map((purges) => play(seed, { purges }, totals));
     // Odd seeds retry finished tasks, which a purge may have taken.
     if (seed % 2 === 0) t.strictSame(purged, kept, `seed ${seed}`);
   }
 
+  // The checker must have seen each of these cases.
   for (const name of ['released', 'ended', 'atMaxParallel', 'reopened']) t.ok(totals[name], name);
 });
 
@@ -240,9 +256,11 @@ t.test('a purge keeps the large input of a member only while that can be retried
   cluster.report('w:good', 'succeeded');
   cluster.report('w:bad', 'failed');
 
+  // The members finished as 1 and 2, and the workflow as 3. Only the failed member needs its input.
   cluster.one({ type: 'purge', upTo: 2 }, 'ok');
   t.equal(countStoredPayloads(), 1);
 
+  // The input outlasts later purges, so a retry of the workflow still has it.
   cluster.wait(1e7).one({ type: 'purge', upTo: 2 }, 'ok');
   cluster.one(retry('w'), 'ok');
   cluster.wait(1e7).one({ type: 'purge', upTo: 3 }, 'ok');
@@ -252,6 +270,7 @@ t.test('a purge keeps the large input of a member only while that can be retried
 
   cluster.place();
   cluster.report('w:bad', 'failed');
+  // Once the workflow is purged too, the input goes.
   cluster.one({ type: 'purge', upTo: cluster.state.finishedSeq }, 'ok');
   cluster.wait(1e7).one({ type: 'purge', upTo: cluster.state.finishedSeq }, 'ok');
   t.equal(countStoredPayloads(), 0);
@@ -307,6 +326,7 @@ t.test('a restart does not repeat the forced cancel of an exclusive member', asy
   cluster.place();
 
   cluster.one({ type: 'cancel', taskId: taskId('a'), reason: '', force: true }, 'ok');
+  // One replica restarts after every batch. If it cancelled again, it would differ here.
   cluster.apply({ type: 'tick' });
 
   cluster.one(
@@ -364,6 +384,7 @@ slow.test('retries in any order cannot close a cycle through an ordered group', 
   );
 
   cluster.apply(cancel('a'));
+  // This puts `a` behind `c` in the group. With `b`, `c` would in turn wait for `a`.
   t.match(cluster.apply(retry('c'), retry('a')), [{ code: 'ok' }, { code: 'ok' }]);
   cluster.one(retry('b'), 'retryRejected');
 

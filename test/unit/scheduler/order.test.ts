@@ -1,6 +1,9 @@
 /**
  * The order in which tasks start. Random workloads with queues and groups are compared with a naive
  * implementation of the documented order.
+ *
+ * `plan(state, max, inFlight)` returns up to `max` pairs of a task and a node, and changes nothing.
+ * A command is "in flight" if the leader has proposed it, but not yet applied it.
  */
 import assert from 'node:assert/strict';
 import type { TaskEntry } from '../../../src/cluster/state/entries.js';
@@ -71,7 +74,11 @@ function drawCommand(random: SimRandom, state: ClusterState, id: string): Comman
   });
 }
 
-/** The documented order, by a scan of all tasks. */
+/**
+ * The task that the documented order starts next, by a scan of all tasks. Priority always comes
+ * first. Within a queue, the groups take turns. Among queues, the queue that uses the fewest slots
+ * for its weight wins, and equal queues take turns. The lowest `turn` is next in a round robin.
+ */
 function findNext(state: ClusterState): string | undefined {
   if (assigned(state).length === SLOTS) return undefined;
 
@@ -142,9 +149,11 @@ slow.test('a plan equals the naive order, whatever is batched, purged or restart
       assert.deepEqual(plan(purged.state, 100), pairs, where);
 
       const inFlight = new InFlight();
+      // With its first two pairs in flight, the rest of the plan stays the same.
       inFlight.add(bulk.state, [{ type: 'assign', pairs: pairs.slice(0, 2) }]);
       assert.deepEqual(plan(bulk.state, 100, inFlight), pairs.slice(2), `in flight: ${where}`);
 
+      // Starting the tasks one by one in the naive order gives the same sequence.
       for (const { taskId: id } of pairs) {
         assert.equal(id, findNext(single.state), where);
         apply(single, assign(id));
@@ -155,6 +164,7 @@ slow.test('a plan equals the naive order, whatever is batched, purged or restart
     }
     assert.equal(restarted.dump(), bulk.dump());
   }
+  // Guards against a workload in which hardly anything starts.
   t.ok(starts > 300, `${starts} starts`);
 });
 
@@ -178,6 +188,7 @@ t.test('a report in flight passes its place under a limit to the next task', asy
 
       t.same(
         plan(state, 9, inFlight).map((pair) => pair.taskId),
+        // The scheduler looks ahead only for a success.
         outcome === 'failed' ? [] : ['b'],
       );
     }
@@ -200,6 +211,7 @@ t.test('under a limit, a new task does not overtake one whose submit is in fligh
 
     t.same(
       plan(state, 9, inFlight).map((pair) => pair.taskId),
+      // `c` gets the place of `a`, unless `b` was submitted in an earlier batch.
       earlier.length > 0 ? [] : ['c'],
     );
   }

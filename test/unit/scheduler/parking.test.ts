@@ -1,6 +1,10 @@
 /**
  * A task that fits on no node is parked: the scheduler ignores it until a suitable node changes.
  * Parked tasks must cost nothing, and must start as soon as they can.
+ *
+ * `cluster.pass()` makes and applies one plan, which may do only a limited amount of work.
+ * `cluster.place()` repeats that until all that can start has started. The bounds on visits are not
+ * exact: they only lie far below the cost of a scan.
  */
 import assert from 'node:assert/strict';
 import type { Command } from '../../../src/model/command.js';
@@ -33,6 +37,8 @@ function countVisits(cluster: ReplayCluster, run: () => void): number {
 
 t.test('the cost of a pass grows with neither the parked tasks nor the nodes', async (t) => {
   const cluster = new ReplayCluster(build);
+  // Each of 2,000 nodes `n<i>` has one GPU, which the task `busy<i>` uses. 5,000 tasks `p<i>` wait
+  // for a GPU.
   createBacklog(cluster, 2000, 5000);
 
   cluster.submit('urgent', { priority: 1 });
@@ -81,6 +87,7 @@ t.test('requests that lack either CPU or memory are ruled out without a scan', a
     cluster.submit(`p${i}`, { resources: { cpuMillis: i, memoryMiB: 4000 - i } });
   cluster.place();
 
+  // This leaves 1,900 of each resource, but every waiting task needs 4,000 of both together.
   cluster.finish('short');
   const visits = countVisits(cluster, () => t.same(cluster.place(), []));
   t.ok(visits < 200, `${visits} visits`);
@@ -106,6 +113,7 @@ function randomWorkload(seed: number) {
   return { below, pick, anyTask };
 }
 
+// A scheduling class holds the waiting tasks that have the same requirements.
 t.test('classes that are read lazily give the same order as all classes at once', async (t) => {
   for (let seed = 1; seed <= 5; seed++) {
     const { state, apply } = bare();
@@ -154,6 +162,7 @@ slow.test('after any changes, no task stays parked that a full scan would start'
       const id = nodeId(`n${below(nodeCount)}`);
       const node = state.nodes.get(id);
       const task = pick(...(node?.assigned.values() ?? []));
+      // A percentage, whose ranges below set how frequent each command is.
       const draw = below(100);
 
       if (node === undefined || draw < 2) return anyNode(id);
@@ -184,10 +193,12 @@ slow.test('after any changes, no task stays parked that a full scan would start'
     };
 
     for (let round = 0; round < 80; round++) {
+      // A node may reconnect or disconnect.
       const node = state.nodes.get(nodeId(`n${below(nodeCount)}`));
       if (node !== undefined && offline.delete(node.id)) scheduler.reopen(node);
       else if (node !== undefined && below(10) === 0) offline.add(node.id);
 
+      // Like a leader, plan up to three batches before any of them is applied.
       const batches = Array.from({ length: 1 + below(3) }, () => {
         const commands = Array.from({ length: 1 + below(3) }, anyCommand);
         inFlight.add(state, commands);
@@ -203,6 +214,7 @@ slow.test('after any changes, no task stays parked that a full scan would start'
         inFlight.remove(commands);
       }
 
+      // Start whatever the scheduler still finds. A full scan must then find nothing more.
       for (let passes = 0; ; passes++) {
         assert.ok(passes < 500, `seed ${seed}: the passes come to an end`);
         const pairs = scheduler.plan(100);
@@ -213,6 +225,7 @@ slow.test('after any changes, no task stays parked that a full scan would start'
       assert.doesNotThrow(() => checkNothingCanStart(scheduler), `seed ${seed}, round ${round}`);
       reserved += scheduler.reservations.all.length;
     }
+    // The epoch grows by one with each start.
     placed += state.epoch;
   }
 

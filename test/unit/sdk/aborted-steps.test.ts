@@ -2,6 +2,10 @@
  * A step is "aborted" if it noticed a cancel and then returned, so its value may be only half an
  * answer. A retry of its task is refused until the user chooses to repeat or to keep that step. A
  * step that did not notice the cancel, such as a payment, is always kept.
+ *
+ * `submit(handler)` starts a worker and submits the task `main`, and `deploy(handler)` only starts
+ * a worker. `outcomeAfter(time)` advances the virtual clock, and returns the task's value (null if
+ * it returned nothing), or else its error code or its state.
  */
 import { EventEmitter } from 'node:events';
 import type { Handler, HandlerContext } from '../../../src/index.js';
@@ -27,6 +31,7 @@ async function open(t: Test) {
   };
   const answer: Handler = (_, { step }) => step('answer', ({ signal }) => read(listenTo(signal)));
 
+  /** Cancels during the second token, so an aborted `read` returns 2, and a whole one 6. */
   const cancelMidway = async (ids = ['main']) => {
     await cluster.advance('1500ms');
     for (const id of ids) await client.cancel(id);
@@ -123,6 +128,7 @@ t.test('only the aborted step is repeated, and each cancel needs its own choice'
     await client.retry('main', { abortedSteps });
   }
 
+  // The last choice has kept the half answer of two tokens, and the payment ran only once.
   t.same([await outcomeAfter('7s'), log], [[2, null], ['paid']]);
 
   const steps = (await client.listCheckpoints('main')).filter(({ kind }) => kind === 'step');
@@ -184,6 +190,7 @@ t.test("a retry needs a choice for a grandchild's step, and passes the choice on
     depth === 0
       ? answer(null, context)
       : context.runChildren('ask', [{ name: 'main', input: depth - 1 }]);
+  // The input is the depth, so the grandchild runs the step.
   await submit(delegate, {}, 2);
   await cancelMidway();
 

@@ -6,6 +6,7 @@ import { start } from './step-cluster.js';
 /** Sends each submit twice, as the client does when a response is lost. */
 const repeatRequest: ClientMiddleware = (task, next) => next(task).then(() => next(task));
 
+/** A cluster without workers, so a task stays pending unless it is cancelled. */
 async function open(t: Test, options: object, middleware: ClientMiddleware[] = []) {
   const { cluster, client } = await start(t);
   const caller = cluster.createClient({ middleware });

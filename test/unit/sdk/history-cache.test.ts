@@ -1,3 +1,4 @@
+/** A worker caches the history of a task (its stored steps), and fetches only the new entries. */
 import type { HistoryEntry } from '../../../src/model/history.js';
 import { ResultCache } from '../../../src/worker/task/result-cache.js';
 import t from '../../exact-tap.js';
@@ -22,8 +23,10 @@ t.test('a worker fetches each entry of a history once, until it registers again'
   await resume('c');
   await resume('d');
 
+  // A worker clears its cache when it registers again.
   cache.clear();
   await resume();
 
+  // Each fetch begins at the number of entries that were already cached.
   t.same(fetchedFrom, [0, 2, 2, 3, 0]);
 });

@@ -4,9 +4,12 @@ import t from '../../exact-tap.js';
 import { ONCE, raise, start } from './step-cluster.js';
 
 interface Ending {
+  /** The state in which the task must end. */
   readonly state: string;
+  /** What the handler does after its last progress. */
   readonly finish?: () => unknown;
   readonly options?: object;
+  /** What happens halfway through the handler's two seconds. */
   readonly interrupt?: (setup: Awaited<ReturnType<typeof start>>) => unknown;
 }
 

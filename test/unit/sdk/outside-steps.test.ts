@@ -1,4 +1,10 @@
-/** Handlers that have steps or waits, and also await other things between them. */
+/**
+ * Handlers that have steps or waits, and also await other things between them.
+ *
+ * The context's `sleep` and `waitForSignal` are durable waits, which suspend the task: it frees its
+ * slot and is `pending`, and its handler is later replayed. `cluster.sleep` stands for an ordinary
+ * timer, of which the engine knows nothing.
+ */
 
 import { type Handler, type Middleware, withMiddleware } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
@@ -32,6 +38,8 @@ const wrap = (middleware: Middleware, main: Handler): Handler =>
   withMiddleware(middleware).use(middleware).defineHandlers({ main }).main;
 
 t.test('a timer beside an open wait does not leave the task suspended', async (t) => {
+  // The timer wins the race. The handler then returns (directly or through middleware), runs a
+  // step, or sets a checkpoint. With `abort`, it also listens to its abort signal.
   for (const ending of ['return', 'middleware', 'step', 'checkpoint', 'abort']) {
     const { cluster, submit, outcomeAfter } = await start(t);
     const main: Handler = async (_, { waitForSignal, step, setCheckpoint, signal }) => {
@@ -72,6 +80,8 @@ t.test(
     };
 
     await submit(main, { maxAttempts: 1, timeout: '12s' });
+    // The task is suspended in its final sleep, and then returns 3 turns, whose steps ran once
+    // each.
     t.same([await outcomeAfter('30s'), await outcomeAfter('1m'), stepRuns], ['pending', 3, 3]);
   },
 );
@@ -90,6 +100,7 @@ t.test('middleware that reacts to a suspension does not resume the task', async 
   const other = await start(t);
   await other.submit(wrap(report, main));
 
+  // The handler has run once in each of the two clusters.
   t.same(
     [await outcomeAfter('1m'), await other.outcomeAfter('1m'), runs],
     ['pending', 'pending', 2],

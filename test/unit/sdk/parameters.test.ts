@@ -21,6 +21,7 @@ async function start(t: Test) {
     double: { input: z.number(), run: (input) => 2 * input },
     where: (_: undefined, context: HandlerContext) => {
       const { workflowId, workflowMember: member, arrayIndex, arraySize, parameters } = context;
+      // `workflowStep` is the former name of `workflowMember`.
       t.equal(Reflect.get(context, 'workflowStep'), member, 'a handler written for 0.3.0');
       return { workflowId, member, arrayIndex, arraySize, parameters };
     },
@@ -47,6 +48,7 @@ t.test('each element gets its own input, also when it is retried', async (t) => 
   await flow.submit();
   t.equal((await flow.wait()).state, 'failed');
   t.match((await client.getTask('w:each:1')).run, { input: { b: [1] } });
+  // The same id with other inputs is a different workflow.
   await t.rejects(build(inputs.toReversed()).flow.submit(), { code: 'taskConflict' });
 
   failing.clear();
@@ -102,6 +104,7 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
   t.strictSame(await one.result(), place);
   t.equal((await client.getTask('w:one')).unique?.key, 'deploy-main');
 
+  // Each element gets one combination, whose OS overrides the workflow's parameter.
   const combinations = matrix.OS.flatMap((OS) => matrix.NODE.map((NODE) => ({ OS, NODE })));
   t.strictSame(
     await all.result(),
@@ -127,6 +130,7 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
     { code: 'taskConflict' },
   );
 
+  // A scheduled run has the same parameters, under its own workflow id.
   const { taskId } = await client.schedules.run('s');
   t.strictSame((await client.waitFor(`${taskId}:one`)).result?.value, {
     ...place,
@@ -151,6 +155,7 @@ t.test('bad input names its field', async (t) => {
   const { client } = await start(t);
   const sh = (script: string) => ({ run: { type: 'exec', argv: ['sh', '-c', script] } });
   const image = (name: string) => ({ run: { type: 'container', image: name } });
+  // Three such axes give 125,000 elements, which is too many.
   const wide = Array.from({ length: 50 }, String);
 
   // Each case has the path in the error, the fields of a task, and the workflow's parameters.
@@ -172,6 +177,7 @@ t.test('bad input names its field', async (t) => {
     ],
     ['parameters.A', {}, { A: null }],
     ['parameters.A', {}, { A: '\0' }],
+    // Values that a shell would interpret must not be pasted into a script.
     ...['a; id', '$(id)', '`id`', 'a b', "'", 'a\nid', '*'].map((A): (typeof cases)[number] => [
       'tasks.0.run.argv.2',
       sh(`echo ${ref('A')}`),
@@ -183,6 +189,7 @@ t.test('bad input names its field', async (t) => {
     ['tasks.0.run.image', image(`a:${ref('TYPO')}`), { A: '1' }],
     ['tasks.0.unique', { unique: ref('TYPO') }, { A: '1' }],
     ['tasks.0.unique', { unique: ref('A') }, { A: 'x'.repeat(300) }],
+    // The same characters are safe if the script reads them from its environment.
     ['accepted', { ...sh('echo "$A"'), delay: '1h' }, { A: '$(id); "' }],
   ];
 

@@ -1,4 +1,13 @@
-/** The rules of docs/guides/streams.md, through the SDK, a real worker and a real manager. */
+/**
+ * The rules of docs/guides/streams.md, through the SDK, a real worker and a real manager.
+ *
+ * `take(reader, count)` reads that many events, or all that remain, as texts: `STEP: CHUNK`, `reset
+ * STEP` (discard that step's chunks) and `end STATE`.
+ *
+ * `submit(handler)` starts a worker and submits the task `main`, and `deploy(handler)` only starts
+ * a worker. `outcomeAfter(time)` advances the virtual clock, and returns the task's value (null if
+ * it returned nothing), or else its error code or its state.
+ */
 import {
   type Handler,
   NonRetryableError,
@@ -217,6 +226,7 @@ t.test('a chunk is copied, and a bad chunk throws an error that says why', async
       const list = [1];
       emit(list);
       list.push(2);
+      // Nothing catches this error, so it fails the task.
       emit(Number.NaN);
     }),
   );
@@ -226,6 +236,7 @@ t.test('a chunk is copied, and a bad chunk throws an error that says why', async
 });
 
 t.test('emit fails with advice until the upgrade is finished', async (t) => {
+  // The cluster is built by hand, so that the test can reach the manager's state.
   const clock = new VirtualClock(START);
   const manager = await startMemoryManager(clock.withLazyTimers(5000), silentLogger);
   await clock.idle();
@@ -236,6 +247,7 @@ t.test('emit fails with advice until the upgrade is finished', async (t) => {
   const main: Handler = (_, { step }) => step('a', ({ emit }) => emit(1));
   await cluster.startWorker({ handlers: { main } });
 
+  // Streams need cluster version 6.
   state.version = { ...state.version, number: 5 };
   await t.rejects(client.run('main', null, { id: 'main' }), {
     code: 'upgradeUnfinished',
@@ -247,6 +259,7 @@ t.test('emit fails with advice until the upgrade is finished', async (t) => {
   t.same(await take(client.stream('main')), ['a: 1', 'end succeeded']);
 });
 
+/** A task stores at most 16 MiB, so 16 of these chunks fit. */
 const MEGABYTE = 'x'.repeat(1_000_000);
 
 /** The number of chunks of each step. */
@@ -283,6 +296,8 @@ slow.test('a step whose chunks are refused leaves no gap, and does not finish', 
 
   t.equal(await outcomeAfter('10s'), 'checkpointsTooLarge');
   t.match((await client.getTask('main')).result?.error, /chunks of step 'b' were not stored/);
+  // Step a stores its nine large chunks and its small one, which leaves room for seven large
+  // chunks.
   t.same(await countChunks(client.stream('main')), { a: 10, b: 7 });
 
   // The new try fits only because it replaces the old try.

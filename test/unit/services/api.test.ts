@@ -1,6 +1,10 @@
 /**
  * The API of services: apply, permissions, rollbacks and events. The workers are fakes, on which
  * the program `crash` exits at once and prints `boom`.
+ *
+ * `apply` only submits a definition, and `deploy` also waits until the service is ready. `until`
+ * advances virtual time until the service meets a condition. `callerOf(role, queues)` makes a call
+ * with such a token.
  */
 import t from '../../exact-tap.js';
 import { callerOf, ServiceCluster } from './helpers.js';
@@ -204,6 +208,7 @@ t.test('apply shows no value of env, however deep it lies', async (t) => {
 
     const { changes } = await cluster.call('apply', { body: { schedules } });
     t.notMatch(JSON.stringify(changes), /hunter/);
+    // Only the first round creates the schedules. The third change is that of the workflow.
     if (changes[2]?.action === 'create')
       t.strictSame(changes[2].fields.at(-1), {
         field: 'workflow.tasks.a.run.env.PASSWORD',

@@ -60,6 +60,7 @@ t.test('a schedule that depends on an unknown task is rejected', async (t) => {
 
     const error = await errorOf(cluster.call('upsertSchedule', { body: { id: 'n', ...schedule } }));
     t.strictSame(error?.path, path);
+    // Only the misspelt `biuld` of the first case resembles a known task.
     const suggestion = /did you mean (.*)\?$/.exec(error?.reason ?? '')?.[1];
     t.equal(suggestion, path[1] === 'tasks' ? 'build' : undefined);
   }
@@ -89,6 +90,7 @@ t.test('a rejection names its field', async () => {
 t.test('the parts of a file count together towards the number of queues and services', async () => {
   const cluster = await ServiceCluster.withWorkers(0);
   const queue = { concurrency: 1 };
+  // Leave room for one more queue. This takes several files.
   for (let left = MAX_QUEUES - 1; left > 0; left -= MAX_SERVICES)
     await cluster.call('apply', {
       body: { queues: many(`q${left}-`, Math.min(left, MAX_SERVICES), queue) },
@@ -112,6 +114,7 @@ t.test('at any size limit, a file is applied whole or not at all', async (t) => 
   };
 
   for (const [section, value] of Object.entries(sections)) {
+    // Raise the limit in steps of 3 %, until the six entries fit. No rejection may store anything.
     const outcomes = new Set<string>();
     for (
       let roomBytes = 200;

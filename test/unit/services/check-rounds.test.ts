@@ -16,6 +16,9 @@ async function listCheckTimes(type: 'tcp' | 'command', port: number, startMs: nu
   const ending = new AbortController();
   const times: number[] = [];
   const timing = { interval: 5000, timeout: 2000, failureThreshold: 1 };
+  /**
+   * Records the time of the check that has just reported, and moves the clock to the next timer.
+   */
   const advance = async (): Promise<void> => {
     times.push(clock.nowMs());
     if (times.length === 4) return ending.abort();
@@ -50,7 +53,7 @@ t.test('only network checks that pass are moved, and never to a later time', asy
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
 
-  // TCP checks that pass are aligned.
+  // An interval of 5 s has five rounds, so TCP checks that pass move back to a whole second.
   for (const startMs of [12_000, 12_300, 12_999])
     t.same(await listCheckTimes('tcp', port, startMs), [startMs, 17_000, 22_000, 27_000]);
 

@@ -1,4 +1,9 @@
-/** The leader fills in `${cluster.managers}` when it starts an instance or a schedule's task. */
+/**
+ * The leader fills in `${cluster.managers}` when it starts an instance or a schedule's task.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `apply` only
+ * submits a definition, and `deploy` also waits until the service is ready.
+ */
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { NEWEST_VERSION } from '../cluster/helpers.js';
@@ -71,6 +76,7 @@ t.test('a service that 0.7.0 has stored is converted without a restart', async (
   await cluster.setVersion(VERSION_4);
   const old = await getAddresses(cluster);
   const before = await cluster.deploy('api', define(old, ''));
+  // Until the upgrade is finished, even a service with the variable is stored in the old format.
   await cluster.deploy('early', { env: { MANAGERS: VARIABLE } });
   t.notMatch(JSON.stringify([...cluster.state.services.byId.values()]), /"managers"/);
   await cluster.call('removeService', { params: { id: 'early' } });
@@ -90,10 +96,12 @@ t.test('a service that 0.7.0 has stored is converted without a restart', async (
 t.test('beforeRollout, and the tasks of a schedule, get the current managers', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   await cluster.setVersion(NEWEST_VERSION);
+  // A doubled `$` escapes the variable.
   const run = { type: 'exec', argv: ['report', VARIABLE, `$${VARIABLE}`] };
   const workflow = { tasks: [{ id: 'one', run, array: { from: 1, to: 1 } }] };
   const schedules = { job: { every: '1h', task: { run } }, flow: { every: '1h', workflow } };
 
+  // The pause keeps the migration from starting until the managers have moved.
   await cluster.pauseAsRestored();
   await cluster.call('apply', { body: { schedules } });
   await cluster.apply('api', { beforeRollout: { command: ['migrate', VARIABLE] } });

@@ -35,6 +35,7 @@ t.test('an instance is unlisted while it still runs', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('api', { ...WEB, shutdownDelay: '7s', stopTimeout: '3s' });
 
+  // The fake worker receives the stop, but keeps the instance running.
   cluster.holdsStops = true;
   await cluster.call('scaleService', { params: { id: 'api' }, body: { replicas: 0 } });
   await cluster.until('api', () => cluster.workers.get('w1')?.stopping.size === 1);

@@ -2,6 +2,11 @@
  * The rules of docs/reference/service-rules.md, in cases where two problems occur together. A
  * "writer" is an instance with a writable mount that is not shared. The program `slow` never
  * becomes healthy, and the program `crash` exits at once.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `open` starts
+ * a worker in each given zone. `apply` only submits a definition, and `deploy` also waits until the
+ * service is ready. `listed` returns the instances that get traffic, and `nodesOf` the nodes of the
+ * healthy instances.
  */
 
 import { waitForRollout } from '../../../src/client/rollout.js';
@@ -39,6 +44,7 @@ for (const hasCrashed of [false, true])
     }
     const ids = idsOf(await cluster.settle('api'));
 
+    // The update arrives while all three instances are unhealthy. Two must be left to recover.
     for (const id of ids) await cluster.setHealth(id, 'unhealthy');
     await cluster.apply('api', { ...GLOBAL, command: ['slow'] });
     await cluster.elapse(1000);
@@ -109,6 +115,7 @@ t.test('a mount that stops being shared binds an instance that does not serve', 
     const cluster = await ServiceCluster.open(['a', 'b']);
     const [id = ''] = idsOf(await cluster.deploy('db', { ...SHARED, ...inZone('b') }));
 
+    // The pause keeps a replacement from starting before the new definition is applied.
     await cluster.pauseAsRestored();
     if (trouble === 'crash') await cluster.crash(id);
     else await cluster.setHealth(id, trouble);
@@ -130,6 +137,7 @@ t.test('a mount that has none of the data binds no node', async (t) => {
 });
 
 t.test('a released attempt binds a writer to its node only if it may have run', async (t) => {
+  // With `rejected`, the worker declares that the instance's code never ran.
   for (const rejected of [true, false]) {
     const cluster = await ServiceCluster.withWorkers(1);
     const worker = cluster.workers.get('w1') as FakeWorker;
@@ -156,12 +164,14 @@ t.test(
       await cluster.crash(instanceIdOn(first, 'w1'));
       const view = await cluster.settle('db');
 
+      // The writer on w1 is bound to a node that is lost or draining, so it cannot be replaced.
       if (trouble === 'lost') cluster.kill('w1');
       else await drain(cluster, 'w1');
       if (trouble === 'unhealthy') await cluster.setHealth(instanceIdOn(view, 'w1'), 'unhealthy');
       if (trouble === 'crashed') await cluster.crash(instanceIdOn(view, 'w1'));
       await cluster.elapse(trouble === 'lost' ? 12_000 : 500);
 
+      // The writer on w2 must be replaced all the same.
       await cluster.setHealth(instanceIdOn(view, 'w2'), 'unhealthy');
       await cluster.elapse(4000);
       t.strictSame(nodesOf(await cluster.get('db')), ['w2'], trouble);
@@ -195,6 +205,7 @@ t.test('a rollback that lacks room ends at its deadline', async (t) => {
 t.test('the work of a pass does not grow with the instances that wait for a zone', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'b'], 1);
   await cluster.deploy('api', { spreadBy: 'zone' });
+  // Each node has one slot. The instance takes one, and this job takes the other.
   await cluster.sim.wait(cluster.sim.submit(cluster.sim.leader));
   await cluster.scale('api', 50);
   await cluster.elapse(6000);
@@ -278,6 +289,8 @@ t.test('a service gets no new version while 64 of its versions have instances', 
       tokenId: '',
     });
 
+  // Plant an instance of each version. A changed shutdownDelay needs a new version, and null means
+  // that it would be accepted.
   for (let version = 2; version <= 64; version++) {
     t.equal(check({ shutdownDelay: 7 }), null);
     services.putInstance({ ...instance, id: taskId(`old${version}`), version });

@@ -75,6 +75,7 @@ t.test('an older worker gets no task whose options it would ignore', async (t) =
 
   for (const [id, options] of Object.entries(tasks)) await submit(id, options);
   await cluster.elapse(200);
+  // Only `plain` and `all` get a node, because their options equal the defaults.
   t.same(await listNodes(), [null, null, null, 'w1', null, 'w1']);
   t.match((await explain('main')).nodes, [
     { reasons: [{ code: 'featureMissing', detail: /upgrade it to 0.6.0/ }] },
@@ -96,6 +97,7 @@ t.test('a task waits for a node with every grant, and none implies another', asy
     t.match(await cluster.get('web'), { blocked: new RegExp(`on w1, ${detail}$`) });
   }
 
+  // w1 now lacks only the last grant, which this task does not need.
   await submit('modest', { groupAdd: ['44'] });
   await cluster.elapse(200);
   await join('w2', GRANTS);
@@ -157,6 +159,7 @@ t.test('a limited token cannot set containerLabels', async (t) => {
 
   await t.resolves(submit('b', others, team));
 
+  // Nor can the token bring labels back by a rollback.
   await cluster.deploy('q', { image: 'x', containerLabels });
   await cluster.deploy('q', { image: 'x' });
   await t.rejects(cluster.rollback('q', {}, team), denied);

@@ -1,4 +1,9 @@
-/** The manager's and the worker's side of commands in instances, with a fake process. */
+/**
+ * The manager's and the worker's side of commands in instances, with a fake process.
+ *
+ * `createExec` only reserves a command. The first `continueExec` call (a "step") starts it. Each
+ * step can send input and confirm output, both by byte offset, and renews the command's lease.
+ */
 
 import type { CallContext } from '../../../src/manager/api/api.js';
 import { HIDDEN } from '../../../src/model/access.js';
@@ -45,6 +50,7 @@ async function open({ isAllowed = true } = {}) {
     nodeId: () => 'w1',
     clock: process.clock,
   });
+  // Stands in for the connection on which the leader passes each request to the worker w1.
   questions.opened('w1', {
     async send(text) {
       const { requestId, exec } = JSON.parse(text);
@@ -81,6 +87,7 @@ t.test('repeated calls neither start a command nor write its input twice', async
   t.match(await step(second), { stdinBytes: 2 }, 'input waits for the process');
   fake.drain();
 
+  // Input with a gap before it, and input that is not base64.
   await t.rejects(step({ stdin: { from: 3, data: '', end: true } }), { code: 'invalidRequest' });
   await t.rejects(step({ stdin: { from: 2, data: 'a b' } }), { code: 'invalidRequest' });
 
@@ -99,6 +106,7 @@ t.test('output is kept until it is confirmed, and pauses the process', async (t)
   await step({});
 
   const chunk = Buffer.alloc(EXEC_CHUNK_BYTES);
+  // As with a stream, false asks the process to pause.
   t.same([fake.output.write('stdout', chunk), fake.output.write('stderr', chunk)], [true, false]);
   fake.exit(3);
 
@@ -112,6 +120,7 @@ t.test('output is kept until it is confirmed, and pauses the process', async (t)
   t.equal(await read(0), `stdout ${chunk.length}`);
   t.equal(await read(chunk.length - 1), `stdout 1,stderr ${chunk.length - 1}`);
 
+  // Offset 0 was confirmed and dropped by the last read, and the other lies beyond the end.
   for (const offset of [0, 3 * chunk.length])
     await t.rejects(read(offset), { code: 'invalidRequest' });
 
@@ -152,6 +161,7 @@ t.test('a command needs the rights of an apply, and belongs to its token', async
   const team = callerOf('execute', ['team']);
   await t.rejects(create(team), { code: 'serviceNotFound' });
 
+  // These services are in the team's queue, but each uses something that the team could not apply.
   const foreign = {
     volume: { volumes: [{ name: 'other' }] },
     route: { ports: ['http'], route: { host: 'example.com' } },
@@ -169,12 +179,14 @@ t.test('a command needs the rights of an apply, and belongs to its token', async
   await cluster.call('apply', { body: { name: 'shop', services } });
   await t.rejects(create(team, 'shop.web'), { code: 'permissionDenied' }, 'an application');
 
+  // In its own service, the team cannot name a foreign instance, and no other token can take over.
   await cluster.deploy('own', { queue: 'team' });
   const [instanceId] = await cluster.listed('db');
   await t.rejects(create(team, 'own', { instanceId }), { code: 'execUnavailable' });
   const step = await create(team, 'own');
   await t.rejects(step({}, callerOf('operate')), { code: 'execInterrupted' });
 
+  // The audit log has the one accepted command, and hides its arguments from mere readers.
   const audit = async (context: Partial<CallContext>) =>
     (await cluster.call('listAuditEvents', { query: { action: 'exec', of: 'users' } }, context))
       .events;

@@ -2,6 +2,10 @@
  * A "writer" is an instance with a writable mount that is not shared. It never runs beside another
  * instance of its service, and stays on the node that has its data. The images `missing` and
  * `locked` never start, whereas `crash` starts and then exits.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `apply` only
+ * submits a definition, and `deploy` also waits until the service is ready. `nodesOf` lists the
+ * nodes of the healthy instances, and `listed` the instances that get traffic.
  */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
@@ -63,21 +67,25 @@ t.test(
     const first = await cluster.deploy('db', WRITER);
     const [id = ''] = nodesOf(first);
 
+    // A drain leaves the writer running.
     await cluster.call('drainNode', { params: { id }, body: {} });
     await cluster.elapse(3000);
     t.strictSame((await cluster.get('db')).instances, first.instances);
     t.match((await cluster.get('db')).blocked, RegExp(`on node ${id}, which is draining`));
     await cluster.call('undrainNode', { params: { id }, body: {} });
 
+    // After a crash, it starts on the same node.
     await cluster.crash(firstIdOf(first));
     const second = await cluster.settle('db');
     t.strictSame(nodesOf(second), [id]);
 
+    // While its node is lost, it is not replaced.
     cluster.kill(id);
     await cluster.elapse(20_000);
     t.strictSame(idsOf(await cluster.get('db')), idsOf(second));
     t.strictSame(await cluster.listed('db'), idsOf(second));
 
+    // Even after the node's removal, the service waits for that node to return.
     await cluster.call('removeNode', { params: { id } });
     await cluster.elapse(3000);
     t.match((await cluster.get('db')).blocked, RegExp(`on node ${id}, which is gone`));
@@ -101,6 +109,7 @@ t.test('writers keep their nodes through a scale-down, and those that serve stay
     await cluster.scale('db', 1);
     t.strictSame(idsOf(await cluster.settle('db')), listed);
 
+    // From zero, the first replica returns to the node that served last, and none goes to w3.
     await cluster.scale('db', 0);
     await cluster.settle('db');
     await cluster.join(lost, 'a');
@@ -166,6 +175,7 @@ t.test('replicas with a writable mount need a node each', async (t) => {
     'maxUnavailable is used up',
   );
 
+  // With a shared mount, all three replicas fit on the two nodes.
   await update(cluster, SHARED);
   await cluster.until('db', ({ state, counts }) => state === 'ready' && counts.updated === 3);
 });

@@ -29,6 +29,8 @@ t.test('a deletion is a success only when the worker has removed the files', asy
     volumeLeftovers: [{ path, error }],
   });
 
+  // A leftover is a directory of a deleted volume that still exists. In turn, the worker declares
+  // none, stays silent, omits the field, is still removing one, and has failed to remove one.
   t.match(await deleteVolume(() => ({ volumeLeftovers: [] })), { data: 'removed', alerts: [] });
   t.match(await deleteVolume(() => null), { data: 'pending', detail: /still on node w1/ });
   t.match(await deleteVolume(() => ({})), { data: 'pending', detail: /only the log/ });

@@ -28,7 +28,7 @@ export const WORKFLOWS: readonly Mutant[] = [
     'src/cluster/commands/purge.ts',
     'targets.size > 0 &&',
     'targets.size < 0 &&',
-    unit('D2, D14: results outlive deletes'),
+    unit('results outlive deletes'),
   ),
   wrongRule(
     'shared-succeeds',

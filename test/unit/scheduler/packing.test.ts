@@ -1,4 +1,9 @@
-/** Which node a task gets. */
+/**
+ * Which node a task gets.
+ *
+ * `gpuNode(gpus, cores, memoryGiB)` describes a node, and `gpus(count, cores)` a task. A
+ * ReplayCluster is the real state and scheduler, without log, disk or network.
+ */
 
 import type { NodeSpec } from '../../../src/model/node.js';
 import t from '../../exact-tap.js';
@@ -46,6 +51,7 @@ t.test('scarce nodes are kept for the tasks that need them', async (t) => {
 });
 
 t.test('free GPUs keep enough CPU to be used', async (t) => {
+  // The second task would fit on node 0, but would leave no core for its two other GPUs.
   t.equal(place([gpuNode(4, 32), gpuNode(4, 64)], gpus(1, 8), gpus(1, 24)), '01');
 });
 
@@ -63,9 +69,12 @@ t.test('CPU and memory are used up together', async (t) => {
 t.test('a generated workload fills the cluster, and leaves half empty at half load', async (t) => {
   const nodes = Array.from({ length: 120 }, (_, i) => ofModel(i % 4 === 0 ? 'A100' : 'T4', 8));
   const tasks = [gpus(1, 4), gpus(1, 12), gpus(2, 16), gpus(8, 64), { ...gpus(2, 8), ...A100 }];
+  const seed = 1;
 
-  const packed = fill(new ReplayCluster(build), nodes, tasks, 1);
-  const spread = fill(new ReplayCluster(build, { placement: 'spread' }), nodes, tasks, 1);
+  // `fill` submits random tasks until the cluster overflows. Its results are percentages of all
+  // GPUs, and the index of an array is the demand so far: `[50]` is the value at half load.
+  const packed = fill(new ReplayCluster(build), nodes, tasks, seed);
+  const spread = fill(new ReplayCluster(build, { placement: 'spread' }), nodes, tasks, seed);
 
   t.ok(packed.allocatedAtFirstFailure > 98, `${packed.allocatedAtFirstFailure} %`);
   t.ok((packed.allocated[100] as number) > 98);

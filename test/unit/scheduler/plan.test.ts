@@ -1,4 +1,9 @@
-/** Which tasks a plan places, in what order, and on which nodes. */
+/**
+ * Which tasks a plan places, in what order, and on which nodes.
+ *
+ * `cluster.one(command, code)` applies a command and checks its outcome. `cluster.place()` makes a
+ * plan and applies it. `bare()` is a cluster state without replicas.
+ */
 
 import assert from 'node:assert/strict';
 import { setFlagsFromString } from 'node:v8';
@@ -62,7 +67,9 @@ t.test('load spreads: each task goes to the node with the largest share left', a
     ['t0:small', 't1:large', 't2:large', 't3:small', 't4:large', 't5:large'],
     'on a tie, the node that registered first wins',
   );
+});
 
+t.test("a node's share left is that of its scarcest resource", async (t) => {
   const tight = new Cluster();
   tight.register('cpu', { capacity: { slots: 10, cpuMillis: 1000, memoryMiB: 1000 } });
   tight.register('memory', { capacity: { slots: 10, cpuMillis: 2000, memoryMiB: 500 } });
@@ -125,7 +132,7 @@ t.test(
     t.equal(state.counts.assigned, 400);
 
     apply(...ids.map((id) => submit(`later-${id}`)));
-    // In an order that has nothing to do with age.
+    // Lose all nodes, in an order that has nothing to do with age, and cancel 20 scattered tasks.
     for (let i = 0; i < 20; i++) {
       const node = state.nodes.get(nodeId(`n${(i * 13 + 5) % 20}`));
       apply({
@@ -146,7 +153,7 @@ t.test(
     const left = [...ids, ...ids.map((id) => `later-${id}`)].filter((id) =>
       state.tasks.has(taskId(id)),
     );
-    t.equal(left.length, 780);
+    t.equal(left.length, 780, '800 were submitted, and 20 cancelled');
     t.same(planned, left);
   },
 );
@@ -265,8 +272,8 @@ t.test('a constraint that selects hundreds of nodes by a label with many values'
   t.not(Number(placement?.nodeId.slice(1)) % 40, 0, 'not in the first rack');
 });
 
-/** A naive reference scheduler that tries every task on every node, up to task `holder`. */
-function naivePlan(state: ClusterState, maxPairs: number, holder?: string): Placement[] {
+/** A naive reference scheduler that tries every task on every node, until task `stopAtId`. */
+function naivePlan(state: ClusterState, maxPairs: number, stopAtId?: string): Placement[] {
   const left = new Map(
     [...state.nodes.values()].map((node) => [
       node,
@@ -278,6 +285,7 @@ function naivePlan(state: ClusterState, maxPairs: number, holder?: string): Plac
   );
   pending.sort((a, b) => b.options.priority - a.options.priority || a.queuedSeq - b.queuedSeq);
 
+  /** The free fraction of the node's scarcest resource. */
   const share = ({ capacity, used }: { capacity: Resources; used: Resources }): number =>
     Math.min(
       1,
@@ -288,7 +296,7 @@ function naivePlan(state: ClusterState, maxPairs: number, holder?: string): Plac
 
   const pairs: Placement[] = [];
   for (const task of pending) {
-    if (pairs.length >= maxPairs || task.id === holder) break;
+    if (pairs.length >= maxPairs || task.id === stopAtId) break;
     const [best] = [...left.values()]
       .filter((node) => canPlace(node, task))
       .sort((a, b) => share(b) - share(a) || a.session - b.session);
@@ -320,14 +328,23 @@ const anyNode = fc.record({
     { gpu: ['0', '1', '2', '3', '4'], fpga: ['x'] },
   ),
   secrets: fc.constantFrom([], ['A'], ['A', 'B']),
+  // The node drains if this is 0, which is one case in six.
   draining: fc.nat(5),
 });
+
+/** Parses the `zone` of `anyTask`: '' is any zone, 'a,b' is a or b, and '!a' is any zone but a. */
+function toZoneConstraints(zone: string): Constraint[] {
+  if (zone === '') return [];
+  return zone.startsWith('!')
+    ? [{ label: 'zone', operator: 'notIn', values: [zone.slice(1)] }]
+    : [{ label: 'zone', operator: 'in', values: zone.split(',') }];
+}
 
 t.test('the plan equals that of a naive scheduler, and all its pairs are accepted', async (t) => {
   let placed = 0;
   fc.assert(
     fc.property(
-      // Few kinds give long runs of the same scheduling class, many give many lanes.
+      // The kinds of task, the kind of each task, the nodes, the size of a plan, and dice rolls.
       fc.array(anyTask, { minLength: 1, maxLength: 30, size: 'max' }),
       fc.array(fc.nat(1000), { maxLength: 90, size: 'max' }),
       fc.array(anyNode, { maxLength: 9, size: 'max' }),
@@ -336,12 +353,6 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
       (kinds, picks, nodes, maxPairs, chance) => {
         const tasks = picks.map((pick) => kinds[pick % kinds.length] as (typeof kinds)[number]);
         const { state, apply } = bare();
-        const zoneOf = (zone: string): Constraint[] => {
-          if (zone === '') return [];
-          return zone.startsWith('!')
-            ? [{ label: 'zone', operator: 'notIn', values: [zone.slice(1)] }]
-            : [{ label: 'zone', operator: 'in', values: zone.split(',') }];
-        };
 
         apply(
           ...nodes.map(({ capacity, zone, devices, secrets }, i) =>
@@ -354,7 +365,7 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
         }
         apply(
           ...tasks.map(({ zone, ...task }, i) =>
-            submit(`t${i}`, { ...task, constraints: zoneOf(zone), placement: 'spread' }),
+            submit(`t${i}`, { ...task, constraints: toZoneConstraints(zone), placement: 'spread' }),
           ),
         );
 
@@ -368,13 +379,14 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
           assert.deepEqual(holder ? planned.slice(0, expected.length) : planned, expected);
 
           const [outcome] = apply({ type: 'assign', pairs: planned }).outcomes;
+          // A pair that is refused gets the epoch 0.
           assert.ok(
             outcome?.code === 'assigned' && outcome.epochs.every((given) => given > 0),
             'each pair fits',
           );
           placed += planned.length;
 
-          // Requeue some tasks, which are older than the waiting ones, and remove some.
+          // Lose and register some nodes. This requeues tasks that are older than the waiting ones.
           const assigned = [...state.tasks.values()].filter((task) => task.status.nodeId !== null);
           for (const task of assigned) {
             if (chance.next().value !== 0) continue;
@@ -396,7 +408,7 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
   t.ok(placed > 2000, `${placed} pairs`);
 });
 
-t.test('explain and plan use the same rules (P5)', async (t) => {
+t.test('explain and plan use the same rules', async (t) => {
   const codes = new Set<string>();
   const nothing = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   fc.assert(
@@ -459,6 +471,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
     { seed: 12, numRuns: 2000 },
   );
 
+  // The random cases have met each of these obstacles.
   t.same([...codes].sort(), [
     'cpuBusy',
     'cpuInsufficient',
@@ -479,7 +492,7 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
 });
 
 slow.test(
-  '200,000 waiting tasks take under 338 bytes of heap each, and a plan reads only the heads of the queues',
+  '200,000 waiting tasks take under 338 bytes of heap each, and plans fill every slot',
   async (t) => {
     setFlagsFromString('--expose-gc');
     const gc = runInNewContext('gc') as () => void;

@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict';
 import { canPlace } from '../../../src/cluster/state/fit.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
+import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
@@ -22,7 +23,7 @@ const LOW = { preemptible: true, priority: -1 };
 const slots = (count: number) => ({ resources: { slots: count } });
 
 class BusyCluster extends Cluster {
-  /** Each node is full with its jobs. They start a second apart, in the order given. */
+  /** Fills each node with its jobs, which are LOW by default and start a second apart, in order. */
   constructor(nodes: Record<string, Record<string, Options>>) {
     super();
     for (const [node, jobs] of Object.entries(nodes)) {
@@ -76,6 +77,7 @@ t.test('only a higher priority stops a job, and only one that allows it', async 
   const cluster = new BusyCluster({
     n: { low: {}, plain: { preemptible: false }, once: { maxAttempts: 1 }, undo: {} },
   });
+  // With a stored step, `undo` has work to undo after the cancel below.
   cluster.write('undo', [{ kind: 'step', name: 's', payload: '1' }]);
 
   t.same(cluster.after(cancel('undo'), submit('equal', { priority: -1, queue: 'other' })), []);
@@ -104,6 +106,7 @@ t.test('nothing is stopped for work that could not start', async (t) => {
   for (const [i, options] of cases.entries())
     t.same([cluster.after(submit(`u${i}`, options)), cluster.after(cancel(`u${i}`))], [[], []]);
 
+  // The queue's limit lets only `x` start, so only one job is stopped.
   t.same(cluster.after(submit('x', { queue: 'one' }), submit('y', { queue: 'one' })), ['-c']);
   t.same(
     cluster.after(submit('z', { queue: 'one', priority: 9, ...slots(0) })),
@@ -114,6 +117,7 @@ t.test('nothing is stopped for work that could not start', async (t) => {
 });
 
 t.test('the node and the victims lose the least work', async (t) => {
+  // A job loses its size times its running time: `old` 2 × 4 s, `a` 3 s, `b` 2 s, `wide` 8 × 1 s.
   const open = () => new BusyCluster({ m: { old: slots(2) }, n: { a: {}, b: {}, wide: slots(8) } });
   t.same(open().after(submit('u', slots(2))), ['-a', '-b']);
   t.same(open().after(submit('u', slots(3))), ['-wide']);
@@ -135,6 +139,7 @@ t.test('no other set of victims loses less', async (t) => {
     assert.ok(node && needed);
     const candidates = Array.from(node.assigned.values(), (task) => ({ task, loss: draw(100) }));
 
+    // Try every set of victims, by brute force.
     const subsets = Array.from({ length: 2 ** candidates.length }, (_, bits) =>
       candidates.filter((_, i) => bits & (1 << i)),
     );
@@ -149,17 +154,19 @@ t.test('no other set of victims loses less', async (t) => {
   }
 });
 
-t.test('P3: room that is being freed counts, but only once', async (t) => {
+t.test('room that is being freed counts, but only once', async (t) => {
   const cluster = new BusyCluster({ m: { leaving: { preemptible: false } }, n: { a: {}, b: {} } });
   t.same(cluster.after(cancel('leaving'), submit('u')), []);
   t.same(cluster.after(submit('v')), ['-b']);
   t.same([cluster.end('b'), cluster.end('leaving')], [['+v'], ['+u']]);
+});
 
+t.test('one wide victim makes room for two urgent tasks', async (t) => {
   const wide = new BusyCluster({ n: { a: slots(2), b: slots(2) } });
   t.same([wide.after(submit('u'), submit('v')), wide.end('b')], [['-b'], ['+u', '+v']]);
 });
 
-t.test('P4: a victim starts again at once if its room is not needed any more', async (t) => {
+t.test('a victim starts again at once if its room is not needed any more', async (t) => {
   for (const change of [
     cancel('u'),
     { type: 'pause', queue: 'q' } as const,
@@ -175,7 +182,7 @@ t.test('P4: a victim starts again at once if its room is not needed any more', a
   }
 });
 
-t.test('P5: room that becomes free goes to the urgent task', async (t) => {
+t.test('room that becomes free goes to the urgent task', async (t) => {
   const cluster = new BusyCluster({ n: { plain: { preemptible: false } } });
   t.same(
     [cluster.after(submit('low', LOW), submit('u')), cluster.end('plain', 'succeeded')],
@@ -215,6 +222,7 @@ t.test('without preemptible jobs, other held room causes no search', async (t) =
   const cluster = new BusyCluster({ n: { plain: { preemptible: false } } });
   cluster.after(submit('u'));
 
+  // Hold room for `u` for another reason than a preemption.
   const { preemptions, reservations } = cluster.scheduler;
   for (const node of cluster.state.nodes.values())
     reservations.firm.add('newVolume', node, cluster.task('u'));
@@ -244,6 +252,31 @@ t.test('a victim keeps its attempts and its turn, and is safe after three stops'
   t.match(cluster.task('a').status, { attempt: 1, lostAttempts: 0, preemption: { count: 3 } });
 });
 
+/** Unless a stop is under way, no waiting task may have a node on which it could preempt. */
+function assertNoTaskCouldPreempt(state: ClusterState, scheduler: Scheduler, seed: number): void {
+  const tasks = [...state.tasks.values()];
+  if (tasks.some((other) => isBeingStopped(other) || other.status.stuckAt > 0)) return;
+
+  const pending = tasks.filter(
+    ({ status, options }) => status.state === 'pending' && options.queue === 'free',
+  );
+  for (const waiting of pending) {
+    for (const host of state.nodes.values()) {
+      const victims = [...host.assigned.values()].filter((victim) => mayStop(waiting, victim));
+      const isReserved = scheduler.reservations.all.some(
+        ({ indexed, spec }) =>
+          indexed.node === host &&
+          spec.id !== waiting.id &&
+          spec.options.priority >= waiting.options.priority,
+      );
+      const couldStart =
+        findStartBlocker(state, waiting, state.nowMs) === null &&
+        canPlace(host, waiting, getLaterLoad(host, victims));
+      assert.ok(isReserved || !couldStart, `seed ${seed}: ${waiting.id} could have ${host.id}`);
+    }
+  }
+}
+
 t.test('after any changes, the checkers hold and no urgent task is overlooked', async (t) => {
   const stats = { fullScans: 0, scansWithReservation: 0, preemptions: 0 };
   const seeds = Number(process.env['PREEMPTION_SEEDS'] ?? (isQuick ? 6 : 40));
@@ -253,6 +286,7 @@ t.test('after any changes, the checkers hold and no urgent task is overlooked', 
     const { state, apply } = bare();
     const newLeader = (): Scheduler => {
       const next = new Scheduler(state).attach();
+      // The simulation's checkers verify each plan and preemption, and count them in `stats`.
       watchPasses(next, stats, (error) => assert.fail(`seed ${seed}: ${error}`));
       return next;
     };
@@ -262,6 +296,8 @@ t.test('after any changes, the checkers hold and no urgent task is overlooked', 
     apply(setQueue('limited', { concurrency: 3 }));
 
     for (let round = 0; round < 200; round++) {
+      // Make one random change. `draw` is a percentage, and a task that is being stopped is
+      // preferred.
       const node = pick(...state.nodes.values());
       const running = [...node.assigned.values()];
       const task = pick(pick(...running), running.find(isBeingStopped)) ?? pick(...running);
@@ -301,26 +337,7 @@ t.test('after any changes, the checkers hold and no urgent task is overlooked', 
         if (scheduler.hasMore) quiet = 0;
       }
 
-      // Unless a stop is under way, no waiting task may have a node on which it could preempt.
-      const tasks = [...state.tasks.values()];
-      if (tasks.some((other) => isBeingStopped(other) || other.status.stuckAt > 0)) continue;
-      const pending = tasks.filter(
-        ({ status, options }) => status.state === 'pending' && options.queue === 'free',
-      );
-      for (const waiting of pending)
-        for (const host of state.nodes.values()) {
-          const victims = [...host.assigned.values()].filter((victim) => mayStop(waiting, victim));
-          const isReserved = scheduler.reservations.all.some(
-            ({ indexed, spec }) =>
-              indexed.node === host &&
-              spec.id !== waiting.id &&
-              spec.options.priority >= waiting.options.priority,
-          );
-          const couldStart =
-            findStartBlocker(state, waiting, state.nowMs) === null &&
-            canPlace(host, waiting, getLaterLoad(host, victims));
-          assert.ok(isReserved || !couldStart, `seed ${seed}: ${waiting.id} could have ${host.id}`);
-        }
+      assertNoTaskCouldPreempt(state, scheduler, seed);
     }
   }
 

@@ -51,11 +51,12 @@ t.test('the members of a chain keep their place before a younger backlog', async
   t.equal(last.attempts[0]?.assignedAt, before.finishedAt);
 });
 
-/** A graph in the shape of a Montage mosaic: three bands of four images, in 58 members. */
+/** A graph in the shape of Montage, an astronomy workflow: three bands of four images, 58 members. */
 function buildMontage() {
   const members: { id: string; ms: number; dependsOn: string[] }[] = [];
   const add = (kind: string, ms: number, dependsOn: string[]): string => {
     const id = `${kind}${members.length}`;
+    // A few extra milliseconds give each member a different duration.
     members.push({ id, ms: ms + 7 * members.length, dependsOn });
     return id;
   };
@@ -80,7 +81,8 @@ t.test('a younger backlog gets only the slots that a Montage graph cannot use', 
     id,
   }));
 
-  // Alone it takes 60 s and 23 s. The backlog keeps the slots that it gets while the graph is narrow.
+  // Alone, the graph takes 60 s on 4 slots and 23 s on 16. It takes longer here, because the
+  // backlog keeps the slots that it gets while the graph is narrow.
   for (const [slots, withinMs] of [
     [4, 69_000],
     [16, 31_000],
@@ -113,6 +115,8 @@ t.test('whatever releases a task, its priority counts for the freed slot', async
   const first = (more: Partial<TaskRequest> = {}, input = {}) =>
     task('first', { id: 'first', ...more }, input);
   const unique = { key: 'key', onConflict: 'coalesce' } as const;
+  // Each case has the task that occupies the only slot, and an urgent task that waits for it. Null
+  // stands for a workflow, which is submitted by another call.
   const cases = {
     'a success': [first(), urgent({ dependsOn: ['first'] })],
     'an array': [first({ array: { from: 1, to: 2 } }), urgent({ dependsOn: ['first'] })],
@@ -155,12 +159,14 @@ t.test('a broken worker fails few of 300 tasks with one attempt', async (t) => {
 
 t.test('a changed overlap applies to the runs that have begun', async (t) => {
   const cases = [
-    ['allow', { overlap: 'skip' }, [10, 20, 60]],
-    ['skip', { overlap: 'skip', queue: 'other' }, [10, 60]],
-    ['allow', { overlap: 'replace' }, [10, 20, 55]],
+    { overlap: 'allow', change: { overlap: 'skip' }, seconds: [10, 20, 60] },
+    { overlap: 'skip', change: { overlap: 'skip', queue: 'other' }, seconds: [10, 60] },
+    { overlap: 'allow', change: { overlap: 'replace' }, seconds: [10, 20, 55] },
   ] as const;
 
-  for (const [overlap, change, seconds] of cases) {
+  // `seconds` are the expected starts. The first run lasts from 10 s to 55 s, and the change comes
+  // at 25 s. After it, `skip` starts nothing until the tick at 60 s, and `replace` starts at 55 s.
+  for (const { overlap, change, seconds } of cases) {
     const { cluster, client, starts } = await startCluster(t, 4);
     // The first run ends last, and ignores a cancel.
     const schedule = (ms: number, options: object) =>
@@ -225,6 +231,7 @@ t.test('a manual run replaces the runs from before `overlap: replace`', async (t
     await cluster.advance('10s');
 
     const states = await Promise.all(ids.map(async (id) => (await client.getTask(id)).state));
+    // Run b is replaced by run c while it waits. Run a ignores its cancel, and ends after 5 s.
     t.same(states.slice(1), ['cancelled', 'succeeded']);
     t.equal((await client.getTask(ids[0] as string)).cancelRequested, true);
     t.same(starts, [

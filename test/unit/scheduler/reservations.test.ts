@@ -33,7 +33,7 @@ function createBusyCluster(nodes = ['n'], request: Request = {}) {
     for (let i = 0; i < 4; i++) cluster.submit(`${host}${i}`, { ...onHost(host), ...request });
   }
 
-  /** Finishes these tasks, and returns those that start. */
+  /** Finishes these tasks, if any, runs the scheduler, and returns the tasks that start. */
   const startsAfter = (...ids: string[]): string[] => {
     for (const id of ids) cluster.finish(id);
     return cluster.place().map(({ taskId }) => taskId);
@@ -93,18 +93,22 @@ t.test('a reservation survives the turns of queues, but not a higher priority', 
   cluster.submit('urgent', { priority: 1 });
   t.same(startsAfter(), ['urgent']);
   t.same(startsAfter('n1', 'n2', 'n3', 'urgent'), ['large']);
+});
 
-  const other = createBusyCluster();
-  other.cluster.submit('large', LARGE);
-  other.startsAfter();
-  other.cluster.submit('urgent', { ...LARGE, priority: 1 });
-  t.same([other.startsAfter(), other.reserved()], [[], ['urgent:n']]);
+t.test('a large task with a higher priority takes over the reservation', async (t) => {
+  const { cluster, startsAfter, reserved } = createBusyCluster();
+  cluster.submit('large', LARGE);
+  startsAfter();
+
+  cluster.submit('urgent', { ...LARGE, priority: 1 });
+  t.same([startsAfter(), reserved()], [[], ['urgent:n']]);
 });
 
 t.test('a task backfills only if its timeout ends before the holder can start', async (t) => {
   const { cluster, startsAfter } = createBusyCluster(['n'], { timeout: 60_000 });
   cluster.submit('large', LARGE);
 
+  // The running tasks now have 50 s left, plus the default stop timeout.
   cluster.nowMs += 10_000;
   cluster.submit('endless');
   cluster.submit('long', { timeout: 50_001 });
@@ -114,11 +118,13 @@ t.test('a task backfills only if its timeout ends before the holder can start', 
 
   cluster.submit('late', { timeout: 1 });
   t.same(startsAfter('n2', 'n3', 'short'), ['large']);
+});
 
-  const unknown = createBusyCluster();
-  unknown.cluster.submit('large', LARGE);
-  unknown.cluster.submit('short', { timeout: 1 });
-  t.same(unknown.startsAfter('n0'), [], 'the running tasks have no timeouts to compare with');
+t.test('no task backfills if the running tasks have no timeouts to compare with', async (t) => {
+  const { cluster, startsAfter } = createBusyCluster();
+  cluster.submit('large', LARGE);
+  cluster.submit('short', { timeout: 1 });
+  t.same(startsAfter('n0'), []);
 });
 
 t.test('a task does not backfill if that would end the reservation of an equal task', async (t) => {
@@ -215,6 +221,7 @@ t.test('later tasks do not use up the limit under which the holder must start', 
     }
     for (let i = 0; i < 99; i++) cluster.submit(`other${i}`);
 
+    // One task ends each second, oldest first. After eight, a large task must have got node a.
     const running = ['b0', 'a0', 'b1', 'a1', 'b2', 'a2', 'b3', 'a3', ...startsAfter()];
     const hasStarted = () => running.some((id) => id.startsWith('large'));
     for (let i = 0; i < 8; i++) {
@@ -265,7 +272,9 @@ t.test('a reservation ends when it serves nobody', async (t) => {
     cluster.apply(command);
     t.same([startsAfter(), reserved()], [['small'], []], command.type);
   }
+});
 
+t.test('a reservation leaves a draining node', async (t) => {
   const { cluster, startsAfter, reserved } = createBusyCluster(['a', 'b']);
   cluster.submit('large', LARGE);
   startsAfter();
@@ -279,6 +288,7 @@ t.test('a reservation leaves a node whose last task never ends', async (t) => {
   for (let i = 0; i < 500; i++) cluster.submit(`s${i}`);
   t.same([startsAfter('a1', 'a2', 'a3'), reserved()], [[], ['large:a']]);
 
+  // Task a0 never ends, while one of the other tasks ends each second.
   const running = ['b0', 'b1', 'b2', 'b3'];
   for (let i = 0; i < 100 && !running.includes('large'); i++) {
     cluster.nowMs += 1000;

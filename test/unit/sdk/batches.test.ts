@@ -91,6 +91,7 @@ t.test('a batch holds one queue and one group, and no invalid input', async (t) 
     seen.push(`${queue}/${group}: ${items.map((item) => item.taskId)}`);
   });
 
+  // The input `1` is not a letter, so the handler's schema refuses it.
   await submit('a1b');
   await submit('cd', { group: 'acme' });
   await submit('e', { queue: 'other' });
@@ -207,7 +208,7 @@ t.test('a short timeout sends the batch early, and stops only its own item', asy
   await submit('b', { timeout: '1s', maxAttempts: 1 });
   await cluster.advance('3s');
 
-  t.same(aborted, [false, false, true]);
+  t.same(aborted, [false, false, true], 'the signals of the call, of a and of b');
   t.same(await getOutcomes('ab'), { 'succeeded 1': 'a', 'failed 1': 'b' });
 });
 
@@ -315,19 +316,23 @@ t.test('a worker warns of too few slots, and refuses to hold only one item', asy
   };
   const cluster = await createTestCluster({ logger });
   t.teardown(() => cluster.close());
-  const startWorker = (slots: number, concurrency: number) =>
+  const startWorker = ({ slots, concurrency }: { slots: number; concurrency: number }) =>
     cluster.startWorker({
       capacity: { slots },
       handlers: { insert: batched({ size: 4, wait: 1, concurrency, run() {} }) },
     });
 
-  const worker = await startWorker(4, 4);
-  await startWorker(3, 4);
+  const worker = await startWorker({ slots: 4, concurrency: 4 });
+  await startWorker({ slots: 3, concurrency: 4 });
   await worker.setSlots(2);
   t.match(warnings, [{ handler: 'insert', size: 4, maxItems: 3 }, { maxItems: 2 }]);
 
-  await t.rejects(startWorker(1, 4), { message: /'insert', whose batches cannot form/ });
-  await t.rejects(startWorker(4, 1), { message: /'insert', whose batches cannot form/ });
+  await t.rejects(startWorker({ slots: 1, concurrency: 4 }), {
+    message: /'insert', whose batches cannot form/,
+  });
+  await t.rejects(startWorker({ slots: 4, concurrency: 1 }), {
+    message: /'insert', whose batches cannot form/,
+  });
 });
 
 t.test("the guide's handler sends 1,000 rows in 15 requests, of which five fail", async (t) => {
@@ -340,6 +345,7 @@ t.test("the guide's handler sends 1,000 rows in 15 requests, of which five fail"
     return { ok: true, status: 200 };
   }
 
+  // Evaluate the guide's first code block, with this SDK and the fake `fetch`.
   const page = readFileSync(join(packageRoot(), 'docs/guides/batches.md'), 'utf8');
   const block = /```ts\n(.*?)```/s.exec(page)?.[1] ?? '';
   const { code } = transformSync(block, { loader: 'ts', format: 'cjs' });
@@ -356,5 +362,6 @@ t.test("the guide's handler sends 1,000 rows in 15 requests, of which five fail"
   );
   await cluster.advance('1m');
 
+  // Ten batches of 100 rows, and the five requests that failed.
   t.same({ requests, rows: stored.size }, { requests: 15, rows: 1000 });
 });

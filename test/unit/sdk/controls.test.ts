@@ -51,17 +51,23 @@ t.test(
     await worker.setSlots(1);
     await cluster.advance('1m');
 
+    // Three tasks start with the resume at 30 s. The rest share the one slot that remains.
     t.same(log, ['a@0', 'b@30', 'c@30', 'd@30', 'e@40', 'f@50', 'g@60']);
     t.same([worker.slots, worker.isPaused], [1, false]);
-
-    for (const slots of [0, 1.5, 1e6, '2'])
-      await t.rejects(worker.setSlots(slots as number), { code: 'invalidRequest' });
-
-    // Pausing a closed worker does not throw.
-    await cluster.close();
-    await worker.pause();
   },
 );
+
+t.test('a worker refuses an invalid number of slots', async (t) => {
+  const { worker } = await start(t);
+  for (const slots of [0, 1.5, 1e6, '2'])
+    await t.rejects(worker.setSlots(slots as number), { code: 'invalidRequest' });
+});
+
+t.test('pausing a closed worker does not throw', async (t) => {
+  const { cluster, worker } = await start(t);
+  await cluster.close();
+  await t.resolves(worker.pause());
+});
 
 t.test(
   'a failure that names its delay uses an attempt, and a fraction is rounded up',
@@ -72,26 +78,32 @@ t.test(
         note(String(attempt));
         throw new RetryAfterError('too many requests', delays[attempt - 1] as string);
       },
-      fails() {
-        throw new Error('again');
-      },
     });
 
     const { id } = await client.submit('busy', null, { backoff: { delay: '1s' } });
-    const backoff = { delay: 1000 / 3, jitter: 1 / 3 };
-    await client.submit('fails', null, { id: 'third', maxAttempts: 4, backoff });
     await cluster.advance('2h');
 
     t.same(log, ['1@0', '2@60', '3@60.001']);
     t.match(await client.getTask(id), { state: 'failed', result: { error: /too many requests/ } });
-
-    const { attempts } = await client.getTask('third');
-    t.same(
-      attempts.map(({ assignedAt }) => Number.isInteger(assignedAt)),
-      [true, true, true, true],
-    );
   },
 );
+
+t.test('a backoff with fractions still starts attempts at whole milliseconds', async (t) => {
+  const { cluster, client } = await start(t, {
+    fails() {
+      throw new Error('again');
+    },
+  });
+  const backoff = { delay: 1000 / 3, jitter: 1 / 3 };
+  const { id } = await client.submit('fails', null, { maxAttempts: 4, backoff });
+  await cluster.advance('2h');
+
+  const { attempts } = await client.getTask(id);
+  t.same(
+    attempts.map(({ assignedAt }) => Number.isInteger(assignedAt)),
+    [true, true, true, true],
+  );
+});
 
 for (const group of ['', 'ann'])
   t.test(`postponed tasks go behind the one that they wait for (group '${group}')`, async (t) => {
@@ -142,6 +154,7 @@ t.test('a progress outside 0 to 1 is kept unchanged as data', async (t) => {
 });
 
 t.test('a postponed group waits alone and in order, until its time or a resume', async (t) => {
+  // Each of these tasks throws once. `x1` has no group, so it postpones only itself.
   const errors = new Map<string, Error>([
     ['a1', new PostponeError('1m', { group: true })],
     ['b1', new RetryAfterError('limited', '1h', { group: true })],
@@ -159,11 +172,11 @@ t.test('a postponed group waits alone and in order, until its time or a resume',
     { slots: 1 },
   );
 
-  const submit = (id: string, group: string, maxAttempts = 3) =>
+  const submit = (id: string, group: string, { maxAttempts = 3 } = {}) =>
     client.submit('call', id, { id, group, maxAttempts }).then(() => cluster.advance(0));
 
   await submit('a1', 'a');
-  await submit('b1', 'b', 1);
+  await submit('b1', 'b', { maxAttempts: 1 });
   await submit('x1', '');
   await cluster.advance('1s');
   for (const [id, group] of Object.entries({ a2: 'a', b2: 'b', c1: 'c', x2: '' }))
@@ -171,6 +184,7 @@ t.test('a postponed group waits alone and in order, until its time or a resume',
 
   t.match(await client.explain('b2'), { summary: /postponed its group b until 2030-01-01 01:00/ });
   t.match(await client.queues.get('call'), {
+    // a1, a2 and b2 wait for their groups, and x1 for its own delay.
     pendingReasons: { limit: 3, backoff: 1 },
     bottleneck: { detail: 'some groups are postponed, or have reached their own limits' },
   });
@@ -200,6 +214,7 @@ t.test('a group can have limits of its own, which are changed one by one', async
   const [waiting] = await client.listTasks({ state: 'unfinished' });
   t.match(await client.explain(waiting?.id as string), { summary: /groupLimits of queue note/ });
 
+  // Without limits of its own, the group `slow` falls back to `perGroup`.
   const { settings } = await client.queues.update('note', { groupLimits: { slow: null } });
   t.same(Object.entries(settings.groupLimits), [
     ['constructor', { concurrency: 3, rateLimit: null }],
@@ -207,9 +222,11 @@ t.test('a group can have limits of its own, which are changed one by one', async
   await cluster.advance('30s');
   t.same(log, ['s@30', 's@40']);
 
+  // The settings that were read can be written back unchanged.
   const repeated = await client.queues.upsert('note', settings);
   t.equal(JSON.stringify(repeated.settings), JSON.stringify(settings));
 
+  // Together with `constructor`, these are one too many.
   const groupLimits = Object.fromEntries(Array.from({ length: 256 }, (_, n) => [`g${n}`, {}]));
   await t.rejects(client.queues.update('note', { groupLimits }), {
     code: 'invalidRequest',
@@ -229,6 +246,8 @@ for (const onConflict of ['coalesce', 'replace'] as const)
     }
     await cluster.advance('1m');
 
+    // Submits come every 7 s, so a delay of 10 s never runs out. maxWait ends the bursts that began
+    // at 0 s and 28 s. The last submit, at 56 s, waits for its whole delay.
     t.same(log, ['3@25', '7@53', '8@66']);
     t.match(await submit(3), { existing: true }, 'a repeat matches, although its delay was cut');
 
@@ -261,6 +280,7 @@ t.test('a cancel by filter ends what matches, and lets no task of it start', asy
   await client.submit('note', 'b', { group: 'b' });
   await cluster.advance('15s');
 
+  // An empty filter, an undefined field and a limit are all refused.
   for (const filter of [
     {},
     { queue: 'note', group: undefined as never },
@@ -270,6 +290,7 @@ t.test('a cancel by filter ends what matches, and lets no task of it start', asy
 
   await client.submit('note', 'c', { group: 'c', delay: '1s' });
   const result = await client.cancelTasks({ queue: 'note', group: 'a' }, { reason: 'gone' });
+  // Of the 70 tasks, only a0 has finished.
   t.same(result, { total: 69, changed: 69, rejectedCount: 0, rejected: [] });
 
   await cluster.advance('1m');
@@ -297,6 +318,7 @@ t.test('a postponed task that misses its deadline throws the code failed', async
 
 t.test('the limiter of from-bullmq.md starts ten tasks in each minute', async (t) => {
   const page = readFileSync(join(packageRoot(), 'docs/guides/from-bullmq.md'), 'utf8');
+  // Finds the `rateLimit` into which the guide's table translates BullMQ's `limiter`.
   const row = /^\| `limiter: \{ max: 10, duration: 60000 \}` \|.*?rateLimit: (\{.*?\})/m.exec(page);
   const { cluster, client, log } = await start(t);
   await client.queues.upsert('note', { rateLimit: new Function(`return ${row?.[1]}`)() });
@@ -318,6 +340,7 @@ t.test('a halted group shows its reason, and continues after a retry or a resume
     },
   });
 
+  // Only an ordered queue can halt.
   await t.rejects(client.queues.upsert('post', { haltOnFailure: true }), {
     code: 'invalidRequest',
   });
@@ -338,6 +361,7 @@ t.test('a halted group shows its reason, and continues after a retry or a resume
   t.match(await client.explain('d'), { summary: /is halted, because task b has failed/ });
   t.ok((await client.cluster.getOverview()).alerts.some(({ code }) => code === 'groupHalted'));
 
+  // The retry of b succeeds. Then c fails and halts the group again, until the resume skips it.
   await client.retryTasks({ state: 'failed' });
   await cluster.advance('1s');
   await client.queues.resume('post', { after: 'c' });

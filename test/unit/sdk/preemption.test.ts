@@ -45,6 +45,7 @@ t.test('urgent work waits for the end of its victim, whose early value is droppe
   const { victim, waitedSeconds } = await preempt(t, async ({ signal, step }, cluster) => {
     await step('first', () => seen.push('first'));
     return step('second', async () => {
+      // The second run finds the reason that the first run has added below.
       if (seen.length > 1) return 'whole';
       await once(signal, 'abort');
       seen.push((signal.reason as StoppedError).reason);
@@ -79,7 +80,7 @@ t.test('a victim that finishes without noticing its signal has succeeded', async
 });
 
 t.test(
-  'such a victim has succeeded even after its stop timeout, with all its output',
+  'a victim that ignores its signal has succeeded even after its stop timeout, with all its output',
   async (t) => {
     const { victim } = await preempt(
       t,
@@ -107,6 +108,7 @@ t.test('a step that outlasts the stop timeout is not repeated', async (t) => {
       await step(name, () => cluster.sleep('2m').then(() => ran.push(name)));
   });
 
+  // Step a ends at 120 s, which is 60 s after the urgent task has arrived.
   t.same([victim.state, ran, waitedSeconds], ['succeeded', ['a', 'b'], 60]);
 });
 
@@ -143,5 +145,6 @@ t.test('a job is not preempted while it runs a step with one attempt', async (t)
   });
 
   t.match(victim, { state: 'succeeded', preemption: { count: 1 } });
+  // The payment ends 30.5 s after the urgent task has arrived.
   t.ok(waitedSeconds === 30 || waitedSeconds === 31, `${waitedSeconds} s`);
 });

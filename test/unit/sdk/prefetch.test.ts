@@ -9,7 +9,10 @@ import t, { type Test } from '../../exact-tap.js';
 /** The most tasks that a worker with one slot prefetches. */
 const MAX_PREFETCHED = 16;
 
-/** A worker with one slot. Each task sleeps for `ms`. With `hold`, its first attempt holds its queue. */
+/**
+ * Starts a worker with one slot. Each task sleeps for `ms`. With `hold`, its first attempt then
+ * postpones its whole queue for a minute.
+ */
 async function open(t: Test, options: { prefetch?: boolean } = { prefetch: true }) {
   const cluster = await createTestCluster({ handlerWait: 0 });
   t.teardown(() => cluster.close());
@@ -27,7 +30,10 @@ async function open(t: Test, options: { prefetch?: boolean } = { prefetch: true 
     cluster.startWorker({ handlers: { work }, capacity: { slots: 1 }, ...options });
   const worker = await startWorker();
 
-  /** Submits t0 to t39, which take 2 ms unless `inputs` says otherwise, and lets the first three finish. */
+  /**
+   * Submits t0 to t39, which take 2 ms unless `inputs` says otherwise. It returns 7 ms later, when
+   * four tasks have started: t0 to t2 have finished, and t3 is running.
+   */
   const submitBacklog = async (inputs: Record<number, object> = {}, taskOptions: object = {}) => {
     await client.queues.pause('work');
     for (let n = 0; n < 40; n++)
@@ -61,6 +67,7 @@ t.test('a test cluster prefetches only on request', async (t) => {
 });
 
 t.test('a slower handler gets fewer tasks, and a slow one gets none', async (t) => {
+  // A worker gets as many tasks as it is expected to start within 50 ms.
   for (const [ms, expected] of [
     [10, 5],
     [50, 1],
@@ -131,6 +138,7 @@ t.test('a backlog under a concurrency limit is as fast as without prefetching', 
     pending.push((await client.queues.get('limited')).counts.pending);
   }
 
+  // In 52 ms, 11 of the 20 limited tasks start, one every 5 ms.
   t.same(pending, [9, 9], 'the tasks that are still pending');
 });
 
@@ -184,13 +192,18 @@ t.test('a cancelled task does not start, and nothing starts after a hold', async
   t.match(await client.getTask('t5'), { state: 'cancelled' });
 });
 
+interface VideoScenario {
+  /** The options of the waiting video. */
+  readonly video?: object;
+  /** The handlers of the node `other`, whose only slot is busy. */
+  readonly otherHandlers?: string[];
+  /** Whether the video's queue is paused. */
+  readonly isPaused?: boolean;
+}
+
 /** Returns how many urgent mails the node `mailer` has prefetched, beside one waiting video. */
-async function prefetchBesideVideo(
-  t: Test,
-  video: object,
-  otherHandlers: string[],
-  isPaused = false,
-) {
+async function prefetchBesideVideo(t: Test, scenario: VideoScenario) {
+  const { video = {}, otherHandlers = ['video', 'mail'], isPaused = false } = scenario;
   const cluster = await createTestCluster({ handlerWait: 0 });
   t.teardown(() => cluster.close());
   const { client } = cluster;
@@ -217,21 +230,20 @@ const onNode = (id: string) => ({
 t.test('no task is prefetched while a less urgent one could take one of its nodes', async (t) => {
   const videos = [{}, { queue: 'mail' }, { queue: 'mail', group: 'g' }, onNode('other')];
   for (const video of videos)
-    t.equal(await prefetchBesideVideo(t, video, ['video', 'mail']), 0, JSON.stringify(video));
+    t.equal(await prefetchBesideVideo(t, { video }), 0, JSON.stringify(video));
 });
 
 t.test('less urgent work that cannot take such a node leaves prefetching on', async (t) => {
-  const both = ['video', 'mail'];
-  const cases: Record<string, Parameters<typeof prefetchBesideVideo>> = {
-    'a paused queue': [t, {}, both, true],
-    'no worker has the handler': [t, { queue: 'mail' }, ['mail']],
-    'no node is large enough': [t, { resources: { memoryMiB: 2000 } }, both],
-    'its node cannot run mails': [t, {}, ['video']],
-    'it is pinned to such a node': [t, onNode('other'), ['video']],
+  const cases: Record<string, VideoScenario> = {
+    'a paused queue': { isPaused: true },
+    'no worker has the handler': { video: { queue: 'mail' }, otherHandlers: ['mail'] },
+    'no node is large enough': { video: { resources: { memoryMiB: 2000 } } },
+    'its node cannot run mails': { otherHandlers: ['video'] },
+    'it is pinned to such a node': { video: onNode('other'), otherHandlers: ['video'] },
   };
 
-  for (const [name, values] of Object.entries(cases))
-    t.equal(await prefetchBesideVideo(...values), MAX_PREFETCHED, name);
+  for (const [name, scenario] of Object.entries(cases))
+    t.equal(await prefetchBesideVideo(t, scenario), MAX_PREFETCHED, name);
 });
 
 t.test('prefetching pauses for 100 ms after a task has overtaken the backlog', async (t) => {
@@ -239,8 +251,8 @@ t.test('prefetching pauses for 100 ms after a task has overtaken the backlog', a
   await Promise.all(Array.from({ length: 200 }, () => client.submit('work', { ms: 2 })));
   await cluster.advance(7);
 
-  await client.submit('work', { ms: 2 }, { id: 'link', queue: 'other' });
-  while (!started.includes('link')) await cluster.advance(1);
+  await client.submit('work', { ms: 2 }, { id: 'overtaker', queue: 'other' });
+  while (!started.includes('overtaker')) await cluster.advance(1);
   await cluster.advance(50);
   t.equal(await countPrefetched(), 0);
 
@@ -287,6 +299,7 @@ t.test('a cancel of pending tasks includes the prefetched ones that match', asyn
 });
 
 t.test('a task that arrived later does not overtake those that are handed back', async (t) => {
+  // Task t3 ends around the 100 ms after which the worker hands back its prefetched tasks.
   for (let ms = 90; ms <= 102; ms += 3) {
     const { cluster, started, submitBacklog } = await open(t);
     await submitBacklog({ 3: { ms } });

@@ -10,7 +10,7 @@ import { slow } from '../../slow.js';
 /** The options of docs/guides/webhooks.md. */
 const DELIVERY = { timeout: '30s', maxAttempts: 10, backoff: { delay: '10s', maxDelay: '1h' } };
 
-async function open(t: Test, handlers: Handlers, slots = 16) {
+async function open(t: Test, handlers: Handlers, { slots = 16 } = {}) {
   const cluster = await createTestCluster();
   t.teardown(() => cluster.close());
   await cluster.startWorker({ handlers, capacity: { slots } });
@@ -59,6 +59,7 @@ t.test('when every receiver is down, the alert lasts from the outage to the repa
 
   isDown = true;
   await send(30);
+  // The alert appears after at most two quiet minutes, and stays.
   t.match(await watch(3), /^\.{0,4}!+$/, 'despite the successes just before');
   t.match(await findAlert(), {
     subject: 'deliver',
@@ -73,6 +74,7 @@ t.test('when every receiver is down, the alert lasts from the outage to the repa
     recent: { failureRate: 0 },
   });
 
+  // The 30 errors form one group, whose fingerprint finds their tasks.
   const { groups } = await client.getErrorGroups({ state: 'retrying' });
   t.match(groups, [{ what: 'deliver', count: 30, sample: /responded with 503/ }]);
   const fingerprint = groups[0]?.fingerprint as string;
@@ -83,6 +85,7 @@ t.test('when every receiver is down, the alert lasts from the outage to the repa
   t.match(await watch(18), /^!+$/, 'also between rounds of attempts that are ten minutes apart');
 
   isDown = false;
+  // New deliveries succeed, which ends the alert within a minute.
   t.match(await watch(1, () => send(5)), /\.$/);
   t.match(await watch(4), /^\.+$/, 'although old tasks still wait out their backoffs');
 });
@@ -126,7 +129,7 @@ t.test('failed tries of steps count, although their tasks keep running', async (
         });
       },
     },
-    2,
+    { slots: 2 },
   );
 
   const order = (id: string) => client.submit('order', null, { id, maxAttempts: 20 });
@@ -142,6 +145,7 @@ t.test('failed tries of steps count, although their tasks keep running', async (
     { sample: /^step charge: .*503/ },
   ]);
 
+  // Ten more orders arrive, one each half minute, and raise the alert.
   t.match(await watch(5, (round) => order(`o${round}`)), /^\.{1,5}!+$/);
 
   isDown = false;
@@ -191,6 +195,8 @@ t.test(
 
     t.same(await listIds({ state: 'retrying' }), ['slow']);
     t.same(await listIds({ pendingReason: 'retrying' }), ['slow']);
+    // As a state, `delayed` excludes tasks that back off after a failure. As a reason, it includes
+    // them.
     t.same(await listIds({ state: 'delayed' }), ['later', 'postponed']);
     t.same(await listIds({ pendingReason: 'delayed' }), ['later', 'postponed', 'slow']);
     t.equal((await client.getErrorGroups({ state: 'retrying', since: cluster.now() })).count, 0);
@@ -228,7 +234,11 @@ t.test('a postponement is no failure, however many steps have failed beside it',
 });
 
 t.test('a group says when no node can run its tasks', async (t) => {
-  const { cluster, client } = await open(t, { hang: (): Promise<void> => cluster.sleep('1m') }, 1);
+  const { cluster, client } = await open(
+    t,
+    { hang: (): Promise<void> => cluster.sleep('1m') },
+    { slots: 1 },
+  );
   await client.submit('hang', null, { queue: 'q' });
   await client.submit('hang', null, { queue: 'q', group: 'waits' });
   await client.submit('unknown', null, { queue: 'q', group: 'stuck' });

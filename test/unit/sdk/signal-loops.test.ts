@@ -1,4 +1,9 @@
-/** Handlers that wait for one signal again and again. No signal that was accepted may vanish. */
+/**
+ * Handlers that wait for one signal again and again. No signal that was accepted may vanish.
+ *
+ * `continueAsNew(input)` restarts a handler with an empty history. Most handlers here use that
+ * input to count their rounds.
+ */
 import { type HandlerContext, type Handlers, withMiddleware } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';
@@ -76,9 +81,11 @@ t.test('a wait that a cancel ends is not in the way of the undoing', async (t) =
 
   await story.outcomeAfter('1m');
   await story.client.cancel('task');
+  // The second wait is open, and has not failed with `duplicateWait`.
   t.equal(await story.outcomeAfter('1m'), 'pending');
 });
 
+/** The smallest validator that a Standard Schema (`~standard`) needs. */
 const validate = (value: unknown) => ({ value: Number(value) });
 const wrappers = {
   plain: undefined,
@@ -131,22 +138,29 @@ t.test('continueAsNew completes steps, cancels children, and keeps unused signal
   t.match(await story.client.listTasks({ queue: 'nap' }), [{ state: 'cancelled' }]);
 });
 
-for (const isSeen of [true, false])
-  t.test(`a cancel ${isSeen ? 'before' : 'during'} continueAsNew is undone once`, async (t) => {
-    const undone: number[] = [];
-    const story: Story = await start(t, async (round, { step, continueAsNew, nonCancellable }) => {
-      try {
-        const cancelled = step('cancel', async () => void (await story.client.cancel('task')));
-        if (isSeen || round > 0) await cancelled;
-        await continueAsNew(round + 1);
-      } finally {
-        await nonCancellable(() => step('undo', () => undone.push(round)));
-      }
-    });
+for (const isCancelAwaited of [true, false])
+  t.test(
+    `a cancel ${isCancelAwaited ? 'before' : 'during'} continueAsNew is undone once`,
+    async (t) => {
+      const undone: number[] = [];
+      const story: Story = await start(
+        t,
+        async (round, { step, continueAsNew, nonCancellable }) => {
+          try {
+            const cancelled = step('cancel', async () => void (await story.client.cancel('task')));
+            if (isCancelAwaited || round > 0) await cancelled;
+            await continueAsNew(round + 1);
+          } finally {
+            await nonCancellable(() => step('undo', () => undone.push(round)));
+          }
+        },
+      );
 
-    t.equal(await story.outcomeAfter('1m'), 'cancelled');
-    t.same(undone, [isSeen ? 0 : 1]);
-  });
+      t.equal(await story.outcomeAfter('1m'), 'cancelled');
+      // A cancel that round 0 has not waited for reaches round 1 instead.
+      t.same(undone, [isCancelAwaited ? 0 : 1]);
+    },
+  );
 
 t.test('a cancel ends a handler that only calls continueAsNew', async (t) => {
   const story: Story = await start(t, (round, { continueAsNew }) => {
@@ -171,6 +185,7 @@ t.test('a retry gets the latest input, and a fresh retry the first input', async
   }
   await story.outcomeAfter('1m');
 
+  // The first run sees two inputs, the plain retry one, and the fresh retry both again.
   t.same(inputs, [0, large, large, 0, large]);
 });
 

@@ -1,6 +1,13 @@
 /**
  * During a short backoff, a step waits for its next try in its slot. After a minute of backoffs,
  * its task is suspended instead. These tests combine that with timeouts, limits, holds and stops.
+ *
+ * A "run" is one call of the handler, and a "try" is one call of the body of a step. A "hold" keeps
+ * a whole queue or group from starting anything for a time.
+ *
+ * `submit(handler)` starts a worker and submits the task `main`, and `deploy(handler)` only starts
+ * a worker. `outcomeAfter(time)` advances the virtual clock, and returns the task's value (null if
+ * it returned nothing), or else its error code or its state.
  */
 import { Mutex } from 'async-mutex';
 import { type Handler, PostponeError, RetryAfterError } from '../../../src/index.js';
@@ -98,10 +105,13 @@ t.test('a retry that hangs uses a try, also after a finished step', async (t) =>
   };
 
   await submit(main, { ...fixedBackoff('20s'), timeout: '5s' });
+  // The second try hangs for the timeout of 5 s, and another backoff of 20 s follows.
   t.same([await outcomeAfter('2m'), log], ['timedOut', [0, 20, 45]]);
 });
 
 t.test('a step that hangs times out beside one that waits, is retried or polls', async (t) => {
+  // `expected` is the second at which the timeout of 10 s ends. Each retry restarts it, so retries
+  // at 4 s and 8 s move it to 18 s. A postponement does not restart it.
   for (const [error, expected] of [
     [new RetryAfterError('429', '30s'), 10],
     [new RetryAfterError('429', '4s'), 18],
@@ -148,9 +158,12 @@ t.test('each retry of parallel steps counts once towards both rate limits', asyn
     await client.submit('main', null, { group: 'g' });
     await outcomeAfter('5s');
 
+    // A retry by hand does not get past the limit.
     await client.retry('main');
     t.match((await client.explain('main')).facts.join(), containing('waits for a rate limit'));
 
+    // The four first tries start with their task. The stricter limit then admits one retry every 20
+    // s, and at 100 s the second task with its four first tries.
     t.same(
       [await outcomeAfter('100s'), log],
       ['done', [0, 0, 0, 0, 20, 40, 60, 80, 100, 100, 100, 100]],
@@ -169,12 +182,13 @@ t.test('a spent quota suspends the task at once, and its retry counts once', asy
 
 for (const scope of ['queue', 'group'])
   t.test(`a retry waits for another task's hold on its ${scope}`, async (t) => {
-    for (const [delay, isResumed, ...expected] of [
-      ['40s', false, 0, 41],
-      ['40s', true, 0, 21],
-      ['1h', false, 0, 'SuspendedError', 3601],
-      ['1h', true, 0, 'SuspendedError', 21],
-    ] as const) {
+    // The hold begins at second 1 and lasts for `delay`, unless a resume ends it at second 21.
+    for (const { delay, isResumed, expected } of [
+      { delay: '40s', isResumed: false, expected: [0, 41] },
+      { delay: '40s', isResumed: true, expected: [0, 21] },
+      { delay: '1h', isResumed: false, expected: [0, 'SuspendedError', 3601] },
+      { delay: '1h', isResumed: true, expected: [0, 'SuspendedError', 21] },
+    ]) {
       const { client, log, flaky, submit, outcomeAfter } = await setUp(t);
       await submit(flaky(2), { ...fixedBackoff('5s'), group: 'g' });
       await outcomeAfter('1s');
@@ -274,6 +288,7 @@ t.test('a last retry is also left if its backoff has ended in an earlier run', a
     };
 
   await submit(handlerOf('old'), { ...fixedBackoff('2m'), maxAttempts: 2 });
+  // The backoff ends at 121 s, so the second run is now in the sleep before its step.
   await outcomeAfter('121500ms');
 
   await cluster.workers[0]?.close();
@@ -293,6 +308,9 @@ t.test(
         step('call', ({ attempt }) => id !== 'holder' || attempt > 1 || fail()),
       );
     });
+    // The outcome of each task's first attempt. `holder` keeps the lock during its backoff, and
+    // `next` and `begun` wait for it. `once` has only one attempt, and `slow` is late by its own
+    // fault.
     const expected = {
       holder: 'succeeded',
       next: 'suspended',

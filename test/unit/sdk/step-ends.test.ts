@@ -1,4 +1,12 @@
-/** What the end of a run does to its steps: backoffs, locks around them, timeouts and cancels. */
+/**
+ * What the end of a run does to its steps: backoffs, locks around them, timeouts and cancels.
+ *
+ * A "run" is one call of the handler, and a "try" is one call of the body of a step.
+ * `submit(handler)` starts a worker and submits the task `main`, and `deploy(handler)` only starts
+ * a worker. `outcomeAfter(time)` advances the virtual clock, and returns the task's value (null if
+ * it returned nothing), or else its error code or its state. `effect(name)` is a step's body that
+ * adds `name` to `log`.
+ */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { Mutex } from 'async-mutex';
@@ -36,53 +44,61 @@ t.test(
   },
 );
 
-for (const end of [
-  'backoff',
-  'postponed',
-  'invalid',
-  'returned',
-  'timeout',
-  'loss',
-  'force',
-  'drain',
-  'shutdown',
-])
-  t.test(`open and later steps release their limiter, except in a shutdown: ${end}`, async (t) => {
-    const { cluster, client, log, effect, submit, outcomeAfter } = await start(t, {
-      handlerWait: 0,
-    });
-    const limit = pLimit(1);
-    const bodies: Record<string, () => unknown> = {
-      backoff: fail,
-      postponed: raise(new PostponeError('1h')),
-      invalid: () => new Map(),
-      returned: () => 1,
-    };
+/** How a run ends while its first step holds a limiter, for which a second step waits. */
+interface RunEnd {
+  /** The body of the first step. By default, it hangs until it is aborted. */
+  readonly body?: () => unknown;
+  /** Whether the handler returns without waiting for the later steps. */
+  readonly returnsEarly?: boolean;
+  readonly options?: object;
+  readonly interrupt?: (setup: Awaited<ReturnType<typeof start>>) => unknown;
+  /** Whether the steps never settle, instead of rejecting with a SuspendedError. */
+  readonly keepsLimiter?: boolean;
+}
 
-    await submit(
-      async (_, { step, setCheckpoint }) => {
+const RUN_ENDS: Record<string, RunEnd> = {
+  backoff: { body: fail },
+  postponed: { body: raise(new PostponeError('1h')) },
+  invalid: { body: () => new Map() },
+  returned: { body: () => 1, returnsEarly: true },
+  timeout: { options: { timeout: '5s' } },
+  loss: { interrupt: ({ cluster }) => cluster.loseWorker() },
+  force: { interrupt: ({ client }) => client.cancel('main', { force: true }) },
+  drain: { interrupt: ({ client }) => client.nodes.drain('worker-1', { deadline: '1s' }) },
+  shutdown: {
+    interrupt: ({ cluster }) => cluster.workers[0]?.close({ timeout: 0 }),
+    keepsLimiter: true,
+  },
+};
+
+for (const [title, end] of Object.entries(RUN_ENDS))
+  t.test(
+    `open and later steps release their limiter, except in a shutdown: ${title}`,
+    async (t) => {
+      const setup = await start(t, { handlerWait: 0 });
+      const { client, log, effect, submit, outcomeAfter } = setup;
+      const limit = pLimit(1);
+
+      await submit(async (_, { step, setCheckpoint }) => {
+        // The pause prevents a second run.
         await client.queues.pause('main');
         const first = limit(() =>
-          step('first', bodies[end] ?? (({ signal }) => hang(signal)), LONG_BACKOFF),
+          step('first', end.body ?? (({ signal }) => hang(signal)), LONG_BACKOFF),
         );
         const later = limit(() => step('second', () => 1).then(() => step('third', effect('ran'))))
           .catch(() => limit(() => setCheckpoint('late', 1)))
           .catch((error) => log.push(error instanceof SuspendedError));
-        await (end === 'returned' ? first : Promise.allSettled([first, later]));
-      },
-      end === 'timeout' ? { timeout: '5s' } : {},
-    );
-    await outcomeAfter('1s');
+        await (end.returnsEarly ? first : Promise.allSettled([first, later]));
+      }, end.options);
+      await outcomeAfter('1s');
 
-    if (end === 'loss') await cluster.loseWorker();
-    if (end === 'force') await client.cancel('main', { force: true });
-    if (end === 'drain') await client.nodes.drain('worker-1', { deadline: '1s' });
-    if (end === 'shutdown') await cluster.workers[0]?.close({ timeout: 0 });
-    await outcomeAfter('20s');
+      await end.interrupt?.(setup);
+      await outcomeAfter('20s');
 
-    t.same([limit.activeCount, log], end === 'shutdown' ? [1, []] : [0, [true]]);
-    t.notOk((await client.listCheckpoints('main')).some(({ name }) => name === 'late'));
-  });
+      t.same([limit.activeCount, log], end.keepsLimiter ? [1, []] : [0, [true]]);
+      t.notOk((await client.listCheckpoints('main')).some(({ name }) => name === 'late'));
+    },
+  );
 
 t.test('a loop that catches the suspension neither spins nor resumes its task', async (t) => {
   const { cluster, submit, outcomeAfter } = await start(t);
@@ -152,6 +168,8 @@ for (const trouble of ['none', 'loss', 'shutdown', 'ignored signal'])
         await cluster.workers[0]?.close({ timeout: 0 }).then(() => deploy(main));
 
       t.equal(await outcomeAfter('20m'), 'timedOut');
+      // The first timeout uses no try, because `charge` has finished in that run. A loss or a
+      // shutdown interrupts try 2, which is then repeated.
       const repeat = trouble === 'loss' || trouble === 'shutdown' ? [2] : [];
       t.same(log, ['charge', 1, 1, 2, ...repeat, 3, 'refund']);
       const { attempts } = await client.getTask('main');
@@ -175,6 +193,8 @@ t.test(
       });
     });
 
+    // The maxAttempts of each task. The step of `late` returns after the timeout, the step of
+    // `once` hangs, and `outside` hangs between its steps.
     const attempts = { late: 1, once: 1, outside: 2 };
     for (const [id, maxAttempts] of Object.entries(attempts))
       await client.submit('main', id, { id, maxAttempts, timeout: '1m' });
@@ -200,6 +220,8 @@ t.test('a deadline ends a task whose timeouts cost no attempts', async (t) => {
   t.match(await outcomeAfter('3m'), /failed|deadline/);
 });
 
+// While the task waits for its signal, a deploy adds two steps, removes a step, or removes the
+// wait. Each case lists all step bodies that run. The added `audit` fails once, and so runs twice.
 for (const [change, expected] of Object.entries({
   added: 'check hold audit audit log release',
   removed: 'check hold release',

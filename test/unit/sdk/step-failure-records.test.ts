@@ -23,6 +23,7 @@ const handlers = defineHandlers({
 });
 
 async function start(t: Test) {
+  // As `createTestCluster` does. The final 0 means that the clock never waits for a busy handler.
   const clock = new VirtualClock(START);
   const manager = await startMemoryManager(clock.withLazyTimers(5000), silentLogger);
   await clock.idle();
@@ -31,16 +32,32 @@ async function start(t: Test) {
   return cluster;
 }
 
-t.test('a retry under a limit, a hold or a short timeout keeps its slot', async (t) => {
-  for (const name of ['usual', 'timeout', 'rateLimit', 'heldQueue', 'concurrency']) {
-    const cluster = await start(t);
-    if (name === 'rateLimit')
-      await cluster.client.queues.upsert('main', { rateLimit: { max: 100, per: '1s' } });
+/** What differs from a plain task whose step fails four times. */
+interface Scenario {
+  readonly timeout?: string;
+  readonly rateLimit?: { max: number; per: string };
+  readonly error?: Error;
+  readonly handlerOptions?: { concurrency: number };
+}
 
+const SCENARIOS: Record<string, Scenario> = {
+  usual: {},
+  // The backoffs take 1 + 2 + 4 + 8 s, which is more than this timeout.
+  timeout: { timeout: '8s' },
+  rateLimit: { rateLimit: { max: 100, per: '1s' } },
+  heldQueue: { error: new RetryAfterError('busy', '1s', { queue: true }) },
+  concurrency: { handlerOptions: { concurrency: 1 } },
+};
+
+t.test('a retry under a limit, a hold or a short timeout keeps its slot', async (t) => {
+  for (const [name, scenario] of Object.entries(SCENARIOS)) {
+    const { timeout = '1h', rateLimit, error = 'down', handlerOptions } = scenario;
+    const cluster = await start(t);
+    if (rateLimit) await cluster.client.queues.upsert('main', { rateLimit });
+
+    // A task that gave up its slot would call its handler again, which is another run.
     let runs = 0;
     const runOfEachTry: number[] = [];
-    const error =
-      name === 'heldQueue' ? new RetryAfterError('busy', '1s', { queue: true }) : 'down';
     const run: Handler = (_, { step }) => {
       runs++;
       return step('call', () => {
@@ -49,13 +66,13 @@ t.test('a retry under a limit, a hold or a short timeout keeps its slot', async 
         throw error;
       });
     };
-    const main = { run, ...(name === 'concurrency' && { concurrency: 1 }) };
+    const main = { run, ...handlerOptions };
     await cluster.startWorker({ handlers: { main } });
 
     await cluster.client.submit('main', null, {
       maxAttempts: 5,
       backoff: { delay: '1s', jitter: 0 },
-      timeout: name === 'timeout' ? '8s' : '1h',
+      timeout,
     });
     await cluster.advance('20s');
 

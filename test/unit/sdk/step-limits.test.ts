@@ -1,4 +1,8 @@
-/** Histories at their limits, and what operators do with them, through the SDK and a real worker. */
+/**
+ * Histories at their limits, and what operators do with them, through the SDK and a real worker.
+ *
+ * A task's history holds its stored steps and waits: at most 10,000 entries and 16 MiB.
+ */
 import { randomBytes } from 'node:crypto';
 import type { HandlerContext, Handlers } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
@@ -15,19 +19,19 @@ async function start(t: Test, handlers: Record<string, Run>, now = 2e12) {
   const { client } = cluster;
 
   /** Lets time pass. Returns the task's value, or the code of its error, or else its state. */
-  const outcomeOf = async (id: string, after = '10s'): Promise<unknown> => {
+  const outcomeAfter = async (id: string, after = '10s'): Promise<unknown> => {
     await cluster.advance(after);
     const { state, result } = await client.getTask(id);
     return state === 'succeeded' ? result?.value : (result?.errors[0]?.code ?? state);
   };
-  return { cluster, client, outcomeOf };
+  return { cluster, client, outcomeAfter };
 }
 
 t.test('a history of several pages is replayed and listed, and a sleep is ended', async (t) => {
   const count = isQuick ? 1200 : 9999;
   const indexes = Array.from({ length: count }, (_, index) => index);
   let stepRuns = 0;
-  const { client, outcomeOf } = await start(t, {
+  const { client, outcomeAfter } = await start(t, {
     async long(_, { step, sleep }) {
       const values = await Promise.all(indexes.map((n) => step(`${n}`, () => stepRuns++)));
       await sleep('month', '30d');
@@ -36,19 +40,20 @@ t.test('a history of several pages is replayed and listed, and a sleep is ended'
   });
 
   await client.submit('long', null, { id: 'a' });
-  t.equal(await outcomeOf('a'), 'pending');
+  t.equal(await outcomeAfter('a'), 'pending');
 
   await t.rejects(client.wake('a', 'week'), { code: 'notSleeping' });
   await client.wake('a', 'month');
-  t.same([await outcomeOf('a'), stepRuns], [count, count]);
+  t.same([await outcomeAfter('a'), stepRuns], [count, count]);
 
   const values = (await client.listCheckpoints('a')).map(({ value }) => value);
+  // The final null is the entry of the sleep.
   t.equal(values.join(), [...indexes, null].join());
 });
 
 slow.test('a task stores 16 MiB, and cannot catch the refusal of more', async (t) => {
   let stepRuns = 0;
-  const { client, outcomeOf } = await start(t, {
+  const { client, outcomeAfter } = await start(t, {
     async large(count: number, { step, sleep }) {
       for (let n = 0; n < count; n++)
         await step(`${n}`, () => {
@@ -64,13 +69,13 @@ slow.test('a task stores 16 MiB, and cannot catch the refusal of more', async (t
   await client.submit('large', 20, { id: 'exceeds' });
   // The first task runs its 16 steps. The second task ends when its 17th value is refused.
   t.same(
-    [await outcomeOf('fits'), await outcomeOf('exceeds'), stepRuns],
+    [await outcomeAfter('fits'), await outcomeAfter('exceeds'), stepRuns],
     ['done', 'checkpointsTooLarge', 16 + 17],
   );
 });
 
 t.test('equal signals are delivered each, unless they have the same request id', async (t) => {
-  const { client, outcomeOf } = await start(t, {
+  const { client, outcomeAfter } = await start(t, {
     chat: (_, { waitForSignal }) => Promise.all([1, 2, 3, 4].map(() => waitForSignal('say'))),
   });
   await client.submit('chat', null, { id: 'a' });
@@ -79,7 +84,7 @@ t.test('equal signals are delivered each, unless they have the same request id',
   for (const text of ['first', 'resent']) await client.signal('a', 'say', text, { requestId: 'r' });
   await client.signal('a', 'say', 'bye');
 
-  t.same(await outcomeOf('a'), ['yes', 'yes', 'first', 'bye']);
+  t.same(await outcomeAfter('a'), ['yes', 'yes', 'first', 'bye']);
 });
 
 t.test('children that are started anew, as after a restore, have the same keys', async (t) => {
@@ -88,12 +93,13 @@ t.test('children that are started anew, as after a restore, have the same keys',
       pay: (_, { step, taskId }) => step('pay', ({ idempotencyKey }) => [taskId, idempotencyKey]),
       order: (_, { runChildren }) => runChildren('c', [{ name: 'pay' }, { name: 'pay' }]),
     };
-    const { client, outcomeOf } = await start(t, handlers, now);
+    const { client, outcomeAfter } = await start(t, handlers, now);
     await client.submit('order', null, { id });
-    return (await outcomeOf(id)) as string[][];
+    return (await outcomeAfter(id)) as string[][];
   };
 
   const children = [await run(2e12, 'a'), await run(3e12, 'a'), await run(4e12, 'b')].flat();
+  // All six children have different ids.
   t.equal(new Set(children.map(([id]) => id)).size, 6);
 
   // Both runs of the parent a have the same two keys, and the parent b has two other keys.
@@ -106,7 +112,7 @@ t.test('children that are started anew, as after a restore, have the same keys',
 
 t.test('accepted tasks finish in a full cluster, and run each body once', async (t) => {
   let stepRuns = 0;
-  const { client, outcomeOf } = await start(t, {
+  const { client, outcomeAfter } = await start(t, {
     async tree(depth: number, { step, sleep, runChildren }) {
       for (const name of ['before', 'after']) {
         await step(name, () => {
@@ -123,16 +129,16 @@ t.test('accepted tasks finish in a full cluster, and run each body once', async 
   await client.cluster.updateSettings({ maxPayloadStorageBytes: 1 << 20 });
   const ids = [...'abcdefgh'];
   for (const id of ids) await client.submit('tree', 1, { id, maxAttempts: 1, delay: '1s' });
-  await outcomeOf('a', '3s');
+  await outcomeAfter('a', '3s');
   await t.rejects(client.submit('tree', 0), { code: 'stateFull' });
 
-  for (const id of ids) t.equal(await outcomeOf(id, id === 'a' ? '2m' : '1s'), 'done');
+  for (const id of ids) t.equal(await outcomeAfter(id, id === 'a' ? '2m' : '1s'), 'done');
   // Each task has two steps, and so has its child.
   t.equal(stepRuns, 4 * ids.length);
 });
 
 t.test('far above the limit of the state a tree finishes, and an endless one fails', async (t) => {
-  const { client, outcomeOf } = await start(t, {
+  const { client, outcomeAfter } = await start(t, {
     async tree(depth: number, { sleep, runChildren }) {
       await Promise.all([...'xyz'].map((name) => sleep(name, 1)));
       if (depth !== 0) await runChildren('c', [{ name: 'tree', input: depth - 1 }]);
@@ -142,8 +148,12 @@ t.test('far above the limit of the state a tree finishes, and an endless one fai
 
   await client.submit('tree', -1, { id: 'endless', delay: '1s' });
   await client.submit('tree', 3, { id: 'finite', delay: '1s' });
+  // These tasks never run, and keep the state above the limit that is set next.
   await client.submit('nobody', null, { array: { from: 1, to: 5000 }, delay: '1d' });
   await client.cluster.updateSettings({ maxStateBytes: 1 << 20 });
 
-  t.same([await outcomeOf('finite', '30s'), await outcomeOf('endless')], ['done', 'childFailed']);
+  t.same(
+    [await outcomeAfter('finite', '30s'), await outcomeAfter('endless')],
+    ['done', 'childFailed'],
+  );
 });

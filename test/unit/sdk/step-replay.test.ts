@@ -1,4 +1,12 @@
-/** What a handler sees of its steps: retries, errors, checkpoints, its input, deploys and cancels. */
+/**
+ * What a handler sees of its steps: retries, errors, checkpoints, its input, deploys and cancels.
+ *
+ * A "run" is one call of the handler, and a "try" is one call of the body of a step.
+ * `submit(handler)` starts a worker and submits the task `main`, and `deploy(handler)` only starts
+ * a worker. `outcomeAfter(time)` advances the virtual clock, and returns the task's value (null if
+ * it returned nothing), or else its error code or its state. `effect(name)` is a step's body that
+ * adds `name` to `log`.
+ */
 import { once } from 'node:events';
 import { z } from 'zod';
 import {
@@ -43,6 +51,7 @@ t.test('a step has its own count and backoff, which its errors can override', as
   await client.retry('main');
   await outcomeAfter('1s');
   t.same(log.length, 6, 'a retry reopens the step');
+  // The tries are counted from 1 again.
   t.match(String(log[5]), /^1,/);
 });
 
@@ -117,9 +126,11 @@ t.test('every run gets the same copy of an error, without credentials', async (t
         thrown.map((error, index) => step(`s${index}`, raise(error), ONCE).catch((copy) => copy)),
       );
       log.push([
-        [card instanceof PaymentError, card instanceof CardError, card.cause instanceof TypeError],
+        { isPaymentError: card instanceof PaymentError, isCardError: card instanceof CardError },
+        { isCauseTypeError: card.cause instanceof TypeError },
         { ...card },
-        [many.errors[0] instanceof RangeError, many.errors[1], late.name, late.code],
+        { isFirstRangeError: many.errors[0] instanceof RangeError, second: many.errors[1] },
+        { name: late.name, code: late.code },
         rest,
       ]);
       await sleep('nap', '1s');
@@ -128,11 +139,16 @@ t.test('every run gets the same copy of an error, without credentials', async (t
 
   t.equal(await outcomeAfter('1m'), null);
   const expected = [
-    [true, false, true],
+    // Only PaymentError is listed in the handler's `errors`, so the copy loses its subclass.
+    { isPaymentError: true, isCardError: false },
+    { isCauseTypeError: true },
     { nonRetryable: true, reason: 'funds', response: { status: 402, headers: { age: '1' } } },
-    [true, 2, 'TimeoutError', 23],
+    { isFirstRangeError: true, second: 2 },
+    // 23 is DOMException.TIMEOUT_ERR.
+    { name: 'TimeoutError', code: 23 },
     [{ status: 404 }, undefined],
   ];
+  // One entry is from the first run, and one from the replay after the sleep.
   t.same(log, [expected, expected]);
 });
 
@@ -157,6 +173,8 @@ t.test('a handler cannot catch a call that is not valid', async (t) => {
   for (const name of Object.keys(calls))
     await t.rejects(client.run('main', name), { code: 'invalidStep' }, name);
   await cluster.advance(0);
+  // No handler sees the real error. A `step` rejects only because its run has ended, and the other
+  // calls never settle.
   t.same(log, ['set SuspendedError', 'policy SuspendedError', 'inBody SuspendedError']);
 });
 
@@ -203,6 +221,8 @@ t.test('a task keeps what its schema first made of the input', async (t) => {
   };
 
   await submit({ input, run }, {}, { at: START + 60_000, items: ['a', 'b'] });
+  // The replay gets the unshifted list and the same serial, although the date is no longer in the
+  // future.
   t.same(await outcomeAfter('2m'), ['a', 1]);
 });
 
@@ -219,6 +239,8 @@ t.test('a deploy may add, remove and reorder steps, but not reuse a name', async
     await sleep('nap', '1m');
   });
 
+  // Each task meets one change: other steps, a step that becomes a sleep, or a list of children
+  // that becomes empty or stops being empty. The order of an input's keys does not matter.
   const ids = ['steps', 'kind', 'emptied', 'filled'];
   for (const id of ids) await client.submit('main', id, { id });
   await cluster.advance('1s');
@@ -258,6 +280,7 @@ t.test(
       });
     });
 
+    // The cancel comes during the second mail, which still finishes.
     await outcomeAfter('90s');
     await client.cancel('main');
     t.equal(await outcomeAfter('2h'), 'pending');
@@ -268,6 +291,8 @@ t.test(
   },
 );
 
+// The first run ends in a sleep or by a shutdown, both before `charge`, or by the loss of its
+// worker inside `charge`. Only after the loss may the step have had an effect.
 for (const [where, expected] of [
   ['sleep', ['undo']],
   ['shutdown', ['undo']],
@@ -291,6 +316,7 @@ for (const [where, expected] of [
     await submit(main);
     await outcomeAfter('1s');
 
+    // The pause holds back the next run until the cancel has arrived.
     await client.queues.pause('main');
     if (where === 'shutdown') void cluster.workers[0]?.close({ timeout: 0 });
     t.equal(await outcomeAfter('1m'), 'pending');

@@ -1,6 +1,9 @@
 /**
  * Ordinary handlers that step engines are known to get wrong, judged only by their side effects and
  * results. test/sim/reference.slow.test.ts checks the same rule on generated programs.
+ *
+ * `story.effect('ship', 503)` is a step's body that fails once with that HTTP status, and then
+ * succeeds. An outcome of null means that the task has succeeded without a value.
  */
 import { randomBytes } from 'node:crypto';
 import pLimit from 'p-limit';
@@ -26,7 +29,7 @@ class HttpError extends Error {
 }
 
 /** The handler `main`, and others for its children. */
-async function start(t: Test, main: Run, others: Record<string, Run> = {}, slots = 4) {
+async function start(t: Test, main: Run, others: Record<string, Run> = {}, { slots = 4 } = {}) {
   const cluster = await createTestCluster({ now: START, handlerWait: '20s' });
   t.teardown(() => cluster.close());
   const handlers = { main: { errors: [HttpError], run: main }, ...others } as unknown as Handlers;
@@ -35,6 +38,7 @@ async function start(t: Test, main: Run, others: Record<string, Run> = {}, slots
   const { client } = cluster;
 
   const effects: string[] = [];
+  /** How often each effect was called, including the calls that threw. */
   const calls = new Map<string, number>();
   return {
     cluster,
@@ -103,7 +107,7 @@ t.test('a branch under p-limit is retried, whichever one fails', async (t) => {
     await story.submit({ id: `task${n}` }, n);
     t.same(await story.outcomeAfter('1m', `task${n}`), Array(3).fill('fulfilled'));
   }
-  t.equal(story.effects.length, 9);
+  t.equal(story.effects.length, 9, 'three sends in each of three tasks');
 });
 
 t.test('monthly billing survives a 503 in every quarter', async (t) => {
@@ -358,7 +362,7 @@ t.test('tasks that outgrow the state together all finish, and run no body twice'
   await story.cluster.advance('10m');
 
   t.equal(story.calls.get('done'), 12);
-  t.equal(story.effects.length, 12 * 5);
+  t.equal(story.effects.length, 12 * 5, 'four parts and one end for each task');
 });
 
 // --- waits ---
@@ -380,11 +384,12 @@ t.test('every wait ends on time, beside a step of an hour', async (t) => {
   );
 
   // Each round takes two hours (7,200 s). The task returns the second at which each wait ended.
-  for (const [id, raceEnds] of Object.entries({ '1h': 60, '1s': 1 })) {
+  // The task's id is also the duration of its slow step, which races against a minute.
+  for (const [id, lastRaceSecond] of Object.entries({ '1h': 60, '1s': 1 })) {
     await story.submit({ id, timeout: '2h' }, id);
     await story.cluster.advance('30s');
     await story.client.signal(id, 'go');
-    t.same(await story.outcomeAfter('7170s', id), [2, 12, 30, 5, raceEnds]);
+    t.same(await story.outcomeAfter('7170s', id), [2, 12, 30, 5, lastRaceSecond]);
   }
 });
 
@@ -410,7 +415,7 @@ t.test('a stop signal in turn 3 ends a loop of 50', async (t) => {
 t.test('the backoff of a step holds no slot', async (t) => {
   const main: Run = (_, { step }) =>
     step('ship', story.effect('ship', 503), { backoff: { delay: '1h' } });
-  const story: Story = await start(t, main, { other: () => story.effect('other')() }, 1);
+  const story: Story = await start(t, main, { other: () => story.effect('other')() }, { slots: 1 });
 
   await story.submit();
   await story.client.submit('other', null, { delay: '1s' });
@@ -608,7 +613,12 @@ t.test('begun work and its children go before a backlog', async (t) => {
     await runChildren('last', [{ name: 'other' }]);
     return 'done';
   };
-  const story: Story = await start(t, main, { other: () => story.cluster.sleep('1s') }, 1);
+  const story: Story = await start(
+    t,
+    main,
+    { other: () => story.cluster.sleep('1s') },
+    { slots: 1 },
+  );
 
   await story.submit({ queue: 'shared' });
   await Promise.all(range(100).map(() => story.client.submit('other', null, { queue: 'shared' })));

@@ -1,6 +1,11 @@
 /**
  * A step's value is stored as JSON, which loses getters, methods and cycles. These tests check what
  * a handler then sees of such values, of errors and of failed children.
+ *
+ * `submit(handler)` starts a worker and submits the task `main`, and `deploy(handler)` only starts
+ * a worker. `outcomeAfter(time)` advances the virtual clock, and returns the task's value (null if
+ * it returned nothing), or else its error code or its state. `effect(name)` is a step's body that
+ * adds `name` to `log`.
  */
 import { PassThrough } from 'node:stream';
 import { APICallError, generateText } from 'ai';
@@ -108,6 +113,8 @@ t.test('a field of a model that has no value is undefined, and a hidden one fail
   class Model {
     toJSON = () => ({ name: 'Ada' });
   }
+  // Getters as an ORM defines them, none of which is in the JSON. The first three hold no data, so
+  // nothing is lost. The others hold data, or cannot be read.
   const getters = {
     deletedAt: () => undefined,
     address: () => ({ toJSON: () => ({ geo: {} }) }),
@@ -176,6 +183,8 @@ t.test('errors inside values are copied like thrown ones, with their marks', asy
     const thrown = await step('one', raise(error), ONCE).catch((copy) => copy);
     for (const copy of [(settled as PromiseRejectedResult).reason, thrown])
       log.push([
+        // The library recognizes its errors by a mark, which is a property with a symbol as its
+        // key.
         APICallError.isInstance(copy),
         copy.message,
         copy.statusCode,
@@ -222,6 +231,7 @@ for (const allowFailure of [true, false])
       await outcomeAfter('1m');
       await client.retry(failedId);
       t.equal(await outcomeAfter('2h'), null);
+      // The replay still sees the failure of child 1, although that child was retried meanwhile.
       t.same(log, Array(2).fill([1, true, 'no', { nonRetryable: true, reason: 'funds' }]));
     },
   );
@@ -252,8 +262,11 @@ t.test('a step submits a task once by its idempotency key', async (t) => {
   );
 
   await outcomeAfter('1m');
+  // The body runs twice, and its second submit finds the existing task.
   t.same(log, [false, true]);
+});
 
+t.test('toTaskId is a stable hash, and refuses an empty key', async (t) => {
   t.equal(toTaskId('abc'), 'ba7816bf8f01cfea414140de5dae2223', 'ids never change');
   t.throws(() => toTaskId(''), { code: 'invalidRequest' });
 });

@@ -32,7 +32,7 @@ async function start(t: Test, handlers: Record<string, Run>, slots = 1) {
     client.submit(id.replace(/\d+$/, ''), input, { id, ...options });
 
   /** The value, the code of the error, or why it is pending, after this much time. */
-  const outcomeOf = async (id: string, after: number | string = '1s'): Promise<unknown> => {
+  const outcomeAfter = async (id: string, after: number | string = '1s'): Promise<unknown> => {
     await cluster.advance(after);
     const { state, result, pendingReason } = await client.getTask(id);
     if (state === 'succeeded') return result?.value;
@@ -43,7 +43,7 @@ async function start(t: Test, handlers: Record<string, Run>, slots = 1) {
   const childrenOf = async (id: string): Promise<string> =>
     (await client.listCheckpoints(id)).findLast(({ kind }) => kind === 'children')?.workflowId ??
     '';
-  return { cluster, client, submit, outcomeOf, childrenOf };
+  return { cluster, client, submit, outcomeAfter, childrenOf };
 }
 
 /** A step's body that notes its run. */
@@ -62,7 +62,7 @@ t.setTimeout(300_000);
 
 t.test('a handler continues through children, a signal and a sleep, on one attempt', async (t) => {
   const log: string[] = [];
-  const { client, submit, outcomeOf, childrenOf } = await start(t, {
+  const { client, submit, outcomeAfter, childrenOf } = await start(t, {
     async fulfil(_, { step, sleep, runChildren, waitForSignal }) {
       const items = await step('charge', ({ idempotencyKey }) => {
         log.push(idempotencyKey);
@@ -79,7 +79,7 @@ t.test('a handler continues through children, a signal and a sleep, on one attem
   });
 
   await submit('fulfil', null, { maxAttempts: 1, unique: 'order' });
-  t.equal(await outcomeOf('fulfil', '1d'), 'suspended');
+  t.equal(await outcomeAfter('fulfil', '1d'), 'suspended');
   t.match(await client.explain('fulfil'), {
     summary:
       /^Suspended, and not using a worker slot\. It waits for signal "packed", at most until 2033-05-20/,
@@ -87,14 +87,16 @@ t.test('a handler continues through children, a signal and a sleep, on one attem
     unblock: ['Send the signal: quorate signal fulfil "packed".'],
   });
 
+  // The suspended task still holds its unique key.
   await t.rejects(submit('fulfil2', null, { unique: 'order' }), { code: 'uniqueConflict' });
   await submit('fulfil3', null, { unique: { key: 'order', onConflict: 'coalesce' } });
-  t.equal(await outcomeOf('fulfil3'), 'dependency', 'it waits, and does not replace');
+  t.equal(await outcomeAfter('fulfil3'), 'dependency', 'it waits, and does not replace');
   await client.cancel('fulfil3');
 
+  // After the signal, the task sleeps for 72 hours.
   await client.signal('fulfil', 'packed', { box: 7 });
-  t.equal(await outcomeOf('fulfil', '71h'), 'suspended');
-  t.strictSame(await outcomeOf('fulfil', '2h'), [['a', 'b'], { box: 7 }, null]);
+  t.equal(await outcomeAfter('fulfil', '71h'), 'suspended');
+  t.strictSame(await outcomeAfter('fulfil', '2h'), [['a', 'b'], { box: 7 }, null]);
   t.strictSame(log, ['fulfil/charge', 'review']);
 
   t.match(await client.getTask('fulfil'), { attempt: 1 });
@@ -131,17 +133,17 @@ t.test('a suspension passes catch and finally, waits for steps, and ends middlew
       return 'done';
     },
   });
-  const { cluster, submit, outcomeOf } = await start(t, { wrapped });
+  const { cluster, submit, outcomeAfter } = await start(t, { wrapped });
 
   await submit('wrapped');
-  t.equal(await outcomeOf('wrapped', '5s'), 'running');
-  t.equal(await outcomeOf('wrapped', '10s'), 'suspended');
-  t.equal(await outcomeOf('wrapped', '1m'), 'done');
+  t.equal(await outcomeAfter('wrapped', '5s'), 'running');
+  t.equal(await outcomeAfter('wrapped', '10s'), 'suspended');
+  t.equal(await outcomeAfter('wrapped', '1m'), 'done');
   t.strictSame(log, ['slow', 'SuspendedError', 'finally']);
 });
 
 t.test('a name that is used twice, or inside a step, is an error that names it', async (t) => {
-  const { client, submit, outcomeOf } = await start(t, {
+  const { client, submit, outcomeAfter } = await start(t, {
     twice: (_, { step, sleep }) =>
       Promise.all([1, 2].map((n) => step('fetch', () => n).then(() => sleep(`nap ${n}`, 10)))),
     nested: (_, { step, sleep }) => step('outer', () => sleep('inner', 10)),
@@ -149,15 +151,15 @@ t.test('a name that is used twice, or inside a step, is an error that names it',
 
   await submit('twice');
   await submit('nested');
-  t.equal(await outcomeOf('twice'), 'duplicateStep');
+  t.equal(await outcomeAfter('twice'), 'duplicateStep');
   t.match((await client.getTask('twice')).result, { error: containing("'fetch' is used twice") });
-  t.equal(await outcomeOf('nested'), 'nestedStep');
+  t.equal(await outcomeAfter('nested'), 'nestedStep');
 });
 
 t.test(
   'an early signal is kept, the oldest is taken, and a late one changes no path',
   async (t) => {
-    const { client, submit, outcomeOf } = await start(t, {
+    const { client, submit, outcomeAfter } = await start(t, {
       async ask(_, { waitForSignal, sleep }) {
         const answer = await waitForSignal('answer', { timeout: '1m' }).catch(({ code }) => code);
         await sleep('nap', '1h');
@@ -173,31 +175,36 @@ t.test(
       },
     });
 
+    // ask1 gets two signals before it starts.
     await submit('ask1', null, { delay: '10s' });
     await client.signal('ask1', 'answer', 'first');
     await client.signal('ask1', 'answer', 'second');
 
+    // race1 gets its signal within its minute. ask2 and race2 get theirs too late.
     for (const id of ['ask2', 'race1', 'race2']) await submit(id);
-    await outcomeOf('race1');
+    await outcomeAfter('race1');
     await client.signal('race1', 'a', 'in time');
 
-    await outcomeOf('ask2', '2m');
+    await outcomeAfter('ask2', '2m');
     await client.signal('ask2', 'answer', 'late');
     await client.signal('race2', 'a', 'late');
 
-    t.equal(await outcomeOf('ask1', '2h'), 'first');
-    t.equal(await outcomeOf('ask2'), 'signalTimeout');
-    t.equal(await outcomeOf('race1'), 'in time');
-    t.equal(await outcomeOf('race2'), 'limit');
-
-    await client.submit({ id: 'program', run: { type: 'exec', argv: ['true'] } });
-    await t.rejects(client.signal('program', 'a'), { code: 'invalidRequest' });
-    await t.rejects(client.signal('nobody', 'a'), { code: 'taskNotFound' });
+    t.equal(await outcomeAfter('ask1', '2h'), 'first');
+    t.equal(await outcomeAfter('ask2'), 'signalTimeout');
+    t.equal(await outcomeAfter('race1'), 'in time');
+    t.equal(await outcomeAfter('race2'), 'limit');
   },
 );
 
+t.test('a signal to a program or to an unknown task is refused', async (t) => {
+  const { client } = await start(t, {});
+  await client.submit({ id: 'program', run: { type: 'exec', argv: ['true'] } });
+  await t.rejects(client.signal('program', 'a'), { code: 'invalidRequest' });
+  await t.rejects(client.signal('nobody', 'a'), { code: 'taskNotFound' });
+});
+
 t.test('a signal that comes while a step runs ends the wait after it', async (t) => {
-  const { client, submit, outcomeOf } = await start(t, {
+  const { client, submit, outcomeAfter } = await start(t, {
     async ask(_, { step, waitForSignal, taskId }): Promise<unknown> {
       await step('ask', () => client.signal(taskId, 'answer', 'quick'));
       return waitForSignal('answer');
@@ -205,7 +212,7 @@ t.test('a signal that comes while a step runs ends the wait after it', async (t)
   });
 
   await submit('ask');
-  t.equal(await outcomeOf('ask'), 'quick');
+  t.equal(await outcomeAfter('ask'), 'quick');
 });
 
 t.test('a race has the same winner in every run, whatever ends while a step runs', async (t) => {
@@ -234,8 +241,9 @@ t.test('a race has the same winner in every run, whatever ends while a step runs
     ],
   };
 
+  /** The distinct winners of each race, over the first run and all replays. */
   const winners: Record<string, unknown[]> = {};
-  const { cluster, client, submit, outcomeOf } = await start(t, {
+  const { cluster, client, submit, outcomeAfter } = await start(t, {
     async race(name: string, context) {
       const winner = await Promise.race(races[name]?.(context) ?? []).catch(({ code }) => code);
       winners[name] = [...new Set([...(winners[name] ?? []), winner])];
@@ -247,7 +255,7 @@ t.test('a race has the same winner in every run, whatever ends while a step runs
     await submit(`race${index}`, name);
     await cluster.advance('2s');
     await client.signal(`race${index}`, 'abort', 'abort');
-    t.equal(await outcomeOf(`race${index}`, '5m'), null, name);
+    t.equal(await outcomeAfter(`race${index}`, '5m'), null, name);
   }
 
   t.strictSame(winners, {
@@ -261,7 +269,7 @@ t.test('a race has the same winner in every run, whatever ends while a step runs
 });
 
 t.test('a step that is called back in the context of an ended one is not nested', async (t) => {
-  const { submit, outcomeOf } = await start(t, {
+  const { submit, outcomeAfter } = await start(t, {
     async pooled(_, { step }) {
       let connection!: AsyncResource;
       await step('connect', () => {
@@ -272,12 +280,12 @@ t.test('a step that is called back in the context of an ended one is not nested'
   });
 
   await submit('pooled');
-  t.equal(await outcomeOf('pooled'), 'rows');
+  t.equal(await outcomeAfter('pooled'), 'rows');
 });
 
 t.test('a step that ends after its handler has failed still returns', async (t) => {
   const log: string[] = [];
-  const { submit, outcomeOf } = await start(t, {
+  const { submit, outcomeAfter } = await start(t, {
     both(_, { step }) {
       const bad = step('bad', () => refuse());
       const after = step('after', () => bad.catch(() => null));
@@ -286,21 +294,21 @@ t.test('a step that ends after its handler has failed still returns', async (t) 
   });
 
   await submit('both');
-  t.equal(await outcomeOf('both'), 'refused');
+  t.equal(await outcomeAfter('both'), 'refused');
   t.strictSame(log, ['released']);
 });
 
 t.test('a suspended task that misses its deadline counts as ranAndFailed', async (t) => {
-  const { client, outcomeOf } = await start(t, { book: (_, { sleep }) => sleep('nap', '1d') });
+  const { client, outcomeAfter } = await start(t, { book: (_, { sleep }) => sleep('nap', '1d') });
   const flow = client.workflow('w');
   const task = flow.add('book', null, { id: 'book', deadline: new Date(START + 60_000) });
   flow.add('echo', 'undone', { id: 'undo', dependsOn: [{ task, on: 'ranAndFailed' }] });
   await flow.submit();
-  t.equal(await outcomeOf('w:undo', '2m'), 'undone');
+  t.equal(await outcomeAfter('w:undo', '2m'), 'undone');
 });
 
 t.test('parents that fill their queue, or the state, still get children', async (t) => {
-  const { client, submit, outcomeOf } = await start(t, {
+  const { client, submit, outcomeAfter } = await start(t, {
     tree: (isLeaf: boolean, { runChildren }) =>
       isLeaf ? 'leaf' : runChildren('below', Array(2).fill({ name: 'tree', input: true })),
     big: (_, { runChildren }) => runChildren('below', [{ name: 'echo', input: 'leaf' }]),
@@ -308,7 +316,7 @@ t.test('parents that fill their queue, or the state, still get children', async 
 
   await client.queues.upsert('tree', { maxPending: 2 });
   for (const id of ['tree1', 'tree2']) await submit(id, false, { delay: '1m' });
-  t.strictSame(await outcomeOf('tree2', '2m'), ['leaf', 'leaf']);
+  t.strictSame(await outcomeAfter('tree2', '2m'), ['leaf', 'leaf']);
 
   await client.cluster.updateSettings({ maxStateBytes: 1 << 20 });
   await submit('big', null, { delay: '1m' });
@@ -317,14 +325,14 @@ t.test('parents that fill their queue, or the state, still get children', async 
     submit(`big${n}`, 'x'.repeat(200), { delay: '1d' }).catch(({ code }) => code),
   );
   t.equal((await Promise.all(backlog)).at(-1), 'stateFull');
-  t.strictSame(await outcomeOf('big', '2m'), ['leaf']);
+  t.strictSame(await outcomeAfter('big', '2m'), ['leaf']);
 });
 
 t.test(
   'a failed step is retried alone, and one that has failed for good never runs again',
   async (t) => {
     const log: string[] = [];
-    const { submit, outcomeOf } = await start(t, {
+    const { submit, outcomeAfter } = await start(t, {
       async flaky(_, { step }) {
         await step('once', note(log, 'once'));
         return step('twice', ({ attempt }) =>
@@ -342,10 +350,10 @@ t.test(
     });
 
     await submit('flaky');
-    t.equal(await outcomeOf('flaky', '1m'), 2);
+    t.equal(await outcomeAfter('flaky', '1m'), 2);
 
     await submit('saga');
-    t.equal(await outcomeOf('saga', '1m'), 'refused');
+    t.equal(await outcomeAfter('saga', '1m'), 'refused');
     t.strictSame(log, ['once', 'book']);
   },
 );
@@ -353,7 +361,7 @@ t.test(
 t.test('retry continues, with the failed children and a new wait, or starts afresh', async (t) => {
   const log: string[] = [];
   let isBroken = true;
-  const { client, submit, outcomeOf } = await start(t, {
+  const { client, submit, outcomeAfter } = await start(t, {
     part: (name: string) => (name === 'bad' && isBroken ? refuse() : note(log, name, name)()),
     async parent(_, { step, runChildren, waitForSignal }) {
       await step('first', note(log, 'first'));
@@ -363,51 +371,58 @@ t.test('retry continues, with the failed children and a new wait, or starts afre
   });
 
   await submit('parent');
-  t.equal(await outcomeOf('parent'), 'childFailed');
+  t.equal(await outcomeAfter('parent'), 'childFailed');
   t.match((await client.getTask('parent')).result, { error: /'parts': task \S+:1: .*as ordered/ });
 
+  // The first retry runs only the failed child, and the second only renews the wait.
   isBroken = false;
   await client.retry('parent');
-  t.equal(await outcomeOf('parent', '2m'), 'signalTimeout');
+  t.equal(await outcomeAfter('parent', '2m'), 'signalTimeout');
 
   await client.retry('parent');
-  t.equal(await outcomeOf('parent', '30s'), 'suspended');
+  t.equal(await outcomeAfter('parent', '30s'), 'suspended');
   t.strictSame(log.splice(0), ['first', 'good', 'bad']);
 
+  // A fresh retry runs everything again.
   await client.cancel('parent');
-  t.equal(await outcomeOf('parent'), 'cancelled');
+  t.equal(await outcomeAfter('parent'), 'cancelled');
   await client.retry('parent', { fresh: true });
   await client.signal('parent', 'go', 1);
-  t.strictSame(await outcomeOf('parent'), [['good', 'bad'], 1]);
+  t.strictSame(await outcomeAfter('parent'), [['good', 'bad'], 1]);
   t.strictSame(log, ['first', 'good', 'bad']);
 });
 
-t.test('a workflow waits for children, fails with them, and a cancel reaches them', async (t) => {
-  const { client, submit, outcomeOf, childrenOf } = await start(t, {
-    leaf: (_, { waitForSignal }) => waitForSignal('go').then(() => refuse()),
-    tree: (depth: number, { runChildren }) =>
-      runChildren('below', [{ name: depth === 0 ? 'leaf' : 'tree', input: depth - 1 }]),
-  });
+/** A `tree` has a chain of `depth` more trees below it, and then a leaf that fails on a signal. */
+const TREE_HANDLERS: Record<string, Run> = {
+  leaf: (_, { waitForSignal }) => waitForSignal('go').then(() => refuse()),
+  tree: (depth: number, { runChildren }) =>
+    runChildren('below', [{ name: depth === 0 ? 'leaf' : 'tree', input: depth - 1 }]),
+};
 
+t.test('a workflow waits for children, and fails with them', async (t) => {
+  const { client, outcomeAfter, childrenOf } = await start(t, TREE_HANDLERS);
   const flow = client.workflow('w');
   flow.add('echo', 1, { id: 'after', dependsOn: [flow.add('tree', 0, { id: 'tree' })] });
   await flow.submit();
-  t.equal(await outcomeOf('w:after', '1h'), 'dependency');
+  t.equal(await outcomeAfter('w:after', '1h'), 'dependency');
   await client.signal(`${await childrenOf('w:tree')}:0`, 'go');
-  t.equal(await outcomeOf('w'), 'dependencyFailed');
+  t.equal(await outcomeAfter('w'), 'dependencyFailed');
+});
 
+t.test('a waiting parent cannot start afresh, and its cancel reaches a grandchild', async (t) => {
+  const { client, submit, outcomeAfter, childrenOf } = await start(t, TREE_HANDLERS);
   await submit('tree', 1);
-  t.equal(await outcomeOf('tree'), 'suspended');
+  t.equal(await outcomeAfter('tree'), 'suspended');
   await t.rejects(client.retry('tree', { fresh: true }), { code: 'retryRejected' });
 
   const child = `${await childrenOf('tree')}:0`;
   const grandchild = `${await childrenOf(child)}:0`;
   await client.cancel('tree');
-  t.equal(await outcomeOf(grandchild), 'cancelled');
+  t.equal(await outcomeAfter(grandchild), 'cancelled');
 });
 
 t.test('a child that would wait for an ancestor is refused', async (t) => {
-  const { client, submit, outcomeOf } = await start(t, {
+  const { client, submit, outcomeAfter } = await start(t, {
     outer: (options: object, { runChildren }) =>
       runChildren('a', [{ name: 'inner', input: options }]),
     inner: (options: object, { runChildren }) =>
@@ -419,6 +434,8 @@ t.test('a child that would wait for an ancestor is refused', async (t) => {
     unique: { key: 'k', onConflict },
   }));
 
+  // The grandchild asks for its grandparent's ordered group or unique key, or has an invalid
+  // option.
   for (const [index, options] of [
     { group: 'g' },
     { priority: 'high' },
@@ -426,19 +443,20 @@ t.test('a child that would wait for an ancestor is refused', async (t) => {
     ...conflicts,
   ].entries()) {
     await submit(`outer${index}`, options, { unique: 'k', group: 'g' });
-    t.equal(await outcomeOf(`outer${index}`, '1m'), 'childFailed', JSON.stringify(options));
+    t.equal(await outcomeAfter(`outer${index}`, '1m'), 'childFailed', JSON.stringify(options));
     t.match((await client.getTask(`outer${index}`)).result, {
-      error: index === 1 ? /'b' were refused.*priority/ : /'b' were refused/,
+      error: 'priority' in options ? /'b' were refused.*priority/ : /'b' were refused/,
     });
   }
 
+  // Another group and another key are accepted.
   await submit('outer9', { group: 'h', unique: 'other' }, { unique: 'k', group: 'g' });
-  t.strictSame(await outcomeOf('outer9'), [[1]]);
+  t.strictSame(await outcomeAfter('outer9'), [[1]]);
 });
 
 slow.test('the results of children outlast a purge until their parent has ended', async (t) => {
   const large = randomBytes(5000).toString('hex');
-  const { client, submit, outcomeOf, childrenOf } = await start(t, {
+  const { client, submit, outcomeAfter, childrenOf } = await start(t, {
     fail: () => refuse(),
     async parent(_, { runChildren, sleep }) {
       const children = [
@@ -452,25 +470,26 @@ slow.test('the results of children outlast a purge until their parent has ended'
   });
 
   await submit('parent');
-  await outcomeOf('parent', '1h');
+  await outcomeAfter('parent', '1h');
 
   await client.purgeTasks(0, { kind: 'all' });
   await t.rejects(client.getTask(`${await childrenOf('parent')}:0`), { code: 'taskNotFound' });
-  t.equal(await outcomeOf('parent', '89d'), 'suspended');
-  t.strictSame(await outcomeOf('parent', '1d'), [large, null]);
+  t.equal(await outcomeAfter('parent', '89d'), 'suspended');
+  t.strictSame(await outcomeAfter('parent', '1d'), [large, null]);
 
   await client.deleteTask('parent');
   await t.rejects(client.listCheckpoints('parent'), { code: 'taskNotFound' });
 });
 
 t.test('checkpoints survive attempts, hold bytes, and are limited', async (t) => {
-  const { submit, outcomeOf } = await start(t, {
+  const { submit, outcomeAfter } = await start(t, {
     async count(_, { getCheckpoint, setCheckpoint, step }) {
       const bytes = await step('bytes', () => Uint8Array.of(1, 2));
       await setCheckpoint('n', (getCheckpoint<number>('n') ?? 0) + 1);
       if (getCheckpoint('n') !== 3) throw new Error('again');
       return [...bytes, getCheckpoint('n')];
     },
+    // One step more than a task may have, and one byte more than a value may have.
     many: (_, { step }) =>
       Promise.all(Array.from({ length: 10_001 }, (_, index) => step(`s${index}`, () => index))),
     async large(_, { step }) {
@@ -479,16 +498,16 @@ t.test('checkpoints survive attempts, hold bytes, and are limited', async (t) =>
   });
 
   for (const id of ['count', 'many', 'large']) await submit(id);
-  t.strictSame(await outcomeOf('count', '1m'), [1, 2, 3]);
-  t.equal(await outcomeOf('many'), 'checkpointsTooLarge');
-  t.equal(await outcomeOf('large'), 'checkpointsTooLarge');
+  t.strictSame(await outcomeAfter('count', '1m'), [1, 2, 3]);
+  t.equal(await outcomeAfter('many'), 'checkpointsTooLarge');
+  t.equal(await outcomeAfter('large'), 'checkpointsTooLarge');
 });
 
 t.test('the task behind one that sleeps again and again gets the slot', async (t) => {
   let isReady = false;
   // A look takes longer than a nap, so one of the two consumers is always due.
   const look = () => cluster.sleep('1s').then(() => isReady);
-  const { cluster, client, outcomeOf } = await start(t, {
+  const { cluster, client, outcomeAfter } = await start(t, {
     async work(role: string, { step, sleep }) {
       if (role === 'producer') isReady = true;
       for (let n = 0; !(await step(`look ${n}`, look)); n++) await sleep(`nap ${n}`, 0);
@@ -497,13 +516,13 @@ t.test('the task behind one that sleeps again and again gets the slot', async (t
   });
 
   for (const id of ['consumer', 'other', 'producer']) await client.submit('work', id, { id });
-  t.equal(await outcomeOf('consumer', '10s'), 'consumer');
+  t.equal(await outcomeAfter('consumer', '10s'), 'consumer');
 });
 
 t.test('loseWorkerAtEachStep runs every body twice, and uses no attempt', async (t) => {
   const log: string[] = [];
   const names = Array.from({ length: 12 }, (_, index) => `s${index}`);
-  const { cluster, submit, outcomeOf } = await start(t, {
+  const { cluster, submit, outcomeAfter } = await start(t, {
     async chain(_, { step }) {
       for (const name of names) await step(name, note(log, name));
       return 'done';
@@ -512,7 +531,7 @@ t.test('loseWorkerAtEachStep runs every body twice, and uses no attempt', async 
 
   cluster.loseWorkerAtEachStep('chain');
   await submit('chain', null, { maxAttempts: 1 });
-  t.equal(await outcomeOf('chain', '1m'), 'done');
+  t.equal(await outcomeAfter('chain', '1m'), 'done');
   t.strictSame(
     log,
     names.flatMap((name) => [name, name]),
@@ -520,7 +539,7 @@ t.test('loseWorkerAtEachStep runs every body twice, and uses no attempt', async 
 });
 
 slow.test('a tree of 1,000 tasks, each waiting for its children, ends on one slot', async (t) => {
-  const { submit, outcomeOf } = await start(t, {
+  const { submit, outcomeAfter } = await start(t, {
     async tree(index: number, { runChildren }) {
       const below = [1, 2, 3].map((n) => 3 * index + n).filter((input) => input < 1000);
       const sizes = await runChildren<number>(
@@ -532,5 +551,5 @@ slow.test('a tree of 1,000 tasks, each waiting for its children, ends on one slo
   });
 
   await submit('tree', 0);
-  t.equal(await outcomeOf('tree'), 1000);
+  t.equal(await outcomeAfter('tree'), 1000);
 });

@@ -45,6 +45,7 @@ t.test(
     });
 
     await cluster.advance(DAY_MS - 1);
+    // The backoff doubles from one minute. 02:30 and 14:30 in Berlin are 01:30 and 13:30 UTC.
     t.same(minutes, { delayed: [], failing: [0, 1, 3, 7], cron: [90, 810] });
 
     await cluster.advance(1);
@@ -58,7 +59,7 @@ t.test(
 t.test('callers that wait do not make advance stop at each of their polls', async (t) => {
   const cluster = await start(t, { echo: (input) => input });
   const { client } = cluster;
-  const steps = t.capture(VirtualClock.prototype, 'move', VirtualClock.prototype.move);
+  const clockMoves = t.capture(VirtualClock.prototype, 'move', VirtualClock.prototype.move);
   const { id } = await client.submit('echo', 1, { delay: '3h' });
   const outcomes = Promise.all([
     client.run('echo', 2, { delay: '2h' }),
@@ -74,7 +75,8 @@ t.test('callers that wait do not make advance stop at each of their polls', asyn
     { finishedAt: START + 3 * 3_600_000 },
     { value: { at: START + 2 * 3_600_000 } },
   ]);
-  t.ok(steps.calls.length < 200, `${steps.calls.length} steps; a poll takes 20 s`);
+  // Stopping at each poll would take 540 moves in three hours.
+  t.ok(clockMoves.calls.length < 200, `${clockMoves.calls.length} steps; a poll takes 20 s`);
 });
 
 t.test('handlers can take virtual time, under the limits of their queue', async (t) => {
@@ -93,6 +95,7 @@ t.test('a worker that is lost after the side effect makes the handler run again'
   cluster.workers[0]?.on('succeeded', ({ value }) => values.push(value));
 
   cluster.loseWorkerAfter('charge');
+  // The handler returns how often it has run.
   t.equal(await cluster.client.run('charge', null, { id: 'a' }), 2);
   await cluster.advance(0);
   t.match((await cluster.client.getTask('a')).attempts, [

@@ -1,4 +1,8 @@
-/** What workflows do when things fail, through the SDK and the API, on `quorate/testing`. */
+/**
+ * What workflows do when things fail, through the SDK and the API, on `quorate/testing`.
+ *
+ * The member `a` of the workflow `w` has the id `w:a`, and element 1 of the array `a` is `a:1`.
+ */
 
 import { defineHandlers, type HandlerContext, SkipError } from '../../../src/index.js';
 import type { WorkflowRequest } from '../../../src/protocol/schemas/workflows.js';
@@ -51,7 +55,7 @@ async function start(t: Test) {
   ) => client.workflows.submit({ id, tasks: members.map(toTask), ...options } as never);
 
   /** Lets a minute pass. Returns the state of the workflow, followed by that of each member. */
-  const outcomeOf = async (id: string): Promise<string> => {
+  const statesAfterMinute = async (id: string): Promise<string> => {
     await cluster.advance('1m');
     const states: string[] = [(await client.workflows.get(id)).state];
     for await (const { skipped, allowed, state } of client.workflows.listTasks(id)) {
@@ -62,7 +66,7 @@ async function start(t: Test) {
     return states.join(' ');
   };
 
-  return { cluster, client, started, failing, skipping, toTask, submit, outcomeOf };
+  return { cluster, client, started, failing, skipping, toTask, submit, statesAfterMinute };
 }
 
 const on = (
@@ -74,29 +78,29 @@ const on = (
 const SHARED = { key: 'k', onConflict: 'ignore' } as const;
 
 t.test('a member that joins a failing one fails too, with its error', async (t) => {
-  const { client, failing, started, submit, outcomeOf } = await start(t);
+  const { client, failing, started, submit, statesAfterMinute } = await start(t);
   failing.add('one:a');
   for (const id of ['one', 'two']) await submit(id, [{ id: 'a', seconds: 5, unique: SHARED }]);
 
-  t.equal(await outcomeOf('two'), 'failed failed');
+  t.equal(await statesAfterMinute('two'), 'failed failed');
   t.match(await client.getTask('two:a'), { joined: 'one:a', result: { error: /as ordered/ } });
   t.strictSame(started, ['one:a@0']);
 });
 
 t.test('a member whose holder is cancelled runs itself', async (t) => {
-  const { cluster, client, started, submit, outcomeOf } = await start(t);
+  const { cluster, client, started, submit, statesAfterMinute } = await start(t);
   for (const id of ['one', 'two']) await submit(id, [{ id: 'a', seconds: 2, unique: SHARED }]);
   await cluster.advance('1s');
 
   await client.cancel('one');
-  t.equal(await outcomeOf('two'), 'succeeded succeeded');
+  t.equal(await statesAfterMinute('two'), 'succeeded succeeded');
   t.strictSame(started, ['one:a@0', 'two:a@2']);
 });
 
 t.test(
   'a member shares the end of a holder within its ttl, and an array that of an array',
   async (t) => {
-    const { client, started, submit, outcomeOf } = await start(t);
+    const { client, started, submit, statesAfterMinute } = await start(t);
     const members = [
       { id: 'a', unique: { ...SHARED, ttl: '1h' } },
       {
@@ -109,7 +113,7 @@ t.test(
 
     for (const id of ['one', 'two']) {
       await submit(id, members);
-      t.equal(await outcomeOf(id), 'succeeded succeeded succeeded');
+      t.equal(await statesAfterMinute(id), 'succeeded succeeded succeeded');
     }
 
     t.strictSame(started, ['one:a@0', 'one:b:1@0', 'one:b:2@0']);
@@ -120,7 +124,7 @@ t.test(
 t.test(
   'a member fails on a key that it rejects, or whose holder waits for its workflow',
   async (t) => {
-    const { client, toTask, submit, outcomeOf } = await start(t);
+    const { client, toTask, submit, statesAfterMinute } = await start(t);
     await submit('w', [
       { id: 'first', seconds: 1 },
       { id: 'joins', unique: SHARED, dependsOn: ['first'] },
@@ -129,7 +133,7 @@ t.test(
     await client.submit(toTask({ id: 'after', unique: SHARED, dependsOn: [on('w', 'finished')] }));
     await client.submit(toTask({ id: 'holder', unique: 'other', seconds: 5 }));
 
-    t.equal(await outcomeOf('w'), 'failed succeeded failed failed');
+    t.equal(await statesAfterMinute('w'), 'failed succeeded failed failed');
     for (const id of ['w:joins', 'w:rejects'])
       t.equal((await client.getTask(id)).result?.errors[0]?.code, 'uniqueConflict');
     t.equal((await client.getTask('after')).state, 'succeeded');
@@ -138,14 +142,14 @@ t.test(
 
 for (const onConflict of ['replace', 'coalesce'] as const)
   t.test(`with ${onConflict} an older member never runs after a newer one`, async (t) => {
-    const { client, submit, outcomeOf } = await start(t);
+    const { client, submit, statesAfterMinute } = await start(t);
     const deploy = { id: 'deploy', unique: { key: 'k', onConflict }, dependsOn: ['test'] };
     await submit('old', [{ id: 'test', seconds: 9 }, deploy]);
     await submit('new', [{ id: 'test', seconds: 1 }, deploy]);
 
-    t.equal(await outcomeOf('old'), 'cancelled succeeded cancelled');
+    t.equal(await statesAfterMinute('old'), 'cancelled succeeded cancelled');
     t.equal((await client.getTask('old:deploy')).replacedBy, 'new:deploy');
-    t.equal(await outcomeOf('new'), 'succeeded succeeded succeeded');
+    t.equal(await statesAfterMinute('new'), 'succeeded succeeded succeeded');
   });
 
 t.test('the retry of an array that was replaced while it waited is a conflict', async (t) => {
@@ -163,7 +167,7 @@ t.test('the retry of an array that was replaced while it waited is a conflict', 
 });
 
 t.test('a cleanup waits for everything before it, and explain names that', async (t) => {
-  const { cluster, client, failing, started, submit, outcomeOf } = await start(t);
+  const { cluster, client, failing, started, submit, statesAfterMinute } = await start(t);
   failing.add('w:lint');
   await submit('w', [
     { id: 'lint', seconds: 1 },
@@ -178,13 +182,13 @@ t.test('a cleanup waits for everything before it, and explain names that', async
     waitsFor: ['w:test'],
   });
 
-  t.equal(await outcomeOf('w'), 'failed failed succeeded failed succeeded');
+  t.equal(await statesAfterMinute('w'), 'failed failed succeeded failed succeeded');
   t.equal(started.at(-1), 'w:cleanup@5');
 });
 
 for (const retried of ['w', 'w:test'])
   t.test(`the retry of ${retried} waits for a running cleanup, and runs it again`, async (t) => {
-    const { cluster, client, failing, started, submit, outcomeOf } = await start(t);
+    const { cluster, client, failing, started, submit, statesAfterMinute } = await start(t);
     failing.add('w:test');
     await submit('w', [
       { id: 'test', seconds: 1 },
@@ -198,12 +202,13 @@ for (const retried of ['w', 'w:test'])
     t.equal((await client.retry(retried)).dependents, undefined);
     t.match(await client.explain('w:test'), { waitsFor: ['w:cleanup'] });
 
-    t.equal(await outcomeOf('w'), 'succeeded succeeded skipped succeeded succeeded');
+    t.equal(await statesAfterMinute('w'), 'succeeded succeeded skipped succeeded succeeded');
+    // The first cleanup runs from 1 s to 6 s.
     t.strictSame(started.slice(3), ['w:test@6', 'w:cleanup@7', 'w:summary@12']);
   });
 
 t.test('a workflow is retried long after its queues have dropped its members', async (t) => {
-  const { cluster, client, failing, started, submit, outcomeOf } = await start(t);
+  const { cluster, client, failing, started, submit, statesAfterMinute } = await start(t);
   await client.queues.upsert('brief', { retention: { succeeded: '1m', failed: '1m' } });
   failing.add('w:b');
   await submit('w', [
@@ -217,8 +222,9 @@ t.test('a workflow is retried long after its queues have dropped its members', a
   failing.clear();
   await client.retry('w:b');
   await cluster.advance(0);
+  // 18,000 s are the five hours.
   t.strictSame(started.slice(3), ['w:b@18000', 'w:cleanup@18000']);
-  t.match(await outcomeOf('w'), /^succeeded /);
+  t.match(await statesAfterMinute('w'), /^succeeded /);
 });
 
 t.test(
@@ -249,7 +255,7 @@ t.test(
 t.test(
   'an alarm runs if any member has failed, and a rollback only if its member ran',
   async (t) => {
-    const { client, failing, submit, outcomeOf } = await start(t);
+    const { client, failing, submit, statesAfterMinute } = await start(t);
     failing.add('w:build');
     await submit('w', [
       { id: 'lint' },
@@ -259,18 +265,18 @@ t.test(
       { id: 'rollback', dependsOn: [on('deploy', 'ranAndFailed')] },
     ]);
 
-    t.equal(await outcomeOf('w'), 'failed succeeded failed failed succeeded skipped');
+    t.equal(await statesAfterMinute('w'), 'failed succeeded failed failed succeeded skipped');
 
     failing.clear();
     failing.add('w:deploy');
     await client.retry('w');
-    t.equal(await outcomeOf('w'), 'failed succeeded succeeded failed succeeded succeeded');
+    t.equal(await statesAfterMinute('w'), 'failed succeeded succeeded failed succeeded succeeded');
   },
 );
 
 for (const force of [false, true])
   t.test(`a cancel runs the cleanup unless it is forced (force: ${force})`, async (t) => {
-    const { cluster, client, started, submit, outcomeOf } = await start(t);
+    const { cluster, client, started, submit, statesAfterMinute } = await start(t);
     await submit('w', [
       { id: 'test', seconds: 3 },
       { id: 'report', dependsOn: [on('test', 'finished')] },
@@ -282,32 +288,32 @@ for (const force of [false, true])
     await client.cancel('w', { force });
 
     t.equal(
-      await outcomeOf('w'),
+      await statesAfterMinute('w'),
       `cancelled cancelled cancelled ${force ? 'cancelled' : 'succeeded'}`,
     );
     t.strictSame(started.slice(1), force ? [] : ['w:cleanup@3']);
   });
 
 t.test('what succeeded behind an allowed failure runs again only on request', async (t) => {
-  const { client, failing, started, submit, outcomeOf } = await start(t);
+  const { client, failing, started, submit, statesAfterMinute } = await start(t);
   failing.add('w:lint');
   await submit('w', [
     { id: 'lint', allowFailure: true },
     { id: 'build', dependsOn: ['lint'] },
   ]);
 
-  t.equal(await outcomeOf('w'), 'succeeded allowed succeeded');
+  t.equal(await statesAfterMinute('w'), 'succeeded allowed succeeded');
   t.match(await client.workflows.get('w'), { allowedFailures: 1, causedBy: null });
 
   for (const dependents of [false, true]) {
     await client.retry('w:lint', { dependents });
-    t.equal(await outcomeOf('w'), 'succeeded allowed succeeded');
+    t.equal(await statesAfterMinute('w'), 'succeeded allowed succeeded');
   }
   t.strictSame(started.slice(2), ['w:lint@60', 'w:lint@120', 'w:build@120']);
 });
 
 t.test('a fallback handles a failure', async (t) => {
-  const { failing, submit, outcomeOf } = await start(t);
+  const { failing, submit, statesAfterMinute } = await start(t);
   for (const id of ['one:mirror', 'two:mirror', 'two:origin']) failing.add(id);
   for (const [id, outcome] of [
     ['none', 'succeeded succeeded skipped succeeded'],
@@ -319,14 +325,14 @@ t.test('a fallback handles a failure', async (t) => {
       { id: 'origin', dependsOn: [on('mirror', 'ranAndFailed')] },
       { id: 'build', dependsOn: ['mirror', on('origin', 'succeededOrSkipped')] },
     ]);
-    t.equal(await outcomeOf(id), outcome);
+    t.equal(await statesAfterMinute(id), outcome);
   }
 });
 
 t.test(
   'failFast cancels the rest, also within an array, but not alarms and cleanups',
   async (t) => {
-    const { client, failing, started, submit, outcomeOf } = await start(t);
+    const { client, failing, started, submit, statesAfterMinute } = await start(t);
     failing.add('w:tests:1');
     const members = [
       { id: 'tests', seconds: 1, array: { from: 1, to: 9, maxParallel: 1 } },
@@ -337,7 +343,7 @@ t.test(
     ];
     await submit('w', members, { failFast: true });
 
-    t.equal(await outcomeOf('w'), 'failed failed cancelled cancelled succeeded succeeded');
+    t.equal(await statesAfterMinute('w'), 'failed failed cancelled cancelled succeeded succeeded');
     t.match(await client.workflows.get('w:tests'), { counts: { failed: 1, cancelled: 8 } });
     t.match(await client.workflows.get('w'), { causedBy: 'w:tests:1' });
     t.strictSame(started.slice(2), ['w:alarm@3', 'w:cleanup@3']);
@@ -346,7 +352,7 @@ t.test(
 );
 
 t.test('a handler skips its member and what needs it, without another attempt', async (t) => {
-  const { client, skipping, submit, outcomeOf } = await start(t);
+  const { client, skipping, submit, statesAfterMinute } = await start(t);
   skipping.add('w:changes');
   await submit('w', [
     { id: 'changes', maxAttempts: 3 },
@@ -354,7 +360,7 @@ t.test('a handler skips its member and what needs it, without another attempt', 
     { id: 'report', dependsOn: [on('build', 'succeededOrSkipped')] },
   ]);
 
-  t.equal(await outcomeOf('w'), 'succeeded skipped skipped succeeded');
+  t.equal(await statesAfterMinute('w'), 'succeeded skipped skipped succeeded');
   t.match(await client.getTask('w:changes'), { attempts: [{ outcome: 'skipped' }] });
   t.strictSame((await client.getErrorGroups()).groups, []);
 });
@@ -362,7 +368,7 @@ t.test('a handler skips its member and what needs it, without another attempt', 
 t.test(
   'a new run of a branch replaces the old one after its cleanup, or waits, or joins',
   async (t) => {
-    const { cluster, client, started, submit, outcomeOf } = await start(t);
+    const { cluster, client, started, submit, statesAfterMinute } = await start(t);
     const members = [
       { id: 'a', seconds: 4 },
       { id: 'z', seconds: 1, dependsOn: [on('a', 'always')] },
@@ -372,18 +378,20 @@ t.test(
       await cluster.advance('1s');
     };
 
+    // r2 cancels r1, and waits for its cleanup z. r3 then takes the place of the waiting r2.
     await run('r1', 'replace');
     await run('r2', 'replace');
     await run('r3', 'coalesce', [{ id: 'added', queue: 'other', dependsOn: ['z'] }]);
 
+    // r4 joins r3, and r5 is refused.
     const flow = client.workflow('r4', { unique: { key: 'main', onConflict: 'ignore' } });
     const handle = flow.add('work', 0, { id: 'a' });
     t.match(await flow.submit(), { id: 'r3', existing: true, uniqueKey: 'main' });
     t.equal(handle.id, 'r3:a');
     await t.rejects(submit('r5', members, { unique: 'main' }), { code: 'uniqueConflict' });
 
-    t.equal(await outcomeOf('r1'), 'cancelled cancelled succeeded');
-    t.equal(await outcomeOf('r2'), 'cancelled cancelled cancelled');
+    t.equal(await statesAfterMinute('r1'), 'cancelled cancelled succeeded');
+    t.equal(await statesAfterMinute('r2'), 'cancelled cancelled cancelled');
     t.strictSame(started, ['r1:a@0', 'r1:z@4', 'r3:a@5', 'r3:z@9', 'r3:added@10']);
   },
 );
@@ -408,27 +416,27 @@ t.test('a schedule cannot depend on a task that does not exist', async (t) => {
 });
 
 t.test('a member shows its error, and no start from before its retry', async (t) => {
-  const { client, failing, submit, outcomeOf } = await start(t);
-  const describe = async (): Promise<unknown[]> => {
+  const { client, failing, submit, statesAfterMinute } = await start(t);
+  const describeMembers = async (): Promise<unknown[]> => {
     const members: unknown[] = [];
     for await (const { state, error, startedAt } of client.workflows.listTasks('w'))
-      members.push([state === 'failed' && error, startedAt !== null]);
+      members.push({ error: state === 'failed' ? error : 'none', hasStart: startedAt !== null });
     return members;
   };
 
   failing.add('w:a');
   await submit('w', [{ id: 'a' }, { id: 'alarm', dependsOn: [on('a', 'failed')] }]);
-  t.equal(await outcomeOf('w'), 'failed failed succeeded');
-  t.strictSame(await describe(), [
-    [(await client.getTask('w:a')).result?.error, true],
-    [false, true],
+  t.equal(await statesAfterMinute('w'), 'failed failed succeeded');
+  t.strictSame(await describeMembers(), [
+    { error: (await client.getTask('w:a')).result?.error, hasStart: true },
+    { error: 'none', hasStart: true },
   ]);
 
   failing.clear();
   await client.retry('w');
-  t.equal(await outcomeOf('w'), 'succeeded succeeded skipped');
-  t.strictSame(await describe(), [
-    [false, true],
-    [false, false],
+  t.equal(await statesAfterMinute('w'), 'succeeded succeeded skipped');
+  t.strictSame(await describeMembers(), [
+    { error: 'none', hasStart: true },
+    { error: 'none', hasStart: false },
   ]);
 });

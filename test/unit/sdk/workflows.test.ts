@@ -1,6 +1,15 @@
 /**
- * Workflows and arrays through the SDK and the API. D1 to D15 are cases that other systems get
- * wrong. Most tasks run the handler `work`, which fails if the task's id is in `failing`.
+ * Workflows and arrays through the SDK and the API.
+ *
+ * The member `a` of the workflow `w` has the id `w:a`. Without an id of its own, a member is named
+ * after its handler and position, as in `w:work-2`. Element 3 of the array `a` is `a:3`.
+ *
+ * The handlers are:
+ * - `work` adds its task's id to `started`, and the second of its start to `seconds`. It sleeps for
+ *   `input.sleep`, fails if its id is in `failing`, and otherwise returns `input.value`.
+ * - `square` returns the square of its array index.
+ * - `results` returns the results of its dependencies, and `sum` adds their values.
+ * - `split(n)` submits a workflow that sums the numbers from 0 to n - 1.
  */
 import { TaskFailedError, type WorkflowTask } from '../../../src/index.js';
 import t from '../../exact-tap.js';
@@ -15,56 +24,57 @@ const collect = async <Item>(items: AsyncIterable<Item>): Promise<Item[]> => {
   return all;
 };
 
-t.test(
-  'D4, D12: a diamond runs each task once, without a timer, and passes results on',
-  async (t) => {
-    const { client, started, seconds } = await start(t);
-    const build = () => {
-      const flow = client.workflow('w', { labels: { team: 'a' } });
-      const top = flow.add('work', undefined, { id: 'top' });
-      const sides = [1, 2].map((value) => flow.add('work', { value }, { dependsOn: [top] }));
-      return { flow, sum: flow.add('sum', undefined, { dependsOn: sides }) };
-    };
-    const { flow, sum } = build();
+t.test('a diamond runs each task once, without a timer, and passes results on', async (t) => {
+  const { client, started, seconds } = await start(t);
+  const build = () => {
+    const flow = client.workflow('w', { labels: { team: 'a' } });
+    const top = flow.add('work', undefined, { id: 'top' });
+    const sides = [1, 2].map((value) => flow.add('work', { value }, { dependsOn: [top] }));
+    return { flow, sum: flow.add('sum', undefined, { dependsOn: sides }) };
+  };
+  const { flow, sum } = build();
 
-    t.match(await flow.submit(), { id: 'w', size: 4, existing: false });
-    const total: number = (await sum.result()).total;
-    t.equal(total, 3);
-    t.match(await flow.wait(), { state: 'succeeded', counts: { succeeded: 4, pending: 0 } });
+  t.match(await flow.submit(), { id: 'w', size: 4, existing: false });
+  const total: number = (await sum.result()).total;
+  t.equal(total, 3);
+  t.match(await flow.wait(), { state: 'succeeded', counts: { succeeded: 4, pending: 0 } });
 
-    t.match(await build().flow.submit(), { existing: true });
-    t.strictSame(started, ['w:top', 'w:work-2', 'w:work-3']);
-    t.strictSame(Object.values(seconds), [0, 0, 0]);
+  // Submitting the same graph again runs nothing.
+  t.match(await build().flow.submit(), { existing: true });
+  t.strictSame(started, ['w:top', 'w:work-2', 'w:work-3']);
+  t.strictSame(Object.values(seconds), [0, 0, 0]);
 
-    const other = build().flow;
-    other.add('work');
-    await t.rejects(other.submit(), { code: 'taskConflict' });
-    // @ts-expect-error: the input has a wrong type
-    t.throws(() => flow.add('split', 'three'), /cannot grow/);
+  // Another graph cannot take the id, and a submitted graph cannot grow.
+  const other = build().flow;
+  other.add('work');
+  await t.rejects(other.submit(), { code: 'taskConflict' });
+  // @ts-expect-error: the input has a wrong type
+  t.throws(() => flow.add('split', 'three'), /cannot grow/);
 
-    t.match((await collect(client.workflows.listTasks('w'))).at(-1), {
-      id: 'w:sum-4',
-      dependsOn: [{ id: 'w:work-2', on: 'succeeded' }, { id: 'w:work-3' }],
-      nodeId: 'worker-1',
-      finishedAt: START,
-    });
+  // The lists and the events show the finished workflow.
+  t.match((await collect(client.workflows.listTasks('w'))).at(-1), {
+    id: 'w:sum-4',
+    dependsOn: [{ id: 'w:work-2', on: 'succeeded' }, { id: 'w:work-3' }],
+    nodeId: 'worker-1',
+    finishedAt: START,
+  });
 
-    t.match(await collect(client.workflows.list({ label: 'team=a' })), [{ id: 'w' }]);
-    const events = await collect(client.events({ since: 0, follow: false, types: ['workflow'] }));
-    t.strictSame(
-      events.map(({ type }) => type),
-      ['workflow.pending', 'workflow.succeeded'],
-    );
-  },
-);
+  t.match(await collect(client.workflows.list({ label: 'team=a' })), [{ id: 'w' }]);
+  const events = await collect(client.events({ since: 0, follow: false, types: ['workflow'] }));
+  t.strictSame(
+    events.map(({ type }) => type),
+    ['workflow.pending', 'workflow.succeeded'],
+  );
+});
 
-t.test('D3, D4: a rejected graph stores nothing', async (t) => {
+t.test('a rejected graph stores nothing', async (t) => {
   const { client } = await start(t);
   for (const id of ['gone', 'w:taken']) await client.run('work', undefined, { id });
   await client.deleteTask('gone');
   await client.queues.upsert('small', { maxPending: 1 });
   const task = (id: string, more: object = {}) => ({ id, run: work, ...more });
   const array = { from: 1, to: 60_000 };
+  // If each of these depends on all before it, that makes 450 × 449 / 2 = 101,025 dependencies.
   const names = Array.from({ length: 450 }, (_, index) => `n${index}`);
 
   for (const [tasks, code, message] of [
@@ -114,7 +124,7 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
   );
 });
 
-t.test('D1, D5: an end passes down the graph by the conditions, and names its cause', async (t) => {
+t.test('an end passes down the graph by the conditions, and names its cause', async (t) => {
   const { client, started, failing } = await start(t);
   failing.add('w:bad');
   const flow = client.workflow('w');
@@ -145,6 +155,8 @@ t.test('D1, D5: an end passes down the graph by the conditions, and names its ca
   t.match(await flow.wait(), {
     state: 'failed',
     causedBy: 'w:bad',
+    // Succeeded: good, alarm, cleanup. Failed: bad, child, grandchild. Cancelled: held, after-held.
+    // Skipped: no-alarm, after-no-alarm.
     counts: { succeeded: 3, failed: 3, cancelled: 2, skipped: 2 },
   });
   t.strictSame(started.sort(), ['w:alarm', 'w:bad', 'w:cleanup', 'w:good']);
@@ -177,7 +189,7 @@ t.test('a workflow whose failure handler is not needed succeeds', async (t) => {
 });
 
 t.test(
-  'D2, D14: results outlive deletes, purges and retention for as long as they are needed',
+  'results outlive deletes, purges and retention for as long as they are needed',
   async (t) => {
     const { cluster, client } = await start(t);
     for (const queue of ['work', 'square'])
@@ -238,28 +250,25 @@ t.test('the retry of an error group also runs what ended because of it', async (
 });
 
 for (const order of ['abc', 'cba', 'bca'])
-  t.test(
-    `D6: failed tasks that are retried in the order ${order} wait for each other`,
-    async (t) => {
-      const { cluster, client, started, failing, statesOf } = await start(t);
-      failing.add('a');
-      await client.submitMany([
-        { id: 'a', run: { ...work, input: { sleep: '5m' } } },
-        { id: 'b', run: work, dependsOn: ['a'] },
-        { id: 'c', run: work, dependsOn: ['b'] },
-      ]);
-      await cluster.advance('6m');
-      t.strictSame(await statesOf('a', 'b', 'c'), ['failed', 'failed', 'failed']);
+  t.test(`failed tasks that are retried in the order ${order} wait for each other`, async (t) => {
+    const { cluster, client, started, failing, statesOf } = await start(t);
+    failing.add('a');
+    await client.submitMany([
+      { id: 'a', run: { ...work, input: { sleep: '5m' } } },
+      { id: 'b', run: work, dependsOn: ['a'] },
+      { id: 'c', run: work, dependsOn: ['b'] },
+    ]);
+    await cluster.advance('6m');
+    t.strictSame(await statesOf('a', 'b', 'c'), ['failed', 'failed', 'failed']);
 
-      failing.clear();
-      for (const id of order) await client.retry(id);
-      await cluster.advance('6m');
-      t.strictSame(await statesOf('a', 'b', 'c'), ['succeeded', 'succeeded', 'succeeded']);
-      t.strictSame(started, ['a', 'a', 'b', 'c']);
-    },
-  );
+    failing.clear();
+    for (const id of order) await client.retry(id);
+    await cluster.advance('6m');
+    t.strictSame(await statesOf('a', 'b', 'c'), ['succeeded', 'succeeded', 'succeeded']);
+    t.strictSame(started, ['a', 'a', 'b', 'c']);
+  });
 
-t.test('D7, D15: retry reports what ended because of a task, and can include it', async (t) => {
+t.test('retry reports what ended because of a task, and can include it', async (t) => {
   const { cluster, client, failing, statesOf } = await start(t);
   failing.add('a');
   await client.submitMany([
@@ -269,6 +278,7 @@ t.test('D7, D15: retry reports what ended because of a task, and can include it'
   ]);
   await client.waitFor('c');
 
+  // A retried task waits for a minute, in case its failed dependency is retried too.
   await client.retry('b');
   t.match((await client.explain('b')).unblock, ['Retry the dependency: quorate retry a.']);
   await cluster.advance('61s');
@@ -318,50 +328,48 @@ t.test(
   },
 );
 
-t.test(
-  'D8, D9: an array counts cancelled elements, and succeeds when retried ones do',
-  async (t) => {
-    const { cluster, client, seconds, failing } = await start(t);
-    failing.add('a:1');
-    await client.submit(
-      'work',
-      { sleep: '1s' },
-      { id: 'a', array: { from: 1, to: 5, maxParallel: 2 } },
-    );
-    await cluster.advance(0);
+t.test('an array counts cancelled elements, and succeeds when retried ones do', async (t) => {
+  const { cluster, client, seconds, failing } = await start(t);
+  failing.add('a:1');
+  await client.submit(
+    'work',
+    { sleep: '1s' },
+    { id: 'a', array: { from: 1, to: 5, maxParallel: 2 } },
+  );
+  await cluster.advance(0);
 
-    t.match(await client.workflows.get('a'), {
-      state: 'running',
-      counts: { running: 2, pending: 3 },
-    });
-    t.match(await client.explain('a:5'), {
-      summary: /at most 2 .* task a:1: Running/,
-      pendingReason: 'dependency',
-    });
+  t.match(await client.workflows.get('a'), {
+    state: 'running',
+    counts: { running: 2, pending: 3 },
+  });
+  t.match(await client.explain('a:5'), {
+    summary: /at most 2 .* task a:1: Running/,
+    pendingReason: 'dependency',
+  });
 
-    await client.cancel('a:4');
-    await cluster.advance('5s');
-    t.strictSame(seconds, { 'a:1': 0, 'a:2': 0, 'a:3': 1, 'a:5': 1 });
-    t.match(await client.workflows.get('a'), {
-      state: 'failed',
-      size: 5,
-      counts: { succeeded: 3, failed: 1, cancelled: 1 },
-    });
+  await client.cancel('a:4');
+  await cluster.advance('5s');
+  t.strictSame(seconds, { 'a:1': 0, 'a:2': 0, 'a:3': 1, 'a:5': 1 });
+  t.match(await client.workflows.get('a'), {
+    state: 'failed',
+    size: 5,
+    counts: { succeeded: 3, failed: 1, cancelled: 1 },
+  });
 
-    failing.clear();
-    for (const [id, state] of [
-      ['a:1', 'cancelled'],
-      ['a:4', 'succeeded'],
-    ] as const) {
-      await client.retry(id);
-      t.match(await client.workflows.get('a'), { state: 'running', finishedAt: null });
-      await cluster.advance('2s');
-      t.match(await client.workflows.get('a'), { state });
-    }
-  },
-);
+  failing.clear();
+  // Each pair is the element to retry, and the state of the whole array afterwards.
+  for (const [id, state] of [
+    ['a:1', 'cancelled'],
+    ['a:4', 'succeeded'],
+  ] as const) {
+    await client.retry(id);
+    t.match(await client.workflows.get('a'), { state: 'running', finishedAt: null });
+    await cluster.advance('2s');
+    t.match(await client.workflows.get('a'), { state });
+  }
+});
 
-t.test('D11: a delay passes while the dependency runs', async (t) => {
+t.test('a delay passes while the dependency runs', async (t) => {
   const { cluster, client, seconds } = await start(t);
   await client.submit('work', { sleep: '3s' }, { id: 'a' });
   await client.submit('work', undefined, { id: 'short', dependsOn: ['a'], delay: '2s' });
@@ -371,7 +379,7 @@ t.test('D11: a delay passes while the dependency runs', async (t) => {
   t.strictSame(seconds, { a: 0, short: 3, long: 4 });
 });
 
-t.test('D10: an element cannot depend on its twin in another array', async (t) => {
+t.test('an element cannot depend on its twin in another array', async (t) => {
   const { client } = await start(t);
   const array = { from: 1, to: 3 };
   const tasks = [
@@ -381,7 +389,7 @@ t.test('D10: an element cannot depend on its twin in another array', async (t) =
   await t.rejects(client.workflows.submit({ tasks }), { code: 'dependencyNotFound' });
 });
 
-t.test('D13: a member stays in its graph, and ends as the holder of its key does', async (t) => {
+t.test('a member stays in its graph, and ends as the holder of its key does', async (t) => {
   const { cluster, client, started } = await start(t);
   const unique = { key: 'k', onConflict: 'ignore' } as const;
   await client.submit('work', { value: 7 }, { id: 'holder', unique, delay: '3s' });
@@ -433,6 +441,7 @@ t.test('a cancel stops running tasks first, and explain follows the chain', asyn
 
   const { summary, unblock, waitsFor } = await client.explain(last.id);
   t.match(summary, /held up by task w:root, through 19 more: .*paused/);
+  // `waitsFor` is shortened to ten tasks, and still ends with the root cause.
   t.match(
     [unblock[0], waitsFor?.length, waitsFor?.at(-1)],
     [/For task w:root: .*resume/, 10, 'w:root'],
@@ -592,6 +601,7 @@ t.test('schedules start workflows and arrays, and overlap applies to a whole run
     { every: '1m', overlap: 'replace', array },
   );
 
+  // Each schedule is due three times in this period, and one run takes 150 s.
   await cluster.advance('230s');
   t.match(await client.schedules.get('skip'), {
     recentOutcomes: ['overlap', 'overlap', 'succeeded'],
@@ -665,6 +675,12 @@ t.test('an array keeps its place in an ordered group, also in a retry', async (t
   await client.retry('w');
   t.match(await client.workflows.get('w', { wait: '10s' }), { state: 'succeeded' });
   t.strictSame(started, ['w:a:1', 'w:a:2', 'w:a:1', 'w:b']);
+});
+
+t.test('a submit with more than 1,000 elements in ordered groups is refused', async (t) => {
+  const { client } = await start(t);
+  await client.queues.upsert('work', { ordered: true });
+  const array = (id: string, to: number) => ({ id, run: work, group: 'g', array: { from: 1, to } });
 
   await t.rejects(client.submit(array('x', 1001)), /in ordered groups/);
   await t.rejects(

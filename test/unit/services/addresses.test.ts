@@ -2,6 +2,10 @@
  * Host names across nodes, references such as `${services.db.sql}` that follow a service when it
  * moves, and update groups. A "user" is a service with such a reference. The image `slow` never
  * becomes healthy, and the image `crash` exits at once.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `open` starts
+ * a worker in each given zone, and a worker's address is its name. `settle` waits until a service
+ * is ready.
  */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
@@ -72,6 +76,9 @@ t.test('a host name is known before its service starts, and follows the service'
   await apply(cluster, { web: onNode('w1') }, 'blog');
   await cluster.elapse(2000);
 
+  // `cluster.hosts` has the names that each worker was sent. Only db gets a name, because it has
+  // one replica and a static port. On the node `aliasNodeId`, the engine resolves the name by
+  // itself.
   const dbEntry = (host: string, aliasNodeId: string | null) => [{ name: 'db', host, aliasNodeId }];
   t.same((await cluster.get('shop.db')).instances, []);
   t.same(cluster.hosts.get('w1'), { shop: dbEntry('w2', 'w2'), blog: [] });
@@ -141,6 +148,7 @@ t.test('after a move, users are replaced one service at a time, without a migrat
   for (const name of names) await cluster.settle(`shop.${name}`);
 
   await apply(cluster, { db: { ...DB, ...onNode('w3') } });
+  // `a` waits for its dependency `c`. `port` uses only the port, which has not changed.
   t.same(await listChanging(cluster, names, 9000), ['b', 'c', 'a']);
   for (const id of ['shop.a', 'shop.b', 'shop.c']) {
     t.same(referencesOf(cluster, id), ['w3:5432']);
@@ -161,6 +169,7 @@ t.test('a user that does not recover delays the others only until its deadline',
     b: { ...USER, ...onNode('w2') },
   });
 
+  // Every new instance on w1 exits at once, so `a` cannot be replaced.
   cluster.brokenNodeId = 'w1';
   await deploy(cluster, { db: { ...DB, ...onNode('w3') } });
   t.same(referencesOf(cluster, 'shop.b'), ['w2:5432']);
@@ -200,6 +209,7 @@ const members = (changed: ServiceDefinition = {}): Services => {
 
 t.test('members that refer to each other start together, and are updated in turn', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'b', 'c']);
+  // No instance becomes healthy, and yet each gets the addresses of all three.
   cluster.isDependencyDown = true;
   await apply(cluster, members());
   await cluster.elapse(3000);
@@ -249,6 +259,8 @@ t.test('an update group is limited to its application, and a service can leave i
     path: ['services', 'a', 'updateGroup'],
   });
 
+  // Neither unhealthy service may block `a`: one is in another application, and one leaves the
+  // group.
   await apply(cluster, { down: { ...group, image: 'slow' } }, 'blog');
   await apply(cluster, { down: { ...group, image: 'slow' } });
   await apply(cluster, { down: { image: 'slow' } });
@@ -284,14 +296,15 @@ t.test('only a container with its own network has private ports to check', async
 
 t.test('apply warns of a name and port that would work only on some nodes', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
-  const warns = async (db: ServiceDefinition, rest = {}, URL = 'pg://me@db:5432/shop') => {
-    const services = { api: { image: 'x', env: { DB_HOST: URL } }, db: { image: 'x', ...db } };
-    const body = { name: 'shop', services, ...rest };
+  /** Whether a dry run warns about an api that reaches this db by `url`. */
+  const warns = async (db: ServiceDefinition, { file = {}, url = 'pg://me@db:5432/shop' } = {}) => {
+    const services = { api: { image: 'x', env: { DB_HOST: url } }, db: { image: 'x', ...db } };
+    const body = { name: 'shop', services, ...file };
     const { changes } = await cluster.call('apply', { body, query: { dryRun: true } });
     return changes.some(({ warnings }) => warnings?.[0]?.code === 'hostNameLocal');
   };
 
-  t.equal(await warns({}), false);
+  t.equal(await warns({}), false, 'there is only one node');
 
   await cluster.join('w2', 'b');
   const ports = [{ name: 'sql', static: 15_432, containerPort: 5432 }];
@@ -299,8 +312,8 @@ t.test('apply warns of a name and port that would work only on some nodes', asyn
   t.equal(await warns(DB), false);
 
   for (const text of ['db', 'pg://me@db/shop', 'redis://db'])
-    t.same([await warns({}, {}, text), await warns(DB, {}, text)], [true, false], text);
+    t.same([await warns({}, { url: text }), await warns(DB, { url: text })], [true, false], text);
 
-  t.equal(await warns({}, { singleNode: true }), false);
-  t.equal(await warns({}, {}, 'pg://other.db:5432'), false);
+  t.equal(await warns({}, { file: { singleNode: true } }), false);
+  t.equal(await warns({}, { url: 'pg://other.db:5432' }), false);
 });

@@ -1,6 +1,10 @@
 /**
  * An application is a file with a name. It owns its services, schedules and volumes, whose ids
  * begin with that name. These tests cover ownership, adoption and pruning.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until a service is ready. The second argument of `apply` holds the flags of `quorate
+ * apply`, and `source` is the file's path.
  */
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import type { ApplyResult } from '../../../src/protocol/schemas/services.js';
@@ -61,8 +65,13 @@ t.test('two applications can use the same names, and share nothing', async (t) =
     'blog.db',
     'shop.db',
   ]);
+});
 
-  // A short name is looked up only within the application.
+t.test('a short name stays within its application, and a full name can form a cycle', async (t) => {
+  const { cluster, apply } = await open();
+  await apply(SHOP);
+  await cluster.settle('shop.web');
+
   await cluster.apply('db', {});
   await t.rejects(apply({ name: 'wiki', services: { web: { ...base, dependsOn: ['db'] } } }), {
     message: /there is no service db in application wiki/,
@@ -136,9 +145,11 @@ t.test('an application adopts only when asked, and then nothing moves', async (t
   t.same(await getInstancesAndDisks(), before);
   t.same(await volumes(), ['data of shop']);
 
+  // Neither the old file nor another application can take the adopted services back.
   await t.rejects(apply(FILE, { source: '/shop.yaml' }), CONFLICT);
   t.equal((await apply({ ...FILE, name: 'blog' }, { adopt: 'true' }))[0], 'create service blog.db');
 
+  // Remove all services, and create them again.
   await apply({ name: 'shop' }, { prune: 'true' });
   await cluster.until('blog.db', () => !cluster.state.services.byId.has('db'));
   await apply(SHOP);
@@ -179,6 +190,7 @@ t.test('another file needs a flag to change a service with a volume', async (t) 
   await t.rejects(apply({ services: { db: { ...db, volumes: [{ name: 'blog' }] } } }), CONFLICT);
   await t.rejects(apply({ services: { db: other, web } }), CONFLICT, 'even with the same names');
 
+  // Scaling needs no flag. After a `replace`, the service belongs to that source.
   await apply({ services: { db: { ...db, replicas: 0 }, web: base } });
   await apply({ services: { db: other, web } }, { source: '/a.yaml', replace: 'true' });
   for (const query of [{}, { source: '/b.yaml' }, { source: '/b.yaml', dryRun: 'true' }])
@@ -210,6 +222,7 @@ t.test('what has left the file is listed, and pruned except for volumes', async 
     `${verb} schedule shop.dump`,
     'keep volume shop.data',
   ];
+  // The first change is that of web. Without a real, permitted prune, db stays.
   t.same((await apply(withoutDb)).slice(1), expectedChanges('keep'));
   t.same(
     (await apply(withoutDb, { ...prune, dryRun: 'true' })).slice(1),
@@ -218,6 +231,7 @@ t.test('what has left the file is listed, and pruned except for volumes', async 
   await t.rejects(apply({ name: 'shop' }, prune, callerOf('submit')), { code: 'permissionDenied' });
   t.equal((await cluster.get('shop.db')).state, 'ready');
 
+  // A renamed service gets the volume only if the old service is pruned.
   const renamed = { name: 'shop', services: { web: base, postgres: db } };
   await t.rejects(apply(renamed), { code: 'volumeConflict' });
   const { changes } = await cluster.call('apply', { body: renamed, query: prune });
@@ -247,24 +261,30 @@ t.test('a team cannot adopt or change what belongs to another team', async (t) =
   await t.rejects(apply(own, {}, shop), denied, 'it could reach the service of another team');
 });
 
-t.test('of two files at once, each is stored whole or not at all', async (t) => {
-  const cluster = await ServiceCluster.withWorkers(0);
-  const applyFile = (name: string, ...commands: string[]) => {
-    const services = commands.map((command, index) => [
-      `s${index}`,
-      { command: [command], replicas: 0 },
-    ]);
-    return cluster.sim.call(cluster.sim.leader, 'apply', {
-      body: { name, services: Object.fromEntries(services) },
-    });
-  };
+/** Sends an application with the services s0, s1, ... No time passes, so calls can overlap. */
+function sendFile({ sim }: ServiceCluster, name: string, ...commands: string[]) {
+  const services = commands.map((command, index) => [
+    `s${index}`,
+    { command: [command], replicas: 0 },
+  ]);
+  return sim.call(sim.leader, 'apply', { body: { name, services: Object.fromEntries(services) } });
+}
 
-  await cluster.sim.wait(applyFile('mixed', 'a', 'a'));
-  await cluster.sim.wait(Promise.all([applyFile('mixed', 'b', 'a'), applyFile('mixed', 'a', 'b')]));
+t.test('of two versions of a file at once, the later one is stored whole', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(0);
+  await cluster.sim.wait(sendFile(cluster, 'mixed', 'a', 'a'));
+
+  await cluster.sim.wait(
+    Promise.all([sendFile(cluster, 'mixed', 'b', 'a'), sendFile(cluster, 'mixed', 'a', 'b')]),
+  );
   const stored = [await cluster.get('mixed.s0'), await cluster.get('mixed.s1')].map(
     (view) => view.definition.command,
   );
   t.same(stored, [['a'], ['b']]);
+});
+
+t.test('of two files at once, each is stored whole or not at all', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(0);
 
   // As the size limit grows, there is room for no file, one file or both, of three services each.
   const createdCounts = new Set<number>();
@@ -273,7 +293,9 @@ t.test('of two files at once, each is stored whole or not at all', async (t) => 
     const limit = stateBytes(cluster.state) + roomBytes;
     cluster.state.settings = { ...cluster.state.settings, maxStateBytes: limit };
     await cluster.sim.wait(
-      Promise.allSettled(['x', 'y'].map((name) => applyFile(name + roomBytes, 'a', 'b', 'c'))),
+      Promise.allSettled(
+        ['x', 'y'].map((name) => sendFile(cluster, name + roomBytes, 'a', 'b', 'c')),
+      ),
     );
     createdCounts.add(cluster.state.services.byId.size - count);
     t.ok(stateBytes(cluster.state) <= limit);
@@ -294,6 +316,7 @@ t.test('updates cannot grow the state without bounds', async (t) => {
   };
 
   await t.rejects(update(), { code: 'stateFull' });
+  // An update may exceed the limit by a small reserve.
   t.ok(stateBytes(cluster.state) <= 1.05 * limit);
 });
 

@@ -1,4 +1,10 @@
-/** A version waits for the dependencies that were applied with it, and fails if they fail. */
+/**
+ * A version waits for the dependencies that were applied with it, and fails if they fail.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `until` and
+ * `settle` wait for a condition and for readiness. A migration runs until the test ends it, and the
+ * program `slow` never becomes healthy.
+ */
 
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
@@ -41,13 +47,13 @@ for (const [name, between] of Object.entries({
   t.test(
     `a failed migration fails what depends on it through a service that is ${name}`,
     async (t) => {
-      const [cluster, first] = await open();
+      const [cluster, webBefore] = await open();
       const file = { web: release('2', 'cache'), ...between, api: MIGRATING };
 
       await applyAll(cluster, file);
       await endMigration(cluster, { exitCode: 1 });
       t.match(await cluster.until('web', isRolledBack), {
-        instances: first.instances,
+        instances: webBefore.instances,
         rollout: { failure: { version: 2, reason: /was applied with it and has failed/ } },
       });
 
@@ -68,7 +74,7 @@ t.test('a dependent that is applied alone is not held', async (t) => {
 });
 
 t.test('a rollback or a removal of the dependency fails the dependent too', async (t) => {
-  const [cluster, first] = await open();
+  const [cluster, webBefore] = await open();
   for (const [reason, end] of [
     [/was rolled back/, () => cluster.rollback('api', { version: 1 })],
     [/was removed/, () => cluster.call('removeService', { params: { id: 'api' } })],
@@ -76,7 +82,7 @@ t.test('a rollback or a removal of the dependency fails the dependent too', asyn
     await applyAll(cluster, { web: release('2', 'cache'), api: { command: ['slow'] } });
     await end();
     const view = await cluster.until('web', isRolledBack);
-    t.match(view, { instances: first.instances, rollout: { failure: { reason } } });
+    t.match(view, { instances: webBefore.instances, rollout: { failure: { reason } } });
   }
 });
 
@@ -96,14 +102,15 @@ t.test('applying again retries first versions', async (t) => {
 
 t.test('applying again retries a dependency that could not be rolled back', async (t) => {
   const volumes = [{ name: 'data' }];
-  const [cluster, first] = await open({ volumes });
+  const [cluster, webBefore] = await open({ volumes });
   const file = { web: release('2', 'cache'), api: { ...release('2'), volumes } };
 
+  // Every new instance now exits at once. api has started on its volume, so it is not rolled back.
   cluster.brokenNodeId = 'w1';
   for (const version of [2, 3]) {
     await applyAll(cluster, file);
     const view = await cluster.until('web', isRolledBack);
-    t.strictSame([view.rollout.failure?.version, idsOf(view)], [version, idsOf(first)]);
+    t.strictSame([view.rollout.failure?.version, idsOf(view)], [version, idsOf(webBefore)]);
   }
 
   cluster.brokenNodeId = '';

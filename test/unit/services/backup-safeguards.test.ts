@@ -2,6 +2,9 @@
  * Safeguards that keep a useless backup from passing for a good one, and the warnings in the plan
  * of a restore. Time is virtual, and the tests make the calls that a worker would make.
  * e2e/backups/dumps.long.ts has a real worker and store.
+ *
+ * A "test of a restore" (`test: 'true'`) restores a copy beside the live service. `live: true`
+ * archives a volume's files while its service runs, instead of making a dump.
  */
 import { toRecipient } from '../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
@@ -19,7 +22,7 @@ const WEB = { command: ['serve'], beforeRollout: { command: ['migrate'] }, ...QU
 const DUMP = { dump: ['dump', '--password=hunter2'], restore: ['load'] };
 const ONLY_LAST = { ...DUMP, keep: { last: 1, hourly: 0, daily: 0 } };
 const VERSION_5 = { number: 5, release: '0.8.0', next: null };
-const LARGE_BYTES = 200 << 10;
+const LARGE_BYTES = 200 * 1024;
 
 const named = (id: string) => ({ params: { id } });
 
@@ -48,7 +51,7 @@ function findBackupTask({ state }: ServiceCluster, name = 'shop.db') {
   return taskId ? state.tasks.get(taskId) : undefined;
 }
 
-/** Makes a backup of this size, and returns its id. */
+/** Makes a backup that takes `bytes` in the store and twice as much unpacked. Returns its id. */
 async function backUp(cluster: ServiceCluster, bytes = 500, name = 'shop.db'): Promise<string> {
   await cluster.call('backUpVolume', named(name));
   await cluster.elapse(1000);
@@ -73,7 +76,7 @@ async function backUp(cluster: ServiceCluster, bytes = 500, name = 'shop.db'): P
   return must(cluster.state.volumes.backups.get(name)?.last, 'the backup was recorded').id;
 }
 
-async function finishMigration(cluster: ServiceCluster, exitCode = 0): Promise<void> {
+async function finishMigration(cluster: ServiceCluster, { exitCode = 0 } = {}): Promise<void> {
   await cluster.elapse(1000);
   await cluster.exit((await cluster.get('shop.web')).beforeRolloutTaskId ?? '', exitCode);
   await cluster.elapse(1000);
@@ -149,6 +152,7 @@ t.test('a changed restore command begins no backup, but the plan names it', asyn
   const cluster = await open({ db: DUMP });
   await backUp(cluster);
   t.same((await planRestore(cluster)).warnings, []);
+  // The password in the dump command must not reach the store.
   t.notMatch(Buffer.concat([...cluster.sim.bucket.values()]).toString(), /hunter2/);
 
   await apply(cluster, { db: { ...DUMP, restore: ['other'] } });
@@ -173,6 +177,7 @@ t.test('the alert about a backup that waits for other backups names them', async
 t.test('the first archive waits for its writer, but only for one interval', async (t) => {
   const cluster = await open(
     { db: { live: true, every: '6s' } },
+    // This program never becomes healthy. `open` lets 3 s of the interval pass.
     { db: { ...DB, command: ['slow'] } },
   );
   t.equal(findBackupTask(cluster), undefined);
@@ -197,7 +202,7 @@ t.test('the plan warns of a later migration, and its command repeats the migrati
   const migrate = (requestId: string) =>
     cluster.call('restartService', { ...named('shop.web'), body: { migrate: true, requestId } });
   await migrate('fails');
-  await finishMigration(cluster, 1);
+  await finishMigration(cluster, { exitCode: 1 });
   t.match(await cluster.get('shop.web'), { version, counts: { healthy: 1 } }, 'the instance stays');
 
   // The repeated request must not make another version.
@@ -205,7 +210,7 @@ t.test('the plan warns of a later migration, and its command repeats the migrati
   await migrate('succeeds');
   await finishMigration(cluster);
   const migrated = await cluster.settle('shop.web');
-  t.equal(migrated.version, version + 2);
+  t.equal(migrated.version, version + 2, 'one failed and one successful migration');
   t.not(migrated.beforeRolloutTaskId, beforeRolloutTaskId);
   t.match((await planRestore(cluster)).warnings, [/has run its migration/]);
 });
@@ -230,6 +235,7 @@ t.test('the other volumes take the backups that are nearest to a named backup', 
 
 t.test('a lost volume without a backup gets no advice to restore', async (t) => {
   const cluster = await open({ db: DUMP });
+  // The worker comes back with an empty disk, and without its instances.
   cluster.disks.set('w1', []);
   cluster.workers.get('w1')?.attempts.clear();
   await cluster.join('w1', 'a');

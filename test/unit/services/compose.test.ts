@@ -1,4 +1,9 @@
-/** What an application that comes from Compose needs of the leader. */
+/**
+ * What an application that comes from Compose needs of the leader.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until a service is ready.
+ */
 
 import { didYouMean } from '../../../src/protocol/nearest.js';
 import t from '../../exact-tap.js';
@@ -10,47 +15,65 @@ const sql = { name: 'sql', static: 5432 };
 const byName = { env: { DATABASE_URL: 'postgres://db:5432/shop' } };
 const DENIED = { code: 'permissionDenied' };
 
+/**
+ * Starts a worker in each zone. `apply` applies the application shop, with further top-level
+ * `fields`, and returns the changes.
+ */
 async function open(zones = ['a', 'b'], slots = 10) {
   const cluster = await ServiceCluster.open(zones, slots);
-  const apply = async (services: object, more = {}, query = {}, context = {}) =>
-    (await cluster.call('apply', { body: { name: 'shop', services, ...more }, query }, context))
+  const apply = async (services: object, { fields = {}, query = {}, context = {} } = {}) =>
+    (await cluster.call('apply', { body: { name: 'shop', services, ...fields }, query }, context))
       .changes;
   return { cluster, apply };
 }
 
-// Two replicas of web depend on db. Each row has a title, further fields of db and of web, the
-// number of nodes that the replicas should use, and whether web should have a warning.
-for (const [name, dbFields, webFields, nodeCount, warns] of [
-  ['stay with a private dependency', {}, {}, 1, false],
-  [
-    'stay with a dependency that has a loopback port',
-    { ports: [{ ...sql, bind: 'loopback' }] },
-    {},
-    1,
-    false,
-  ],
-  ['spread if the dependency has a static port', { ports: [sql] }, {}, 2, false],
-  ['spread if the dependency is behind a proxy', { ports: ['http'] }, {}, 2, false],
-  [
-    'stay if they use the name of a dependency with a dynamic port',
-    { ports: ['http'] },
-    byName,
-    1,
-    false,
-  ],
-  [
-    'stay if they use the containerPort of the dependency',
-    { ports: [{ ...sql, static: 15432, containerPort: 5432 }] },
-    byName,
-    1,
-    false,
-  ],
-  ['spread if they use the static port of the dependency', { ports: [sql] }, byName, 2, false],
-  ['spread if the dependency is on every node', { mode: 'global' }, {}, 2, false],
-  ['spread if they are not in the network of the dependency', {}, { network: 'host' }, 2, false],
-  ['follow spreadBy, and warn', {}, { spreadBy: 'zone' }, 2, true],
-  ['leave a full node, and warn', {}, { resources: { slots: 5 } }, 2, true],
-] as const)
+/** Two replicas of web depend on db, in a cluster of two nodes. */
+interface PlacementCase {
+  readonly dbFields?: object;
+  readonly webFields?: object;
+  /** How many nodes the replicas should use. */
+  readonly nodeCount: number;
+  /** Whether web should warn that a replica cannot reach db. */
+  readonly warns?: boolean;
+}
+
+const PLACEMENTS: Record<string, PlacementCase> = {
+  'stay with a private dependency': { nodeCount: 1 },
+  'stay with a dependency that has a loopback port': {
+    dbFields: { ports: [{ ...sql, bind: 'loopback' }] },
+    nodeCount: 1,
+  },
+  'spread if the dependency has a static port': { dbFields: { ports: [sql] }, nodeCount: 2 },
+  'spread if the dependency is behind a proxy': { dbFields: { ports: ['http'] }, nodeCount: 2 },
+  'stay if they use the name of a dependency with a dynamic port': {
+    dbFields: { ports: ['http'] },
+    webFields: byName,
+    nodeCount: 1,
+  },
+  'stay if they use the containerPort of the dependency': {
+    dbFields: { ports: [{ ...sql, static: 15432, containerPort: 5432 }] },
+    webFields: byName,
+    nodeCount: 1,
+  },
+  'spread if they use the static port of the dependency': {
+    dbFields: { ports: [sql] },
+    webFields: byName,
+    nodeCount: 2,
+  },
+  'spread if the dependency is on every node': { dbFields: { mode: 'global' }, nodeCount: 2 },
+  'spread if they are not in the network of the dependency': {
+    webFields: { network: 'host' },
+    nodeCount: 2,
+  },
+  'follow spreadBy, and warn': { webFields: { spreadBy: 'zone' }, nodeCount: 2, warns: true },
+  'leave a full node, and warn': {
+    webFields: { resources: { slots: 5 } },
+    nodeCount: 2,
+    warns: true,
+  },
+};
+
+for (const [name, { dbFields, webFields, nodeCount, warns }] of Object.entries(PLACEMENTS))
   t.test(`replicas ${name}`, async (t) => {
     const { cluster, apply } = await open();
     await apply({ web: { ...web, ...webFields, replicas: 2 }, db: { ...db, ...dbFields } });
@@ -69,6 +92,7 @@ t.test(
     const ids = idsOf(await cluster.settle('shop.web'));
 
     await apply({ db, web });
+    // A `set` message gives a worker all of its assignments.
     const sent = cluster.workers.get('w1')?.reader.lines.findLast((each) => each.type === 'set');
     t.match(JSON.stringify(sent), /"dependsOn":\["shop.db"\]/, 'the worker learns of it');
     await cluster.elapse(3000);
@@ -88,8 +112,9 @@ t.test('an instance that waits for its dependents is not stuck', async (t) => {
   await apply({ db: { ...db, stopTimeout: '1s' }, web: { ...web, stopTimeout: '4s' } });
   await cluster.settle('shop.web');
 
+  // Neither instance ends when it is stopped. db must get web's stop timeout on top of its own.
   cluster.holdsStops = true;
-  await apply({}, {}, { prune: 'true' });
+  await apply({}, { query: { prune: 'true' } });
   const countStuck = () =>
     [...cluster.state.tasks.values()].filter(({ status }) => status.stuckAt).length;
   await cluster.elapse(8000);
@@ -107,7 +132,7 @@ t.test('after an outage, a removed dependency stays as long as its dependent', a
   await cluster.restartManager({ downMs: 10_000 });
   await cluster.join('w1', 'a');
 
-  await apply({}, {}, { prune: 'true' });
+  await apply({}, { query: { prune: 'true' } });
   // No listed instance is stopped in the first 30 s after an outage.
   await cluster.elapse(29_000);
   t.equal(cluster.state.services.instances.size, 2);
@@ -161,6 +186,7 @@ t.test('apply says that it has not checked a tag', async (t) => {
   const file = { always, db, pinned: { ...always, image: `db@sha256:${'a'.repeat(64)}` } };
   const listNotes = async () => (await apply(file)).flatMap(({ notes }) => notes ?? []);
 
+  // The first apply creates the services. Only the second, which changes nothing, has the note.
   t.same(await listNotes(), []);
   t.match(await listNotes(), [{ code: 'tagNotChecked', text: /services restart shop.always/ }]);
 });
@@ -180,7 +206,7 @@ t.test('a blocked deploy names a node that its constraints allow', async (t) => 
   const file = { db: { ...db, constraints, secrets: ['A', 'B'] } };
   const reason = /on w1, its worker has no secret A/;
 
-  t.match(await apply(file, {}, { dryRun: true }), [{ fit: { detail: reason } }]);
+  t.match(await apply(file, { query: { dryRun: true } }), [{ fit: { detail: reason } }]);
   await apply(file);
   t.match(await cluster.get('shop.db'), { blocked: reason });
 
@@ -193,7 +219,9 @@ t.test('a limited token creates only service ids that it covers', async (t) => {
   const { cluster, apply } = await open(['a']);
   const team = callerOf('execute', ['k-*']);
   await t.rejects(cluster.apply('db', { queue: 'k-1' }, team), { ...DENIED, message: /the id db/ });
-  t.match(await apply({ db }, { name: 'k-shop' }, {}, team), [{ id: 'k-shop.db' }]);
+  t.match(await apply({ db }, { fields: { name: 'k-shop' }, context: team }), [
+    { id: 'k-shop.db' },
+  ]);
 
   await cluster.apply('db', { queue: 'k-1' });
   t.match(await cluster.apply('db', { replicas: 2 }, team), { changes: [{ action: 'update' }] });
@@ -201,17 +229,13 @@ t.test('a limited token creates only service ids that it covers', async (t) => {
 
 t.test('the role submit changes schedules, but neither singleNode nor owners', async (t) => {
   const { cluster, apply } = await open(['a']);
-  await apply({ db }, { singleNode: true });
+  await apply({ db }, { fields: { singleNode: true } });
   await cluster.deploy('other', { volumes: [{ name: 'data' }] });
 
   const applySchedule = (more: object, volumes: object[] = [], query = {}) => {
     const task = { run: { type: 'handler', name: 'work' }, volumes };
-    return apply(
-      {},
-      { schedules: { job: { every: '1h', task } }, ...more },
-      query,
-      callerOf('submit'),
-    );
+    const fields = { schedules: { job: { every: '1h', task } }, ...more };
+    return apply({}, { fields, query, context: callerOf('submit') });
   };
 
   await t.rejects(applySchedule({}), {

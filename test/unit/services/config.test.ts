@@ -1,4 +1,10 @@
-/** Static ports, references and files of services, and what workers allow, as the manager sees them. */
+/**
+ * Static ports, references and files of services, and what workers allow, as the manager sees them.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `open` starts
+ * a worker in each given zone. `apply` only submits a definition, and `deploy` also waits until the
+ * service is ready. `nodesOf` lists the nodes of the healthy instances.
+ */
 
 import { assignmentBytes } from '../../../src/manager/leadership/assignment-update.js';
 import { formatDifference } from '../../../src/model/differences.js';
@@ -17,6 +23,7 @@ async function dryRun(cluster: ServiceCluster, services: Record<string, ServiceD
 t.test('a node has each static port once, for each protocol', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'b']);
   t.same(nodesOf(await cluster.deploy('a', { ...web(), replicas: 2 })), ['w1', 'w2']);
+  // A static port must not reach the worker as a device.
   t.same(
     cluster.listAssignments().map(({ devices }) => devices),
     [undefined, undefined],
@@ -30,7 +37,10 @@ t.test('a node has each static port once, for each protocol', async (t) => {
   await cluster.scale('a', 1);
   const [other] = nodesOf(await cluster.settle('b'));
   t.same([...nodesOf(await cluster.settle('a')), other].sort(), ['w1', 'w2']);
+});
 
+t.test('a dry run finds that two nodes cannot hold one static port three times', async (t) => {
+  const cluster = await ServiceCluster.open(['a', 'b']);
   const service = { command: ['x'], ...web(9000) };
   t.match(await dryRun(cluster, { x: service, y: service, z: service }), [
     /^1 of 1/,
@@ -44,6 +54,7 @@ t.test('an update on one node stops the holder of the port first', async (t) => 
     const cluster = await ServiceCluster.withWorkers(1);
     await cluster.deploy('a', { ...web(), mode });
 
+    // The old instance ignores its stop for now.
     cluster.holdsStops = true;
     await cluster.apply('a', { ...web(), mode, env: { V: '2' }, update: { minHealthyTime: 0 } });
     await cluster.elapse(3000);
@@ -114,6 +125,7 @@ t.test(
       /needs --allow-port 80 --allow-mount \/b$/,
     ]);
 
+    // A worker that declares no restrictions can run all four.
     await join('w2', {});
     for (const [id, definition] of Object.entries(services))
       t.same(nodesOf(await cluster.deploy(id, { ...definition, mode: 'global' })), ['w2']);
@@ -122,6 +134,7 @@ t.test(
 
 t.test('a constraint names a node, for services and tasks', async (t) => {
   const cluster = await ServiceCluster.withWorkers(3);
+  // A label cannot make w4 pass for w2.
   await cluster.joinWith('w4', { labels: { 'node.id': 'w2' } });
   for (const [operator, values] of [
     ['in', ['w2']],
@@ -193,6 +206,7 @@ const referencesOf = (cluster: ServiceCluster) =>
 t.test('a reference waits for the address, and follows it without an update', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'b']);
   const common = { command: ['serve'], update: { minHealthyTime: 0 } };
+  /** Applies api and this db. Returns the action for api, followed by its changed fields. */
   const apply = async (db: ServiceDefinition) => {
     const services = { api: { ...common, ...API }, db: { ...common, ...DB, ...db } };
     const { changes } = await cluster.call('apply', {

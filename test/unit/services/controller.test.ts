@@ -1,6 +1,11 @@
 /**
  * How the leader keeps services running: replacements, updates, drains and spreading. The workers
  * are fakes on virtual time, on which the program `crash` exits at once.
+ *
+ * The workers are w1, w2, ..., one for each zone given to `open`. `apply` only submits a
+ * definition, and `deploy` also waits until the service is ready. `nodesOf` lists the nodes of the
+ * healthy instances. While `holdsStops` is set, stopped instances do not end. `checkAll` checks the
+ * state's invariants.
  */
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command } from '../../../src/model/command.js';
@@ -52,6 +57,7 @@ slow.test('a crash loop has a backoff, and a bounded history', async (t) => {
   t.same(gapsInSeconds.slice(0, 8), [1, 2, 4, 8, 16, 32, 60, 60]);
 
   const { failureCount, failures, instances, rollout } = await cluster.get('api');
+  // Every failure is counted, but only ten are kept, beside the current instance.
   t.ok(failureCount > 15);
   t.ok(failures.length <= 11);
   t.same([instances.length, rollout.state], [1, 'failed']);
@@ -106,7 +112,7 @@ t.test('an exclusive instance ends before its replacement starts', async (t) => 
     await cluster.until('db', ({ state, counts }) => state === 'ready' && counts.total === 1);
   }
 
-  t.equal(cluster.startTimes.length, 3);
+  t.equal(cluster.startTimes.length, 3, 'the first start, the restart and the drain');
 });
 
 const NO_SURGE = { update: { maxSurge: 0 } };
@@ -117,6 +123,7 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
 }))
   t.test(`${name}: no surge if a pending instance is assigned while it is replaced`, async (t) => {
     const cluster = await ServiceCluster.withWorkers(1);
+    // The pause keeps the first instance pending.
     await cluster.pauseAsRestored();
     await cluster.apply('api', definition);
     await cluster.until('api', ({ instances }) => instances.length === 1);

@@ -1,6 +1,9 @@
 /**
  * How long an instance may take to become healthy. A new version gets one minute. An instance of a
  * version that has already served gets ten, because it may have data to recover.
+ *
+ * The workers are fakes in virtual time. While `isDependencyDown` is set, new instances stay
+ * `starting`. The tests then report `unhealthy` to act out a missed deadline.
  */
 import t from '../../exact-tap.js';
 import { firstIdOf, idsOf, ServiceCluster } from './helpers.js';
@@ -12,7 +15,7 @@ import { firstIdOf, idsOf, ServiceCluster } from './helpers.js';
 async function finishStarting(
   cluster: ServiceCluster,
   health: string,
-  count = 1,
+  { count = 1 } = {},
 ): Promise<number[]> {
   const listStarting = () =>
     [...(cluster.workers.get('w1')?.attempts.values() ?? [])].filter(
@@ -32,10 +35,11 @@ t.test('a recovery gets ten minutes, which double after each missed deadline', a
 
   cluster.isDependencyDown = true;
   for (const id of idsOf(first)) await cluster.crash(id);
-  t.strictSame(await finishStarting(cluster, 'unhealthy', 2), [10, 10]);
-  t.strictSame(await finishStarting(cluster, 'unhealthy', 2), [20, 20]);
-  t.strictSame(await finishStarting(cluster, 'healthy', 2), [40, 40]);
+  t.strictSame(await finishStarting(cluster, 'unhealthy', { count: 2 }), [10, 10]);
+  t.strictSame(await finishStarting(cluster, 'unhealthy', { count: 2 }), [20, 20]);
+  t.strictSame(await finishStarting(cluster, 'healthy', { count: 2 }), [40, 40]);
 
+  // A healthy start resets the doubling.
   const settled = await cluster.settle('db');
   await cluster.crash(firstIdOf(settled));
   t.strictSame(await finishStarting(cluster, 'healthy'), [10]);
@@ -62,6 +66,7 @@ t.test(
     t.strictSame(await finishStarting(cluster, 'healthy'), [10]);
     await cluster.settle('db');
 
+    // The deadline doubles only once the update has failed: two misses make it four minutes.
     await cluster.apply('db', { ...db, env: { A: 'b' } });
     t.strictSame(await finishStarting(cluster, 'unhealthy'), [1]);
     t.strictSame(await finishStarting(cluster, 'unhealthy'), [1]);

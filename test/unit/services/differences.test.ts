@@ -56,7 +56,10 @@ t.test('a default that follows from other fields is not shown', async (t) => {
     await change({ ports, healthCheck: { tcp: true, port: 'b' }, update: { maxSurge: 2 } }),
     ['healthCheck.port: a -> b', 'update.maxSurge: 0 -> 2'],
   );
+});
 
+t.test('a maxDelay that follows from the delay is not shown', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(0);
   const backoff = (delay: string) => ({ backoff: { delay } });
   const apply = (delay: string) =>
     applyAndDiff(cluster, {
@@ -157,16 +160,23 @@ t.test('payloads are shown as values within a budget per request, else as header
       .map((path) => path.replace(/\..*(t\d).*/, '$1'));
   }
 
+  // A decoded payload shows `input.n`, and any other `payload.sha256`. The budget lasts for five of
+  // these six payloads.
   t.strictSame(await apply('payload.sha256', 1, 1, 1), ['bt2']);
+  // Nothing has changed, so no field at all is shown.
   t.strictSame(await apply('', 1, 1, 1), []);
   t.strictSame(
     await apply('input.n', 1, 1, 2),
     ['at2', 'bt2'],
     'unchanged payloads use none of the budget',
   );
+  // A change decodes both the old and the new payload, so schedule a spends the whole budget.
   t.strictSame(await apply('payload.sha256', 3, 3, 3), ['bt0', 'bt1', 'bt2']);
+});
 
-  const run = runOf(Uint8Array.of(1, 2));
+t.test('a payload of bytes is shown as its header', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(0);
+  const run = { type: 'handler', name: 'h', payload: encodeValue(Uint8Array.of(1, 2)) };
   t.strictSame(await applyAndDiff(cluster, { schedules: { c: { every: '1h', task: { run } } } }), [
     'every: (none) -> 1h',
     'task.run.type: (none) -> handler',

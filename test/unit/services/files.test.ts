@@ -4,8 +4,9 @@ import type { ServiceDefinition } from '../../../src/protocol/schemas/services.j
 import t from '../../exact-tap.js';
 import { nodesOf, ServiceCluster } from './helpers.js';
 
-const withFile = (permissions: object, more: ServiceDefinition = { image: 'db' }) => ({
-  ...more,
+/** A service with one file. It is a container by default, and a program if it has no image. */
+const withFile = (permissions: object, service: ServiceDefinition = { image: 'db' }) => ({
+  ...service,
   files: [{ target: '/key', content: 'text', ...permissions }],
 });
 
@@ -47,7 +48,7 @@ for (const run of [{ image: 'db' }, {}])
     t.same(nodesOf(await cluster.settle('db')), ['new', 'new']);
   });
 
-t.test('a stored instance still needs a worker that sets permissions', async (t) => {
+t.test('the mark hasFilePermissions survives the storing of a run', async (t) => {
   const runs = [
     { type: 'container', image: 'db' },
     { type: 'exec', argv: ['db'], env: {}, cwd: null },
@@ -55,6 +56,7 @@ t.test('a stored instance still needs a worker that sets permissions', async (t)
 
   for (const run of runs)
     for (const stored of [run, { ...run, hasFilePermissions: true as const }]) {
+      // A stored spec is a row of its id, its run and its options, of which this has none.
       const values = JSON.parse(JSON.stringify(['a', packRun(stored), 0]));
       t.same(unpackSpec(values, 0, () => '').run, stored);
     }

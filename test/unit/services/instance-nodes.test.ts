@@ -1,4 +1,8 @@
-/** A worker that runs as an instance serves a node of its own, which ends with that instance. */
+/**
+ * A worker that runs as an instance serves a node of its own, which ends with that instance.
+ *
+ * The workers are fakes in virtual time, and `cluster.kill` makes one fall silent.
+ */
 
 import type { NodeId } from '../../../src/model/ids.js';
 import t from '../../exact-tap.js';
@@ -9,8 +13,8 @@ import { type FakeWorker, ServiceCluster } from './helpers.js';
  * name under which its own worker would register. `join` registers such a worker, without slots, so
  * that no instance is placed on it.
  */
-async function open(zones: string[]) {
-  const cluster = await ServiceCluster.open(zones);
+async function open({ workers }: { workers: number }) {
+  const cluster = await ServiceCluster.withWorkers(workers);
   const { instances } = await cluster.deploy('mail-out', {});
   const { id, nodeId: host } = instances[0] as { id: string; nodeId: string };
 
@@ -20,7 +24,7 @@ async function open(zones: string[]) {
 }
 
 t.test('the nodes of a crashed instance are removed', async (t) => {
-  const { cluster, id, node, join, getState } = await open(['a', 'a', 'a', 'a']);
+  const { cluster, id, node, join, getState } = await open({ workers: 4 });
   const nodes = [node, `${node}-2`, `${node}-7f3a90c2`];
   for (const name of nodes) await join(name);
 
@@ -34,7 +38,7 @@ t.test('the nodes of a crashed instance are removed', async (t) => {
 });
 
 t.test('the node stays while its host is lost, and goes when the host has rebooted', async (t) => {
-  const { cluster, id, host, node, join, getState } = await open(['a', 'a', 'a']);
+  const { cluster, id, host, node, join, getState } = await open({ workers: 3 });
   await join(node);
   const { attempts } = cluster.workers.get(host) as FakeWorker;
 
@@ -47,6 +51,7 @@ t.test('the node stays while its host is lost, and goes when the host has reboot
   await cluster.elapse(10_000);
   t.same([host, node].map(getState), ['lost', 'lost']);
 
+  // The host reboots: it registers as a new incarnation, without its instance.
   attempts.clear();
   await cluster.joinWith(host, { incarnation: `${host}.2` });
   await cluster.elapse(6000);
@@ -54,7 +59,7 @@ t.test('the node stays while its host is lost, and goes when the host has reboot
 });
 
 t.test('the node stays while its instance is unknown', async (t) => {
-  const { cluster, host, node, join, getState } = await open(['a']);
+  const { cluster, host, node, join, getState } = await open({ workers: 1 });
   await join(node);
   const { attempts } = cluster.workers.get(host) as FakeWorker;
 
@@ -63,6 +68,7 @@ t.test('the node stays while its instance is unknown', async (t) => {
   t.match((await cluster.get('mail-out')).instances[0], { state: 'unknown' });
   t.equal(getState(node), 'lost');
 
+  // The host reboots: it registers as a new incarnation, without its instance.
   attempts.clear();
   await cluster.joinWith(host, { incarnation: `${host}.2` });
   await cluster.elapse(6000);
@@ -70,7 +76,7 @@ t.test('the node stays while its instance is unknown', async (t) => {
 });
 
 t.test('a machine whose name only looks like that of an instance stays lost', async (t) => {
-  const { cluster, id, node, join, getState } = await open(['a', 'a', 'a']);
+  const { cluster, id, node, join, getState } = await open({ workers: 3 });
   // Unlike the worker in an instance, this worker declares that it can keep volumes.
   await cluster.join(node, 'a', 0);
   await cluster.crash(id);

@@ -1,4 +1,10 @@
-/** The worker's side of an instance, with an executor that the test controls. */
+/**
+ * The worker's side of an instance, with an executor that the test controls.
+ *
+ * A healthy instance is "listed": it gets traffic, so a stop waits for `shutdownDelay` before it
+ * signals the process. Without a health check, an instance is healthy after 500 ms. An "adopted"
+ * instance was already running when its worker started.
+ */
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import type { Mount } from '../../../src/model/model.js';
@@ -161,6 +167,7 @@ t.test('without managers an instance is restarted in place, with backoff', async
   const { start, elapse } = createWorker();
   const instance = await start();
 
+  // No report is accepted, as if the managers were away. A long run resets the backoff.
   for (const [ranMs, backoffMs] of [
     [500, 1000],
     [500, 2000],
@@ -183,18 +190,21 @@ t.test('without managers an instance is restarted in place, with backoff', async
   t.equal((await instance.attempt.done).result.error, 'the last', 'the managers take over');
 
   await elapse(60_000);
-  t.equal(instance.runs.length, 5);
+  t.equal(instance.runs.length, 5, 'the first run and four restarts');
 });
 
 t.test('an instance that is exclusive, or was told to stop, is not restarted', async (t) => {
   const { start, elapse } = createWorker();
-  const instances = [await start({ leaseDuration: 10_000 }), await start(), await start()];
+  const exclusive = await start({ leaseDuration: 10_000 });
+  const stoppedBeforeExit = await start();
+  const stoppedInBackoff = await start();
+  const instances = [exclusive, stoppedBeforeExit, stoppedInBackoff];
   await elapse(500);
 
-  instances[1]?.attempt.unlistAndStop('cancelled', GRACE_MS, MAX_DELAY_MS);
+  stoppedBeforeExit.attempt.unlistAndStop('cancelled', GRACE_MS, MAX_DELAY_MS);
   for (const { exit } of instances) exit(failure('exit code 3'));
   await elapse(500);
-  instances[2]?.attempt.unlistAndStop('cancelled', GRACE_MS, MAX_DELAY_MS);
+  stoppedInBackoff.attempt.unlistAndStop('cancelled', GRACE_MS, MAX_DELAY_MS);
   await elapse(60_000);
 
   for (const { attempt, runs } of instances)
@@ -264,10 +274,12 @@ t.test('a directory stays locked between restarts, and while a container survive
   t.equal((await stopped.attempt.done).result.error, 'cancelled before it was started');
   const countRuns = (): number[] => [first, stopped, second, third].map(({ runs }) => runs.length);
 
+  // The first instance restarts in place, and keeps its lock.
   first.exit(failure('exit code 3'));
   await elapse(1000);
   t.same(countRuns(), [2, 0, 0, 0]);
 
+  // It is then stopped, but its container survives. Only its removal lets the next instance start.
   let removeContainer = (): void => {};
   first.leftover = new Promise((resolve) => {
     removeContainer = resolve;

@@ -18,19 +18,20 @@ const CHAIN = {
 };
 
 /** One worker, and short forms of the API's calls. `list` and `deploy` return the ids of tasks. */
-async function open(slots = 10) {
+async function open({ slots = 10 } = {}) {
   const cluster = await ServiceCluster.withWorkers(1, { slots });
-  const settle = async (): Promise<void> => {
+  /** Lets the leader and the fake worker react, and checks the invariants of the state. */
+  const elapseAndCheck = async (): Promise<void> => {
     await cluster.elapse(200);
     checkInvariants(cluster.state);
   };
 
   return {
     cluster,
-    settle,
+    elapseAndCheck,
     async submit(id: string, options: object = {}, context = {}) {
       await cluster.call('submitTask', { body: { id, run, ...options } }, context);
-      await settle();
+      await elapseAndCheck();
     },
     /** Ends the running attempt of a task. */
     async end(id: string, state: 'succeeded' | 'failed') {
@@ -41,7 +42,7 @@ async function open(slots = 10) {
             const result = state === 'failed' ? { error: 'Error: boom' } : {};
             await cluster.report(worker, [{ taskId, epoch, state, result }]);
           }
-      await settle();
+      await elapseAndCheck();
     },
     get: (id: string) => cluster.call('getTask', { params: { id } }),
     list: async (query: object = {}, context = {}) =>
@@ -50,7 +51,7 @@ async function open(slots = 10) {
     getQueue: (id: string) => cluster.call('getQueue', { params: { id } }),
     setQueue: (id: string, body: object) => cluster.call('upsertQueue', { params: { id }, body }),
     counts: async (context = {}) => (await cluster.call('getCluster', {}, context)).tasks,
-    deploy: async (id: string, replicas = 1) =>
+    deploy: async (id: string, { replicas = 1 } = {}) =>
       (await cluster.deploy(id, { replicas })).instances.map((each) => each.id).sort(),
   };
 }
@@ -59,25 +60,29 @@ t.test('a service uses none of the limits of the queue with its name', async (t)
   for (const limits of [{ concurrency: 2 }, { rateLimit: { max: 2, per: '1h', burst: 2 } }]) {
     const { submit, get, setQueue, deploy } = await open();
     await setQueue('mail', limits);
-    await deploy('mail', 2);
+    await deploy('mail', { replicas: 2 });
 
     for (const id of ['j1', 'j2', 'j3']) await submit(id, { queue: 'mail' });
     t.same([(await get('j2')).state, (await get('j3')).pendingReason], ['running', 'limit']);
-    t.equal((await deploy('mail', 3)).length, 3, 'and the limit does not hold back an instance');
+    t.equal(
+      (await deploy('mail', { replicas: 3 })).length,
+      3,
+      'and the limit does not hold back an instance',
+    );
   }
 });
 
 t.test(
   'a paused queue does not hold back a service, but the pause of a restore does',
   async (t) => {
-    const { cluster, settle, deploy, list } = await open();
+    const { cluster, elapseAndCheck, deploy, list } = await open();
     await cluster.call('pause', { body: { queue: 'mail' } });
     await deploy('mail');
 
     await cluster.pauseAsRestored();
     await cluster.apply('mail', { replicas: 2 });
     await cluster.until('mail', ({ counts }) => counts.total === 2);
-    await settle();
+    await elapseAndCheck();
     t.equal((await list({ kind: 'instance', pendingReason: 'paused' })).length, 1);
 
     await cluster.call('resume', { body: {} });
@@ -122,7 +127,7 @@ t.test('lists have only jobs, unless they ask for another kind', async (t) => {
 
 t.test('a service is not listed as a queue, and its failures do not count for jobs', async (t) => {
   const { cluster, queues, getQueue, counts, deploy, end } = await open();
-  const failed = await deploy('api', 3);
+  const failed = await deploy('api', { replicas: 3 });
   for (const id of failed) await end(id, 'failed');
   await cluster.until('api', ({ counts }) => counts.healthy === 3);
 
@@ -192,9 +197,9 @@ t.test('maxPending counts the jobs of a workflow in their own queues', async (t)
 });
 
 t.test('one failure in a chain is one error group with one failure', async (t) => {
-  const { cluster, settle, end, list, counts } = await open();
+  const { cluster, elapseAndCheck, end, list, counts } = await open();
   await cluster.call('submitWorkflow', { body: CHAIN });
-  await settle();
+  await elapseAndCheck();
   await end('chain:a', 'failed');
 
   for (const query of [{}, { kind: 'all' }])
@@ -205,7 +210,7 @@ t.test('one failure in a chain is one error group with one failure', async (t) =
   t.same(await list({ fingerprint: groups[0]?.fingerprint }), ['chain:a']);
 
   await cluster.call('retryTask', { params: { id: 'chain' } });
-  await settle();
+  await elapseAndCheck();
   t.same(await counts(), { ...NO_TASKS, running: 1, pending: 2 });
 });
 
@@ -229,6 +234,8 @@ t.test('a short retention and a purge delete only jobs', async (t) => {
   await submit('array', { array: { from: 1, to: 1 }, maxAttempts: 1 });
   await end('array:1', 'failed');
 
+  // Even without retention, a task stays while its submit may be repeated, and until the next
+  // sweep.
   await cluster.elapse(cluster.sim.leader.config.limits.retryWindowMs + 11_000);
   const failed = () => list({ kind: 'all', state: 'failed' });
   t.same(await failed(), ['array', instance]);
@@ -241,7 +248,7 @@ t.test('a short retention and a purge delete only jobs', async (t) => {
 });
 
 t.test('a workflow is kept for the longest retention among the queues of its jobs', async (t) => {
-  const { cluster, settle, end, setQueue } = await open();
+  const { cluster, elapseAndCheck, end, setQueue } = await open();
   const { taskRetentionMs } = cluster.sim.leader.config.limits;
   await setQueue('archive', { retention: { failed: 2 * taskRetentionMs } });
   const tasks = [
@@ -250,22 +257,26 @@ t.test('a workflow is kept for the longest retention among the queues of its job
   ];
 
   await cluster.call('submitWorkflow', { body: { id: 'flow', tasks } });
-  await settle();
+  await elapseAndCheck();
   await end('flow:a', 'succeeded');
   await end('flow:b', 'failed');
 
-  const slot = cluster.state.finished.heads.flatMap(({ groups }) => groups).at(-1);
-  t.match(slot, { kind: 'workflow', heldUntil: (slot?.finishedAt ?? 0) + 2 * taskRetentionMs });
+  // Finished tasks are indexed in groups. The workflow has finished last, so its group is the last.
+  const lastFinished = cluster.state.finished.heads.flatMap(({ groups }) => groups).at(-1);
+  t.match(lastFinished, {
+    kind: 'workflow',
+    heldUntil: (lastFinished?.finishedAt ?? 0) + 2 * taskRetentionMs,
+  });
 });
 
 t.test('instances are placed before jobs of any priority', async (t) => {
   for (const slots of [1, 2]) {
-    const { cluster, settle, submit, end, get } = await open(2);
+    const { cluster, elapseAndCheck, submit, end, get } = await open({ slots: 2 });
     for (const id of ['j1', 'j2', 'j3']) await submit(id, { priority: 1000 });
 
     await cluster.apply('api', { resources: { slots } });
     await cluster.until('api', ({ counts }) => counts.total === 1);
-    await settle();
+    await elapseAndCheck();
 
     for (const id of ['j1', 'j2'].slice(0, slots)) await end(id, 'succeeded');
     await cluster.until('api', ({ counts }) => counts.healthy === 1);
@@ -274,10 +285,10 @@ t.test('instances are placed before jobs of any priority', async (t) => {
 });
 
 t.test('an instance that no node can run is an alert of its service only', async (t) => {
-  const { cluster, settle, list } = await open();
+  const { cluster, elapseAndCheck, list } = await open();
   await cluster.apply('api', { resources: { slots: 99 } });
   await cluster.until('api', ({ blocked }) => blocked !== null);
-  await settle();
+  await elapseAndCheck();
 
   const { alerts, queues } = await cluster.call('getOverview');
   t.same(

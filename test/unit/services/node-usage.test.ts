@@ -1,8 +1,12 @@
-/** What the leader does with the measurements of nodes, and with their questions about images. */
+/**
+ * What the leader does with the measurements of nodes, and with their questions about images.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time.
+ */
 import t from '../../exact-tap.js';
 import { nodesOf, ServiceCluster } from './helpers.js';
 
-const withFree = (freeMiB: number) => ({
+const usageWithFreeMiB = (freeMiB: number) => ({
   cpuMillis: 500,
   totalCpuMillis: 2000,
   memoryMiB: 300,
@@ -17,7 +21,7 @@ const reportUsage = (cluster: ServiceCluster, id: string, freeMiB: number, image
     body: {
       session: cluster.workers.get(id)?.session,
       items: [],
-      usage: withFree(freeMiB),
+      usage: usageWithFreeMiB(freeMiB),
       images,
     },
   });
@@ -36,13 +40,13 @@ t.test('usage is shown without a write, until its node is lost', async (t) => {
   const { revision } = cluster.state;
 
   await cluster.joinWith('w1', {
-    usage: withFree(1),
+    usage: usageWithFreeMiB(1),
     session: cluster.workers.get('w1')?.session,
   });
-  t.same(await getUsage(), withFree(1));
+  t.same(await getUsage(), usageWithFreeMiB(1));
 
   await reportUsage(cluster, 'w1', 2);
-  t.same([await getUsage(), cluster.state.revision], [withFree(2), revision]);
+  t.same([await getUsage(), cluster.state.revision], [usageWithFreeMiB(2), revision]);
 
   cluster.kill('w1');
   await cluster.elapse(20_000);
@@ -58,6 +62,7 @@ t.test('a nearly full disk gets a new volume only as the last resort', async (t)
   await reportUsage(cluster, 'w2', 500);
   t.same([await place('a'), await place('b'), await listAlerts(cluster)], [['w2'], ['w2'], []]);
 
+  // Now both disks are nearly full, and w2 has more left. w1 has no volume, and so no alert.
   await reportUsage(cluster, 'w2', 50);
   t.same([await place('c'), await listAlerts(cluster)], [['w2'], ['nodeDiskLow w2']]);
 });
@@ -94,6 +99,8 @@ t.test(
     const run = { type: 'container', image: 'web:2' };
     await cluster.call('submitTask', { body: { id: 'later', run, delay: '1h' } });
 
+    // `olderImages` may go when the disk is short of space. web:5 is current, web:4 is the target
+    // of a rollback, a task needs web:2, and web:0 could not be pulled again.
     const images = ['other', 'web:5', 'web:4', 'web:3', 'web:2', 'web:1', 'web:0'];
     t.match(await reportUsage(cluster, 'w1', 500, images), {
       unneededImages: ['other'],

@@ -1,6 +1,9 @@
 /**
  * A new version waits for the services in `dependsOn`, and then for its `beforeRollout` task, which
  * is a migration here. That task runs until the test ends it, unless its program is `crash`.
+ *
+ * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `until` and
+ * `settle` wait for a condition and for readiness. `checkAll` checks the state's invariants.
  */
 
 import { logIndex } from '../../../raft/ids.js';
@@ -9,7 +12,7 @@ import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import { systemClock } from '../../../src/shared/clock.js';
-import t from '../../exact-tap.js';
+import t, { type Test } from '../../exact-tap.js';
 import { batch } from '../storage/helpers.js';
 import { callerOf, firstIdOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
@@ -60,10 +63,13 @@ t.test(
   'dependencies start first, then the task, then the instances, also in an update',
   async (t) => {
     const cluster = await ServiceCluster.withWorkers(1);
+    // `before` has the versions of the instances that run during the migration.
     for (const [tag, before] of [
       ['1', []],
       ['2', [1, 1]],
     ] as const) {
+      // The new instance of db stays `starting`. Waiting for it does not count against api's
+      // deadline.
       cluster.isDependencyDown = true;
       const db = { command: ['db', tag], update: { minHealthyTime: 500 } };
       await applyAll(cluster, { api: { ...release(tag), dependsOn: ['db'] }, db });
@@ -163,23 +169,22 @@ t.test('a failed or cancelled task touches no instance, and applying retries it'
   cluster.sim.checkAll();
 });
 
-t.test('a rollout fails at once if a salvage has lost its task', async (t) => {
-  const cluster = await ServiceCluster.withWorkers(1);
-  await cluster.apply('api', { ...release('1'), update: { progressDeadline: 3_600_000 } });
-  const migration = await untilMigrating(cluster);
-  await cluster.elapse(3000);
-
-  // Delete all task records from the disk, and repair the remaining records as a salvage does.
-  const { sim } = cluster;
+/**
+ * Deletes all task records (the keys `t/...`) from each manager's disk, and repairs the remaining
+ * records as the salvage of a damaged disk does. That must report the task `lostId` as lost.
+ */
+async function salvageWithoutTasks(t: Test, { sim }: ServiceCluster, lostId: string) {
   const allKeys = { gte: '', lt: '~', limit: 1e9, reverse: false };
   for (const manager of sim.managers) {
     const { storagePort, state } = manager.replica;
     await sim.wait(manager.replica.flush());
     const records = new Records();
     for await (const [key, value] of storagePort.scanState(allKeys)) records.set(key, value);
+
     const keys = records.keys(allKeys);
     for (const key of keys) if (key.startsWith('t/')) records.set(key, null);
-    t.match(reconcile(records, state.revision).losses, [{ id: migration }]);
+    t.match(reconcile(records, state.revision).losses, [{ id: lostId }]);
+
     const changes = [...new Set([...keys, ...records.keys(allKeys)])].map((key) => ({
       key,
       value: records.get(key) ?? null,
@@ -188,7 +193,16 @@ t.test('a rollout fails at once if a salvage has lost its task', async (t) => {
     const applied = { index: logIndex(state.revision), term, configuration };
     await sim.wait(storagePort.write(batch({ state: changes, applied })));
   }
+}
 
+t.test('a rollout fails at once if a salvage has lost its task', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(1);
+  await cluster.apply('api', { ...release('1'), update: { progressDeadline: 3_600_000 } });
+  const migration = await untilMigrating(cluster);
+  await cluster.elapse(3000);
+
+  await salvageWithoutTasks(t, cluster, migration);
+  const { sim } = cluster;
   for (const manager of sim.managers) sim.crash(manager);
   for (const manager of sim.managers) await sim.wait(sim.boot(manager));
   await sim.elapse(4000);
@@ -308,6 +322,7 @@ t.test('a removal cancels the task, and waits for its end', async (t) => {
   await cluster.apply('api', release('1'));
   const migration = await untilMigrating(cluster);
 
+  // The fake worker keeps the cancelled task running for now.
   cluster.holdsStops = true;
   await cluster.call('removeService', { params });
   await cluster.elapse(1000);
@@ -367,6 +382,7 @@ t.test('cycles, unknown names and the services of other teams are rejected', asy
     path: ['services', 'web', 'beforeRollout', 'command', 0],
   });
 
+  // One file may reverse a dependency, because only its result must be free of cycles.
   const command = ['serve'];
   await applyAll(cluster, { db: { command, dependsOn: ['api'] }, api: { command } });
   t.strictSame([...cluster.state.services.byId.keys()], ['db', 'api']);

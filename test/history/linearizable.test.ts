@@ -1,4 +1,9 @@
-/** Tests the linearizability checker on histories that are written by hand, and on random ones. */
+/**
+ * Tests the linearizability checker on histories that are written by hand, and on random ones.
+ *
+ * A history is linearizable if each operation can be given one moment between its start and its
+ * end, so that all responses are correct in that order.
+ */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -14,7 +19,11 @@ function toInput(name: Operation['op'], id: string, payload: string | null): Ope
   return payload === null ? { id } : { id, payload };
 }
 
-/** `from` and `to` are in microseconds. Omit `reported` for an unknown outcome. */
+/**
+ * `op(1, 'submit', 'x', 2, 3, created)` means that client 1 submitted the task `a` with the payload
+ * x, between the microseconds 2 and 3, and was told `created`. Omit `reported` for an unknown
+ * outcome.
+ */
 const op = (
   process: number,
   name: Operation['op'],
@@ -233,6 +242,7 @@ t.test('the search agrees with trying every order', async (t) => {
       t.fail(`round ${round}: the search judged ${JSON.stringify(calls)} as ${found}`);
   }
 
+  // The random histories must include enough of both kinds.
   t.ok(counts.yes > 200 && counts.no > 200, JSON.stringify(counts));
 });
 
@@ -299,6 +309,7 @@ t.test(
     t.same(await readHistory(path), history);
 
     const line = toLine(history[0] as Operation);
+    // 7 is the line number that the error reports.
     for (const [wrong, what] of [
       ['{', /line 7/],
       [line.replace('"get"', '"put"'), /op is "put"/],

@@ -18,6 +18,8 @@ t.test(
     t.ok(classes.length > 10);
 
     for (const [name, own] of classes) {
+      // An error of the other copy must be an instance of this class and its ancestors, and of no
+      // other.
       const foreign = Object.create(bundled[name].prototype);
       t.strictSame(
         classes.filter(([, errorClass]) => foreign instanceof errorClass),
@@ -31,6 +33,8 @@ t.test(
   },
 );
 
+// The file lists the code that is kept in memory. The threads encrypt (age) and upload (s3)
+// backups.
 t.test("a manager's threads for backups are kept in memory, and carry their release", async (t) => {
   const kept = JSON.parse(
     readFileSync(join(packageRoot(), 'dist/lib', THREAD_CHUNKS_FILE), 'utf8'),

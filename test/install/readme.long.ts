@@ -63,13 +63,16 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   await start(install.join('\n'), home).finish();
 
   const [servers, scrape = '', shown, stop] = getBlocks('Three managers, a worker and a scrape');
-  // A shell in a terminal has job control.
+  // This shell starts the servers, waits for Enter, and runs the README's command that stops them.
+  // `set -m` gives it job control, as in a terminal.
   const cluster = start(`set -m\ntrap '${stop}' EXIT\n${servers}read`);
   await cluster.until('the worker', () => cluster.stdout.includes('is registered'));
   t.equal(await run(scrape), shown);
   cluster.pressEnter();
   await cluster.finish();
 
+  // Compare each `text` block, and run each `sh` block. Any other block is a file, whose name is in
+  // the comment on its first line.
   const compared: string[] = [];
   let output = '';
   for (const { heading, language, text } of README) {
@@ -83,6 +86,7 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   }
   t.same(compared, EXAMPLES);
 
+  // The last example has printed the addresses of its service's two instances.
   const instances = output.match(/127\.0\.0\.1:\d+/g) ?? [];
   const responses = instances.map(async (address) => (await fetch(`http://${address}`)).text());
   t.same(await Promise.all(responses), ['hello', 'hello']);

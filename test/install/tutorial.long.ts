@@ -33,6 +33,7 @@ t.test('the tutorial prints what it shows, and the kill of the leader loses no t
     return job;
   };
 
+  /** Writes a block to the file that the comment on its first line names. */
   const save = (text: string): void =>
     writeFileSync(join(shop, /^\/\/ (\S+)\n/.exec(text)?.[1] as string), text);
   const untilShown = (job: Job, shown: string, from = 0): Promise<unknown> =>

@@ -6,6 +6,7 @@ await runInBed(async (bed) => {
   const [one, two] = await Promise.all([bed.add('one'), bed.add('two')]);
   const ssh = (destination: string, command: string) =>
     bed.run('ssh', ['-o', 'BatchMode=yes', destination, command]);
+  /** A shell command that succeeds if it reaches sshd on `two` over the private network. */
   const canConnect = `timeout 2 bash -c ': < /dev/tcp/${two.address}/22'`;
 
   await t.test('ssh reaches a healthy systemd, as root or with sudo', async (t) => {

@@ -1,6 +1,10 @@
 /**
  * docs/guides/first-deployment.md on empty machines that the user reaches only through SSH. The
- * machines have no container engine, so e2e/applications/first-deployment.long.ts deploys the images.
+ * machines have no container engine, so e2e/applications/first-deployment.long.ts deploys the
+ * images.
+ *
+ * `runInBed` provides empty machines with real systemd and sshd, and this process plays the user's
+ * computer. `machine.run` runs a script as root, and rejects if the script fails.
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -20,7 +24,7 @@ await runInBed(async (bed) => {
     async (t) => {
       const machines = await Promise.all(['one', 'two', 'three'].map((name) => bed.add(name)));
       bed.setPrivateNetworkReachable(false);
-      // The machines have no internet.
+      // The machines have no internet, so a fake apt-get only notes its arguments in /root/apt.
       for (const machine of machines)
         await machine.run(`printf '#!/bin/sh\\necho "$*" >> /root/apt\\n' > /usr/local/bin/apt-get
         chmod +x /usr/local/bin/apt-get`);
@@ -32,6 +36,7 @@ await runInBed(async (bed) => {
       packBuild(join(bed.home, `quorate-${packageVersion()}.tgz`));
       writeFileSync(join(bed.home, 'secrets.env'), SECRETS);
 
+      // Take the commands of the numbered sections. `installGlobally` has stood in for the first.
       const [install, copy = '', ...commands] = getCommands(/^\d/);
       t.equal(install, `npm install --global ./quorate-${packageVersion()}.tgz`);
       await run(copy);
@@ -45,6 +50,7 @@ await runInBed(async (bed) => {
 
       for (const command of commands.filter((line) => !line.startsWith('docker '))) {
         t.comment(command);
+        // No container can start here, so a deploy must not wait for its rollout.
         const isDeploy = command.includes('quorate apply');
         await run(isDeploy ? `${command} --detach` : command);
       }

@@ -1,4 +1,10 @@
-/** `quorate cluster install`, as cloud-init or Ansible would run it on each machine. */
+/**
+ * `quorate cluster install`, as cloud-init or Ansible would run it on each machine.
+ *
+ * `runInBed` provides empty machines with real systemd and sshd, and this process plays the user's
+ * computer. `machine.run` runs a script as root, and rejects if the script fails. Each test
+ * continues where the previous test has ended.
+ */
 import { join } from 'node:path';
 import { openRelease } from '../../src/installer/release.js';
 import t from '../exact-tap.js';
@@ -13,8 +19,10 @@ await runInBed(async (bed) => {
   // This archive is the package with its dependencies, as npm would install it.
   const installed = await (await openRelease({ package: { path }, node: {} })).pack();
 
+  /** Pipes a local file into a command on the machine. */
   const copy = (from: string, { ssh }: Machine, command: string) =>
     bed.run('sh', ['-c', `ssh ${ssh} '${command}' < ${from}`]);
+  /** Writes cluster.yaml with these top-level fields, and copies it to `machines`. */
   const configure = async (top: object, machines: readonly Machine[]): Promise<void> => {
     writeClusterFile(bed, { package: './quorate.tgz', node: './node', ...top }, [
       { machine: a1 },
@@ -67,11 +75,13 @@ await runInBed(async (bed) => {
   });
 
   await t.test('a setting with which the process does not start is undone', async (t) => {
+    // sshd already has this port.
     await configure({ settings: { listenProxy: '0.0.0.0:22' } }, [m2]);
     t.match(await install(m2), { code: 1, stderr: containing('it is healthy again') });
   });
 
   await t.test('a machine without its data disk does not join again', async (t) => {
+    // An empty file system hides the data, as if its disk were not mounted.
     await m2.run('systemctl stop quorate-manager; mount -t tmpfs tmpfs /var/lib/quorate');
     t.match(await install(m2, '--token-file join-token'), {
       code: 1,
@@ -85,6 +95,7 @@ await runInBed(async (bed) => {
 
   await t.test('a prepare script that has rebooted the machine is not repeated', async (t) => {
     await configure({ prepare: './prepare.sh' }, [w3]);
+    // The script only schedules a reboot, which stays pending until the test reboots the machine.
     await w3.run("printf '#!/bin/sh\\necho ran >> /root/ran; shutdown -r +60' > /root/prepare.sh");
     for (const time of ['first', 'second'])
       t.match(await install(w3), { code: 1, stderr: containing('is rebooting w3') }, time);
@@ -116,6 +127,7 @@ rm -rf /usr/local/bin/quorate /opt/quorate/ /etc/quorate/ /var/lib/quorate/ /etc
     await Promise.all([a1.wipe(), m2.wipe()]);
     t.match(await applyCluster(bed), { code: 1, stderr: containing('restore a backup') });
 
+    // Install a new cluster on a1 alone, and replace its data with the backup.
     writeClusterFile(bed, { package: './quorate.tgz', node: './node' }, [{ machine: a1 }]);
     t.match(await applyCluster(bed, '--create'), { code: 0 });
     await copy('cluster.backup', a1, 'cat > cluster.backup');

@@ -1,6 +1,11 @@
 /**
  * The life of one cluster under `quorate cluster apply`, while tasks are submitted throughout. Each
- * test continues where the previous one has ended. With BASE_BUILD, the cluster begins on that build.
+ * test continues where the previous one has ended. With BASE_BUILD, the cluster begins on that
+ * build.
+ *
+ * `runInBed` provides empty machines with real systemd and sshd, and this process plays the user's
+ * computer. `machine.run` runs a script as root, and rejects if the script fails. The first letter
+ * of a machine's name is its role: manager, worker, or agent, which is both.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -48,12 +53,14 @@ await runInBed(async (bed) => {
       backupTo: '/var/backups/quorate',
     } as object,
   };
+  /** The machines in cluster.yaml. The tests add to this list, and w1 will be at index 1. */
   const entries: Entry[] = [{ machine: m1, role: 'manager' }];
   const all = (): Machine[] => entries.map(({ machine }) => machine);
 
   /** Applies the file. `restarted` lists the machines that had a process before, and have another now. */
   async function apply(...flags: string[]) {
     writeClusterFile(bed, file, entries);
+    // systemd gives a unit a new invocation id at each start.
     const read = () =>
       Promise.all(
         all().map((machine) => machine.run("systemctl show 'quorate-*' -p InvocationID --value")),
@@ -140,6 +147,7 @@ await runInBed(async (bed) => {
     t.same(await listNodes(), ['w1']);
 
     const log = await w1.run('journalctl --no-pager');
+    // sudo logs each command line, so a token in an argument would show here.
     t.match(log, containing('COMMAND='));
     t.notMatch(log, /quorate_(worker|admin)_/);
   });
@@ -169,6 +177,7 @@ await runInBed(async (bed) => {
       );
 
       await Promise.all([m1.wipe(), a4.wipe(), w1.wipe()]);
+      // The wipe has removed the account `deploy`, so w1 is reached as root from now on.
       entries[1] = { machine: w1, role: 'worker' };
       t.match(await apply('--create'), { code: 1, stderr: containing('exists already') });
 
@@ -242,6 +251,7 @@ await runInBed(async (bed) => {
       const result = await apply();
       t.match(result, { code: 0, restarted: all().map(({ name }) => name) });
       t.same(listRestarts(result.stdout).slice(-2), [leader, 'w1']);
+      // The three agents and the worker each have an instance.
       t.equal((await client.services.get('everywhere')).counts.healthy, 4);
       for (const machine of all())
         await machine.run('test -e /opt/quorate/current/node_modules/quorate/second.txt');

@@ -1,6 +1,12 @@
 /**
  * `quorate cluster apply --restore`, with MinIO and then with Garage. Each test continues with the
- * machines that the previous test has left. The user's computer reaches the machines only through SSH.
+ * machines that the previous test has left. The user's computer reaches the machines only through
+ * SSH.
+ *
+ * `runInBed` provides empty machines with real systemd and sshd, and this process plays the user's
+ * computer. `machine.run` runs a script as root, and rejects if the script fails. The cluster
+ * begins on a1 to a3, moves to n1 to n3, and moves back. A drill restores an independent copy
+ * beside the live cluster. The file `key` has the recovery key, which decrypts the backups.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -62,6 +68,7 @@ await runInBed(async (bed) => {
   const skip = skipWithout('minio') || skipWithout('garage');
   if (skip) return void (await t.test('restores', { skip }, async () => {}));
 
+  // The stores outlive single tests, so `owner` collects their teardowns for the end of the file.
   const stops: (() => Promise<void>)[] = [];
   const owner = { teardown: (stop: () => Promise<void>) => stops.push(stop) };
   let store = await startStore(owner, 'minio', { host: STORE_HOST });
@@ -86,6 +93,7 @@ await runInBed(async (bed) => {
   const top = { package: packBuild(home('quorate.tgz')), settings: { allow: ['exec'] } };
   const toSection = ({ address }: TestStore) => ({ ...address, every: '1h' });
 
+  /** Starts `quorate`. The exit code in `done` is null if the command was killed. */
   function start(args: string[], env: object, onLine = (_line: string): void => {}) {
     const child = spawn(process.execPath, [QUORATE, ...args], {
       env: { ...bed.env, ...env },
@@ -125,11 +133,13 @@ await runInBed(async (bed) => {
   /** The line that an instance of `db` appends to its file in a cluster with these managers. */
   const toStart = (managers: Machine[]): string =>
     `${managers.map(({ address }) => `https://${address}:7101`).join()} ${SECRET}`;
+  /** Deletes the user's logins and saved keys, as on a new computer. */
   const forgetCluster = (): void => rmSync(home('.config'), { recursive: true, force: true });
   const listBackups = async (): Promise<string[]> =>
     (await store.listKeys()).filter((key) => /\/state\/.*\.age$/.test(key));
   const readId = (key = ''): string => /([^/]+)\.age$/.exec(key)?.[1] ?? '';
 
+  /** The tasks that every restored cluster must have. */
   const acknowledged: string[] = [];
   async function submit(id: string, ...command: string[]): Promise<void> {
     await quorate('submit', '--id', id, '--', ...command);
@@ -141,6 +151,7 @@ await runInBed(async (bed) => {
       t.equal(await machine.run('ls /opt'), '', `${machine.name} is unchanged`);
   }
 
+  /** Searches the machines' files and journals for the recovery key, and for a leftover backup. */
   async function expectNoKey(t: Test, ...all: Machine[]): Promise<void> {
     const key = readFileSync(home('key'), 'utf8').trim();
     const search = `{ grep -rlF -D skip -e '${key}' /var /etc /run /tmp /root /opt/quorate/{restoring,machine.json}; journalctl | grep -F -e '${key}'; ls -d /var/lib/quorate/restore*; } 2>/dev/null || true`;
@@ -164,11 +175,13 @@ await runInBed(async (bed) => {
     t.match(created, { code: 0, stdout: containing('Backups go to s3://backups/production') });
     clusterId = /logged in to cluster (\w+)/.exec(created.stdout)?.[1] ?? '';
 
+    // Other credentials in the environment are ignored, unless the user asks for an update.
     const colleague = { AWS_ACCESS_KEY_ID: 'other', AWS_SECRET_ACCESS_KEY: 'other' };
     t.match(await apply(oldEntries, [], colleague), { code: 0, stdout: /nothing to change/ });
     const replaced = await apply(oldEntries, ['--update-credentials'], colleague);
     t.match(replaced, { code: 1, stderr: /storeAccessDenied/ });
 
+    // Deploy and back up what the later tests will restore.
     writeFileSync(home('shop.yaml'), APPLICATION);
     writeFileSync(home('secrets.env'), `PASSWORD=${SECRET}\n`);
     await quorate('secrets', 'set', 'shop', '--from', 'secrets.env');
@@ -201,6 +214,7 @@ await runInBed(async (bed) => {
       t.match(wrong, { code: 1, stderr: /recoveryKeyWrong/ });
       await expectNoTrace(t, n1);
 
+      // A wrong key beside the right one does no harm. The drill must write nothing to the store.
       const objects = await store.listKeys();
       const drill = await apply(elsewhere, [...RESTORE, '--recovery-key-file', 'wrong', '--drill']);
       t.match(drill, { code: 0, stdout: /independent copy of cluster.*quorate login --context/s });
@@ -210,6 +224,7 @@ await runInBed(async (bed) => {
       t.match(await apply(elsewhere, []), { code: 0, stdout: /nothing to change/ });
       t.same(await store.listKeys(), objects);
 
+      // In the live cluster, the three long tasks are still in their first attempt.
       await quorate('login', '--context', clusterId);
       t.match(
         await readJson('tasks', '--state', 'running'),
@@ -234,6 +249,7 @@ await runInBed(async (bed) => {
   });
 
   await t.test('a manager that has survived is not replaced', async (t) => {
+    // The next test will damage the second of these backups, and restore the first.
     await submit('last', 'true');
     await quorate('backup', 'now');
     await quorate('submit', '--id', 'only-in-the-damaged-backup', '--', 'true');
@@ -266,6 +282,7 @@ await runInBed(async (bed) => {
     t.match(damaged, { code: 1, stderr: new RegExp(`backupDamaged.*--backup ${readId(good)}`) });
     await expectNoTrace(t, n1, n2, n3);
 
+    // Kill each run in the first phase that no earlier run has reached, until a run ends by itself.
     const flags = [...RESTORE, '--yes', '--backup', readId(good)];
     const phases: string[] = [];
     let result: Result;
@@ -299,6 +316,8 @@ await runInBed(async (bed) => {
     );
 
     await quorate('backup', 'now');
+    // Each restore begins a timeline, which is part of a backup's key. The original cluster has one
+    // too.
     const timelines = new Set(
       (await listBackups()).map((key) => key.split('/').slice(1, 3).join()),
     );

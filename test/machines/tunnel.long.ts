@@ -1,4 +1,11 @@
-/** The commands of a user who reaches a cluster only through SSH. */
+/**
+ * The commands of a user who reaches a cluster only through SSH.
+ *
+ * `runInBed` provides empty machines with real systemd and sshd, and this process plays the user's
+ * computer. `machine.run` runs a script as root, and rejects if the script fails. A command opens
+ * its tunnels over shared SSH connections, which stay in the background for the next command. The
+ * exit code 3 means that the cluster is unreachable.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
@@ -38,9 +45,11 @@ await runInBed(async (bed) => {
   /** A shared connection in the background calls itself `ssh: SOCKET [mux]`, and is not counted. */
   const countTunnels = async () =>
     Number((await bed.run('pgrep', ['--count', '--full', '^ssh '])).stdout);
+  /** The local ports on which an ssh process listens. */
   const listPorts = async () =>
     (await bed.run('ss', ['-ltnp'])).stdout.split('\n').filter((line) => line.includes('"ssh"'));
 
+  /** The folder of the control sockets of the shared connections. 0 is the user's id. */
   const sockets = join(bed.env['TMPDIR'] as string, 'quorate-ssh-0');
   const endSharedConnections = async () => {
     for (const name of readdirSync(sockets))
@@ -104,7 +113,8 @@ await runInBed(async (bed) => {
 
   await t.test('commands work behind ufw limit, and share their connections', async (t) => {
     await endSharedConnections();
-    // These are the rules that `ufw limit ssh` writes.
+    // These are the rules that `ufw limit ssh` writes. They reject the sixth connection in 30
+    // seconds.
     const rule = 'iptables -A INPUT -p tcp --dport 22 -m conntrack --ctstate NEW -m recent';
     for (const machine of machines)
       await machine.run(`${rule} --set; ${rule} --update --seconds 30 --hitcount 6 -j REJECT`);
@@ -116,6 +126,7 @@ await runInBed(async (bed) => {
     t.equal(await countLogins(), logins + 1);
 
     await endSharedConnections();
+    // Use up the limit of each machine, so that the next command is refused.
     for (const { ssh } of machines)
       await waitFor('a refusal', async () => (await bed.run('ssh', [ssh, 'true'])).code !== 0);
     t.match(await quorate('nodes'), { code: 3, stderr: /Connection refused.*ufw limit/ });
@@ -163,6 +174,7 @@ await runInBed(async (bed) => {
   );
   await t.test('Prometheus scrapes every process through SSH', { skip }, async (t) => {
     const { stdout } = await quorate('prometheus', 'monitoring');
+    // The output has two indented commands, which start the tunnel and Prometheus.
     const [ssh = '', prometheus = ''] = stdout.match(/(?<=^ {2}).*/gm) ?? [];
     const file = join(bed.home, 'monitoring/prometheus-ssh.yml');
     writeFileSync(file, readFileSync(file, 'utf8').replaceAll('15s', '1s'));
@@ -181,6 +193,7 @@ await runInBed(async (bed) => {
   await t.test('commands and an open dashboard survive the loss of a machine', async (t) => {
     const dashboard = start(process.execPath, CLI, 'dashboard', '--no-open');
     const url = new URL((await dashboard.waitForOutput(/http:\S+/))[0]);
+    // Log in as the page would, with the key in the printed URL.
     const login = await fetch(new URL(routes.createLogin.path, url), {
       method: 'POST',
       headers: { authorization: keyHeader(url.searchParams.get(KEY_PARAMETER) ?? '') },

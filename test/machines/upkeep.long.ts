@@ -1,7 +1,10 @@
 /**
- * What happens to a cluster in its second month: colleagues, library updates, new addresses, reboots
- * and disks that do not mount. Each test continues where the previous test has ended. With
+ * What happens to a cluster in its second month: colleagues, library updates, new addresses,
+ * reboots and disks that do not mount. Each test continues where the previous test has ended. With
  * BASE_BUILD, the command and the package of that build create the cluster.
+ *
+ * `runInBed` provides empty machines with real systemd and sshd, and this process plays the user's
+ * computer. `machine.run` runs a script as root, and rejects if the script fails.
  */
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -40,6 +43,7 @@ await runInBed(async (bed) => {
   };
   const entries: Entry[] = [{ machine: w1, role: 'worker' }, { machine: a1 }];
 
+  /** Returns systemd's id for the current start of Quorate's unit, or '' if there is none. */
   const readProcess = async (machine: Machine): Promise<string> =>
     machine.isRunning
       ? (await machine.tryRun("systemctl show 'quorate-*' -p InvocationID --value")).stdout.trim()
@@ -67,6 +71,7 @@ await runInBed(async (bed) => {
   if (created.code !== 0) throw new Error(`${created.stdout}${created.stderr}`);
 
   await t.test('the first machine is not taken for empty while its disk is missing', async (t) => {
+    // An empty file system hides the data, as if its disk were not mounted.
     await a1.run('systemctl stop quorate-agent; mount -t tmpfs tmpfs /var/lib/quorate');
     t.match(await apply('--create'), {
       code: 1,
@@ -83,6 +88,7 @@ await runInBed(async (bed) => {
     const repack = 'mkdir again; tar -xzf first.tgz -C again; tar -czf again.tgz -C again package';
     execFileSync('sh', ['-ec', repack], { cwd: bed.home });
     t.notSame(readFileSync(home('again.tgz')).length, readFileSync(home('first.tgz')).length);
+    // In contrast, a package with one more file counts as another build.
     file['package'] = packBuild(home('other.tgz'), { root: BASE, files: { '.other': '' } });
     t.match(await apply('--dry-run'), { code: 0, stdout: containing('Restart a1 (another build') });
 
@@ -116,6 +122,8 @@ await runInBed(async (bed) => {
 
   await t.test('needrestart leaves Quorate running after a library update', async (t) => {
     const before = await readProcesses();
+    // Replace a library by a copy, as an update would. Debian's needrestart then restarts the
+    // services that still use the old file, unless a rule exempts them.
     const update = `library=$(realpath /usr/lib/*/libstdc++.so.6)
       cp $library /tmp/library; mv /tmp/library $library.new; mv $library.new $library`;
 
@@ -163,6 +171,7 @@ await runInBed(async (bed) => {
     return result;
   }
 
+  /** Writes a prepare script that notes the time of each run, and ends with the command `last`. */
   const writePrepare = (last: string): void => {
     file['prepare'] = './prepare.sh';
     writeFileSync(home('prepare.sh'), `#!/bin/sh\ndate +%s.%N >> /root/prepared\n${last}\n`);
@@ -179,6 +188,7 @@ await runInBed(async (bed) => {
       'systemctl show quorate-worker -p ActiveEnterTimestamp --value --timestamp=unix',
     );
     const [ranOnA1 = 0] = await listRuns(a1);
+    // systemd prints the time as @SECONDS.
     t.ok(ranOnA1 > Number(started.slice(1)), 'w1 was back before the script ran on a1');
 
     t.match(await apply(), { code: 0, stdout: containing('nothing to change'), restarted: [] });
@@ -202,6 +212,7 @@ await runInBed(async (bed) => {
     for (const machine of [a1, a2, a3, w1]) t.equal((await listRuns(machine)).length, 2);
   });
 
+  /** Reboots the machine with an empty /var/lib/quorate. The data waits in /srv/disk. */
   const loseDisk = async (machine: Machine): Promise<void> => {
     await machine.run(`systemctl stop 'quorate-*'; umount /var/lib/quorate || true
       [ -e /srv/disk ] || { mv /var/lib/quorate /srv/disk; mkdir /var/lib/quorate; }`);

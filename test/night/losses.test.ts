@@ -1,3 +1,8 @@
+/**
+ * `countLosses` compares the orders that visitors have placed with the records of a shop, its
+ * payment API and its mail server. Each id says what has happened to that order. `earlier` is not
+ * among the visits, so it must never count.
+ */
 import t from '../exact-tap.js';
 import type { Visit } from '../week/visitors.js';
 import { countLosses } from './losses.js';
@@ -11,6 +16,7 @@ const visit = (id: string, more: Partial<Visit> = {}): Visit => ({
   failure: null,
   ...more,
 });
+/** The arrival times of one kind of mail, by recipient. */
 const toArrivals = (...ids: string[]) => new Map(ids.map((id) => [`${id}@`, 0]));
 
 t.test('each kind of loss is counted, but only for the given visits', async (t) => {
@@ -25,6 +31,7 @@ t.test('each kind of loss is counted, but only for the given visits', async (t) 
       Object.entries({ good: 'paid', twice: 'paid', stuck: 'new', declined: 'declined' }),
     ),
     charges: ['good', 'twice', 'twice', 'lost', 'earlier', 'earlier'],
+    // The payment API has recognized a repeated request for these orders.
     recognized: ['good', 'earlier'],
     confirmations: toArrivals('good', 'twice', 'stuck', 'lost', 'declined'),
     receipts: toArrivals('good', 'twice'),
@@ -34,13 +41,16 @@ t.test('each kind of loss is counted, but only for the given visits', async (t) 
   t.same(losses, {
     'orders acknowledged': 6,
     'orders refused': 1,
+    // The shop knows neither `lost` nor `vanished`, and only `lost` was charged.
     'orders lost': 2,
     'orders lost, but paid for': 1,
     'orders left in the state "new"': 1,
     'payments repeated': 1,
     'repeats that the idempotency key stopped': 1,
+    // `stuck` and `vanished` were neither declined nor charged.
     'payments skipped': 2,
     'mails repeated': 1,
+    // `vanished` has no confirmation, and `lost` has no receipt.
     'mails skipped': 2,
   });
 });

@@ -17,6 +17,7 @@ import { type Figures, STEPS } from './steps.js';
 
 /** Prints a column for each step that has ended. */
 function printFigures(steps: ReadonlyMap<number, Figures>): void {
+  // The step with the most figures gives the rows.
   const names = [...steps.values()]
     .map((figures) => Object.keys(figures))
     .sort((a, b) => b.length - a.length)[0] as (keyof Figures)[];
@@ -68,6 +69,7 @@ if (missing) {
   process.exit(CANNOT_RUN);
 }
 
+// The file runs itself again in a mount namespace, where DISKS_IN names a temporary folder.
 enterMountNamespace(import.meta.filename);
 const software = join(process.env['DISKS_IN'] as string, 'software');
 // The bed runs this file once more, without a network. So the installation must come first.

@@ -2,6 +2,11 @@
  * Tests every published Prometheus alert and query. Each test puts a cluster into a situation, and
  * records its metrics. `cluster.run` takes minutes. `recording.fires` lists all alerts that must be
  * firing at that moment, and `recording.shows` gives the value or range that a query must return.
+ *
+ * Time is virtual, and the callback of `cluster.run` is called every second. A query is named by
+ * its panel or page, `NAME #2` is the second query there, and null means no data. `cluster.join(id,
+ * zone, slots)` adds a fake worker, by default with ten slots. `cluster.finish(...nodes)` ends the
+ * running attempts, which fail on the named nodes and succeed elsewhere.
  */
 import { execFileSync } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
@@ -124,6 +129,7 @@ situation(
     recording.shows({
       'Tasks pending': 0,
       'Longest wait': 0,
+      // One submit a second for 16 minutes makes 960 entries.
       'Replication lag': about(960),
       'Errors per second': about(1),
     });
@@ -167,6 +173,7 @@ for (const [wrong, alert] of [
   [2, 'StateMismatch'],
 ] as const)
   situation(`the state is wrong on ${wrong} of three`, THREE, async (cluster, recording) => {
+    // Each faulty follower shifts the time of a submit by its own id, so no two of them agree.
     for (const { id, replica } of cluster.sim.followers.slice(0, wrong)) {
       const { recorder } = replica.state;
       const recordTask = recorder.recordTask.bind(recorder);
@@ -226,6 +233,7 @@ situation(
 
 situation('a manager is short of CPU', {}, async (cluster, recording) => {
   const { process, replica } = cluster.sim.leader;
+  // The process runs for 100 ms of every second.
   process.throttle(100, 900);
   await cluster.run(11);
   recording.fires('EventLoopSlow');
@@ -296,6 +304,7 @@ situation('a backlog waits for slots', THREE, async (cluster, recording) => {
   await cluster.submit(50, { queue: 'sendEmail', delay: '1d' });
   await cluster.run(16);
   recording.fires('HighQueueLatency');
+  // The 400 due tasks need 40 workers. Ten of them run, and 390 have waited for 960 seconds.
   recording.shows({
     [AUTOSCALING_QUERY]: 40,
     'Nodes ready': 1,
@@ -314,6 +323,8 @@ situation('a backlog waits for slots', THREE, async (cluster, recording) => {
   recording.shows({ [AUTOSCALING_QUERY]: 1 });
 });
 
+// There are 20 groups, and a worker has ten slots. For example, two tasks per group need four
+// workers.
 for (const [settings, workers] of [
   [{ rateLimit: { max: 2, per: '1s' } }, 1],
   [{ rateLimit: { max: 1, per: '1h' } }, 1],
@@ -339,6 +350,7 @@ for (const [settings, workers] of [
     await cluster.run(2);
     recording.shows({ [AUTOSCALING_QUERY]: workers });
 
+    // Without a leader, the query keeps its last value for a short while.
     for (const manager of cluster.sim.followers) cluster.sim.crash(manager);
     await cluster.run(0.5);
     recording.shows({ [AUTOSCALING_QUERY]: workers });
@@ -568,6 +580,7 @@ situation(
 
 // The remaining situations need sockets or files. One scrape stands for several minutes of them.
 
+/** Records the same scrape again and again for `minutes`. */
 function hold(recording: Recording, minutes: number, ...targets: Target[]): void {
   for (let ms = 0; ms < minutes * 60_000; ms += SCRAPE_MS) recording.add(targets);
 }
@@ -588,6 +601,7 @@ t.test('a worker works, reaches no manager, and ends', async (t) => {
       (response) => response.text(),
       () => null,
     );
+  /** Waits until the worker's metrics match `sign`, and records them for `minutes`. */
   const record = async (minutes: number, sign: RegExp) => {
     await until(async () => sign.test((await read()) ?? ''), String(sign));
     hold(recording, minutes, await scrapeManager(cluster), {
@@ -635,6 +649,7 @@ t.test('a worker works, reaches no manager, and ends', async (t) => {
 
 t.test('backups cannot be written, then one is made, then no more', async (t) => {
   const backupTo = join(temporary(t), 'backups');
+  // A file is in the place of the folder.
   writeFileSync(backupTo, '');
   const cluster = await InProcessCluster.open(t, 1, { backupEvery: '1h', backupTo });
   const client = cluster.closing(new QuorateClient({ managers: [cluster.addressOf(1)] }));

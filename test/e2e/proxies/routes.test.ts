@@ -15,6 +15,7 @@ t.test('the live site keeps its host', { skip: NO_TRAEFIK, timeout: 0 }, async (
   const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
   const { client } = cluster;
   const folder = temporary(t);
+  // Traefik uses the credentials that this command writes into the folder.
   t.match(await cluster.cli('prometheus', folder), { code: 0 });
   const url = await startTraefik(t, cluster.local, folder);
 
@@ -31,6 +32,7 @@ t.test('the live site keeps its host', { skip: NO_TRAEFIK, timeout: 0 }, async (
     );
   const waitForAnswer = (host: string, path: string, answer: string) =>
     waitFor(`${answer} from ${host}${path}`, async () => (await ask(host, path)) === answer);
+  /** Deploys a service that responds with its own id. Without replicas, Traefik answers 503. */
   const deploy = (id: string, route: Required<ServiceDefinition>['route'], replicas: number) =>
     client.services.upsert(id, {
       command: [process.execPath, SERVER],
@@ -60,6 +62,7 @@ t.test('the live site keeps its host', { skip: NO_TRAEFIK, timeout: 0 }, async (
   }
   t.match(await cluster.cli('services', 'renamed'), { stdout: /because service live has had/ });
 
+  // When the owner is deleted, its hosts pass to the other services that have asked for them.
   await client.services.waitFor('renamed', { timeout: WAIT_MS });
   await client.services.delete('live');
   await waitForAnswer('shop.example', '/', 'renamed');

@@ -61,6 +61,8 @@ t.test('the client works through a freeze and a kill', NEEDS_PYTHON, async (t) =
   });
   const { token } = await client.tokens.create({ name: 'python', role: 'submit' });
   const leader = await local.leader();
+  // The Python test expects the leader first. It runs 120 tasks, and meanwhile freezes the first
+  // manager and kills the second.
   const ids = [...new Set([leader, ...local.managers.keys()])];
 
   const output = await run(PYTHON, ['-m', 'unittest', 'tests.on_cluster'], {

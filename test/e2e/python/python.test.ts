@@ -25,7 +25,10 @@ t.setTimeout(0);
 
 const PYTHONPATH = join(packageRoot(), 'dist/python');
 
-/** The import waits while the file `tasks.py.slow` exists. */
+/**
+ * The Python handlers of these tests. A test can delay their import by creating the file
+ * `tasks.py.slow`. The import then creates `tasks.py.loading`, and waits.
+ */
 const TASKS = `import os, subprocess, time
 from quorate import handler
 while os.path.exists(__file__ + ".slow"):
@@ -117,6 +120,7 @@ t.test('an embedded agent runs Python beside TypeScript', NEEDS_PYTHON, async (t
   });
 
   await t.test('failures are grouped by their traceback', async (t) => {
+    // `lookup` is in line 13 of TASKS.
     for (const key of ['a', 'b'])
       t.match(
         await client.run('lookup', key, { maxAttempts: 1 }).catch(({ stack }) => stack),
@@ -127,6 +131,7 @@ t.test('an embedded agent runs Python beside TypeScript', NEEDS_PYTHON, async (t
 
   await t.test('a task that waits for a process has not begun, and can be cancelled', async (t) => {
     const id = await begin();
+    // This timeout of 1 ms would expire at once if the wait counted as running.
     const waiting = await client.submit('echo', 1, { timeout: 1 });
     await waitFor('its arrival', () => worker.stats.running === 2);
     await client.run('plain', null);
@@ -148,6 +153,8 @@ t.test('an embedded agent runs Python beside TypeScript', NEEDS_PYTHON, async (t
   await t.test(
     'a slow replacement costs no attempt, and holds back no other handler',
     async (t) => {
+      // The Python process crashes, and its successor hangs in the import. Meanwhile the worker
+      // stops offering the Python handlers, and hands their task back.
       writeFileSync(`${file}.slow`, '');
       await t.rejects(client.run('crash', null, { maxAttempts: 1 }), { code: 'processExited' });
       const { id } = await client.submit('echo', 1, { maxAttempts: 1 });
@@ -197,6 +204,7 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
       async () => (await client.getTask(id)).progress?.data,
       worker.stderr,
     );
+    // The values are in the order of `options.env`. Only OWN and SHOP reach the handler.
     t.match(data, {
       variables: [null, null, 'kept', null, null, submit],
       devices: { card: [`${process.pid}`] },
@@ -239,6 +247,7 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
     { skip: !hasPerl && 'JSON::PP is not installed' },
     async (t) => {
       const file = join(packageRoot(), 'examples/perl-handlers/handlers.pl');
+      // The example must stay short.
       t.ok(readFileSync(file, 'utf8').split('\n').length < 60);
       startCli(t, toArgs(file), options);
       const { id } = await client.submit('countWords', { text: 'Été ou été' });
@@ -271,7 +280,10 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
 t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, async (t) => {
   const port = await freePort(new Set(), null);
   const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
-  // django.test.ts runs the middleware, with its libraries.
+  /**
+   * Joins a guide's code blocks in one language. The middleware is left to django.test.ts, which
+   * has its libraries.
+   */
   const read = (wanted: string, guide = 'python'): string =>
     BLOCKS.filter(({ page, language }) => page === `docs/guides/${guide}.md` && language === wanted)
       .filter(({ heading }) => heading !== 'Middleware')
@@ -286,6 +298,7 @@ t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, asyn
   t.same(JSON.parse(output), [1, 2]);
   t.equal(await terminal.run('quorate run --handler poll --input 0'), '1\n');
 
+  // The guide to the Python client calls the same handlers.
   writeFileSync(join(terminal.home, 'calls.py'), read('python', 'python-client'));
   t.equal(
     await terminal.run(`PYTHONPATH=${PYTHONPATH} python3 calls.py`),
@@ -293,6 +306,7 @@ t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, asyn
   );
   await terminal.stop();
 
+  // An agent serves these handlers beside a JavaScript handler.
   writeFileSync(join(terminal.home, 'jobs.mjs'), 'export default { plain: () => 7 }');
   await terminal.run(
     `quorate agent --data-dir data --listen 127.0.0.1:${port} --allow handlers --handlers jobs.mjs --handlers tasks.py --python '${PYTHON}'`,

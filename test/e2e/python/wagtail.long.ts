@@ -1,7 +1,10 @@
 /**
  * Runs the project of `wagtail start` as two sites on one cluster. Its settings only get TASKS, and
- * the guide's options for SQLite.
- * WAGTAIL_PYTHON names an interpreter with Django 6, wagtail and watchfiles.
+ * the guide's options for SQLite. WAGTAIL_PYTHON names an interpreter with Django 6, wagtail and
+ * watchfiles.
+ *
+ * Both sites have the same tasks, so each site puts its own prefix before the names of its
+ * handlers. The tests build on each other.
  */
 import { spawnSync } from 'node:child_process';
 import { appendFileSync, cpSync, existsSync, writeFileSync } from 'node:fs';
@@ -34,6 +37,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
     PYTHONPATH: join(packageRoot(), 'dist/python'),
   };
 
+  /** Opens a terminal in the folder of a site. */
   const open = (site: string) => {
     const terminal = new Terminal(t, env);
     for (const name of ['python', 'python3']) terminal.addProgram(name, `exec '${PYTHON}' "$@"`);
@@ -51,6 +55,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
         const output = await run(`python -c 'from editor import *; print(json.dumps(${call}))'`);
         return JSON.parse(output.trim().split('\n').at(-1) ?? '');
       },
+      /** Appends a new TASKS to the settings, which overrides any earlier TASKS. */
       configure: (options: object) =>
         appendFileSync(
           join(directory, 'mysite/settings/dev.py'),
@@ -67,6 +72,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
   const getHandlers = async (node: string): Promise<readonly string[]> =>
     (await client.nodes.list()).find(({ id }) => id === node)?.capabilities?.handlers ?? [];
 
+  // Create and migrate the first site, and copy it to make the second.
   const [first, second] = [open('first'), open('second')];
   await open('.').run('env -u DJANGO_SETTINGS_MODULE python -m wagtail.bin.wagtail start mysite');
   cpSync(join(folder, 'mysite'), first.directory, { recursive: true });
@@ -82,6 +88,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
   cpSync(first.directory, second.directory, { recursive: true });
 
   await t.test('a site adds a prefix without stranding its tasks and schedules', async (t) => {
+    // Without a prefix or a worker, the site leaves tasks waiting under their plain names.
     first.configure({});
     t.match(await first.run('python manage.py check'), /quorate\.W001/);
     await first.edit('create_pages(2)');
@@ -94,6 +101,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
       (await client.waitFor((await client.schedules.run('s')).taskId, { timeout: '1m' })).state;
     await schedule(name);
 
+    // During the transition, the worker serves both the old and the new names.
     first.configure({ prefix: 'first', old_prefixes: [''] });
     await first.startWorker();
     await untilIdle();
@@ -101,6 +109,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
     t.equal(await first.edit(`get_status("${waiting[0]?.id}")`), 'SUCCESSFUL');
     await schedule(`first:${name}`);
 
+    // The schedule has the new name now, so the old names can go.
     await first.stop();
     first.configure({ prefix: 'first' });
     await first.startWorker();
@@ -112,6 +121,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
   });
 
   await t.test('search finds every page that was renamed in the admin', async (t) => {
+    // The previous test has created two pages.
     await first.edit(`create_pages(${PAGES - 2})`);
     await untilIdle();
     await first.edit('rename_pages()');

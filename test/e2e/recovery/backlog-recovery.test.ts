@@ -30,6 +30,7 @@ import { handler, submit } from '../../unit/cluster/helpers.js';
 import { until } from '../../unit/manager/process-helpers.js';
 import { temporary } from '../cluster.js';
 
+/** These tasks are a large backlog for the state of 8 MiB that the test allows. */
 const IDS = Array.from({ length: 801 }, (_, n) => taskId(`t${n}`));
 const CANCELLED = IDS.filter((_, n) => n % 100 === 7);
 const toInput = (id: string): string => `${hash('sha512', id)} ü`.padEnd(900, id);
@@ -67,6 +68,7 @@ t.test('every task keeps its texts, and damage costs only the tasks that it hits
     wallMs: Date.now(),
   });
 
+  // Start a single manager, whose periodic write of the state never comes during the test.
   fs.mkdirSync(at('live'));
   const alone = founded(1);
   const anywhere = { host: '127.0.0.1', port: 0 };
@@ -92,7 +94,8 @@ t.test('every task keeps its texts, and damage costs only the tasks that it hits
     await propose(...IDS.slice(1).map(submitWithTexts));
     await until(() => replica.state.tasks.texts.heldBytes === 0, 'the texts have left memory');
 
-    // These changes of stored packs are only in the log when the directory is copied.
+    // These last changes are only in the log when the directory is copied. The copy, `killed`, is
+    // what a kill of the manager would leave behind.
     await propose(submitWithTexts('t0'));
     for (const id of CANCELLED) await propose({ type: 'cancel', taskId: id, reason: '' });
     fs.cpSync(at('live'), at('killed'), { recursive: true });
@@ -102,6 +105,7 @@ t.test('every task keeps its texts, and damage costs only the tasks that it hits
     await manager.stop();
   }
 
+  // A replay, a salvage, and a restore of either kind of backup each find every task.
   await (await openSalvage(at('killed'))).save(into('salvaged'));
   await backUpStopped(at('killed'), at('offline.backup'), () => {});
   for (const name of ['online', 'offline'])
@@ -117,7 +121,8 @@ t.test('every task keeps its texts, and damage costs only the tasks that it hits
     t.same(await listLost(at('killed')), [], `recovery ${round}`);
   }
 
-  // A restored directory has no log from which the record could be made again.
+  // Overwrite 64 bytes in each large file of a restored directory. Such a directory has no log from
+  // which the damaged records could be made again.
   for (const name of fs.readdirSync(at('online/db'))) {
     const file = fs.readFileSync(at(`online/db/${name}`));
     if (file.length < 50_000) continue;

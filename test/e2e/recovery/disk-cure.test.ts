@@ -1,6 +1,9 @@
 /**
  * The runbook's steps for a full disk, with each manager on an ext4 file system of its own.
  * DISK_MIB (default 400) and MANAGERS (default 3) set the scale.
+ *
+ * The cluster refuses new tasks once the free space is below the threshold `short`. Each manager
+ * also keeps a file called `reserve`, which it shrinks when it needs room.
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -23,7 +26,7 @@ const TIME_SCALE = Math.ceil(DISK_MIB / 1024);
 const mayMount =
   spawnSync('unshare', ['--mount', 'sh', '-c', 'losetup --find && mkfs.ext4 -V']).status === 0;
 
-/** 100 kB that do not compress. */
+/** Returns a task that no worker runs. Its input has 100 kB, and does not compress. */
 const task = () =>
   ({
     run: { type: 'handler', name: 'nobody', input: randomBytes(75_000).toString('base64') },
@@ -72,6 +75,7 @@ async function cure(t: Test): Promise<void> {
   const waitForDisks = <T>(what: string, look: Parameters<typeof waitFor<T>>[1]) =>
     waitFor(what, look, describeFreeSpace, WAIT_MS * TIME_SCALE);
 
+  /** Runs a `quorate` command, which must succeed and must end no manager. */
   const step = async (...args: string[]): Promise<void> => {
     const { code, stderr } = await cluster.cli(...args, '--request-timeout', `${30 * TIME_SCALE}s`);
     local.assertNobodyDied();
@@ -85,6 +89,7 @@ async function cure(t: Test): Promise<void> {
   const restart = (serverId: number) => cluster.restart(serverId, WAIT_MS * TIME_SCALE);
   const cancel = () => step('cancel', '--state', 'pending');
 
+  /** Submits tasks, 64 at a time, until the cluster refuses them for lack of disk space. */
   const fill = async (): Promise<void> => {
     // On a large disk the state is full first. Finished tasks then take the rest.
     for (;;) {
@@ -99,11 +104,13 @@ async function cure(t: Test): Promise<void> {
     }
   };
 
+  /** Waits until each disk has more than this share of its initial free space. */
   const waitUntilReclaimed = (share: number) =>
     waitForDisks('the space to be reclaimed', () =>
       disks.every((disk) => getSpace(disk).freeBytes > share * freeAtStart),
     );
 
+  /** Cancels and purges as the runbook says, and checks that tasks are accepted again. */
   const recover = async (): Promise<void> => {
     await cancel();
     await step('purge', '--older-than', '0');
@@ -115,6 +122,7 @@ async function cure(t: Test): Promise<void> {
     local.assertNobodyDied();
   };
 
+  // In the first case, tasks alone fill the disks.
   await fill();
   if (MANAGERS >= 3) {
     // A manager falls behind while the disks are as full as submits can make them.
@@ -128,7 +136,8 @@ async function cure(t: Test): Promise<void> {
   await waitUntilReclaimed(0.7);
   t.comment(describeFreeSpace());
 
-  // Other files take the space that was kept for cancelling the backlog, and stay.
+  // In the second case, other files take the space that was kept for cancelling the backlog. The
+  // backlog has 1.5 times the size of `short`, and those files leave only 0.9 times that size free.
   const count = (1.5 * getDiskThresholds(getSpace(disks[0] as string).sizeBytes).short) / 100_000;
   for (let done = 0; done < count; done += 16)
     await Promise.all(Array.from({ length: 16 }, submit));
@@ -150,6 +159,7 @@ async function cure(t: Test): Promise<void> {
   await t.resolves(local.startManager(1).ready, `a manager starts; ${describeFreeSpace()}`);
 }
 
+// The file runs itself again in a mount namespace, where DISKS_IN names a folder for the mounts.
 if (mayMount) enterMountNamespace(import.meta.filename);
 t.setTimeout(7_200_000);
 t.test(

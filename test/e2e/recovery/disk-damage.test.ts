@@ -32,6 +32,7 @@ t.test(
   async (t) => {
     const cluster = await TestCluster.start(t);
 
+    /** Submits tasks of three sizes, and notes their ids and results for `cluster.verdict`. */
     const submit = async (from: number, to: number): Promise<void> => {
       const tasks = Array.from({ length: to - from }, (_, index) => {
         const id = `task-${from + index}`;
@@ -76,12 +77,13 @@ t.test(
     );
     await cluster.settle();
 
-    // With one of the others gone its vote is needed.
+    // While the leader is down, the vote of the repaired manager is needed.
     const other = await cluster.killLeader();
     await submit(300, 350);
     await cluster.restart(other.serverId);
     await cluster.settle();
 
+    // No task was lost or completed twice, the managers agree, and every process stops cleanly.
     t.same(faults(await cluster.verdict()), {});
     t.equal(cluster.acknowledged.size, 350);
     t.same(await cluster.stop(), []);
@@ -94,7 +96,8 @@ t.test('managers whose last writes were all torn by one power cut elect a leader
   const { places } = cluster.local;
   await Promise.all([...cluster.local.managers.values()].map((child) => cluster.local.kill(child)));
 
-  // The header of a fragment of 3,000 bytes, its first bytes, and unwritten sectors.
+  // A torn write in LevelDB's log: the header of a fragment (a checksum, the length 0x0bb8 or
+  // 3,000, and a type), the first bytes of that fragment, and then unwritten sectors.
   const tail = Buffer.alloc(700_000).fill(Buffer.of(1, 2, 3, 4, 0xb8, 0x0b, 1), 0, 100);
   for (const { directory } of places)
     for (const name of readdirSync(join(directory, 'db')))
@@ -102,6 +105,7 @@ t.test('managers whose last writes were all torn by one power cut elect a leader
 
   await Promise.all(places.map(({ serverId }) => cluster.restart(serverId)));
   await cluster.client.cancel('kept');
+  // Each manager has kept the torn bytes in `db.tails`.
   for (const { directory } of places) t.equal(readdirSync(join(directory, 'db.tails')).length, 1);
   t.same(await cluster.stop(), []);
 });

@@ -9,6 +9,7 @@ import { enterMountNamespace } from '../mounts.js';
 
 const INPUT = 'x'.repeat(100_000);
 const mayMount = spawnSync('unshare', ['--mount', 'true']).status === 0;
+// The file runs itself again in a mount namespace, where DISKS_IN names a folder for the mounts.
 if (mayMount) enterMountNamespace(import.meta.filename);
 
 t.setTimeout(300_000);
@@ -36,6 +37,7 @@ t.test(
         body: JSON.stringify(body),
       });
     const acknowledged: string[] = [];
+    /** The header Retry-After and the body of the last response to a submit. */
     let lastResponse = '';
     const submit = async (): Promise<number> => {
       const id = `t${acknowledged.length}`;
@@ -54,6 +56,7 @@ t.test(
 
     await submitUntil(200);
 
+    // This leaves at most 24 MiB. On a disk of this size, tasks are refused below 25 MiB.
     execFileSync('fallocate', ['--length', '176M', other]);
     await submitUntil(507);
     t.match(lastResponse, /^10 .*"code":"storageNearlyFull".*quorate purge/);

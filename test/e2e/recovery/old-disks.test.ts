@@ -2,6 +2,8 @@
  * The majority is lost and the cluster is recovered from a survivor. Then the two old disks start
  * again, and reach each other and the workers but not the survivor. They form a quorum of the
  * previous timeline, and can learn of the new timeline only from a worker.
+ *
+ * A timeline is one history of the cluster, and each recovery begins a new timeline.
  */
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -26,6 +28,7 @@ for (let round = 0; round < ROUNDS; round += 1) {
   t.test(
     `old disks that are cut off from the survivor m${survivor} run nothing, and stop`,
     async (t) => {
+      // The managers talk to each other through these links, which the test can cut.
       const links = new Links();
       t.teardown(() => links.close());
       const cluster = await TestCluster.start(t, {
@@ -106,6 +109,7 @@ t.test(
     await local.stopOne(manager(3));
     cpSync(m3, copy, { recursive: true });
     await local.startManager(3).ready;
+    // Each manager remembers how often its peers have started. That number gives an old copy away.
     await waitFor(
       'm2 to see the new start',
       () => new PeerStore(m2).seen.get(serverId(3))?.number === 2,
@@ -118,6 +122,7 @@ t.test(
     // If m2 accepted the old copy of m3, the two would form a majority without that task.
     restoreCopy();
     await local.startManager(2).ready;
+    // From here on, m3 is started again whenever it exits, as under a supervisor.
     local.restartOnExit = true;
     local.startManager(3);
     await expectRejection('at its first start');
@@ -127,6 +132,7 @@ t.test(
     local.restartOnExit = false;
     await local.kill(manager(3));
 
+    // This time the old copy first starts alone, which raises its own number of starts.
     restoreCopy();
     await local.startManager(3).ready;
     await local.kill(manager(3));

@@ -1,4 +1,9 @@
-/** A backup is restored beside the live cluster, and started with the live flags. */
+/**
+ * A backup is restored beside the live cluster, and started with the live flags.
+ *
+ * Without --take-over, a restore makes an independent copy with a new cluster id. Operators use
+ * that to rehearse a restore, which is called a drill.
+ */
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Child, type LocalManager, managerArgs } from '../../../src/cli/lib/children.js';
@@ -56,6 +61,7 @@ for (const tls of [false, true]) {
     };
     t.not(restored.cluster, (await live.client.managers.getMembership()).clusterId);
 
+    // Only the data directory and the ports differ from the flags of the live manager.
     const [api, peer] = [await freePort(), await freePort()];
     const liveFlags = [...managerArgs(local.places, 1), ...local.tlsArgs('manager'), ...backupArgs];
     const start = (data: string, host = '127.0.0.1') =>
@@ -78,6 +84,7 @@ for (const tls of [false, true]) {
     });
     t.teardown(() => copy.close());
 
+    // The copy has its own tasks, leader, nodes and folder of backups.
     t.match(await copy.cancel('a'), { state: 'cancelled' });
     t.match(await live.client.getTask('a'), { state: 'pending' });
     t.equal((await copy.cluster.getLeader()).leader?.address, address);
@@ -85,6 +92,7 @@ for (const tls of [false, true]) {
     await waitFor('a backup of the copy', () => backupsIn(`backups/${restored.cluster}`)[0]);
     t.same(backupsIn('backups'), [liveBackup]);
 
+    // The live cluster's certificate authority and token are of no use at the copy.
     if (tls) {
       t.equal((await copy.tokens.list()).length, 1, 'it has only the new token');
       await t.rejects(fetchWith(local.credentials, `${address}/v1/tasks`), {
@@ -100,6 +108,7 @@ for (const tls of [false, true]) {
       );
     }
 
+    // A worker of the copy does not displace the live worker with the same name.
     const env = tls
       ? { QUORATE_TOKEN: (await copy.tokens.create({ name: 'workers', role: 'worker' })).token }
       : {};
@@ -130,6 +139,8 @@ for (const tls of [false, true]) {
     t.match(await restore('next', '--take-over'), running);
     t.notOk(existsSync(path('next')));
 
+    // The take-over succeeds once the live manager has stopped. When that manager is back, a clone
+    // of its disk can be neither recovered nor started.
     await local.stopOne(local.managers.get(1) as Child);
     t.match(await restore('next', '--take-over'), { code: 0 });
     cpSync((local.places[0] as LocalManager).directory, path('clone'), { recursive: true });

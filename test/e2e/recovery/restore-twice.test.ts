@@ -1,4 +1,9 @@
-/** An operator restores the same file twice and follows the checklist, while a worker lives on. */
+/**
+ * An operator restores the same file twice and follows the checklist, while a worker lives on.
+ *
+ * An epoch is the number that identifies an attempt. Epochs must keep growing across restores, so
+ * that other systems can use them to reject an old attempt.
+ */
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -22,6 +27,8 @@ t.test('a second restore gives higher epochs, and each command says what it did'
   const submit = (id: string, maxAttempts: number, ...argv: string[]) =>
     client.submit({ id, maxAttempts, run: { type: 'exec', argv } });
 
+  // The backup has two tasks that may run only once, one running and one pending. The checklist
+  // that a restore prints must lead to these two, and not to `other`.
   await submit('begun', 1, 'sleep', '600');
   await waitFor('its start', async () => (await client.getTask('begun')).state === 'running');
   t.match(await read('pause'), /^paused the cluster\n/);
@@ -44,6 +51,7 @@ t.test('a second restore gives higher epochs, and each command says what it did'
   t.match(checklist, /cancel --force.*1 pending task.*1 running task.*quorate signal/s);
   const listed = [];
   for (const [, command = ''] of checklist.matchAll(/List them with: quorate (.*)/g)) {
+    // Split the command into words as a shell would, with its single quotes.
     const args = Array.from(command.matchAll(/'(.*?)'|\S+/g), ([word, quoted]) => quoted ?? word);
     listed.push(JSON.parse(await read(...args, '--json')).id);
   }
@@ -57,6 +65,7 @@ t.test('a second restore gives higher epochs, and each command says what it did'
   t.equal(await read('resume'), 'the cluster was not paused\n');
   const first = await client.waitFor('once');
 
+  // After the second restore, `once` is pending again, and runs with a much higher epoch.
   await restore();
   await client.cluster.resume();
   const { epoch } = await client.waitFor('once', { timeout: '90s' });

@@ -1,4 +1,10 @@
-/** Damages the directory of a real agent, and checks what `quorate recover --salvage-to` saves. */
+/**
+ * Damages the directory of a real agent, and checks what `quorate recover --salvage-to` saves.
+ *
+ * The folder `db` is a LevelDB. Its `.log` file has the latest writes, which the next start turns
+ * into a table file. The database holds both the Raft log and the records of the state, so a
+ * salvage can rebuild a damaged record if it still has the log entries.
+ */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
@@ -99,7 +105,9 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
   const ids: string[] = [];
   let revocable: string | undefined;
 
-  // Each start makes a table. The salvage in between leaves a log without its beginning.
+  // Fill `original` in four runs of an agent, so that it has several tables. The first run uses
+  // `young`, whose salvage leaves a Raft log without its beginning. Each run revokes the previous
+  // run's token, and adds small and large tasks, of which every second one finishes.
   for (const [round, directory] of [young, original, original, original].entries()) {
     if (round === 1) await salvage(young, original);
     const agent = await start(t, directory);
@@ -118,12 +126,13 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
         run: { type: 'handler', name: count % 2 ? 'echo' : 'absent', input },
       });
       if (count % 2) await client.waitFor(id);
-      // A list writes the state.
+      // Listing the tasks makes the manager write its state.
       if (count % 8 === 0) await client.listTasks();
     }
     await agent.close();
   }
 
+  /** Makes `copy` an undamaged copy of `original`, and removes the last salvage. */
   const reset = (): void => {
     for (const path of [copy, saved]) fs.rmSync(path, { recursive: true, force: true });
     for (const name of listFiles(original)) fs.cpSync(join(original, name), join(copy, name));
@@ -151,6 +160,7 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
   for (const name of listFiles(original).filter((file) => !/^(agent|db\/LO|\.)/.test(file))) {
     const { size } = fs.statSync(join(original, name));
     const places = Array.from(
+      // Tables and logs have numbers as names. Other files get an eighth as many offsets.
       { length: name.startsWith('db/0') ? PLACES : PLACES >> 3 },
       () => random.uint32() % size,
     );
@@ -182,6 +192,7 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
         seen.failed += report.losses.length;
       }
   }
+  // The cases above must have reached each kind of loss.
   t.ok(seen.incomplete > seen.revoked && seen.revoked > 0 && seen.failed > 0, JSON.stringify(seen));
 
   reset();
@@ -236,6 +247,7 @@ t.test('an agent starts after a crash and damage to its last write, with an aler
   const { storage } = await openStopped(live);
   const donor = join(root, 'donor');
   const first = await start(t, donor);
+  // The donor's entries are appended to `live` below, as its very last write.
   await first.client.submitMany(tasks);
   await first.close();
 
@@ -275,6 +287,8 @@ t.test('an agent starts after a crash and damage to its last write, with an aler
     await client.submitMany(tasks);
     t.equal(await countPending(), 500);
 
+    // A warning expires, but a bad alert stays. The second argument says whether the manager is the
+    // only voter. Peers would restore a dropped write, so only the corrected bit is reported then.
     const config = { directory, name: 'a' };
     const twoDaysLater = Date.now() + 2 * 86_400_000;
     t.equal(readLastWriteAlert(config, true, twoDaysLater) !== null, level === 'bad');
@@ -317,6 +331,8 @@ for (const tls of [false, true])
       }) as const;
     const command = 'quorate recover --data-dir data --salvage-to data-new --yes';
 
+    // Write to a volume, and leave two tasks with large inputs, and a task that depends on one of
+    // them.
     const first = await open('data');
     await first.client.submit(append('a'));
     await first.client.waitFor('a');
@@ -335,11 +351,13 @@ for (const tls of [false, true])
     await second.client.tokens.revoke(stolen.id);
     await second.close();
 
-    // Damage the stored inputs and, with TLS, the records of the revocation.
+    // Damage the stored inputs, whose keys begin with `i/`. With TLS, also damage the records of
+    // the revocation.
     for (const [key, read] of [...readRemains(at('data')).records].reverse())
       if (key.startsWith('i/')) destroy(at('data'), read().subarray(9000, 9016));
     if (tls) for (const text of ['removeToken', '"tokens":[']) destroy(at('data'), text);
 
+    // The agent refuses the directory. The salvage reads it without changing it.
     await t.rejects(open('data'), { code: 'storageDamaged', message: /recover .* --salvage-to/ });
     const before = hashFiles(at('data'));
     await t.rejects(terminal.run(command.replace('data-new', 'data')), /new or empty directory/);
@@ -357,6 +375,7 @@ for (const tls of [false, true])
     for (const id of ['waiting', 'cancelled'])
       await t.rejects(client.retry(id), { code: 'retryRejected' });
 
+    // The revoked token has not come back to life.
     const thief = new QuorateClient({
       managers: [readAccess(at('data-new'))?.address as string],
       token: stolen.token,
@@ -366,6 +385,7 @@ for (const tls of [false, true])
       { code: 'tokenInvalid' },
     );
 
+    // The volume still has the `a` from before the damage.
     await client.submit(append('b'));
     await client.cluster.resume();
     t.equal((await client.waitFor('b')).result?.value, 'ab');

@@ -1,4 +1,11 @@
-/** Plants throws in real managers, and follows the runbook's steps with the bugs still in place. */
+/**
+ * Plants throws in real managers, and follows the runbook's steps with the bugs still in place.
+ *
+ * The id of a task triggers each bug. An id that begins with `poison` throws when its submit is
+ * applied, `unwritable` throws when the state is written, and `breaks-NAME` throws in the
+ * controller NAME. To void a command is to make a recovery skip it. A command is named as
+ * INDEX:POSITION, by its log entry and its position in that entry.
+ */
 import { join } from 'node:path';
 import type { Child, LocalManager } from '../../../src/cli/lib/children.js';
 import t, { type Test } from '../../exact-tap.js';
@@ -10,6 +17,10 @@ t.setTimeout(600_000);
 const HOOK = new URL('./planted-throws.js', import.meta.url);
 const PLANTED = { NODE_OPTIONS: `--import ${HOOK}` };
 const SECRET = 'the-secret-input';
+/**
+ * The runbook's section whose five commands are `backup`, `recover` (which only names the failing
+ * command), `recover --void`, `manager` and `audit`.
+ */
 const VOID_STEPS = 'A command cannot be applied';
 
 const task = (id: string) =>
@@ -56,6 +67,7 @@ async function start(t: Test, managers: number) {
       );
       return manager;
     },
+    /** The commands of a section of the runbook, with its placeholders filled in. */
     steps: (section: string, place: LocalManager, names: Record<string, string> = {}) =>
       getCommands(section, {
         DIRECTORY: place.directory,
@@ -63,7 +75,10 @@ async function start(t: Test, managers: number) {
         'HOST:PORT': hostOf(place),
         ...names,
       }),
-    /** Sends one request, which is not repeated, and waits until no quorum is left. */
+    /**
+     * Submits these tasks in one request, which is not repeated. Waits until most managers have
+     * exited, and kills the others.
+     */
     async breakWith(...ids: string[]): Promise<void> {
       await cluster
         .fetch(`${local.addressOf(await local.leader())}/v1/tasks/batch`, {
@@ -101,7 +116,8 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
   t.ok(ref, 'the log names the command', { log });
   t.notOk(log.some((line) => line.includes(SECRET)));
 
-  // The first leader may have applied the entry before its own disk had it.
+  // Find a disk that has the entry. The first leader may have applied the entry before its own disk
+  // had it.
   const file = join(temporary(t), 'backup');
   let survivor: LocalManager | undefined;
   for (const place of local.places) {
@@ -115,6 +131,7 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
     FILE: file,
     'INDEX:POSITION': ref,
   });
+  // The backup ends before the failing entry, so it has only the task `before`.
   const saved = await run(backup);
   t.match(saved.stdout, / 1 task not finished/);
   t.match(saved.stderr, /the backup lacks log entries .*submit poison/);
@@ -130,6 +147,7 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
   );
   await serve(survivor, manager);
 
+  // The other two managers join the recovered one.
   for (const place of local.places.filter((other) => other !== survivor)) {
     const [rejoin] = steps('QuorateManagerDown', place, { 'HOST:PORT': hostOf(survivor) });
     t.equal((await run(rejoin)).code, 0);
@@ -145,6 +163,7 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
   const { actor, id } = JSON.parse((await run([...audit, '--json'])).stdout);
   t.strictSame({ actor, id }, { actor: 'console', id: `${ref} submit poison` });
 
+  // The recovery has kept a copy of the old data. `cli` runs without the planted bugs.
   const copy = /before is in (\S+)\.\n/.exec(recovered.stdout)?.[1] as string;
   const fixed = await cli(t, ['backup', `${file}-fixed`, '--data-dir', copy]);
   t.match(fixed.stdout, / 4 tasks not finished/, 'a build with a fix finds everything in the copy');
@@ -160,6 +179,7 @@ t.test('two commands that throw are both named, and the backup can be restored',
   const [backup, inspect = [], , manager] = steps(VOID_STEPS, place, { FILE: file });
   await run(backup);
 
+  // Each refusal suggests the flags for the next try.
   const first = /use (--void \d+:1)$/m.exec((await run(inspect)).stderr)?.[1] as string;
   const second = await run([...inspect, ...first.split(' '), '--yes']);
   const both = /use (--void (\d+):1 --void \2:2)$/m.exec(second.stderr)?.[1] as string;
@@ -198,7 +218,7 @@ t.test('recover finds the command after which the state cannot be written', asyn
   t.equal((await running.done).code, 0, 'it writes its state, and stops');
 });
 
-// One for each trigger: an iteration, a tick, and a callback after it.
+// These controllers cover the three triggers: an iteration, a tick, and a callback after a tick.
 for (const name of ['placement', 'schedules', 'leases'])
   t.test(`the controller ${name} is disabled until its task is cancelled`, async (t) => {
     const { cluster, log, run, serve, steps, breakWith } = await start(t, 1);

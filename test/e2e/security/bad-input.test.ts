@@ -28,6 +28,7 @@ interface Reply {
   readonly body: unknown;
 }
 
+/** Sends the path exactly as given. An object goes as JSON, and a JSON response is parsed. */
 function send(
   base: string,
   method: string,
@@ -75,6 +76,7 @@ interface ManagerSetup {
   readonly directory: string;
 }
 
+/** Chooses a directory, ports and options for a manager, without starting it. */
 async function prepareManager(t: Test): Promise<ManagerSetup> {
   const cluster = await InProcessCluster.create(t);
   return { ...cluster.portsOf(1), directory: cluster.root, options: cluster.flagsOf(1) };
@@ -118,6 +120,7 @@ t.test('invalid requests', async (t) => {
 
   const deep = `${'{"a":'.repeat(5000)}1${'}'.repeat(5000)}`;
   const node = { id: 'n', capacity: CAPACITY, incarnation: 'i', held: [] };
+  // Each row has a request and the error that it must get. An empty string means no body.
   const cases: [
     name: string,
     method: string,
@@ -420,6 +423,7 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
   );
   const { epoch } = (await send(base, 'GET', '/v1/tasks/real')).body as TaskView;
 
+  // The epoch identifies an attempt. These reports name an unknown task, or a wrong epoch.
   const wrong = await report('n1', session, [
     { taskId: 'invented', epoch: 1, state: 'succeeded', result: RESULT },
     { taskId: 'real', epoch: epoch + 1000, state: 'succeeded', result: RESULT },
@@ -469,6 +473,7 @@ t.test('unknown callers on the peer port', async (t) => {
   await waitUntilLeader(manager);
   await submitTask(manager.apiAddress, 'before');
 
+  /** Resolves with all that the manager has answered, once it has closed the connection. */
   const sendToPeerPort = (bytes: Buffer): Promise<string> =>
     new Promise((resolve) => {
       let text = '';
@@ -482,6 +487,7 @@ t.test('unknown callers on the peer port', async (t) => {
     });
 
   const { encodeFrameHeader, PREAMBLE } = await import('../../../src/manager/peers/frames.js');
+  /** The first bytes that another manager would send, with these fields replaced. */
   const hello = (fields: object): Buffer => {
     const payload = Buffer.from(
       JSON.stringify({
@@ -644,6 +650,7 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
     `the cluster's time: ${times.join(', ')}`,
   );
   const { body } = await send(base, 'GET', '/v1/cluster');
+  // Six tasks were submitted, and the node has one slot.
   t.match((body as ClusterView).tasks, { pending: 5, assigned: 1 });
 
   // Silence is measured by the monotonic clock, so a silent node is lost regardless of the wall

@@ -1,6 +1,9 @@
 /**
  * Founds, joins (in both ways) and uses a TLS cluster from the command line, and rotates its
  * certificate authority.
+ *
+ * A token also names the certificate authority (CA) that its holder trusts. A manager keeps its
+ * certificates in the file `keys/ring`. The exit code 2 means a wrong usage, and 5 a conflict.
  */
 import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -44,6 +47,7 @@ t.test(
     };
     const managers = api.map((address) => `https://${address}`);
 
+    // m1 founds the cluster.
     t.match(await cli(t, ['init', '--data-dir', data(1), '--out', join(folder, 'admin')]), {
       code: 0,
     });
@@ -68,6 +72,7 @@ t.test(
       await createTokenFile('worker'),
     ];
 
+    // m2 joins with `quorate join`, and m3 with --initial-cluster.
     t.match(
       await cli(t, ['join', api[0] as string, '--data-dir', data(2), '--token-file', managerToken]),
       {
@@ -101,6 +106,7 @@ t.test(
       });
     await expectTaskRuns('over TLS');
 
+    // Wrong credentials are rejected. `stranger` has the admin token of another cluster.
     const stranger = file(
       'stranger',
       (
@@ -112,7 +118,8 @@ t.test(
       ).adminToken,
     );
 
-    // None of these errors is transient, so none is retried.
+    // None of these errors is transient. If one were retried, its timeout of an hour would hang the
+    // test.
     const expectRejection = async (
       code: string,
       exit: number,
@@ -194,6 +201,7 @@ t.test(
     });
     await Promise.all(rejectedWorkers);
 
+    // A login stores the token and all managers. A refused login must not replace them.
     const loggedIn = { env: { XDG_CONFIG_HOME: join(folder, 'config') } };
     const login = (token: string) =>
       cli(t, ['login', api[2] as string, '--context', 'here', '--token-file', token], loggedIn);
@@ -206,6 +214,7 @@ t.test(
       stderr: /error \[permissionDenied\]: worker has the role worker, and this needs read/,
     });
 
+    // A rotation adds a second CA, and the cluster keeps working.
     t.match(await cli(t, ['ca', 'rotate'], admin), { code: 0, stdout: /\nno .*\nyes / });
     const getRing = (id: number): string => readFileSync(join(data(id), 'keys', 'ring'), 'utf8');
     const newest = JSON.parse(
@@ -274,6 +283,7 @@ t.test(
     }
     t.match(await cli(t, ['managers'], admin), { code: 0, stdout: /m1 .*\nm[23] .*\nm[23] / });
 
+    // Removing the old CA needs a newer token, and --force while a worker still depends on that CA.
     t.match(await cli(t, ['ca', 'prune'], admin), {
       code: 2,
       stderr: /your token names a CA that would be removed/,
@@ -290,6 +300,7 @@ t.test(
       'it trusts only the old certificate authority',
     );
 
+    // Whoever can reach the leader's data directory can get a new admin token.
     const leaderLine =
       (await cli(t, ['managers', '--json'], newer)).stdout
         .split('\n')

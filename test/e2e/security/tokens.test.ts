@@ -17,6 +17,7 @@ t.test(
     const managers = [`http://127.0.0.1:${first}`];
     const data = join(folder, 'm1');
 
+    // Found the cluster. Only the token that `init` prints gives access.
     const prepared = await cli(t, ['init', '--data-dir', data, '--json']);
     const { adminToken } = JSON.parse(prepared.stdout) as { adminToken: string };
     const admin = join(folder, 'admin');
@@ -78,6 +79,7 @@ t.test(
       'no token is created if it cannot be written',
     );
 
+    // A worker joins. The roles execute and admin may run a program, and the role read may not.
     const worker = startCli(t, [
       'worker',
       '--node',
@@ -107,6 +109,7 @@ t.test(
       { code: 0 },
     );
 
+    // A second manager can join only with a token for managers.
     const other = join(folder, 'm2');
     const joinArgs = ['join', `127.0.0.1:${first}`, '--data-dir', other];
     t.match(await cli(t, joinArgs), {
@@ -159,6 +162,7 @@ t.test(
       },
     );
 
+    // Access to the data directory gives a new admin token, which then revokes the worker's token.
     const reset = await cli(t, ['tokens', 'reset', '--data-dir', data]);
     t.equal(reset.code, 0, reset.stderr);
     const newAdmin = join(folder, 'new');
@@ -205,6 +209,7 @@ t.test('quorate login remembers a cluster, and never sends its token to another'
   t.equal(statSync(join(folder, 'config/quorate/contexts.json')).mode & 0o777, 0o600);
 
   t.match(await cli(t, ['tokens'], { env }), { code: 0, stdout: /first/ });
+  // Under another host name, the same manager counts as another cluster.
   t.match(await cli(t, ['tokens', '--managers', `http://localhost:${port}`], { env }), {
     code: 1,
     stderr: /tokenMissing/,

@@ -1,6 +1,9 @@
 /**
  * Deploys an application and its database behind a real nginx. nginx resolves the name of its
  * upstream only once, so an instance's address must keep working after it is replaced.
+ *
+ * A "surge" is a rollout that starts the new instance before it stops the old one. The tests build
+ * on each other.
  */
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, rmSync } from 'node:fs';
@@ -22,6 +25,7 @@ http {
   server { listen 8080; location / { proxy_pass http://app:8000; proxy_connect_timeout 3s; } }
 }`;
 const PERL = ['/usr/bin/perl', '-MIO::Socket::INET', '-e'];
+/** Perl code that opens the listening socket `$s`. */
 const listen = (port: number): string =>
   `$SIG{PIPE} = 'IGNORE'; $s = IO::Socket::INET->new(LocalPort => ${port}, Listen => 9) or die;`;
 /**
@@ -29,7 +33,10 @@ const listen = (port: number): string =>
  */
 const DB = `${listen(5432)} while ($c = $s->accept) { $_ = <$c>;
   if (/^write/) { open F, '>>/log/writes'; print F; close F } print $c 'row'; close $c }`;
-/** Needs a moment to stop, and then writes once more. */
+/**
+ * A web server that responds with RELEASE and the database's answer, such as `one row`. On SIGTERM
+ * it waits for STOP seconds, sends `write` to the database, and exits.
+ */
 const APP = `sub ask { my $d = IO::Socket::INET->new('db:5432') or exit 1; print $d "@_\\n"; <$d> }
   $SIG{TERM} = sub { select undef, undef, undef, $ENV{STOP}; ask('write'); exit }; ${listen(8000)}
   while ($c = $s->accept) { while (<$c>) { last if /^\\r$/ }
@@ -136,6 +143,7 @@ async function checkApplication(t: Test): Promise<void> {
     await failed;
     t.same([...new Set(answers)], [`${serving} row`], `all ${answers.length} requests succeed`);
 
+    // The rest only prints details of a failure.
     if (t.passing()) return;
     const positions = answers.flatMap((answer, index) =>
       answer === `${serving} row` ? [] : index,
@@ -162,6 +170,7 @@ async function checkApplication(t: Test): Promise<void> {
     // Podman holds a connection that arrives before the container has started, and never answers it.
     await settle('nginx');
     await untilServed('one');
+    // `controlAddress` is on the node's second interface, which it does not advertise.
     t.equal((await fetch(`http://${node.controlAddress}:8080`)).status, 200);
     await t.rejects(fetch(`http://${node.controlAddress}:5432`), {
       cause: { code: 'ECONNREFUSED' },
@@ -185,6 +194,7 @@ async function checkApplication(t: Test): Promise<void> {
       await release('four');
       await checkBrokenRelease(t, 'four');
 
+      // Count the container's own IP addresses in the kernel's routing table, except loopback.
       const routes = engine.docker('exec', await findContainer('app'), 'cat', '/proc/net/fib_trie');
       const addresses = new Set(routes.match(/ (?!127)[\d.]+(?=\n\s+\/32 host LOCAL)/g));
       t.equal(addresses.size, MAX_SPARE_ADDRESSES + 3, "with those of a surge, and the engine's");
@@ -200,7 +210,7 @@ async function checkApplication(t: Test): Promise<void> {
 
   const writes = join(log, 'writes');
   await t.test('at a shutdown, the last write finds its database', async (t) => {
-    // The instance stays, and has started without dependsOn.
+    // This restores dependsOn without replacing the instance, which has started without it.
     await release('five', {}, '1');
     rmSync(writes);
     t.equal(await node.stopWorker('SIGINT'), 0);
@@ -220,6 +230,7 @@ async function checkApplication(t: Test): Promise<void> {
   });
 
   await t.test('a removal also stops the database last, and keeps the volumes', async (t) => {
+    // The application has three services, no schedule and one volume.
     t.match(await cluster.cli('applications'), { stdout: /^shop +3 +0 +1$/m });
 
     rmSync(writes);
@@ -236,6 +247,7 @@ async function checkApplication(t: Test): Promise<void> {
   });
 
   await t.test('nginx reaches two replicas after each deploy, and a crash', async () => {
+    // This server adds its host name to the response, which tells the two replicas apart.
     const script = `${listen(8000)} while ($c = $s->accept) { while (<$c>) { last if /^\\r$/ }
       print $c "HTTP/1.0 200 OK\\r\\n\\r\\n$ENV{RELEASE} $ENV{HOSTNAME}"; close $c }`;
     const healthCheck = {
@@ -275,5 +287,6 @@ async function checkApplication(t: Test): Promise<void> {
 }
 
 const missing = PrivateEngine.missing() ?? (existsSync(NGINX) ? null : 'nginx is not installed');
+// The file runs itself again in a network namespace, and only that second run has the tests.
 if (missing !== null || !(await rerunInOwnNetwork(import.meta.filename)))
   t.test('an application behind nginx', { skip: missing ?? false, timeout: 0 }, checkApplication);

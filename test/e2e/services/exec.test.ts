@@ -35,9 +35,11 @@ const SERVICE = {
   update: { minHealthyTime: 0 },
 };
 
+/** Whether any process has this word in its command line. */
 const isRunning = (word: string): boolean =>
   readdirSync('/proc').some((pid) => tryReadFile(`/proc/${pid}/cmdline`)?.includes(word));
 
+/** A writer that accepts the next chunk only when `listener` has finished. */
 const onOutput = (listener: (bytes: Uint8Array) => unknown): ExecWriter => ({
   write: async (bytes, done) => {
     await listener(bytes);
@@ -74,6 +76,7 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
     client.services.exec('a', ['sh', '-c', script], options);
   await client.services.waitFor('a', WAIT);
 
+  // Input, output and exit codes pass through. 137 means SIGKILL, and 126 or 127 a failed start.
   t.match(await sh('id -u; cat; echo $GREETING >&2; exit 7', { stdin: 'é' }), {
     exitCode: 7,
     stdout: `${uid}\né`,
@@ -95,6 +98,7 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
     stdout: '-T\n',
   });
 
+  // A large stream goes through `cat`. If there are several managers, the leader dies halfway.
   const block = randomBytes(1 << 20);
   const [sent, received] = [createHash('sha1'), createHash('sha1')];
   async function* dump() {
@@ -111,6 +115,7 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
   t.equal(received.digest('hex'), sent.digest('hex'), 'each byte arrives once, also in a failover');
   t.same(await client.listAuditEvents({ type: 'node.lost' }), []);
 
+  // Only a complete input reaches its end. Each kind of interruption kills the command first.
   const complete = await startReader(client, folder);
   complete.stdin.end();
   await complete.result;
@@ -173,6 +178,7 @@ async function checkLimits(t: Test, { client }: TestCluster): Promise<void> {
     return [status?.match(/^(Uid|Gid|Groups|Cap\w+|NoNewPrivs):.*/gm), ...rest];
   };
 
+  // The command is `sleep 9998`, and the instance is `sleep 9999`.
   t.same(await read(9998), await read(9999));
   stop.abort();
   await t.rejects(result, { name: 'AbortError' });
@@ -185,6 +191,8 @@ async function checkOtherWorkers(t: Test, engine: PrivateEngine, folder: string)
   const { PATH } = process.env;
   process.env['PATH'] = `${folder}:${PATH}`;
 
+  // The worker's helper is a Perl program. A fake `perl` on the PATH runs that helper first without
+  // root, and then in a pid namespace from which it cannot see the container's processes.
   for (const [wrapper, envFlag] of [
     ['setpriv --reuid 65534 --inh-caps +dac_override --ambient-caps +dac_override', '-i'],
     ['unshare --pid --fork --mount-proc', '--'],
@@ -214,6 +222,7 @@ async function checkOtherWorkers(t: Test, engine: PrivateEngine, folder: string)
   docker.close();
 }
 
+/** A command also works through the HTTP API of a follower. */
 async function checkFollower(t: Test, cluster: TestCluster): Promise<void> {
   const { client, local } = cluster;
   await client.services.waitFor('a', WAIT);
@@ -233,6 +242,7 @@ async function checkFollower(t: Test, cluster: TestCluster): Promise<void> {
   t.same(await waitFor('output', read), { stream: 'stdout', data: btoa('hi') }, 'via a follower');
 }
 
+/** Creates a temporary folder that other users can enter. */
 function openFolder(t: Test, mode = 0o777): string {
   const folder = temporary(t);
   chmodSync(folder, mode);
@@ -243,6 +253,7 @@ t.test(
   'programs',
   { ...NO_TIMEOUT, skip: process.platform !== 'linux' && 'needs /proc' },
   async (t) => {
+    // Under root, the programs run as the user nobody.
     const uid = process.getuid?.() || 65534;
     const folder = openFolder(t);
     const cluster = await TestCluster.start(t, {
@@ -326,8 +337,10 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
 
   await type('', /\$ $/);
   await type('while :; do stty size; sleep 0.1; done\r', /30 100/);
+  // Resize the terminal, whose path `tty` has printed in the first line.
   execFileSync('stty', ['-F', screen.split('\r')[0] as string, 'rows', '40']);
   await type('', /40 100/);
+  // Press Ctrl-C, and leave. `stty -a` then shows `icanon` if the terminal is back in line mode.
   await type('\x03', /\$ $/);
   await type('exit 5\r', /icanon/);
   t.match(screen, /code 5.* icanon/s, 'a terminal has its size and Ctrl-C, and is restored');

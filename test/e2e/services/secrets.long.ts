@@ -34,11 +34,15 @@ const VALUES = {
 };
 const PRIVATE_IMAGE = `${REGISTRY}/shop/api:1`;
 
+/** Creates the database with the password in /run/password, unless it exists, and serves it. */
 const DATABASE = `[ -d /data/pg ] || initdb -N -A md5 -U shop --pwfile /run/password -D /data/pg
 echo 'host all all all md5' > /data/pg/pg_hba.conf
 exec postgres -D /data/pg -h '*' -k /data -F`;
 const CONNECT = 'echo "url $URL"; psql "$URL" -qAtXc "select 1"';
-/** On SIGUSR1 it prints its secrets, and the password also as PostgreSQL gets it. */
+/**
+ * Connects once, and then idles. On SIGUSR1 it prints a line with its secrets twice: as it is, and
+ * with the URL's percent escapes decoded by the Perl code in DECODE.
+ */
 const API = `${CONNECT} || exit 1; touch /tmp/ready
 trap 'echo "says $URL $(cat /etc/api.conf)" | perl -pe "$DECODE"' USR1
 while :; do sleep 1000 & wait; done`;
@@ -55,6 +59,7 @@ function createFile(): object {
   const toUrl = (address: string) =>
     `postgres://shop:\${secrets.DB_PASSWORD.url}@${address}/postgres`;
   const check = (...command: string[]) => ({ command, interval: '1m', timeout: '1m' });
+  // This is the address of w1, which runs the database.
   const env = { PATH, URL: toUrl('10.1.1.2') };
   return {
     name: 'shop',
@@ -112,6 +117,7 @@ async function checkSecrets(t: Test): Promise<void> {
   chmodSync(volumes, 0o755);
   process.env['DOCKER_CONFIG'] = at('logins');
 
+  /** Every text that is searched for leaked values at the end. */
   const seen: [source: string, text: string][] = [];
   const onLog = (name: string, text: string) => void seen.push([`log of ${name}`, text]);
   const debug = ['--log-level', 'debug'];
@@ -170,10 +176,12 @@ async function checkSecrets(t: Test): Promise<void> {
     seen.push([`output of ${id}`, text]);
     return text;
   };
+  /** Runs the schedule once. Its task pulls the image and connects to the database. */
   const report = async () => client.waitFor((await client.schedules.run('shop.report')).taskId);
 
   const [w1, w2] = [await addNode(), await addNode()];
   const findContainer = (): string => w2.engine.docker('ps', '-q', '-f', 'name=instance');
+  /** Kills the API's container on w2, and waits until both instances serve again. */
   const crash = async (what: string): Promise<void> => {
     const { failureCount } = await getApi();
     w2.engine.docker('kill', findContainer());
@@ -185,11 +193,14 @@ async function checkSecrets(t: Test): Promise<void> {
       stdio: 'pipe',
     });
 
+  // The registry has two accounts: `deploy` for the application, and `node` for a worker's own
+  // login.
   const config = w1.engine.configureRegistry({ deploy: VALUES.login, node: 'its-own' });
   const registry = spawn('docker-registry', ['serve', config], { stdio: 'ignore' });
   t.teardown(() => void registry.kill('SIGKILL'));
   await waitFor('the registry', () => fetch(`http://${REGISTRY}`).catch(() => null));
 
+  // Push the image, and leave neither the image nor a login on the node.
   const logIn = () => w1.engine.docker('login', '-u', 'node', '-p', 'its-own', REGISTRY);
   logIn();
   w1.engine.docker('tag', IMAGE, PRIVATE_IMAGE);
@@ -197,6 +208,7 @@ async function checkSecrets(t: Test): Promise<void> {
   w1.engine.docker('rmi', PRIVATE_IMAGE);
   w1.engine.docker('logout', REGISTRY);
 
+  // The first deploy is refused until the secrets are set.
   writeFileSync(at('shop.json'), JSON.stringify(createFile()));
   t.match(await quorate(apply), { stderr: /secretUnset.*quorate secrets set shop DB_PASSWORD/ });
   await set('DB_PASSWORD', VALUES.first);
@@ -207,6 +219,7 @@ async function checkSecrets(t: Test): Promise<void> {
   await succeed(apply);
   await until('both nodes pull the image and connect', serves(2));
 
+  // Rotate the password correctly: first in the database, and then in the secret.
   query(VALUES.first, `alter user shop password '${VALUES.second}'`);
   t.throws(() => query(VALUES.first, 'select 1'), { message: /authentication failed/ });
   t.match(await set('DB_PASSWORD', VALUES.second), /shop.api is behind.*shop.db is behind/s);
@@ -214,6 +227,7 @@ async function checkSecrets(t: Test): Promise<void> {
   t.match(await succeed(apply), /secrets.DB_PASSWORD.version: 1 -> 2/);
   await crash('a crash after a good rotation is repaired');
 
+  // A mistyped password fails its rollout, and the service keeps the previous value.
   await set('DB_PASSWORD', VALUES.mistyped);
   t.match(await quorate(['services', 'restart', 'shop.api']), {
     code: 1,
@@ -230,12 +244,14 @@ async function checkSecrets(t: Test): Promise<void> {
   const w3 = await addNode();
   await until('a new node needs no setup', serves(3));
 
+  // The application gets a login that the registry refuses.
   t.notMatch(await set('PULL_TOKEN', VALUES.revokedLogin), /behind/);
   t.match(await report(), { state: 'failed', result: { error: /application's login as deploy/ } });
   logIn();
   t.match(await report(), { state: 'succeeded' }, 'after a refusal, a worker tries its own login');
 
   await succeed(['backup', at('backup')]);
+  // A restarted worker adopts its running container, and can restart it without a manager.
   const instanceId = (await getApi()).instances.find(({ nodeId }) => nodeId === 'w2')?.id as string;
   const adopted = findContainer();
   await w2.stopWorker('SIGKILL');
@@ -252,7 +268,7 @@ async function checkSecrets(t: Test): Promise<void> {
     ),
   );
 
-  // This worker process has only the container that an adopting one has created.
+  // The worker restarts again, and adopts the restarted container. It must still mask the secrets.
   await w2.stopWorker('SIGKILL');
   await startWorker(w2);
   const output = await waitFor('its output', async () => {
@@ -317,6 +333,7 @@ async function checkSecrets(t: Test): Promise<void> {
   await until('they start when the values are set', serves(3));
   await readEverything();
 
+  // Add the backup and the workers' files, and search all texts for the values and their hashes.
   const backup = gunzipSync(readFileSync(at('backup'))).toString('latin1');
   t.ok(backup.includes('"id":"shop:DB_PASSWORD"'), 'the search can read the records of a backup');
   seen.push(['backup', backup]);
@@ -340,5 +357,6 @@ const skip =
   (!existsSync(POSTGRES) && "NOT CHECKED: Debian's package postgresql-15 is not installed") ||
   (spawnSync('docker-registry', ['--version']).error && 'docker-registry is not installed') ||
   (PrivateEngine.missing() ?? false);
+// The file runs itself again in a network namespace, and only that second run has the tests.
 if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
   t.test('secrets through rotations, crashes and restores', { skip, timeout: 0 }, checkSecrets);

@@ -1,4 +1,10 @@
-/** Secrets of applications with programs and the command line. secrets.long.ts has containers. */
+/**
+ * Secrets of applications with programs and the command line. secrets.long.ts has containers.
+ *
+ * The tests share one cluster, and later tests use the secrets that the first has set. The worker
+ * has secrets of its own, and its TOKEN must never be confused with the application's TOKEN. 314159
+ * stands for a value that no message may show.
+ */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
@@ -54,6 +60,8 @@ schedules:
 `);
   t.equal(applied.code, 0, applied.stderr);
   await waitFor('both lines', () => readFileSync(at('api'), 'utf8').includes('last'));
+  // A has the value encoded for a URL, and an escaped reference. B has the plain value, and OWN is
+  // the worker's. The service has not asked for a variable TOKEN. The file with KEY follows.
   t.equal(
     readFileSync(at('api'), 'utf8'),
     `a%20b%2Fc%24%26 \${secrets.TOKEN} a b/c$& of-the-worker []\nfirst line\nlast line\n`,
@@ -81,6 +89,7 @@ schedules:
 t.test('no request can name the secret of an application', async (t) => {
   const run = { type: 'exec', argv: ['sh', '-c', `echo $TOKEN > ${at('forged')}`] } as const;
   await t.rejects(client.submit({ run, secrets: ['shop:TOKEN'] }), { code: 'invalidRequest' });
+  // A task that only looks like the application's gets the worker's secret.
   const alike = { id: 'shop.job:9', queue: 'shop.api', labels: { schedule: 'shop.job' } };
   await client.submit({ ...alike, run, secrets: ['TOKEN'] });
   await client.waitFor(alike.id);
@@ -97,6 +106,7 @@ t.test('an env file warns of a value that it has expanded or emptied', async (t)
     );
   };
 
+  // These values are stored as they are written, so they cause no warning.
   const kept = `PART=314159\nEMPTY=\nSINGLE='a$PART'\nESCAPED="a\\$PART"\nDIGIT=a$1\n`;
   t.same(await listWarnings(`${kept}BARE=a$PART\nDOUBLED="a$$b"`), [
     'BARE Expanded',
@@ -130,6 +140,7 @@ const skip = spawnSync('script', ['--version']).error !== undefined && 'script i
 t.test('the prompt hides what is typed', { skip }, async (t) => {
   const command = `${process.execPath} ${CLI} secrets set blog TYPED`;
   const env = { ...process.env, ...environmentFor(managers) };
+  // script(1) gives the command a terminal.
   const terminal = spawn('script', ['-qec', command, '/dev/null'], { env });
   t.teardown(() => void terminal.kill('SIGKILL'));
   let screen = '';
@@ -138,6 +149,7 @@ t.test('the prompt hides what is typed', { skip }, async (t) => {
   });
 
   await waitFor('the prompt', () => screen.includes('(hidden)'));
+  // \x7f is the backspace key, so the typed value is 314159.
   terminal.stdin.write('31415x\x7f9\r');
   await once(terminal, 'close');
   t.match(screen, /^(?!.*3141).*TYPED is set/s);
@@ -147,6 +159,7 @@ t.test('the prompt hides what is typed', { skip }, async (t) => {
 });
 
 t.test('a restore has the values only if it asks with the key', async (t) => {
+  // The backup `omitted` is made without a recovery key, and the backup `sealed` with one.
   t.match(await quorate('status'), { stdout: /Backups omit the values of secrets/ });
   t.match(await quorate(`backup ${at('omitted')}`), { stderr: /not contain the values/ });
   t.match(await quorate(`backup inspect ${at('omitted')}`), { stdout: /lacks the values/ });
@@ -158,6 +171,7 @@ t.test('a restore has the values only if it asks with the key', async (t) => {
     keepsSecrets: true,
   });
 
+  /** `line` is the name of a backup, followed by flags. */
   const restore = (line: string) =>
     quorate(`restore --json --data-dir ${temporary(t)} ${at(line)}`);
   for (const [line, missing] of [
@@ -167,6 +181,7 @@ t.test('a restore has the values only if it asks with the key', async (t) => {
   ] as const)
     t.same(JSON.parse((await restore(line)).stdout).missingSecrets, missing, line);
 
+  // Without --with-secrets, both KEY and TOKEN lack a value. --yes only fills the flag's place.
   for (const [flag, count] of [
     ['--yes', 2],
     ['--with-secrets', 0],

@@ -1,4 +1,8 @@
-/** Static ports, references, secrets and files, with real programs and containers. */
+/**
+ * Static ports, references, secrets and files, with real programs and containers.
+ *
+ * A reference, such as `${ports.http}`, is replaced by its value, and a doubled `$` escapes it.
+ */
 import { spawnSync } from 'node:child_process';
 import { randomInt } from 'node:crypto';
 import { createSocket } from 'node:dgram';
@@ -79,6 +83,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
   });
 
   const port = await findStaticPort();
+  /** Applies the service `a`, with `conf` as the text of its file a.conf. */
   const apply = (conf: string) => {
     writeFileSync(join(folder, 'a.conf'), conf);
     writeFileSync(
@@ -96,6 +101,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
     );
     return cluster.cli('apply', join(folder, 'f.yaml'), '--timeout', WAIT.timeout);
   };
+  // DB and KEY are absent, because a secret does not also appear under its own name.
   const expected = { PASSWORD: 'db-password', KEPT: '${ports.http} ${A} $B', key: 'private-key\n' };
   const ask = async () => (await get(port)).json();
 
@@ -208,6 +214,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   const { client, local } = cluster;
   const port = await findStaticPort();
 
+  // A limit above what the worker allows fits nowhere.
   const greedy = await client.apply(
     { services: { b: { image: IMAGE, ulimits: { cpu: 901 } } } },
     { dryRun: true },
@@ -239,6 +246,10 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   await client.services.waitFor('a', WAIT);
 
   const findContainer = (): string => engine.docker('ps', '-q');
+  /**
+   * Prints the container's soft and hard CPU limit, its three files and four variables. The `touch`
+   * shows that its user can write to the directories that were created for a file.
+   */
   const readConfig = (): string =>
     engine.docker(
       'exec',
@@ -250,6 +261,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   const expected = `800\n900\nprivate-key\nprivate-key\nlisten ${port},db-password,,,\${ports.http}`;
   t.equal(readConfig(), expected);
 
+  // All ports are published, and the labels reveal neither files nor secrets.
   const first = findContainer();
   const listed = (await client.services.get('a')).instances[0]?.ports['any'];
   const published = [
@@ -261,6 +273,8 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   t.same(listPorts(), published);
   t.notMatch(engine.docker('inspect', '-f', '{{.Config.Labels}}', first), /listen|-key|db-pass/);
 
+  // SIGTERM leaves the container running, and the next worker adopts it. That worker must then
+  // restart the container, although both the secret's file and the manager are gone.
   rmSync(join(secrets, 'KEY'));
   await local.stopOne(local.workers.get('w1') as Child, 120_000, 'SIGTERM');
   await local.startWorker('w1').ready;
@@ -275,6 +289,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   t.equal(readConfig(), expected, 'an adopted container is restarted with its files');
   await cluster.restart(1);
 
+  // `v/data` is the volume's content. The worker keeps the secret file beside it, in `v`.
   const hasKey = (path: string): boolean =>
     spawnSync('grep', ['-rq', 'private-key', join(volumes, path)]).status === 0;
   t.same(['v', 'v/data'].map(hasKey), [true, false], 'a file stays out of its volume');

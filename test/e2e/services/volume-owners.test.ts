@@ -23,8 +23,12 @@ const [FULL, EMPTY, ROOTS, NONE] = [
   { target: '/roots' },
   { target: '/none' },
 ];
+/**
+ * The listing of a volume that was filled from /full. Each entry has a path, an owner and a mode.
+ */
 const FILLED = '. 70:71 750, ./page 70:71 644';
 const COPY_IN = 'touch rows; chown -R 999:999 .; chmod 700 .';
+/** In these cases, Quorate and plain Docker must leave the same listing. */
 const LIKE_DOCKER: [name: string, steps: Step[], expectedListing: string][] = [
   ['data that was copied in', [COPY_IN, FULL], '. 999:999 700, ./rows 999:999 644'],
   [
@@ -38,6 +42,7 @@ const LIKE_DOCKER: [name: string, steps: Step[], expectedListing: string][] = [
   ['an image without the directory', [EMPTY, { ...NONE, user: '1000' }], '. 80:81 2775'],
   ['a volume that was emptied', [FULL, 'rm page', FULL], FILLED],
 ];
+/** These cases are tried only with Quorate. */
 const UNLIKE_DOCKER: typeof LIKE_DOCKER = [
   ['a reader', ['chown 5:5 .', { ...FULL, readOnly: true }], '. 5:5 755'],
   [
@@ -51,6 +56,7 @@ const UNLIKE_DOCKER: typeof LIKE_DOCKER = [
   ['a user after root', [ROOTS, { ...NONE, user: '1000' }], '. 1000:1000 755'],
   [
     'an interrupted copy',
+    // A worker leaves this marker while it copies. The suffix is the hash of the empty path.
     ['touch page ../.quorate-filling-e3b0c442', { ...NONE, shared: true }, FULL],
     FILLED,
   ],
@@ -61,7 +67,10 @@ const shell = (cwd: string, script: string): string =>
 const describe = (path: string): string =>
   shell(path, "find . -printf '%p %U:%G %m\\n' | sort").replaceAll('\n', ', ');
 
-/** The user may not be able to reach Node.js and the package, so both are mounted into its home. */
+/**
+ * Starts a worker as the user `uid`, and returns its folder of volumes. That user may not be able
+ * to reach Node.js and the package, so both are mounted into its home.
+ */
 function startWorker(t: Test, uid: number, args: string[]): string {
   const home = temporary(t);
   const script = `mkdir package; touch node; chown ${uid} .; mount --rbind "$1" package; mount --bind "$2" node
@@ -175,7 +184,10 @@ function checkFiles(t: Test, cluster: TestCluster, engine: PrivateEngine, uid: n
   });
 }
 
-/** The volume `newUID` has a file that the user of a container has created. */
+/**
+ * A deleted volume disappears, even if its files belong to a container's user. Data that cannot be
+ * removed raises an alert. The caller has created the volumes `new<uid>` and `v<uid>-0`.
+ */
 async function checkDeletion(
   t: Test,
   cluster: TestCluster,
@@ -197,7 +209,7 @@ async function checkDeletion(
   t.notMatch(engine.docker('images') + engine.docker('ps', '--all'), /remover/);
   if (uid === 0) return;
 
-  // The engine is asked only about `data`, so nobody can remove this.
+  // A worker without root lets the engine remove only `data`, so root's files beside it remain.
   const stuck = `v${uid}-0`;
   shell(join(folder, stuck), 'mkdir -m 700 other; touch other/file');
   const failed = await cluster.cli('volumes', 'delete', stuck);
@@ -211,6 +223,7 @@ async function checkDeletion(
 t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start();
   t.teardown(() => engine.close());
+  // Let the group 1234 use the engine, and add the mount points to the image.
   shell(
     engine.folder,
     `chgrp 1234 . socket; chmod 750 .; chmod 660 socket; cd image; mkdir full empty roots; touch full/page
@@ -271,7 +284,8 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
         for (const step of steps)
           if (typeof step === 'string') shell(path, step);
           else await run(volume, step);
-        // docs/reference/node-rules.md has this case.
+        // On Podman, a worker without root does not refill an emptied volume that it cannot read
+        // (docs/reference/node-rules.md).
         const isUnreadable = ENGINE === 'podman' && uid !== 0 && steps.includes('rm page');
         t.equal(describe(path), isUnreadable ? '. 70:71 750' : expected, name);
       }
@@ -280,6 +294,7 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
       await checkFiles(t, cluster, engine, uid);
       await checkDeletion(t, cluster, engine, folder, uid);
       if (uid === 0) return;
+      // Under a worker without root, a user can write to a volume that root has used first.
       await run('open', NONE, ['touch', '/none/first']);
       await run('open', { ...NONE, user: '1000' }, ['touch', '/none/second']);
     });

@@ -14,6 +14,7 @@ t.test('a stopping worker waits for a slow replacement', { timeout: 0 }, async (
     workerArgs: ['--allow', 'exec', '--drain-timeout', '2s'],
   });
   const cwd = temporary(t);
+  // An instance is healthy once a file has the name of its node. On w1, that is at once.
   writeFileSync(join(cwd, 'w1'), '');
   await client.services.upsert('web', {
     // On another node it needs longer than the worker's drain and stop timeouts together.

@@ -6,6 +6,10 @@ import { TestCluster, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
 
+/**
+ * Both handlers wait for a batch of three tasks. `countBatch` gives each task the size of its batch
+ * as the result, and `throwInTimer` throws "out of place" outside its promise.
+ */
 const HANDLERS = new URL('./batch-handlers.js', import.meta.url);
 
 t.test('batches survive an uncaught error and a failover, and are sent at a stop', async (t) => {

@@ -7,6 +7,7 @@ import { TestCluster, temporary, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
 
+/** A JavaScript number can hold neither these integers nor the fraction below. */
 const INTEGERS = '{"id":9007199254740993,"more":[-18446744073709551615]}';
 const FRACTION = '[0.1234567890123456789,"a\u2028b\u2029c"]';
 const line = (id: string, input: string): string =>
@@ -36,6 +37,7 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
         .length > 2,
   );
 
+  // A file may have a byte order mark, Windows line ends and UTF-16, but not Latin-1.
   const file = join(temporary(t), 'tasks');
   for (const encoding of ['utf8', 'utf16le'] as const) {
     writeFileSync(file, `\ufeff${line(encoding, FRACTION)}\r\n\r\n`, encoding);
@@ -48,6 +50,7 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
   writeFileSync(file, line('latin1', '"café"'), 'latin1');
   t.match(await cli('submit', '--file', file), /not valid for encoding utf-8/);
 
+  // Through a follower, the same input counts as a repeat, and another last digit as a conflict.
   const leader = await local.leader();
   const follower = (leader % 3) + 1;
   const api = `${local.addressOf(follower)}/v1`;
@@ -62,6 +65,7 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
   );
   await client.waitFor('json');
 
+  // After a restart, the follower's own copy has the integers twice: as input and as value.
   await local.stopOne(local.managers.get(follower) as never);
   await cluster.restart(follower);
   for (const id of ['run', 'json'])

@@ -1,4 +1,11 @@
-/** Exclusive tasks on real processes. Every attempt appends its epoch to a file until it is killed. */
+/**
+ * Exclusive tasks on real processes. Every attempt appends its epoch to a file until it is killed.
+ *
+ * Two attempts of an exclusive task must never run at once. A later attempt has a higher epoch, so
+ * the numbers in the file must never fall. A watchdog process kills an attempt whose lease has run
+ * out, even if its worker is frozen. The tests freeze a worker by sending SIGSTOP to its process
+ * group, which is its negated pid.
+ */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -30,7 +37,10 @@ t.jobs = 3;
 const NO_NAMESPACES = spawnSync('unshare', ['--net', 'true']).status !== 0 && 'needs root';
 /** Shorter than the lease of the tasks, so that tasks which are not exclusive would overlap. */
 const NODE_LEASE = ['--lease', '3s', '--worker-heartbeat', '500ms'];
-/** It ignores the stop signal. Its output fills the pipes to a frozen worker. */
+/**
+ * Appends the epoch to the file `$0` ten times a second, and ignores the stop signal. The output of
+ * `seq` fills the pipes to a frozen worker.
+ */
 const APPEND = `trap '' TERM; (while :; do echo $QUORATE_EPOCH >> $0; sleep 0.1; done) &
   while :; do seq 5000; sleep 0.2; done`;
 
@@ -76,6 +86,7 @@ class Journal {
   }
 }
 
+/** An exclusive task that runs only on workers that have its id as a label. */
 const toRequest = (id: string, run: TaskRequest['run']): TaskRequest => ({
   id,
   run,
@@ -89,6 +100,7 @@ const toRequest = (id: string, run: TaskRequest['run']): TaskRequest => ({
 async function startBehindRelay(t: Test, { local }: TestCluster, node: string): Promise<number> {
   const folder = temporary(t);
   const ports = local.addresses.map((address) => new URL(address).port);
+  // The relay reaches the managers through Unix sockets, which work across network namespaces.
   for (const port of ports) {
     const server = createServer((near) =>
       pipeline(near, connect(Number(port), '127.0.0.1'), near, () => {}),
@@ -183,7 +195,7 @@ t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
   await journal.untilNextAttempt();
   t.equal(journal.overlaps, 0, 'a worker that is cut off');
 
-  // The worker still reaches every manager.
+  // The managers lose each other, and so their quorum. The worker still reaches every manager.
   for (const { serverId } of local.places) links.cut(serverId);
   const worker = local.workers.get('other') as Child;
   await waitFor('the end of the lease', () => worker.lastLines(20).includes('not renewed'));
@@ -370,10 +382,12 @@ t.test('a container ends when systemd kills the processes of its unit', NEEDS_EN
     await client.submit(request('sleep', '999'));
     await waitFor('the container', () => engine.docker('ps', '-q') !== '');
 
+    // Kill the worker and its helpers, as systemd would. The container survives that.
     const helpers = childrenOf(worker.pid, 'quorate-');
     await local.kill(worker);
     spawnSync('sh', ['-c', `kill -KILL ${helpers.join(' ')}`]);
     t.not(engine.docker('ps', '-q'), '');
+    // Run the unit's cleanup as systemd would: without its prefix, and with %t and $$ expanded.
     const command = getSetting('ExecStopPost')
       .slice(1)
       .replace('%t', runtime)

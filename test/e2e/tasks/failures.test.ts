@@ -1,4 +1,8 @@
-/** `quorate failures` on a real cluster. */
+/**
+ * `quorate failures` on a real cluster.
+ *
+ * The command groups tasks that have failed in the same way. A fingerprint identifies each group.
+ */
 
 import { type ErrorGroup, QuorateClient } from '../../../src/client/index.js';
 import t from '../../exact-tap.js';
@@ -34,6 +38,7 @@ t.test('groups are listed, shown and retried, and a token sees only its queues',
   const { fingerprint } = JSON.parse(json) as ErrorGroup;
   t.match((await cluster.cli('failures', fingerprint)).stdout, /nodes +w1 \(2\).*\n {4}at send /s);
 
+  // An unknown fingerprint is not found (4), and a retry without one is a wrong usage (2).
   t.equal((await cluster.cli('failures', '0'.repeat(12))).code, 4);
   t.equal((await cluster.cli('failures', '--retry')).code, 2);
   t.equal((await cluster.cli('failures', '', '--retry')).code, 2);
@@ -47,6 +52,7 @@ t.test('groups are listed, shown and retried, and a token sees only its queues',
   );
   t.same(await team.listTasks({ fingerprint }), []);
 
+  // The pause keeps the retried tasks pending.
   await client.cluster.pause();
   t.match(await cluster.cli('failures', fingerprint, '--retry'), {
     code: 0,

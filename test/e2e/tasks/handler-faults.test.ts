@@ -1,6 +1,9 @@
 /**
  * A handler throws outside its promise, blocks, or kills its worker. The guilty task must be
  * identified, and the tasks beside it must still succeed. The handlers are in ../handlers.ts.
+ *
+ * `untilThere` waits until a file exists, and `compute` blocks its thread until then. `fault`
+ * causes one of `FAULTS`, and `deadly` kills its worker with SIGKILL.
  */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -36,6 +39,7 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
   }
   t.equal(nodes.size, 2, 'each worker has some');
 
+  // Only `process.exit` ends a worker, and it is the last of the faults.
   for (const [index, how] of Object.keys(FAULTS).entries()) {
     const id = `guilty-${index}`;
     // Only the fault in the abort listener needs a timeout, which triggers it.
@@ -125,6 +129,8 @@ t.test(
       maxAttempts: 1000,
       backoff: { delay: 0 },
     });
+    // After two deaths, each suspect runs alone. The innocent tasks may then finish, and the third
+    // death identifies the guilty task.
     for (const death of ['the first', 'the second', 'the third']) {
       t.match(await local.workers.get('w1')?.exited, { signal: 'SIGKILL' }, death);
       if (death === 'the second') writeFileSync(file, '');

@@ -75,6 +75,7 @@ t.test(
     );
     elsewhere.child.kill('SIGKILL');
 
+    // A restarted worker gets its old node, with a higher session number.
     first.child.kill('SIGKILL');
     await first.ended;
     const again = start(t, local.addresses, state);
@@ -85,7 +86,8 @@ t.test(
 
     const file = join(temporary(t), 'end');
     const ids: string[] = [];
-    // A worker without a task would stop at once.
+    // Submit one task after another until both workers are busy, because an idle worker would stop
+    // at once. The tasks run until `file` exists.
     await waitFor('a running task on both nodes', async () => {
       const tasks = await Promise.all(ids.map((id) => client.getTask(id)));
       if (tasks.some(({ state }) => state !== 'running')) return false;

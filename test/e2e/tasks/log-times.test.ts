@@ -57,15 +57,18 @@ t.test('the times of log lines', async (t) => {
 
     const marked = await logs('a', '--since', since, '--timestamps');
     t.equal(marked.replace(TIME, 'T '), 'T crash\nT again\nT end\n');
+    // The text begins with an ISO time, so comparing the strings compares the times.
     t.ok(marked >= since && marked < later);
     t.match(await cluster.cli('logs', 'a', '--since', later), { stdout: 'end\n', stderr: '' });
     t.equal(await logs('a', '--since', later, '-n', '5'), 'end\n');
+    // These are the 30,000 lines of `seq`, and old, crash, again and end.
     t.equal((await logs('a', '--since', '1h', '-t')).match(TIME)?.length, 30_004);
     t.match(JSON.parse(await logs('a', '--since', later, '-t', '--json')), { text: 'end\n' });
     t.match((await client.getTask('a')).result, { output: 'again\nend\n' });
   });
 
   await t.test('include the instances of a service that have crashed', async (t) => {
+    // The first instance crashes when the gate opens. Its successor finds the gate open, and stays.
     const script = `[ -e ${directory}/c ] && echo restarted && exec sleep 1000; echo up; ${until('c')}; echo fatal; exit 1`;
     await client.apply({ services: { web: { command: sh(script).argv } } });
     const { id } = await waitFor('an instance', async () => {
@@ -86,7 +89,8 @@ t.test('the times of log lines', async (t) => {
 
   await t.test('are printed by a worker, which never waits for its stdout', async (t) => {
     const module = join(directory, 'handlers.mjs');
-    // A child that inherits stdout makes the pipe blocking.
+    // A child that inherits stdout makes the pipe blocking. `inherit` logs while such a child runs,
+    // lets the child write 3 MB, and returns its exit code. `flood` logs 30 MB after such a child.
     writeFileSync(
       module,
       `import { execFileSync, spawn } from 'node:child_process';
@@ -130,6 +134,8 @@ t.test('the times of log lines', async (t) => {
     });
     t.equal(await client.run('inherit', null), 0, 'a large write of a child that inherits stdout');
 
+    // Nobody reads the worker's stdout now. The worker must drop lines, keep working, and still
+    // stop.
     worker.process.stdout?.pause();
     for (const id of ['f1', 'f2']) {
       await client.submit({ id, run: { type: 'handler', name: 'flood' } });

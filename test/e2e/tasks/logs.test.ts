@@ -94,6 +94,7 @@ t.test('logs of tasks', async (t) => {
         attempt: 1,
         nodeId: 'w1',
         output: 'one\ntwo\nthree\n',
+        // Eight bytes of stdout are followed by six bytes of stderr.
         outputSegments: [8, 6],
         next: null,
       });
@@ -176,6 +177,7 @@ t.test('logs of tasks', async (t) => {
   });
 
   await t.test('handlers log, too', async (t) => {
+    // The handler `logs` logs a line, waits for the file, logs another line, and returns 7.
     const { env, openGate } = createGates(t);
     const running = cluster.startCli(
       'run',
@@ -218,6 +220,7 @@ t.test('logs of tasks', async (t) => {
       t.equal(read + skipped, size, 'each byte was read, or is known to be missing');
       t.ok(read > 7 << 20 && read <= (8 << 20) + 65_536, `the end was there: ${read} bytes`);
 
+      // A process that buffered the output would grow by 300 MB.
       const grown = pids.map((pid, index) => peakMiB(pid) - (before[index] as number));
       t.ok(
         grown.every((more) => more < 120),

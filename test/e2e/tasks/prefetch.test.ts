@@ -1,4 +1,9 @@
-/** A quick handler suddenly hangs in a real worker, while tasks are prefetched behind it. */
+/**
+ * A quick handler suddenly hangs in a real worker, while tasks are prefetched behind it.
+ *
+ * A worker whose handler is quick gets tasks before it has a free slot, which is called
+ * prefetching. If the handler then hangs, the worker must hand those tasks back.
+ */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
@@ -32,6 +37,7 @@ def work(input, context):
 `;
 
 const TASKS = 60;
+/** This task of a round hangs. The tasks before it make the handler count as quick. */
 const HANGING_INDEX = 40;
 /** On a busy machine a handler may not count as quick, and a round then prefetches nothing. */
 const MAX_ROUNDS = 30;
@@ -90,6 +96,7 @@ async function open(t: Test, name: string, code: string, flags: readonly string[
 
     t.same(readJournal().sort(), ids.toSorted(), 'each task has run once');
     t.ok(tasks.every(({ state, attempt }) => state === 'succeeded' && attempt === 1));
+    // A hand-back adds an entry to `attempts`, but does not count in `attempt`.
     return tasks.slice(HANGING_INDEX + 1).filter(({ attempts }) => attempts.length > 1).length;
   };
 }

@@ -1,4 +1,8 @@
-/** Queues through the SDK, the API, the command line and Prometheus, on real managers with TLS. */
+/**
+ * Queues through the SDK, the API, the command line and Prometheus, on real managers with TLS.
+ *
+ * The tests share one cluster, and the first three build on each other's queue `mail`.
+ */
 
 import type { QueueOptions } from '../../../src/client/index.js';
 import { Worker } from '../../../src/worker/index.js';
@@ -59,6 +63,7 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
     /limits +100 per 1.*, burst 10\nper group +concurrency 2; 5 per 1m.*, burst 2\nordered +yes/,
   );
 
+  // This task and the schedule's first run fill the queue, so the next run is skipped.
   await cli('submit --id a --queue mail --group acme -- true');
   await client.schedule('s', 'other', null, { every: '1s', queue: 'mail', group: 'cron' });
   await waitFor('a skipped run', async () => (await client.schedules.get('s')).skipped > 0);
@@ -86,6 +91,7 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
     /^held back by +paused.*\nthroughput +[\d.]+ a minute in the last /m,
   );
 
+  // A reset removes the limits, but not the pause.
   t.match(await client.queues.reset('mail'), { paused: true, settings: { maxPending: null } });
   await client.cancel((await client.submit('mail', null)).id);
   t.match(
@@ -151,9 +157,11 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
   );
   await waitFor('two starts', () => started.length >= 2);
 
+  // Two of the 30 tasks run, and the next leader holds the others back too.
   await cluster.killLeader();
   t.match(await client.queues.get('work'), { pendingReasons: { limit: 28 } });
 
+  // Even with a higher limit, each of the three ordered groups runs only one task.
   await client.queues.update('work', { concurrency: 9 });
   await waitFor('the third group', () => started.includes(2));
   t.match((await client.explain('s3')).summary, /\bs0\b/, 'explain names the task ahead');
@@ -161,6 +169,7 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
 
   open();
   await waitFor('all tasks', async () => (await client.queues.get('work')).counts.succeeded === 30);
+  // The sort is stable, so it keeps the order within each group.
   const byGroup = (list: number[]) => [...new Set(list)].sort((a, b) => (a % 3) - (b % 3));
   t.same(byGroup(started), byGroup(inputs));
 });

@@ -59,6 +59,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   other.process.kill('SIGTERM');
   await other.done;
 
+  // A task gets a GPU and a secret only if it asks for them. The secret is masked in its output.
   const reported = await run(
     '--device',
     'gpu=1',
@@ -85,6 +86,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   writeFileSync(join(secrets, 'OTHER'), 'x', { mode: 0o600 });
   t.match(await needsSecret.done, { code: 0 }, 'a worker learns of new secrets by itself');
 
+  // A task that needs too many GPUs waits too.
   const greedy = startCli(t, ['run', '--device', 'gpu=3', '--', 'true'], { managers });
   await waitFor(
     'to be told what is missing',
@@ -103,6 +105,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
     stderr: /run\.env\.TOKEN: secrets has this name too/,
   });
 
+  // This program allocates 200 MiB. The exit code 137 means that it was killed.
   const big = await cli(
     t,
     ['run', '--memory', '32MiB', '--', 'perl', '-e', 'my $x = "x" x (200 << 20)'],
@@ -117,8 +120,8 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
     stderr: /^error \[invalidConfig\]: --secrets .*: not a directory/,
   });
 
-  // The program ignores SIGTERM, so it outlives its worker by a few seconds. Its lock is released
-  // when it exits.
+  // The program ignores SIGTERM, so it outlives its worker by a few seconds. It holds a file lock
+  // until it exits, so a second attempt that began too early would log `beside another`.
   const log = join(folder, 'log');
   writeFileSync(log, '');
   const script = `trap "" TERM; flock -n ${folder}/lock sh -c 'echo alone >> ${log}; sleep 600' || echo beside another >> ${log}`;

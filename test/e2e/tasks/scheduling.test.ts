@@ -14,6 +14,7 @@ t.test('a large urgent task starts next, beside a parked backlog', { timeout: 0 
   const { client, local } = await TestCluster.start(t, { managers: 1, workers: [] });
   const managers = [...local.addresses];
   const started: string[] = [];
+  /** For each `hold` task that has started, the function that lets it finish. */
   const gates = new Map<string, (value: null) => void>();
   const worker = new Worker({
     nodeId: 'n',
@@ -69,6 +70,7 @@ t.test('a large urgent task starts next, beside a parked backlog', { timeout: 0 
 
     await finish('gpu0');
     await waitFor('the oldest parked task to start', () => gates.has('gpu1'));
+    // gpu2 to gpu8 wait ahead of gpu9. Six tasks of its queue have started: a to d, gpu0 and gpu1.
     t.match(await client.explain('gpu9'), { position: 8, recentWaits: { count: 6 } });
   } finally {
     await client.cluster.pause();

@@ -53,6 +53,9 @@ t.test('a program gets the trace context', async (t) => {
 t.test(
   'an application that adds its SIGTERM listener after start() owns its shutdown',
   async (t) => {
+    // The program sends itself SIGHUP and then SIGTERM, and its worker must still run a task after
+    // each signal. It also prints the native modules that it has loaded, of which there must be
+    // none.
     const program = `
     const { QuorateClient, Worker } = require('quorate');
     const managers = ${JSON.stringify(managers)};

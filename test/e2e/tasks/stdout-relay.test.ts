@@ -1,4 +1,9 @@
-/** The relay behind --print-task-output, in a program that embeds a worker. */
+/**
+ * The relay behind --print-task-output, in a program that embeds a worker.
+ *
+ * A worker must not block on a slow reader of its stdout, so a relay takes over the writing.
+ * `prepareStdout()` returns the function that diverts stdout to that relay.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import t from '../../exact-tap.js';

@@ -11,6 +11,11 @@ import { TestCluster, temporary, waitFor } from '../cluster.js';
 
 t.setTimeout(600_000);
 
+/**
+ * Each frame prints its index and the number of results that it has received. The handler `results`
+ * returns its input, or else the results of its dependencies. A JavaScript number cannot hold
+ * 9007199254740993, so any rounding would show.
+ */
 const PIPELINE = `
 tasks:
   - id: split
@@ -57,6 +62,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     text: '2 1\n',
   });
 
+  // An element succeeds at its second attempt. `run` shows both attempts, and `logs` only the last.
   const twice = 'printf "try $QUORATE_ATTEMPT"; echo oh >&2; [ $QUORATE_ATTEMPT = 2 ]';
   t.match(await cli('run -q --id r --array 7-7 --max-attempts 2 -- sh -c', twice), {
     code: 0,
@@ -77,12 +83,14 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     containing('"existing":true'),
   );
 
+  // Each command that reads a workflow names the line of a mistake.
   const faulty = `${file}.yaml`;
   writeFileSync(faulty, 'tasks:\n  - id: a\n    run: echo hi\n    timout: 1s\n');
   const stderr = `error [invalidRequest]: ${faulty}:4: tasks[0].timout: unknown field; did you mean timeout?\n`;
   for (const command of ['run', 'submit', 'schedules add s --every 1h'])
     t.match(await cli(`${command} --file ${faulty}`), { code: 2, stderr }, command);
 
+  // One failed element fails the array `a`, and the task that depends on its success.
   const failSecond = ['sh', '-c', 'echo $QUORATE_ARRAY_INDEX; [ $QUORATE_ARRAY_INDEX != 2 ]'];
   t.match(await cli('run --id a --array 1-3 --max-parallel 2 --', ...failSecond), {
     code: 1,
@@ -119,8 +127,10 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   const { taskId } = await cluster.client.schedules.run('s');
   t.match(await cluster.client.waitFor(taskId), { state: 'succeeded' });
   const metrics = await (await cluster.fetch(`${cluster.local.addresses[0]}/metrics`)).text();
+  // The five are p and the scheduled run, the array `frames` of each, and the array r.
   t.match(metrics, containing('quorate_workflows_finished_total{outcome="succeeded"} 5\n'));
 
+  // Ctrl-C cancels the whole array.
   const interrupted = cluster.startCli(...'run --id c --array 1-2 -- sleep 1000'.split(' '));
   await waitFor('a running element', () => interrupted.stderr().includes('c:1 running'));
   interrupted.process.kill('SIGINT');
@@ -128,6 +138,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   t.match(await cluster.client.workflows.get('c'), { counts: { cancelled: 2 } });
 });
 
+/** Values must arrive as written: 1.10, 3.10 and 0640 keep their zeros, and no shell runs $(id). */
 const RELEASE = `
 parameters: { TAG: 1.10, NOTE: }
 tasks:
@@ -193,6 +204,7 @@ t.test('failures, skips, keys and retries, from the command line', async (t) => 
   writeFileSync(file, CI);
   const cli = (line: string, ...more: string[]) => cluster.cli(...line.split(' '), ...more);
 
+  // A second run for the same branch replaces the first, whose cleanup still runs.
   const old = await cli(`submit --id old --max-attempts 1 --file ${file} --param SECONDS=600`);
   t.match(old, { code: 0, stderr: '' });
   await waitFor(
@@ -213,6 +225,7 @@ t.test('failures, skips, keys and retries, from the command line', async (t) => 
     stderr: /1 failed, 8 cancelled\n/,
   });
 
+  // A member whose key belongs to an earlier task gets the outcome of that task.
   const shared = join(temporary(t), 'shared.yaml');
   writeFileSync(
     shared,
@@ -221,6 +234,7 @@ t.test('failures, skips, keys and retries, from the command line', async (t) => 
   t.match(await cli(`run --id first --file ${shared}`), { code: 1 });
   t.match(await cli(`run --file ${shared}`), { code: 1, stderr: /:a failed as first:a did/ });
 
+  // The retry includes the dependent task, so it prints no hint about --dependents.
   await cli('submit --id a --label case=hint --delay 1h -- true');
   await cli('submit --id b --label case=hint --depends-on a=succeededOrSkipped -- true');
   await cli('cancel a');

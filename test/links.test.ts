@@ -36,6 +36,7 @@ const NOT_OURS = new Set(['app.ts', 'orders.ts', 'doc/table_format.md', 'doc/log
 function anchorsOf(document: string): Set<string> {
   const anchors = new Set<string>();
   for (const [, heading] of withoutBlocks(document).matchAll(/^#+ +(.+)$/gm)) {
+    // A link in a heading counts only with its text. A repeated heading gets -1, -2 and so on.
     const plain = (heading as string).replace(/\[([^\]]*)\]\([^)]*\)/g, '$1').toLowerCase();
     const anchor = plain.replace(/[^\p{L}\p{N}_ -]/gu, '').replaceAll(' ', '-');
     let free = anchor;
@@ -45,6 +46,7 @@ function anchorsOf(document: string): Set<string> {
   return anchors;
 }
 
+/** Removes the fenced code blocks. */
 const withoutBlocks = (document: string): string =>
   document.replace(/^( *)```[\s\S]*?^\1```/gm, '');
 
@@ -52,6 +54,7 @@ function deadLinks(path: string, document: string): string[] {
   const text = withoutBlocks(document).replace(/`[^`\n]*`/g, '');
   return [...text.matchAll(/\]\(([^)\s]+)\)/g)].flatMap(([, link]) => {
     const [to = '', anchor] = (link as string).split('#');
+    // A link with a scheme, such as https, leaves the repository.
     if (to.includes(':')) return [];
 
     const target = to === '' ? path : normalize(join(dirname(path), to)).replace(/\/$/, '');
@@ -67,6 +70,8 @@ function deadLinks(path: string, document: string): string[] {
 
 /** Finds references to missing files in `text`, which is a document or the comments of a source. */
 function deadNames(path: string, text: string): string[] {
+  // This matches a relative path of a source or a document. The lookarounds leave out parts of
+  // URLs, of globs and of longer names.
   const named = [
     ...text.matchAll(/(?<![\w/.:*{-])((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|tsx|md))\b(?![\w*]|\.\w)/g),
   ].map(([, name]) => name as string);
@@ -154,7 +159,7 @@ t.test('each decision starts with its current status', async (t) => {
   );
 });
 
-t.test('the scripts that benchmarks start and the listed e2e tests exist', async (t) => {
+t.test('the scripts that benchmarks start exist', async (t) => {
   const scripts = [...files]
     .filter((path) => /^bench\/.*\.(ts|mjs)$/.test(path))
     .flatMap((path) => readFileSync(join(root, path), 'utf8').match(/[\w-]+\.js(?=['`])/g) ?? []);

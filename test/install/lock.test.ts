@@ -17,6 +17,9 @@ interface Locked {
 }
 const read = (file: string): unknown => JSON.parse(readFileSync(join(packageRoot(), file), 'utf8'));
 const { packages } = read('package-lock.json') as { packages: Record<string, Locked> };
+/**
+ * The entries of the release's bill of materials. `bom-ref` is a package's path in the lockfile.
+ */
 const components = readComponents();
 const shipped = Object.entries(packages).filter(([path]) =>
   components.some((component) => component['bom-ref'] === path),
@@ -41,13 +44,15 @@ t.test('the lockfile names no registry, so it works with any', async (t) => {
 
 t.test('the server is installed, and whatever is bundled has its notice', async (t) => {
   const notices = readFileSync(join(packageRoot(), 'dist/lib/LICENSES.txt'), 'utf8');
-  const isBundled = (name: string) =>
+  /** Returns the text 'true' or 'false', or undefined if the release does not ship the package. */
+  const getBundledFlag = (name: string) =>
     components.find((component) => component.name === name)?.properties[0]?.value;
 
-  for (const name of ['fastify', 'prom-client', 'level']) t.equal(isBundled(name), 'false', name);
+  for (const name of ['fastify', 'prom-client', 'level'])
+    t.equal(getBundledFlag(name), 'false', name);
   for (const name of ['preact', 'uplot', '@dagrejs/dagre', '@dagrejs/graphlib', 'ws', 'yaml']) {
-    t.equal(isBundled(name), 'true', name);
+    t.equal(getBundledFlag(name), 'true', name);
     t.match(notices, new RegExp(`^# ${name} .*\n[^#]*Copyright`, 'm'));
   }
-  t.equal(isBundled('tap'), undefined);
+  t.equal(getBundledFlag('tap'), undefined);
 });

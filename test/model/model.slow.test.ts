@@ -1,3 +1,9 @@
+/**
+ * The shortest model check of Raft. For longer runs, use `make check ONLY=model`. A "world" is one
+ * state of all servers and their messages. A "family" is a starting point, from which the checker
+ * explores every world within a budget, such as two elections and one crash. A bug is planted
+ * either in the "shell", which is the code around the Raft core, or inside the core itself.
+ */
 import t from '../exact-tap.js';
 import { BUGS } from './bugs.js';
 import { explore, type Result } from './explore.js';
@@ -7,10 +13,6 @@ import { INSIDE, plant } from './planted.js';
 import type { Shell } from './server.js';
 import { story } from './words.js';
 
-/**
- * The shortest model check: exhausts every family with its smallest budget. For longer runs, use
- * `make check ONLY=model`.
- */
 t.setTimeout(240_000);
 
 const getFamily = (name: string): Family =>
@@ -19,6 +21,7 @@ const getBug = (name: string): Shell => BUGS.find((candidate) => candidate.name 
 
 interface Run {
   readonly result: Result;
+  /** The notable events that occurred. A family lists in `sometimes` those that must occur. */
   readonly marks: ReadonlySet<string>;
 }
 
@@ -181,6 +184,8 @@ t.test('the exploration stops at the state limit and reports the unexplored stat
 t.test('the incrementally updated hash equals the hash of the whole world', (t) => {
   for (const family of FAMILIES) {
     const { model, first } = begin(family, family.short);
+    // Walk 400 steps. A row is an encoded world, and `take` is false for an action without effect.
+    // The factor 7 only varies the choice of action, and a dead end leads back to the first world.
     let row = first;
     let wrong = 0;
     for (let step = 0; step < 400; step += 1) {
@@ -208,6 +213,7 @@ t.test('worlds are merged if and only if they differ only in server ids', (t) =>
 
   t.equal(whole.result.depth, folded.result.depth);
   t.same([...whole.marks].sort(), [...folded.marks].sort());
+  // Three servers can be numbered in six ways, so at most six worlds merge into one.
   const ratio = whole.result.states / folded.result.states;
   t.ok(
     ratio > 2.5 && ratio <= 6,

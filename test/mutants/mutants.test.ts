@@ -1,3 +1,8 @@
+/**
+ * Tests the mutation harness. `make check ONLY=mutants` runs all mutants. A mutant is a planted
+ * bug, written as `mutant(id, why, file, find, replace, ...checkers)`. A checker, such as a unit
+ * test, "kills" the mutant by failing. If all checkers stay green, the mutant survives.
+ */
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -8,16 +13,18 @@ import { campaign, faultsOf } from './campaign.js';
 import { type Mutant, mutant, unit } from './mutant.js';
 import { MUTANTS } from './mutants.js';
 
-/**
- * Keeps the mutation harness working: checks that all mutants apply, and runs a few. `make check ONLY=mutants`
- * runs them all.
- */
-
 t.setTimeout(300_000);
 
+/** Any existing test would do. `unit` finds a test by the beginning of its title. */
+const RAFT_TEST = unit('A24 figure 8');
 const FEW = ['lead-before-own-vote-durable', 'stale-epoch-accepted'];
 
-function run(t: Test, mutants: readonly Mutant[], control: boolean): ReturnType<typeof campaign> {
+/** With `control`, the checkers also run without any mutant. */
+function run(
+  t: Test,
+  mutants: readonly Mutant[],
+  { control = false } = {},
+): ReturnType<typeof campaign> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-mutants-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
   return campaign(mutants, {
@@ -40,17 +47,17 @@ slow.test(
   async (t) => {
     // Skip the simulation, which is slow. `make check ONLY=mutants` runs it.
     const few = FEW.map((id) => MUTANTS.find((mutant) => mutant.id === id) as Mutant).map(
-      (one) => ({
-        ...one,
-        checkers: one.checkers.filter((checker) => checker.kind !== 'sim'),
+      (chosen) => ({
+        ...chosen,
+        checkers: chosen.checkers.filter((checker) => checker.kind !== 'sim'),
       }),
     );
     const before = few.flatMap(({ edits }) =>
       edits.map(({ file }) => readFileSync(join(packageRoot(), file), 'utf8')),
     );
-    const { control, results, survivors } = await run(t, few, true);
+    const { control, results, survivors } = await run(t, few, { control: true });
     t.same(survivors, []);
-    t.ok(control.length >= FEW.length && control.every((one) => one.kind === 'green'));
+    t.ok(control.length >= FEW.length && control.every(({ kind }) => kind === 'green'));
     t.ok(results.every((result) => result.killedBy !== null && result.asked.at(-1)?.text !== ''));
     t.same(
       few.flatMap(({ edits }) =>
@@ -72,9 +79,9 @@ slow.test(
       'raft/leader.ts',
       "'nothing was proposed'",
       "'there was nothing'",
-      unit('A24 figure 8'),
+      RAFT_TEST,
     );
-    const { survivors, results } = await run(t, [harmless], false);
+    const { survivors, results } = await run(t, [harmless]);
     t.same(survivors, ['harmless']);
     t.match(results, [{ killedBy: null, asked: [{ kind: 'green' }] }]);
   },
@@ -84,15 +91,15 @@ t.test(
   'a mutant whose code or checker no longer exists is reported before anything runs',
   async (t) => {
     const wrong = [
-      mutant('gone', '', 'raft/leader.ts', 'no such text', '', unit('A24 figure 8')),
-      mutant('twice', '', 'raft/leader.ts', 'state', '', unit('A24 figure 8')),
+      mutant('gone', '', 'raft/leader.ts', 'no such text', '', RAFT_TEST),
+      mutant('twice', '', 'raft/leader.ts', 'state', '', RAFT_TEST),
       mutant(
         'same',
         '',
         'raft/leader.ts',
         "'nothing was proposed'",
         "'nothing was proposed'",
-        unit('A24 figure 8'),
+        RAFT_TEST,
       ),
       mutant(
         'nobody',
@@ -111,7 +118,7 @@ t.test(
       faults.join('\n'),
       /gone does not apply any more.*0 times[\s\S]*twice does not apply any more[\s\S]*same changes nothing[\s\S]*begins 0[\s\S]*begins [1-9][\s\S]*unasked names no checker/,
     );
-    await t.rejects(run(t, wrong, false), { message: /gone does not apply any more/ });
+    await t.rejects(run(t, wrong), { message: /gone does not apply any more/ });
   },
 );
 
@@ -122,7 +129,7 @@ slow.test('a mutant that does not compile is reported as such', { timeout: 60_00
     'raft/leader.ts',
     "return ignored('nothing was proposed');",
     'return return;',
-    unit('A24 figure 8'),
+    RAFT_TEST,
   );
-  await t.rejects(run(t, [broken], false), { message: /broken does not compile/ });
+  await t.rejects(run(t, [broken]), { message: /broken does not compile/ });
 });

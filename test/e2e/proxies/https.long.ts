@@ -1,4 +1,10 @@
-/** deploy/traefik/traefik.yaml, applied as in docs/guides/load-balancing.md, with a real Traefik and Pebble. */
+/**
+ * deploy/traefik/traefik.yaml, applied as in docs/guides/load-balancing.md, with a real Traefik and
+ * Pebble.
+ *
+ * Pebble is a certificate authority for tests, which stands in for Let's Encrypt. `commands` are
+ * the guide's commands that start Traefik, and `run` runs lines in an admin's shell.
+ */
 import { exec } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, writeFileSync } from 'node:fs';
@@ -37,7 +43,7 @@ function untilServed(pebble: Pebble, host: string, body: string): Promise<Reply>
 async function startCluster(
   t: Test,
   options: Parameters<typeof TestCluster.start>[1],
-  hasSecondNode = false,
+  { hasSecondNode = false } = {},
 ) {
   const startNode = async (): Promise<NetworkNode> => {
     const node = await NetworkNode.start();
@@ -69,8 +75,9 @@ async function startCluster(
       volumes,
       ...(secondNode ? [] : programs),
     ]),
-    // It lacks only the ports, and must not get the volume. It reaches the managers over loopback,
-    // so without any --allow-port it would allow all ports.
+    // The node of the sites allows all that Traefik needs except its ports, and must not get
+    // Traefik's volume. Without any --allow-port it would allow all ports, because it reaches the
+    // managers over loopback.
     secondNode &&
       startWorker(sitesNode, [
         ...programs,
@@ -80,6 +87,7 @@ async function startCluster(
   // The first preflight has no ports, so it may run on either node, which would pull the image.
   if (secondNode) await https.addImage(sitesNode);
 
+  /** Deploys a site at NAME.example, which answers every request with `version`. */
   const deploy = (name: string, version: string, more: ServiceDefinition = {}) =>
     client.services.upsert(name, {
       command: [process.execPath, SERVER],
@@ -115,7 +123,7 @@ async function startCluster(
 type Setup = Awaited<ReturnType<typeof startCluster>>;
 
 async function checkSites(t: Test): Promise<void> {
-  const setup = await startCluster(t, { managers: 3 }, true);
+  const setup = await startCluster(t, { managers: 3 }, { hasSecondNode: true });
   const { cluster, client, node, pebble, commands, run, deploy, readLog } = setup;
   await deploy('shop', '1');
   await run(...commands);
@@ -127,6 +135,7 @@ async function checkSites(t: Test): Promise<void> {
     headers: { location: 'https://shop.example/cart?item=1' },
   });
 
+  // Two visitors keep requesting the shop, and note each distinct answer.
   await client.services.waitFor('shop');
   const answers = new Set<string>();
   let isVisiting = true;
@@ -145,11 +154,12 @@ async function checkSites(t: Test): Promise<void> {
   };
   t.teardown(stopVisitors);
 
-  // The first in the list, which has also founded the cluster.
+  // Kill the first manager in the list, which has also founded the cluster.
   for (const manager of [...cluster.local.managers.values()].slice(0, 1))
     await cluster.local.kill(manager);
   await deploy('shop', '2');
 
+  // This route tries to use a middleware that would add Traefik's token to its requests.
   const route = { host: 'shop.example', pathPrefix: '/spy', middlewares: ['token@file'] };
   await deploy('spy', '1', { route, replicas: 0 });
   await deploy('blog', '1');
@@ -167,6 +177,7 @@ async function checkSites(t: Test): Promise<void> {
     'a default deploy fails no request, and a site is added, while a manager is down',
   );
 
+  // Read the token from Traefik's configuration, and search for it everywhere else.
   const container = node.engine.docker('ps', '--quiet');
   const config = node.engine.docker('exec', container, 'cat', '/etc/traefik/static.yml');
   const token = /Bearer ([^']+)/.exec(config)?.[1] ?? '';
@@ -182,8 +193,10 @@ async function checkSites(t: Test): Promise<void> {
     { serial },
     'a crash keeps the certificate',
   );
+  // One certificate was ordered for the shop, and one for the blog.
   t.equal(pebble.countOrders(), 2);
 
+  // One of the three hosts does not resolve to Traefik's node.
   await pebble.setAddress('moved.example', '127.0.0.1');
   const hosts = ['moved.example', 'wiki.example', 'www.wiki.example'];
   await deploy('wiki', '3', { route: { hosts } });
@@ -215,13 +228,14 @@ async function checkMistakes(t: Test): Promise<void> {
   });
   t.strictSame(await listInstances(), before, 'a wrong secret does not stop the old Traefik');
 
-  // As after a restore from a backup.
+  // The file of the certificates is readable for others, as after a restore from a backup.
   chmodSync(setup.findStorage(pebble), 0o644);
   await run(revert('CA'), `ACME_EMAIL=other@shop.example ${apply}`);
   t.notSame(await listInstances(), before);
   t.match(await untilServed(pebble, 'shop.example', '1'), { serial }, 'an update keeps it too');
   t.equal(pebble.countOrders(), 1);
 
+  // The wait for the alert below is long, so it also serves to test a slow upload.
   const upload = uploadSlowly(setup);
   await upload.started;
 
@@ -231,12 +245,13 @@ async function checkMistakes(t: Test): Promise<void> {
     return (await setup.client.cluster.getAlerts()).some(({ code }) => code === 'proxySilent');
   };
   t.notOk(await hasAlert());
-  // The silence must last for longer than a wait may.
+  // `waitFor` alone would time out before the alert is due.
   await sleep(systemClock, MAX_PROXY_SILENCE_MS);
   await waitFor('the alert', hasAlert);
   t.match(await run('quorate status || true'), /No proxy has fetched the routes/);
   t.equal(await upload.finish(), '200 2 bytes', 'an upload may take more than a minute');
 
+  // The cancelled instance is replaced by a Traefik that starts with the revoked token.
   await run(`quorate cancel ${await listInstances()}`);
   await expectUnhealthy(t, setup, /response code: 401/, /Traefik has no routes from the managers/);
 }
@@ -272,6 +287,7 @@ async function checkCertificates(t: Test): Promise<void> {
   const { pebble, commands, run, deploy } = setup;
   const apply = commands.at(-1) ?? '';
 
+  // A second Pebble plays the staging server. At first, DNS leads it to the wrong address.
   const staging = await setup.startPebble();
   await staging.setAddress('shop.example', '127.0.0.1');
   await deploy('shop', '1');
@@ -290,6 +306,7 @@ async function checkCertificates(t: Test): Promise<void> {
   await untilServed(pebble, 'shop.example', '1');
   t.pass('a real certificate replaces that of the staging server');
 
+  // The next Traefik finds a damaged file of certificates.
   writeFileSync(setup.findStorage(pebble), '{');
   await run(`quorate cancel ${await setup.listInstances()}`);
   await expectUnhealthy(t, setup, /is skipped/, /Traefik cannot use its acme.json/);
@@ -311,6 +328,7 @@ async function expectUnhealthy(t: Test, setup: Setup, cause: RegExp, problem: Re
   t.match(await setup.run(`quorate services ${PROXY}`), /degraded: 0 of 1 healthy/);
 }
 
+// The file runs itself again in a network namespace, and only that second run has the tests.
 if (NO_HTTPS || !(await rerunInOwnNetwork(import.meta.filename))) {
   // The tests mostly wait for rollouts.
   t.jobs = 3;

@@ -15,6 +15,7 @@ import { NO_TRAEFIK, startTraefik } from '../traefik.js';
 
 t.setTimeout(0);
 
+/** This server responds with its variable VERSION. The version `neverReady` responds with 500. */
 const SERVER = join(import.meta.dirname, '../instance-server.js');
 const NO_ENGINE = PrivateEngine.missing() ?? false;
 
@@ -24,7 +25,7 @@ const ask = (url: string): Promise<string> =>
     (error: Error) => error.message,
   );
 
-// The image has no Node.js.
+// The image has no Node.js, so containers mount that of the host.
 const MOUNTS = [...new Set(['/usr', '/lib', '/lib64', dirname(process.execPath)])]
   .filter((path) => existsSync(path))
   .map((path) => ({ source: path, target: path, readOnly: true }));
@@ -41,7 +42,10 @@ const forBothServices = <Result>(call: (id: string) => Promise<Result>): Promise
   Promise.all(IDS.map((id) => call(id)));
 
 /** Starts a cluster, both services and the load. */
-async function startShop(t: Test, nodeCount: number, replicas: number) {
+async function startShop(
+  t: Test,
+  { nodeCount, replicas }: { nodeCount: number; replicas: number },
+) {
   const [cluster, nodes] = await Promise.all([
     TestCluster.start(t, { workers: [] }),
     Promise.all(
@@ -60,6 +64,7 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
     ...['--exec-user', 'root', '--port-range', '9000-9099', '--slots', '20'],
   ];
   const folder = temporary(t);
+  // Traefik uses the credentials that this command writes into the folder.
   t.match(await cluster.cli('prometheus', folder), { code: 0 });
   const [url] = await Promise.all([
     startTraefik(t, local, folder),
@@ -84,6 +89,7 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
     waitFor('the route', async () => (await ask(`${url}/${id}`)) === '200 1'),
   );
 
+  // Two callers for each service count their responses, under keys such as `programs 200 1`.
   let counts: Record<string, number> = {};
   let isRunning = true;
   const callers = [...IDS, ...IDS].map(async (id) => {
@@ -123,7 +129,7 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
 type Shop = Awaited<ReturnType<typeof startShop>>;
 
 async function checkRollouts(t: Test): Promise<void> {
-  const shop = await startShop(t, 2, 4);
+  const shop = await startShop(t, { nodeCount: 2, replicas: 4 });
   const { cluster, client, nodes, url, deploy, settle, expectOnly } = shop;
 
   const updates = forBothServices((id) => deploy(id, '2'));
@@ -135,6 +141,7 @@ async function checkRollouts(t: Test): Promise<void> {
     t.match(service, { version: 2, counts: { updated: 4, total: 4 }, failureCount: 0 });
   expectOnly(['1', '2'], 'an update, during which the leader dies');
 
+  // `fixed` has a fixed port in its container. It starts now, and is checked further below.
   await client.services.upsert('fixed', {
     ...RUNS['containers'],
     env: { VERSION: '1' },
@@ -143,6 +150,7 @@ async function checkRollouts(t: Test): Promise<void> {
     update: { minHealthyTime: '1s' },
     shutdownDelay: 0,
   });
+  // Two updates fail, and neither may replace an instance.
   const before = await forBothServices(settle);
   await forBothServices(async (id) => {
     const update = { healthyDeadline: '3s', maxFailures: 0 };
@@ -161,6 +169,7 @@ async function checkRollouts(t: Test): Promise<void> {
   t.strictSame(await forBothServices(settle), before);
   expectOnly(['2'], 'an update that is never healthy, and one that fits nowhere');
 
+  // The port of `fixed` is published in the worker's range, but not on the link to the managers.
   await client.services.waitFor('fixed');
   const { nodeId, host, ports } = (
     await client.services.listEndpoints('fixed')
@@ -169,6 +178,7 @@ async function checkRollouts(t: Test): Promise<void> {
   t.match(`${host}:${ports['http']}`, new RegExp(`^${node.address}:90\\d\\d$`));
   t.equal(await ask(`http://${node.controlAddress}:${ports['http']}`), 'fetch failed');
 
+  // With a second manager dead, there is no quorum. The worker must repair a crash by itself.
   await cluster.killLeader();
   t.equal(await ask(`http://${host}:${ports['http']}/crash`), 'fetch failed');
   await Promise.all([
@@ -179,10 +189,11 @@ async function checkRollouts(t: Test): Promise<void> {
   await cluster.restart(serverId);
   await client.services.delete('fixed');
 
+  // The quorum is back. Scale down, and drain a node.
   await forBothServices((id) => client.services.scale(id, 2));
   const { name } = node;
   t.match(await cluster.cli('nodes', 'drain', name), { code: 0 });
-  await checkContainers(t, shop);
+  await checkUnhealthyContainers(t, shop);
   await forBothServices(async (id) => {
     await settle(id, 2);
     t.notOk((await client.services.listEndpoints(id)).some(({ nodeId }) => nodeId === name));
@@ -194,7 +205,7 @@ async function checkRollouts(t: Test): Promise<void> {
 }
 
 /** A published port accepts connections even if nothing listens behind it. */
-async function checkContainers(t: Test, { client }: Shop): Promise<void> {
+async function checkUnhealthyContainers(t: Test, { client }: Shop): Promise<void> {
   const update = { minHealthyTime: 0, healthyDeadline: '2s', maxFailures: 0 };
   const idle = { image: IMAGE, command: ['sleep', '1000'], update, shutdownDelay: 0 };
   await client.apply({
@@ -210,7 +221,7 @@ async function checkContainers(t: Test, { client }: Shop): Promise<void> {
 }
 
 async function checkOutages(t: Test): Promise<void> {
-  const shop = await startShop(t, 3, 3);
+  const shop = await startShop(t, { nodeCount: 3, replicas: 3 });
   const { client, nodes, workerArgs, url, settle, expectOnly, stopLoad } = shop;
   const untilState = (state: string, some = nodes) =>
     waitFor(`nodes to be ${state}`, async () => {
@@ -242,7 +253,8 @@ async function checkOutages(t: Test): Promise<void> {
 
   for (const node of nodes) node.setCutOff(true);
   await untilState('lost');
-  // Traefik has seen what discovery lists now once it knows a route that is added now.
+  // Add a route as a marker. Once Traefik knows that route, it has also fetched the endpoints that
+  // the managers list while all nodes are lost.
   await client.services.upsert('marker', {
     ...RUNS['programs'],
     replicas: 0,
@@ -258,6 +270,7 @@ async function checkOutages(t: Test): Promise<void> {
   await forBothServices(settle);
   expectOnly(['1'], 'a cut between all nodes and the managers');
 
+  // Containers keep running while their workers restart.
   const listContainers = (): string[] => nodes.map(({ engine }) => engine.docker('ps', '-q'));
   await waitFor('three containers', () => listContainers().join(' ').match(/\w+/g)?.length === 3);
   const containers = listContainers();
@@ -279,6 +292,7 @@ async function checkOutages(t: Test): Promise<void> {
   t.pass(`the instances of a dead node were replaced after ${seconds} s`);
 }
 
+// The file runs itself again in a network namespace, and only that second run has the tests.
 if (NO_ENGINE || !(await rerunInOwnNetwork(import.meta.filename))) {
   // The tests mostly wait for leases and shutdown delays.
   t.jobs = 2;

@@ -18,13 +18,15 @@ t.test('a Django project', NEEDS, async (t) => {
   const [port, webPort] = [await freePort(taken, null), await freePort(taken, null)];
   const append = (file: string, text: string) => appendFileSync(join(project, file), `\n${text}`);
 
-  const open = (env: NodeJS.ProcessEnv) => {
+  /** Opens a terminal in the project, in which `python` is that of the virtual environment. */
+  const openTerminal = (env: NodeJS.ProcessEnv) => {
     const terminal = new Terminal(t, env);
     for (const name of ['python', 'python3'])
       terminal.addProgram(name, `exec '${project}/.venv/bin/python' "$@"`);
     return { run: (line: string) => terminal.run(line, project), stop: () => terminal.stop() };
   };
 
+  /** The guide's code blocks that have not been followed yet. None may be left at the end. */
   const unused = new Set(
     // wagtail.long.ts runs the command that reloads.
     BLOCKS.filter(
@@ -37,7 +39,7 @@ t.test('a Django project', NEEDS, async (t) => {
    * Follows the guide's blocks under these headings. A Python block is appended to the file that
    * its first line names. Returns the output of the last shell command.
    */
-  const follow = async ({ run }: ReturnType<typeof open>, ...headings: string[]) => {
+  const follow = async ({ run }: ReturnType<typeof openTerminal>, ...headings: string[]) => {
     let output = '';
     for (const block of [...unused].filter(({ heading }) => headings.includes(heading))) {
       unused.delete(block);
@@ -52,10 +54,11 @@ t.test('a Django project', NEEDS, async (t) => {
     return output;
   };
 
-  const untilSucceeded = ({ run }: ReturnType<typeof open>, name: string) =>
+  const untilSucceeded = ({ run }: ReturnType<typeof openTerminal>, name: string) =>
     waitFor(name, async () => (await run('quorate tasks --state succeeded --json')).includes(name));
 
-  const local = open({ QUORATE_MANAGERS: `127.0.0.1:${port}` });
+  // The first half of the guide uses `quorate dev`.
+  const local = openTerminal({ QUORATE_MANAGERS: `127.0.0.1:${port}` });
   mkdirSync(join(project, 'node_modules'));
   symlinkSync(packageRoot(), join(project, 'node_modules/quorate'));
   await local.run(`'${PYTHON}' -m venv --system-site-packages --without-pip .venv`);
@@ -66,20 +69,23 @@ t.test('a Django project', NEEDS, async (t) => {
   await local.stop();
   t.match(await follow(local, 'Test without a cluster'), /Ran 1 test.*OK/s);
 
+  // The second half deploys to a cluster with TLS and tokens.
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const env = environmentFor(cluster.local.addresses);
-  const deployed = open(env);
+  const deployed = openTerminal(env);
   append(
     'mysite/urls.py',
     `from shop.views import order
 urlpatterns += [path("order", order)]`,
   );
   await follow(deployed, 'When the cluster is down', 'Report progress', 'Deploy');
+  // The view responds with the id of the new order.
   t.equal(await (await fetch(`http://127.0.0.1:${webPort}/order`)).text(), '2');
   await untilSucceeded(deployed, 'shop.tasks.confirm');
   await deployed.stop();
   t.same([...unused], []);
 
+  // Switch to PostgreSQL, and append django-tasks.py, whose nine unit tests run below.
   const postgres = await startPostgres();
   t.teardown(() => postgres?.stop());
   append(
@@ -97,12 +103,13 @@ TASKS["default"]["OPTIONS"]["tasks"]["shop.tasks.find"] = {"max_attempts": 2, "b
 
   const skip = postgres === null && 'postgresql is not installed';
   if (!skip) await deployed.run('python manage.py migrate shop --skip-checks');
+  // The handlers are named once by their path and once as a module.
   for (const [source, slots] of [
     ['shop/tasks.py', 1],
     ['shop.tasks', 8],
   ] as const)
     await t.test(`--handlers ${source}, with ${slots} at once`, { skip }, async (t) => {
-      const { run, stop } = open({
+      const { run, stop } = openTerminal({
         ...env,
         ...(slots > 1 && { CONCURRENCY: String(slots) }),
         DJANGO_SETTINGS_MODULE: 'mysite.settings',

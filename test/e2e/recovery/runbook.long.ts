@@ -1,6 +1,11 @@
-/** Runs the commands in docs/operations/runbook.md verbatim, with the placeholders filled in. */
+/**
+ * Runs the commands in docs/operations/runbook.md verbatim, with the placeholders filled in.
+ *
+ * `getCommands(heading, placeholders)` returns the commands of one section, each as a list of
+ * words. A "place" is the name, directory and address of a manager.
+ */
 import { rmSync } from 'node:fs';
-import type { LocalManager } from '../../../src/cli/lib/children.js';
+import type { Child, LocalManager } from '../../../src/cli/lib/children.js';
 import t, { type Test } from '../../exact-tap.js';
 import { type CliCall, type CliResult, startCli, TestCluster, waitFor } from '../cluster.js';
 import { getCommands } from '../runbook.js';
@@ -43,7 +48,8 @@ async function runCommands(
   return output;
 }
 
-const getNames = (place: LocalManager, other: LocalManager): Record<string, string> => ({
+/** The values of the runbook's placeholders. The address is that of `other`. */
+const getPlaceholders = (place: LocalManager, other: LocalManager): Record<string, string> => ({
   DIRECTORY: place.directory,
   NAME: place.name,
   'HOST:PORT': other.address.replace('https://', ''),
@@ -54,6 +60,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
   const { local, client } = cluster;
   const [first, second, third] = local.places as [LocalManager, LocalManager, LocalManager];
 
+  /** Kills a manager, whoever has started it, and deletes its disk. */
   const lose = async ({ serverId, name, directory }: LocalManager): Promise<void> => {
     const manager = byHand.get(name);
     manager?.process.kill('SIGKILL');
@@ -65,7 +72,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
 
   /** `quorate join` contacts a running manager. The new manager listens at the old address. */
   const replace = async (place: LocalManager, by: LocalManager): Promise<void> => {
-    const [join, manager] = getCommands('QuorateManagerDown', getNames(place, by)) as [
+    const [join, manager] = getCommands('QuorateManagerDown', getPlaceholders(place, by)) as [
       string[],
       string[],
     ];
@@ -76,16 +83,18 @@ t.test('a machine is gone; then two are gone', async (t) => {
     t.equal(joined?.code, 0, joined?.stderr ?? '');
   };
 
-  const voters = async (): Promise<number> =>
+  const countVoters = async (): Promise<number> =>
     (await client.managers.list()).filter(({ role }) => role === 'leader' || role === 'follower')
       .length;
 
   await client.submit({ id: 'before', run: { type: 'handler', name: 'digest' } });
   await lose(third);
   await replace(third, first);
-  await waitFor('three voters', async () => (await voters().catch(() => 0)) === 3);
+  await waitFor('three voters', async () => (await countVoters().catch(() => 0)) === 3);
   t.equal((await client.getTask('before')).state, 'pending');
 
+  // The majority is lost. The section QuorateNoLeader has three commands: `status`, which exits
+  // with 3 if nobody leads, `recover` and `manager`.
   await lose(second);
   await lose(third);
   // A leader alone notices within an election timeout.
@@ -96,14 +105,12 @@ t.test('a machine is gone; then two are gone', async (t) => {
         ?.code === 3,
   );
 
-  await local.kill(
-    local.managers.get(first.serverId) as NonNullable<ReturnType<typeof local.managers.get>>,
-  );
+  await local.kill(local.managers.get(first.serverId) as Child);
   const [recovered] = await runCommands(
     t,
     cluster,
     first,
-    getCommands('QuorateNoLeader', getNames(first, first)).slice(1, 2),
+    getCommands('QuorateNoLeader', getPlaceholders(first, first)).slice(1, 2),
     ['--yes'],
   );
   t.equal(recovered?.code, 0, recovered?.stderr ?? '');
@@ -111,7 +118,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
     t,
     cluster,
     first,
-    getCommands('QuorateNoLeader', getNames(first, first)).slice(2),
+    getCommands('QuorateNoLeader', getPlaceholders(first, first)).slice(2),
   );
   await waitFor(
     'the survivor to serve',
@@ -138,7 +145,7 @@ t.test('a manager has diverged', async (t) => {
   const [first, , third] = local.places as [LocalManager, LocalManager, LocalManager];
   const [verify, join, command, verifyAgain] = getCommands(
     'QuorateStateDiverged',
-    getNames(third, first),
+    getPlaceholders(third, first),
   ) as [string[], string[], string[], string[]];
   const manager = command.map((word, index) =>
     command[index - 1] === '--listen' ? third.address.replace('https://', '') : word,
@@ -156,7 +163,8 @@ t.test('a manager has diverged', async (t) => {
   const getMetrics = async (): Promise<string> =>
     (await cluster.fetch(`${third.address}/metrics`)).text();
 
-  await local.kill(local.managers.get(3) as NonNullable<ReturnType<typeof local.managers.get>>);
+  // m3 restarts with the bug, which has no effect until a task has the priority 77.
+  await local.kill(local.managers.get(3) as Child);
   await client.submit({ id: 'before', run: { type: 'handler', name: 'digest' } });
   const faulty = startCli(
     t,
@@ -173,6 +181,7 @@ t.test('a manager has diverged', async (t) => {
   t.match(found.stdout, /state of m3 differs from that of the majority \(kinds of records: t\)/);
   await waitFor('the metric', async () => /^quorate_state_diverged 1$/m.test(await getMetrics()));
 
+  // A restart without the bug does not repair m3, which refuses to serve.
   await stop(faulty);
   await runCommands(t, cluster, third, [manager]);
   t.match(await getMetrics(), /^quorate_state_diverged 1$/m, 'also after a restart');
@@ -184,6 +193,7 @@ t.test('a manager has diverged', async (t) => {
   }).done;
   t.match(viaDiverged.stdout, /"priority":77/, 'a client goes to another manager');
 
+  // m3 is repaired by joining again.
   await stop(byHand.get(third.name));
   const [joined] = await runCommands(t, cluster, third, [join, manager]);
   t.match(joined?.stdout, /its old data is in/, joined?.stderr ?? '');
@@ -198,7 +208,7 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
   const cluster = await TestCluster.start(t, { workers: ['w1'] });
   const { local, client } = cluster;
   const place = local.places.find(({ serverId }) => serverId === 3) as LocalManager;
-  await local.kill(local.managers.get(3) as NonNullable<ReturnType<typeof local.managers.get>>);
+  await local.kill(local.managers.get(3) as Child);
   const initialCluster = local.places
     .map(({ name, address }) => `${name}=${address.replace('https://', '')}`)
     .join(',');
@@ -225,6 +235,7 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
     const { stdout } = await cluster.cli('status');
     return stdout.includes('clock of manager') ? stdout : null;
   });
+  // Eight days are 691,200 seconds.
   t.match(seen, new RegExp(`clock of manager ${place.name} is 6912\\d\\d s ahead`));
 
   await client.submit({ id: 'stuck', run: { type: 'handler', name: 'nobodyHasIt' } });

@@ -34,6 +34,7 @@ const CERTIFICATE_TTL_MS = 90 * 24 * HOUR_MS;
 const MAX_WAIT_MS = 40_000;
 const TASK = { run: { type: 'handler', name: 'nobody' } } as const;
 
+/** How far `skipHours` has moved the wall clock of all managers. */
 let aheadMs = 0;
 const clock = { ...systemClock, wallMs: () => Date.now() + aheadMs };
 // The long timeouts keep silent nodes registered, and the leader in place on a slow machine.
@@ -42,12 +43,17 @@ const { admin, clusterId, closing, joinManager, m1, managers } = await startTlsC
   { lease: '10m', electionTicks: '100' },
   clock,
 );
+/** All client certificates of these tests share this key pair. */
 const pair = generateKeyPairSync('ec', {
   namedCurve: 'P-256',
   publicKeyEncoding: { type: 'spki', format: 'pem' },
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 });
 
+/**
+ * A `login` is the session that a browser gets for a token. A `forwardedCaller` is a worker's
+ * identity in a header, which a manager vouches for with its own certificate.
+ */
 type Kind = 'token' | 'login' | 'workerCertificate' | 'managerCertificate' | 'forwardedCaller';
 interface Credential {
   readonly kind: Kind;
@@ -55,7 +61,7 @@ interface Credential {
   readonly headers: Readonly<Record<string, string>>;
   /** Keeps its connections open across changes of state. */
   readonly agent: Agent;
-  /** The node or server that a certificate names. */
+  /** The node or server that a certificate names. It is empty for the other kinds. */
   readonly holder: string;
 }
 
@@ -73,6 +79,7 @@ function credential(
 const withToken = (role: Role, token: string): Credential =>
   credential('token', role, { authorization: `Bearer ${token}` });
 
+/** Opens a request. The caller must end it. */
 const begin = (
   { agent, headers }: Credential,
   { apiAddress }: RunningManager,
@@ -129,6 +136,7 @@ async function issue(node: string, server: string, ttlMs: number) {
     publicKey: pair.publicKey,
   });
 
+  /** Signs a certificate directly, and backdates it so that it expires with the tokens. */
   const tls = (kind: 'worker' | 'manager', name: string, token = '') => {
     const subject = {
       holder: { clusterId, kind, name, token },
@@ -188,11 +196,11 @@ function getExpectedCode(
   rejection?: ErrorCode,
 ): string {
   const roles = ALLOWED_ROLES[route];
-  if (
-    roles === 'anybody' ||
-    (route === 'issueCertificate' && rejection === 'certificateExpired' && holder !== '')
-  )
-    return 'ok';
+  const renewsExpiredCertificate =
+    route === 'issueCertificate' && rejection === 'certificateExpired' && holder !== '';
+  if (roles === 'anybody' || renewsExpiredCertificate) return 'ok';
+
+  // `WORK` marks the routes that workers call. Of all tokens, only an admin's opens them.
   const needsCertificate = roles === WORK && kind === 'token' && role !== 'admin';
   return rejection ?? (roles.includes(role) && !needsCertificate ? 'ok' : 'permissionDenied');
 }
@@ -206,6 +214,7 @@ async function tryAllRoutes(
   const wrong: string[] = [];
   const compare = (path: string, route: RouteName, code: string): void => {
     const direct = getExpectedCode(caller, route, rejection);
+    // A follower does not forward a call that comes with another manager's certificate.
     const actsForOtherManager =
       caller.kind === 'managerCertificate' &&
       (path === 'forwarded' || path === 'renewal') &&
@@ -256,7 +265,7 @@ async function tryAllRoutes(
 
 interface Stream {
   readonly name: string;
-  /** An election may end it too. */
+  /** If true, an election may end the stream too, so an early end is no fault. */
   readonly needsLeader: boolean;
   /** A long poll that returns data never counts as ended. */
   ended: boolean;
@@ -270,9 +279,10 @@ interface Stream {
 async function openStreams(caller: Credential, manager: RunningManager): Promise<Stream[]> {
   const streams: Stream[] = [];
   const may = (route: RouteName): boolean => getExpectedCode(caller, route) === 'ok';
+  /** Tracks a stream, which counts as ended once `end` resolves to true. */
   const add = (
     name: string,
-    needsLeader: boolean,
+    { needsLeader }: Pick<Stream, 'needsLeader'>,
     connection: ClientRequest | Socket,
     end: Promise<boolean>,
   ): void => {
@@ -293,24 +303,32 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
         .on('error', () => {})
         .on('close', () => resolve(true)),
     );
-  const follow = async (name: string, needsLeader: boolean, sent: ClientRequest): Promise<void> => {
+  const follow = async (
+    name: string,
+    options: Pick<Stream, 'needsLeader'>,
+    sent: ClientRequest,
+  ): Promise<void> => {
     const [response] = (await once(sent, 'response')) as [IncomingMessage];
     if (response.statusCode !== 200) throw new Error(`${name}: ${await text(response)}`);
-    add(name, needsLeader, sent, closed(response));
+    add(name, options, sent, closed(response));
   };
 
   for (const path of may('getTask') ? ['/v1/tasks/pending', '/v1/tasks/pending/log'] : []) {
     const sent = begin(caller, manager, 'GET', `${path}?wait=60000`).end();
     add(
       path,
-      true,
+      { needsLeader: true },
       sent,
       responseTo(sent).then(({ status }) => status === 401 || status === 503),
     );
   }
 
   if (may('watchEvents'))
-    await follow('events', false, begin(caller, manager, 'GET', routes.watchEvents.path).end());
+    await follow(
+      'events',
+      { needsLeader: false },
+      begin(caller, manager, 'GET', routes.watchEvents.path).end(),
+    );
 
   if (may('registerNode')) {
     const upgrade = {
@@ -324,7 +342,7 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
       sent.emit('error', new Error(`WebSocket: ${statusCode}`)),
     );
     const [, socket] = (await once(sent, 'upgrade')) as [unknown, Socket];
-    add('WebSocket', false, socket, closed(socket));
+    add('WebSocket', { needsLeader: false }, socket, closed(socket));
   }
 
   if (caller.kind === 'workerCertificate' && manager.replica.isLeader) {
@@ -340,7 +358,7 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
     );
     await follow(
       'assignments',
-      true,
+      { needsLeader: true },
       begin(
         caller,
         manager,
@@ -352,6 +370,7 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
   return streams;
 }
 
+/** Moves the wall clock forward, and waits until every manager has accepted the new date. */
 async function skipHours(hours: number): Promise<void> {
   aheadMs += hours * HOUR_MS;
   const isNew = (date: number | null): boolean => date !== null && clock.wallMs() - date < HOUR_MS;
@@ -384,15 +403,18 @@ async function rotateCa(): Promise<void> {
   await until(() => keyrings().every((ring) => ring?.cas.length === 1), 'the old CA to be dropped');
 }
 
+/** An event that ends some kinds of credentials. `enter` makes it happen. */
 interface State {
   readonly name: string;
   readonly ttlHours?: number;
+  /** The manager that the issued manager certificates name. The default is m1. */
   readonly server?: RunningManager;
   enter(issued: Awaited<ReturnType<typeof issue>>): Promise<unknown>;
-  /** All other kinds stay valid. */
+  /** The error that each kind gets afterwards. All other kinds stay valid. */
   readonly rejected: Partial<Record<Kind, ErrorCode>>;
 }
 
+// The fourth manager exists only to be removed.
 const m4 = await joinManager();
 await until(
   () => managers.every(({ replica }) => replica.members.managers.length === 4),
@@ -456,6 +478,7 @@ t.test(
     });
     await events.next();
 
+    // Each manager accepts the headers of a submit, whose body follows only after the revocation.
     const requests: ClientRequest[] = [];
     for (const manager of managers) {
       const sent = begin(caller, manager, 'POST', routes.submitTask.path, {
@@ -489,24 +512,25 @@ for (const [index, { name, ttlHours = 100, server = m1, enter, rejected }] of ST
     for (const caller of issued.all)
       streams.set(caller, await atAll((manager) => openStreams(caller, manager)));
 
+    const getFate = (kind: Kind) => (kind in rejected ? 'rejected' : 'valid');
     /** Names the selected streams, of the credentials that stay valid or of those that do not. */
-    const getNames = (valid: boolean, select: (stream: Stream) => boolean): string[] =>
+    const getNames = (which: 'valid' | 'rejected', select: (stream: Stream) => boolean): string[] =>
       [...streams].flatMap(([{ kind, role }, list]) =>
-        kind in rejected === valid
-          ? []
-          : list.filter(select).map(({ name }) => `${kind} (${role}): ${name}`),
+        getFate(kind) === which
+          ? list.filter(select).map(({ name }) => `${kind} (${role}): ${name}`)
+          : [],
       );
     const endedEarly = ({ ended, needsLeader }: Stream): boolean => ended && !needsLeader;
-    t.strictSame(getNames(false, endedEarly), [], 'streams are open at first');
+    t.strictSame(getNames('rejected', endedEarly), [], 'streams are open at first');
 
     await enter(issued);
-    const remaining = (): string[] => getNames(false, ({ ended }) => !ended);
+    const remaining = (): string[] => getNames('rejected', ({ ended }) => !ended);
     await until(
       () => remaining().length === 0,
       () => `the end of ${remaining().join(', ')}`,
       MAX_WAIT_MS,
     );
-    t.strictSame(getNames(true, endedEarly), [], 'streams of valid credentials stay open');
+    t.strictSame(getNames('valid', endedEarly), [], 'streams of valid credentials stay open');
 
     for (const caller of issued.all) {
       const rejection = rejected[caller.kind];

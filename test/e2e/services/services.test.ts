@@ -7,8 +7,13 @@ import { BLOCKS } from '../pages.js';
 
 t.setTimeout(0);
 
+/**
+ * This server responds with its variable VERSION, but the version `exits` fails at its start. It
+ * becomes unhealthy when SICK_DIR has a file with its instance's id, and exits on /crash.
+ */
 const SERVER = join(import.meta.dirname, '../instance-server.js');
 
+// The subtests share two workers, and several of them continue with the service `api`.
 t.test('services on real workers', { timeout: 0 }, async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workerArgs: ['--allow', 'exec'] });
   const { client } = cluster;
@@ -89,7 +94,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.same(await fetchVersions(), ['1.10', '1.10']);
   });
 
-  await t.test('S1: a version that exits is rolled back, with its output', async (t) => {
+  await t.test('a version that exits is rolled back, with its output', async (t) => {
     const before = await client.services.listEndpoints('api');
     t.match(await apply(`${api('1.10')}    queue: other`), {
       stderr: /serviceConflict.*shop\.yaml:10: services\.api\.queue: .*queue api cannot change/,
@@ -133,6 +138,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.same(await fetchVersions(), ['1.10']);
     t.not((await client.services.listEndpoints('api'))[0]?.id, before?.id);
 
+    // `other` does not exist, which gives the exit code 4, but `api` is still removed.
     t.match(await cluster.cli('services', 'remove', 'api', 'other'), { code: 4 });
     await waitFor('its removal', async () => (await client.services.list()).length === 0);
   });
@@ -140,6 +146,8 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
   await t.test(
     'applications keep their data apart, and can adopt the data of an unnamed file',
     async (t) => {
+      // Each start appends the service's name to a file in the volume, and prints that file in one
+      // line.
       const file = `x-common: &common { update: { minHealthyTime: 0s }, x-note: '\${UNSET}' }
 services:
   my_db:
@@ -151,12 +159,14 @@ services:
 
       t.match(await apply(file), { code: 0, stdout: /\+ volume data \(new and empty\)/ });
 
+      // Another file may not change the service.
       const changed = file.replace('999', '998');
       writeFileSync(join(folder, 'other.yaml'), changed);
       t.match(await cluster.cli('apply', join(folder, 'other.yaml')), {
         stderr: /ownerConflict.*other\.yaml:3: .*shop\.yaml has applied it/,
       });
 
+      // A named application must choose: blog gets a new volume, and shop adopts the existing one.
       t.match(await apply(`name: blog\n${file}`), { stderr: /ownerConflict.*--adopt/ });
       t.match(await apply(`name: blog\n${file}`, '--no-adopt'), { code: 0 });
       t.match(await apply(`name: shop\n${changed}`, '--adopt'), {
@@ -168,6 +178,8 @@ services:
       );
       t.match((await cluster.cli('volumes')).stdout, /blog\.data +blog .*\ndata +shop /);
 
+      // Only blog's service remains. Its short name is enough to read its log, but not to remove
+      // it.
       t.match(await apply('name: shop', '--prune'), {
         code: 0,
         stdout: /^- service my_db\n! volume data/,
@@ -303,6 +315,7 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
       spawn: () => promisify(execFile)('sleep', ['12']),
     }`,
   );
+  // Take the service from the documentation, and point it at this build and this cluster.
   const recipe = BLOCKS.find(({ text }) => text.includes('[quorate, worker'))?.text as string;
   writeFileSync(
     join(folder, 'workers.yaml'),
@@ -324,6 +337,7 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
     capabilities: { programs: false, containers: false },
   });
 
+  // The restart lets both tasks of 12 seconds finish, and hands the long task to the new worker.
   t.match(await cluster.cli('services', 'restart', 'mailer'), { code: 0 });
   t.match(await client.waitFor('short'), { attempts: [{ outcome: 'succeeded' }] });
   t.match(await client.waitFor('child'), { attempts: [{ outcome: 'succeeded' }] });

@@ -1,4 +1,10 @@
-/** Volumes on real workers, with programs and with containers. */
+/**
+ * Volumes on real workers, with programs and with containers.
+ *
+ * The service `db` appends `start` and `stop` to the file `log` in its volume, so that file shows
+ * which instances have used the data, and in which order. A worker that gets SIGINT stops its
+ * instances, whereas SIGTERM leaves containers running for the next worker to adopt.
+ */
 import { spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
@@ -77,10 +83,12 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
     t.match(await run('db:ro', 'rm $QUORATE_VOLUME_DB/log'), { stderr: /Read-only file system/ });
   });
 
+  // A volume in use cannot be deleted, and a drain does not move it.
   t.match(await cluster.cli('volumes', 'delete', 'db'), { stderr: /volumeConflict.*service db/ });
   t.match(await cluster.cli('nodes', 'drain', 'w1'), { stderr: /volume db stays on w1/ });
   await client.nodes.undrain('w1');
 
+  // The tasks of a workflow share a second volume.
   const member = (script: string) => ({
     run: { type: 'exec' as const, argv: ['sh', '-c', `cd $QUORATE_VOLUME_MY_FILES; ${script}`] },
     volumes: [{ name: 'my-files', shared: true }],
@@ -105,6 +113,7 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   await untilLog('w1', 'start stop start');
   t.pass('the program of a killed worker ends before its successor starts');
 
+  // The service waits for its data while the node is gone, and when it returns with an empty disk.
   await stop('w1', 'SIGINT');
   await untilBlocked(/^volume db is on node w1, which is gone/);
 
@@ -127,6 +136,7 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { code: 0, stdout: /node +w2/ });
   await untilLog('w2', 'start stop start stop start');
 
+  // The volume outlives its service, until it is deleted itself.
   await client.services.delete('db');
   await waitFor('the removal', async () => (await client.services.list()).length === 0);
   t.match(await cluster.cli('volumes'), { stdout: /^db +w2 +ready +none$/m });
@@ -149,6 +159,7 @@ t.test('an outdated copy needs a flag, on any node', { timeout: 0 }, async (t) =
     return (await client.waitFor(id, LIMIT)).result?.output;
   };
 
+  // w2 gets a copy, which the next write on w1 makes outdated.
   await start('w1');
   await write('old');
   fs.mkdirSync(at('w2'));
@@ -164,6 +175,7 @@ t.test('an outdated copy needs a flag, on any node', { timeout: 0 }, async (t) =
   t.match(await client.nodes.get('w1'), { session }, 'a writer costs no registration');
   t.match(await cluster.cli('nodes'), { stdout: /CPU +MEM-USED +DISK-FREE.*\nw1 .* \d+% +[1-9]/ });
 
+  // The old copy overwrites the data on w1 itself.
   await stop('w1', 'SIGINT');
   spawnSync('cp', ['-a', at('w2', 'db'), at('w1')]);
   await start('w1');
@@ -180,6 +192,7 @@ t.test('an outdated copy needs a flag, on any node', { timeout: 0 }, async (t) =
   await client.volumes.move('db', 'w1', { allowOutdated: true });
   t.equal(await write('swapped'), 'old\nagain\nswapped\n');
 
+  // The command before a rollout cannot enter this volume.
   const beforeRollout = { command: ['sh', '-c', 'cd $QUORATE_VOLUME_DB'] };
   await client.services.upsert('db', { ...DB, beforeRollout });
   await t.rejects(client.services.waitFor('db', LIMIT), /beforeRollout failed/);
@@ -204,6 +217,7 @@ t.test('a node that returns sets replaced data aside', { timeout: 0 }, async (t)
     stdout: /WILL BE ERASED when that node returns/,
   });
 
+  // While w1 is away, a new volume takes the name `db`.
   await start('w2');
   await client.volumes.create('db', 'w2');
   await start('w1');
@@ -255,6 +269,8 @@ t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
   await untilLog('w1', log);
   await succeed('backup', at('after'));
 
+  // The backup `after` knows the volume, and `before` does not. With either backup, the service
+  // waits on an empty disk, and starts when the data is put back.
   for (const [backup, reason] of [
     ['after', /^volume db is missing on node w1/],
     ['before', /^volume db is unknown, and autoCreateVolumes is off/],
@@ -287,7 +303,7 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   await client.services.upsert('db', { ...DB, image: IMAGE, network: 'none', user: '1000:1001' });
   await untilLog('w1', 'start');
 
-  const run = async (script: string, readOnly: boolean) => {
+  const submit = async (script: string, { readOnly }: { readOnly: boolean }) => {
     const { id } = await client.submit({
       run: { type: 'container', image: IMAGE, network: 'none', command: ['sh', '-c', script] },
       volumes: [{ name: 'db', target: '/v', readOnly }],
@@ -295,10 +311,14 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
     });
     return id;
   };
-  const reader = await client.waitFor(await run('cat /v/log; touch /v/x 2>/dev/null', true), LIMIT);
+  const reader = await client.waitFor(
+    await submit('cat /v/log; touch /v/x 2>/dev/null', { readOnly: true }),
+    LIMIT,
+  );
   t.match(reader.result, { output: 'start\n', exitCode: 1 }, 'a reader cannot write');
 
-  const writer = await run('echo task >> /v/log', false);
+  // A second writer waits for the service, even after a new worker has adopted its container.
+  const writer = await submit('echo task >> /v/log', { readOnly: false });
   await client.services.waitFor('db', LIMIT);
   await stop('w1', 'SIGTERM');
   await start('w1');
@@ -311,15 +331,16 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   // The image now declares a VOLUME inside the volume, which must not hide the data.
   engine.docker('create', '--name', 'plain', IMAGE);
   engine.docker('commit', '--change', 'VOLUME /v/rows /v/rows/1/2/3', 'plain', IMAGE);
-  await client.waitFor(await run('echo kept > /v/rows/a', false), LIMIT);
+  await client.waitFor(await submit('echo kept > /v/rows/a', { readOnly: false }), LIMIT);
   t.equal(fs.readFileSync(at('w1', 'db', 'data', 'rows', 'a'), 'utf8'), 'kept\n');
 
   const read = async (script: string) => {
-    const { result } = await client.waitFor(await run(script, true), LIMIT);
+    const { result } = await client.waitFor(await submit(script, { readOnly: true }), LIMIT);
     return `${result?.output ?? ''}${result?.error ?? ''}`;
   };
   t.match(await read('cat /v/rows/a >&2; touch /v/rows/b'), /^kept\n.*Read-only file system/);
 
+  // Another volume and a file can be mounted below that VOLUME too.
   const append = 'cat /v/rows/conf/c >> /v/rows/a; touch /v/rows/wal/w; echo shared >> /v/log';
   await client.services.upsert('shared', {
     image: IMAGE,
@@ -342,6 +363,7 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   const sources = engine.docker('inspect', '-f', '{{json .Mounts}}', engine.docker('ps', '-q'));
   t.notMatch(sources, /db\/data\//, 'no source is a path that a task can change');
 
+  // The directory at the VOLUME is removed, and then replaced by a link to a path of the node.
   fs.renameSync(rows, `${rows}.old`);
   t.equal(await read('ls /v'), 'log\nrows.old\n', 'a reader needs no directory at the VOLUME');
   fs.symlinkSync(at('w1', 'wal', 'data'), rows);
@@ -360,6 +382,7 @@ t.test(
       engine.socket,
     ]);
 
+    // The image forges the label in which workers record what a container writes to.
     engine.docker('create', '--name', 'plain', IMAGE);
     engine.docker('commit', '--change', 'LABEL quorate.writes=other', 'plain', 'labelled');
     engine.docker('create', '--name', 'foreign', 'labelled');
@@ -388,6 +411,8 @@ t.test(
     const asRoot = listIds();
     t.equal(asRoot.length, 2);
 
+    // The next worker does not allow root, so it must stop both containers instead of adopting
+    // them.
     await start('w1', '--allow-user', '1000');
     t.same(
       listIds().filter((containerId) => asRoot.includes(containerId)),

@@ -1,6 +1,9 @@
 /**
  * Retries, rejections and stuck attempts on four real workers, whose handlers are in
  * faulty-worker.ts. The worker `broken` fails its tasks, and only `newer` accepts a new input.
+ *
+ * The handlers `work` and `deaf` run until the file `gate` exists, and `deaf` ignores a request to
+ * stop. `limited` runs one task at a time, and postpones its very first attempt.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -64,19 +67,21 @@ t.test('attempts on real processes', async (t) => {
       [],
     );
 
-    const isDegraded = async () => {
+    /** Runs eight more tasks, and tells whether `broken` then counts as worse than the others. */
+    const probeDegraded = async () => {
       await runMany(8, 'work', { gate }, { backoff: { delay: 0 } });
       return (await client.nodes.get('broken')).degraded.length > 0;
     };
-    await waitFor('the node to be degraded', isDegraded);
+    await waitFor('the node to be degraded', probeDegraded);
     t.match((await cluster.cli('status')).stdout, /Node broken is degraded for handler work/);
     t.match(JSON.stringify((await client.cluster.getOverview()).alerts), /Node broken is degraded/);
     t.same((await metrics()).match(/^quorate_node_degraded.*/gm), [
       'quorate_node_degraded{node="broken"} 1',
     ]);
 
+    // This file makes `broken` work again.
     writeFileSync(`${gate}.repaired`, '');
-    await waitFor('the node to recover', async () => !(await isDegraded()));
+    await waitFor('the node to recover', async () => !(await probeDegraded()));
     t.match(await metrics(), /^quorate_nodes_slowed 0$/m);
   });
 
@@ -123,6 +128,7 @@ t.test('attempts on real processes', async (t) => {
       result: { output: 'started\n' },
     });
 
+    // A thread can be ended, so there the same handler does not block a drain.
     await client.submit(
       'deaf',
       { gate },
@@ -136,6 +142,9 @@ t.test('attempts on real processes', async (t) => {
   await t.test('restarts by a file watcher cost a task nothing', async (t) => {
     await client.submit('untilThere', { file: join(directory, 'never') }, { id: 'long' });
     const env = { ...process.env, ...environmentFor(local.addresses), QUORATE_DATA_DIR: directory };
+    // Each round starts a program with the worker `images-1`, signals it, and kills it, as a
+    // watcher does. The flags give the program its own SIGTERM listener, which does nothing or
+    // exits.
     const rounds = [
       ['', 'SIGTERM'],
       ['--own-listener', 'SIGTERM'],

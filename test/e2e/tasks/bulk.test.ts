@@ -10,6 +10,7 @@ t.setTimeout(300_000);
 const TASKS = 600;
 const GROUPS = 10;
 
+/** Cancels or retries all tasks of the test's queue that are in this state. */
 type Act = (verb: 'cancel' | 'retry', state: 'pending' | 'cancelled') => Promise<unknown>;
 
 t.test('a cancel starts no task of an ordered group, and a retry keeps its order', async (t) => {
@@ -66,7 +67,7 @@ t.test('a cancel starts no task of an ordered group, and a retry keeps its order
     const browser = await openBrowser(t);
     if (browser === null) return;
     const address = cluster.local.addresses[0] as string;
-    const { page, wrong } = await openPage(browser, address);
+    const { page, wrong: pageErrors } = await openPage(browser, address);
     const click = (name: string) => page.getByRole('button', { name }).click();
     await check(t, 'page', async (verb, state) => {
       await page.goto(`${address}/tasks?queue=page&state=${state}`);
@@ -76,6 +77,6 @@ t.test('a cancel starts no task of an ordered group, and a retry keeps its order
       await click(`${verb} ${TASKS} tasks`);
       await page.getByText(new RegExp(`^${TASKS} of ${TASKS} \\w+\\.$`)).waitFor();
     });
-    t.same(wrong, []);
+    t.same(pageErrors, []);
   });
 });

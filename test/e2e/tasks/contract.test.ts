@@ -1,6 +1,11 @@
 /**
  * Every way in which an attempt can end, on every executor, with real workers. Each ending has its
  * outcome, and its output is still there after the worker has restarted.
+ *
+ * A task has one of the behaviours in contract-behaviours.ts, and first logs `begun`. Three
+ * behaviours run until `letFinish`, and differ when they are asked to stop: `obeys` logs `saved`
+ * and exits with 0, `cleansUp` logs `cleaning` and keeps waiting, and `ignores` does nothing. An
+ * attempt with the outcome `released` is "free", because it does not count toward `maxAttempts`.
  */
 import { chmodSync, existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -14,6 +19,7 @@ import { NEEDS_PYTHON, PYTHON } from '../../support/python.js';
 import { TestCluster, temporary, waitFor } from '../cluster.js';
 import { type BehaviourName, NON_RETRYABLE_EXIT_CODE, toArgv } from './contract-behaviours.js';
 
+/** `handler` runs on the worker's main thread, and `thread` runs the same code in a thread. */
 const EXECUTORS = ['program', 'container', 'handler', 'thread', 'python'] as const;
 type Options = Partial<TaskRequest>;
 
@@ -134,6 +140,7 @@ class Subject {
   }
 }
 
+/** These run in order on the same worker. The last ones restart it, before the logs are checked. */
 const ENDINGS: Record<string, (subject: Subject, t: Test) => Promise<void>> = {
   async 'it fails, and is retried'(subject) {
     await subject.expect(await subject.submit('fails'), 'failed: failed failed', 'begun begun');
@@ -225,6 +232,7 @@ const ENDINGS: Record<string, (subject: Subject, t: Test) => Promise<void>> = {
       subject.letFinish(id);
     }
     await subject.expect(id, 'cancelled: cancelled', 'begun');
+    // Python also prints where the handler was stuck.
     if (subject.executor === 'python')
       subject.logs.set(id, /^begun\nCurrent thread .* in behave\n/s);
   },
@@ -237,9 +245,7 @@ const ENDINGS: Record<string, (subject: Subject, t: Test) => Promise<void>> = {
     subject.letFinish(id);
   },
 
-  async 'P1: it is preempted, and runs again for free whether it exits with 0 or is killed'(
-    subject,
-  ) {
+  async 'it is preempted, and runs again for free whether it exits with 0 or is killed'(subject) {
     const options = { preemptible: true, priority: -1 };
     const givesUp = await subject.begin('obeys', options);
     const finishes = await subject.begin('ignores', options);
@@ -249,6 +255,7 @@ const ENDINGS: Record<string, (subject: Subject, t: Test) => Promise<void>> = {
         ? []
         : [await subject.begin('ignores', { ...options, stopTimeout: 10 })];
 
+    // The urgent task needs every slot, so it preempts all the others.
     const { slots } = (await subject.client.nodes.get(subject.executor)).capacity;
     const urgent = await subject.submit('succeeds', { resources: { slots } });
     for (const id of [givesUp, ...dies])
@@ -270,6 +277,7 @@ const ENDINGS: Record<string, (subject: Subject, t: Test) => Promise<void>> = {
 
   async 'it exits its process'(subject) {
     const id = await subject.submit('exitsProcess', { maxAttempts: 1 });
+    // On the main thread, the exit ends the worker too.
     if (subject.executor === 'handler')
       await subject.worker.exited.then(subject.killWorker).then(subject.startWorker);
     await subject.expect(id, 'failed: failed', 'begun');

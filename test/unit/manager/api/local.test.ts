@@ -21,6 +21,7 @@ function open(t: Test) {
   const clock = new VirtualClock(0);
   t.teardown(() => clock.close());
 
+  /** `signals` has the abort signal of each call that reached a handler. `lines` counts events. */
   const state = { signals: [] as AbortSignal[], lines: 0, isRevoked: false, isBusy: false };
   const work = new WorkQueue(clock, { serveConsensus() {}, holdsSubmits: () => state.isBusy });
   const admit: Authorizer['admit'] = (_rule, authorization) => {
@@ -71,6 +72,7 @@ t.test('a call is validated, and a revoked token also ends a long poll', async (
   state.isRevoked = true;
   t.equal(await submit(), 'tokenInvalid');
 
+  // The token of a waiting call is checked again within a second.
   clock.move(1000);
   t.same([await waiting, state.signals.map(({ aborted }) => aborted)], ['tokenInvalid', [true]]);
 });
@@ -79,12 +81,14 @@ t.test('bodies have a limit and a budget, which a timeout frees', async (t) => {
   const { clock, server, submit } = open(t);
   t.equal(await submit(MAX_BODY_BYTES), 'bodyTooLarge');
 
+  // Calls that never end use up the budget.
   const held = Array.from({ length: MAX_FULL_SIZE_BODIES }, () => submit(19_000));
   t.equal(await submit(19_000), 'overloaded');
 
   clock.move(TIMEOUT_MS);
   t.same([...new Set(await Promise.all(held))], ['unreachable']);
 
+  // The budget is free again, so this call reaches its handler before the server closes.
   const admitted = submit(19_000);
   server.close();
   t.same([await admitted, await submit()], ['outcomeUnknown', 'shuttingDown']);

@@ -1,4 +1,10 @@
-/** Payloads from honest and lying senders, through real managers, workers and clients. */
+/**
+ * Payloads from honest and lying senders, through real managers, workers and clients.
+ *
+ * A *payload* is a serialized input or result: either JSON text, or base64 data with a *header*
+ * that declares its type, encoding, length and SHA-256. The tests share one cluster and run in
+ * order, because some read the tasks of earlier tests. No worker has the handler `nobody`.
+ */
 import { createHash, randomBytes } from 'node:crypto';
 import { get } from 'node:http';
 import { brotliCompressSync, crc32 } from 'node:zlib';
@@ -128,6 +134,7 @@ t.test('each element of an array has its own input, of any size or of bytes', as
   t.equal((await submit('plain-each', { payloads: ['1', toPayload(TEXT)] })).existing, true);
   t.equal((await submit('plain-each', { payloads: ['2', toPayload(TEXT)] })).code, 'taskConflict');
 
+  // The inputs of an array share the limit of 1 MiB.
   const payloads = Array(2).fill(toPayload(TEXT, { length: 600_000 }));
   t.equal((await submit('large-each', { payloads })).code, 'bodyTooLarge');
   const empty = await submit('empty-each', { payloads: Array(10_000).fill('') });
@@ -150,6 +157,8 @@ t.test('a text that the log cannot hold verbatim is the same on all managers', a
 t.test('callers of JSON send and get plain values, and bytes in base64', async (t) => {
   const { result } = await curl('/tasks?wait=60s', { id: 'j', run: runOf({ input: LARGE }) });
   t.same([result.value, result.payload], [LARGE, undefined]);
+
+  // The tasks `l` and `b` are from the first test.
   t.same((await curl('/tasks/l')).run, runOf({ input: LARGE }));
 
   const payload = toPayload(BYTES, { type: 'bytes', encoding: 'identity' });
@@ -191,6 +200,7 @@ t.test('a repeated submit is compared by value, whatever its sender declares', a
   const other = { ...LARGE, first: 2 };
   const forged = toPayload(JSON.stringify(other), { sha256: toPayload(TEXT).sha256 });
 
+  // The first form creates the task, and the other forms count as repeats.
   for (const [id, more] of [
     ['one', {}],
     ['array', { array: { from: 1, to: 2 } }],
@@ -199,6 +209,7 @@ t.test('a repeated submit is compared by value, whatever its sender declares', a
     t.equal(await submit(id, { input: other }, more), 'taskConflict');
   }
 
+  // The order of keys does not matter, but the type and the real content do.
   t.equal(await submit('one', { input: { rows: LARGE.rows, first: 1 } }), true);
   t.equal(await submit('one', { payload: toPayload(TEXT, { type: 'bytes' }) }), 'taskConflict');
   t.equal(await submit('one', { payload: forged }), 'taskConflict');
@@ -211,6 +222,7 @@ t.test('a repeated submit is compared by value, whatever its sender declares', a
     'a forged hash does not match the real input',
   );
 
+  // An equal header and checksum do not make two values equal.
   const [a, b] = findCollision();
   const payload = toPayload(a, { encoding: 'identity' });
   t.equal(await submit('crc', { payload }), false);
@@ -218,6 +230,7 @@ t.test('a repeated submit is compared by value, whatever its sender declares', a
   t.equal(await submit('crc', { payload: { ...payload, data } }), 'taskConflict');
   t.equal(await submit('crc', { input: JSON.parse(a) }), true);
 
+  // An earlier test has submitted `j` with LARGE. Repeats are recognized even after its deletion.
   await client.deleteTask('j');
   for (const form of forms)
     t.equal((await curl('/tasks', { id: 'j', run: runOf(form) })).existing, true);
@@ -238,6 +251,7 @@ t.test('a short input of an array or workflow is the same in every form', async 
     seen.push(response.code ?? response.existing);
   }
 
+  // For all three requests, the first form is new, two are repeats, and the last is a conflict.
   t.strictSame(
     seen,
     [false, true, true, 'taskConflict'].flatMap((outcome) => [outcome, outcome, outcome]),
@@ -256,6 +270,7 @@ t.test('the signals of a task, and a page of them, expand to a bounded size', as
   t.strictSame(codes.slice(0, 16), Array(16).fill(null));
   t.match(codes[16], /unused signals, with 16777216 bytes/);
 
+  // The page ends with the fifth megabyte.
   const { checkpoints } = await curl('/tasks/signalled/checkpoints');
   t.strictSame(
     checkpoints.map((checkpoint: { value: unknown }) => checkpoint.value === value),
@@ -283,6 +298,7 @@ t.test('a batch compares values until its budget is spent, and then headers', as
   const reordered = task(toPayload(JSON.stringify({ text, a: 1 })));
   const recompressed = task(encodeValue({ a: 1, text }));
 
+  // The budget suffices for three comparisons. After that, only an equal hash proves a repeat.
   const { results } = await curl('/tasks/batch', [...Array(5).fill(reordered), recompressed]);
   t.same(
     results.map(({ error, existing }: SubmitResult) => error?.code ?? existing),
@@ -353,6 +369,7 @@ t.test('a result that is not what it declares is the error of its reader', async
     t.match((await curl(`/tasks/r${index}`)).result, { value: null, payloadError: reason });
   }
 
+  // A result that declares too large a size is dropped.
   t.equal(await finish('huge', { payload: toPayload(TEXT, { length: 2 ** 40 }) }), null);
   t.same(await finish('plain', { value: LARGE }), LARGE);
 
@@ -360,6 +377,7 @@ t.test('a result that is not what it declares is the error of its reader', async
   await until(() => /"taskId":"assigned".*\n/.test(lines), 'it is assigned');
   t.ok(lines.includes(`"input":${TEXT}`), 'a worker that speaks JSON gets the plain input');
 
+  // A search skips the unreadable results, but a task that needs such a result fails.
   const tasks = await listTasks('state=succeeded&handler=remote&text=row 499');
   t.match(tasks, [{ id: 'plain' }]);
   await t.rejects(client.run('gather', null, { dependsOn: ['r0'] }), {

@@ -1,4 +1,10 @@
-/** Large inputs, and submits that wait for results, in a cluster on virtual time. */
+/**
+ * Large inputs, and submits that wait for results, in a cluster on virtual time.
+ *
+ * A large input or result is compressed, and stored as a *payload* in a record of its own. An
+ * *epoch* is the number that identifies an attempt, and rises with each assignment.
+ * `sim.wait(promise, ms)` advances virtual time until the promise settles, and fails after `ms`.
+ */
 
 import { randomBytes } from 'node:crypto';
 import type { FastifyReply } from 'fastify';
@@ -13,15 +19,17 @@ import { decodeToValues, encodeValue } from '../../../../src/shared/payload.js';
 import t from '../../../exact-tap.js';
 import { succeeded, VirtualCluster, type VirtualManager } from '../helpers.js';
 
+/** With its quotes, a text of 2,046 characters is the longest that needs no record of its own. */
 const SIZES = [10, 2046, 2047, 16_000, 300_000];
 
 /** A run whose input begins with `<n>`, and has one of the `SIZES`. */
 const runOf = (n: number) =>
   ({ type: 'handler', name: 'work', input: `<${n}>`.padEnd(SIZES[n % 5] as number, 'é') }) as const;
 const TASKS = Array.from({ length: 10 }, (_, n) => ({ id: `t${n}`, run: runOf(n) }));
-/** The keys of payloads on the simulated disk begin with this, in the first generation. */
+/** The keys of payloads on the simulated disk begin with this, until a snapshot is installed. */
 const PAYLOAD_KEYS = 's\0\0\0\x01i/';
 
+/** Returns a copy of the runs in which each payload is replaced by its plain value. */
 function decoded(runs: readonly unknown[]): unknown[] {
   const copy = JSON.parse(JSON.stringify(runs)) as unknown[];
   decodeToValues(copy);
@@ -59,6 +67,7 @@ t.test('a manager that lost a bit of a payload gets all inputs back, and sends t
   const runs = TASKS.map(({ run }) => run);
   t.same(await readRuns(sim, follower), runs);
 
+  // As the leader, the repaired manager sends all inputs to a worker.
   await sim.wait(sim.leader.replica.transferTo(follower.config.serverId));
   await sim.until(() => sim.leading === follower, 'it leads');
   const { session } = await sim.wait(sim.register(follower, 'n', { reads: false }));
@@ -172,6 +181,7 @@ t.test('a slow disk holds back commands, so that unwritten payloads stay bounded
     return leader.replica.state.counts.pending === 48;
   }, 'all runs are submitted');
 
+  // The manager stops applying commands at 32 MiB (33.6 MB) of unwritten payloads.
   t.ok(peakBytes > 30e6 && peakBytes < 36e6, `${peakBytes} bytes`);
 });
 
@@ -188,15 +198,18 @@ t.test('a purge frees the payloads of an array as soon as it cannot be retried',
   const purge = () =>
     sim.wait(sim.call(leader, 'purgeTasks', { body: { olderThan: 0, kind: 'all' } }));
 
+  // While the array is unfinished, the purge of one element frees no payload.
   const array = { id: 'a', run: runOf(3), array: { from: 1, to: 3 } };
   await sim.wait(sim.submit(leader, array));
   await cancel('a:1');
   t.same([await purge(), await countStored()], [{ purged: 1, more: false }, 3]);
 
+  // This purge removes the other two elements and the array itself.
   await cancel('a');
   t.same([await purge(), await countStored()], [{ purged: 3, more: false }, 0]);
   t.equal(await sim.codeOf(sim.submit(leader, { id: 'a:2' })), 'taskConflict', 'ids stay taken');
 
+  // The results of a failed array are freed as well.
   const { session } = await sim.wait(sim.register(leader, 'n'));
   await sim.wait(sim.submit(leader, { id: 'b', array: { from: 1, to: 2 }, maxAttempts: 1 }));
   await sim.until(() => leader.replica.state.counts.assigned === 2, 'both are assigned');
@@ -250,6 +263,7 @@ t.test('a submit with wait returns results, and a slow task does not hold them b
   await sim.until(() => leader.replica.state.counts.assigned === 2, 'both are assigned');
   await sim.elapse(200);
 
+  // t0, which has epoch 1, returns 42. t1 keeps running.
   void sim.report(leader, 'n', session, [succeeded('t0', 1, 42)]);
   const { results } = (await sim.wait(both, 100)) as { results: SubmitResult[] };
   t.match(results, [{ state: 'succeeded', result: { value: 42 } }, { state: 'assigned' }]);
@@ -286,6 +300,8 @@ t.test('concurrent runs take one request, and only a long task is polled', async
   await sim.elapse(1000);
   void sim.report(leader, 'n', session, [succeeded('slow', 3, 3)]);
   t.equal(await sim.wait(slow as Promise<unknown>), 3);
+
+  // One submit for the three runs, one for `plain`, and one poll for `slow`.
   t.same(routes, ['submitTasks', 'submitTasks', 'getTask']);
 });
 

@@ -1,3 +1,6 @@
+/**
+ * HTTP pipelining: a caller sends several requests without waiting for the responses.
+ */
 import { connect } from 'node:net';
 import { BodyBudget, MAX_FULL_SIZE_BODIES } from '../../../../src/manager/api/http/body-budget.js';
 import t from '../../../exact-tap.js';
@@ -31,6 +34,8 @@ t.test('a caller who hangs up frees what its pipelined requests have held', asyn
     signals.map((signal) => signal.aborted),
     [true, true, true],
   );
+
+  // `hold` returns null if the bytes fit.
   t.equal(
     bodies.hold(MAX_FULL_SIZE_BODIES * bodies.maxBodyBytes),
     null,

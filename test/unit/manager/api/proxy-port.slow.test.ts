@@ -1,4 +1,9 @@
-/** The rules of the port for proxies, on a follower of a cluster with TLS. */
+/**
+ * The rules of the port for proxies, on a follower of a cluster with TLS.
+ *
+ * This port speaks plain HTTP, for a proxy that ends TLS. A worker cannot show a certificate there,
+ * so it uses the shared *join token* to *claim* a secret *node token* for its own node.
+ */
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { join } from 'node:path';
@@ -26,6 +31,8 @@ t.test('a manager begins no handshake with a caller that has left', async (t) =>
     socket.end();
     received.push(String(socket.read()).slice(1));
   });
+
+  // This looks at the first byte of a connection before it calls the listener above.
   rejectPlainHttp(server as never, { address: '' } as never, systemClock);
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.teardown(() => void server.close());
@@ -109,6 +116,7 @@ t.test('the port for proxies', async (t) => {
     return events.filter(({ id }) => id === 'worker/w/node-token').length;
   };
 
+  // Start the worker, stop it, and start it again with the same directory.
   await (await startWorker()).close();
   const worker = await startWorker();
   t.equal(await countClaims(), 1, 'a worker keeps its node token over a restart');
@@ -119,10 +127,13 @@ t.test('the port for proxies', async (t) => {
       ask('POST /v1/node-tokens', authorization, { nodeId, secret });
     const read = (authorization: string) => ask('GET /v1/nodes/w/registration', authorization);
 
+    // Neither the join token nor a guessed secret gives access to node w. Node tokens are refused
+    // with the error codes of certificates.
     t.equal(await read(bearer(token)), 'permissionDenied');
     t.equal(await claim('w'), 'nodeConflict');
     t.equal(await read(nodeHeader('w', secret)), 'certificateRevoked');
 
+    // The token of another node works for that node only.
     t.equal(await claim('other'), 'ok');
     t.equal(await read(nodeHeader('other', secret)), 'certificateUntrusted');
     t.equal(await claim('third', nodeHeader('other', secret)), 'certificateUntrusted');
@@ -161,6 +172,7 @@ t.test('the port for proxies', async (t) => {
   await admin.nodes.delete('w');
   await until(async () => (await countClaims()) === 2, 'a removed worker joins again');
 
+  // Revoking a join token also revokes the node tokens that were claimed with it.
   await worker.close({ timeout: 0 });
   await admin.tokens.revoke(joinToken.id);
   t.equal(await ask('GET /v1/whoami', nodeHeader('other', 'a'.repeat(40))), 'certificateRevoked');

@@ -1,4 +1,8 @@
-/** Values are measured as they will be stored, so that every entry and record fits into a frame. */
+/**
+ * Values are measured as they will be stored, so that every entry and record fits into a frame.
+ *
+ * A *frame* is one message between managers. A *pack* is a record that holds several tasks.
+ */
 
 import { MAX_FRAME_BYTES } from '../../../../src/manager/peers/frames.js';
 import { MAX_ENTRY_BYTES } from '../../../../src/manager/replica/proposals.js';
@@ -17,6 +21,7 @@ const times = <Item>(length: number, make: (index: number) => Item): Item[] =>
   Array.from({ length }, (_, index) => make(index));
 const texts = (count: number, length: number) =>
   Object.fromEntries(times(count, (index) => [`k${index}`, escaped(length)]));
+/** A payload that declares one byte, whatever the size of its `data`. */
 const withData = (data: string) =>
   ({ type: 'bytes', encoding: 'identity', length: 1, sha256: `${'A'.repeat(43)}=`, data }) as const;
 const program = (length: number) => ({ type: 'exec', argv: ['echo', escaped(length)] });
@@ -87,6 +92,8 @@ t.test('a request that is too large as stored does not reach the log', async (t)
     t.equal(await cluster.codeOf(response), code, route);
   }
 
+  // A worker reports a step of 24 MB, for the assigned task `held` and for an unknown task. Each
+  // item gets its own verdict, and the unchanged revision shows that nothing was written.
   const running = { taskId: 'unknown', epoch: 1, state: 'running', progress: null };
   const payload = withData('A'.repeat(24e6));
   const write = { seq: 1, entries: [{ kind: 'step', name: 'a', payload }], values: [] };
@@ -124,6 +131,8 @@ for (const restarts of [false, true])
       const replica = new Replica();
       const applyAndCountRecords = (...commands: ReturnType<typeof submit>[]): number => {
         replica.applyUnchecked({ at: 1, commands });
+
+        // Write the changes to the simulated disk, where the keys of tasks begin with `t/`.
         replica.take();
         replica.durable();
         if (restarts) replica.restart();

@@ -15,6 +15,7 @@ t.setTimeout(300_000);
 t.test(
   'assignment streams are sent line by line, can be ended by either side, and are limited',
   async (t) => {
+    /** The stream of each call. `push` sends a line, and `push(null)` ends the stream. */
     const streams: (ReturnType<typeof pushed> & { context: CallContext })[] = [];
     const { server, base } = await serve(
       {
@@ -51,11 +52,13 @@ t.test(
     streams[0]?.push(heartbeat(1));
     t.same((await first.lines.next()).value, heartbeat(1), 'a line is sent without delay');
 
+    // A third stream exceeds `maxWorkers`.
     const second = await open();
     t.equal(server.stats.watchers, 2);
     const third = await sendRequest(base, 'GET', '/v1/nodes/n/assignments?session=1');
     isProblem(t, third, 'overloaded', /2 workers are connected/);
 
+    // The worker ends the first stream.
     first.leave.abort();
     await until(
       () => streams[0]?.context.signal.aborted === true && streams[0].returned(),
@@ -63,6 +66,7 @@ t.test(
     );
     await until(() => server.stats.watchers === 1, 'its place is free');
 
+    // The manager ends the second stream.
     streams[1]?.push({ type: 'end', reason: 'leadershipMoved', leader: 'http://127.0.0.1:1' });
     streams[1]?.push(null);
     t.match((await second.lines.next()).value, { type: 'end', reason: 'leadershipMoved' });

@@ -17,6 +17,7 @@ import t, { type Test } from '../../../exact-tap.js';
 import { serve } from '../http-helpers.js';
 import { until } from '../process-helpers.js';
 
+/** Starts the real server with fake handlers. By default these return `{ answerOf: ROUTE }`. */
 async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> = {}) {
   const { server, port, logger } = await serve(overrides);
   const work = new WorkQueue(systemClock);
@@ -129,6 +130,7 @@ t.test('an upgrade to another protocol (curl --http2) is ignored', async (t) => 
     /^HTTP\/1\.1 200 .*answerOf/s,
   );
 
+  // The exception is a request with a body, which is refused with advice.
   t.match(
     await sendRaw(
       port,
@@ -221,6 +223,7 @@ t.test('long calls are rejected while others fill the heap budget', async (t) =>
   await once(socket, 'open');
 
   let id = 0;
+  /** Sends a call padded with this many numbers, and returns whether it reaches its handler. */
   const isAccepted = async (numbers: number): Promise<boolean> => {
     const before = held.length;
     socket.send(

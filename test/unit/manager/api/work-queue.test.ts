@@ -1,3 +1,17 @@
+/**
+ * `WorkQueue` protects a leader from overload. It runs jobs in *slices* of 10 ms, one slice in each
+ * iteration of the event loop. A job here takes 1 ms by default, so a slice has SLICE_MS jobs.
+ *
+ * The classes of work, by priority, are `control` (workers that rejoin), `worker` (reports),
+ * `request` and `submit`. The last two *shed* (reject) jobs that wait too long. Within a class,
+ * callers take turns by their *patience*:
+ *
+ * - `short`: a polite caller with a short or unknown timeout.
+ * - `long`: a caller that has announced a long timeout.
+ * - `newcomer`: the first request of a connection.
+ * - `eager`: a caller that sends one request right after the other.
+ * - `insistent`: a caller that ignores Retry-After.
+ */
 import { EventEmitter } from 'node:events';
 import { setImmediate as nextIteration } from 'node:timers/promises';
 import { Client } from 'undici';
@@ -33,6 +47,7 @@ function setUp() {
   const ran: WorkClass[] = [];
   const rejected: string[] = [];
   const spend = (ms: number): void => clock.set(clock.nowMs() + ms);
+  /** Adds `count` jobs, each of which takes `ms`. */
   const add = (workClass: WorkClass, count = 1, ms = 1): void => {
     const run = (): void => {
       ran.push(workClass);
@@ -53,9 +68,12 @@ function setUp() {
 
 t.test('a burst runs in slices, and so does the work that follows a yield', async (t) => {
   const { clock, work, ran, spend, add } = setUp();
+
   const endsAt = clock.nowMs() + 400;
   add('worker', 200);
   t.equal(ran.length, SLICE_MS, 'the first slice runs at once');
+
+  // With the jobs above, this makes 400 ms of work.
   for (let index = 0; index < 200; index += 1) void work.yield('request').then(() => spend(1));
   let longestMs = 0;
   while (clock.nowMs() < endsAt) {
@@ -63,6 +81,7 @@ t.test('a burst runs in slices, and so does the work that follows a yield', asyn
     await nextIteration();
     longestMs = Math.max(longestMs, clock.nowMs() - startedAt);
   }
+
   t.equal(longestMs, SLICE_MS);
 });
 
@@ -70,6 +89,8 @@ t.test('workers come first, and each other class keeps its share of the time', a
   const { ran, add, until, count } = setUp();
   for (const workClass of ['worker', 'submit', 'request'] as const) add(workClass, 2000);
   await until(() => ran.length >= 1800);
+
+  // Of the 1,800 ms, requests get at least a tenth, and submits at least a thirtieth.
   t.ok(count('request') >= 180 && count('request') <= 250, `requests: ${count('request')}`);
   t.ok(count('submit') >= 60 && count('submit') <= 83, `submits: ${count('submit')}`);
 });
@@ -77,6 +98,8 @@ t.test('workers come first, and each other class keeps its share of the time', a
 t.test('a job that has begun is finished before the next ones of its class', async (t) => {
   const { work, ran, add } = setUp();
   add('submit', 100);
+
+  // `resume` continues a job that has paused. It overtakes the 90 jobs that are still waiting.
   await work.resume('submit');
   t.equal(ran.length, SLICE_MS);
 });
@@ -86,7 +109,10 @@ t.test('held submits get only their share, even if nothing else waits', async (t
   host.isHolding = true;
   add('submit', 100, 3);
   await clock.advance(1000);
+
+  // A thirtieth of a second is enough for about 11 jobs of 3 ms.
   t.ok(ran.length >= 10 && ran.length <= 20, `${ran.length} ran`);
+
   host.isHolding = false;
   work.wake();
   await until(() => ran.length === 100);
@@ -94,9 +120,12 @@ t.test('held submits get only their share, even if nothing else waits', async (t
 
 t.test('a burst is absorbed, a standing queue is shed, and workers never are', async (t) => {
   const { work, ran, rejected, add, until, count } = setUp();
+
   add('submit', BURST_MS - 100);
   await until(() => ran.length === BURST_MS - 100);
   t.same(rejected, []);
+
+  // Now five times as many submits arrive as can run.
   for (let iteration = 0; iteration < 400; iteration += 1) {
     add('submit', 5 * SLICE_MS);
     await nextIteration();
@@ -104,6 +133,7 @@ t.test('a burst is absorbed, a standing queue is shed, and workers never are', a
   t.same([...new Set(rejected)], ['overloaded']);
   t.equal(work.shed('submit'), rejected.length);
   t.ok(work.delayMs('submit') <= MAX_DELAY_MS + 2 * SLICE_MS, 'the delay is bounded');
+
   add('worker', 2 * BURST_MS);
   await until(() => count('worker') === 2 * BURST_MS);
   t.equal(work.delayMs('submit'), 0);
@@ -114,6 +144,8 @@ t.test('workers that rejoin go first, but reports keep their share', async (t) =
   add('worker', 2000);
   add('control', 2000);
   await until(() => ran.length >= 1800);
+
+  // Reports get every eighth turn: 1,800 / 8 = 225.
   t.ok(count('worker') >= 225 && count('worker') <= 240, `reports: ${count('worker')}`);
 
   const before = ran.length;
@@ -125,6 +157,8 @@ t.test('rejections leave most of the time to reports, however many are overdue',
   for (const patience of ['short', 'newcomer', 'eager', 'long', 'insistent'] as const) {
     const { work, spend, add, until, count } = setUp();
     add('worker', 1000);
+
+    // A submit takes 1 ms, whether it runs or is rejected.
     const takeTime = (): void => spend(1);
     for (let index = 0; index < 2000; index += 1) work.add('submit', takeTime, takeTime, patience);
     spend(MAX_LONG_DELAY_MS + 1);
@@ -153,6 +187,7 @@ t.test('rejections cannot fill the slices of a leader that is busy between slice
 
 t.test('in a flood, each caller gets a response within its own time', async (t) => {
   const { clock, work, spend, until } = setUp();
+  /** Adds submits, and returns counters that follow their outcomes. */
   const submit = (patience: Patience, count: number) => {
     const queuedAt = clock.nowMs();
     const seen = { ran: 0, rejected: 0, longestMs: 0 };
@@ -179,6 +214,7 @@ t.test('in a flood, each caller gets a response within its own time', async (t) 
 t.test('polite callers overtake eager ones, but are not overtaken', async (t) => {
   const { work, spend, add, until } = setUp();
   const order: Patience[] = [];
+  // Use up the current slice, so that further jobs must wait.
   add('worker', SLICE_MS);
   for (const patience of ['short', 'short', 'eager', 'eager', 'short'] as const) {
     work.add('submit', () => order.push(patience), null, patience);
@@ -195,6 +231,7 @@ t.test('a caller that was there before a flood does not wait behind the flood', 
   const order: Patience[] = [];
   const submit = (patience: Patience) =>
     work.add('submit', () => order.push(patience), null, patience);
+  // Use up the current slice, so that further jobs must wait.
   add('worker', SLICE_MS);
 
   for (let connection = 0; connection < 1000; connection += 1) submit('newcomer');
@@ -206,6 +243,7 @@ t.test('a caller that was there before a flood does not wait behind the flood', 
 
 t.test('waiting requests take bounded memory', async (t) => {
   const { work, rejected, add } = setUp();
+  // Use up the current slice, so that further jobs must wait.
   add('worker', SLICE_MS);
   const request = { body: 'large' as unknown };
   const response = Object.assign(new EventEmitter(), { destroyed: false });
@@ -226,6 +264,7 @@ t.test('over HTTP, the timeout and the conduct of a caller decide how long it wa
   const { server, base } = await serve({}, { work, clock });
   const connection = new Client(base);
   t.teardown(() => connection.close().then(() => server.close(0)));
+  /** Sends a request, and returns the patience that the server has passed to `work.add`. */
   const classify = async (headers = {}): Promise<unknown> => {
     await (await connection.request({ method: 'GET', path: '/v1/nodes', headers })).body.dump();
     return added()[0]?.args[3];
@@ -250,6 +289,7 @@ t.test('a flood leaves the queue of polite callers without any rejection', async
   const { server, base } = await serve({}, { work, clock });
   const connection = new Client(base);
   t.teardown(() => connection.close().then(() => server.close(0)));
+  /** Sends a request, and returns the patience that the server has passed to `work.add`. */
   const classify = async (headers = {}): Promise<unknown> => {
     await (await connection.request({ method: 'GET', path: '/v1/nodes', headers })).body.dump();
     return added()[0]?.args[3];
@@ -309,6 +349,8 @@ t.test('waiting connections are accepted between slices, but cannot starve jobs'
     return (ran.length - before) / SLICE_MS;
   };
 
+  // At first, a slice runs after every 256 connections. Once a credit of 4,096 connections is used
+  // up, a slice runs after every 32.
   t.equal(await countSlices(1000), 3, 'a crowd is accepted quickly');
   await countSlices(4000);
   t.equal(await countSlices(330), 10, 'endless connections leave more time to the jobs');
@@ -319,14 +361,18 @@ t.test('over HTTP, a shed submit gets 429 unparsed, and other requests overtake 
   const { server, base, calls } = await serve({}, { work });
   t.teardown(() => server.close());
   host.isHolding = true;
+
+  // One long job uses up the share of the held submits, so the next submit has to wait.
   add('submit', 1, BURST_MS);
   await settle();
+
   const submit = sendRequest(base, 'POST', '/v1/tasks', 'not JSON', {
     connection: 'keep-alive',
     'content-type': 'application/json',
   });
   await until(() => clock.pending > 0);
   t.equal((await sendRequest(base, 'GET', '/v1/nodes')).status, 200);
+
   spend(BURST_MS + 1);
   work.wake();
   t.match(await submit, { status: 429, headers: { 'retry-after': '1', connection: 'keep-alive' } });
@@ -341,12 +387,15 @@ t.test('event streams run in slices, wait for new connections, and outrank nothi
       batches += 1;
       spend(1);
     });
+
   add('submit');
   t.same(ran, ['submit']);
+
   const startedAt = clock.nowMs();
   work.onConnection();
   await nextIteration();
   t.equal(batches, 0);
+
   await until(() => batches > 0);
   t.equal(clock.nowMs() - startedAt, SLICE_MS);
 });
@@ -361,6 +410,7 @@ t.test('only one scrape at a time goes before other requests', async (t) => {
     { work, metrics: async () => ({ contentType: 'text/plain', scrape }) },
   );
   t.teardown(() => server.close());
+
   for (const round of ['first', 'second']) {
     const responses = [1, 2, 3].map(() => sendRequest(base, 'GET', '/metrics'));
     while (scrapes.length < responses.length) await nextIteration();
@@ -379,6 +429,7 @@ t.test('a large array is parsed in several slices', async (t) => {
   const resumed = t.capture(work, 'resume', work.resume);
   const { server, base, calls } = await serve({}, { work });
   t.teardown(() => server.close());
+
   const tasks = Array(4).fill({ run: { ...TASK.run, input: 'x'.repeat(PART_BYTES) } });
   t.equal((await sendRequest(base, 'POST', '/v1/tasks/batch', JSON.stringify(tasks))).status, 200);
   t.ok(JSON.stringify(calls[0]?.input.body) === JSON.stringify(tasks));

@@ -1,6 +1,11 @@
 /**
  * Durations are independent of wall clocks, and dates follow the majority of them
  * (docs/decisions/time.md). Uses virtual time.
+ *
+ * The state stores *cluster time*, which never runs backwards. A *date* is the cluster time plus
+ * the `aheadMs` of the current clock *segment*. When wall clocks are set (here with `jumpWall`),
+ * the leader commits a *correction* with `setClock`. A task that is due at a date then moves in
+ * cluster time, by the opposite of the change in `aheadMs`.
  */
 
 import { serverId } from '../../../../raft/ids.js';
@@ -45,6 +50,7 @@ t.test('the date is the median of the clocks when most of them agree', async (t)
     { server: 3, skewMs: -DAY_MS },
   ]);
 
+  // The second reading arrives 900 ms later, but shows only 100 ms more. So the first one counts.
   const late = clocksAt(10_000);
   late.record(serverId(1), 10_100, 1900);
   t.equal(late.wallMs(serverId(1), 2000), 11_000, 'a delayed reading does not set the clock back');
@@ -195,6 +201,7 @@ t.test(
       );
       t.equal(await sim.codeOf(sim.submit(sim.leader, { ...old, priority: 1 })), 'taskConflict');
 
+      // A date that is given after the change is read by the new clock.
       const runAt = sim.leader.process.clock.wallMs() + 60_000;
       await sim.wait(sim.submit(sim.leader, { id: 'new', runAt }));
       const created = await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'new' } }));
@@ -283,6 +290,7 @@ t.test('showing the dates of a task changes nothing in the state', async (t) => 
 
 t.test('an alert says that no two clocks agree, until they do', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
+  /** Moves the clocks of the managers 1, 2 and 3 by one, two and three steps. */
   const alertsAfter = async (stepMs: number) => {
     for (const { id, process } of sim.managers) process.jumpWall(id * stepMs);
     await sim.elapse(10_000);
@@ -295,6 +303,7 @@ t.test('an alert says that no two clocks agree, until they do', async (t) => {
 
 t.test('a shorter retention applies only when all managers have it', async (t) => {
   const { sim, readDates } = await openWithFinishedTask({ taskRetentionMs: DAY_MS });
+  /** Starts a stopped manager with a retention of one second. */
   const shorten = async (manager: VirtualManager): Promise<void> => {
     const limits = { ...manager.config.limits, taskRetentionMs: 1000 };
     Object.assign(manager.config, { limits });
@@ -334,6 +343,7 @@ t.test('tasks keep their dates when the clock is set, and their delays', async (
   await sim.wait(sim.submit(sim.leader, dated));
   await sim.wait(sim.submit(sim.leader, { id: 'b', delay: '1h' }));
 
+  // The second jump reaches the date of `a`, but no jump shortens the delay of `b`.
   for (const [byMs, delayed] of [
     [-DAY_MS, ['b', 'a']],
     [2 * DAY_MS, ['b']],
@@ -387,6 +397,7 @@ t.test('a finished task keeps its dates, and a retry obeys them', async (t) => {
   const dated = { id: 'a', runAt, deadline: runAt + 1000 };
   await sim.wait(sim.submit(sim.leader, dated));
 
+  // The clock is set back while the task is finished, so its retry must wait for a day.
   await call('cancelTask');
   await jump(-DAY_MS);
   t.match(await call('getTask'), dated);
@@ -410,6 +421,7 @@ t.test('an element and an update that follow a correction get their dates', asyn
   cluster.apply(
     { type: 'submit', task: withLinks(specFromRequest(request, taskId('a')), request, null) },
     { type: 'setClock', downtimeMs: 0, aheadMs: -5000 },
+    // `correctedMs: 0` says that this `runAt` was converted before the correction.
     { type: 'updateTask', taskId: taskId('b'), runAt, correctedMs: 0 },
   );
 

@@ -1,4 +1,10 @@
-/** A new cluster leaves version 1 before it assigns a task. */
+/**
+ * A new cluster leaves version 1 before it assigns a task.
+ *
+ * The cluster version says which features all managers support. FIRST_VERSION (1) is that of an
+ * empty state, and OLDEST_VERSION is the oldest that this release runs. A controller in the leader
+ * *raises* the version.
+ */
 import { createState } from '../../../../src/cluster/state/state.js';
 import { PlacementController } from '../../../../src/manager/leadership/controllers/placement.js';
 import { versionController } from '../../../../src/manager/leadership/controllers/version.js';
@@ -19,8 +25,10 @@ const NEWEST = getNewestVersion(VERSIONS);
 
 for (const [peerVersion, expected] of [
   [NEWEST, NEWEST],
+  // The peer has not reported its version yet.
   [null, NEWEST],
   [5, 5],
+  // The peer's version is older than OLDEST_VERSION.
   [3, OLDEST_VERSION.number],
 ])
   t.test(
@@ -48,6 +56,8 @@ t.test('without the version controller, a new cluster takes the oldest version',
 t.test('if the first raise is late, a task waits for it', async (t) => {
   const cluster = new ReplayCluster(await loadBuild(packageRoot()));
   const { state } = cluster;
+
+  // Only the controller below may place tasks.
   cluster.scheduler?.detach();
   cluster.register('node', gpuNode(0));
   cluster.submit('task');

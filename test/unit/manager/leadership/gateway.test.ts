@@ -115,6 +115,8 @@ t.test('the calls of a worker go first only while it rejoins, and keep their ord
     for (const run of jobs.splice(0)) run();
   };
 
+  // The class `control` runs before `worker`. A worker is rejoining from the hello that names its
+  // node until it watches its assignments. The default message stands for any ordinary message.
   t.equal(classify(), 'worker', 'a new worker must not overtake the reports of its predecessor');
   send({ hello: true, node: 'n' });
   t.equal(classify(), 'worker', 'an earlier message is still waiting');
@@ -143,6 +145,7 @@ t.test(
     const invited = () => workers.filter(({ received }) => received.length > 0);
     await clock.until(() => invited().length > 0, 'the first are invited', 100);
 
+    // In each round, all invited workers register, which makes room for the next invitations.
     const registered = new Set<unknown>();
     let rounds = 0;
     while (registered.size < workers.length) {
@@ -164,7 +167,7 @@ t.test(
       { id: 1, response: { session: 1 } },
     ]);
 
-    // A busy worker does not delay the others.
+    // A busy worker does not delay the others. Each worker's third message is the new invitation.
     setLeader({ term: 5, address: 'http://a:1', ready: true });
     await clock.until(
       () => invited().filter(({ received }) => received.length === 3).length === FLEET_SIZE,
@@ -356,6 +359,8 @@ t.test(
     const [ours, other] = [connect(), connect()];
 
     ours.send({ hello: true, cluster: { id: 'c', timeline: '2.x' } });
+
+    // A malformed `cluster` is ignored.
     ours.send({ hello: true, cluster: 'c' });
     other.send({ hello: true, cluster: { id: 'd', timeline: '1.y' } });
 
@@ -402,6 +407,7 @@ t.test(
       input: { params: { id: 'n' }, query: { session: 3 }, body: null },
     };
 
+    // The leader serves the stream itself.
     const first = connect();
     first.send(watch);
     await settle();
@@ -414,11 +420,13 @@ t.test(
     ]);
     t.same(relayed, []);
 
+    // The worker stops the stream with the id 9.
     first.send(watch);
     first.send({ stop: 9 });
     await settle();
     t.ok((signal as AbortSignal | null)?.aborted);
 
+    // Another manager leads now.
     setLeader({ term: 1, address: 'http://b:1', ready: false });
     const second = connect();
     second.send(watch);
@@ -453,10 +461,12 @@ t.test(
     });
     await settle();
 
+    // The update follows the response to the watch, and is flushed at once.
     pushUpdate(HEARTBEAT);
     await settle();
     t.match([received.length, state.flushes], [2, 1]);
 
+    // While a report awaits its response, an update is written, but not flushed.
     send({
       id: 2,
       call: 'reportNode',
@@ -467,6 +477,7 @@ t.test(
     await settle();
     t.match([received.length, state.flushes], [3, 1], 'the response is due');
 
+    // After that response, updates are flushed again.
     respond({});
     await settle();
     pushUpdate(HEARTBEAT);
@@ -493,6 +504,7 @@ t.test('a heartbeat confirms received messages, but never more than were sent', 
   });
   await settle();
 
+  // `ack` is the total number of updates that the worker claims to have received. Three were sent.
   for (const [ack, expected] of [
     [0, 0],
     [2, 2],

@@ -13,6 +13,7 @@ t.test('a queue without a worker does not stop the schedule of another', async (
   const task = { run: { type: 'handler', name: 'report' } };
   await cluster.call('upsertSchedule', { body: { id: 's', every: '1s', overlap: 'allow', task } });
 
+  // A queue is named after its handler. These 1.5 MB are more than the queue `orphan` may hold.
   const run = { type: 'handler', name: 'orphan', input: 'x'.repeat(1500) };
   await cluster.call('submitTasks', { body: Array.from({ length: 1000 }, () => ({ run })) });
   await t.rejects(cluster.call('submitTask', { body: { run } }), {
@@ -48,5 +49,7 @@ t.test('workflows that begin in another queue cannot take the last tenth either'
   };
 
   await t.rejects(fill(), { code: 'stateFull', message: /queue orphan would hold over half/ });
+
+  // Another queue still has room, so this does not throw.
   await client.submit('mail', null);
 });

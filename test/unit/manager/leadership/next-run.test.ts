@@ -8,7 +8,7 @@ import t from '../../../exact-tap.js';
 
 const HOUR = 3_600_000;
 
-/** All runs from `from` (inclusive) to `to` (exclusive). */
+/** All runs from `from` (inclusive) to `to` (exclusive), in UTC. */
 function listRuns(pattern: string, zone: string, from: string, to: string): string[] {
   const found: string[] = [];
   for (
@@ -21,6 +21,7 @@ function listRuns(pattern: string, zone: string, from: string, to: string): stri
 }
 
 t.test('cases that cron libraries often get wrong are handled correctly', async (t) => {
+  // Berlin skips 02:00 to 03:00 in spring, and repeats that hour in autumn, both at 01:00 UTC.
   const spring = ['2027-03-27T23:00Z', '2027-03-28T22:00Z'] as const;
   const autumn = ['2027-10-30T22:00Z', '2027-10-31T23:00Z'] as const;
 
@@ -51,6 +52,7 @@ t.test('cases that cron libraries often get wrong are handled correctly', async 
     'a half-hourly pattern keeps its interval',
   );
 
+  // The Mondays with an odd date are March 1, 15 and 29.
   t.same(
     listRuns('0 0 */2 * 1', 'UTC', '2027-03-01T00:00Z', '2027-04-01T00:00Z').length,
     3,
@@ -60,7 +62,7 @@ t.test('cases that cron libraries often get wrong are handled correctly', async 
 
 /**
  * A reference model of cron: it wakes every minute, and catches up on fixed-time jobs in minutes
- * that the clock skipped.
+ * that the clock skipped. A `minute` or `hour` of null stands for `*`.
  */
 function simulateCron(
   minute: number | null,
@@ -105,6 +107,8 @@ function simulateCron(
       continue;
     }
 
+    // Look at each local minute that is new: many after a jump forward, and none in a repeated
+    // hour.
     let due = false;
     for (let passed = latestWall + 60_000; passed <= wall; passed += 60_000) due ||= fits(passed);
     if (due) found.push(ms);

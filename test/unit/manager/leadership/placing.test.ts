@@ -1,6 +1,9 @@
 /**
  * A leader reassigns a slot in the batch that frees it, and assigns a new task in the batch that
  * submits it.
+ *
+ * A *batch* is a group of commands that commit together. Each batch gives the state a new
+ * `revision`, so changes with the same revision come from the same batch.
  */
 import t from '../../../exact-tap.js';
 import type { VirtualManager } from '../helpers.js';
@@ -65,6 +68,7 @@ t.test(
     void reader.drain();
     await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker gets its full set');
 
+    // `planned` counts the assignments that the leader has proposed.
     const planned = leader.replica.stats.leadership?.planned as number;
     const { revision } = await sim.wait(
       sim.report(leader, 'n1', session, successesOf(leader, 'a', 'b')),

@@ -48,6 +48,7 @@ t.test('a due schedule waits for space without writing to the log', async (t) =>
     }),
   );
 
+  // The schedule (300 kB) and one task (600 kB) leave no room for anything else of that size.
   const body = ['a', 'b'].map((id) => ({ id, run: runOf(600_000) }));
   t.match(await sim.wait(sim.call(leader, 'submitTasks', { body })), {
     results: [{ error: null }, { error: { code: 'stateFull' } }],
@@ -75,6 +76,7 @@ t.test('parsed bodies share a budget, in which objects count more than text', as
   const objects = `[${'{},'.repeat(33_000)}0]`;
   t.match(budget.reserve(Buffer.from(objects)), { code: 'bodyTooLarge' });
 
+  // Twice as many bytes fit if they are one string. `reserve` returns the amount, or an error.
   const text = Buffer.from(JSON.stringify(`"${objects}${objects}`));
   const reserved = budget.reserve(text) as number;
   t.match(budget.reserve(text), { code: 'overloaded' });

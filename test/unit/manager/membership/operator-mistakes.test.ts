@@ -1,4 +1,8 @@
-/** Operations that would stop a cluster, or leave it without backups, are refused or reported. */
+/**
+ * Operations that would stop a cluster, or leave it without backups, are refused or reported.
+ *
+ * `cluster.ask` repeats a call to a manager until its last argument accepts the response.
+ */
 import { X509Certificate } from 'node:crypto';
 import { chownSync, mkdirSync, readdirSync, renameSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
@@ -25,6 +29,8 @@ t.test(
     const cluster = await InProcessCluster.open(t);
     await cluster.stop(1);
     const directory = cluster.directoryOf(1);
+
+    // The owner of the file `position` counts as the manager's user.
     chownSync(join(directory, 'position'), 1234, 1234);
     const list = () => readdirSync(directory, { recursive: true });
     const before = list();
@@ -33,6 +39,7 @@ t.test(
       await t.rejects(async () => open(directory), { message: /sudo -u '#1234'/ });
     t.same(list(), before);
 
+    // Now the manager is root's, and only its directory belongs to the other user.
     chownSync(join(directory, 'position'), 0, 0);
     chownSync(directory, 1234, 1234);
     await retireDirectory(directory);
@@ -42,6 +49,7 @@ t.test(
       "root's manager rejoins on any mount",
     );
 
+    // In an empty directory, the owner of the directory decides.
     const empty = join(directory, 'empty');
     mkdirSync(empty);
     chownSync(empty, 1234, 1234);
@@ -82,12 +90,14 @@ slow.test(
     await until(() => [1, 2, 3].every(hasNewCertificate), 'new certificates');
     await t.rejects(admin.ca.prune(), { code: 'caInUse', message: /tokens from before.*managers/ });
 
+    // Replace the tokens from before the rotation.
     const { token } = await admin.tokens.create({ name: 'new', role: 'admin' });
     const client = closing(
       new QuorateClient({ managers: managers.map(({ apiAddress }) => apiAddress), token }),
     );
     for (const { id } of oldTokens) await client.tokens.revoke(id);
 
+    // A manager that is down also prevents the pruning.
     const { serverId } = cluster.at(3).config;
     const isSilent = async () =>
       cluster.at(await cluster.leads()).replica.membership.health.silentMs(serverId) > 0;
@@ -99,6 +109,7 @@ slow.test(
     await until(async () => !(await isSilent()), 'm3 is back');
     t.equal((await client.ca.prune()).certificates.length, 1);
 
+    // `requireLeader` is the check before a rejoin. A fast clock shortens its wait for a leader.
     const transport = withToken(token);
     await requireLeader(transport, cluster.addressOf(1), systemClock);
 
@@ -115,6 +126,8 @@ slow.test('a follower makes the backups of a leader that lacks the flags', async
   const cluster = await InProcessCluster.open(t, 3);
   const id = [1, 2, 3].find((managerId) => !cluster.at(managerId).replica.isLeader) as number;
   const backupTo = join(cluster.root, 'backups');
+
+  // The backups go through a link, so that the test can take their disk away later.
   mkdirSync(`${backupTo}.disk`);
   symlinkSync(`${backupTo}.disk`, backupTo);
 
@@ -122,6 +135,7 @@ slow.test('a follower makes the backups of a leader that lacks the flags', async
   await cluster.start(id, { backupEvery: '1s', backupTo });
   await until(() => readdirSync(backupTo).some((name) => name.endsWith('.backup')), 'a backup');
 
+  // The leader reports that the flags differ, and later that the follower's backups fail.
   await cluster.leads();
   const leader = [1, 2, 3].find((managerId) => cluster.at(managerId).replica.isLeader) as number;
   const { alerts } = await cluster.ask(leader, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
@@ -152,6 +166,7 @@ slow.test('a follower makes the backups of a leader that lacks the flags', async
   const next = findLeader() as number;
   await untilAlert(next, /No backups are made/);
 
+  // Removing that manager also removes its flags from the state.
   const removal = { ...EMPTY_INPUT, params: { id: `m${id}` } };
   await cluster.ask(next, 'removeManager', removal, () => true);
   await until(() => getStoredFlags(next) === undefined, 'the end of the stored flags');

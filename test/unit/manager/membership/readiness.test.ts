@@ -1,6 +1,8 @@
 /**
  * ok-to-stop, /readyz and the end of a repair, in clusters where nothing else happens. Uses virtual
  * time.
+ *
+ * A manager that finds its disk damaged or rolled back is under *repair*, and does not vote.
  */
 
 import { Readiness } from '../../../../src/manager/replica/readiness.js';
@@ -14,6 +16,7 @@ async function open() {
   const sim = await VirtualCluster.open({
     managers: 3,
     writeMs: (id) => writeMs.get(id) ?? 1,
+    // Small appends, one at a time, make a follower with a slow disk fall behind.
     raft: { maxAppendBytes: 200, maxInflightCount: 1 },
   });
   await sim.elapse(5000);
@@ -26,6 +29,7 @@ async function open() {
     faulty,
     mayStop: ({ config }: VirtualManager) =>
       sim.wait(sim.call(sim.leader, 'okToStopManager', { params: { id: config.name } })),
+    /** Why /readyz fails on this manager, or null if it is ready. */
     problemOf: ({ replica, process }: VirtualManager) =>
       sim.wait(new Readiness(replica, process.clock).check()),
   };
@@ -134,6 +138,8 @@ t.test(
 
 t.test('a follower under repair does not count, even without lag', async (t) => {
   const { sim, healthy, faulty, mayStop, problemOf } = await open();
+
+  // Drop the leader's responses to the repair, so that the repair never ends.
   const link = sim.network.links.get(sim.leader.config.name);
   if (link === undefined) throw new Error('the leader has no link');
   const send = link.send.bind(link);

@@ -1,6 +1,10 @@
 /**
  * `FailureTrend` decides whether a whole queue is failing, or only one of its groups, such as one
  * receiver of webhooks.
+ *
+ * `add` takes an outcome, a group and a time. `failedFirst` is the first failure of a task.
+ * `isFailing` takes the number of retrying tasks, the time, and a reader of the recent figures. An
+ * incident counts once it has ten failures and has lasted 30 s.
  */
 import { FailureTrend } from '../../../../src/manager/shared/failure-trend.js';
 import type { Figures } from '../../../../src/manager/shared/queue-figures.js';

@@ -28,6 +28,7 @@ t.test(
       }
     };
 
+    // `a` has the only slot for 5 s, and `waits` is pending for the last 2 s of that time.
     await elapseWithHeartbeats(3000);
     await sim.wait(sim.submit(leader, { id: 'waits' }));
     const since = longestWaitSinceMs(state.queues, state.paused) as number;
@@ -61,6 +62,7 @@ t.test(
     t.ok(read(leader.replica.role.counts.waitSeconds, 'sum') >= 2, 'the wait time of both');
     t.equal(longestWaitSinceMs(state.queues, state.paused), null);
 
+    // The replication lag is also a metric of the leader alone.
     const lags = () =>
       sim.managers.map(({ replica, process }) =>
         [...replica.membership.lag.read(process.clock.nowMs())].map(([, ms]) => ms),
@@ -97,6 +99,7 @@ t.test('known handlers begin at zero, within the limit, and idle ones make room'
   ends.declare(names);
   t.same([...ends.byHandler.keys()], [...names.slice(0, 50), '(others)']);
 
+  // h49 has a count, so it keeps its label. Null stands for programs. That leaves 47 of 50 labels.
   ends.count('failed', 'h49');
   ends.declare(['h999', null, ...names]);
   t.same(
@@ -114,6 +117,7 @@ t.test("a manager's lag is the age of its data, not of the last write", async (t
     return [...lag.read(nowMs)][0]?.[1] as number;
   };
 
+  // The lag is the time since the latest observation whose `lastIndex` the follower has reached.
   t.equal(observeLag(0, 10, 10), 0);
   t.equal(observeLag(60_000, 10, 10), 0, 'an idle cluster has no lag');
   t.equal(observeLag(60_200, 20, 10), 200);

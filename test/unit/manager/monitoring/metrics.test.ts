@@ -1,4 +1,9 @@
-/** The page /metrics of a real manager, and the Prometheus rules that we ship. */
+/**
+ * The page /metrics of a real manager, and the Prometheus rules that we ship.
+ *
+ * `faultsOf` lists how a page breaks Prometheus' conventions. `promtool` runs Prometheus' own
+ * checker.
+ */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { MetricsPage } from '../../../../src/metrics/page.js';
@@ -104,6 +109,8 @@ t.test('our metric rules reject what promtool rejects', async (t) => {
 });
 
 t.test('each scrape exports the current values, also when scrapes overlap', async (t) => {
+  // The page is for the version '1'. A metric takes a name, a help text, and a function that reads
+  // it.
   const page = new MetricsPage('1');
   let value: number | null = -2;
   page.counter('a_total', 'a', () => 3);

@@ -30,6 +30,7 @@ t.test(
       return { status: response.status, list: (await response.json()) as Target[] };
     };
 
+    // Each manager lists all three managers.
     for (const id of [1, 2, 3]) {
       let last = await getTargets(id);
       await until(
@@ -57,6 +58,7 @@ t.test(
       );
     }
 
+    // Register two workers, of which only w1 serves metrics.
     const page = createServer((_request, response) => response.end('up_and_running 1\n')).listen(
       0,
       '127.0.0.1',
@@ -84,6 +86,7 @@ t.test(
 
     await checkDiscovery(t, cluster);
 
+    // Without a leader the request must fail, because an empty list would drop all targets.
     const survivor = cluster.follower;
     for (const id of [1, 2, 3]) if (id !== survivor) await cluster.stop(id);
     let alone = await getTargets(survivor);

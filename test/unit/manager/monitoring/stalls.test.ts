@@ -1,4 +1,9 @@
-/** The alert `queueStalled` with real workers and handlers. notify/outages.long.ts has the messages. */
+/**
+ * The alert `queueStalled` with real workers and handlers. notify/outages.long.ts has the messages.
+ *
+ * A queue is stalled if tasks wait while those that run show no progress for 30 minutes, or for
+ * three times the queue's usual duration if that is longer.
+ */
 import type { HandlerContext } from '../../../../src/index.js';
 import { toAlertSamples } from '../../../../src/manager/metrics/alerts.js';
 import { createAlert } from '../../../../src/model/alert.js';
@@ -20,6 +25,7 @@ async function start(t: Test, work: Work, inputs = ['', '']): Promise<TestCluste
   return cluster;
 }
 
+/** Advances the time by `duration`, so the durations of several calls add up. */
 async function isStalledAfter(cluster: TestCluster, duration: string): Promise<boolean> {
   await cluster.advance(duration);
   const alerts = await cluster.client.cluster.getAlerts();
@@ -40,6 +46,7 @@ for (const [name, showProgress] of Object.entries(SIGNS_OF_PROGRESS))
       await cluster.sleep('1d');
     });
 
+    // The progress at 20 minutes moves the alert to 50 minutes.
     t.equal(await isStalledAfter(cluster, '49m'), false);
     t.equal(await isStalledAfter(cluster, '2m'), true);
   });
@@ -79,6 +86,7 @@ const sleepForInput: Work = (cluster, _, duration) => cluster.sleep(duration);
 t.test('a queue of long jobs is stalled after three times their usual duration', async (t) => {
   const cluster = await start(t, sleepForInput, ['2h', '9d', '2h']);
 
+  // The second job starts at 2 h, and counts as stalled 3 × 2 h later.
   t.equal(await isStalledAfter(cluster, '7h59m'), false);
   t.equal(await isStalledAfter(cluster, '2m'), true);
 });
@@ -99,6 +107,7 @@ t.test('a long step before a wait counts towards the usual duration', async (t) 
 t.test('one very long run does not become the usual duration of a queue', async (t) => {
   const cluster = await start(t, sleepForInput, [...Array(20).fill('1s'), '5h', '9d', '1s']);
 
+  // The job of nine days starts at 5 h, and gets only the usual 30 minutes.
   t.equal(await isStalledAfter(cluster, '5h31m'), true);
 });
 
@@ -139,6 +148,8 @@ t.test('other work on a node does not hide that a handler or a device is used up
 t.test('the gauge of alerts has bounded labels, without the ids of tasks', async (t) => {
   const stalls = Array.from({ length: 500 }, (_, id) => createAlert('queueStalled', `q${id}`, ''));
   const samples = toAlertSamples(stalls);
+
+  // Twenty subjects are named, and the other 480 share a sample.
   t.equal(samples.length, 21);
   t.same(samples.at(-1), [
     { code: 'queueStalled', subject: '(others)', severity: 'critical', notify: 'true' },

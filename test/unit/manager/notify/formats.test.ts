@@ -45,6 +45,8 @@ t.test("a task's error can neither mention anybody nor leave its line", async (t
 
   for (const message of [slack(item({ text })), discord(item({ text }))]) {
     t.notMatch(message, /@everyone|@here|@U1|\[31m|\u202e|\p{Cs}/u);
+
+    // The message still has one code block, and the six lines of the test above.
     t.equal(message.split('```').length, 3);
     t.equal(message.split('\n').length, 6);
     t.match(message, / a@b\n/, 'a digest or a mail address stays intact');
@@ -65,6 +67,7 @@ t.test("a message is cut to the receiver's limit, and says how much is missing",
         [slack(...items), 4000],
         [format('ntfy', ...items), 4096],
       ] as const) {
+        // Each problem is either named or counted, and at least the first twenty are named.
         const named = message.match(/^PROBLEM: node w\d+/gm)?.length ?? 0;
         const more = Number(/and (\d+) more/.exec(message)?.[1] ?? 0);
         const fits = Buffer.byteLength(message) <= limit && named >= Math.min(count, 20);
@@ -99,6 +102,8 @@ t.test("Alertmanager's group is resolved only when no problem is open", async (t
 
 t.test('the guide names the warnings that are sent by default', async (t) => {
   const guide = readFileSync('docs/operations/notifications.md', 'utf8');
+
+  // The words in backticks on the rest of that line.
   const named = /predict an outage: (.*)/.exec(guide)?.[1]?.match(/(?<=`)\w+(?=`)/g) ?? [];
   const sent = Object.entries(ALERT_KINDS).filter(
     ([, kind]) => kind.level === 'warn' && kind.isSent,

@@ -1,6 +1,9 @@
 /**
  * The two tables of docs/operations/outages.md, on virtual time. Each row here has the same name as
  * its row in that page, and the page's "after N minutes" is the time that the test asserts.
+ *
+ * `submit(count)` submits tasks that hang until a story ends them. `skip` lets minutes pass, and
+ * calls `everyMinute`. `requests` has the notifications that were sent.
  */
 import { readFileSync } from 'node:fs';
 import t from '../../../exact-tap.js';
@@ -179,11 +182,14 @@ const ORDINARY_DAYS: Record<string, Story> = {
 for (const [name, story] of Object.entries(OUTAGES))
   t.test(name, async (t) => {
     const [, code, minutes] = /`(\w+)` \| after ([\d.]+) minutes/.exec(ROWS.get(name) ?? '') ?? [];
+
+    // Rare ticks make a long story cheap.
     const isLong = Number(minutes) > 10;
     const cluster = await NotifyingCluster.openWithWorker(isLong ? RARE_TICKS : {});
     await cluster.add('ops', { format: 'alertmanager' });
     await story(cluster);
 
+    // The message must come between 30 s before and 15 s after the documented time.
     await cluster.skip(Number(minutes) - 0.5);
     t.same(cluster.requests, [], 'no message comes early');
 

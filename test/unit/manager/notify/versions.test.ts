@@ -1,4 +1,9 @@
-/** A channel must survive a rollback to a release that knows fewer codes and formats. */
+/**
+ * A channel must survive a rollback to a release that knows fewer codes and formats.
+ *
+ * `since` is the cluster version that has introduced a code or format. Each cluster here begins
+ * with the channel `ops`, and `elapse` takes seconds.
+ */
 
 import { updateProblems } from '../../../../src/manager/notify/problems.js';
 import { type AlertCode, createAlert } from '../../../../src/model/alert.js';
@@ -48,6 +53,8 @@ t.test('a stored code that this release does not know stops nothing', async (t) 
   const cluster = await NotifyingCluster.open();
   const { services, sim } = cluster;
   await cluster.add('moved');
+
+  // Store a problem with an unknown code in both channels, as a later release might have done.
   const problems = updateProblems([], {
     nowMs: 0,
     alerts: [createAlert('queueFull', 'mail', '')],
@@ -60,6 +67,7 @@ t.test('a stored code that this release does not know stops nothing', async (t) 
     await sim.wait(sim.leader.replica.propose([command], 1));
   }
 
+  // One channel keeps its receiver, and the other moves to the receiver `other`.
   await cluster.add('moved', { url: 'https://example.com/other' });
   await services.join('w1', 'a');
   services.kill('w1');

@@ -18,7 +18,7 @@ const founding: readonly Mutant[] = [
     DECIDE,
     'if (silent.length > 0)',
     'if (silent.length > 1)',
-    unit('no cluster is bootstrapped while some manager may remember an existing one (trap A59)'),
+    unit('no cluster is bootstrapped while some manager may remember an existing one'),
   ),
   mutant(
     'founds-before-all-follow',
@@ -34,7 +34,7 @@ const founding: readonly Mutant[] = [
     DECIDE,
     'if (local.requestedCluster !== null)',
     "if (local.requestedCluster === '')",
-    unit('no cluster is bootstrapped while some manager may remember an existing one (trap A59)'),
+    unit('no cluster is bootstrapped while some manager may remember an existing one'),
   ),
   mutant(
     'empty-manager-deaf-to-workers',

@@ -17,7 +17,7 @@ type Ask = () => Promise<unknown>;
  * less than any time-out.
  */
 const SOON_MS = 250;
-/** ok-to-stop writes an entry, and waits for the next status report of the followers. */
+/** `okToStopManager` writes an entry, and waits for the next status report of the followers. */
 const STATUS_INTERVAL_MS = 1000;
 
 /** The requests for each read route. Omitting a route is a compile error. */
@@ -142,8 +142,11 @@ function eachConsistency(
   ];
 }
 
-/** Sends every request to every manager, one at a time, so that no request unblocks another. */
-async function readAll(
+/**
+ * Sends every request to every manager, one at a time, so that no request unblocks another. Asserts
+ * that each response is prompt, and is a success unless `expected` has an error code for its route.
+ */
+async function assertPromptReads(
   t: Test,
   sim: VirtualCluster,
   session: number,
@@ -188,6 +191,7 @@ async function readAll(
   }
 }
 
+const UNKNOWN_SESSION = 1;
 const EMPTY_CLUSTER_CODES = {
   getTask: 'taskNotFound',
   getLog: 'taskNotFound',
@@ -203,7 +207,7 @@ for (const managers of [1, 3]) {
     `reads are answered promptly in a new cluster of ${managers}, before any write`,
     async (t) => {
       const sim = await VirtualCluster.open({ managers });
-      await readAll(t, sim, 1, EMPTY_CLUSTER_CODES);
+      await assertPromptReads(t, sim, UNKNOWN_SESSION, EMPTY_CLUSTER_CODES);
     },
   );
 
@@ -215,12 +219,12 @@ for (const managers of [1, 3]) {
       await sim.wait(sim.submit(sim.leader, { id: 'a' }));
 
       for (let round = 1; round <= 2; round += 1) {
-        // Once with the state only in the log, and once with all of it in the records.
+        // Once with the state only in the log, and once after the pause below has let it be saved.
         for (const manager of sim.managers) sim.crash(manager);
         for (const manager of sim.managers) await sim.wait(sim.boot(manager));
         await sim.until(() => sim.leading !== null, 'there is a leader');
 
-        await readAll(t, sim, session, {});
+        await assertPromptReads(t, sim, session, {});
         await sim.elapse(3000);
       }
     },
@@ -239,7 +243,7 @@ t.test(
       const old = sim.leader;
       sim.crash(old);
       await sim.until(() => sim.leading !== null && sim.leading !== old, 'another one leads');
-      await readAll(t, sim, session, {});
+      await assertPromptReads(t, sim, session, {});
     }
   },
 );
@@ -251,5 +255,5 @@ t.test('reads are answered promptly after a leadership transfer in an empty clus
   t.equal(await sim.wait(old.replica.handOver()), true);
   await sim.until(() => sim.leading !== null && sim.leading !== old, 'another one leads');
 
-  await readAll(t, sim, 1, EMPTY_CLUSTER_CODES);
+  await assertPromptReads(t, sim, UNKNOWN_SESSION, EMPTY_CLUSTER_CODES);
 });

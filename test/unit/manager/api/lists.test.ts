@@ -1,4 +1,8 @@
-/** Filtered task lists match a full scan, in both orders, and skip packs that cannot match. */
+/**
+ * Filtered task lists match a full scan, in both orders, and skip packs that cannot match.
+ *
+ * Finished tasks are stored in *packs*. A summary of each pack, its *head*, stays in memory.
+ */
 
 import { ANY_TASK, getTaskTime } from '../../../../src/cluster/queries/pages.js';
 import { findTask } from '../../../../src/cluster/queries/views.js';
@@ -110,6 +114,8 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
     [{ text: '"quoted" \u00e9' }, (task) => task.id === 't7'],
   ];
 
+  // A list has the unfinished tasks first, in the order of their submit or retry (`queuedSeq`). The
+  // others follow in the order of their end (`finishedSeq`, which is 0 while unfinished).
   const directions = { oldest: 1, newest: -1 };
   for (const [query, matches] of cases) {
     const found = tasks.filter(matches);
@@ -149,6 +155,11 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
       }
     }
   }
+});
+
+t.test('a malformed filter is rejected', async (t) => {
+  const sim = await VirtualCluster.open();
+  const { leader } = sim;
 
   t.equal(
     await sim.codeOf(sim.call(leader, 'listTasks', { query: { label: 'no value' } })),
@@ -168,6 +179,8 @@ t.test(
     let nowMs = 0;
     let stepMs = 0;
     const read: string[] = [];
+
+    // The real storage, except that reads are recorded and the test controls the clock.
     const source: ListSource = {
       findRetryCause: () => null,
       readPayload: readInline,
@@ -196,6 +209,7 @@ t.test(
       return new Set(read).size;
     };
 
+    // Only the first 30 tasks have the handler `rare`, and they share a pack.
     t.equal(await countPacksRead({}), packs);
     t.equal(await countPacksRead({ handler: 'rare' }), 1);
     t.equal(await countPacksRead({ handler: 'none' }), 0);
@@ -265,6 +279,8 @@ t.test('pages of schedules and nodes end at a size, and the next one has the res
   const sim = await VirtualCluster.open();
   const { leader } = sim;
   const ids = Array.from({ length: 300 }, (_, index) => `i${100 + index}`);
+
+  // With 16 kB of labels each, 300 items exceed the 4 MiB of a page.
   const labels = Object.fromEntries(ids.slice(0, 64).map((id) => [id, 'x'.repeat(250)]));
   const task = { run: { type: 'handler', name: 'h' }, labels };
   const node = {

@@ -18,6 +18,7 @@ t.test('a broken node has its failures and an alert, though no task has failed',
   t.teardown(() => cluster.close());
   const { client } = cluster;
 
+  // `resize` fails only on node b, and its retries succeed elsewhere. `other` is for the last step.
   const other = () => Promise.reject(new Error('other'));
   for (const [name, zone] of Object.entries({ a: 'east', b: 'West', c: 'east' })) {
     const resize = async () => {
@@ -48,6 +49,7 @@ t.test('a broken node has its failures and an alert, though no task has failed',
     [['bad', 'nodes/b']],
   );
 
+  // Lists can be sorted and searched. 'bca' means the nodes b, c and a, in this order.
   const list = async (filter: Parameters<typeof client.nodes.list>[0]) =>
     (await client.nodes.list(filter)).map(({ id }) => id).join('');
   await client.nodes.drain('c');
@@ -59,6 +61,7 @@ t.test('a broken node has its failures and an alert, though no task has failed',
   t.equal(await list({ text: 'east draining' }), 'c');
   await t.rejects(list({ order: 'size' as never }), { code: 'invalidRequest' });
 
+  // After 15 minutes no failure is recent, but each handler's last error is still known.
   const constraints = [{ label: 'zone', operator: 'in' as const, values: ['West'] }];
   await client.run('other', null, { maxAttempts: 1, constraints }).catch(() => {});
   await cluster.advance('16m');
@@ -72,8 +75,9 @@ t.test('a broken node has its failures and an alert, though no task has failed',
 t.test('in every order, the pages of a list have each node once', async (t) => {
   const cluster = new Cluster();
   for (let index = 0; index < 7; index++) cluster.register(`n:${index}`);
+  const countFailures = ({ id }: { id: string }) => Number(id.at(-1)) % 3;
   const select = (order: (typeof NODE_ORDERS)[number], after: string | null) =>
-    selectNodes(cluster.state.nodes.values(), { order, after }, ({ id }) => Number(id.at(-1)) % 3);
+    selectNodes(cluster.state.nodes.values(), { order, after }, countFailures);
 
   for (const order of NODE_ORDERS) {
     const seen: string[] = [];
@@ -91,6 +95,7 @@ t.test('in every order, the pages of a list have each node once', async (t) => {
     );
   }
 
+  // A position is `n`, the number by which the list is sorted, a colon, and the id of a node.
   t.match(select('id', 'n0:n:5'), { total: 7, rows: [{ id: 'n:6' }] });
   t.throws(() => select('id', 'nx:a'), { code: 'invalidRequest' });
 });
@@ -117,6 +122,7 @@ t.test('the failures of a node are counted for 15 minutes, and ten are kept', as
         { nodes, nowMs: minute * 60_000 },
       );
 
+  // Each minute up to 39 has two failures. At minute 53, only those of minute 39 still count.
   t.same(
     [39, 53, 54].map((minute) => failures.count(node, minute * 60_000)),
     [30, 2, 0],

@@ -1,6 +1,10 @@
 /**
  * Takes every row of src/model/options/ from its flag or request to its view, and to wherever its
  * traits lead. A new row is covered without a change here.
+ *
+ * A *row* defines one option, such as `timeout`. A *view* is what the API returns. The *traits* of
+ * a row say where else the option applies: in the worker's assignment (`toWorker`), in the defaults
+ * of a queue (`queueDefault`), or in a service (`service`).
  */
 import { Command } from 'commander';
 import type { TSchema } from 'typebox';
@@ -149,6 +153,7 @@ async function submit(t: Test, request: object, title: string) {
 /** Base requests, chosen so that any other option may be added to them. */
 const PROGRAM = { run: { type: 'exec', argv: ['true'] }, exclusive: true };
 const CONTAINER = { run: { type: 'container', image: 'alpine' } };
+/** `flags` is `base` on the command line. `parents` is the path to the rows within a request. */
 const KINDS = [
   { rows: REQUEST_ROWS, base: PROGRAM, flags: ['--exclusive'], parents: [] },
   { rows: PROGRAM_ROWS, base: PROGRAM, flags: [], parents: ['run'] },
@@ -178,6 +183,7 @@ for (const { rows, base, flags, parents } of KINDS)
           ? { ...base, ...toOptions(value) }
           : { ...base, run: { ...base.run, ...toOptions(value) } };
 
+      // Set the option in a request, and then with its flag.
       const { view, assignment } = await submit(t, toRequest(input), 'the request');
       t.same(valueAt(view, path), shown, 'from a request');
       if (parents.length > 0 || traits.includes('toWorker'))
@@ -188,6 +194,7 @@ for (const { rows, base, flags, parents } of KINDS)
       const fromFlag = await submit(t, buildTaskRequest(values, ['true'], String), 'the flag');
       t.same(valueAt(fromFlag.view, path), shown, 'from its flag');
 
+      // The CLI's text must differ from that of a task without the option.
       const formatDetail = (task: typeof view) =>
         formatTaskDetail({ ...task, submittedAt: 0, pendingReason: null }, 0).replaceAll(
           task.id,
@@ -234,10 +241,13 @@ for (const flag of listFlags(QUEUE_ROWS))
       return valueAt(view.settings, flag.path);
     };
     const fromFlags = (words: string[]) => {
-      const command = addFlags(new Command(), listFlags(QUEUE_ROWS), true);
-      return parseFlags(QUEUE_ROWS, command.parse(words, { from: 'user' }).opts(), true);
+      // The flags of a patch also accept `none`.
+      const isPatch = true;
+      const command = addFlags(new Command(), listFlags(QUEUE_ROWS), isPatch);
+      return parseFlags(QUEUE_ROWS, command.parse(words, { from: 'user' }).opts(), isPatch);
     };
 
+    // Only an ordered queue can halt.
     if (flag.key === 'haltOnFailure') await update({ ordered: true });
     t.same(await update(nest(flag.path, input)), shown, 'from a request');
     t.same(await update(fromFlags([flag.name, 'none'])), flag.row.default, 'none removes it');
@@ -248,6 +258,8 @@ t.test('the options of a service', async (t) => {
   for (const flag of listFlags(SERVICE_ROWS)) {
     const { input, shown } = sampleOf(flag);
     const given: ServiceDefinition = nest(flag.path, input);
+
+    // Add the fields without which a nested option would be invalid.
     const healthCheck = { http: '/', ...given.healthCheck };
     const command = ['true'];
     const beforeRollout = { command, ...given.beforeRollout };
@@ -260,6 +272,7 @@ t.test('the options of a service', async (t) => {
 });
 
 t.test('the options of a schedule', async (t) => {
+  // No general sample is a valid cron pattern or time zone.
   const { cron: _, timeZone: _zone, ...rows } = SCHEDULE_ROWS;
   for (const flag of listFlags(rows)) {
     const { input, shown } = sampleOf(flag);

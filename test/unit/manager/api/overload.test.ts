@@ -1,4 +1,9 @@
-/** What keeps a busy leader in office, and a failover cheap. Uses virtual time. */
+/**
+ * What keeps a busy leader in office, and a failover cheap. Uses virtual time.
+ *
+ * A worker gets a *session* when it registers. In a registration, `held` lists the attempts that
+ * the worker still has, and the response says which to `keep`. A node's lease lasts 6 s.
+ */
 
 import { MAX_NODES_WITH_HEARTBEATS } from '../../../../src/manager/leadership/watch.js';
 import { nodeId, taskId, session as toSession } from '../../../../src/model/ids.js';
@@ -98,6 +103,8 @@ t.test('a leader whose timers run late survives a pause, but not a hang', async 
 
   leader.process.pause();
   await sim.elapse(1500);
+
+  // The followers of an overloaded leader tolerate 1.5 s of silence, but not 3 s.
   t.same(getTerms(), [term, term]);
 
   await sim.elapse(1500);
@@ -108,6 +115,7 @@ t.test('leases do not count the time by which the leader runs late', async (t) =
   const { sim } = await setUp();
   const { leader } = sim;
   const getState = () => leader.replica.state.nodes.get(nodeId('n1'))?.state;
+  /** Lets `ms` pass, during which the leader is paused 95% of the time. */
   const runLate = async (ms: number): Promise<void> => {
     for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 200) {
       leader.process.pause();
@@ -135,13 +143,15 @@ t.test('in a large fleet, only streams over HTTP get heartbeats', async (t) => {
     const watch = sim.leader.replica.leadership?.watch(nodeId(id), toSession(session));
     if (watch === undefined) throw new Error('nobody leads');
     // The first stream plays a WebSocket, and the second one plays HTTP.
-    watch.confirms = index === 0;
-    t.equal('quiet' in ((await watch.next()).value ?? {}), watch.confirms);
+    const isWebSocket = index === 0;
+    watch.confirms = isWebSocket;
+    // `quiet` in the first line announces that no heartbeats will follow.
+    t.equal('quiet' in ((await watch.next()).value ?? {}), isWebSocket);
 
     const next = watch.next();
     await sim.elapse(2000);
     watch.close();
-    t.equal((await next).value?.type, watch.confirms ? undefined : 'heartbeat');
+    t.equal((await next).value?.type, isWebSocket ? undefined : 'heartbeat');
   }
 });
 
@@ -171,6 +181,8 @@ t.test('readers that one write wakes do not all continue in one iteration', asyn
       await read(id);
       done += 1;
       if (done > 1) return;
+
+      // The first reader notes how many have continued before the event loop moves on.
       leader.process.clock.soon(() => {
         doneInFirstIteration = done;
       });

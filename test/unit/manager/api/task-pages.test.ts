@@ -1,4 +1,9 @@
-/** The pages and cursors of task lists, also while tasks finish. Uses virtual time. */
+/**
+ * The pages and cursors of task lists, also while tasks finish. Uses virtual time.
+ *
+ * A cursor is `TIMELINE:POSITION`. A timeline, written `NUMBER.NONCE`, is the history of a cluster
+ * since its last restore or recovery. The clusters here have the timeline `2.test`.
+ */
 import type { Storage } from '../../../../storage/storage.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
@@ -44,6 +49,7 @@ t.test(
 
     await checkPages({}, ids);
 
+    // The same limit applies to assigned tasks, and then to finished tasks.
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 30 }));
     await sim.until(() => leader.replica.state.counts.assigned === 12, 'assigned');
     await checkPages({ state: 'assigned' }, ids);
@@ -81,7 +87,7 @@ t.test(
     ): Promise<{ ids: string[]; pages: number }> => {
       const seen: string[] = [];
       let cursor: string | null = null;
-      let listPages = 0;
+      let pageCount = 0;
       do {
         const page: { tasks: { id: string }[]; cursor: string | null } = await sim.wait(
           sim.call(follower, 'listTasks', {
@@ -90,24 +96,26 @@ t.test(
         );
         seen.push(...page.tasks.map(({ id }) => id));
         ({ cursor } = page);
-        listPages += 1;
+        pageCount += 1;
       } while (cursor !== null);
-      return { ids: seen, pages: listPages };
+      return { ids: seen, pages: pageCount };
     };
 
     const finishedIds = ended.map((task) => task.id as string);
     // Submitted in reverse.
-    const alive = [...ids].reverse().filter((id) => !finishedIds.includes(id));
+    const unfinishedIds = [...ids].reverse().filter((id) => !finishedIds.includes(id));
     const everything = await listAll({ limit: 7 });
-    t.same(everything.ids, [...alive, ...[...finishedIds].reverse()]);
+    t.same(everything.ids, [...unfinishedIds, ...[...finishedIds].reverse()]);
     t.same((await listAll({ limit: 5, state: 'succeeded' })).ids, [...finishedIds].reverse());
     t.same(
       (await listAll({ limit: 5, state: 'pending' })).ids,
-      alive.filter((id) => leader.replica.state.tasks.get(id as never)?.status.state === 'pending'),
+      unfinishedIds.filter(
+        (id) => leader.replica.state.tasks.get(id as never)?.status.state === 'pending',
+      ),
     );
     t.same(
       (await listAll({ limit: 5, state: 'assigned' })).ids,
-      alive.filter(
+      unfinishedIds.filter(
         (id) => leader.replica.state.tasks.get(id as never)?.status.state === 'assigned',
       ),
     );
@@ -127,37 +135,50 @@ t.test(
     t.match(await sim.wait(sim.call(leader, 'explainTask', { params: { id: 'zzz' } })), {
       state: 'pending',
     });
-
-    t.match(await sim.wait(sim.call(follower, 'drainNode', { params: { id: 'n1' } })), {
-      state: 'draining',
-    });
-    t.match(await sim.wait(sim.call(follower, 'undrainNode', { params: { id: 'n1' } })), {
-      state: 'ready',
-    });
-    t.equal(
-      await sim.codeOf(sim.call(leader, 'drainNode', { params: { id: 'nope' } })),
-      'nodeNotFound',
-    );
-
-    for (let index = 2; index <= 9; index += 1) await sim.wait(sim.register(leader, `n${index}`));
-    const first = await sim.wait(sim.call(follower, 'listNodes', { query: { limit: 5 } }));
-    const second = await sim.wait(
-      sim.call(follower, 'listNodes', { query: { limit: 5, cursor: first.cursor } }),
-    );
-    t.same(
-      [...first.nodes, ...second.nodes].map(({ id }) => id),
-      ['n1', 'n2', 'n3', 'n4', 'n5', 'n6', 'n7', 'n8', 'n9'],
-    );
-    t.equal(second.cursor, null);
-
-    for (const cursor of ['zz', '', 'n:', '2.test:n:\u0000\u00ff', '2.test:a:5', '2.test'])
-      t.equal(
-        await sim.codeOf(sim.call(follower, 'listNodes', { query: { cursor } })),
-        'invalidRequest',
-        JSON.stringify(cursor),
-      );
   },
 );
+
+t.test('a node can be drained and undrained through a follower', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  const [follower] = sim.followers as [typeof leader];
+  await sim.wait(sim.register(leader, 'n1'));
+
+  t.match(await sim.wait(sim.call(follower, 'drainNode', { params: { id: 'n1' } })), {
+    state: 'draining',
+  });
+  t.match(await sim.wait(sim.call(follower, 'undrainNode', { params: { id: 'n1' } })), {
+    state: 'ready',
+  });
+  t.equal(
+    await sim.codeOf(sim.call(leader, 'drainNode', { params: { id: 'nope' } })),
+    'nodeNotFound',
+  );
+});
+
+t.test('nodes are listed in pages, and a malformed cursor is rejected', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  const [follower] = sim.followers as [typeof leader];
+
+  for (let index = 1; index <= 9; index += 1) await sim.wait(sim.register(leader, `n${index}`));
+  const first = await sim.wait(sim.call(follower, 'listNodes', { query: { limit: 5 } }));
+  const second = await sim.wait(
+    sim.call(follower, 'listNodes', { query: { limit: 5, cursor: first.cursor } }),
+  );
+  t.same(
+    [...first.nodes, ...second.nodes].map(({ id }) => id),
+    ['n1', 'n2', 'n3', 'n4', 'n5', 'n6', 'n7', 'n8', 'n9'],
+  );
+  t.equal(second.cursor, null);
+
+  for (const cursor of ['zz', '', 'n:', '2.test:n:\u0000\u00ff', '2.test:a:5', '2.test'])
+    t.equal(
+      await sim.codeOf(sim.call(follower, 'listNodes', { query: { cursor } })),
+      'invalidRequest',
+      JSON.stringify(cursor),
+    );
+});
 
 t.test('a cursor is valid for one timeline only', async (t) => {
   const sim = await VirtualCluster.open();
@@ -174,6 +195,8 @@ t.test('a cursor is valid for one timeline only', async (t) => {
   };
 
   const expected = ['ok', 'cursorExpired', 'cursorExpired', 'staleTimeline'];
+
+  // Both positions are arbitrary, but well-formed.
   t.same(await getCodes('a:7:7', 'listTasks'), expected);
   t.same(await getCodes('n0:n1', 'listNodes'), expected);
 });
@@ -184,6 +207,7 @@ t.test(
     let writes = 0;
     const sim = await VirtualCluster.open({
       managers: 3,
+      // Uneven write times make the lists meet every stage of a write.
       writeMs: () => [1, 4, 2, 6, 3, 0.5, 0.25][writes++ % 7] as number,
     });
     const { leader } = sim;
@@ -240,7 +264,7 @@ t.test(
     });
     storage.scanState = async function* (range) {
       yield* scan(range);
-      // The unfinished tasks have been read, and all but their last group listed.
+      // The unfinished tasks have been read, and all but those of the last record listed.
       if (++scans === 1) await held;
     };
 
@@ -268,6 +292,7 @@ t.test('large arrays and long lists are split into bounded pieces', async (t) =>
   const { leader } = sim;
   await sim.wait(sim.register(leader, 'n1', { slots: 1100 }));
 
+  // A large batch becomes several log entries.
   const before = leader.replica.stats.proposals;
   const big = Array.from({ length: 60 }, (_, index) => ({
     id: `b${index}`,
@@ -277,6 +302,7 @@ t.test('large arrays and long lists are split into bounded pieces', async (t) =>
   const after = leader.replica.stats.proposals;
   t.ok(after.batches - before.batches >= 6, `6 MB in ${after.batches - before.batches} entries`);
 
+  // Fill the rest of the 1,100 slots, so that only y and z stay pending.
   await sim.wait(
     sim.call(leader, 'submitTasks', {
       body: Array.from({ length: 1040 }, (_, index) => ({
@@ -317,12 +343,13 @@ slow.test(
     await submit(['last']);
     await sim.wait(leader.replica.flush());
 
+    // The state is not flushed again, so the records on disk still show these tasks as unfinished.
     const cancelled = ids.map((id) => sim.call(leader, 'cancelTask', { params: { id }, body: {} }));
     for (const call of cancelled) await sim.wait(call);
 
     const found: string[] = [];
     let cursor: string | null = null;
-    let listPages = 0;
+    let pageCount = 0;
     do {
       const page: {
         readonly tasks: readonly { readonly id: string }[];
@@ -335,8 +362,8 @@ slow.test(
       t.not(page.cursor, cursor, 'every page advances the cursor');
       cursor = page.cursor;
       found.push(...page.tasks.map(({ id }) => id));
-      listPages += 1;
-    } while (cursor !== null && listPages < 100);
+      pageCount += 1;
+    } while (cursor !== null && pageCount < 100);
 
     t.same(found.sort(), [...ids, 'last'].sort());
   },

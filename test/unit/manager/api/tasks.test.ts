@@ -1,6 +1,10 @@
 /**
  * Submitting, reading, cancelling, retrying and forgetting tasks through the API handlers.
  * Uses virtual time.
+ *
+ * The test plays the workers: `sim.report` sends a report, or without items a heartbeat. An *epoch*
+ * is the number that identifies an attempt, and rises with each assignment. `sim.checkAll` checks
+ * the invariants of the state.
  */
 
 import type { LogIndex } from '../../../../raft/ids.js';
@@ -24,6 +28,7 @@ t.test(
       'the stream starts with the full set',
     );
 
+    // A client submits the task, and the worker gets the assignment.
     const submitted = await sim.wait(sim.submit(leader, { id: 'a' }));
     t.match(submitted, { id: 'a', state: 'pending', existing: false, error: null });
     const repeatedSubmit = await sim.wait(sim.submit(leader, { id: 'a' }));
@@ -42,6 +47,7 @@ t.test(
       run: { type: 'handler', name: 'work', input: null },
     });
 
+    // The worker reports the start. Each item of a report gets its own verdict.
     const epoch = start?.epoch as number;
     const report = await sim.wait(
       sim.report(leader, 'n1', session, [running('a', epoch), succeeded('zzz', 7)]),
@@ -50,6 +56,7 @@ t.test(
     const started = await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } }));
     t.equal(started.state, 'running');
 
+    // The task finishes while a client waits for it.
     const longPoll = sim.call(leader, 'getTask', { params: { id: 'a' }, query: { wait: 30_000 } });
     await sim.elapse(100);
     await sim.wait(sim.report(leader, 'n1', session, [succeeded('a', epoch, { x: 1 })]));
@@ -76,6 +83,7 @@ t.test(
     );
     sim.checkAll();
 
+    // The manager stops, and starts again.
     await sim.wait(leader.replica.stop());
     t.same(reader.lines.at(-1), { type: 'end', reason: 'shuttingDown', leader: null });
     t.equal(await sim.codeOf(sim.submit(leader)), 'shuttingDown');
@@ -202,116 +210,123 @@ t.test(
   },
 );
 
-t.test(
-  'concurrent proposals share entries and writes and keep their order, and an array gets one response',
-  async (t) => {
-    const sim = await VirtualCluster.open({ managers: 3 });
-    const { leader } = sim;
-    const before = leader.replica.stats;
+t.test('concurrent proposals share entries and writes and keep their order', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  const before = leader.replica.stats;
 
-    const single = Array.from({ length: 500 }, (_, index) =>
-      sim.submit(leader, { id: `s${index}` }),
-    );
-    const results = await sim.wait(Promise.all(single));
+  const single = Array.from({ length: 500 }, (_, index) => sim.submit(leader, { id: `s${index}` }));
+  const results = await sim.wait(Promise.all(single));
 
-    const after = leader.replica.stats;
-    const batches = after.proposals.batches - before.proposals.batches;
-    const writes = after.storage.writes - before.storage.writes;
-    t.ok(batches <= 3, `500 submits in ${batches} blocks`);
-    t.ok(writes <= 4, `and ${writes} writes`);
+  const after = leader.replica.stats;
+  const batches = after.proposals.batches - before.proposals.batches;
+  const writes = after.storage.writes - before.storage.writes;
+  t.ok(batches <= 3, `500 submits in ${batches} blocks`);
+  t.ok(writes <= 4, `and ${writes} writes`);
 
-    t.ok(results.every((result, index) => result.id === `s${index}`));
-    const seqs = results.map(
-      ({ id }) => leader.replica.state.tasks.get(id as never)?.queuedSeq ?? 0,
-    );
-    t.ok(
-      seqs.every((seq, index) => index === 0 || seq > (seqs[index - 1] as number)),
-      'the log keeps the order of arrival',
-    );
+  t.ok(results.every((result, index) => result.id === `s${index}`));
 
-    const body = [
-      { id: 'm1', run: { type: 'handler', name: 'x' } },
-      { id: 's0', run: { type: 'exec', argv: ['true'] } },
-      { run: { type: 'handler', name: 'x' } },
-      { id: 'deep', run: { type: 'handler', name: 'x', input: nest(65) } },
-      { id: 'infinite', run: { type: 'handler', name: 'x', input: [JSON.parse('1e999')] } },
-      { id: 'large', run: { type: 'handler', name: 'x', input: 'x'.repeat(1 << 20) } },
-      { id: 'm1', run: { type: 'handler', name: 'x' } },
-      { id: 'fine', run: { type: 'handler', name: 'x', input: nest(64) } },
-      {
-        id: 'proto',
-        run: JSON.parse(
-          '{"type":"handler","name":"x","input":{"__proto__":{"polluted":true},"constructor":1}}',
-        ),
-      },
-    ];
-    const response = (await sim.wait(sim.call(leader, 'submitTasks', { body }))) as {
-      results: { id: string; existing: boolean; error: { code: string } | null }[];
-    };
+  // `queuedSeq` numbers the tasks in the order in which their submits were applied.
+  const seqs = results.map(({ id }) => leader.replica.state.tasks.get(id as never)?.queuedSeq ?? 0);
+  t.ok(
+    seqs.every((seq, index) => index === 0 || seq > (seqs[index - 1] as number)),
+    'the log keeps the order of arrival',
+  );
+});
 
-    t.same(
-      response.results.map(({ error }) => error?.code ?? 'ok'),
-      [
-        'ok',
-        'taskConflict',
-        'ok',
-        'invalidRequest',
-        'invalidRequest',
-        'bodyTooLarge',
-        'ok',
-        'ok',
-        'ok',
-      ],
-    );
-    t.equal(response.results[6]?.existing, true);
-    t.match(response.results[2]?.id, /^[0-9a-f]{8}-[0-9a-f]{4}-7/, 'a generated id is a UUID v7');
+t.test('each task of a batch is accepted or rejected by itself', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  await sim.wait(sim.submit(leader, { id: 's0' }));
 
-    t.equal(
-      await sim.codeOf(
-        sim.submit(leader, { run: { type: 'handler', name: 'x', input: nest(65) } }),
+  // An input may nest 64 levels deep, and a task may take 1 MiB.
+  const body = [
+    { id: 'm1', run: { type: 'handler', name: 'x' } },
+    { id: 's0', run: { type: 'exec', argv: ['true'] } },
+    { run: { type: 'handler', name: 'x' } },
+    { id: 'deep', run: { type: 'handler', name: 'x', input: nest(65) } },
+    { id: 'infinite', run: { type: 'handler', name: 'x', input: [JSON.parse('1e999')] } },
+    { id: 'large', run: { type: 'handler', name: 'x', input: 'x'.repeat(1 << 20) } },
+    { id: 'm1', run: { type: 'handler', name: 'x' } },
+    { id: 'fine', run: { type: 'handler', name: 'x', input: nest(64) } },
+    {
+      id: 'proto',
+      run: JSON.parse(
+        '{"type":"handler","name":"x","input":{"__proto__":{"polluted":true},"constructor":1}}',
       ),
+    },
+  ];
+  const response = (await sim.wait(sim.call(leader, 'submitTasks', { body }))) as {
+    results: { id: string; existing: boolean; error: { code: string } | null }[];
+  };
+
+  t.same(
+    response.results.map(({ error }) => error?.code ?? 'ok'),
+    [
+      'ok',
+      'taskConflict',
+      'ok',
       'invalidRequest',
-    );
-    t.equal(
-      await sim.codeOf(
-        sim.submit(leader, {
-          run: { type: 'handler', name: 'x', input: '\u0001'.repeat(400_000) },
-        }),
-      ),
+      'invalidRequest',
       'bodyTooLarge',
-      'escapes count towards the size',
-    );
+      'ok',
+      'ok',
+      'ok',
+    ],
+  );
+  t.equal(response.results[6]?.existing, true);
+  t.match(response.results[2]?.id, /^[0-9a-f]{8}-[0-9a-f]{4}-7/, 'a generated id is a UUID v7');
 
-    const view = await sim.wait(
-      sim.call(sim.followers[0] as never, 'getTask', { params: { id: 'proto' } }),
-    );
-    t.equal(
-      JSON.stringify(view.run),
-      '{"type":"handler","name":"x","input":{"__proto__":{"polluted":true},"constructor":1}}',
-      '__proto__ is an ordinary key',
-    );
-    t.equal(({} as { polluted?: boolean }).polluted, undefined);
-
-    const many = (await sim.wait(
-      sim.call(leader, 'submitTasks', {
-        body: Array.from({ length: 10_000 }, (_, index) => ({
-          id: `k${index}`,
-          run: { type: 'handler', name: 'x' },
-        })),
+  // A single submit has the same limits.
+  t.equal(
+    await sim.codeOf(sim.submit(leader, { run: { type: 'handler', name: 'x', input: nest(65) } })),
+    'invalidRequest',
+  );
+  t.equal(
+    await sim.codeOf(
+      sim.submit(leader, {
+        run: { type: 'handler', name: 'x', input: '\u0001'.repeat(400_000) },
       }),
-    )) as { results: { id: string; error: unknown }[] };
-    t.ok(
-      many.results.length === 10_000 &&
-        many.results.every((result, index) => result.id === `k${index}` && result.error === null),
-    );
-  },
-);
+    ),
+    'bodyTooLarge',
+    'escapes count towards the size',
+  );
+
+  const view = await sim.wait(
+    sim.call(sim.followers[0] as never, 'getTask', { params: { id: 'proto' } }),
+  );
+  t.equal(
+    JSON.stringify(view.run),
+    '{"type":"handler","name":"x","input":{"__proto__":{"polluted":true},"constructor":1}}',
+    '__proto__ is an ordinary key',
+  );
+  t.equal(({} as { polluted?: boolean }).polluted, undefined);
+});
+
+t.test('a batch of 10,000 tasks gets one response, in the order of the request', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+
+  const many = (await sim.wait(
+    sim.call(leader, 'submitTasks', {
+      body: Array.from({ length: 10_000 }, (_, index) => ({
+        id: `k${index}`,
+        run: { type: 'handler', name: 'x' },
+      })),
+    }),
+  )) as { results: { id: string; error: unknown }[] };
+  t.ok(
+    many.results.length === 10_000 &&
+      many.results.every((result, index) => result.id === `k${index}` && result.error === null),
+  );
+});
 
 t.test(
   'a cluster that is being bootstrapped accepts no work until it has three voters',
   async (t) => {
     const sim = await VirtualCluster.open();
     const { members } = sim.leader.replica;
+    /** Pretends that the log entry at `index` has set how many voters the cluster waits for. */
     const setMinVoters = (index: number, minVoters: number): void => {
       members.learn({
         index: index as LogIndex,
@@ -417,7 +432,7 @@ t.test(
 );
 
 t.test(
-  'cancel ends a pending task at once and a running one through its worker, is idempotent, and is rejected for a finished task',
+  'cancel ends a pending task at once, is idempotent, and is rejected for a finished task',
   async (t) => {
     const sim = await VirtualCluster.open();
     const { leader } = sim;
@@ -529,6 +544,8 @@ t.test(
       await sim.elapse(1000);
       await sim.wait(sim.report(sim.leader, 'n1', session));
     };
+
+    // The worker stays alive, but ignores the timeout. `stuckAt` is 0 until the leader marks it.
     while (task()?.status.stuckAt === 0) {
       if (sim.scheduler.nowMs - startedAt > 12_000) break;
       await heartbeat();
@@ -539,6 +556,7 @@ t.test(
     t.equal(task()?.status.state, 'running');
     t.match(reader.ofType('change').at(-1), { stop: [{ taskId: 'a', reason: 'timeout' }] });
 
+    // The worker finally ends the attempt.
     const epoch = task()?.status.epoch as number;
     const { decisions } = await sim.wait(
       sim.report(sim.leader, 'n1', session, [{ taskId: 'a', epoch, state: 'timedOut' }]),
@@ -547,7 +565,10 @@ t.test(
 
     await sim.until(() => task()?.status.state === 'assigned', 'tried again', 6000);
     t.ok(sim.scheduler.nowMs - startedAt - tookMs >= 1900, 'not before its backoff is over');
-    t.ok(sim.leader.replica.stats.leadership?.ticks === 1);
+    t.ok(
+      sim.leader.replica.stats.leadership?.ticks === 1,
+      'one tick command has ended the backoff',
+    );
   },
 );
 

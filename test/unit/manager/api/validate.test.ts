@@ -8,6 +8,7 @@ import { ReportsBodySchema } from '../../../../src/protocol/schemas/workers.js';
 import t from '../../../exact-tap.js';
 import { TASK } from '../http-helpers.js';
 
+/** A valid item of a worker's report. */
 const ITEM = {
   taskId: 'a',
   epoch: 1,
@@ -28,7 +29,7 @@ const ITEM = {
 };
 
 /** Returns a function that gives the error message for a body, or null if the body is valid. */
-function explain(schema: Parameters<typeof compileValidator>[0]) {
+function createExplainer(schema: Parameters<typeof compileValidator>[0]) {
   const validate = compileValidator(schema);
   return (value: unknown): string | null => {
     const invalid = validate(value);
@@ -38,18 +39,20 @@ function explain(schema: Parameters<typeof compileValidator>[0]) {
 
 t.test('an unknown field is reported before the wrong values beside it', async (t) => {
   t.equal(
-    explain(contracts.submitTask.body)({ priority: 'high', rnu: {} }),
+    createExplainer(contracts.submitTask.body)({ priority: 'high', rnu: {} }),
     'body.rnu: unknown field; did you mean run?',
   );
 });
 
+const explainTask = createExplainer(contracts.submitTask.body);
+const explainBatch = createExplainer(contracts.submitTasks.body);
+const explainSubmit = (value: unknown) =>
+  (Array.isArray(value) ? explainBatch : explainTask)(value);
+
 t.test('a validation error names the field, the expected value and the actual one', async (t) => {
-  const explainTask = explain(contracts.submitTask.body);
-  const explainBatch = explain(contracts.submitTasks.body);
-  const explainSubmit = (value: unknown) =>
-    (Array.isArray(value) ? explainBatch : explainTask)(value);
   const exec = (run: object): unknown => ({ run: { type: 'exec', argv: ['a'], ...run } });
 
+  // Each case is a body and its error message, or null if the body is valid.
   for (const [value, expected] of [
     [TASK, null],
     [
@@ -174,8 +177,10 @@ t.test('a validation error names the field, the expected value and the actual on
     if (expected instanceof RegExp) t.match(actual, expected);
     else t.equal(actual, expected);
   }
+});
 
-  const explainReport = explain(ReportsBodySchema);
+t.test('a validation error in a report names the item and its field', async (t) => {
+  const explainReport = createExplainer(ReportsBodySchema);
   for (const [items, expected] of [
     [[ITEM], null],
     [[], null],
@@ -214,8 +219,9 @@ t.test('a validation error names the field, the expected value and the actual on
     if (expected instanceof RegExp) t.match(actual, expected);
     else t.equal(actual, expected);
   }
+});
 
-  // Every rejection has an explanation, and no valid input has one.
+t.test('every rejection of a random body has an explanation', async (t) => {
   fc.assert(
     fc.property(
       fc.object({
@@ -229,8 +235,9 @@ t.test('a validation error names the field, the expected value and the actual on
     ),
     { numRuns: 300 },
   );
+});
 
-  // In a query, only plain integers become numbers, and only in fields that expect a number.
+t.test('in a query, only plain integers in numeric fields become numbers', async (t) => {
   const coerce = queryCoercion(contracts.listTasks.query);
   for (const [text, value] of [
     ['5', 5],

@@ -1,6 +1,11 @@
 /**
  * A wait set lets a client wait for many tasks with one long poll. These tests run the real client
  * through a simulated round-robin load balancer, against managers in virtual time.
+ *
+ * The client holds at most two requests: the poll, and an update that adds or removes waits. If a
+ * request may have reached a hung manager, the client sends a *copy* of it.
+ *
+ * `sim.wait(promise, ms)` advances virtual time until the promise settles, and fails after `ms`.
  */
 
 import { QuorateClient } from '../../../../src/client/index.js';
@@ -28,11 +33,12 @@ import { running, succeeded, VirtualCluster } from '../helpers.js';
 
 /** What the client sees when the proxy loses a response. */
 const CUT = { kind: 'unreachable', sent: true, reason: 'status 502', retryAfterMs: 0 } as const;
+/** A caller that may read only the queue `work`. */
 const TEAM: Caller = { ...ANONYMOUS, role: 'read', token: 'team', queues: ['work'] };
 
 /** Starts a cluster with `count` pending tasks (t0, t1, ...), and a client behind the balancer. */
 async function open(count: number, caller: Caller | null = null) {
-  // Calls between virtual managers carry no credentials.
+  // Calls between virtual managers carry no credentials, so a `caller` needs a single manager.
   const sim = await VirtualCluster.open({ managers: caller === null ? 3 : 1 });
   const ids = Array.from({ length: count }, (_, index) => `t${index}`);
   const body = ids.map((id) => ({ id, run: { type: 'handler', name: 'work' } }));
@@ -52,8 +58,12 @@ async function open(count: number, caller: Caller | null = null) {
     /** Whether the managers act like a release without wait sets. */
     isOld: false,
   };
-  /** `isHung` says whether the next request goes to a manager that will never respond. */
-  const balancer = { isHung: (): boolean => false, refusal: null as ErrorCode | null };
+  const balancer = {
+    /** Whether the next request goes to a manager that will never respond. */
+    isHung: (): boolean => false,
+    /** If set, every request is rejected with this code. */
+    refusal: null as ErrorCode | null,
+  };
 
   const call: UnaryTransport['call'] = (_, name, input, { signal, timeoutMs }) => {
     if (name === 'pollWaits' && proxy.isOld)
@@ -81,6 +91,7 @@ async function open(count: number, caller: Caller | null = null) {
       return { kind: 'ok', response };
     };
 
+    // The request ends with its response, its timeout or its abort, whichever comes first.
     const { promise, resolve } = withResolver();
     const cut = (): void => resolve(CUT);
     const timer = clock.after(timeoutMs, cut);
@@ -109,6 +120,7 @@ async function open(count: number, caller: Caller | null = null) {
     proxy,
     balancer,
     client,
+    /** The leader's wait sets. Their `size` counts waits, not sets. */
     sets: () => sim.leader.replica.leadership?.waitSets as WaitSets,
     cancel: (...list: string[]) =>
       sim.wait(
@@ -205,6 +217,8 @@ t.test('progress reaches the waits that ask for it', async (t) => {
     await sim.wait(sim.report(sim.leader, 'n', session, [item]));
     await sim.elapse(100);
   }
+
+  // Two waits were sent, and the wait for progress was sent again after each of the two reports.
   t.same([seen, proxy.sentIds], [[0.25, 0.5], 4]);
 
   await sim.wait(sim.report(sim.leader, 'n', session, [succeeded('t0', epoch, 7)]));
@@ -239,6 +253,7 @@ t.test('without managers, each wait fails only after its own time', async (t) =>
   const codes: string[] = [];
   const wait = () => void client.waitFor('t0').catch(({ code }) => codes.push(code));
 
+  // At the end, two waits are 75 s old and have given up, but the third is only 30 s old.
   wait();
   wait();
   await sim.elapse(45_000);
@@ -286,31 +301,34 @@ for (const code of ['tokenInvalid', 'shuttingDown'] as const)
   });
 
 for (const order of ['in turn', 'at random'])
-  for (const isLone of [false, true])
-    t.test(`a hung manager delays few results: ${order}, lone: ${isLone}`, async (t) => {
-      const { sim, ids, client, proxy, balancer, cancel } = await open(31);
-      const random = seededRandom(1);
-      balancer.isHung = () => (order === 'in turn' ? proxy.turn : random.uint32()) % 3 === 0;
-      const waits = isLone ? [] : ids.map((id) => client.waitFor(id));
+  for (const waitsOneByOne of [false, true])
+    t.test(
+      `a hung manager delays few results: ${order}, one by one: ${waitsOneByOne}`,
+      async (t) => {
+        const { sim, ids, client, proxy, balancer, cancel } = await open(31);
+        const random = seededRandom(1);
+        balancer.isHung = () => (order === 'in turn' ? proxy.turn : random.uint32()) % 3 === 0;
+        const waits = waitsOneByOne ? [] : ids.map((id) => client.waitFor(id));
 
-      const { clock } = sim.leader.process;
-      const delays: number[] = [];
-      for (const [index, id] of ids.entries()) {
-        const wait = waits[index] ?? client.waitFor(id);
-        await sim.elapse(200);
-        await cancel(id);
-        const endedAt = clock.nowMs();
-        await sim.wait(wait);
-        delays.push(clock.nowMs() - endedAt);
-      }
+        const { clock } = sim.leader.process;
+        const delays: number[] = [];
+        for (const [index, id] of ids.entries()) {
+          const wait = waits[index] ?? client.waitFor(id);
+          await sim.elapse(200);
+          await cancel(id);
+          const endedAt = clock.nowMs();
+          await sim.wait(wait);
+          delays.push(clock.nowMs() - endedAt);
+        }
 
-      delays.sort((a, b) => a - b);
-      const medianMs = Number(delays[15]);
-      const p90Ms = Number(delays[27]);
-      t.ok(medianMs < 400 && p90Ms < 1500, delays.join());
-      await sim.elapse(1);
-      t.equal(proxy.open, 0, 'no copy stays open');
-    });
+        delays.sort((a, b) => a - b);
+        const medianMs = Number(delays[15]);
+        const p90Ms = Number(delays[27]);
+        t.ok(medianMs < 400 && p90Ms < 1500, delays.join());
+        await sim.elapse(1);
+        t.equal(proxy.open, 0, 'no copy stays open');
+      },
+    );
 
 t.test('copies of a poll are rare, whether results come or not', async (t) => {
   const { sim, ids, client, proxy, balancer, cancel } = await open(61);
@@ -328,6 +346,8 @@ t.test('copies of a poll are rare, whether results come or not', async (t) => {
   balancer.isHung = () => proxy.turn % 3 === 0;
   const hung = await countRequests(async () => {});
 
+  // The busy minute needs one poll for each of its 60 results. The rest is the allowance for copies
+  // and for polls that expire.
   t.ok(idle <= 15 && busy <= 60 + 17 && hung <= 24, `${[idle, busy, hung]}`);
 });
 
@@ -339,6 +359,8 @@ t.test('older managers get single polls, until they are upgraded', async (t) => 
   t.equal(proxy.open, 5);
 
   proxy.isOld = false;
+
+  // The client tries wait sets again after a minute, once its current polls have ended.
   await sim.elapse(81_000);
   t.equal(proxy.open, 1);
 
@@ -350,6 +372,8 @@ for (const limit of ['waits', 'sets'] as const)
   t.test(`beyond the limit of ${limit}, tasks are polled singly`, async (t) => {
     const { sim, ids, client, proxy, cancel, sets } = await open(3, TEAM);
     const nowMs = sim.leader.process.clock.nowMs();
+
+    // Use up the limit with sets that nobody polls.
     const full = sets().create('full', '', nowMs);
     if (limit === 'sets') {
       for (let n = 1; n < MAX_WAIT_SETS; n++) sets().create(`${n}`, '', nowMs);
@@ -389,6 +413,7 @@ t.test('a set belongs to its token, and has one poll', async (t) => {
   t.match(results, [{ key: 1, error: { code: 'invalidRequest' } }]);
   t.equal(await sim.codeOf(poll({ set }, { ...TEAM, token: 'other' })), 'waitSetNotFound');
 
+  // A second poll ends the first.
   const older = poll({ set });
   await sim.elapse(100);
   void poll({ set });
@@ -485,6 +510,7 @@ t.test('a page of a stream has only the new chunks, and bad chunks are refused',
   await emit('t0', '1');
   const { cursor } = await read();
 
+  // `tooLarge` is the verdict for every chunk that cannot be stored, even a malformed one.
   for (const text of ['{', '1,2', '', '1e999', '['.repeat(5000) + ']'.repeat(5000)])
     t.equal(await emit('t0', text), 'tooLarge');
   await emit('t0', '2');
@@ -493,6 +519,7 @@ t.test('a page of a stream has only the new chunks, and bad chunks are refused',
   const items = [{ type: 'chunks', step: 'a', values: [2] }];
   t.same(page, { isRestarted: false, items, hasMore: false });
 
+  // A cursor begins with the number of its timeline, which changes when a cluster is restored.
   const fromOtherTimeline = cursor.replace(/^\d+\./, '99.');
   const restarted = { isRestarted: true, items: [{ values: [1, 2] }] };
   t.match(await read({ cursor: fromOtherTimeline }), restarted);

@@ -8,11 +8,12 @@ t.setTimeout(0);
 const seeds = getSeeds(process.env['SEEDS'] ?? '2');
 /** A seed takes over 20 minutes on a busy machine. This limit is only there to end a seed that hangs. */
 const TIMEOUT_MS = 3_600_000;
+const ROUNDS = 100;
 
 if (seeds.length === 1) {
   const seed = Number(seeds[0]);
   t.test(`no input stops a manager, seed ${seed}`, { timeout: TIMEOUT_MS }, (t) =>
-    fuzz(t, seed, 100),
+    fuzz(t, seed, ROUNDS),
   );
 } else {
   // A seed takes minutes, and waits for commits most of that time. So several seeds run at once, each

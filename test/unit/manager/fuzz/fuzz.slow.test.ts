@@ -4,4 +4,7 @@ import { fuzz } from './fuzz.js';
 
 t.setTimeout(300_000);
 
-t.test('no input stops a manager', { timeout: 300_000 }, (t) => fuzz(t, 1, 2));
+const SEED = 1;
+const ROUNDS = 2;
+
+t.test('no input stops a manager', { timeout: 300_000 }, (t) => fuzz(t, SEED, ROUNDS));

@@ -1,4 +1,10 @@
-/** How a cluster behaves when its disks fill up. Uses virtual time. */
+/**
+ * How a cluster behaves when its disks fill up. Uses virtual time.
+ *
+ * A disk goes through the levels `ample`, `low` (a warning), `short` (no submits), `out` (no task
+ * starts) and `full`. The virtual disks have 100 GB. They are `low` with 1 GB free, `short` with
+ * 0.4 GB, `out` with 0.2 GB, and `full` with 0.1 GB.
+ */
 import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -39,17 +45,22 @@ t.test('free space is graded by thresholds, without the space for a snapshot', a
   }
 
   t.ok(getDiskThresholds(20_000 * GB).low < 3 * GB, 'the threshold is capped on large disks');
+  t.equal(getDiskLevel({ sizeBytes: 10 * GB, freeBytes: 5 * GB, snapshotBytes: 5 * GB }), 'short');
+});
+
+t.test('the reserve file, which is released on a full disk, has a bounded size', async (t) => {
+  // With 5 GB of data, the cap is 1% of the disk, or else the given maximum of 1 GiB.
   t.same(
     [20 * GB, 500 * GB].map((size) => reserveBytes(5 * GB, size, 2 ** 30)),
     [0.2 * GB, 2 ** 30],
   );
+
+  // Twice the data, rounded up to a power of two, and at least 32 MiB.
   t.same(
     [0, 16, 17, 100].map((mib) => reserveBytes(mib * 2 ** 20, 500 * GB, 2 ** 30) / 2 ** 20),
     [32, 32, 64, 256],
     'the reserve follows the data',
   );
-
-  t.equal(getDiskLevel({ sizeBytes: 10 * GB, freeBytes: 5 * GB, snapshotBytes: 5 * GB }), 'short');
 });
 
 t.test(
@@ -86,6 +97,7 @@ t.test(
       sim.leader.replica.state.tasks.get(id as never)?.status.state;
     await sim.until(() => getState('runs') === 'assigned', 'assigned');
 
+    // Low disks raise an alert.
     await setFollowersFreeBytes(1 * GB);
     t.match(await getAlertTexts(), /disk of manager m\d has only 953 MiB of free space/);
     t.equal(
@@ -94,6 +106,7 @@ t.test(
       'submits are accepted at the warning level',
     );
 
+    // Short disks stop new tasks.
     await setFollowersFreeBytes(0.4 * GB);
     t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'short' })), 'storageNearlyFull');
     t.match(
@@ -111,6 +124,7 @@ t.test(
     await elapseWithHeartbeats(3000);
     t.equal(countScheduledRuns(), before, 'schedules submit nothing either');
 
+    // With even less space, a task can still finish, but its slot stays empty.
     await setFollowersFreeBytes(0.1 * GB);
     const epoch = sim.leader.replica.state.tasks.get('runs' as never)?.status.epoch as number;
     t.equal(
@@ -126,6 +140,7 @@ t.test(
       'reads still work',
     );
 
+    // A purge works too. `runs` and `cancelled` have finished within the last minute.
     t.same(await sim.wait(sim.call(sim.leader, 'purgeTasks', { body: { olderThan: 60_000 } })), {
       purged: 0,
       more: false,
@@ -135,6 +150,7 @@ t.test(
       more: false,
     });
 
+    // Space is freed.
     for (const manager of sim.managers) manager.freeBytes = 50 * GB;
     await elapseWithHeartbeats(3000);
     t.equal(getState('waits'), 'assigned');
@@ -162,6 +178,7 @@ t.test('an array that would fill the disks is not started, in any way', async (t
   ) => sim.codeOf(sim.call(sim.leader, ...args));
   const schedule = { id: 'often', every: 1000, overlap: 'allow', catchUp: 'all', task };
 
+  // Only half of the room may be used, which is less than those 2 MB.
   await leaveRoomFor(3e6);
   await sim.wait(sim.call(sim.leader, 'upsertSchedule', { body: schedule }));
   t.same(
@@ -179,6 +196,7 @@ t.test('an array that would fill the disks is not started, in any way', async (t
   t.equal(state.tasks.size, 0, 'the schedule waits');
   t.equal(await call('submitTask', { body: { run } }), 'ok', 'one task fits');
 
+  // Ten runs are due after 9 s, but only two of them fit into 5 MB.
   const due = new DueSchedules(systemClock, silentLogger);
   const dueAt = state.schedules.get('often' as never)?.dueAt as number;
   t.match(due.take(state, dueAt + 9000, 5e6).commands, [
@@ -233,6 +251,7 @@ t.test('a disk outside the best quorum does not slow down submits', async (t) =>
   for (const [index, disk] of disks.entries())
     machines.record(serverId(index + 1), { wallMs: 0, readyIndex: 1, disk }, 0);
 
+  // The best quorum has the first two disks, so the second disk sets the limits.
   t.same(machines.getQuorumDisks([1, 2, 3].map(serverId), 0), {
     level: 'low',
     writeRate: safeWriteRate(disks[1] ?? null),
@@ -245,6 +264,8 @@ t.test('a follower with a full disk takes entries only if the quorum needs it', 
   const [full, other] = followersOf(sim);
 
   full.freeBytes = 0.2 * GB;
+
+  // The callback is never satisfied, so the probe gives every voter the full time to respond.
   const health = await sim.wait(
     probeVoters(sim.leader.replica, sim.leader.process.clock, () => false),
   );
@@ -275,6 +296,8 @@ t.test('a snapshot that does not fit is abandoned, and a new one is sent later',
     raft: { maxTailBytes: 10_000, maxAppendBytes: 10_000 },
   });
   const [late, other] = followersOf(sim);
+
+  // The follower misses more than the log retains, so it will need a snapshot.
   sim.crash(late);
   for (let n = 0; n < 20; n++) {
     await sim.wait(submitLarge(sim, `t${n}`));
@@ -294,6 +317,8 @@ t.test('a snapshot that does not fit is abandoned, and a new one is sent later',
   const abandonedIndex = lastSentIndex();
 
   await sim.wait(sim.submit(sim.leader));
+
+  // The follower has space again. Until it catches up, the quorum needs the other, short disk.
   late.freeBytes = 50 * GB;
   other.freeBytes = 0.4 * GB;
   await sim.elapse(3000);
@@ -338,6 +363,7 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
   t.equal(await disk.usedBytes(), 3, 'volumes do not count');
   t.notOk(existsSync(join(directory, 'reserve')), 'a short-lived process keeps no reserve');
 
+  // A directory that does not exist cannot be measured.
   const gone = new DiskWatch(join(directory, 'gone'), 0, systemClock, logger as never, data);
   await gone.start();
   gone.close();
@@ -368,6 +394,7 @@ t.test('the reserve file begins small, grows with the data, and does not shrink'
 
   t.equal(await getReserveMiB(), Math.min(32, capMiB));
 
+  // Twice these 20 MiB, rounded up to a power of two, is 64 MiB.
   mkdirSync(join(directory, 'db'));
   writeFileSync(join(directory, 'db/000003.log'), new Uint8Array(20 << 20));
   t.equal(await getReserveMiB(), Math.min(64, capMiB));

@@ -1,6 +1,8 @@
 /**
  * The leader's duties when its decisions cannot be written, and when clocks are wrong. Uses virtual
  * time.
+ *
+ * The test plays the workers: `sim.report` sends a report, or without items a heartbeat.
  */
 
 import { HandoffCache } from '../../../../src/manager/leadership/handoff-cache.js';
@@ -71,6 +73,7 @@ t.test(
       soon: (call: () => void) => void setImmediate(call),
     };
     const { state } = leader.replica;
+    const term = 9 as never;
     const leadership = new Leadership(
       {
         config: leader.config,
@@ -101,7 +104,7 @@ t.test(
         counts: new LeaderCounts(),
         recorder: new QueueRecorder(),
       },
-      9 as never,
+      term,
       new HandoffCache(),
     );
 
@@ -113,6 +116,7 @@ t.test(
       await tick();
     }
 
+    // Each command was proposed again and again, up to the end. `tick` would end the backoff.
     for (const type of ['assign', 'tick', 'loseNode', 'timeoutAttempt', 'purge', 'removeNode']) {
       const times = proposals.filter((proposal) => proposal.type === type).map(({ at }) => at);
       t.ok(times.length > 0, `${type} was decided`);
@@ -165,7 +169,8 @@ t.test('a busy leader reads pending heartbeats before it declares a node lost', 
   const getNode = () => leader.replica.state.nodes.get('n1' as never);
 
   for (let round = 1; round <= 5; round += 1) {
-    // The leader is busy for less than a stall. The heartbeat arrives in time, but is queued after
+    // The leader is busy for 400 ms, which is too short to count as a stall and extend leases.
+    // The heartbeat arrives in time, but is queued after
     // the tick that finds the lease expired.
     await sim.elapse(leaseMs - 200);
     leader.process.pause();
@@ -255,6 +260,8 @@ for (const [name, hours] of [
       const backoffMs = sim.scheduler.nowMs - endedMs;
       t.ok(Math.abs(backoffMs - 60_000) < 1500, `the backoff of 60 s took ${backoffMs} ms`);
 
+      // `finishedSeq` counts all tasks that have ever finished, and the index has those that are
+      // kept.
       await sim.until(
         () => leader.replica.state.finished.index.size < leader.replica.state.finishedSeq,
         'the finished task is forgotten',

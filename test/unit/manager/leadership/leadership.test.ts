@@ -1,6 +1,9 @@
 /**
  * What happens to reads and writes when leaders die, stop, stall or transfer leadership. Uses
  * virtual time.
+ *
+ * `sim.wait(promise, ms)` advances virtual time until the promise settles, and fails after `ms`.
+ * `sim.codeOf` returns the error code of a call, or 'ok'.
  */
 
 import { QuorateError } from '../../../../src/protocol/errors.js';
@@ -31,6 +34,7 @@ t.test(
     const forwarded = sim.call(followerA, 'submitTask', input, { forwarded: true });
     t.equal(await sim.codeOf(forwarded), 'noLeader', 'a call is forwarded only once');
 
+    // Begin a long poll and a series of writes, both of which the failover will meet.
     const longPoll = sim.call(followerB, 'getTask', {
       params: { id: 'through-a-follower' },
       query: { wait: 60_000 },
@@ -73,9 +77,11 @@ t.test(
     );
     t.equal(staleRead.id, 't0', 'it answers stale reads');
 
+    // The new leader has every acknowledged task. A missing task would make this throw.
     for (const id of acknowledged)
       await sim.wait(sim.call(sim.leader, 'getTask', { params: { id } }));
 
+    // Finish the task for which the long poll is waiting.
     const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 1000 }));
     const getTask = () => sim.leader.replica.state.tasks.get('through-a-follower' as never);
     await sim.until(() => getTask()?.status.state === 'assigned', 'assigned by the new leader');
@@ -110,6 +116,7 @@ t.test(
     const acknowledged: string[] = [];
     const codes: string[] = [];
     let stopped = false;
+    /** Submits one task after the other, until any writer gets an error. */
     const writer = async (name: string): Promise<void> => {
       for (let index = 0; !stopped; index += 1) {
         const id = `${name}.${index}`;
@@ -129,6 +136,7 @@ t.test(
     const writers = ['a', 'b', 'c', 'd'].map(writer);
     await sim.until(() => acknowledged.length > 100, 'writes continue');
 
+    // Hand over in the middle of the writes.
     const { electionTicks, tickMs } = first.config.timing;
     const startedAt = sim.scheduler.nowMs;
     const handover = first.replica.handOver();
@@ -165,6 +173,7 @@ t.test(
       'no outcome is unknown',
     );
 
+    // Workers and clients find the successor.
     await sim.until(
       () => sim.leading !== null && sim.leading !== first,
       'the successor has its leadership',
@@ -207,6 +216,8 @@ t.test(
     const [followerA, followerB] = sim.followers as [typeof first, typeof first];
     sim.network.cutBoth(`m${first.id}`, `m${followerA.id}`);
     sim.network.cutBoth(`m${first.id}`, `m${followerB.id}`);
+
+    // The empty `catch` prevents an unhandled rejection. The error is checked below.
     const waiting = sim.submit(first, { id: 'lost' });
     waiting.catch(() => undefined);
 
@@ -337,6 +348,7 @@ t.test(
       sim.call(old, 'getTask', { params: { id: 'meanwhile' } }),
       sim.call(old, 'explainTask', { params: { id: 'meanwhile' } }),
       sim
+        // This cursor points just after the first task.
         .call(old, 'listTasks', { query: { limit: 1, cursor: '2.test:a:1:1' } })
         .then(({ tasks }) => t.equal(tasks[0]?.id, 'meanwhile')),
     ];
@@ -349,10 +361,10 @@ t.test(
 t.test(
   'a single writer costs only appends and responses: the commit index is sent with the next append or tick',
   async (t) => {
-    const countMessages = async (commitWithTick: boolean | null): Promise<number> => {
+    const countMessages = async (raft: { commitWithTick?: boolean }): Promise<number> => {
       const sim = await VirtualCluster.open({
         managers: 3,
-        raft: commitWithTick === null ? {} : { commitWithTick },
+        raft,
       });
       await sim.wait(sim.submit(sim.leader, { id: 'first' }));
       await sim.elapse(1000);
@@ -362,7 +374,10 @@ t.test(
       return sim.network.stats.messages - before;
     };
 
-    const [usual, atOnce] = [await countMessages(null), await countMessages(false)];
+    const [usual, atOnce] = [
+      await countMessages({}),
+      await countMessages({ commitWithTick: false }),
+    ];
     t.ok(
       usual < atOnce * 0.75,
       `${usual} messages for 100 submits, ${atOnce} if every commit is announced at once`,
@@ -400,6 +415,8 @@ t.test(
     steps.length = 0;
     const idle = sim.submit(leader, { id: 'idle' });
     await sim.until(() => ownSteps().includes('write'), 'the first write');
+
+    // One append for each follower, a flush of the network, and then the write to the disk.
     t.same(ownSteps(), ['append', 'append', 'flush', 'write']);
 
     steps.length = 0;
@@ -448,6 +465,7 @@ t.test(
       await sim.elapse(5);
     }
 
+    // Two submits have reached the log and may still commit. The other four have had no effect.
     await sim.until(() => codes.length === 6, 'all are answered', 3000);
     t.same(codes.filter((code) => code === 'noLeader').length, 4);
     t.same(codes.filter((code) => code === 'outcomeUnknown').length, 2);
@@ -472,6 +490,7 @@ t.test(
     sim.crash(old);
     await sim.until(() => sim.leading !== null && sim.leading !== old, 'a new leader');
 
+    // For two leases of 6 s, the worker does nothing but open watches.
     for (let index = 0; index < 3; index += 1) {
       await sim.elapse(4000);
       await sim.watch(sim.leader, 'n1', session);

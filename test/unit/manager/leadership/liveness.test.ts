@@ -2,6 +2,10 @@
  * How the leader decides which nodes are alive. `due(nowMs)` returns the nodes to declare lost. If
  * most nodes fall silent at once, the network is the likely cause, so a "brake" delays their loss
  * by a grace period.
+ *
+ * The last argument of a call is the time in milliseconds. A *session* numbers one registration of
+ * a node. A *verdict* is the log entry that declares a node lost. `silent` returns the sessions
+ * that a leader passes on to its successor, which hands them to `begin`.
  */
 
 import { Liveness, MAX_LOSSES_AT_ONCE } from '../../../../src/manager/leadership/liveness.js';
@@ -34,10 +38,13 @@ t.test('liveness: the lease counts from the last message in the current session'
   );
   t.same(names(liveness.due(9000)), [], 'and is returned once');
 
+  // b reports before its verdict fails again, so its lease runs from 9,100. That of a ends at
+  // 11,000.
   liveness.recordHeartbeat(nodeId('b'), session(2), 9000);
   liveness.declarationFailed(nodeId('b'), session(2), 9100);
   t.same(names(liveness.due(11_100)), ['a']);
 
+  // a returns, with a lease until 17,200.
   liveness.admit(nodeId('a'), session(1), 11_200);
   t.same(names(liveness.due(15_099)), []);
   t.same(
@@ -63,7 +70,9 @@ t.test(
   'liveness: a node waiting for its turn to register with a new leader does not count as silent',
   async (t) => {
     const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 0 });
-    const node = (id: string, at: number) => ({ id: nodeId(id), session: session(at) });
+    const node = (id: string, number: number) => ({ id: nodeId(id), session: session(number) });
+
+    // `silent` and `late` were silent under the old leader, so they begin with half a lease.
     liveness.begin(
       [node('waiting', 1), node('gone', 2), node('silent', 3), node('late', 5)],
       new Set([session(3), session(5)]),
@@ -90,6 +99,7 @@ t.test('liveness: a stall of the leader does not count against leases', async (t
   const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
   liveness.admit(nodeId('a'), session(1), 0);
 
+  // The leader was stalled for the whole first minute.
   liveness.onStall(60_000, 60_000);
   t.same(names(liveness.due(65_999)), []);
 
@@ -142,6 +152,7 @@ t.test(
       'nodes that never reached this leader are not silent: they may still be looking for it',
     );
 
+    // a and b, which have the sessions 1 and 2, are last heard at 3,000.
     for (const { id, session } of nodes) old.recordHeartbeat(id, session, 3000);
     for (const { id, session } of nodes.slice(2)) old.recordHeartbeat(id, session, 4000);
     t.same([old.silent(4999), old.silent(5000)], [[], [1, 2]], 'after a third of a lease');
@@ -151,6 +162,7 @@ t.test(
     t.same(old.silent(9000), [1, 2], 'also while their verdict is being written');
     t.same(old.silent(12_000), [], 'all five are silent, which suggests a network fault');
 
+    // A new leader begins at 20,000. It hears neither b, which was silent, nor c, which was not.
     const next = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
     next.begin(nodes, new Set([session(1), session(2)]), 20_000);
     t.same(next.silent(20_000), [1, 2], 'passed on at once');
@@ -166,26 +178,28 @@ t.test(
   },
 );
 
-t.test('liveness: the brake delays the loss of nodes when most are silent at once', async (t) => {
-  const withNodes = (count: number): Liveness => {
-    const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
-    for (let index = 0; index < count; index += 1)
-      liveness.admit(nodeId(`n${index}`), session(index + 1), 0);
-    return liveness;
-  };
-  /** Records a heartbeat of the nodes from index `from` up to, but not including, `to`. */
-  const hearFrom = (liveness: Liveness, from: number, to: number, nowMs: number): void => {
-    for (let index = from; index < to; index += 1)
-      liveness.recordHeartbeat(nodeId(`n${index}`), session(index + 1), nowMs);
-  };
+const withNodes = (count: number): Liveness => {
+  const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
+  for (let index = 0; index < count; index += 1)
+    liveness.admit(nodeId(`n${index}`), session(index + 1), 0);
+  return liveness;
+};
+/** Records a heartbeat of the nodes from index `from` up to, but not including, `to`. */
+const hearFrom = (liveness: Liveness, from: number, to: number, nowMs: number): void => {
+  for (let index = from; index < to; index += 1)
+    liveness.recordHeartbeat(nodeId(`n${index}`), session(index + 1), nowMs);
+};
 
+t.test('liveness: the brake stays off if few nodes are silent', async (t) => {
   const two = withNodes(2);
   t.equal(two.due(6000).length, 2, 'the brake needs at least three silent nodes');
 
   const half = withNodes(6);
   hearFrom(half, 0, 3, 5000);
   t.equal(half.due(6000).length, 3, 'exactly half does not trigger the brake');
+});
 
+t.test('liveness: the brake delays the loss of nodes when most are silent at once', async (t) => {
   const most = withNodes(7);
   hearFrom(most, 0, 3, 5000);
   t.equal(most.due(6000).length, 0);
@@ -194,12 +208,16 @@ t.test('liveness: the brake delays the loss of nodes when most are silent at onc
   t.equal(most.due(11_999).length, 0);
   t.equal(most.due(12_000).length, 4, 'after one more lease they are lost anyway');
   t.equal(most.warning(), null);
+});
 
+t.test('liveness: the brake covers nodes that fall silent shortly after each other', async (t) => {
   const staggered = withNodes(10);
   // They fell silent within one heartbeat interval. The brake must also protect the first whose
   // lease expires.
   for (let index = 3; index < 10; index += 1) hearFrom(staggered, index, index + 1, index * 150);
   hearFrom(staggered, 0, 3, 5800);
+
+  // n3 was last heard at 450, and n9 at 1,350, so their leases end at 6,450 and 7,350.
   t.same(staggered.due(6460), [], 'seven of ten have been silent for more than half a lease');
 
   hearFrom(staggered, 3, 8, 7000);
@@ -209,14 +227,23 @@ t.test('liveness: the brake delays the loss of nodes when most are silent at onc
   hearFrom(staggered, 0, 9, 13_000);
   t.same(staggered.due(13_349), []);
   t.same(names(staggered.due(13_350)), ['n9'], 'two leases after its last heartbeat');
+});
 
-  const brief = withNodes(6);
-  brief.due(4000);
-  hearFrom(brief, 0, 5, 5000);
-  t.same(brief.due(6000), [], 'an outage also counts if most return before any lease expires');
-  hearFrom(brief, 1, 5, 10_000);
-  t.same(names(brief.due(11_000)), ['n0'], 'a node that dies after its return has no grace');
+t.test(
+  'liveness: a brief outage gives grace only to the nodes that have not returned',
+  async (t) => {
+    const brief = withNodes(6);
 
+    // This check notices that all nodes are silent.
+    brief.due(4000);
+    hearFrom(brief, 0, 5, 5000);
+    t.same(brief.due(6000), [], 'an outage also counts if most return before any lease expires');
+    hearFrom(brief, 1, 5, 10_000);
+    t.same(names(brief.due(11_000)), ['n0'], 'a node that dies after its return has no grace');
+  },
+);
+
+t.test('liveness: the warning ends when all nodes return', async (t) => {
   const back = withNodes(5);
   t.equal(back.due(6000).length, 0);
   hearFrom(back, 0, 5, 6500);

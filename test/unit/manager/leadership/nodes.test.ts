@@ -1,4 +1,10 @@
-/** Nodes that fall silent or return, clock jumps, and the assignment stream. Uses virtual time. */
+/**
+ * Nodes that fall silent or return, clock jumps, and the assignment stream. Uses virtual time.
+ *
+ * The test plays the workers: `sim.report` sends a report, or without items a heartbeat. A node is
+ * lost after its lease of 6 s. If most nodes fall silent at once, the network is the likely cause,
+ * so the *brake* gives them a second lease.
+ */
 
 import { computeSilentNodeAlerts } from '../../../../src/manager/alerts/nodes.js';
 import { nodeId, taskId } from '../../../../src/model/ids.js';
@@ -90,53 +96,48 @@ t.test(
   },
 );
 
-t.test(
-  'a stall of the leader loses no node, and a new leader grants every node a full lease',
-  async (t) => {
-    const sim = await VirtualCluster.open({ managers: 3 });
-    const { leader } = sim;
-    await sim.wait(sim.register(leader, 'n1'));
-    await sim.elapse(3000);
+t.test('a stall of the leader and its followers loses no node', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  await sim.wait(sim.register(leader, 'n1'));
+  await sim.elapse(3000);
 
-    // The other managers are paused too, so that they elect no new leader.
-    for (const manager of sim.managers) manager.process.pause();
-    await sim.elapse(60_000);
-    for (const manager of sim.managers) manager.process.resume();
-    await sim.elapse(2500);
+  // The other managers are paused too, so that they elect no new leader.
+  for (const manager of sim.managers) manager.process.pause();
+  await sim.elapse(60_000);
+  for (const manager of sim.managers) manager.process.resume();
+  await sim.elapse(2500);
 
-    t.ok(sim.leading !== null);
-    t.equal(
-      getNode(sim.leader, 'n1')?.state,
-      'ready',
-      'a one-minute stall does not count as silence',
-    );
+  t.ok(sim.leading !== null);
+  t.equal(
+    getNode(sim.leader, 'n1')?.state,
+    'ready',
+    'a one-minute stall does not count as silence',
+  );
 
-    await sim.until(
-      () => getNode(sim.leader, 'n1')?.state === 'lost',
-      'but its own silence goes on counting',
-      7000,
-    );
+  await sim.until(
+    () => getNode(sim.leader, 'n1')?.state === 'lost',
+    'but its own silence goes on counting',
+    7000,
+  );
+});
 
-    const single = await VirtualCluster.open();
-    await single.wait(single.register(single.leader, 'n1'));
-    await single.elapse(4000);
+t.test('after a stall of a single manager, a node has the rest of its lease', async (t) => {
+  const sim = await VirtualCluster.open();
+  await sim.wait(sim.register(sim.leader, 'n1'));
+  await sim.elapse(4000);
 
-    single.leader.process.pause();
-    await single.elapse(30_000);
-    single.leader.process.resume();
-    await single.elapse(1500);
+  sim.leader.process.pause();
+  await sim.elapse(30_000);
+  sim.leader.process.resume();
+  await sim.elapse(1500);
 
-    t.equal(single.leader.replica.leadership?.term, 1, 'the same leadership');
-    t.equal(getNode(single.leader, 'n1')?.state, 'ready');
-    t.ok(single.leader.replica.stats.stalls >= 1);
+  t.equal(sim.leader.replica.leadership?.term, 1, 'the same leadership');
+  t.equal(getNode(sim.leader, 'n1')?.state, 'ready');
+  t.ok(sim.leader.replica.stats.stalls >= 1);
 
-    await single.until(
-      () => getNode(single.leader, 'n1')?.state === 'lost',
-      'the rest of its lease',
-      2000,
-    );
-  },
-);
+  await sim.until(() => getNode(sim.leader, 'n1')?.state === 'lost', 'the rest of its lease', 2000);
+});
 
 t.test(
   'the brake: when most nodes fall silent at once, none is lost yet and the cluster reports why',
@@ -176,6 +177,7 @@ t.test(
     t.same(lost(), ['n9', 'n10'], 'those two are lost after their second lease');
     t.match((await sim.wait(sim.call(leader, 'getAlerts', {}))).alerts, [{ code: 'nodeLost' }]);
 
+    // Six of the remaining eight nodes fall silent, for more than two leases.
     for (let index = 0; index < 13; index += 1) {
       await sim.elapse(1000);
       await heartbeat(all.slice(0, 2));
@@ -196,9 +198,11 @@ t.test(
       return sim.codeOf(handlers.watchAssignments(input, context));
     };
 
+    // Only the leader serves the stream, and only for the current session.
     t.equal(await tryWatch(leader, session + 1), 'sessionSuperseded');
     t.equal(await tryWatch(sim.followers[0] as typeof leader, session), 'noLeader');
 
+    // `step` reads one line, and `drain` keeps reading. The first line is the full set.
     const reader = await sim.watch(leader, 'n1', session);
     await sim.wait(reader.step());
 
@@ -218,6 +222,7 @@ t.test(
       'all changes are in one line',
     );
 
+    // The reader falls far behind.
     const big = Array.from({ length: 6000 }, (_, index) => ({
       id: `x${index}`,
       run: { type: 'handler', name: 'x' },
@@ -230,6 +235,7 @@ t.test(
     t.equal(whole?.type === 'set' ? whole.assignments.length : 0, 6003);
     t.match(whole, { stop: [{ taskId: 'b', reason: 'cancelled' }] });
 
+    // An idle stream has a heartbeat every 1.5 s.
     void reader.drain();
     await sim.elapse(1600);
     const heartbeats = reader.ofType('heartbeat');
@@ -239,6 +245,7 @@ t.test(
       revision: leader.replica.state.revision,
     });
 
+    // A second stream of the same session replaces the first.
     const second = await sim.watch(leader, 'n1', session);
     void second.drain();
     await sim.until(() => reader.done, 'the older watch ends');
@@ -248,6 +255,7 @@ t.test(
       'it ends silently, because the new reader is the same worker',
     );
 
+    // A stream ends when its node registers again, or is removed.
     const other = await sim.wait(sim.register(leader, 'n2'));
     const third = await sim.watch(leader, 'n2', other.session);
     void third.drain();
@@ -261,6 +269,7 @@ t.test(
     await sim.until(() => gone.done, 'removed');
     t.same(gone.lines.at(-1), { type: 'end', reason: 'nodeRemoved', leader: null });
 
+    // A stream also ends when its leader loses the quorum.
     for (const manager of sim.followers) sim.network.cut(`m${manager.id}`, `m${leader.id}`);
     await sim.until(() => second.done, 'leadership moved');
     t.match(second.lines.at(-1), { type: 'end', reason: 'leadershipMoved' });
@@ -316,6 +325,7 @@ t.test(
       ),
     );
 
+    // `back` has sent no heartbeat since its return, so it is forgotten too.
     await elapseWithHeartbeats(70_000);
     t.same(ids(), ['alive']);
     sim.checkAll();
@@ -358,6 +368,8 @@ t.test('while the brake holds, no node is forgotten', async (t) => {
 t.test(
   'a worker registers only with its own cluster, and one that has seen a newer timeline stops a manager of the old timeline',
   async (t) => {
+    // A timeline, written `NUMBER.NONCE`, is the history of a cluster since its last restore or
+    // recovery. `over` is called when the manager learns that it must stop.
     const stopCodes: string[] = [];
     const sim = await VirtualCluster.open({ over: (code) => stopCodes.push(code) });
     const { leader } = sim;
@@ -397,6 +409,8 @@ t.test(
   },
 );
 
+// A task is *poisonous* if it seems to kill its workers. If the manager has died too, the task is
+// not blamed. A registration with a new `incarnation` plays a restart of the worker.
 for (const { title, losses, endsManager } of [
   {
     title: 'a task is only lost at loss 11 if the only manager ends with its worker',

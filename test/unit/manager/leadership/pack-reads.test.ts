@@ -12,8 +12,8 @@ import type { Task } from '../../../../src/model/model.js';
 import t from '../../../exact-tap.js';
 import { succeeded, VirtualCluster } from '../helpers.js';
 
-const COUNT = 150;
-/** The packs of 16 such tasks that fit into one budget. */
+const DUE_COUNT = 150;
+/** One batch may read at most this many packs, each of which has 16 tasks with `input`. */
 const MAX_PER_BATCH = 60;
 const input = 'x'.repeat(2000);
 
@@ -26,7 +26,7 @@ async function open() {
     replica.propose([{ type: 'updateSettings', settings: { maxStateBytes: 32 << 20 } }], 1),
   );
 
-  const body = Array.from({ length: 17 * COUNT }, (_, index) => ({
+  const body = Array.from({ length: 17 * DUE_COUNT }, (_, index) => ({
     id: `t${index}`,
     run: { type: 'handler', name: 'work', input },
     ...(index % 17 === 0 ? { queue: 'rare' } : { delay: '1d' }),
@@ -34,38 +34,38 @@ async function open() {
   await sim.wait(sim.call(leader, 'submitTasks', { body }));
   await sim.wait(replica.flush());
 
-  const tasks = () =>
+  const getDueTasks = () =>
     Array.from(
-      { length: COUNT },
+      { length: DUE_COUNT },
       (_, n) => findTask(replica.state, taskId(`t${17 * n}`), replica.finished) as Task,
     );
-  /** Whether all have this state, and no batch has changed too many of them. */
+  /** Whether all have this state, and no batch (one `revision`) has changed too many of them. */
   const isDivided = (state: string): boolean =>
-    tasks().every(
+    getDueTasks().every(
       ({ status }, _, all) =>
         status.state === state &&
         all.filter((other) => other.status.revision === status.revision).length <= MAX_PER_BATCH,
     );
-  return { sim, leader, tasks, isDivided };
+  return { sim, leader, getDueTasks, isDivided };
 }
 
 t.test('assignments and reports are divided', async (t) => {
-  const { sim, leader, tasks, isDivided } = await open();
+  const { sim, leader, getDueTasks, isDivided } = await open();
 
-  const { session } = await sim.wait(sim.register(leader, 'n', { slots: COUNT }));
+  const { session } = await sim.wait(sim.register(leader, 'n', { slots: DUE_COUNT }));
   await sim.elapse(30);
   t.ok(isDivided('assigned'));
 
-  const items = tasks().map(({ id, status }) => succeeded(id, status.epoch));
+  const items = getDueTasks().map(({ id, status }) => succeeded(id, status.epoch));
   await sim.wait(sim.report(leader, 'n', session, items));
   t.ok(isDivided('succeeded'));
 });
 
 t.test('single cancels are divided', async (t) => {
-  const { sim, leader, tasks, isDivided } = await open();
+  const { sim, leader, getDueTasks, isDivided } = await open();
 
   const cancel = ({ id }: Task) => sim.call(leader, 'cancelTask', { params: { id }, body: {} });
-  await sim.wait(Promise.all(tasks().map(cancel)));
+  await sim.wait(Promise.all(getDueTasks().map(cancel)));
 
   t.ok(isDivided('cancelled'));
 });
@@ -83,7 +83,7 @@ t.test('a cancel by filter is divided', async (t) => {
 });
 
 t.test('packs that change while a write is encoded are read in slices too', async (t) => {
-  const { sim, leader, tasks } = await open();
+  const { sim, leader, getDueTasks } = await open();
   const { state } = leader.replica;
   let nowMs = 0;
   // Each look at this clock ends a slice.
@@ -93,13 +93,16 @@ t.test('packs that change while a write is encoded are read in slices too', asyn
     ...position,
     configuration: plainConfiguration([]),
   });
+  /** Returns the next write, or null while its packs are still being encoded. */
   const take = () => writer.take(state, position.index, position.term);
   writer.applied({ ...position, kind: 'command', data: new Uint8Array() });
 
-  for (const task of tasks().slice(0, 10)) state.tasks.markDirty(task);
+  // A write begins with ten changed packs.
+  for (const task of getDueTasks().slice(0, 10)) state.tasks.markDirty(task);
   t.equal(take(), null);
 
-  for (const task of tasks()) state.tasks.markDirty(task);
+  // Meanwhile all packs change. The last `take` would have to read any that the slices leave over.
+  for (const task of getDueTasks()) state.tasks.markDirty(task);
   let readAtOnce: number;
   do {
     writer.encodeSlice(state);

@@ -1,5 +1,9 @@
 /**
  * When schedules submit their runs, also after outages, pauses and full queues. Uses virtual time.
+ *
+ * `catchUp` says whether `all` missed runs are made up for, or only the `latest`. `overlap` says
+ * what happens to a run while the previous one is unfinished. There are no workers here, so a run
+ * stays pending until the test cancels it.
  */
 
 import { nextRun } from '../../../../src/manager/cron/next-run.js';
@@ -34,31 +38,34 @@ const listTaskIds = async (sim: VirtualCluster): Promise<string[]> =>
     .map(({ id }) => id)
     .sort();
 
-t.test('missed runs: either the newest is run, or all of them, 100 at a time', async (t) => {
-  const minutely = { type: 'cron', pattern: '* * * * *', timeZone: 'UTC' } as const;
-  const hourly = { type: 'every', everyMs: HOUR } as const;
-  const now = Date.parse('2027-01-01T12:00:30Z');
-  const due = now - 30_000;
-  const occurrences = (
-    trigger: typeof minutely | typeof hourly,
-    catchUp: 'latest' | 'all',
-    dueAt: number,
-  ) => getDueOccurrences({ trigger, catchUp, dueAt }, now);
+const minutely = { type: 'cron', pattern: '* * * * *', timeZone: 'UTC' } as const;
+const hourly = { type: 'every', everyMs: HOUR } as const;
+const now = Date.parse('2027-01-01T12:00:30Z');
+const noon = now - 30_000;
+/** What a schedule that has been due since `dueAt` must run `now`. */
+const occurrences = (
+  trigger: typeof minutely | typeof hourly,
+  catchUp: 'latest' | 'all',
+  dueAt: number,
+) => getDueOccurrences({ trigger, catchUp, dueAt }, now);
 
-  t.same(occurrences(minutely, 'latest', due), {
-    runs: [due],
+t.test('missed runs: with catchUp latest, only the newest is run', async (t) => {
+  t.same(occurrences(minutely, 'latest', noon), {
+    runs: [noon],
     missedRuns: 0,
-    nextDueAt: due + MINUTE,
+    nextDueAt: noon + MINUTE,
   });
-  t.same(occurrences(minutely, 'latest', due - 5 * MINUTE), {
-    runs: [due],
+  t.same(occurrences(minutely, 'latest', noon - 5 * MINUTE), {
+    runs: [noon],
     missedRuns: 5,
-    nextDueAt: due + MINUTE,
+    nextDueAt: noon + MINUTE,
   });
-  t.same(occurrences(minutely, 'latest', due - 500 * HOUR), {
-    runs: [due],
+
+  // Counting stops at 200 due times, of which one runs.
+  t.same(occurrences(minutely, 'latest', noon - 500 * HOUR), {
+    runs: [noon],
     missedRuns: 199,
-    nextDueAt: due + MINUTE,
+    nextDueAt: noon + MINUTE,
   });
 
   t.same(occurrences(hourly, 'latest', now - 30 * MINUTE), {
@@ -72,35 +79,39 @@ t.test('missed runs: either the newest is run, or all of them, 100 at a time', a
     nextDueAt: now + 30 * MINUTE,
   });
   t.equal(
-    nextOccurrence(hourly, now, due + 2 * HOUR),
-    due + 2 * HOUR,
+    nextOccurrence(hourly, now, noon + 2 * HOUR),
+    noon + 2 * HOUR,
     'a pause that ends before the due time changes nothing',
   );
+});
 
+t.test('missed runs: a late run is dropped only by startWithin', async (t) => {
   const daily = { type: 'cron', pattern: '0 3 * * *', timeZone: 'UTC' } as const;
   t.same(
-    getDueOccurrences({ trigger: daily, catchUp: 'latest', dueAt: due - 9 * HOUR }, now),
-    { runs: [due - 9 * HOUR], missedRuns: 0, nextDueAt: due + 15 * HOUR },
+    getDueOccurrences({ trigger: daily, catchUp: 'latest', dueAt: noon - 9 * HOUR }, now),
+    { runs: [noon - 9 * HOUR], missedRuns: 0, nextDueAt: noon + 15 * HOUR },
     'however late it is',
   );
   t.same(
     getDueOccurrences(
-      { trigger: daily, catchUp: 'latest', dueAt: due - 9 * HOUR, startWithin: HOUR },
+      { trigger: daily, catchUp: 'latest', dueAt: noon - 9 * HOUR, startWithin: HOUR },
       now,
     ),
-    { runs: [], missedRuns: 1, nextDueAt: due + 15 * HOUR },
+    { runs: [], missedRuns: 1, nextDueAt: noon + 15 * HOUR },
     'unless it is too late for startWithin',
   );
-  t.same(getDueOccurrences({ trigger: daily, catchUp: 'all', dueAt: due - 33 * HOUR }, now), {
-    runs: [due - 33 * HOUR, due - 9 * HOUR],
+  t.same(getDueOccurrences({ trigger: daily, catchUp: 'all', dueAt: noon - 33 * HOUR }, now), {
+    runs: [noon - 33 * HOUR, noon - 9 * HOUR],
     missedRuns: 0,
-    nextDueAt: due + 15 * HOUR,
+    nextDueAt: noon + 15 * HOUR,
   });
+});
 
-  const many = occurrences(minutely, 'all', due - 149 * MINUTE);
+t.test('missed runs: with catchUp all, they are run 100 at a time', async (t) => {
+  const many = occurrences(minutely, 'all', noon - 149 * MINUTE);
   t.same(
     [many.runs.length, many.runs[0], many.missedRuns, many.nextDueAt],
-    [100, due - 149 * MINUTE, 0, due - 49 * MINUTE],
+    [100, noon - 149 * MINUTE, 0, noon - 49 * MINUTE],
     'the oldest run first, and the rest stay due',
   );
   const intervals = occurrences(hourly, 'all', now - 1000 * HOUR);
@@ -108,7 +119,9 @@ t.test('missed runs: either the newest is run, or all of them, 100 at a time', a
     [intervals.runs.length, intervals.missedRuns, intervals.nextDueAt],
     [100, 0, now - 900 * HOUR],
   );
+});
 
+t.test('missed runs: a one-off run is made up for', async (t) => {
   t.same(
     getDueOccurrences({ trigger: { type: 'once', at: 5 }, catchUp: 'latest', dueAt: 5 }, now),
     { runs: [5], missedRuns: 0, nextDueAt: null },
@@ -123,6 +136,8 @@ t.test('an invalid schedule is rejected, with the field and the reason', async (
   };
 
   await expectRejection({ cron: '0 0 30 2 *' }, /^schedule\.cron: "0 0 30 2 \*" never comes due/);
+
+  // Quartz, whose patterns have a `?`, numbers the weekdays differently.
   for (const cron of ['0 0 12 ? * 6', '0 12 ? * MON-6', '0 0 12 ? * MON,6L', 'TZ=UTC 0 0 ? * 2#1'])
     await expectRejection({ cron }, /^schedule\.cron: .*Quartz/);
   await expectRejection({ cron: '0 0 * *' }, /^schedule\.cron: .*has 4 fields/);
@@ -199,6 +214,7 @@ t.test('a schedule can be shown, run, paused, resumed, changed, listed and remov
     'due times during the pause do not count as missed',
   );
 
+  // Change the schedule, add a one-off schedule, and list both.
   await upsert(sim, { every: '1h' });
   await upsert(sim, { id: 'a', at: start + 2 * HOUR });
   const page = await sim.wait(sim.call(sim.leader, 'listSchedules', { query: { limit: 1 } }));
@@ -221,6 +237,7 @@ t.test('a schedule can be shown, run, paused, resumed, changed, listed and remov
     submitted: 1,
   });
 
+  // Ask the leader's controller what it would propose 25 hours after the one-off run.
   const { state } = sim.leader.replica;
   const due = new DueSchedules(sim.leader.process.clock, silentLogger);
   const batch = due.take(state, start + 27 * HOUR);
@@ -276,6 +293,8 @@ t.test('the cron patterns of other tools have the same meaning here', async (t) 
     t.equal((await upsert(sim, { cron })).next[0], Date.parse(`2027-${first}Z`), cron);
 
   t.match(await upsert(sim, { cron: '@every 1h30m' }), { every: 90 * MINUTE });
+
+  // `0/1` counts as a star, so the pattern also runs in the hour that Berlin repeats.
   const autumn = Date.parse('2027-10-31T00:45Z');
   t.equal(nextRun('0/30 0/1 * * *', 'Europe/Berlin', autumn), autumn + 15 * MINUTE);
 });
@@ -286,11 +305,13 @@ t.test('each due time without a task has an event with its reason', async (t) =>
   await upsert(sim, { id: 'rare', cron: '1 * * * *' });
   await sim.wait(sim.call(sim.leader, 'pauseSchedule', { params: { id: 'rare' } }));
 
+  // The first run of `nightly` never ends, so the next four overlap it.
   await sim.elapse(5 * MINUTE + 1000);
   t.same(await listSkips(sim), [...Array(4).fill('nightly overlap'), 'rare paused']);
   t.match(await show(sim), { failing: true, skipped: 4 });
   t.match(await show(sim, 'rare'), { failing: false, recentOutcomes: ['paused'] });
 
+  // Of the three due times in the outage, all but the latest count as missed.
   await outage(sim, 3 * MINUTE);
   t.equal((await listSkips(sim)).filter((text) => text === 'nightly missed').length, 2);
   t.equal(sim.leader.replica.state.schedules.failing.size, 1, 'also after a restart');
@@ -303,6 +324,7 @@ for (const overlap of ['skip', 'replace'] as const)
     await outage(sim, 8 * HOUR);
 
     for (let hour = 1; hour <= 8; hour++) {
+      // The waiting runs also survive a restart.
       if (hour === 4) await outage(sim, 0);
       const lastTaskId = `nightly:2027-01-01T0${hour}:00:00Z`;
       t.match(await show(sim), { lastTaskId, submitted: hour, waitingRuns: 8 - hour });
@@ -331,6 +353,8 @@ for (const overlap of ['allow', 'skip'] as const) {
     }
 
     await sim.elapse(MINUTE + 2000);
+
+    // One regular run has come due since the outage.
     t.same((await listTaskIds(sim)).slice(0, -1), ids);
     t.match(await show(sim), { submitted: 231, missedRuns: 0, waitingRuns: 0 });
   });
@@ -338,6 +362,8 @@ for (const overlap of ['allow', 'skip'] as const) {
   t.test(`a one-off run outlasts a pause and a full queue, with overlap ${overlap}`, async (t) => {
     const sim = await openSingle();
     const params = { id: 'nightly' };
+
+    // The task `other` fills the queue.
     await sim.wait(sim.leader.replica.propose([setQueue('work', { maxPending: 1 })], 100));
     await sim.wait(sim.submit(sim.leader, { id: 'other', ...TASK }));
     await upsert(sim, { at: NEW_YEAR + MINUTE, overlap, catchUp: 'all' });
@@ -369,16 +395,19 @@ for (const [catchUp, overlap, isPaused] of [
     await sim.wait(sim.submit(sim.leader, { id: 'other', ...TASK }));
     await upsert(sim, { cron: '* * * * *', overlap, catchUp });
 
+    // Three runs come due while the task `other` fills the queue.
     const { revision } = sim.leader.replica.state;
     await sim.elapse(3 * MINUTE + 1000);
     t.ok(sim.leader.replica.state.revision - revision < 40, 'the tries cost few log entries');
     t.match(await show(sim), { submitted: 0, failing: true });
     t.same(await listSkips(sim), catchUp === 'all' ? [] : Array(2).fill('nightly rejected'));
 
+    // The waiting runs survive a restart. A due time within a pause adds no run.
     if (isPaused) await sim.wait(sim.call(sim.leader, 'pauseSchedule', { params }));
     await outage(sim, isPaused ? MINUTE : 1000);
     await sim.wait(sim.call(sim.leader, 'resumeSchedule', { params }));
 
+    // Make room for one run at a time, and wait for the schedule's next try.
     await cancel(sim, 'other');
     const ids = (catchUp === 'all' ? [1, 2, 3] : [3]).map((n) => `nightly:2027-01-01T00:0${n}:00Z`);
     for (const id of ids) {
@@ -394,6 +423,8 @@ t.test('a run expires, in its queue or before it is caught up', async (t) => {
   const sim = await openSingle();
   await upsert(sim, { cron: '@hourly', catchUp: 'all', startWithin: '2m' });
 
+  // The run of 01:00 is too late to be submitted. That of 02:00 fails after two minutes in the
+  // queue.
   await outage(sim, 2 * HOUR);
   await sim.elapse(2 * MINUTE);
   t.match(await show(sim), { submitted: 1, recentOutcomes: ['expired', 'failed'], failing: true });

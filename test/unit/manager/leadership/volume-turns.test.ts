@@ -1,6 +1,8 @@
 /**
  * The processes of an embedded agent take turns with its volumes. Nodes and volumes have names of
  * one letter here, so 'ba' means that node b gets volume x, and node a gets volume y.
+ *
+ * Only one node at a time can have a volume. That node is the volume's *keeper*.
  */
 
 import { nodeId } from '../../../../src/model/ids.js';
@@ -8,7 +10,7 @@ import { TURN_MS, VolumeTurns } from '../../../../src/scheduler/nodes/volume-tur
 import t from '../../../exact-tap.js';
 import { Cluster } from '../../cluster/helpers.js';
 
-/** Nodes a, b and c, with one slot and the handlers `work` and their name. Node a has x and y. */
+/** Nodes a, b and c, each with one slot. Node a is the manager's own, and begins with x and y. */
 function open() {
   const cluster = new Cluster();
   const turns = new VolumeTurns();
@@ -20,9 +22,10 @@ function open() {
       volumes,
     });
 
-  const submit = (id: string, name: string, volumeNames: string) =>
+  /** Every node has the handler `work`. The handlers `a`, `b` and `c` exist only on that node. */
+  const submit = (id: string, handler: string, volumeNames: string) =>
     cluster.submit(id, {
-      run: { type: 'handler', name, input: null },
+      run: { type: 'handler', name: handler, input: null },
       volumes: [...volumeNames].map((name) => ({
         name,
         target: '',
@@ -31,7 +34,7 @@ function open() {
       })),
     });
 
-  /** Returns the keepers of x and y, and moves those that no task uses. */
+  /** Chooses the keepers of x and y among the `live` nodes, and moves volumes that are not in use. */
   function step(nowMs: number, live = 'abc'): string {
     const nodes = [...live].map((id) => cluster.node(id));
     const keepers = turns.choose(
@@ -55,12 +58,13 @@ t.test('each node with work gets a turn, also for a task with two volumes', asyn
   submit('2', 'c', 'xy');
   submit('3', 'a', 'x');
 
+  // A turn takes one step to move the volumes, and begins with the next step.
   const times = [0, 0, TURN_MS - 1, TURN_MS, TURN_MS, 2 * TURN_MS];
   t.same(
     times.map((nowMs) => step(nowMs)),
     ['ba', 'ba', 'ba', 'cc', 'cc', 'ac'],
   );
-  t.equal(step(2 * TURN_MS, 'ab'), 'aa', 'the manager inherits');
+  t.equal(step(2 * TURN_MS, 'ab'), 'aa', "without node c, the manager's own node inherits y");
 });
 
 t.test('a volume leaves a node whose slots other work has taken', async (t) => {
@@ -70,5 +74,7 @@ t.test('a volume leaves a node whose slots other work has taken', async (t) => {
 
   submit('next', 'work', 'x');
   submit('other', 'work', 'y');
+
+  // `long` keeps x and the only slot of node a, so y moves on to node b.
   t.same([step(0), step(1)], ['aa', 'ab']);
 });

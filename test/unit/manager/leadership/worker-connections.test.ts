@@ -1,6 +1,9 @@
 /**
  * How the leader uses a worker's connection: placement, undelivered attempts, node takeover, and
  * leaving.
+ *
+ * `sim.register` also connects the worker, unless `reads` is false. On a `Watch`, `next` sends one
+ * message to the worker, and `received` confirms one.
  */
 
 import type { Watch } from '../../../../src/manager/leadership/watch.js';
@@ -39,12 +42,23 @@ t.test(
   },
 );
 
+const WAYS_TO_LOSE_NODE: Record<string, (sim: VirtualCluster) => Promise<unknown>> = {
+  silence: (sim) =>
+    sim.until(
+      () => sim.leader.replica.state.nodes.get(nodeId('n1'))?.state === 'lost',
+      'lost',
+      20_000,
+    ),
+  restart: (sim) => sim.wait(sim.register(sim.leader, 'n1', { incarnation: 'i2', reads: false })),
+  removed: (sim) => sim.wait(sim.call(sim.leader, 'removeNode', { params: { id: 'n1' } })),
+};
+
 t.test(
   'an attempt that never reached its worker does not count, however the node is lost',
   async (t) => {
     // Delivered means confirmed, or sent before the connection closed. Undelivered means sent on a
     // connection that stayed silent, or never sent.
-    for (const how of ['silence', 'restart', 'removed'] as const)
+    for (const [how, loseNode] of Object.entries(WAYS_TO_LOSE_NODE))
       for (const isDelivered of [false, true]) {
         const sim = await VirtualCluster.open();
         const { leader } = sim;
@@ -59,15 +73,7 @@ t.test(
         watch.received();
         if (isDelivered) watch.close();
 
-        if (how === 'silence')
-          await sim.until(
-            () => leader.replica.state.nodes.get('n1' as never)?.state === 'lost',
-            'lost',
-            20_000,
-          );
-        else if (how === 'restart')
-          await sim.wait(sim.register(leader, 'n1', { incarnation: 'i2', reads: false }));
-        else await sim.wait(sim.call(leader, 'removeNode', { params: { id: 'n1' } }));
+        await loseNode(sim);
 
         t.match(
           getTask(leader, 'a')?.status,
@@ -88,6 +94,8 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open();
     const { leader } = sim;
+
+    // In an incarnation, the part before the dot identifies the worker, and the rest its start.
     const first = await sim.wait(sim.register(leader, 'n1', { incarnation: 'mine.1' }));
 
     t.equal(
@@ -145,6 +153,7 @@ t.test(
         }),
       );
 
+    // The only node can run none of the three tasks.
     const other = await join('other', ['crop']);
     connectWorker(leader, 'other', other.session);
     await sim.wait(sim.submit(leader, { id: 'a', run: { type: 'handler', name: 'resize' } }));
@@ -166,6 +175,7 @@ t.test(
       nodes: [{ reasons: [{ code: 'noContainers' }] }],
     });
 
+    // A node with the handler joins, and leaves again.
     const able = await join('able', ['resize', 'crop']);
     connectWorker(leader, 'able', able.session);
     await sim.until(
@@ -182,6 +192,7 @@ t.test(
       summary: /No worker has the handler resize; 1 had it until \d{4}-\d\d-\d\d \d\d:\d\d UTC\./,
     });
 
+    // Programs and containers each need their own capability.
     const programs = await join('programs', [], { programs: true });
     connectWorker(leader, 'programs', programs.session);
     await sim.until(

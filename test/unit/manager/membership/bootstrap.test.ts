@@ -1,6 +1,10 @@
 /**
  * Bootstrapping a cluster, while three managers start, are cut off and return with empty disks in
  * any order.
+ *
+ * A manager with an empty disk probes its peers, and decides to `wait`, to `join` their cluster, to
+ * `bootstrap` a new cluster, or to `follow`: to record on its disk which peer is the
+ * `bootstrapper`.
  */
 import fc from 'fast-check';
 import {
@@ -15,6 +19,7 @@ import { systemRandom } from '../../../../src/shared/random.js';
 import t from '../../../exact-tap.js';
 
 const NAMES = ['m1', 'm2', 'm3'];
+/** A peer that belongs to no cluster, and may have agreed on a bootstrapper. */
 const blank = (bootstrapper: string | null = null, initialCluster = NAMES): PeerState => ({
   state: 'empty',
   bootstrapper,
@@ -56,35 +61,29 @@ t.test(
   },
 );
 
-t.test(
-  'no cluster is bootstrapped while some manager may remember an existing one (trap A59)',
-  async (t) => {
-    t.match(decide(own('m1'), ['m2', blank('m1')], ['m3', silent]), {
-      action: 'wait',
-      text: /^m3 must respond.*may already exist/,
-    });
-    t.same(decide(own('m1'), ['m2', blank('m1')], ['m3', member()]), {
-      action: 'join',
-      via: 'm3',
-    });
-    t.same(decide(own('m1'), ['m2', silent], ['m3', member()]), { action: 'join', via: 'm3' });
-    t.match(decide(own('m1'), ['m2', member('a')], ['m3', member('b')]), {
-      action: 'wait',
-      text: /different clusters \(a, b\)/,
-    });
-    t.match(
-      decide(own('m1', { requestedCluster: 'c' }), ['m2', blank('m1')], ['m3', blank('m1')]),
-      {
-        action: 'wait',
-        text: /asked this manager for cluster c/,
-      },
-    );
-    t.match(decide(own('m1'), ['m2', blank('m1', ['m1', 'm2'])], ['m3', blank('m1')]), {
-      action: 'wait',
-      text: /m2 was started with --initial-cluster m1,m2.*same list/,
-    });
-  },
-);
+t.test('no cluster is bootstrapped while some manager may remember an existing one', async (t) => {
+  t.match(decide(own('m1'), ['m2', blank('m1')], ['m3', silent]), {
+    action: 'wait',
+    text: /^m3 must respond.*may already exist/,
+  });
+  t.same(decide(own('m1'), ['m2', blank('m1')], ['m3', member()]), {
+    action: 'join',
+    via: 'm3',
+  });
+  t.same(decide(own('m1'), ['m2', silent], ['m3', member()]), { action: 'join', via: 'm3' });
+  t.match(decide(own('m1'), ['m2', member('a')], ['m3', member('b')]), {
+    action: 'wait',
+    text: /different clusters \(a, b\)/,
+  });
+  t.match(decide(own('m1', { requestedCluster: 'c' }), ['m2', blank('m1')], ['m3', blank('m1')]), {
+    action: 'wait',
+    text: /asked this manager for cluster c/,
+  });
+  t.match(decide(own('m1'), ['m2', blank('m1', ['m1', 'm2'])], ['m3', blank('m1')]), {
+    action: 'wait',
+    text: /m2 was started with --initial-cluster m1,m2.*same list/,
+  });
+});
 
 t.test(
   "a disk prepared to join stores every manager's address, in case the one it asked is gone when it starts",
@@ -123,7 +122,7 @@ t.test(
   async (t) => {
     const operation = fc.record({
       who: fc.nat(2),
-      what: fc.constantFrom('look', 'look', 'look', 'stop', 'start', 'empty'),
+      what: fc.constantFrom('probe', 'probe', 'probe', 'stop', 'start', 'wipe'),
     });
 
     fc.assert(
@@ -136,7 +135,7 @@ t.test(
         }));
         let bootstrapped = 0;
         /** Clusters that had three members at once, and so may have accepted work. */
-        const open = new Set<string>();
+        const workingClusters = new Set<string>();
         const probe = (disk: (typeof disks)[number]): PeerState => {
           if (!disk.up) return silent;
           return disk.cluster === null ? blank(disk.bootstrapper) : member(disk.cluster);
@@ -146,12 +145,13 @@ t.test(
           const disk = disks[who] as (typeof disks)[number];
           if (what === 'stop') disk.up = false;
           else if (what === 'start') disk.up = true;
-          else if (what === 'empty') {
+          else if (what === 'wipe') {
             // Once a cluster has accepted work, its last disk is never wiped.
             const hasOtherMember = disks.some((other) => other !== disk && other.cluster !== null);
-            if (hasOtherMember || open.size === 0)
+            if (hasOtherMember || workingClusters.size === 0)
               Object.assign(disk, { bootstrapper: null, cluster: null });
           } else if (disk.up && disk.cluster === null) {
+            // A running manager without a cluster probes its peers, and acts on its decision.
             const responses = disks
               .filter((other) => other !== disk)
               .map((other): [string, PeerState] => [other.name, probe(other)]);
@@ -164,7 +164,8 @@ t.test(
             else if (decision.action === 'join')
               disk.cluster = disks.find(({ name }) => name === decision.via)?.cluster ?? null;
             else if (decision.action === 'bootstrap') {
-              if (open.size > 0) throw new Error(`${disk.name} bootstraps beside ${[...open]}`);
+              if (workingClusters.size > 0)
+                throw new Error(`${disk.name} bootstraps beside ${[...workingClusters]}`);
               bootstrapped += 1;
               disk.cluster = `c${bootstrapped}`;
             }
@@ -172,7 +173,7 @@ t.test(
 
           const [first] = disks;
           if (first?.cluster != null && disks.every(({ cluster }) => cluster === first.cluster))
-            open.add(first.cluster);
+            workingClusters.add(first.cluster);
         }
       }),
       { numRuns: 2000 },

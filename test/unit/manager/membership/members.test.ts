@@ -1,6 +1,11 @@
 /**
  * The members of the cluster: how the leader reconciles the membership, and which requests it
  * rejects.
+ *
+ * Raft's configuration has the voters, the learners, and the *address book* of all managers.
+ * `reconcile` returns the next membership, or null for no change. A request such as `remove('m3')`
+ * is a function of the configuration and the managers' health. It returns a `target` membership,
+ * `done` if nothing needs to change, or `rejected`.
  */
 
 import type { Configuration, TargetMembership } from '../../../../raft/entry.js';
@@ -36,6 +41,7 @@ const REPLACE_AFTER_MS = 60_000;
 
 const ids = (...numbers: number[]): ServerId[] => numbers.map(serverId);
 
+/** A request to join. The `key` identifies the manager's disk. */
 const request = (name: string, more: Partial<JoinRequest> = {}): JoinRequest => ({
   name,
   key: `key-${name}`,
@@ -49,6 +55,7 @@ const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
   id: serverId(id),
   ...request(`m${id}`),
   votes: true,
+  // The id of the manager whose place this one takes, or 0 for none.
   replaces: 0,
   ...more,
 });
@@ -56,6 +63,7 @@ const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
 const book = (managers: ManagerEntry[], more: Partial<AddressBook> = {}): AddressBook => ({
   timeline: TIMELINE,
   nextId: serverId(Math.max(...managers.map(({ id }) => id)) + 1),
+  // A new cluster accepts no work until it has this many voters, and then resets the number.
   minVoters: 0,
   managers,
   ...more,
@@ -72,10 +80,14 @@ const configuration = (
 });
 
 /**
- * All managers are up, except the given ones, which have been silent for `silentMs`. All have
+ * All managers are up, except those in `away`, which have been silent for `silentMs`. All have
  * caught up, except those in `behind`.
  */
-const health = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ProbedHealth => ({
+const health = ({
+  away = [] as number[],
+  silentMs = 100_000,
+  behind = [] as number[],
+} = {}): ProbedHealth => ({
   isReachable: (server) => !away.includes(server),
   isCaughtUp: (server) => !away.includes(server) && !behind.includes(server),
   silentMs: (server) => (away.includes(server) ? silentMs : 0),
@@ -100,7 +112,7 @@ t.test(
       'both at once',
     );
     t.equal(
-      reconcile(configuration([1], three, { learners: ids(2, 3) }), health([3])),
+      reconcile(configuration([1], three, { learners: ids(2, 3) }), health({ away: [3] })),
       null,
       'not while one of them is down',
     );
@@ -152,15 +164,21 @@ t.test('a new disk replaces its predecessor, which is then removed', async (t) =
     entry(4, { name: 'm3', replaces: serverId(3) }),
   ]);
 
-  const swap = reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), health([3]));
+  const swap = reconcile(
+    configuration([1, 2, 3], replacing, { learners: ids(4) }),
+    health({ away: [3] }),
+  );
   t.match(swap, { voters: [1, 2, 4], learners: [3] });
   t.equal(
-    reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), health([3, 4])),
+    reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), health({ away: [3, 4] })),
     null,
     'not while the new disk is down',
   );
 
-  const done = reconcile(configuration([1, 2, 4], replacing, { learners: ids(3) }), health([3]));
+  const done = reconcile(
+    configuration([1, 2, 4], replacing, { learners: ids(3) }),
+    health({ away: [3] }),
+  );
   t.match(done, { voters: [1, 2, 4], learners: [] });
   const after = parseAddressBook({ book: done?.book ?? '' });
   t.same(
@@ -202,6 +220,7 @@ t.test(
       'the id of a server that was removed is never used again',
     );
 
+    // Neither the name nor the address of a live manager can be taken.
     t.match(join(request('m4', { key: 'other' }), REPLACE_AFTER_MS)(next, health()), {
       code: 'rejected',
       reason: 'nameConflict',
@@ -214,20 +233,21 @@ t.test(
       text: /m2/,
     });
 
+    // m3 returns with a new disk.
     const fresh = request('m3', { key: 'new disk' });
-    t.match(join(fresh, REPLACE_AFTER_MS)(current, health([3], 20_000)), {
+    t.match(join(fresh, REPLACE_AFTER_MS)(current, health({ away: [3], silentMs: 20_000 })), {
       code: 'rejected',
       reason: 'nameConflict',
       text: /silent for 20 s; in 40 s/,
       isTemporary: true,
     });
-    t.match(join(fresh, REPLACE_AFTER_MS)(current, health([3])), {
+    t.match(join(fresh, REPLACE_AFTER_MS)(current, health({ away: [3] })), {
       code: 'target',
       manager: { id: 4, replaces: 3 },
       target: { voters: [1, 2, 3], learners: [4] },
     });
     t.match(
-      join(fresh, REPLACE_AFTER_MS)(current, health([2, 3])),
+      join(fresh, REPLACE_AFTER_MS)(current, health({ away: [2, 3] })),
       { code: 'rejected', reason: 'quorumAtRisk', isTemporary: true },
       'never when too few voters are left to agree',
     );
@@ -241,7 +261,7 @@ t.test(
     t.match(
       join(fresh, REPLACE_AFTER_MS)(
         configuration([1, 2, 3], busy, { learners: ids(4) }),
-        health([3]),
+        health({ away: [3] }),
       ),
       { code: 'rejected', reason: 'membershipChangeInProgress' },
       'one at a time',
@@ -283,17 +303,17 @@ t.test(
   async (t) => {
     const current = configuration([1, 2, 3], book([entry(1), entry(2), entry(3)]));
 
-    t.match(remove('m3')(current, health([3])), {
+    t.match(remove('m3')(current, health({ away: [3] })), {
       code: 'target',
       target: { voters: [1, 2], learners: [] },
     });
-    t.match(remove('m3')(current, health([2])), {
+    t.match(remove('m3')(current, health({ away: [2] })), {
       code: 'rejected',
       reason: 'quorumAtRisk',
       text: /1 can be reached and have caught up, but 2 are needed; m2 cannot be reached. Start/,
     });
     t.match(
-      remove('m3')(current, health([], 0, [2])),
+      remove('m3')(current, health({ behind: [2] })),
       { code: 'rejected', reason: 'quorumAtRisk' },
       'a manager that is still copying the state does not count',
     );
@@ -308,16 +328,18 @@ t.test(
       text: /the only voter/,
     });
 
+    // `setVotes` demotes with false, and promotes with true.
     t.match(setVotes('m2', false)(current, health()), {
       code: 'target',
       target: { voters: [1, 3], learners: [2] },
     });
     t.match(setVotes('m2', true)(current, health()), { code: 'done' });
-    t.match(setVotes('m2', false)(current, health([3])), {
+    t.match(setVotes('m2', false)(current, health({ away: [3] })), {
       code: 'rejected',
       reason: 'quorumAtRisk',
     });
 
+    // A connected manager reports its own new addresses.
     t.match(move(serverId(2), { peer: 'b:1', api: 'http://b:2' })(current, health()), {
       code: 'target',
       manager: { peer: 'b:1' },
@@ -328,8 +350,9 @@ t.test(
       reason: 'addressConflict',
     });
 
+    // An operator may set the addresses only of a manager that is disconnected.
     const away = { peer: 'b:1', api: 'http://b:2' };
-    t.match(moveDisconnected('m2', away)(current, health([2])), {
+    t.match(moveDisconnected('m2', away)(current, health({ away: [2] })), {
       code: 'target',
       manager: { peer: 'b:1' },
     });
@@ -343,18 +366,19 @@ t.test(
       reason: 'managerNotFound',
     });
 
+    // `checkOkToStop` returns null if the manager may stop.
     t.equal(checkOkToStop(current, 'm1', health()), null);
     t.match(
-      checkOkToStop(current, 'm1', health([], 0, [3])),
+      checkOkToStop(current, 'm1', health({ behind: [3] })),
       { reason: 'quorumAtRisk', isTemporary: true },
       'm3 is back, and has not caught up',
     );
-    t.match(checkOkToStop(current, 'm1', health([2])), {
+    t.match(checkOkToStop(current, 'm1', health({ away: [2] })), {
       reason: 'quorumAtRisk',
       text: /only 1 of 3 voters can be reached and have caught up, but 2 are needed/,
     });
     t.equal(
-      checkOkToStop(current, 'm2', health([2])),
+      checkOkToStop(current, 'm2', health({ away: [2] })),
       null,
       'a manager that is already down does not affect the quorum',
     );
@@ -365,9 +389,12 @@ t.test(
 );
 
 t.test('timelines are parsed and compared', async (t) => {
+  // A timeline, written `NUMBER.NONCE`, is the history of a cluster since its last restore or
+  // recovery.
   t.same(parseTimeline('2.abc'), { number: 2, nonce: 'abc' });
   for (const text of ['', '2', '2.', 'x.y', '2.a b']) t.equal(parseTimeline(text), null, text);
 
+  // The result describes the second timeline. A `stranger` was begun independently.
   t.equal(compareTimelines(TIMELINE, TIMELINE), 'same');
   t.equal(compareTimelines({ number: 2, nonce: 'b' }, TIMELINE), 'older');
   t.equal(compareTimelines(TIMELINE, { number: 2, nonce: 'b' }), 'newer');

@@ -1,4 +1,10 @@
-/** Managers track the latest start of each other's disks, and share what they have seen. */
+/**
+ * Managers track the latest start of each other's disks, and share what they have seen.
+ *
+ * Each start (or boot) has the next number, a random nonce, and the nonces of earlier starts. A
+ * lower number reveals a disk that was rolled back, and another nonce reveals a copy. `record`
+ * notes a start that a manager has seen itself, and `learn` takes the report of another manager.
+ */
 
 import { type ServerId, serverId } from '../../../../raft/ids.js';
 import { decodeBoots, encodeBoots } from '../../../../src/manager/peers/handshake.js';
@@ -27,7 +33,11 @@ const start = (number: number, nonce = `w${number}`): BootRecord => ({
 const reportOf = (record: BootRecord): SeenBoots => new Map([[PEER, record]]);
 
 /** A manager's counters. `outdated` has, for each change, the peers that it must disconnect. */
-function createManager(): { starts: BootCounters; outdated: ServerId[][]; saved: () => number } {
+function createManager(): {
+  starts: BootCounters;
+  outdated: ServerId[][];
+  countSaves: () => number;
+} {
   let count = 0;
   const starts = new BootCounters({
     seen: new Map(),
@@ -37,18 +47,18 @@ function createManager(): { starts: BootCounters; outdated: ServerId[][]; saved:
   });
   const outdated: ServerId[][] = [];
   starts.onChange((servers) => outdated.push([...servers]));
-  return { starts, outdated, saved: () => count };
+  return { starts, outdated, countSaves: () => count };
 }
 
 t.test(
   'a manager that missed a later start rejects an old copy of the disk once a peer has told it',
   async (t) => {
-    const { starts, outdated, saved } = createManager();
+    const { starts, outdated, countSaves } = createManager();
     starts.record(PEER, start(3));
     const release = starts.trackConnection(PEER);
 
     starts.learn(reportOf(start(2)));
-    t.equal(saved(), 1, 'nothing new');
+    t.equal(countSaves(), 1, 'nothing new');
 
     starts.learn(reportOf(start(5)));
     t.same(outdated, [[], [PEER]], 'the current connection must be closed');
@@ -68,7 +78,7 @@ t.test(
 
     starts.learn(reportOf(start(6)));
     t.same(outdated.at(-1), [], 'nobody is connected');
-    t.equal(saved(), 3);
+    t.equal(countSaves(), 3);
   },
 );
 
@@ -85,10 +95,10 @@ t.test(
 
     a.starts.learn(b.starts.seen);
     b.starts.learn(a.starts.seen);
-    for (const { starts, saved } of [a, b]) {
+    for (const { starts, countSaves } of [a, b]) {
       t.equal(starts.check(PEER, start(5, 'one')), 'copied');
       t.equal(starts.check(PEER, start(5, 'two')), 'copied');
-      t.equal(saved(), 2, 'nothing more is saved');
+      t.equal(countSaves(), 2, 'nothing more is saved');
     }
 
     a.starts.learn(reportOf(start(6)));
@@ -116,9 +126,9 @@ function restarts(
 t.test(
   'an old copy of a disk is rejected however often it restarts, and the original never is',
   async (t) => {
-    for (const since of [1, 2, 50, 300]) {
+    for (const startsSinceCopy of [1, 2, 50, 300]) {
       const { starts } = createManager();
-      const seen = restarts(start(3), since, 'original').at(-1) as BootRecord;
+      const seen = restarts(start(3), startsSinceCopy, 'original').at(-1) as BootRecord;
       starts.record(PEER, seen);
       const countAdmitted = (records: BootRecord[]): number =>
         records.filter((record) => starts.check(PEER, record) === 'ok').length;
@@ -126,9 +136,10 @@ t.test(
       t.equal(
         countAdmitted(restarts(start(3), 500, 'copy', start(3))),
         0,
-        `copied ${since} starts ago`,
+        `copied ${startsSinceCopy} starts ago`,
       );
 
+      // The original disk restarts 500 times without meeting a peer.
       const crashLoop = restarts(seen, 500, 'loop', seen);
       t.equal(countAdmitted(crashLoop), 500);
       const last = crashLoop.at(-1) as BootRecord;
@@ -139,6 +150,7 @@ t.test(
       );
     }
 
+    // A report with too long a history is invalid.
     t.equal(decodeBoots(encodeBoots(reportOf(start(MAX_EARLIER_BOOTS + 2)))), null);
   },
 );

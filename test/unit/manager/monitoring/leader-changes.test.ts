@@ -23,17 +23,19 @@ async function open(options: VirtualClusterOptions = {}) {
   const old = sim.leader;
 
   const before = new Map(sim.managers.map((manager) => [manager, countsOf(manager)]));
+  /** The counts that have changed since the first election. */
   const newCounts = (manager: VirtualManager) =>
     countsOf(manager).filter((line) => !before.get(manager)?.includes(line));
 
   sim.logged.length = 0;
+  /** The fields of each log line of this manager that has this message. */
   const lines = ({ id }: VirtualManager, message: string) =>
     sim.logged
       .filter((line) => line.id === id && line.message === message)
       .map(({ fields }) => fields as Record<string, never>);
 
   /** Waits for the change. Returns the counts and logged reasons of both leaders. */
-  const change = async () => {
+  const waitForChange = async () => {
     await sim.until(() => ![null, old].includes(sim.leading), 'another leads', 60_000);
     await sim.elapse(200);
     return {
@@ -47,15 +49,15 @@ async function open(options: VirtualClusterOptions = {}) {
     };
   };
 
-  return { sim, old, lines, newCounts, change };
+  return { sim, old, lines, newCounts, waitForChange };
 }
 
 type Scene = Awaited<ReturnType<typeof open>>;
 
-/** What `change` returns for the old leader: its counter, and the reason in its log. */
+/** What `waitForChange` returns for the old leader: its counter, and the reason in its log. */
 const steppedDown = (reason: string) => [`stepDowns ${reason} 1`, reason];
 
-/** What `change` returns for the new leader: two counters, and the reasons in two log lines. */
+/** What `waitForChange` returns for the new leader: two counters, and the reasons in two log lines. */
 const won = (reason: string) => [
   `campaigns ${reason} 1`,
   `electionsWon ${reason} 1`,
@@ -89,7 +91,7 @@ for (const [reason, cause] of HANDOVERS)
   t.test(`a handover for the reason ${reason}`, async (t) => {
     const scene = await open();
     cause(scene);
-    t.strictSame(await scene.change(), { old: steppedDown(reason), next: won('transfer') });
+    t.strictSame(await scene.waitForChange(), { old: steppedDown(reason), next: won('transfer') });
   });
 
 t.test('a leader without a successor steps down when it stops', async (t) => {
@@ -99,15 +101,16 @@ t.test('a leader without a successor steps down when it stops', async (t) => {
 });
 
 t.test('a partition: the lost quorum, and one campaign however long it lasts', async (t) => {
-  const { sim, old, lines, newCounts, change } = await open();
+  const { sim, old, lines, newCounts, waitForChange } = await open();
   const others = sim.followers.map(({ config }) => config.name);
 
   for (const name of others) sim.network.cutBoth(old.config.name, name);
-  t.strictSame((await change()).next, won('electionTimeout'));
+  t.strictSame((await waitForChange()).next, won('electionTimeout'));
 
   await sim.elapse(10_000);
   t.strictSame(newCounts(old), ['campaigns steppedDown 1', 'stepDowns quorumLost 1']);
 
+  // The log shows a silence of about one election timeout, and rules out a local cause.
   const [campaign] = lines(sim.leader, CAMPAIGNS);
   t.equal(campaign?.lastLeader, old.config.name);
   t.ok(Number(campaign?.leaderSilentMs) >= 450 && Number(campaign?.leaderSilentMs) <= 1100);
@@ -118,10 +121,10 @@ t.test('a partition: the lost quorum, and one campaign however long it lasts', a
 });
 
 t.test('a leader whose event loop stalled says so', async (t) => {
-  const { sim, old, lines, newCounts, change } = await open();
+  const { sim, old, lines, newCounts, waitForChange } = await open();
 
   old.process.pause();
-  t.strictSame(await change(), { old: [], next: won('electionTimeout') });
+  t.strictSame(await waitForChange(), { old: [], next: won('electionTimeout') });
 
   old.process.resume();
   await sim.elapse(200);
@@ -131,27 +134,37 @@ t.test('a leader whose event loop stalled says so', async (t) => {
 
 t.test('a leader whose disk hangs says so', async (t) => {
   let hungId = 0;
-  const { sim, old, lines, change } = await open({ writeMs: (id) => (id === hungId ? 60_000 : 1) });
+  const { sim, old, lines, waitForChange } = await open({
+    writeMs: (id) => (id === hungId ? 60_000 : 1),
+  });
 
   hungId = old.id;
   sim.submit(old).catch(() => {});
 
-  t.strictSame(await change(), { old: steppedDown('diskStalled'), next: won('electionTimeout') });
+  t.strictSame(await waitForChange(), {
+    old: steppedDown('diskStalled'),
+    next: won('electionTimeout'),
+  });
+
+  // The leader has waited about 5 s for its disk.
   t.ok(Number(lines(old, STEPS_DOWN)[0]?.diskWriteMs) >= 4900);
 });
 
 for (const reason of ['connectionLost', 'connectionRefused'])
   t.test(`a dead leader: ${reason}`, async (t) => {
-    const { sim, old, change } = await open();
+    const { sim, old, waitForChange } = await open();
 
     sim.crash(old);
     await sim.elapse(5);
+
+    // The simulated network has no connections, so play what TCP would report: a connection that
+    // has been down for 5 ms, and in the second case also a closed port.
     for (const link of sim.network.links.values()) {
       link.silentMs = () => 5;
       if (reason === 'connectionRefused') link.refuse(serverId(old.id));
     }
 
-    t.strictSame(await change(), { old: [], next: won(reason) });
+    t.strictSame(await waitForChange(), { old: [], next: won(reason) });
   });
 
 t.test('a long duration is remembered for 5 s, and then the next longest', async (t) => {
@@ -163,6 +176,7 @@ t.test('a long duration is remembered for 5 s, and then the next longest', async
     durations.end();
   }
 
+  // The durations have ended at 900, 910, 1,210 and 1,230 ms. Look at 6,030, 6,220 and 6,320 ms.
   const seen = [durations.longestMs];
   for (const ms of [4800, 190, 100]) {
     await clock.advance(ms);

@@ -20,6 +20,7 @@ t.test('the documentation lists every code of an alert with its level', async (t
 });
 
 t.test('the alert about failures says if its count is incomplete', async (t) => {
+  // The count is incomplete if `completeSince` lies after `startAt`.
   const hour = { intervalMs: 1, startAt: 0, succeeded: [], failed: [2, 0, 1], cancelled: [] };
   t.match(
     [0, 1].flatMap((completeSince) => computeFailureAlerts({ ...hour, completeSince })),
@@ -30,22 +31,24 @@ t.test('the alert about failures says if its count is incomplete', async (t) => 
   );
 });
 
-t.test('services that need attention are listed worst first', async (t) => {
-  const service = (id: string, healthy: number, fields: object = {}) =>
-    ({
-      id,
-      state: healthy < 2 ? 'degraded' : 'ready',
-      counts: { desired: 2, healthy },
-      blocked: null,
-      rollout: { state: 'complete', failure: null },
-      ...fields,
-    }) as never;
-  const endedRollout = (state: string, at: number) => ({
-    rollout: { state, failure: { at, version: 3, reason: 'exit code 1', instanceId: 'x:1' } },
-  });
-  const alertsOf = (...services: never[]): string[] =>
-    computeServiceAlerts(services, 0).map(({ level, text }) => `${level} ${text}`);
+/** A service that wants two instances, of which `healthy` are healthy. */
+const service = (id: string, healthy: number, fields: object = {}) =>
+  ({
+    id,
+    state: healthy < 2 ? 'degraded' : 'ready',
+    counts: { desired: 2, healthy },
+    blocked: null,
+    rollout: { state: 'complete', failure: null },
+    ...fields,
+  }) as never;
+/** The current time is 0, so a negative `at` lies in the past. */
+const endedRollout = (state: string, at: number) => ({
+  rollout: { state, failure: { at, version: 3, reason: 'exit code 1', instanceId: 'x:1' } },
+});
+const alertsOf = (...services: never[]): string[] =>
+  computeServiceAlerts(services, 0).map(({ level, text }) => `${level} ${text}`);
 
+t.test('services that need attention are listed worst first', async (t) => {
   t.same(
     alertsOf(
       service('well', 2),
@@ -66,21 +69,28 @@ t.test('services that need attention are listed worst first', async (t) => {
       'warn Service full has 2 of 2 instances healthy, and is blocked: no room.',
     ],
   );
+});
 
-  const held = { state: 'updating', held: true, version: 2, blocked: 'a migration runs' };
-  t.same(
-    alertsOf(
-      service('first', 0, { ...held, version: 1 }),
-      service('growing', 1, held),
-      service('down', 0, held),
-      service('pulling', 0, { ...held, blocked: null }),
-    ),
-    [
-      'bad Service down has 0 of 2 instances healthy, and is blocked: a migration runs.',
-      'bad Service pulling has 0 of 2 instances healthy, and its update is waiting: see quorate services pulling.',
-    ],
-  );
+t.test(
+  'a held update raises an alert only if an existing service has no healthy instance',
+  async (t) => {
+    const held = { state: 'updating', held: true, version: 2, blocked: 'a migration runs' };
+    t.same(
+      alertsOf(
+        service('first', 0, { ...held, version: 1 }),
+        service('growing', 1, held),
+        service('down', 0, held),
+        service('pulling', 0, { ...held, blocked: null }),
+      ),
+      [
+        'bad Service down has 0 of 2 instances healthy, and is blocked: a migration runs.',
+        'bad Service pulling has 0 of 2 instances healthy, and its update is waiting: see quorate services pulling.',
+      ],
+    );
+  },
+);
 
+t.test('the alert of a service has a code and a link', async (t) => {
   const troubled = [
     service('a', 1),
     service('b', 2, endedRollout('rolledBack', -1000)),
@@ -90,7 +100,9 @@ t.test('services that need attention are listed worst first', async (t) => {
     computeServiceAlerts(troubled, 0).map(({ code, about }) => `${code} ${about}`),
     ['serviceDegraded services/a', 'rolloutRolledBack services/b', 'serviceBlocked services/c'],
   );
+});
 
+t.test('services beyond the first five share one alert', async (t) => {
   const sevenDown = [...'abcdefg'].map((id) => service(id, 0));
   t.same(alertsOf(...sevenDown).slice(5), [
     'bad 2 more services need attention: see quorate services.',
@@ -113,23 +125,24 @@ t.test('the utilization of a node is the highest of its resources', async (t) =>
 });
 
 t.test('tasks that fit no node, even an empty one, are reported as stuck', async (t) => {
-  const { state, applyAt: apply } = bare();
-  apply(
-    1,
+  const { state, applyAt } = bare();
+  const nowMs = 1;
+  applyAt(
+    nowMs,
     register('n', {
       capabilities: { programs: false, handlers: ['work'] },
       capacity: { slots: 1 },
     }),
   );
-  apply(
-    1,
+  applyAt(
+    nowMs,
     submit('busy'),
     submit('waits'),
     submit('large', { resources: { slots: 2 } }),
     submit('a', { run: { type: 'handler', name: 'gone', input: null } }),
   );
-  apply(1, submit('b', { run: { type: 'handler', name: 'gone', input: null } }));
-  apply(1, { type: 'assign', pairs: plan(state, 10) });
+  applyAt(nowMs, submit('b', { run: { type: 'handler', name: 'gone', input: null } }));
+  applyAt(nowMs, { type: 'assign', pairs: plan(state, 10) });
 
   const gone = {
     subject: 'a',
@@ -141,14 +154,15 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
   };
   t.match(computeUnschedulableAlerts(state), [gone, large]);
 
-  apply(
-    1,
+  // Of five kinds of such tasks, three get an alert of their own.
+  applyAt(
+    nowMs,
     ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })),
   );
   t.match(computeUnschedulableAlerts(state).slice(3), [
     { subject: null, text: 'Tasks of 2 more kinds cannot run on any node.' },
   ]);
 
-  apply(1, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
+  applyAt(nowMs, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
   t.match(computeUnschedulableAlerts(state), [large], 'paused tasks are not stuck');
 });

@@ -1,4 +1,9 @@
-/** What the leader says about queues: what holds them back, their activity, and their alerts. */
+/**
+ * What the leader says about queues: what holds them back, their activity, and their alerts.
+ *
+ * The only node sends no heartbeats, so it is lost after 6 s unless a test sets a longer lease. A
+ * queue is *late* once its tasks have waited, or are expected to wait, for over 30 s.
+ */
 
 import { computeWorkflowAlerts } from '../../../../src/manager/alerts/workflows.js';
 import { taskId } from '../../../../src/model/ids.js';
@@ -9,6 +14,7 @@ import { slow } from '../../../slow.js';
 import { succeeded, VirtualCluster } from '../helpers.js';
 
 const ANN = { caller: { name: 'ann', role: 'admin' } } as never;
+/** The context of a caller whose token is limited to these queues. */
 const team = (...queues: string[]) => ({ caller: { name: 'team', role: 'read', queues } }) as never;
 const sum = (counts: readonly number[]): number =>
   counts.reduce((total, count) => total + count, 0);
@@ -24,6 +30,7 @@ async function open({ slots = 1, managers = 1, timing = {} }) {
     session,
     set: (id: string, body: QueueOptions) =>
       call(sim.leader, 'updateQueue', { params: { id }, body }),
+    /** Submits `count` tasks, with the ids `QUEUE-0`, `QUEUE-1` and so on. */
     submit: (queue: string, count: number, more: Partial<TaskRequest> = {}) =>
       sim.wait(
         Promise.all(
@@ -72,6 +79,7 @@ t.test(
       ['later', { concurrency: 1 }, { delay: '3d' }, null],
     ];
 
+    // The cases share five slots. The first four take one each, and `crowded` takes the last.
     for (const [name, settings, options, detail] of cases) {
       await set(name, settings);
       await submit(name, 3, options);
@@ -88,6 +96,7 @@ t.test('a rate limit is named also between its opening and the next start', asyn
   await set('mail', { rateLimit: { max: 1, per: 200 } });
   await submit('mail', 3);
 
+  // The limit allows the next start after 200 ms, but the only slot is still taken.
   await sim.elapse(400);
   t.match(await view('mail'), { pendingReasons: { limit: 0 }, bottleneck: { code: 'rateLimit' } });
 
@@ -105,6 +114,7 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
   await submit('reports', 5);
   for (let index = 0; index < 12; index++) await set(`idle-${index}`, { weight: 2 });
 
+  // The overview is cached, and must show the pause nevertheless.
   await overview();
   await call(sim.leader, 'pause', { body: { queue: 'reports' } }, ANN);
   const { queues, alerts } = await overview();
@@ -142,6 +152,8 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
   t.equal((await overview()).queues?.late, 1, 'a short wait is not late');
 
   await sim.elapse(31_000);
+
+  // Thirteen queues are late and thirteen are paused. Three of each get their own alert.
   const texts = (await overview()).alerts.map(({ text }) => text);
   t.ok(texts.includes('10 more queues are late.'), texts.join('\n'));
   t.ok(texts.includes('10 more queues are paused.'));
@@ -160,10 +172,12 @@ t.test('figures ignore retention, agree with each other, and survive a failover'
   await sim.wait(sim.report(sim.leader, 'n', session, items));
   await call(sim.leader, 'pause', { body: { queue: 'kept' } }, ANN);
 
+  // A purged task leaves the counts, but stays in the recent activity.
   await sim.until(() => !sim.leader.replica.state.finished.byQueue.has('gone'), 'a purge', 120_000);
   t.match(await view('gone'), { counts: { succeeded: 0 }, recent: { started: 1, succeeded: 1 } });
   t.match((await view('kept')).recent, { started: 3, failed: 1, failureRate: 1 / 3 });
 
+  // A new leader has the same figures.
   sim.crash(sim.leader);
   await sim.until(() => sim.leading !== null, 'a new leader');
   const { recent, bottleneck } = await view('kept');
@@ -172,6 +186,7 @@ t.test('figures ignore retention, agree with each other, and survive a failover'
   t.equal(sum(gone.succeeded), 1, 'the chart has the purged task');
   t.equal(sum((await call(sim.leader, 'getOverview', {})).finished.succeeded), 3);
 
+  // The explanation of a task and every range of the chart agree with those figures.
   await submit('kept', 1, { id: 'waiting' });
   t.same((await call(sim.leader, 'explainTask', { params: { id: 'waiting' } })).recentWaits, {
     count: 3,
@@ -187,6 +202,7 @@ t.test('figures ignore retention, agree with each other, and survive a failover'
   const other = await call(sim.leader, 'getThroughput', { query: { queue: 'other' } });
   t.equal(sum(other.succeeded), 0);
 
+  // Somebody without a name pauses the queue again.
   await call(sim.leader, 'resume', { body: { queue: 'kept' } });
   await sim.elapse(10);
   await call(sim.leader, 'pause', { body: { queue: 'kept' } });
@@ -201,6 +217,7 @@ t.test('all alerts are in one list, worst first, also without a leader', async (
     );
   t.same(await list(), []);
 
+  // Cause alerts of several kinds: a failed task, a dead follower, and a task that fits no node.
   await submit('mail', 2, { maxAttempts: 1 });
   await end('mail-0', 'failed');
 
@@ -270,6 +287,7 @@ t.test(
       run: { type: 'handler', name: 'work' },
       ...more,
     });
+    /** Submits a workflow, and fails its task `failing`. */
     const fail = async (
       id: string,
       tasks: object[] = [member('a', 'own')],
@@ -295,6 +313,7 @@ t.test(
     t.same(await links(team('own')), all.slice(1), 'a team does not see one that has other queues');
     t.same(await links(team('other')), []);
 
+    // Workflows beyond the newest three share one alert.
     await fail('last');
     t.same(await links(), ['workflows/last', ...all.slice(0, 2), 'workflows?state=failed']);
 
@@ -327,6 +346,7 @@ t.test(
     await end('mail-0', 'succeeded');
     await sim.elapse(21_000);
 
+    // The backlog was unknown, then 3, then 2. mail-0 has run for 21 s, while mail-1 has waited.
     const before = await read();
     t.same([...new Set(before.backlog)], [null, 3, 2]);
     for (const means of [before.meanWaitMs, before.meanRunMs])
@@ -343,6 +363,7 @@ t.test(
     for (const name of ['backlog', 'meanWaitMs', 'meanRunMs'] as const)
       t.same(after[name].slice(0, 90 - shift), before[name].slice(shift), name);
 
+    // The history is only in memory, so a restart of all managers loses it.
     for (const manager of sim.managers) if (manager.up) sim.crash(manager);
     await sim.elapse(120_000);
     for (const manager of sim.managers) await sim.wait(sim.boot(manager));
@@ -378,11 +399,16 @@ t.test('a failing queue is shown only to its team, and still after a failover', 
     const failing = alerts
       .filter(({ code }) => code === 'queueFailing')
       .map(({ subject }) => subject);
-    return [failing, queues.retrying?.total, groups.length, tasks.length];
+    return {
+      failing,
+      retrying: queues.retrying?.total,
+      groups: groups.length,
+      tasks: tasks.length,
+    };
   };
 
-  t.same(await read(team('pay')), [['pay'], 12, 1, 12]);
-  t.same(await read(team('other')), [[], 0, 0, 0]);
+  t.same(await read(team('pay')), { failing: ['pay'], retrying: 12, groups: 1, tasks: 12 });
+  t.same(await read(team('other')), { failing: [], retrying: 0, groups: 0, tasks: 0 });
 });
 
 t.test('the groups of a queue show who waits, and for which tasks', async (t) => {
@@ -453,6 +479,7 @@ t.test('the alert of a late ordered queue says whether its blocking tasks fail',
     }
   await sim.elapse(32_000);
 
+  // Fail the first task of one group after the other, and note the alert's sentence about failures.
   const sentences = [];
   for (const group of groups) {
     await end(`${group}-0`, 'failed');

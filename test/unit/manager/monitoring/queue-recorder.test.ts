@@ -1,4 +1,10 @@
-/** The rules of the recorder of queue figures. queue-figures.test.ts has it in a cluster. */
+/**
+ * The rules of the recorder of queue figures. queue-figures.test.ts has it in a cluster.
+ *
+ * A series has one value for each interval, the newest last, and null where nothing is known. The
+ * range `15m` has intervals of 10 s, and `1h` has intervals of a minute. Only tasks of the kind
+ * `job` count.
+ */
 
 import type { ClusterEvent, ClusterState } from '../../../../src/cluster/state/state.js';
 import {
@@ -24,7 +30,7 @@ const finished = (queue: string, ranMs: number | null, kind = 'job') =>
 const failed = (queue: string) => ({ ...finished(queue, 1), outcome: 'failed' }) as ClusterEvent;
 
 /** Creates a recorder with shortcuts, whose times are in seconds after START. */
-function open(finishedSeq = 0) {
+function open({ finishedSeq = 0 } = {}) {
   const recorder = new QueueRecorder();
   const byName = new Map<string, object>();
   const clockSegments: ClockSegment[] = [];
@@ -32,7 +38,7 @@ function open(finishedSeq = 0) {
 
   return {
     clockSegments,
-    /** Like a batch that leaves these backlogs. */
+    /** Plays a batch of commands that causes `events`, and leaves these backlogs by queue. */
     apply(seconds: number, backlogs: Record<string, number>, events: ClusterEvent[] = []): void {
       recorder.advance(state, START + seconds * 1000);
       for (const [name, size] of Object.entries(backlogs))
@@ -87,6 +93,8 @@ t.test('the history has dates, and none from before the start of the cluster', a
   apply(0, { a: 7 });
   apply(60, {});
 
+  // The cluster starts again at 60 s, with its date a day ahead. At 70 s, 82 of the 90 intervals
+  // lie before START.
   clockSegments.push({ startAt: START + 60_000, downtimeMs: 55_000, aheadMs: DAY_MS });
   const { startAt, recordedSince, backlog } = read(70, 'a');
   t.same([startAt, recordedSince], [START + DAY_MS - 82 * 10_000, START + DAY_MS + 60_000]);
@@ -97,6 +105,8 @@ t.test('finished tasks are counted per minute, for all queues or a scope', async
   const { apply, chart, clockSegments } = open();
   apply(3, {}, [finished('a-1', 5), finished('a-2', null), finished('a-1', 5, 'workflow')]);
   apply(15, {}, [finished('b', 5)]);
+
+  // Read far ahead, before the batch of second 61 is applied.
   chart(500);
   apply(61, {}, [finished('a-1', 5), failed('b')]);
 
@@ -110,7 +120,8 @@ t.test('finished tasks are counted per minute, for all queues or a scope', async
   clockSegments.push({ startAt: START, downtimeMs: 0, aheadMs: DAY_MS });
   t.equal(chart(130).startAt, all.startAt + DAY_MS, 'the chart follows a date correction');
 
-  const restarted = open(5);
+  // Five tasks have finished before this recorder began, so its chart is incomplete.
+  const restarted = open({ finishedSeq: 5 });
   restarted.apply(3, {});
   t.equal(restarted.chart(130).completeSince, START + 3000);
 });
@@ -127,6 +138,8 @@ t.test('the recent activity covers up to five minutes', async (t) => {
     meanWaitMs: 200,
     maxWaitMs: 300,
   });
+
+  // The window moves by whole minutes, so it now begins at 60 s.
   t.match(recent(310, 'a'), { windowMs: 250_000, succeeded: 0, meanWaitMs: 300 });
 });
 
@@ -138,6 +151,7 @@ t.test('an old interval keeps the queues with the largest backlog, and the total
   for (const seconds of [0, 60, 120]) apply(seconds, backlogs, names.map(failed));
   t.equal(recent(120, 'q0').failed, 3, 'nothing is left out while there is room');
 
+  // Now the room is used up. The oldest minute keeps q7999, which has a backlog, and drops q0.
   t.same(read(180, 'q7999', '1h').backlog.slice(-4), [3, 3, 3, 3]);
   t.same(read(180, 'q0', '1h').backlog.slice(-4), [null, 0, 0, 0]);
   t.match(recent(180, 'q0'), { windowMs: 120_000, failed: 2 });
@@ -148,6 +162,8 @@ t.test('an old interval keeps the queues with the largest backlog, and the total
 
 t.test('short-lived queues are bounded, and a part of their figures is never shown', async (t) => {
   const { apply, read, chart } = open();
+
+  // The queue `last` is recorded at 0 s, but is one queue too many at 10 s.
   const last = `q${MAX_QUEUES}`;
   apply(0, {}, [failed(last)]);
   apply(

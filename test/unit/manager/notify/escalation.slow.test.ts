@@ -1,4 +1,14 @@
-/** What happens after the first message: further problems, worse problems, failovers and dead channels. */
+/**
+ * What happens after the first message: further problems, worse problems, failovers and dead
+ * channels.
+ *
+ * Time is virtual: `skip` takes minutes, and `elapse` takes seconds. A problem is announced after
+ * one minute, and its end after five quiet minutes. A queue stalls after 30 minutes.
+ *
+ * Each cluster begins with the channel `ops`, and `add` adds a channel. `headings` lists the
+ * headings of each message to `ops`. `services.join` takes a worker's id, zone and slots. A channel
+ * of the format `heartbeat` gets a request every minute.
+ */
 import t from '../../../exact-tap.js';
 import { callerOf } from '../../services/helpers.js';
 import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.js';
@@ -12,7 +22,10 @@ async function findAlert(cluster: NotifyingCluster, code: string, queues?: strin
   return alerts.find((alert) => alert.code === code);
 }
 
-/** The messages to the channel `pager` since the last call, as `INCIDENT STATUS CODES`. */
+/**
+ * Returns the messages to the channel `pager` as `INCIDENT STATUS CODES`, and clears the requests of
+ * all channels. The group key of the first incident has no number.
+ */
 function takePages(cluster: NotifyingCluster): string[] {
   return cluster.requests
     .splice(0)
@@ -49,6 +62,8 @@ t.test('a degraded service that goes down is announced once more, and pages agai
   const setHealth = async (count: number, health: string): Promise<void> => {
     for (const { id } of instances.slice(0, count)) await services.setHealth(id, health);
   };
+
+  // Replacements of the instances will not become healthy either.
   services.isDependencyDown = true;
 
   await setHealth(1, 'unhealthy');
@@ -123,11 +138,11 @@ t.test('a global service is not reported as repaired when its dead node is remov
 t.test('the heartbeat stops while no channel can deliver a message that it owes', async (t) => {
   const cluster = await NotifyingCluster.openWithWorker();
   const { services } = cluster;
-  await cluster.add('dog', { format: 'heartbeat' });
+  await cluster.add('watchdog', { format: 'heartbeat' });
   const countBeats = async (minutes: number): Promise<number> => {
-    const before = cluster.to('dog').length;
+    const before = cluster.to('watchdog').length;
     await cluster.skip(minutes);
-    return cluster.to('dog').length - before;
+    return cluster.to('watchdog').length - before;
   };
   cluster.responses.set('ops', { status: 404, retryAfter: null });
 
@@ -156,8 +171,8 @@ t.test('the heartbeat stops while no channel can deliver a message that it owes'
 t.test('a leader that has just been cut off sends no heartbeat', async (t) => {
   const cluster = await NotifyingCluster.open(3);
   const { sim } = cluster;
-  await cluster.add('dog', { format: 'heartbeat' });
-  await sim.until(() => cluster.to('dog').length === 1, 'the first heartbeat', 30_000);
+  await cluster.add('watchdog', { format: 'heartbeat' });
+  await sim.until(() => cluster.to('watchdog').length === 1, 'the first heartbeat', 30_000);
 
   // The next heartbeat is due before the leader can notice that its followers are gone.
   await sim.elapse(59_900);
@@ -166,11 +181,13 @@ t.test('a leader that has just been cut off sends no heartbeat', async (t) => {
   t.not(sim.leading, null);
 
   await sim.elapse(20_000);
-  t.equal(cluster.to('dog').length, 1);
+  t.equal(cluster.to('watchdog').length, 1);
 });
 
 t.test('a stall outlasts a restart, and ends when the queue opts out', async (t) => {
   const cluster = await NotifyingCluster.openWithWorker();
+
+  // Two tasks of `reports` hang in both slots, and a task of `work` waits behind them.
   await cluster.submit(1, { id: 'first', queue: 'reports' });
   await cluster.submit(1, { queue: 'reports' });
   await cluster.submit(1);
@@ -188,6 +205,7 @@ t.test('a stall outlasts a restart, and ends when the queue opts out', async (t)
   await cluster.skip(7);
   t.same(cluster.headings(), [['PROBLEM: queue work']]);
 
+  // A long timeout declares that long runs are expected.
   await cluster.setQueue({ defaults: { timeout: '7d' } }, 'reports');
   await cluster.skip(6);
   t.same(cluster.headings().slice(1), [['RESOLVED: queue work']]);
@@ -257,6 +275,8 @@ t.test('the age of a backup does not count towards the pause after its restore',
   // The pause gets the time of the backup, and the restored manager then skips to the present.
   await cluster.services.pauseAsRestored();
   await cluster.restartLeader({ downMinutes: 300 });
+
+  // A restored cluster may stay paused for an hour.
   await cluster.skip(59);
   t.same(cluster.headings(), []);
 
@@ -267,6 +287,8 @@ t.test('the age of a backup does not count towards the pause after its restore',
 t.test('a former drill that is restored with --take-over is announced', async (t) => {
   const cluster = await NotifyingCluster.open(1, RARE_TICKS);
   const { sim, services } = cluster;
+
+  // A drill is a restored copy of another cluster. This command plays the restore that takes over.
   services.state.access.copyOf = 'original';
   await sim.wait(sim.leader.replica.propose([{ type: 'beginTimeline' }], 1));
   await services.pauseAsRestored();

@@ -2,6 +2,10 @@
  * When notifications are sent, with whole managers on virtual time. `elapse` takes seconds. A
  * problem is announced after a minute, and its end after five quiet minutes.
  * e2e/monitoring/notifications.long.ts uses real processes.
+ *
+ * Each cluster begins with the channel `ops`, and `add` adds or replaces a channel. `to` lists the
+ * requests to a channel, and `headings` the headings of each accepted message, by default for
+ * `ops`. `services.join` takes a worker's id, zone and slots.
  */
 import { FIRST_VERSION } from '../../../../src/model/versions.js';
 import t from '../../../exact-tap.js';
@@ -75,6 +79,7 @@ t.test('a lasting warning shares no incident with an outage at a paging service'
   t.same(cluster.headings(), [['NOW ONLY A WARNING: node w1']]);
   t.same(takeGroups(), ['critical resolved nodeLost'], 'that node returns');
 
+  // While the receiver is down, the warning about w1 ends, and w3 dies.
   cluster.responses.set('pager', 'refuses');
   await cluster.services.join('w1', 'a');
   await loseNode(cluster, 'w3');
@@ -135,6 +140,8 @@ t.test('each of many failing nodes and queues is tracked by itself', async (t) =
     );
   }
   await cluster.elapse(150);
+
+  // Eight lost nodes and twelve full queues.
   t.equal(new Set(cluster.headings().flat()).size, 20);
 
   await loseNode(cluster, 'last');
@@ -226,6 +233,7 @@ t.test('bad receivers get a backoff, delay nobody, and are announced themselves'
     { name: 'ops', state: 'active', lastDelivery: { status: 200, error: null } },
   ]);
 
+  // The URL of a channel is a secret. Here each URL begins with https://example.com/hidden/.
   const shown = [
     list,
     cluster.sim.logged,
@@ -242,14 +250,14 @@ t.test('bad receivers get a backoff, delay nobody, and are announced themselves'
 
 t.test('without a majority, heartbeats stop and the last manager speaks for itself', async (t) => {
   const cluster = await NotifyingCluster.open(3);
-  await cluster.add('dog', { format: 'heartbeat' });
+  await cluster.add('watchdog', { format: 'heartbeat' });
   await cluster.elapse(140);
-  t.same(gapsInSeconds(cluster.to('dog')), [60, 60]);
+  t.same(gapsInSeconds(cluster.to('watchdog')), [60, 60]);
 
   const [last, others] = [cluster.sim.leader, cluster.sim.followers];
   for (const manager of others) cluster.sim.crash(manager);
   await cluster.elapse(200);
-  t.equal(cluster.to('dog').length, 3);
+  t.equal(cluster.to('watchdog').length, 3);
   t.same(cluster.headings(), [['PROBLEM: noLeader']]);
   t.match(
     cluster.to('ops')[0]?.body,
@@ -261,17 +269,17 @@ t.test('without a majority, heartbeats stop and the last manager speaks for itse
   await cluster.elapse(340);
   t.same(cluster.headings().slice(1), [['RESOLVED: noLeader']], 'even after its own restart');
   t.equal(cluster.to('ops')[1]?.manager, last.id);
-  t.ok(cluster.to('dog').length > 6);
+  t.ok(cluster.to('watchdog').length > 6);
 });
 
 t.test('a mute silences a leader and a lone manager, but not the heartbeat', async (t) => {
   const cluster = await NotifyingCluster.open(3);
-  await cluster.add('dog', { format: 'heartbeat' });
+  await cluster.add('watchdog', { format: 'heartbeat' });
   await cluster.services.call('muteChannels', { body: { duration: '5m' } });
 
   await loseNode(cluster);
   await cluster.elapse(100);
-  t.equal(cluster.to('dog').length, 2);
+  t.equal(cluster.to('watchdog').length, 2);
 
   const { followers } = cluster.sim;
   for (const manager of followers) cluster.sim.crash(manager);
@@ -297,6 +305,7 @@ t.test('a channel chooses its codes, and only a new receiver is told again', asy
   await cluster.elapse(60);
   t.same(cluster.headings(), [['PROBLEM: node w1']]);
 
+  // A receiver is named after the last part of its URL.
   await cluster.add('ops', { url: 'https://example.com/other' });
   await cluster.elapse(20);
   t.same(cluster.headings('other'), [['PROBLEM: node w1']]);
@@ -304,7 +313,7 @@ t.test('a channel chooses its codes, and only a new receiver is told again', asy
 
 t.test('an idle cluster commits nothing for its channels', async (t) => {
   const cluster = await NotifyingCluster.open();
-  await cluster.add('dog', { format: 'heartbeat' });
+  await cluster.add('watchdog', { format: 'heartbeat' });
   await cluster.elapse(30);
   const { channels } = cluster.services.state.notifications;
   const before = [...channels.values()];

@@ -7,94 +7,100 @@ import { parseEndpoint } from '../../../../src/shared/endpoint.js';
 import t from '../../../exact-tap.js';
 import { frame } from '../process-helpers.js';
 
-t.test(
-  'frames: any chunking gives the same frames, and any damage gives a fault and no further frames',
-  async (t) => {
-    const frames = fc.array(
-      fc.tuple(
-        fc.constantFrom<FrameType>('message', 'snapshotChunk', 'keepalive'),
-        fc.uint8Array({ maxLength: 300 }),
-      ),
-      {
-        minLength: 1,
-        maxLength: 8,
-      },
-    );
-    const read = (
-      pieces: Uint8Array[],
-      maxBytes = 1000,
-    ): { received: [FrameType, Uint8Array][]; fault: string | null } => {
-      const reader = new FrameReader(maxBytes);
-      const received: [FrameType, Uint8Array][] = [];
-      let fault: string | null = null;
-      for (const piece of pieces)
-        fault =
-          reader.push(piece, (type, payload) => {
-            received.push([type, payload]);
-          }) ?? fault;
-      return { received, fault };
-    };
-
-    fc.assert(
-      fc.property(frames, fc.array(fc.nat(2000)), (sent, cuts) => {
-        const bytes = Buffer.concat([
-          PREAMBLE,
-          ...sent.map(([type, payload]) => frame(type, payload)),
-        ]);
-        const bounds = [
-          0,
-          ...cuts.map((cut) => cut % bytes.length).sort((x, y) => x - y),
-          bytes.length,
-        ];
-
-        const { received, fault } = read(
-          bounds.slice(1).map((end, i) => bytes.subarray(bounds[i], end)),
-        );
-
-        t.equal(fault, null);
-        t.same(
-          received.map(([type, payload]) => [type, [...payload]]),
-          sent.map(([type, payload]) => [type, [...payload]]),
-        );
-        t.ok(
-          received.every(([, payload]) => payload.buffer !== bytes.buffer),
-          'no frame aliases the input buffer',
-        );
-      }),
-      { numRuns: 200 },
-    );
-
-    fc.assert(
-      fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), (sent, where, flip) => {
-        const bytes = Buffer.concat([
-          PREAMBLE,
-          ...sent.map(([type, payload]) => frame(type, payload)),
-        ]);
-        const offset = where % bytes.length;
-        bytes[offset] = (bytes[offset] as number) ^ flip;
-
-        const { received, fault } = read([bytes]);
-        // A damaged length may leave the reader waiting, but neither the damaged frame nor a later
-        // one is delivered.
-        t.ok(fault !== null || received.length < sent.length);
-        t.same(
-          received.map(([type, payload]) => [type, [...payload]]),
-          sent.slice(0, received.length).map(([type, payload]) => [type, [...payload]]),
-        );
-      }),
-      { numRuns: 500 },
-    );
-
-    const huge = Buffer.concat([PREAMBLE, frame('message', new Uint8Array(1001))]);
-    t.same(
-      read([huge.subarray(0, PREAMBLE.length + 9)]),
-      { received: [], fault: 'frameTooLarge' },
-      'the header alone is enough',
-    );
-    t.equal(read([Buffer.from('GET / HTTP/1.1\r\n')]).fault, 'badMagic');
-    t.equal(read([Buffer.concat([PREAMBLE.subarray(0, 7), Uint8Array.of(9)])]).fault, 'version');
+const frames = fc.array(
+  fc.tuple(
+    fc.constantFrom<FrameType>('message', 'snapshotChunk', 'keepalive'),
+    fc.uint8Array({ maxLength: 300 }),
+  ),
+  {
+    minLength: 1,
+    maxLength: 8,
   },
 );
+/** Feeds the pieces to a new reader, and returns its frames and its fault, if any. */
+const read = (
+  pieces: Uint8Array[],
+  maxBytes = 1000,
+): { received: [FrameType, Uint8Array][]; fault: string | null } => {
+  const reader = new FrameReader(maxBytes);
+  const received: [FrameType, Uint8Array][] = [];
+  let fault: string | null = null;
+  for (const piece of pieces)
+    fault =
+      reader.push(piece, (type, payload) => {
+        received.push([type, payload]);
+      }) ?? fault;
+  return { received, fault };
+};
+
+t.test('frames: any chunking gives the same frames', async (t) => {
+  fc.assert(
+    fc.property(frames, fc.array(fc.nat(2000)), (sent, cuts) => {
+      const bytes = Buffer.concat([
+        PREAMBLE,
+        ...sent.map(([type, payload]) => frame(type, payload)),
+      ]);
+      const bounds = [
+        0,
+        ...cuts.map((cut) => cut % bytes.length).sort((x, y) => x - y),
+        bytes.length,
+      ];
+
+      const { received, fault } = read(
+        bounds.slice(1).map((end, i) => bytes.subarray(bounds[i], end)),
+      );
+
+      t.equal(fault, null);
+      t.same(
+        received.map(([type, payload]) => [type, [...payload]]),
+        sent.map(([type, payload]) => [type, [...payload]]),
+      );
+      t.ok(
+        received.every(([, payload]) => payload.buffer !== bytes.buffer),
+        'no frame aliases the input buffer',
+      );
+    }),
+    { numRuns: 200 },
+  );
+});
+
+t.test('frames: nothing is delivered from a damaged byte on', async (t) => {
+  fc.assert(
+    fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), (sent, where, flip) => {
+      const bytes = Buffer.concat([
+        PREAMBLE,
+        ...sent.map(([type, payload]) => frame(type, payload)),
+      ]);
+      const offset = where % bytes.length;
+      bytes[offset] = (bytes[offset] as number) ^ flip;
+
+      const { received, fault } = read([bytes]);
+      // A damaged length may leave the reader waiting, but neither the damaged frame nor a later
+      // one is delivered.
+      t.ok(fault !== null || received.length < sent.length);
+      t.same(
+        received.map(([type, payload]) => [type, [...payload]]),
+        sent.slice(0, received.length).map(([type, payload]) => [type, [...payload]]),
+      );
+    }),
+    { numRuns: 500 },
+  );
+});
+
+t.test('frames: an oversized frame, another protocol and another version are faults', async (t) => {
+  const headerBytes = 9;
+
+  const huge = Buffer.concat([PREAMBLE, frame('message', new Uint8Array(1001))]);
+  t.same(
+    read([huge.subarray(0, PREAMBLE.length + headerBytes)]),
+    { received: [], fault: 'frameTooLarge' },
+    'the header alone is enough',
+  );
+  t.equal(read([Buffer.from('GET / HTTP/1.1\r\n')]).fault, 'badMagic');
+
+  // The preamble is the seven letters QUORATE, and one byte for the version.
+  t.equal(read([Buffer.concat([PREAMBLE.subarray(0, 7), Uint8Array.of(9)])]).fault, 'version');
+});
 
 const endOfIteration = (): Promise<void> =>
   new Promise((done) => {

@@ -1,6 +1,12 @@
 /**
  * The TCP transport between managers. Server 1 is a real transport, and the test plays its peers on
  * raw sockets, so that it can send what no real manager would.
+ *
+ * A connection begins with the PREAMBLE (QUORATE and a version byte) and a `hello` frame, which
+ * gets a `welcome` or a `rejection`. A hello has the sender's address `book` of all managers, and
+ * its `start`: a counter and a random nonce, which reveal a disk that was rolled back or copied.
+ * The book names the *timeline*, whose number rises with each recovery. Here the timeline has the
+ * number 2 and the nonce `test`.
  */
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { connect, createServer, type Server, type Socket } from 'node:net';
@@ -35,8 +41,8 @@ import { transportContract } from './transport-contract.js';
 
 t.setTimeout(300_000);
 
-const A = serverId(1);
-const B = serverId(2);
+const SERVER_1 = serverId(1);
+const SERVER_2 = serverId(2);
 
 const SELF = { clusterId: 'c', addresses: { peer: '127.0.0.1:1', api: 'http://127.0.0.1:2' } };
 
@@ -107,7 +113,7 @@ async function startServer(
   const messages: Message[] = [];
   const transport = createTcpTransport({
     ...SELF,
-    serverId: A,
+    serverId: SERVER_1,
     name: 'm1',
     start: { number: 1, nonce: 'one' },
     members: directoryOf(founded(3, { peer: () => 'nowhere' })),
@@ -198,6 +204,7 @@ t.test(
       expected.set(code, (expected.get(code) ?? 0) + 1);
     }
 
+    // A frame has four bytes of length, four of checksum, one for its type, and then the payload.
     for (const [code, bytes] of [
       [
         'frameTooLarge',
@@ -332,14 +339,16 @@ t.test('connections that send no handshake are closed, and their number is limit
   await transport.close();
 });
 
-t.test('a silent link is closed, even if TCP reports no error', async (t) => {
+t.test('a silent incoming link is closed, even if TCP reports no error', async (t) => {
   const { transport } = await startServer({ limits: { keepaliveMs: 20 } });
   const raw = new RawPeer(transport.address, greeting());
   await until(() => raw.keepalives > 1, 'we hear keepalives');
   await until(() => raw.ended, 'and are cut off, since we send none');
   await transport.close();
+});
 
-  // The other direction: the transport dials a server that welcomes it, and then stays silent.
+t.test('a silent outgoing link is closed too', async (t) => {
+  // The transport dials a server that welcomes it, and then stays silent.
   let received = 0;
   const mute: Server = createServer((socket) => {
     socket.on('error', () => {});
@@ -364,7 +373,7 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
   );
 
   await until(() => dialler.transport.peersConnected === 1, 'linked');
-  await until(() => lost.includes(B), 'the dialler finds out too');
+  await until(() => lost.includes(SERVER_2), 'the dialler finds out too');
   t.ok(received > 0);
 
   await dialler.transport.close();
@@ -391,7 +400,7 @@ async function responseTo(transport: TcpTransport, number: number, nonce: string
 }
 
 t.test(
-  'a second process of the same server is rejected while the first is connected (trap A7)',
+  'a second process of the same server is rejected while the first is connected',
   async (t) => {
     const { transport } = await startServer();
     const first = new RawPeer(transport.address, greeting());
@@ -417,6 +426,9 @@ t.test(
   async (t) => {
     const directory = await mkdtemp(join(tmpdir(), 'quorate-peers-'));
     t.teardown(() => rm(directory, { recursive: true, force: true }));
+    /**
+     * Restarts server 1 on the same directory, and returns its response to each of these starts.
+     */
     const responses = async (...starts: [number, string][]): Promise<string[]> => {
       const bootStore = new PeerStore(directory);
       const { transport } = await startServer({ bootStore });
@@ -427,6 +439,7 @@ t.test(
       return list;
     };
 
+    // After start 2 with the nonce b, start 1 is a rollback, and start 2 with another nonce a copy.
     t.same(await responses([1, 'a'], [1, 'a'], [2, 'b'], [1, 'a'], [2, 'c'], [2, 'b']), [
       'welcome',
       'welcome',
@@ -442,7 +455,7 @@ t.test(
       'welcome',
       'diskRolledBack',
     ]);
-    t.same([...new PeerStore(directory).seen], [[B, startOf(3, 'd')]]);
+    t.same([...new PeerStore(directory).seen], [[SERVER_2, startOf(3, 'd')]]);
 
     await writeFile(join(directory, 'peers'), 'dust');
     t.match(new PeerStore(directory).damage, /peers cannot be read/);
@@ -453,9 +466,14 @@ t.test(
     );
     t.equal(new PeerStore(directory).damage, null);
 
+    // The store writes at once, and syncs in the background.
     const store = new PeerStore(directory, t.threw);
-    store.save(new Map([[B, startOf(4, 'e')]]));
-    t.equal(new PeerStore(directory).seen.get(B)?.number, 4, 'a boot counts before it is synced');
+    store.save(new Map([[SERVER_2, startOf(4, 'e')]]));
+    t.equal(
+      new PeerStore(directory).seen.get(SERVER_2)?.number,
+      4,
+      'a boot counts before it is synced',
+    );
     store.saveRejection({ code: 'diskCopied', text: 'a copy' });
     await store.flush();
     t.ok(new PeerStore(directory).rejection, 'a late sync does not undo a newer write');
@@ -469,6 +487,7 @@ t.test(
     const old = new RawPeer(transport.address, greeting());
     await until(() => old.frames.length === 1, 'it is let in');
 
+    // Server 2 is connected with its start 5, but server 3 reports that it has seen start 6.
     const third = { ...HELLO, serverId: 3, name: 'm3', start: { number: 1, nonce: 'one' } };
     const other = new RawPeer(
       transport.address,
@@ -495,6 +514,8 @@ t.test(
   async (t) => {
     const bookWith = (change: object): string =>
       JSON.stringify({ ...JSON.parse(BOOK.text), ...change });
+
+    // In the book of server 1, server 2 has been removed.
     const stopCodes: string[] = [];
     const { transport } = await startServer({
       members: new Members(
@@ -534,6 +555,7 @@ t.test(
       { code: 'staleTimeline' },
     );
 
+    // Whatever book the removed server shows, it can neither return nor stop server 1.
     for (const [text, code] of [
       [bookWith({ nextId: 5 }), 'managerRemoved'],
       [bookWith({ nextId: 5, managers: [] }), 'managerRemoved'],
@@ -543,6 +565,7 @@ t.test(
       t.match(await sendHello({ book: { index: 1e9, text } }), { code }, 'a forged book');
     t.same(stopCodes, []);
 
+    // Server 3 is a member, so its newer timeline counts.
     t.match(
       await sendHello({
         serverId: 3,
@@ -625,8 +648,8 @@ t.test(
     const data = new Uint8Array(256 << 10);
     const big: Message = {
       type: 'appendRequest',
-      from: A,
-      to: B,
+      from: SERVER_1,
+      to: SERVER_2,
       term: term(1),
       prevIndex: logIndex(0),
       prevTerm: term(0),
@@ -642,7 +665,7 @@ t.test(
       transport.stats.messagesDropped > 300,
       `dropped ${transport.stats.messagesDropped} of 400`,
     );
-    t.ok(lost.includes(B));
+    t.ok(lost.includes(SERVER_2));
 
     await transport.close();
     for (const socket of sockets) socket.destroy();
@@ -666,5 +689,5 @@ t.test('a long message is reported while it arrives', async (t) => {
     return senders.length > 0;
   }, 'a report');
 
-  t.equal(senders[0], B);
+  t.equal(senders[0], SERVER_2);
 });

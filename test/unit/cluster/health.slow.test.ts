@@ -3,6 +3,17 @@
  * once other nodes succeed with the same work. Bad inputs, which fail everywhere, must not close a
  * healthy node. Each test sets `fleet.fate`, which decides how attempts end, and runs the fleet in
  * virtual time (see fleet.ts).
+ *
+ * A *slowed* node must pause between two starts of the failing work. A *degraded* node has kept
+ * failing while its peers succeeded, which raises an alert.
+ *
+ * A fleet has the nodes n0, n1 and so on, with 10 slots each by default. Tasks are named t1, t2 and
+ * so on, and have three attempts by default. A success takes `runMs` (20 s), and a failure `failMs`
+ * (10 ms). `run(ms)` stops early if all tasks have finished, `restart()` restarts the manager, and
+ * `loads()` counts the attempts on each node. `on(...nodes)` restricts a task to those nodes.
+ * `createHalfFull()` has two nodes, of which n1 is occupied for good. `queuedSeq` is the number of
+ * a task, and `draw(n)` a fixed pseudo-random number from 0 to 1. The limits on failed tasks are
+ * bounds for a heuristic, not exact results.
  */
 
 import { formatExplanation } from '../../../src/cli/commands/explain.js';
@@ -27,12 +38,18 @@ import {
   type Fate,
   Fleet,
   failIf,
+  run as forHandler,
   type Options,
   on,
-  run,
   START,
 } from './fleet.js';
 import { register } from './helpers.js';
+
+/** Longer than any test here. A task with this run time holds its slot for good. */
+const FOREVER_MS = 1e9;
+
+const createFleet = ({ nodes, slots }: { nodes: number; slots: number }) =>
+  new Fleet(nodes, undefined, slots);
 
 t.test('a good task behind bad inputs starts within a minute', async (t) => {
   for (const [count, options] of [
@@ -49,13 +66,17 @@ t.test('a good task behind bad inputs starts within a minute', async (t) => {
       const fleet = createHalfFull();
       let startedAt = Number.POSITIVE_INFINITY;
       fleet.fate = (_, { queuedSeq }) => {
+        // The first 10 tasks fill n1. The bad inputs follow, and then the good task.
         if (queuedSeq <= 10 + count) return 'fail';
         startedAt = fleet.at;
         return 'ok';
       };
 
       const { at } = fleet
-        .submit(count, (i) => ({ ...options, ...(i % handlers > 0 && run(`h${i % handlers}`)) }))
+        .submit(count, (i) => ({
+          ...options,
+          ...(i % handlers > 0 && forHandler(`h${i % handlers}`)),
+        }))
         .run(gapMs);
       fleet.submit(1, options).run(1500).restart().run(120_000);
       t.ok(startedAt - at <= 60_000, `${count} of ${handlers} handlers: ${startedAt - at} ms`);
@@ -63,15 +84,17 @@ t.test('a good task behind bad inputs starts within a minute', async (t) => {
       // The good task never ends, so last attempts wait for an hour. In 0.4.0 they had failed by now.
       const hasOneAttempt = 'maxAttempts' in options && options.maxAttempts === 1;
       if (!hasOneAttempt) fleet.run(3_600_000);
+      // All bad inputs have failed, and no node was ever degraded.
       t.same([fleet.state.counts.failed, ...fleet.everDegraded], [count]);
     }
 });
 
 t.test('long tasks that began beside bad inputs delay a good task by a minute', async (t) => {
   for (const maxAttempts of [1, 3]) {
-    const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
+    const fleet = Object.assign(new Fleet(2), { runMs: FOREVER_MS });
     fleet.fate = (node, { id }) => failIf(node === 'n0' && id !== 't111');
 
+    // The last task, t111, is the only one that would succeed on n0.
     fleet.submit(111, { maxAttempts }).run(61_000);
     t.equal(fleet.state.tasks.get(taskId('t111'))?.status.nodeId, 'n0', `${maxAttempts} attempts`);
   }
@@ -87,6 +110,7 @@ t.test('a repaired node is tried although only last attempts wait', async (t) =>
 
 t.test('a node that chance or an outage has slowed does not stay idle for long', async (t) => {
   const build = await loadBuild(packageRoot());
+  // Each seed stands for one generated cluster and workload, which is played on this build.
   for (const seed of [200_059, 200_308]) {
     const { needlessWaitMs, elapsedMs } = playSituation(build, drawSituation(seed));
     t.ok(needlessWaitMs < 60_000 + elapsedMs / 10, `${seed}: ${needlessWaitMs} of ${elapsedMs} ms`);
@@ -113,7 +137,7 @@ t.test('nodes that fail more often than others lose few of 300 single attempts',
 });
 
 t.test('broken nodes are degraded, and no task fails for good', async (t) => {
-  const cases: [string[], number, Partial<SpecRequest>][] = [
+  const cases: [broken: string[], runMs: number, options: Partial<SpecRequest>][] = [
     [['n0'], 20_000, {}],
     [['n0'], 200_000, {}],
     [['n3'], 1000, { backoff: { delay: 0 } }],
@@ -139,18 +163,21 @@ t.test('a degraded node gets little of that work, and recovers by itself', async
   fleet.submit(200).run().restart();
   t.match(listTrouble(fleet.state), [{ text: /^Node n0 is degraded for handler work:/ }]);
 
+  // The node still gets its quarter of the tasks of another handler.
   fleet.starts['n0'] = 0;
   fleet.submit(40, { run: { type: 'handler', name: 'other' }, priority: 1 }).run();
   t.equal(fleet.starts['n0'], 10);
 
+  // Of the failing work, it gets only an occasional trial.
   fleet.submit(1500).run(600_000);
   const trials = fleet.starts['n0'] - 10;
   t.ok(trials >= 3 && trials <= 6, `${trials} trials in ten minutes`);
 
+  // After the repair, a trial succeeds and the node fills up again.
   fleet.fate = () => 'ok';
   t.same(fleet.run(270_000).loads(), [10, 10, 10, 10]);
   t.same(listTrouble(fleet.state), []);
-  t.equal(fleet.run().state.counts.succeeded, 1740);
+  t.equal(fleet.run().state.counts.succeeded, 200 + 40 + 1500);
 });
 
 t.test('a broken node is found even if tasks are never retried', async (t) => {
@@ -163,6 +190,7 @@ t.test('a broken node is found even if tasks are never retried', async (t) => {
     // Short tasks are all done before the node is tried again. 0.3.0 degraded it then too.
     t.same([...fleet.everDegraded], runMs === 100 ? [] : ['n0']);
     t.ok(fleet.state.counts.failed < 25);
+    // The epoch counts all assignments in the cluster.
     t.equal(fleet.state.epoch, 200, 'no task started twice');
   }
 });
@@ -209,6 +237,7 @@ t.test('bad tasks that fit on one node only do not degrade it', async (t) => {
 });
 
 t.test('bad tasks and shared outages degrade no node', async (t) => {
+  // Hashes a number to the range from 0 to 99.
   const scramble = (n: number): number => (Math.imul(n * n, 0x9e3779b1) >>> 8) % 100;
   const fates: Record<string, Fleet['fate']> = {
     'all tasks are bad': () => 'fail',
@@ -243,8 +272,8 @@ t.test('a broken node fails only a bounded part of a long backlog', async (t) =>
 t.test('a broken node fails few tasks that have only one attempt', async (t) => {
   const kinds: Record<string, (index: number) => Options> = {
     'one handler': () => ({}),
-    'two handlers': (i) => run(`h${i % 2}`),
-    '100 handlers': (i) => run(`h${i % 100}`),
+    'two handlers': (i) => forHandler(`h${i % 2}`),
+    '100 handlers': (i) => forHandler(`h${i % 100}`),
     constraints: (i) => on('n0', `n${1 + (i % 3)}`),
     sizes: (i) => ({ resources: { memoryMiB: 1 + (i % 50) } }),
   };
@@ -271,7 +300,7 @@ t.test('a broken node fails few tasks that have only one attempt', async (t) => 
     fleet.fate = (node) => failIf(node === 'n0');
 
     fleet.submit(count, (i) => ({ ...kinds[kind]?.(i), maxAttempts: 1 }));
-    const { failed, succeeded } = fleet.run(1500).restart().run(1e9).state.counts;
+    const { failed, succeeded } = fleet.run(1500).restart().run(FOREVER_MS).state.counts;
     const name = `${kind}, ${runMs} ms: ${failed} of ${count} fail`;
     t.ok(failed <= maxFailed && failed + succeeded === count, name);
   }
@@ -306,11 +335,11 @@ t.test('a node that fails part of the work gets less of it than its peers', asyn
 });
 
 t.test('a restart changes no decision', async (t) => {
-  const play = (restarts: boolean) => {
-    const fleet = Object.assign(new Fleet(12, undefined, 2), { runMs: 7000 });
+  const play = ({ restarts }: { restarts: boolean }) => {
+    const fleet = Object.assign(createFleet({ nodes: 12, slots: 2 }), { runMs: 7000 });
     fleet.fate = (node, { status }, ms) =>
       failIf(draw(status.epoch) < (node > 'n3' && ms < 90_000 ? 0.9 : 0.15));
-    fleet.submit(300, (i) => ({ ...run(`h${i % 3}`), queue: 'all' }));
+    fleet.submit(300, (i) => ({ ...forHandler(`h${i % 3}`), queue: 'all' }));
 
     return Array.from({ length: 12 }, () => {
       if (restarts) fleet.restart();
@@ -321,30 +350,30 @@ t.test('a restart changes no decision', async (t) => {
     });
   };
 
-  t.same(play(true), play(false));
+  t.same(play({ restarts: true }), play({ restarts: false }));
 });
 
 t.test('the cache of candidates changes no decision', async (t) => {
-  const play = (seed: number, hasCache: boolean) => {
-    const fleet = Object.assign(new Fleet(3, undefined, 4), { runMs: 700, failMs: 300 });
+  const play = (seed: number, { hasCache }: { hasCache: boolean }) => {
+    const fleet = Object.assign(createFleet({ nodes: 3, slots: 4 }), { runMs: 700, failMs: 300 });
     const { nodes, health } = fleet.state;
     if (!hasCache) health.candidates.get = () => undefined;
     fleet.fate = (node, { status }) =>
       failIf(draw(1000 * seed + status.epoch) < (node === 'n0' ? 0.6 : 0.15));
 
-    fleet.submit(120, (i) => ({ ...run(`h${i % 6}`), queue: 'all', maxAttempts: 1 })).run();
+    fleet.submit(120, (i) => ({ ...forHandler(`h${i % 6}`), queue: 'all', maxAttempts: 1 })).run();
     return JSON.stringify([...nodes.values()].map(({ failureRates }) => failureRates));
   };
 
   const seeds = Array.from({ length: 30 }, (_, seed) => seed);
   t.same(
-    seeds.filter((seed) => play(seed, true) !== play(seed, false)),
+    seeds.filter((seed) => play(seed, { hasCache: true }) !== play(seed, { hasCache: false })),
     [],
   );
 });
 
 t.test('many broken nodes are all found', async (t) => {
-  const fleet = new Fleet(40, undefined, 2);
+  const fleet = createFleet({ nodes: 40, slots: 2 });
   fleet.fate = (node) => failIf(Number(node.slice(1)) % 2 === 0);
   t.equal(fleet.submit(600).run(30_000).restart().run().state.counts.succeeded, 600);
   t.equal(fleet.everDegraded.size, 20);
@@ -356,18 +385,21 @@ t.test('a proven node takes the work again once its peers stop doing it', async 
   fleet.submit(200, { maxAttempts: 1 }).run(100_000);
   t.same([...fleet.everDegraded], ['n0']);
 
-  fleet.runMs = 1e9;
-  fleet.submit(10, { ...run('other'), ...on('n1'), priority: 1 });
+  fleet.runMs = FOREVER_MS;
+  fleet.submit(10, { ...forHandler('other'), ...on('n1'), priority: 1 });
   t.equal(fleet.run(360_000).state.counts.pending, 0);
 });
 
 t.test('two broken nodes of four fail no task for good', async (t) => {
   // For over an hour, only last attempts wait, and the broken nodes get nothing to fail.
-  const fleet = Object.assign(new Fleet(4, undefined, 2), { runMs: 600_000, failMs: 1000 });
+  const fleet = Object.assign(createFleet({ nodes: 4, slots: 2 }), {
+    runMs: 600_000,
+    failMs: 1000,
+  });
   fleet.fate = (node) => failIf(node === 'n0' || node === 'n1');
 
-  fleet.submit(60, (i) => run(`h${i % 3}`));
-  t.equal(fleet.run(1e9).state.counts.succeeded, 60);
+  fleet.submit(60, (i) => forHandler(`h${i % 3}`));
+  t.equal(fleet.run(FOREVER_MS).state.counts.succeeded, 60);
 
   fleet.at += 864_000_000;
   fleet.apply();
@@ -380,13 +412,13 @@ t.test('a broken node fails no task for good, however many handlers there are', 
       const fleet = Object.assign(new Fleet(4), { runMs });
       fleet.fate = (node) => failIf(node === 'n0');
 
-      fleet.submit(count, (i) => run(`h${i % 100}`)).run(1e9);
+      fleet.submit(count, (i) => forHandler(`h${i % 100}`)).run(FOREVER_MS);
       t.equal(fleet.state.counts.succeeded, count, `${count} tasks of ${runMs} ms`);
     }
 });
 
 t.test('before there is proof, a slowed node starts a task every few seconds', async (t) => {
-  const fleet = Object.assign(new Fleet(4), { runMs: 1e9 });
+  const fleet = Object.assign(new Fleet(4), { runMs: FOREVER_MS });
   const times = new Set<number>();
   fleet.fate = (node, _, ms) => {
     if (node === 'n0') times.add(ms);
@@ -394,20 +426,23 @@ t.test('before there is proof, a slowed node starts a task every few seconds', a
   };
 
   fleet.submit(300, { maxAttempts: 1 }).run(60_000);
-  const gaps = [...times].slice(1).map((ms, i) => ms - ([...times][i] as number) - fleet.failMs);
+  const startTimes = [...times];
+  // A gap is the time from a failure to the next start. Twelve rounds fit into the minute.
+  const gaps = startTimes.slice(1).map((ms, i) => ms - (startTimes[i] as number) - fleet.failMs);
   t.same(gaps, Array(11).fill(5000));
   t.same([...fleet.everDegraded], []);
 });
 
 t.test('a fast failure earns a node no more work than a success', async (t) => {
-  const count = (fate: Fate, failMs: number): number => {
+  const countStarts = (fate: Fate, failMs: number): number => {
     const fleet = Object.assign(new Fleet(4), { failMs });
     fleet.fate = (node) => (node === 'n0' ? fate : 'ok');
     return fleet.submit(600).run().starts['n0'] as number;
   };
 
-  const healthy = count('ok', 10);
-  for (const failMs of [1, 300, 3000]) t.ok(count('fail', failMs) < healthy / 3, `${failMs} ms`);
+  const healthy = countStarts('ok', 10);
+  for (const failMs of [1, 300, 3000])
+    t.ok(countStarts('fail', failMs) < healthy / 3, `${failMs} ms`);
 });
 
 t.test('bad handlers do not slow the work that succeeds on the node', async (t) => {
@@ -418,7 +453,11 @@ t.test('bad handlers do not slow the work that succeeds on the node', async (t) 
       fleet.fate = (node, task) => failIf(where.includes(node) && task.options.queue === 'bad');
       fleet.submit(400).run(3000);
 
-      fleet.submit(200, (i) => ({ ...run(`h${i % handlers}`), queue: 'bad', maxAttempts: 1 }));
+      fleet.submit(200, (i) => ({
+        ...forHandler(`h${i % handlers}`),
+        queue: 'bad',
+        maxAttempts: 1,
+      }));
       for (let i = 0; i < 4; i++)
         t.same(fleet.run(20_000).loads(), [10, 10, 10, 10], `${handlers} handlers on ${where}`);
     }
@@ -429,7 +468,7 @@ t.test('a task keeps its last attempt for a healthy node, although all are busy'
     const fleet = Object.assign(new Fleet(4), { runMs: 1_800_000 });
     fleet.fate = (node) => failIf(node === 'n0');
 
-    fleet.submit(35, (i) => run(`h${i % handlers}`)).run(1e9);
+    fleet.submit(35, (i) => forHandler(`h${i % handlers}`)).run(FOREVER_MS);
     t.equal(fleet.state.counts.succeeded, 35, `${handlers} handlers`);
   }
 });
@@ -468,13 +507,13 @@ t.test('nodes, queues and explanations say that a node is slowed, while it is', 
 t.test('work that is new on a node does not wait behind the bad handlers', async (t) => {
   for (const handlers of [2, 8])
     for (const maxAttempts of [1, 3]) {
-      const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
+      const fleet = Object.assign(new Fleet(2), { runMs: FOREVER_MS });
       fleet.submit(10, on('n1')).run(1);
 
       fleet.fate = (_, task) => failIf(handlerOf(task.run) !== 'other');
-      fleet.submit(100, (i) => ({ ...run(`h${i % handlers}`), maxAttempts })).run(300_000);
+      fleet.submit(100, (i) => ({ ...forHandler(`h${i % handlers}`), maxAttempts })).run(300_000);
 
-      fleet.submit(10, { ...run('other'), maxAttempts });
+      fleet.submit(10, { ...forHandler('other'), maxAttempts });
       t.same(fleet.run(2000).loads(), [10, 10], `${handlers} handlers, ${maxAttempts} attempts`);
     }
 });
@@ -487,7 +526,7 @@ t.test('a broken node fails the tasks that fill its slots, and few more', async 
     [32, 10],
     [32, 5000],
   ] as const) {
-    const fleet = Object.assign(new Fleet(4, undefined, slots), { failMs });
+    const fleet = Object.assign(createFleet({ nodes: 4, slots }), { failMs });
     fleet.fate = (node) => failIf(node === 'n0');
 
     const { failed } = fleet.submit(300, { maxAttempts: 1 }).run().state.counts;
@@ -502,7 +541,7 @@ t.test('work that has succeeded on a node is not slowed when it returns', async 
     [20, 3, true],
   ] as const) {
     const fleet = new Fleet(4);
-    const bad = (i: number): Options => ({ ...run(`h${i % handlers}`), maxAttempts });
+    const bad = (i: number): Options => ({ ...forHandler(`h${i % handlers}`), maxAttempts });
     fleet.submit(40).run();
     if (hasWorked) fleet.submit(160, bad).run();
 
@@ -518,7 +557,10 @@ t.test('a node that breaks after it has run all handlers fails few tasks', async
   for (const handlers of [5, 30, 100])
     for (const maxAttempts of [1, 2]) {
       const fleet = new Fleet(4);
-      const options = (i: number): Options => ({ ...run(`h${(7 * i) % handlers}`), maxAttempts });
+      const options = (i: number): Options => ({
+        ...forHandler(`h${(7 * i) % handlers}`),
+        maxAttempts,
+      });
       fleet.submit(200, options).run();
 
       fleet.fate = (node) => failIf(node === 'n0');
@@ -542,22 +584,27 @@ t.test('the only node that could run a task is not slowed', async (t) => {
     fleet.submit(100, { ...only, maxAttempts: 1 }).run(300);
     t.equal(fleet.state.counts.failed - failed, 100);
   }
+});
 
+t.test('a node is no longer slowed once the only other node drains', async (t) => {
   const fleet = new Fleet(2);
   fleet.fate = (node) => failIf(node === 'n0');
   fleet.submit(300, { maxAttempts: 1 }).run(10_000);
 
   fleet.fate = () => 'ok';
   fleet.apply({ type: 'setDraining', nodeId: nodeId('n1'), draining: true });
-  t.same(fleet.run(1).loads(), [10, 10], 'nor one that has become the only one');
+  t.same(fleet.run(1).loads(), [10, 10]);
 });
 
 t.test('a node that instances fill is no alternative to a slowed one', async (t) => {
-  const first = new Fleet(2).fill('n1').run(1);
-  first.fate = () => 'fail';
-  first.submit(100, { maxAttempts: 1 }).run(300);
-  t.equal(first.state.counts.failed, 100, 'filled from the start');
+  // `fill` gives all slots of the node to an instance of a service.
+  const fleet = new Fleet(2).fill('n1').run(1);
+  fleet.fate = () => 'fail';
+  fleet.submit(100, { maxAttempts: 1 }).run(300);
+  t.equal(fleet.state.counts.failed, 100, 'filled from the start');
+});
 
+t.test('a node is no longer slowed once an instance fills the other node', async (t) => {
   for (const maxAttempts of [1, 2]) {
     const fleet = new Fleet(2);
     fleet.fate = (node) => failIf(node === 'n0');
@@ -576,10 +623,11 @@ t.test('failure rates count towards the limit of the nodes, and end with the wor
   const fleet = new Fleet(2);
   fleet.fate = () => 'fail';
   const { state } = fleet.submit(1, { maxAttempts: 1 }).run().restart();
+  // The node has one rate for the handler, and one that pools all kinds of work.
   t.equal(state.health.rates, 2);
 
   state.usage.nodeBytes = getNodeLimit(state) - 2 * FAILURE_RATE_BYTES;
-  fleet.submit(1, run('other')).run();
+  fleet.submit(1, forHandler('other')).run();
   t.equal(checkNodeSpace(state, 1)?.usedBytes, getNodeLimit(state), 'and no further');
 
   fleet.restart().apply(register('n0', { incarnation: 'restarted' }));
@@ -591,27 +639,27 @@ t.test('the cluster is at full speed within seconds after an outage', async (t) 
     for (const runMs of [1000, 600_000])
       for (const isOneBusy of [false, true]) {
         const name = `${handlers} handlers, ${runMs} ms, one node busy: ${isOneBusy}`;
-        const fleet = Object.assign(new Fleet(4), { runMs: 1e9 });
+        const fleet = Object.assign(new Fleet(4), { runMs: FOREVER_MS });
         if (isOneBusy) fleet.submit(10, on('n3')).run(1);
 
         fleet.runMs = runMs;
         fleet.fate = () => 'fail';
         for (let i = 0; i < 20; i++) {
           const until = fleet.at + 3000;
-          fleet.submit(5, (n) => run(`h${(5 * i + n) % handlers}`)).run(3000);
+          fleet.submit(5, (n) => forHandler(`h${(5 * i + n) % handlers}`)).run(3000);
           fleet.at = until;
           fleet.apply();
         }
 
         fleet.fate = () => 'ok';
-        fleet.submit(240, (i) => run(`h${i % handlers}`));
+        fleet.submit(240, (i) => forHandler(`h${i % handlers}`));
         t.same(fleet.run(4999).loads(), [10, 10, 10, 10], name);
         t.same([...fleet.everDegraded], [], name);
       }
 });
 
 t.test('tasks that fail at random cost nodes of one slot little time', async (t) => {
-  const fleet = Object.assign(new Fleet(4, undefined, 1), { runMs: 1000, failMs: 1000 });
+  const fleet = Object.assign(createFleet({ nodes: 4, slots: 1 }), { runMs: 1000, failMs: 1000 });
   fleet.fate = (_, { queuedSeq }) => failIf(draw(queuedSeq) < 0.4);
   fleet.submit(800, { maxAttempts: 1 }).run();
   // Without any slowing, 800 tasks of a second take 200 s on four slots.
@@ -624,11 +672,12 @@ t.test('tasks of 1 ms that fail at random cost little time', async (t) => {
     [0.2, 1],
     [0.2, 10],
   ] as const) {
-    const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs: 1, failMs: 1 });
+    const fleet = Object.assign(createFleet({ nodes: 4, slots }), { runMs: 1, failMs: 1 });
     fleet.fate = (_, { queuedSeq }) => failIf(draw(queuedSeq) < share);
 
     const ms = fleet.submit(2000, { maxAttempts: 1 }).run().at - START;
-    t.ok(ms <= (1.1 * 500) / slots, `${share} on ${slots} slots: ${ms} ms`);
+    // Allow 10% more than 2000 tasks of 1 ms need on four nodes without any slowing.
+    t.ok(ms <= (1.1 * 2000) / (4 * slots), `${share} on ${slots} slots: ${ms} ms`);
     t.same([...fleet.everDegraded], []);
   }
 });
@@ -638,6 +687,7 @@ t.test('a rejected task waits for a node that differs, at no cost', async (t) =>
     [30, 'new'],
     [4, ''],
   ] as const) {
+    // Only n2 accepts the tasks. In the large fleet, it stands out by its declared `variant`.
     const fleet = new Fleet(nodes, (i) => (i === 2 ? variant : ''));
     fleet.fate = (node) => (node === 'n2' ? 'ok' : 'reject');
 
@@ -656,12 +706,15 @@ t.test('a rejected task fails when no node is left to try, or after eight moves'
     fleet.fate = () => 'reject';
     t.match(fleet.submit(1).run().state, { epoch: starts, counts: { failed: 1 } });
   }
+});
 
+t.test('rejected tasks fail when the node that they wait for drains', async (t) => {
   const fleet = new Fleet(2);
   fleet.fate = (node) => (node === 'n1' ? 'ok' : 'reject');
   fleet.submit(30).run(1000);
 
   fleet.apply({ type: 'setDraining', nodeId: nodeId('n1'), draining: true });
+  // Of the 30 tasks, 10 are running on n1.
   t.equal(fleet.run(1000).state.counts.failed, 20, 'the node that they waited for is gone');
 });
 
@@ -671,10 +724,17 @@ t.test('a short task backfills behind one that waits although a broken node is f
   fleet.submit(9, { ...on('n1'), timeout: 60_000 }).run(1);
 
   // These slow n0, and then reserve the last slot of n1.
-  fleet.submit(30, (i) => ({ ...run(`h${i % 2}`), maxAttempts: 1, resources: { slots: 2 } }));
+  fleet.submit(30, (i) => ({
+    ...forHandler(`h${i % 2}`),
+    maxAttempts: 1,
+    resources: { slots: 2 },
+  }));
   fleet.run(10_000);
 
-  fleet.submit(2, (i) => ({ ...run('h0'), maxAttempts: 1, timeout: i === 0 ? 0 : 30_000 })).run(1);
+  // t40 has no timeout. t41 is sure to end before the reserved slot can be used, so it may start.
+  fleet
+    .submit(2, (i) => ({ ...forHandler('h0'), maxAttempts: 1, timeout: i === 0 ? 0 : 30_000 }))
+    .run(1);
   t.strictSame(
     ['t40', 't41'].map((id) => fleet.state.tasks.get(taskId(id))?.status.nodeId),
     [null, 'n1'],

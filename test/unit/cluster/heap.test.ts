@@ -13,12 +13,13 @@ t.test(
     const operation = fc.oneof(
       fc.record({ do: fc.constant('push' as const), key: fc.nat(20) }),
       fc.record({ do: fc.constant('remove' as const), at: fc.nat() }),
-      fc.record({ do: fc.constant('later' as const), by: fc.nat(20) }),
+      fc.record({ do: fc.constant('raiseTop' as const), by: fc.nat(20) }),
     );
     fc.assert(
       fc.property(fc.array(operation, { maxLength: 60 }), (operations) => {
         const heap = new Heap<Item>(
           (a, b) => a.key < b.key,
+          // The heap reports each new position of an item, and -1 when it removes the item.
           (item, index) => {
             item.index = index;
           },

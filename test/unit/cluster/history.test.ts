@@ -1,4 +1,14 @@
-/** The managers' side of a task's history (docs/internals/history.md). */
+/**
+ * The managers' side of a task's history (docs/internals/history.md).
+ *
+ * A history is the list of entries from which a handler continues. An attempt appends its steps and
+ * waits with `cluster.write`, which returns the managers' verdict. The managers append `end N` when
+ * the wait at index N is over, and `reopen N` when a retry withdraws entry N. `cluster.suspend`
+ * also appends, and then takes the task off its node.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned.
+ */
 
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { getStepKey, listChildResults, readHistory } from '../../../src/cluster/queries/history.js';
@@ -23,6 +33,7 @@ const A = taskId('a');
 const TICK = { type: 'tick' } as const;
 const RETRY = { type: 'retry', taskId: A } as const;
 const FINAL_ERROR = { error: 'it failed', nonRetryable: true };
+/** A step begins. The handler has seen the entries below the index `seen`, and so acts on them. */
 const begin = (name: string, seen = 0): Entry => ({ kind: 'begin', name, seen });
 const step = (name: string, payload: SerializedValue = '1'): Entry => ({
   kind: 'step',
@@ -54,8 +65,8 @@ const times = <Item>(count: number, make: (index: number) => Item): Item[] =>
   Array.from({ length: count }, (_, index) => make(index));
 
 /** Children named "c" in the workflow `id`. Their ids are ID:0, ID:1 and so on. */
-function children(owner: string, id: string, ...each: Options[]): Entry {
-  const members = each.map((options, index) => ({
+function children(owner: string, id: string, ...memberOptions: Options[]): Entry {
+  const members = memberOptions.map((options, index) => ({
     ...toTemplate((submit('child', options) as CommandOf<'submit'>).task),
     id: `:${index}` as TaskTemplate['id'],
   }));
@@ -85,12 +96,12 @@ function start(options: Options = {}, ...others: string[]) {
     page(from).entries.map(({ kind, name, ref, code, payload }) =>
       [kind, ref ?? name, kind === 'end' ? (code ?? payload) : ''].join(' ').trim(),
     );
-  const countRecords = () =>
+  const countHistoryRecords = () =>
     [...cluster.restarted.records.keys()].filter((key) => /^(i|wd?)\//.test(key)).length;
-  const limit = (settings: CommandOf<'updateSettings'>['settings']) =>
+  const configure = (settings: CommandOf<'updateSettings'>['settings']) =>
     cluster.one({ type: 'updateSettings', settings }, 'ok');
 
-  return { cluster, reader, page, entries, countRecords, limit };
+  return { cluster, reader, page, entries, countHistoryRecords, configure };
 }
 
 t.test('a repeated write changes nothing, and a value replaces the one before', async (t) => {
@@ -105,6 +116,7 @@ t.test('a repeated write changes nothing, and a value replaces the one before', 
 
   t.same(entries(), ['step one', 'step two']);
   t.same(page().values, value('22'));
+  // Each step has one byte, and the latest value has two.
   t.equal(cluster.task('a').status.history?.bytes, 4);
 });
 
@@ -169,6 +181,7 @@ t.test('an operator ends a sleep by its name, and a backoff by a retry', async (
 
 t.test('each wait takes the oldest unused signal, and a resend is known by its id', async (t) => {
   const { cluster, entries } = start();
+  // The payload 9 marks the resends, which repeat a request id and must be ignored.
   cluster.apply(
     signal('m', '1', 'r1'),
     signal('m', '1', 'r2'),
@@ -186,7 +199,10 @@ t.test('each wait takes the oldest unused signal, and a resend is known by its i
   cluster.report('a', 'succeeded');
   cluster.one(signal('m', '3', 'r3'), 'ok');
   cluster.one(signal('m', '3', 'r4'), 'taskFinished');
+});
 
+t.test('a signal needs a task that exists and runs a handler', async (t) => {
+  const { cluster } = start();
   cluster.one({ ...signal('m', '3'), taskId: taskId('program') }, 'taskNotFound');
   cluster.submit('program', { run: { type: 'exec', argv: ['true'] } });
   t.match(cluster.apply({ ...signal('m', '3'), taskId: taskId('program') }), [
@@ -196,6 +212,7 @@ t.test('each wait takes the oldest unused signal, and a resend is known by its i
 
 t.test('unused signals block neither steps nor an awaited signal', async (t) => {
   const { cluster, entries } = start();
+  // A task keeps at most 16 MiB of unused signals, and at most 1000 of them.
   t.match(cluster.apply(signal('junk', compressedValue(17 << 20))), [{ reason: 'tooMany' }]);
 
   const outcomes = cluster.apply(...times(1001, () => signal('junk', '0')));
@@ -208,6 +225,7 @@ t.test('unused signals block neither steps nor an awaited signal', async (t) => 
 
 t.test('a write beyond the limits of its task stores nothing', async (t) => {
   const { cluster, entries } = start();
+  // The limits are 16 MiB, 10,000 values, 100,000 entries, and 64 MiB before compression.
   t.equal(cluster.write('a', [step('small'), step('large', 'x'.repeat(16 << 20))]), 'tooLarge');
 
   const values = times(10_001, (index) => ({ name: `${index}`, payload: '1', seen: 0 }));
@@ -236,6 +254,7 @@ t.test(
         times(rounds, (n) => [step(`s${n}`, '1'.repeat(500)), sleep(`z${n}`, 1e6)]).flat(),
       );
 
+      // Take the changes so far, so that only those of the last step are measured.
       cluster.leader.take();
       cluster.write('a', [step('last')]);
       return takeChanges(cluster.state).changes.reduce(
@@ -274,6 +293,7 @@ t.test('only a newly finished step renews the budget for lost workers', async (t
 
 t.test('a plain retry withdraws only the errors on which the handler has not acted', async (t) => {
   const { cluster, entries } = start();
+  // The handler has acted on the failure of "ship" by beginning a refund, which has failed too.
   cluster.write('a', [failure('ship'), begin('refund', 1), failure('refund')]);
   cluster.report('a', 'failed', FINAL_ERROR);
 
@@ -281,6 +301,7 @@ t.test('a plain retry withdraws only the errors on which the handler has not act
   t.same(entries(3), ['reopen 2']);
 
   cluster.place();
+  // Now no error is left to withdraw. A retry is still allowed after a mistake in the code.
   cluster.write('a', [step('refund')]);
   cluster.report('a', 'failed', {
     ...FINAL_ERROR,
@@ -291,6 +312,7 @@ t.test('a plain retry withdraws only the errors on which the handler has not act
 
   cluster.place();
   cluster.report('a', 'failed', FINAL_ERROR);
+  // After any other error, a retry would only replay the same failure.
   t.match(cluster.one(RETRY, 'retryRejected').reason, /failure of "ship".*retry --fresh a$/);
 });
 
@@ -301,6 +323,7 @@ t.test('after a retry a timeout begins anew, and a sleep keeps its date', async 
   cluster.wait(100).report('a', 'failed', FINAL_ERROR);
   t.equal(nextDueMs(cluster.state), null);
 
+  // The retry comes at 1000 ms, so the timeout of 100 ms now ends at 1100 ms.
   cluster.wait(900).one(RETRY, 'ok');
   t.same(
     cluster.state.histories.listWaits(A).map(({ until }) => until - at),
@@ -321,13 +344,14 @@ t.test('a cancel is withdrawn only if nothing was undone', async (t) => {
 
   cluster.place();
   cluster.apply(cancel);
+  // The handler has seen all seven entries, including the second cancel.
   cluster.write('a', [begin('undo', 7), step('undo')]);
   cluster.report('a', 'cancelled');
   t.match(cluster.one(RETRY, 'retryRejected').reason, containing('acted on the cancel'));
 });
 
 t.test('only starting afresh changes the key of steps, and it drops signals', async (t) => {
-  const { cluster, countRecords } = start();
+  const { cluster, countHistoryRecords } = start();
   const keys = [RETRY, { ...RETRY, fresh: true } as const].map((retry) => {
     cluster.write('a', [step('s'), sleep('z', 1e6)]);
     cluster.apply(signal('approved', '1'));
@@ -338,7 +362,7 @@ t.test('only starting afresh changes the key of steps, and it drops signals', as
   });
 
   t.same(keys, ['a', 'a~1']);
-  t.equal(countRecords(), 0);
+  t.equal(countHistoryRecords(), 0);
 
   cluster.write('a', [children('a', 'w', {})]);
   t.equal(getStepKey(cluster.state, cluster.task('w:0')), 'key:0', 'it does not depend on the id');
@@ -381,6 +405,7 @@ t.test('failed children are retried when their parent runs again, if they can be
   t.same(cluster.place(), { a: 'n' });
 
   cluster.report('a', 'running');
+  // This time the child acts on its failure, so it can only start afresh.
   fail([failure('ship'), begin('refund', 3), step('refund')]);
   t.same(entries(1), ['end 0 childFailed', 'reopen 1', 'end 0 childFailed']);
   t.match(cluster.one(RETRY, 'retryRejected').reason, /child w:0 .*--fresh w:0$/);
@@ -391,9 +416,11 @@ t.test('failed children are retried when their parent runs again, if they can be
 
 t.test('children that could never run are refused', async (t) => {
   const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'ignore' } as const;
-  const { cluster, entries, limit } = start({ unique });
-  limit({ maxStateBytes: 20_000 });
+  const { cluster, entries, configure } = start({ unique });
+  configure({ maxStateBytes: 20_000 });
 
+  // The reasons: the parent holds the key, the deadline has passed, the id is taken, and the
+  // children alone exceed the limit of the state.
   for (const refused of [
     children('a', 'w', { unique }),
     children('a', 'w', { deadline: 1 }),
@@ -405,10 +432,10 @@ t.test('children that could never run are refused', async (t) => {
 });
 
 t.test('on a full disk one attempt goes on, begun ones wait, and no other begins', async (t) => {
-  const { cluster, limit } = start({}, 'b', 'new');
+  const { cluster, configure } = start({}, 'b', 'new');
   for (const id of ['a', 'b']) cluster.write(id, [step('1', '1'.repeat(1000)), wait('go')]);
 
-  limit({ maxPayloadStorageBytes: 1000 });
+  configure({ maxPayloadStorageBytes: 1000 });
   t.same(
     ['a', 'b', 'new'].map((id) => cluster.write(id, [step('2')])),
     ['accepted', 'stateFull', 'superseded'],
@@ -426,11 +453,12 @@ t.test('on a full disk one attempt goes on, begun ones wait, and no other begins
 });
 
 t.test('in a full state, one line of descent at a time starts children', async (t) => {
-  const { cluster, limit } = start({}, 'b');
+  const { cluster, configure } = start({}, 'b');
   for (const id of ['a', 'b']) cluster.write(id, [step('1')]);
   cluster.apply(...times(60, (n) => submit(`backlog${n}`, { delay: 1e6 })));
-  limit({ maxStateBytes: Math.floor(stateBytes(cluster.state) * 0.95) });
+  configure({ maxStateBytes: Math.floor(stateBytes(cluster.state) * 0.95) });
 
+  // `a` is the first to exceed the limit, so `b` is postponed. The step of `b` is stored anyway.
   cluster.suspend('a', [children('a', 'w', {})]);
   t.equal(cluster.write('b', [step('2'), children('b', 'x', {})]), 'superseded');
   t.match(cluster.task('b').status, {
@@ -439,6 +467,7 @@ t.test('in a full state, one line of descent at a time starts children', async (
     history: { length: 2, steps: 2 },
   });
 
+  // The child of `a` may have children too. Once all three have ended, it is the turn of `b`.
   cluster.place();
   cluster.suspend('w:0', [children('w:0', 'v', {})]);
   for (const id of ['v:0', 'w:0', 'a']) {
@@ -449,7 +478,8 @@ t.test('in a full state, one line of descent at a time starts children', async (
 
   t.equal(cluster.write('b', [children('b', 'x', {})]), 'accepted');
 
-  limit({ maxStateBytes: 1000 });
+  // Far above the limit, even the number of parallel waits is restricted.
+  configure({ maxStateBytes: 1000 });
   t.same(
     [1, 2].map((n) => cluster.write('b', [sleep(`z${n}`, 1e6)])),
     ['accepted', 'superseded'],
@@ -457,7 +487,7 @@ t.test('in a full state, one line of descent at a time starts children', async (
 });
 
 t.test('a purge deletes a long history in several batches', async (t) => {
-  const { cluster, countRecords } = start();
+  const { cluster, countHistoryRecords } = start();
   cluster.write('a', [...times(2500, (n) => step(`${n}`)), wait('never')], {
     values: [{ name: 'v', payload: '1', seen: 0 }],
   });
@@ -465,11 +495,11 @@ t.test('a purge deletes a long history in several batches', async (t) => {
   cluster.report('a', 'succeeded');
 
   cluster.apply({ type: 'purge', upTo: 1 });
-  t.ok(countRecords() > 500);
+  t.ok(countHistoryRecords() > 500);
   t.equal(nextDueMs(cluster.state), cluster.at);
 
   cluster.apply(TICK);
-  t.same([countRecords(), nextDueMs(cluster.state)], [0, null]);
+  t.same([countHistoryRecords(), nextDueMs(cluster.state)], [0, null]);
 });
 
 t.test('the pages of the view have each row once, the last first', async (t) => {
@@ -498,7 +528,7 @@ t.test('a cancel that comes before the first step keeps that step from running',
 });
 
 t.test('an undoing task, its log and its wait for children survive restarts', async (t) => {
-  const { cluster, countRecords } = start();
+  const { cluster, countHistoryRecords } = start();
   const countLogs = () =>
     [...cluster.restarted.records.keys()].filter((key) => /^tl\//.test(key)).length;
   cluster.write('a', [children('a', 'w', {})]);
@@ -513,6 +543,7 @@ t.test('an undoing task, its log and its wait for children survive restarts', as
       run: { type: 'handler', name: 'work', input: 'x'.repeat(100_000) },
     }) as CommandOf<'submit'>
   ).task;
+  // The handler returns a large result, but the task stays unfinished until its child has stopped.
   cluster.report('a', 'succeeded', { payload });
   t.same([cluster.place(), cluster.stateOf('a')], [{}, 'pending']);
   cluster.one({ type: 'deleteTask', taskId: A, retryWindowMs: 0 }, 'taskNotFinished');
@@ -522,7 +553,7 @@ t.test('an undoing task, its log and its wait for children survive restarts', as
 
   cluster.apply({ type: 'purge', upTo: 100 });
   cluster.apply(TICK);
-  t.same([countLogs(), countRecords(), stateBytes(cluster.state)], [0, 0, 0]);
+  t.same([countLogs(), countHistoryRecords(), stateBytes(cluster.state)], [0, 0, 0]);
 });
 
 t.test('only the attempt that has suspended a task resumes it, and only by a note', async (t) => {
@@ -533,13 +564,14 @@ t.test('only the attempt that has suspended a task resumes it, and only by a not
   cluster.register('other');
 
   const note: Entry = { kind: 'note', name: 'awaited', payload: '1' };
-  const send = (from: string, written: Entry[], own = epoch) => {
+  const send = (from: string, written: Entry[], ofEpoch = epoch) => {
     const write = { seq: 1_000_000, entries: written, values: [] };
-    const items = [{ taskId: A, epoch: own, state: 'running', progress: null, write } as const];
+    const items = [{ taskId: A, epoch: ofEpoch, state: 'running', progress: null, write } as const];
     for (const { id, session } of cluster.state.nodes.values())
       if (id === from) cluster.one({ type: 'report', nodeId: id, session, items }, 'reported');
   };
 
+  // These are ignored: another node, another epoch, and writes with anything but a note.
   send('other', [note]);
   send('n', [note], (epoch + 1) as typeof epoch);
   send('n', [step('late')]);
@@ -564,6 +596,7 @@ t.test(
       settings: { rateLimit },
       merge: true,
     });
+    // Later entries have shorter delays, so entry 49 is due first, then 48, and so on.
     const backoff = (n: number): Entry => ({ kind: 'backoff', name: `${n}`, delay: 100 - n });
     // The last is from a worker of 0.5.0, which knows of no limit for it.
     cluster.write('a', [...times(50, (n) => ({ ...backoff(n), totalDelay: 100 })), backoff(0)]);
@@ -596,6 +629,7 @@ t.test('a postponed step is no failure, and its task is not retrying', async (t)
     return [cluster.events.filter(({ type }) => type === 'tried').length, retrying?.size ?? -1];
   };
 
+  // A backoff whose count of tries has not risen is a postponement.
   const postponed = [0, 0];
   t.same([0, 1, 1, 2].map(backOff), [postponed, [1, 1], postponed, [1, 1]]);
 });

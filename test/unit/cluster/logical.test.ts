@@ -1,4 +1,9 @@
-/** The digest by which managers compare their states. It covers the content, not the layout. */
+/**
+ * The digest by which managers compare their states. It covers the content, not the layout.
+ *
+ * A *pack* is a record with several tasks or events. The keys of packs begin with t/ for unfinished
+ * tasks, f/ for finished ones, and h/ or hp/ for events.
+ */
 
 import * as codec from '../../../src/cluster/codec/records.js';
 import { COMPARED_RANGES } from '../../../src/cluster/state/logical.js';
@@ -53,6 +58,7 @@ t.test('the digest does not depend on when and how a replica writes', async (t) 
     for (const [n, command] of commands.entries()) {
       replica.apply({ at: 1000 + n, commands: [command] }, n + 1);
       if (n % writeEvery !== 0) continue;
+      // Start a write of the changed records, and complete it.
       replica.take();
       replica.durable();
       if (writeEvery === 7) replica.restart();
@@ -75,6 +81,7 @@ t.test('the digest does not depend on when and how a replica writes', async (t) 
     'all records but event packs count',
   );
 
+  /** The records, with one text replaced in each pack of finished tasks. */
   const edit = (from: string, to: string): Records =>
     Array.from(records, ([key, value]) => [
       key,
@@ -96,7 +103,9 @@ t.test('every kind of entity counts, also one that this build does not know', as
     );
     t.not(digestOf([[gte, Uint8Array.of(1)]]), digestOf([[gte, Uint8Array.of(2)]]), gte);
   }
+});
 
+t.test('the key and values of an unknown record count, but not the order of fields', async (t) => {
   const digestOfRecord = (key: string, value: unknown): string => digestOf([[key, json(value)]]);
   t.equal(digestOfRecord('new/1', { a: 1, b: [2] }), digestOfRecord('new/1', { b: [2], a: 1 }));
   t.not(digestOfRecord('new/1', { a: 1, b: [2] }), digestOfRecord('new/1', { a: 1, b: [3] }));
@@ -105,6 +114,7 @@ t.test('every kind of entity counts, also one that this build does not know', as
 
 t.test('every field of every table counts, unless it has its default', async (t) => {
   const schedule = { id: 's', task: BLANK_SPEC };
+  // A table maps fields to their defaults. `toRecords` stores an entity with the given fields.
   const tables: Record<string, [table: object, toRecords: (fields: object) => Records]> = {
     option: [STORED_OPTIONS, (fields) => pack({ ...TASK, ...withOptions(SPEC, fields) })],
     status: [NEW_STATUS, (fields) => pack(withStatus(TASK, fields))],
@@ -141,7 +151,9 @@ t.test('every field of every table counts, unless it has its default', async (t)
       label,
     );
   }
+});
 
+t.test('results that differ beyond the precision of a double have different digests', async (t) => {
   const withValue = (text: string): string =>
     digestOf(pack(withStatus(TASK, { result: { ...NO_RESULT, payload: text } })));
   t.not(withValue('9007199254740993'), withValue('9007199254740992'), 'numbers are exact');

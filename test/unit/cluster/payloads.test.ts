@@ -2,6 +2,12 @@
  * Large inputs and results. Each operation runs on a leader, a follower and a replica that
  * restarts. They must read the same inputs, and the restart checks that no record is lost or left
  * behind.
+ *
+ * A *payload* is such a value in a record of its own, whose key begins with i/. A purge removes the
+ * finished tasks up to the number `upTo`, in the order of finishing.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
 import { toStoredPayload, toTemplateInput } from '../../../src/cluster/codec/payload.js';
@@ -34,7 +40,7 @@ const runOf = (cluster: Cluster, id: string) => viewOf(cluster, id).run;
 const toPayload = (value: unknown) => toStoredPayload(encodeValue(value) as EncodedPayload);
 const cancel = (cluster: Cluster, id: string) =>
   cluster.one({ type: 'cancel', taskId: taskId(id), reason: '' }, 'ok');
-const storedPayloads = (cluster: Cluster): number =>
+const countStoredPayloads = (cluster: Cluster): number =>
   [...cluster.restarted.records.keys()].filter((key) => key.startsWith('i/')).length;
 
 t.test('a payload is written once, whatever happens to its task, until it is purged', async (t) => {
@@ -58,10 +64,10 @@ t.test('a payload is written once, whatever happens to its task, until it is pur
   cluster.place();
   cluster.report('a', 'succeeded');
   t.ok(takeChanges(cluster.state).changes.every(({ key }) => !key.startsWith('i/')));
-  t.equal(storedPayloads(cluster), 1);
+  t.equal(countStoredPayloads(cluster), 1);
 
   cluster.one({ type: 'purge', upTo: 2 }, 'ok');
-  t.equal(storedPayloads(cluster), 0);
+  t.equal(countStoredPayloads(cluster), 0);
 });
 
 t.test('inputs of all sizes are read back', async (t) => {
@@ -71,7 +77,8 @@ t.test('inputs of all sizes are read back', async (t) => {
   cluster.apply(...Array.from({ length: 40 }, (_, n) => submit(`t${n}`, { run: run(n) })));
 
   for (let n = 0; n < 40; n++) t.same(runOf(cluster, `t${n}`), run(n));
-  t.equal(storedPayloads(cluster), 23);
+  // With its two quotes, an input exceeds 2048 bytes from n = 17 on.
+  t.equal(countStoredPayloads(cluster), 23);
 });
 
 t.test('a repeated submit is compared as bytes, and stores nothing', async (t) => {
@@ -88,10 +95,10 @@ t.test('a repeated submit is compared as bytes, and stores nothing', async (t) =
 
   cancel(cluster, 'a');
   cluster.one(submit('a', large('a')), 'existing');
-  t.equal(storedPayloads(cluster), 1);
+  t.equal(countStoredPayloads(cluster), 1);
 
   cluster.one({ type: 'deleteTask', taskId: taskId('a'), retryWindowMs: 1000 }, 'ok');
-  t.equal(storedPayloads(cluster), 0);
+  t.equal(countStoredPayloads(cluster), 0);
   cluster.one(submit('a', large('a')), 'existing');
   cluster.one(submit('a', large('b')), 'taskConflict');
 });
@@ -109,7 +116,7 @@ t.test('a task that takes the place of another keeps its own input', async (t) =
 
   cluster.one({ type: 'purge', upTo: 1 }, 'ok');
   t.same(runOf(cluster, 'b'), large('b').run);
-  t.equal(storedPayloads(cluster), 1);
+  t.equal(countStoredPayloads(cluster), 1);
 });
 
 t.test('each run of a schedule has its own payload, which outlives the schedule', async (t) => {
@@ -142,7 +149,7 @@ t.test('each run of a schedule has its own payload, which outlives the schedule'
 
   cluster.one({ type: 'removeSchedule', id }, 'ok');
   t.same(runOf(cluster, 'b'), large('s', 50_000).run);
-  t.equal(storedPayloads(cluster), 1);
+  t.equal(countStoredPayloads(cluster), 1);
 });
 
 t.test('payloads have a limit of their own, which holds back no small task', async (t) => {
@@ -157,7 +164,7 @@ t.test('payloads have a limit of their own, which holds back no small task', asy
   cancel(cluster, 'a');
   cluster.submit('b', large('b'));
   cluster.one({ type: 'retry', taskId: taskId('a') }, 'stateFull');
-  t.equal(storedPayloads(cluster), 2);
+  t.equal(countStoredPayloads(cluster), 2);
 });
 
 t.test('a damaged, swapped or missing record is never taken for the input', async (t) => {
@@ -197,25 +204,30 @@ t.test('a large result has a record until its task is retried or purged', async 
   const cluster = new Cluster();
   cluster.register('n');
   cluster.submit('a', { maxAttempts: 2, backoff: { delay: 0 } });
-  const report = (state: 'failed' | 'succeeded', value: unknown): number => {
+  const endAndCountPayloads = (state: 'failed' | 'succeeded', value: unknown): number => {
     cluster.wait(1000).place();
     cluster.report('a', state, { payload: toPayload(value) });
-    return storedPayloads(cluster);
+    return countStoredPayloads(cluster);
   };
 
-  t.equal(report('failed', large('1')), 0, 'the result of an attempt that is repeated is not kept');
-  t.equal(report('failed', large('2')), 1);
+  t.equal(
+    endAndCountPayloads('failed', large('1')),
+    0,
+    'the result of an attempt that is repeated is not kept',
+  );
+  t.equal(endAndCountPayloads('failed', large('2')), 1);
   t.same(viewOf(cluster, 'a').result?.value, large('2'));
 
   cluster.one({ type: 'retry', taskId: taskId('a') }, 'ok');
-  t.equal(storedPayloads(cluster), 0);
+  t.equal(countStoredPayloads(cluster), 0);
 
-  t.equal(report('succeeded', new Uint8Array()), 1);
+  // Binary data always gets a record, even if it is empty.
+  t.equal(endAndCountPayloads('succeeded', new Uint8Array()), 1);
   cluster.leader.restart();
   t.same(viewOf(cluster, 'a').result?.value, new Uint8Array());
 
   cluster.wait(1e6).one({ type: 'purge', upTo: 2 }, 'ok');
-  t.equal(storedPayloads(cluster), 0);
+  t.equal(countStoredPayloads(cluster), 0);
 });
 
 t.test(
@@ -246,14 +258,14 @@ t.test('the result of a purged task is freed once no dependent needs it', async 
   cluster.place();
   cluster.report('a', 'succeeded', { payload: toPayload(large('a')) });
 
-  const purge = (): number => {
+  const purgeAndCountPayloads = (): number => {
     cluster.one({ type: 'purge', upTo: cluster.state.finishedSeq, retryWindowMs: 60_000 }, 'ok');
-    return storedPayloads(cluster);
+    return countStoredPayloads(cluster);
   };
-  t.same([purge(), purge()], [1, 1]);
+  t.same([purgeAndCountPayloads(), purgeAndCountPayloads()], [1, 1]);
 
   cancel(cluster, 'b');
-  t.equal(purge(), 0);
+  t.equal(purgeAndCountPayloads(), 0);
   cluster.one(submit('a'), 'existing');
   t.equal(submitDependent('c'), 'dependencyNotFound', 'it would get no result');
 });

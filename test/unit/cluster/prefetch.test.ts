@@ -1,7 +1,16 @@
-/** What `assign` allows to be prefetched, and what the loss of such a task costs. */
+/**
+ * What `assign` allows to be prefetched, and what the loss of such a task costs.
+ *
+ * A *prefetched* task is assigned to a full node, where it waits for the next free slot. The worker
+ * may *hand it back* without having started it.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned.
+ */
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { HANDED_BACK } from '../../../src/model/prefetch.js';
+import type { QueuePatch } from '../../../src/model/queue.js';
 import t from '../../exact-tap.js';
 import { Cluster } from './helpers.js';
 
@@ -19,6 +28,7 @@ const startWorker = (cluster: Cluster, options: Parameters<Cluster['register']>[
     ...options,
   });
 
+/** The only slot of the node is taken by the task `first`. */
 function withFullNode(
   options: Parameters<typeof startWorker>[1] = {},
   first: Request = {},
@@ -85,12 +95,15 @@ t.test('a task under a limit of its queue or group is not prefetched', async (t)
     { perGroup: { rateLimit } },
   ];
 
-  for (const settings of [...limits, { weight: 2 }]) {
+  const canPrefetchUnder = (settings: QueuePatch): boolean => {
     const cluster = withFullNode();
     cluster.one({ type: 'upsertQueue', name: 'q', settings, merge: false }, 'ok');
     cluster.submit('task', { queue: 'q', group: 'g' });
-    t.equal(prefetch(cluster, 'task'), 'weight' in settings, JSON.stringify(settings));
-  }
+    return prefetch(cluster, 'task');
+  };
+
+  for (const limit of limits) t.equal(canPrefetchUnder(limit), false, JSON.stringify(limit));
+  t.equal(canPrefetchUnder({ weight: 2 }), true, 'a weight is no limit');
 });
 
 t.test(
@@ -101,15 +114,20 @@ t.test(
       'no feature': withFullNode({ capabilities: { ...CAPABILITIES, features: [] } }),
       'a preemptible job': withFullNode({}, { preemptible: true }),
       'a limit below its slots': withFullNode({ capabilities: limited, capacity: { slots: 2 } }),
-      'a limit that equals its slots': withFullNode({ capabilities: limited }),
     };
 
     for (const [name, cluster] of Object.entries(clusters)) {
       cluster.submit('task');
-      t.equal(prefetch(cluster, 'task'), name === 'a limit that equals its slots', name);
+      t.equal(prefetch(cluster, 'task'), false, name);
     }
   },
 );
+
+t.test('a limit for the handler that equals the slots does not prevent a prefetch', async (t) => {
+  const cluster = withFullNode({ capabilities: { ...CAPABILITIES, concurrency: { work: 1 } } });
+  cluster.submit('task');
+  t.equal(prefetch(cluster, 'task'), true);
+});
 
 t.test(
   'a task that was handed back keeps its place and attempts, and is not prefetched again',
@@ -141,6 +159,7 @@ t.test('the loss of a prefetched task is recorded, but does not count', async (t
   const failedAttempts = cluster.events.filter(({ type }) => type === 'tried');
   t.equal(failedAttempts.length, 1, 'only the task that had the slot has a failed attempt');
 
+  // The second loss is the first that counts, and the third exceeds `maxLostAttempts`.
   t.same(cluster.place(), { task: 'n' });
   startWorker(cluster);
   t.match(cluster.task('task').status, { state: 'pending', backoffUntil: 0, quarantinedUntil: 0 });
@@ -164,7 +183,10 @@ t.test('once its start is reported, the loss of a prefetched task counts', async
 
 t.test('a hand-back does not restart unique.maxWait', async (t) => {
   const unique = { key: 'k', ttl: 0, maxWait: 5000, onConflict: 'coalesce' } as const;
-  for (const error of [HANDED_BACK, 'the worker shut down']) {
+  for (const { error, keepsWaitStart } of [
+    { error: HANDED_BACK, keepsWaitStart: true },
+    { error: 'the worker shut down', keepsWaitStart: false },
+  ]) {
     const cluster = withFullNode();
     cluster.submit('a', { unique });
     const since = cluster.task('a').status.debouncedSince;
@@ -172,7 +194,7 @@ t.test('a hand-back does not restart unique.maxWait', async (t) => {
 
     cluster.wait(100).report('a', 'released', { error });
     cluster.submit('b', { unique, delay: 1000 });
-    t.equal(cluster.task('b').status.debouncedSince === since, error === HANDED_BACK, error);
+    t.equal(cluster.task('b').status.debouncedSince === since, keepsWaitStart, error);
   }
 });
 
@@ -202,9 +224,12 @@ function withMarkedTask(cluster = withFullNode()): Cluster {
 }
 
 t.test('a marked task is cancelled if it is handed back or lost', async (t) => {
-  for (const end of [
-    (cluster: Cluster) => cluster.report('task', 'released', { error: HANDED_BACK }),
-    startWorker,
+  const handBack = (cluster: Cluster) => cluster.report('task', 'released', { error: HANDED_BACK });
+  const crashWorker = (cluster: Cluster) => startWorker(cluster);
+
+  for (const { end, handBacks } of [
+    { end: handBack, handBacks: 1 },
+    { end: crashWorker, handBacks: 0 },
   ]) {
     const cluster = withMarkedTask();
     t.match(cluster.task('task').status, { state: 'assigned', cancelRequested: false });
@@ -212,7 +237,7 @@ t.test('a marked task is cancelled if it is handed back or lost', async (t) => {
     end(cluster);
     t.match(cluster.task('task').status, { state: 'cancelled', result: { error: 'emptied' } });
     const count = (type: string) => cluster.events.filter((event) => event.type === type).length;
-    t.equal(count('handedBack'), end === startWorker ? 0 : 1);
+    t.equal(count('handedBack'), handBacks);
   }
 });
 
@@ -227,7 +252,9 @@ t.test('a marked task that has started is like any running task', async (t) => {
     end(cluster);
     t.match(cluster.task('task').status, { state, prefetchCancel: null });
   }
+});
 
+t.test('a task cannot be marked again once it has started', async () => {
   const cluster = withMarkedTask();
   cluster.report('task', 'running');
   cluster.one({ type: 'cancel', taskId: taskId('task'), reason: '', unlessStarted: true }, 'stale');

@@ -1,4 +1,14 @@
-/** Workers that crash, and the tasks suspected of causing it. */
+/**
+ * Workers that crash, and the tasks suspected of causing it.
+ *
+ * A task that is lost twice in a row is *quarantined*: it must run alone on a node. If the worker
+ * then crashes again, the task fails as *poisonous*. The managers recognize a crash by the worker's
+ * `incarnation`, which has the form WORKER.START or WORKER.START.BOOT.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned. `events` are those of
+ * the latest batch, where `placeable` wakes the scheduler.
+ */
 
 import { nodeId, session } from '../../../src/model/ids.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
@@ -59,6 +69,7 @@ t.test('a poisonous task fails at its third crash, despite a backoff and a backl
   cluster.submit('poison', { backoff: { delay: 600_000, maxDelay: 600_000 } });
   for (let n = 0; n < 10; n++) cluster.submit(`long-${n}`);
 
+  // Twice the task shares the four slots with others. Then it runs alone.
   for (const jobs of [4, 4, 1]) {
     t.equal(Object.keys(cluster.place()).length, jobs);
     restartWorker(cluster);
@@ -142,19 +153,18 @@ t.test(
       'silence is no evidence that a process ended',
     );
     t.match(cluster.task('new').status, { state: 'pending', attempt: 1, quarantinedUntil: 0 });
-
-    const alone = afterTwoCrashes(['a', 'b']);
-    alone.place();
-    loseNode(alone);
-    restartWorker(alone);
-    t.match(
-      alone.task('a').status,
-      { state: 'pending', attempt: 3 },
-      'one silent node does not convict a task, even if it ran alone',
-    );
-    t.same(alone.place(), { a: 'n' }, 'but it is not cleared: still one at a time');
   },
 );
+
+t.test('a silent node neither convicts nor clears a task that ran alone', async (t) => {
+  const cluster = afterTwoCrashes(['a', 'b']);
+  cluster.place();
+
+  loseNode(cluster);
+  restartWorker(cluster);
+  t.match(cluster.task('a').status, { state: 'pending', attempt: 3 });
+  t.same(cluster.place(), { a: 'n' }, 'the tasks still run one at a time');
+});
 
 t.test('takeovers of its node by another worker never make a task poisonous', async (t) => {
   const cluster = afterTwoCrashes(['a']);
@@ -164,6 +174,7 @@ t.test('takeovers of its node by another worker never make a task poisonous', as
   t.match(cluster.task('a').status, { state: 'pending', result: null });
 
   t.same(cluster.place(), { a: 'n' });
+  // This incarnation has no worker id at all.
   cluster.register('n', { incarnation: 'without' });
   t.match(cluster.task('a').status, { state: 'pending', attempt: 4 });
 });
@@ -187,7 +198,8 @@ t.test('reboots never make a task poisonous, but a crash within one boot does', 
 
 t.test('suspicion expires', async (t) => {
   const cluster = afterTwoCrashes(['a', 'b'], 10_000);
-  const untilMs = cluster.at + 60_000 + 2 * 20_000;
+  const totalRanMs = 2 * 10_000;
+  const untilMs = cluster.at + 60_000 + 2 * totalRanMs;
   t.equal(
     cluster.task('a').status.quarantinedUntil,
     untilMs,
@@ -211,9 +223,11 @@ t.test('suspicion expires', async (t) => {
     { state: 'pending', quarantinedUntil: cluster.at + 60_000 + 2 * 100_000 },
     'it was not alone: nothing is proved',
   );
+});
 
-  const long = afterTwoCrashes(['a', 'b', 'c', 'd'], 86_400_000);
-  t.equal(long.task('a').status.quarantinedUntil, long.at + 600_000, 'ten minutes at most');
+t.test('a quarantine lasts ten minutes at most, however long the tasks have run', async (t) => {
+  const cluster = afterTwoCrashes(['a', 'b', 'c', 'd'], 86_400_000);
+  t.equal(cluster.task('a').status.quarantinedUntil, cluster.at + 600_000);
 });
 
 t.test('any result that the worker reports clears the suspicion', async (t) => {
@@ -235,6 +249,7 @@ t.test('if every node is busy, one is reserved for quarantined tasks', async (t)
   cluster.register('m', { capacity: { slots: 2 } });
   cluster.register('l', { capacity: { slots: 2 }, labels: { large: 'yes' } });
 
+  // Fill both slots of l, and one of the two slots of m.
   const large = [{ label: 'large', operator: 'exists' as const }];
   for (const id of ['l1', 'l2']) cluster.submit(id, { constraints: large });
   cluster.one(
@@ -306,6 +321,7 @@ t.test('a task that excludes the only empty node does not keep others from it', 
   cluster.place();
 
   restartWorker(cluster);
+  // The node `other` rejects a and b, so they will avoid it from now on.
   const items = ['a', 'b'].map((id) => ({
     ...item(id, cluster.task(id).status.epoch, 'failed'),
     rejected: true as const,
@@ -317,6 +333,7 @@ t.test('a task that excludes the only empty node does not keep others from it', 
   cluster.submit('c', options);
   t.same(cluster.place(), { a: 'n', b: 'n', c: 'n' });
 
+  // Two crashes of n put all three tasks in quarantine.
   restartWorker(cluster);
   cluster.place();
   for (const id of ['a', 'b', 'c']) cluster.report(id, 'running');

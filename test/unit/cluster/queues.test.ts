@@ -1,4 +1,14 @@
-/** Settings, limits, order and counts of queues. Each operation runs on three replicas; one restarts. */
+/**
+ * Settings, limits, order and counts of queues. Each operation runs on three replicas; one
+ * restarts.
+ *
+ * Tasks are in the queue `work` unless they name another one. A *group* is a part of a queue, such
+ * as the tasks of one customer.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned. `events` are those of
+ * the latest batch, where `placeable` wakes the scheduler.
+ */
 
 import assert from 'node:assert/strict';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
@@ -20,7 +30,9 @@ import t from '../../exact-tap.js';
 import { bare, Cluster, submit } from './helpers.js';
 
 const HOUR = 3_600_000;
-const upsert = (settings: QueuePatch, name = 'work', merge = false): Command => ({
+/** `view` reports that no node could run a task of this many slots. */
+const TOO_MANY_SLOTS = 99;
+const upsert = (settings: QueuePatch, name = 'work', { merge = false } = {}): Command => ({
   type: 'upsertQueue',
   name,
   settings,
@@ -29,6 +41,7 @@ const upsert = (settings: QueuePatch, name = 'work', merge = false): Command => 
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 const retry = (id: string): Command => ({ type: 'retry', taskId: taskId(id) });
 const ids = (prefix: string, count: number) => Array.from({ length: count }, (_, n) => prefix + n);
+/** Submits PREFIX0, PREFIX1 and so on. By default they are in the group PREFIX. */
 const submitMany = (
   prefix: string,
   count: number,
@@ -46,8 +59,9 @@ class QueueCluster extends Cluster {
 
   /** Returns the tasks that the scheduler starts. */
   start(): string[] {
-    if ((nextDueMs(this.state) ?? this.at) <= this.at && this.state.nowMs < this.at)
-      this.apply({ type: 'tick' });
+    const isBeforeNextTimer = this.at < (nextDueMs(this.state) ?? this.at);
+    const hasTimePassed = this.state.nowMs < this.at;
+    if (hasTimePassed && !isBeforeNextTimer) this.apply({ type: 'tick' });
     return Object.keys(this.place());
   }
 
@@ -75,10 +89,16 @@ class QueueCluster extends Cluster {
   }
 
   view(name = 'work') {
-    return queueView(this.state, name, this.at, (task) => task.options.resources.slots < 99);
+    return queueView(
+      this.state,
+      name,
+      this.at,
+      (task) => task.options.resources.slots < TOO_MANY_SLOTS,
+    );
   }
 }
 
+/** The same limits can be set for a whole queue, or for each of its groups. */
 const SCOPES = {
   queue: (limits: QueuePatch) => upsert(limits),
   group: (perGroup: QueuePatch) => upsert({ perGroup }),
@@ -186,6 +206,7 @@ for (const [scope, limit] of Object.entries(SCOPES)) {
 
       cluster.wait(999).apply(...submitMany('a', 8));
       t.same(
+        // The burst of 2 starts at once. The next start comes 250 ms later, not at the full second.
         [0, 2, 248].map((ms) => cluster.wait(ms).startAll().length),
         [2, 0, 1],
       );
@@ -254,6 +275,7 @@ t.test('a group is dropped only when it has no task and its whole burst', async 
   const cluster = new QueueCluster(9, upsert({ perGroup: { concurrency: 1, ...rate(1, 1000) } }));
   const emptyBytes = stateBytes(cluster.state);
 
+  // The odd name, with a slash and half a surrogate pair, must survive being stored.
   cluster.submit('a', { group: 'ü/\ud800' });
   cluster.start();
   cluster.wait(100 * HOUR).apply({ type: 'tick' });
@@ -301,7 +323,9 @@ t.test('groups take turns', async (t) => {
     ).run(3),
     ['a', 'b0', 'a0'],
   );
+});
 
+t.test('groups take turns, however many sizes of tasks they have', async (t) => {
   const sizes = ids('a', 60).map((id, n) =>
     submit(id, { group: 'a', resources: { memoryMiB: n % 5 } }),
   );
@@ -350,6 +374,7 @@ t.test('queues share the slots by weight', async (t) => {
     ...submitMany('w', 16, {}),
   );
   cluster.start();
+  // The weights 3 and 1 divide 16 slots into 12 and 4. Each big task takes two slots.
   t.same([cluster.view().counts.assigned, cluster.view('big').counts.assigned], [12, 2]);
 });
 
@@ -423,11 +448,9 @@ t.test('an update merges settings, and an upsert replaces them', async (t) => {
   );
 
   cluster.apply(
-    upsert(
-      { weight: null, retention: { succeeded: 0 }, defaults: { priority: null } },
-      'work',
-      true,
-    ),
+    upsert({ weight: null, retention: { succeeded: 0 }, defaults: { priority: null } }, 'work', {
+      merge: true,
+    }),
   );
   t.strictSame(cluster.view().settings, {
     ...QUEUE_SETTINGS,
@@ -465,7 +488,7 @@ t.test(
       .wait(2000)
       .apply(
         submit('successor', { unique }),
-        submit('huge', { resources: { slots: 99 } }),
+        submit('huge', { resources: { slots: TOO_MANY_SLOTS } }),
         submit('plain'),
         submit('gone'),
         cancel('gone'),
@@ -474,17 +497,17 @@ t.test(
     t.match(cluster.wait(500).view(), {
       counts: { pending: 7, assigned: 1, running: 1, cancelled: 1 },
       pendingReasons: {
-        scheduled: 1,
+        scheduled: 1, // nextWeek
         suspended: 0,
-        backoff: 1,
+        backoff: 1, // fails
         paused: 0,
-        limit: 2,
-        dependency: 1,
-        capacity: 1,
+        limit: 2, // a1 and a2
+        dependency: 1, // successor
+        capacity: 1, // plain
         nodeSlowed: 0,
-        noSuchNode: 1,
+        noSuchNode: 1, // huge
       },
-      backlog: 4,
+      backlog: 4, // a1, a2, plain and huge
       oldestDueAgeMs: 2500,
     });
 
@@ -522,7 +545,12 @@ t.test(
       );
       t.ok(starts.length >= 0.94 * 4 * max, `${starts.length} of ${4 * max}`);
     }
+  },
+);
 
+t.test(
+  'without a burst, four starts per second are 250 ms apart, and idle time earns no more',
+  async (t) => {
     for (const limit of Object.values(SCOPES)) {
       const cluster = new QueueCluster(
         9,

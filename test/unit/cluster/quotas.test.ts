@@ -1,4 +1,10 @@
-/** Rate limits without a burst whose period is longer than a minute. */
+/**
+ * Rate limits without a burst whose period is longer than a minute.
+ *
+ * Such a limit is a *quota*. With 5 an hour, tasks start 12 s apart, so that the quota can be used
+ * within a minute. Each start then counts for an hour. Cluster version 1 spreads the starts over
+ * the whole hour instead, 720 s apart. A `Fleet` runs the tasks in virtual time.
+ */
 
 import { raiseVersion } from '../../../src/cluster/commands/versions.js';
 import type { QueuePatch, RateBucket } from '../../../src/model/queue.js';
@@ -9,6 +15,7 @@ import { draw, Fleet } from './fleet.js';
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
+const START_MS = 1.8e12;
 const hourly = (max: number, burst: number | null = null) => ({
   rateLimit: { max, per: HOUR, burst },
 });
@@ -19,7 +26,7 @@ const OWNERS = {
 const ANN = { group: 'ann' };
 
 /** A fleet whose queue has `settings`. `starts` collects the time of each start, in seconds. */
-function open(settings: QueuePatch, isUpgraded = true) {
+function open(settings: QueuePatch, { isUpgraded = true } = {}) {
   const fleet = Object.assign(new Fleet(1), { runMs: 0 });
   if (!isUpgraded) fleet.state.version = FIRST_VERSION;
   const starts: number[] = [];
@@ -49,12 +56,13 @@ for (const [owner, limit] of Object.entries(OWNERS)) {
     idle(30 * MINUTE)
       .submit(6, ANN)
       .run(2 * HOUR);
+    // After five starts, each further one comes 3600 s after the start that it replaces.
     t.same(starts, [0, 12, 24, 1824, 1836, 3600, 3612, 3624, 5424]);
     t.equal(idle(HOUR).state.queues.byName.get('work')?.groups.size, 0);
   });
 
   t.test(`an upgrade does not renew the quota of a ${owner}`, async (t) => {
-    const { fleet, starts, idle } = open(limit(5), false);
+    const { fleet, starts, idle } = open(limit(5), { isUpgraded: false });
     fleet.submit(3, ANN).run();
     t.notMatch(fleet.replica.dump(), /"starts"|isCounted|countedSince/);
 
@@ -63,13 +71,17 @@ for (const [owner, limit] of Object.entries(OWNERS)) {
     idle(0)
       .submit(7, ANN)
       .run(2 * HOUR);
+    // The earlier starts are unknown, so the old pace continues.
     t.same(starts.splice(0), [0, 720, 1440, 2220, 2940, 3660, 4380, 5100, 5820, 6540]);
 
+    // By now a whole period has been counted, and the new pace applies.
     idle(HOUR).submit(2, ANN).run();
     t.same(starts, [10_140, 10_152]);
   });
 
   t.test(`a changed limit of a ${owner} counts the starts so far`, async (t) => {
+    // Three tasks start under `from`, at 0, 20 and 40 s, or all at 0 with a burst. Ten minutes
+    // later the limit changes. `expected` has the start times of the next two tasks.
     for (const [from, to, expected] of [
       [limit(3), limit(4), [640, 3600]],
       [limit(3), limit(2), [3620, 3650]],
@@ -96,7 +108,9 @@ t.test('no period has more than max starts, with 61 counters at most', async (t)
         const rateLimit = { max, per, burst: null };
         const starts: number[] = [];
         let bucket: RateBucket | null = null;
-        let [nowMs, counters, agrees] = [1.8e12, 0, true];
+        let nowMs = START_MS;
+        let counters = 0;
+        let agrees = true;
         const allows = (at: number): boolean =>
           countAllowed(
             { concurrency: null, rateLimit },
@@ -107,11 +121,13 @@ t.test('no period has more than max starts, with 61 counters at most', async (t)
 
         while (starts.length <= 3 * max) {
           if (hasPauses && draw(starts.length) < 0.2) nowMs += Math.ceil((4 * per) / max);
+          // The scheduler uses `countAllowed`, and `apply` uses `rateOpensAt`. They must agree.
           const opensAt = rateOpensAt(bucket, rateLimit);
           if (opensAt > nowMs) agrees &&= !allows(opensAt - 1);
           nowMs = Math.max(nowMs, opensAt);
           agrees &&= allows(nowMs);
           bucket = chargeStart(bucket, rateLimit, nowMs, 0);
+          // The bucket stores two numbers for each counter.
           counters = Math.max(counters, (bucket.starts?.length ?? 0) / 2);
           starts.push(nowMs);
         }
@@ -123,6 +139,6 @@ t.test('no period has more than max starts, with 61 counters at most', async (t)
         );
         t.ok(agrees, `${name}: the scheduler and apply agree`);
         t.ok(counters <= 61, `${name}: ${counters} counters`);
-        t.ok(hasPauses || nowMs - 1.8e12 <= 3 * per * 1.02, `${name}: a backlog gets its rate`);
+        t.ok(hasPauses || nowMs - START_MS <= 3 * per * 1.02, `${name}: a backlog gets its rate`);
       }
 });

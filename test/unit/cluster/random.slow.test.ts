@@ -57,7 +57,7 @@ const operation = fc.oneof(
     arbitrary: fc.record({
       do: fc.constant('register' as const),
       node: fc.nat(2),
-      again: fc.boolean(),
+      reusesIncarnation: fc.boolean(),
       slots: fc.nat(4),
       hold: fc.nat(3),
       zone: fc.nat(1),
@@ -104,6 +104,10 @@ const operation = fc.oneof(
 );
 type Operation = typeof operation extends fc.Arbitrary<infer Value> ? Value : never;
 
+/**
+ * One batch of commands, `waitMs` after the previous one. Afterwards the leader may start a write
+ * of its records (`take`) or complete one (`durable`). One replica restarts if `restart` is 0.
+ */
 const turn = fc.record({
   operations: fc.array(operation, { minLength: 0, maxLength: 4 }),
   waitMs: fc.constantFrom(0, 0, 1, 50, 400, -30),
@@ -112,6 +116,10 @@ const turn = fc.record({
 });
 type Turn = typeof turn extends fc.Arbitrary<infer Value> ? Value : never;
 
+/**
+ * The numbers in an operation are dice. `task`, `node`, `kind` and `outcome` are indexes into
+ * lists. A `stale` of 0 gives the command an old session or epoch.
+ */
 function commandOf(replica: Replica, planned: Operation): Command {
   const { state } = replica;
   const task = (n: number): TaskId => taskId(TASKS[n] as string);
@@ -187,6 +195,7 @@ function commandOf(replica: Replica, planned: Operation): Command {
     case 'register': {
       const name = NODES[planned.node] as string;
       const nodeEntry = state.nodes.get(nodeId(name));
+      // The worker claims `hold + 1` of every four attempts. With 0, their epochs are wrong too.
       const held = [...(nodeEntry?.assigned.values() ?? [])]
         .filter((_, i) => i % 4 <= planned.hold)
         .map((task): [string, number] => [
@@ -194,7 +203,7 @@ function commandOf(replica: Replica, planned: Operation): Command {
           planned.hold === 0 ? task.status.epoch - 1 : task.status.epoch,
         ]);
       return register(name, {
-        incarnation: planned.again ? 'worker.0' : `worker.${state.session}`,
+        incarnation: planned.reusesIncarnation ? 'worker.0' : `worker.${state.session}`,
         capacity: { slots: planned.slots },
         labels: { zone: `z${planned.zone}` },
         held,
@@ -241,6 +250,7 @@ function commandOf(replica: Replica, planned: Operation): Command {
         ),
       };
     case 'purge':
+      // Here `task` is roughly how many of the oldest finished tasks to purge.
       return { type: 'purge', upTo: state.finishedSeq - state.finished.index.size + planned.task };
     case 'tick':
       return { type: 'tick' };
@@ -252,9 +262,10 @@ class GuaranteeChecker {
   #lastEpoch = 0;
   #lastSession = 0;
   /** Finished tasks as they finished, until they are purged. */
-  #done = new Map<TaskId, { readonly word: string; readonly seq: number }>();
+  #done = new Map<TaskId, { readonly ending: string; readonly seq: number }>();
   /** Tasks for which an immediate retry was requested, and which are still waiting. */
   #hurried = new Set<TaskId>();
+  /** How often each outcome and state has occurred. */
   readonly seen = new Map<string, number>();
 
   check(batch: CommandBatch, outcomes: readonly Outcome[], replica: Replica): void {
@@ -268,9 +279,9 @@ class GuaranteeChecker {
       }
       if (outcome.code === 'assigned')
         for (const given of outcome.epochs)
-          if (given !== 0) this.#lastEpoch = this.#grows(given, this.#lastEpoch, 'epochs');
+          if (given !== 0) this.#lastEpoch = this.#assertGrows(given, this.#lastEpoch, 'epochs');
       if (outcome.code === 'registered')
-        this.#lastSession = this.#grows(outcome.session, this.#lastSession, 'sessions');
+        this.#lastSession = this.#assertGrows(outcome.session, this.#lastSession, 'sessions');
       if (outcome.code === 'reported')
         for (const verdict of outcome.verdicts) this.#count(`report ${verdict}`);
     });
@@ -286,11 +297,11 @@ class GuaranteeChecker {
       if (before !== undefined && before.seq > purged)
         assert.equal(
           task === null ? null : describeEnd(task),
-          before.word,
+          before.ending,
           'a finished task stays as it finished',
         );
       if (task !== null && FINISHED.has(task.status.state))
-        this.#done.set(id, { word: describeEnd(task), seq: task.status.finishedSeq });
+        this.#done.set(id, { ending: describeEnd(task), seq: task.status.finishedSeq });
       else this.#done.delete(id);
       if (task !== null) this.#checkTask(task);
     }
@@ -353,6 +364,7 @@ class GuaranteeChecker {
       !this.#hurried.has(task.id) &&
       (last?.outcome === 'failed' || last?.outcome === 'timedOut')
     ) {
+      // After a failure, the task waits for a backoff that doubles each time.
       const { delay, maxDelay } = task.options.backoff;
       const failures = task.status.attempt - task.status.lostAttempts;
       const backoffMs = Math.min(delay * 2 ** (failures - 1), maxDelay);
@@ -363,7 +375,7 @@ class GuaranteeChecker {
     }
   }
 
-  #grows(given: number, last: number, what: string): number {
+  #assertGrows(given: number, last: number, what: string): number {
     assert.ok(given > last, `${what} only grow: ${given} after ${last}`);
     return given;
   }
@@ -404,6 +416,7 @@ function checkEventLog(record: readonly Event[], { state, finished }: Replica): 
     assert.equal(states.get(`node ${name}`) ?? null, state.nodes.get(nodeId(name))?.state ?? null);
 }
 
+/** The sum of the checkers' counts over all runs. */
 const seen = new Map<string, number>();
 
 function run(turns: readonly Turn[]): void {
@@ -413,13 +426,13 @@ function run(turns: readonly Turn[]): void {
   const checker = new GuaranteeChecker();
   let at = 1000;
 
-  turns.forEach((now, i) => {
-    at = Math.max(0, at + now.waitMs);
+  turns.forEach((step, i) => {
+    at = Math.max(0, at + step.waitMs);
     // Commands are built from the same state and applied as one batch, so the later ones meet a
     // state that has changed.
     const batch: CommandBatch = {
       at,
-      commands: now.operations.map((what) => commandOf(leader, what)),
+      commands: step.operations.map((what) => commandOf(leader, what)),
     };
 
     const applied = leader.apply(batch, i + 1);
@@ -435,9 +448,9 @@ function run(turns: readonly Turn[]): void {
       'a restarted replica comes to the same outcomes and events',
     );
 
-    if (now.leader === 'take') leader.take();
-    if (now.leader === 'durable') leader.durable();
-    if (now.restart === 0) restarted.restart();
+    if (step.leader === 'take') leader.take();
+    if (step.leader === 'durable') leader.durable();
+    if (step.restart === 0) restarted.restart();
 
     checker.check(batch, applied.outcomes, leader);
     assert.equal(follower.dump(), leader.dump(), 'a follower has the same state');
@@ -467,6 +480,7 @@ t.test('random histories keep every guarantee, with and without restarts', async
     numRuns,
   });
 
+  // The random commands prove little unless they reach each of these cases often.
   const expected = [
     'submit submitted',
     'submit existing',

@@ -1,4 +1,11 @@
-/** Which state records are written, when, and how they are read back. */
+/**
+ * Which state records are written, when, and how they are read back.
+ *
+ * A *pack* is a record with several tasks. Unfinished packs have keys t/SEQ in the order of
+ * submission, and finished packs f/SEQ in the order of finishing. The record `m` has the counters,
+ * and n/ID is a node. `bare()` creates an empty state, `takeChanges` starts a write, and
+ * `markDurable` completes it. `item(task, epoch, state)` is a worker's report on an attempt.
+ */
 
 import {
   decodeFinishedHeader,
@@ -37,6 +44,8 @@ const takeKeys = (state: ReturnType<typeof createState>) =>
     .sort();
 
 const FIRST_PACK = 't/0000000000000000';
+const sharedPackKey = (firstSeq: number) => packKey(firstSeq, false);
+const largeTaskKey = (seq: number) => packKey(seq, true);
 
 const purge = (upTo: number): Command => ({ type: 'purge', upTo });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
@@ -136,21 +145,22 @@ t.test(
     );
     t.same(
       takeKeys(state),
-      ['m', packKey(0, false), packKey(5, true), packKey(16, false), packKey(32, false)].sort(),
+      ['m', sharedPackKey(0), largeTaskKey(5), sharedPackKey(16), sharedPackKey(32)].sort(),
     );
 
     apply(cancel('t5'));
-    t.same(takeKeys(state), [`-${packKey(5, true)}`, finishedKey(1), 'm']);
+    t.same(takeKeys(state), [`-${largeTaskKey(5)}`, finishedKey(1), 'm']);
 
     apply(...Array.from({ length: 9 }, (_, at) => cancel(`t${at + 32}`)));
-    t.same(takeKeys(state), [`-${packKey(32, false)}`, finishedKey(2), 'm']);
+    t.same(takeKeys(state), [`-${sharedPackKey(32)}`, finishedKey(2), 'm']);
 
     apply(submit('late'));
-    t.same(takeKeys(state), ['m', packKey(32, false)], 'the record is written again');
+    t.same(takeKeys(state), ['m', sharedPackKey(32)], 'the record is written again');
 
     apply(cancel('late'));
     apply(submit('later'));
-    t.same(takeKeys(state), [finishedKey(11), 'm', packKey(32, false)]);
+    // Ten tasks had finished before `late`.
+    t.same(takeKeys(state), [finishedKey(11), 'm', sharedPackKey(32)]);
   },
 );
 
@@ -174,6 +184,7 @@ t.test('a task counts as large by the size of what it runs', async (t) => {
 
   apply(...runs.map((run, at) => submit(`t${at}`, { run })));
   t.same(
+    // A large task has a pack of its own, whose number is the negated sequence number of the task.
     runs.map((_, at) => state.tasks.inspect().packs.has(-(at + 1))),
     [false, false, true, true, false, true, true, false],
   );
@@ -200,32 +211,32 @@ t.test(
   async (t) => {
     const { state, records, apply } = bare();
     const lookup = (key: string) => records.get(key);
-    const found = (id = 'a') => findTask(state, taskId(id), lookup)?.status.state ?? null;
+    const findState = (id = 'a') => findTask(state, taskId(id), lookup)?.status.state ?? null;
 
     apply(submit('a'), submit('b'));
     apply(cancel('a'));
-    t.equal(found(), 'cancelled');
+    t.equal(findState(), 'cancelled');
 
     const first = takeChanges(state);
     apply(cancel('b'));
     const second = takeChanges(state);
-    t.equal(found(), 'cancelled', 'while it is written');
+    t.equal(findState(), 'cancelled', 'while it is written');
 
     markDurable(state, first.writeSeq);
     t.throws(
-      () => found(),
+      () => findState(),
       { code: 'invariant' },
       'it is now read from its record, and a missing record is an error, not an unknown task',
     );
 
     for (const { key, value } of first.changes) if (value !== null) records.set(key, value);
-    t.equal(found(), 'cancelled');
-    t.equal(found('b'), 'cancelled');
-    t.equal(found('c'), null);
+    t.equal(findState(), 'cancelled');
+    t.equal(findState('b'), 'cancelled');
+    t.equal(findState('c'), null);
     t.equal(state.finished.unflushed.size, 1);
 
     apply(purge(2));
-    t.equal(found('b'), null, 'forgotten while its record was being written');
+    t.equal(findState('b'), null, 'forgotten while its record was being written');
     markDurable(state, second.writeSeq);
     t.same(takeKeys(state), [`-${finishedKey(1)}`, `-${finishedKey(2)}`, 'm']);
     t.equal(
@@ -237,100 +248,108 @@ t.test(
 
 t.test('of two writes in flight, each makes only its own records readable', async (t) => {
   const { state, apply } = bare();
-  const marks = ['a', 'b'].map((id) => {
+  const writeSeqs = ['a', 'b'].map((id) => {
     apply(submit(id), cancel(id));
     return takeChanges(state).writeSeq;
   });
   t.same([...state.finished.unflushed.keys()], [1, 2]);
 
-  markDurable(state, marks[0] as number);
+  markDurable(state, writeSeqs[0] as number);
   t.same([...state.finished.unflushed.keys()], [2]);
 
-  markDurable(state, marks[1] as number);
+  markDurable(state, writeSeqs[1] as number);
   t.same([...state.finished.unflushed.keys()], []);
 });
 
-t.test(
-  'finished tasks are stored in finishing order, up to 64 or about 32 KiB per record',
-  async (t) => {
-    const seqs = [1, 9, 10, 15, 16, 255, 256, 2 ** 32, Number.MAX_SAFE_INTEGER];
-    t.same(seqs.map(finishedKey).sort(), seqs.map(finishedKey));
+t.test('the keys of finished packs sort like their numbers', async (t) => {
+  const seqs = [1, 9, 10, 15, 16, 255, 256, 2 ** 32, Number.MAX_SAFE_INTEGER];
+  t.same(seqs.map(finishedKey).sort(), seqs.map(finishedKey));
+});
 
-    const { state, apply } = bare();
-    const ids = Array.from({ length: 150 }, (_, at) => `t${at}`);
-    apply(...ids.map((id) => submit(id)));
-    apply(...[...ids].reverse().map(cancel));
+t.test('finished tasks are stored in finishing order, up to 64 per record', async (t) => {
+  const { state, apply } = bare();
+  const ids = Array.from({ length: 150 }, (_, at) => `t${at}`);
+  apply(...ids.map((id) => submit(id)));
+  apply(...[...ids].reverse().map(cancel));
 
-    const packs = takeChanges(state).changes.filter(({ key }) => key.startsWith('f/'));
-    t.same(
-      packs.map(({ key }) => key),
-      [finishedKey(1), finishedKey(65), finishedKey(129)],
-    );
+  const packs = takeChanges(state).changes.filter(({ key }) => key.startsWith('f/'));
+  t.same(
+    packs.map(({ key }) => key),
+    [finishedKey(1), finishedKey(65), finishedKey(129)],
+  );
 
-    const headers = packs.map(({ value }) => decodeFinishedHeader(value as Uint8Array));
-    t.same(
-      headers.flatMap((header) => header.ids),
-      [...ids].reverse(),
-    );
-    t.same(headers[2], {
-      first: 129,
-      ids: ids.slice(0, 22).reverse(),
-      states: Array(22).fill('cancelled'),
-      kinds: Array(22).fill('job'),
-      queues: Array(22).fill('work'),
-      heldUntil: Array(22).fill(0),
-      members: [],
-      finishedAt: Array(22).fill(2),
-      hashes: [handlerHash('work')],
-    });
-    for (const { value } of packs)
-      for (const task of decodePack(value as Uint8Array))
-        t.equal(task.id, ids[150 - task.status.finishedSeq]);
+  const headers = packs.map(({ value }) => decodeFinishedHeader(value as Uint8Array));
+  t.same(
+    headers.flatMap((header) => header.ids),
+    [...ids].reverse(),
+  );
+  // The last pack has 150 - 2 * 64 = 22 tasks, which were cancelled at the time 2.
+  t.same(headers[2], {
+    first: 129,
+    ids: ids.slice(0, 22).reverse(),
+    states: Array(22).fill('cancelled'),
+    kinds: Array(22).fill('job'),
+    queues: Array(22).fill('work'),
+    heldUntil: Array(22).fill(0),
+    members: [],
+    finishedAt: Array(22).fill(2),
+    hashes: [handlerHash('work')],
+  });
+  for (const { value } of packs)
+    for (const task of decodePack(value as Uint8Array))
+      t.equal(task.id, ids[150 - task.status.finishedSeq]);
+});
 
-    apply(...ids.map((id) => submit(`large-${id}`)), register('n', { capacity: { slots: 1000 } }));
-    apply({
-      type: 'assign',
-      pairs: ids.map((id) => ({ taskId: taskId(`large-${id}`), nodeId: nodeId('n') })),
-    });
-    const output = 'ü'.repeat(5000);
-    const items = ids.map((id, at) =>
-      item(`large-${id}`, at + 1, 'succeeded', { output: at === 3 ? output.repeat(20) : output }),
-    );
-    apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items });
+t.test('a record of finished tasks ends once it has about 32 KiB', async (t) => {
+  const { state, apply } = bare();
+  const ids = Array.from({ length: 150 }, (_, at) => `t${at}`);
+  apply(...ids.map((id) => submit(`large-${id}`)), register('n', { capacity: { slots: 1000 } }));
+  apply({
+    type: 'assign',
+    pairs: ids.map((id) => ({ taskId: taskId(`large-${id}`), nodeId: nodeId('n') })),
+  });
+  // Each output has 10,000 bytes, so the fourth task takes a pack beyond 32 KiB.
+  const output = 'ü'.repeat(5000);
+  const items = ids.map((id, at) =>
+    item(`large-${id}`, at + 1, 'succeeded', { output: at === 3 ? output.repeat(20) : output }),
+  );
+  apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items });
 
-    const sizes = takeChanges(state).changes.flatMap(({ key, value }) =>
-      key.startsWith('f/') && value !== null ? [decodePack(value).length] : [],
-    );
-    t.equal(sizes[0], 4, 'a very large one ends its pack');
-    t.ok(
-      sizes.slice(1, -1).every((size) => size === 4),
-      `${sizes}`,
-    );
-  },
-);
+  const sizes = takeChanges(state).changes.flatMap(({ key, value }) =>
+    key.startsWith('f/') && value !== null ? [decodePack(value).length] : [],
+  );
+  t.equal(sizes[0], 4, 'a very large one ends its pack');
+  t.ok(
+    sizes.slice(1, -1).every((size) => size === 4),
+    `${sizes}`,
+  );
+});
 
 t.test(
   'the index of finished tasks finds added ids and not removed ones, even when slots collide',
   async (t) => {
     const index = new FinishedIndex();
-    const first = (at: number): number => 1 + (at >> 6) * 64;
-    const held = (at: number): number | null =>
-      index.find(taskId(`id-${at}`), (candidate) => (candidate === first(at) ? candidate : null));
+    // The index maps the hash of an id to candidate packs, which the caller must confirm.
+    const packOf = (at: number): number => 1 + Math.floor(at / 64) * 64;
+    const findPack = (at: number): number | null =>
+      index.find(taskId(`id-${at}`), (candidate) => (candidate === packOf(at) ? candidate : null));
     const size = 5000;
 
-    for (let at = 0; at < size; at++) index.add(taskId(`id-${at}`), first(at));
-    for (let at = 0; at < size; at++) if (held(at) !== first(at)) t.fail(`id-${at} is not found`);
+    for (let at = 0; at < size; at++) index.add(taskId(`id-${at}`), packOf(at));
+    for (let at = 0; at < size; at++)
+      if (findPack(at) !== packOf(at)) t.fail(`id-${at} is not found`);
 
     for (let at = 0; at < size; at += 3)
-      if (!index.remove(taskId(`id-${at}`), first(at))) t.fail(`id-${at} was there`);
+      if (!index.remove(taskId(`id-${at}`), packOf(at))) t.fail(`id-${at} was there`);
     t.equal(index.remove(taskId('id-0'), 1), false);
     for (let at = 0; at < size; at++)
-      if ((held(at) === null) !== (at % 3 === 0)) t.fail(`id-${at} after the removal`);
+      if ((findPack(at) === null) !== (at % 3 === 0)) t.fail(`id-${at} after the removal`);
     t.equal(index.size, size - Math.ceil(size / 3));
 
-    for (let at = 0; at < size; at++) if (at % 3 !== 0) index.remove(taskId(`id-${at}`), first(at));
+    for (let at = 0; at < size; at++)
+      if (at % 3 !== 0) index.remove(taskId(`id-${at}`), packOf(at));
     t.equal(index.size, 0);
-    for (let at = 0; at < size; at++) if (held(at) !== null) t.fail(`id-${at} is still found`);
+    for (let at = 0; at < size; at++) if (findPack(at) !== null) t.fail(`id-${at} is still found`);
     t.not(hashString('a'), hashString('b'));
   },
 );
@@ -395,6 +414,7 @@ t.test(
   'paging through the tasks on nodes returns each once, in submission order or in reverse',
   async (t) => {
     const { state, apply } = bare();
+    // Shuffle the names, so that their order differs from the order of submission.
     const ids = Array.from({ length: 57 }, (_, i) => `t${(i * 37) % 57}`);
     apply(
       ...ids.map((id) => submit(id)),
@@ -408,7 +428,7 @@ t.test(
         .map((id, i) => ({ taskId: taskId(id), nodeId: nodeId(i < 5 ? 'n' : 'm') })),
     });
 
-    const walk = (filter: Partial<TaskQuery>, limit: number, newestFirst = false) => {
+    const walk = (filter: Partial<TaskQuery>, limit: number, { newestFirst = false } = {}) => {
       const seen: string[] = [];
       for (let from = newestFirst ? Number.MAX_SAFE_INTEGER : 0; seen.length <= ids.length; ) {
         const page = listFromIndex(state, { ...ANY_TASK, ...filter }, from, limit, newestFirst);
@@ -423,7 +443,7 @@ t.test(
 
     for (const limit of [1, 7, 57, 100]) {
       t.same(walk({ state: 'assigned' }, limit), ids.slice(0, 9));
-      t.same(walk({ state: 'assigned' }, limit, true), ids.slice(0, 9).reverse());
+      t.same(walk({ state: 'assigned' }, limit, { newestFirst: true }), ids.slice(0, 9).reverse());
       t.same(walk({ nodeId: 'n' }, limit), ids.slice(0, 5));
       t.same(walk({ state: 'running', nodeId: 'n' }, limit), []);
       t.same(walk({ state: 'succeeded' }, limit), []);

@@ -1,4 +1,12 @@
-/** When finished tasks are purged, and what remains of them. */
+/**
+ * When finished tasks are purged, and what remains of them.
+ *
+ * Finished tasks are stored together in records called *packs*. During the *retry window*, a
+ * repeated submit must still be recognized, so the id of a task is kept at least that long.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned.
+ */
 
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
@@ -72,6 +80,7 @@ t.test('successes push out neither a failure nor a quiet queue', async (t) => {
   run(cluster, ['bad', ...Array.from({ length: 150 }, (_, index) => `t${index}`)]);
 
   sweep(cluster.wait(WINDOW_MS), { maxFinishedTasks: 50 });
+  // Of the 50 places, 48 are left for the newest successes, t102 to t149.
   t.same(getCounts(cluster), {
     quiet: { succeeded: 1, failed: 0, cancelled: 0 },
     work: { succeeded: 48, failed: 1, cancelled: 0 },
@@ -94,6 +103,7 @@ t.test('each queue and outcome has its own retention, of at least the retry wind
   t.same(keptAfter(WINDOW_MS - 1), ['good', 'bad', 'other']);
   t.same(keptAfter(1), ['bad', 'other']);
   t.notMatch(readPacks(cluster), containing('good'));
+  // By now the default retention, which applies to the queue `other`, has ended.
   t.same(keptAfter(200 * HOUR_MS), ['bad']);
 
   cluster.one(
@@ -160,6 +170,7 @@ t.test('a pack that changes during its write stays in memory until the next one'
   const cluster = createCluster();
   run(cluster, ['a', 'b']);
 
+  // `take` starts a write, and `durable` completes it.
   cluster.leader.take();
   cluster.one(remove('a'), 'ok');
   cluster.leader.durable();
@@ -178,7 +189,7 @@ t.test('a task is kept while callers can join it', async (t) => {
 });
 
 t.test('history decides nothing: the same tasks start if each is deleted at its end', async (t) => {
-  const getStarts = (isDeleting: boolean): string[] => {
+  const getStarts = ({ isDeleting }: { isDeleting: boolean }): string[] => {
     const cluster = createCluster({ rateLimit: { max: 1, per: 1500, burst: 1 } });
     const starts: string[] = [];
     for (let iteration = 0; iteration < 16; iteration++) {
@@ -198,7 +209,8 @@ t.test('history decides nothing: the same tasks start if each is deleted at its 
     return starts;
   };
 
-  const starts = getStarts(false);
+  const starts = getStarts({ isDeleting: false });
+  // The limit and the keys must hold back some of the 16 tasks, or the comparison proves nothing.
   t.ok(starts.length > 4 && starts.length < 10);
-  t.same(getStarts(true), starts);
+  t.same(getStarts({ isDeleting: true }), starts);
 });

@@ -1,4 +1,8 @@
-/** How the state machine applies the commands of schedules. */
+/**
+ * How the state machine applies the commands of schedules.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome.
+ */
 
 import { scheduleId, taskId } from '../../../src/model/ids.js';
 import { NEW_SCHEDULE, type Schedule, type ScheduleSpec } from '../../../src/model/schedule.js';
@@ -10,11 +14,12 @@ const id = scheduleId('nightly');
 const HOUR = 3_600_000;
 
 /** A cluster with one hourly schedule, and helpers for its commands. */
-class Story extends Cluster {
+class ScheduleCluster extends Cluster {
   get schedule(): Schedule {
     return this.state.schedules.get(id) as Schedule;
   }
 
+  /** Creates or updates the schedule. `dueAt` is its next due time, as the API would compute it. */
   put(more: Partial<ScheduleSpec> = {}, dueAt: number | null = this.at + HOUR) {
     const schedule: ScheduleSpec = {
       id,
@@ -55,7 +60,7 @@ class Story extends Cluster {
 t.test(
   'a due time submits one task and sets the next due time; repeating the command, from any leader, does nothing',
   async (t) => {
-    const cluster = new Story();
+    const cluster = new ScheduleCluster();
     const first = cluster.at + HOUR;
     cluster.put();
     t.equal(cluster.run(), 'stale', 'not before it is due');
@@ -75,7 +80,7 @@ t.test(
 );
 
 t.test("of two leaders' commands in one batch, the first counts", async (t) => {
-  const cluster = new Story();
+  const cluster = new ScheduleCluster();
   cluster.put();
   const { revision, dueAt } = cluster.wait(HOUR).schedule;
   const command = (name: string) =>
@@ -95,7 +100,7 @@ t.test("of two leaders' commands in one batch, the first counts", async (t) => {
 });
 
 t.test('updating a schedule keeps its due time unless the trigger changes', async (t) => {
-  const cluster = new Story();
+  const cluster = new ScheduleCluster();
   const first = cluster.at + HOUR;
   const { revision } = cluster.put();
   t.equal(cluster.wait(10).put({}, cluster.at + HOUR).revision, revision, 'nothing changed');
@@ -125,7 +130,7 @@ t.test('updating a schedule keeps its due time unless the trigger changes', asyn
 t.test(
   'a paused schedule submits nothing, and resumes at the first due time after the pause',
   async (t) => {
-    const cluster = new Story();
+    const cluster = new ScheduleCluster();
     cluster.put();
 
     cluster.one({ type: 'pauseSchedule', id }, 'ok');
@@ -145,7 +150,7 @@ t.test(
 t.test(
   'overlap: a run rejected by its unique key is skipped, and the schedule continues',
   async (t) => {
-    const cluster = new Story();
+    const cluster = new ScheduleCluster();
     cluster.put({
       overlap: 'skip',
       task: withOptions(BLANK_SPEC, {
@@ -163,7 +168,7 @@ t.test(
 );
 
 t.test("a user's task with the id of a run does not prevent the run", async (t) => {
-  const cluster = new Story();
+  const cluster = new ScheduleCluster();
   cluster.put();
   cluster.apply(submit('nightly:a'), submit('nightly:a.2', { priority: 1 }));
   t.same(cluster.wait(HOUR).run(), ['nightly:a.3']);
@@ -172,7 +177,7 @@ t.test("a user's task with the id of a run does not prevent the run", async (t) 
 t.test(
   'a finished schedule is kept for a day, and sending it again does not rerun it',
   async (t) => {
-    const cluster = new Story();
+    const cluster = new ScheduleCluster();
     const trigger = { type: 'once', at: cluster.at + HOUR } as const;
     cluster.put({ trigger }, trigger.at);
 
@@ -182,6 +187,7 @@ t.test(
     cluster.put({ trigger }, null);
     t.equal(cluster.schedule.dueAt, null);
 
+    // `due` takes the present twice: as cluster time, and as a calendar date.
     const day = 86_400_000;
     t.same(
       [...cluster.state.schedules.due(cluster.at + day - 1, Number(cluster.at + day - 1))],
@@ -207,6 +213,7 @@ t.test('due() returns all schedules that are due, however many', async (t) => {
   } as const;
 
   for (let at = 0; at < 500; at++) {
+    // A prime factor scatters the due times.
     const dueAt = (at * 7919) % 1000;
     schedules.put({ ...schedule, id: scheduleId(`s${at}`), dueAt } as unknown as Schedule);
     if (dueAt <= 100) expected.push(dueAt);
@@ -222,7 +229,8 @@ t.test('due() returns all schedules that are due, however many', async (t) => {
 t.test(
   'the last due time keeps its date when an interval is replaced by a cron pattern and back, after a date correction',
   async (t) => {
-    const cluster = new Story();
+    const cluster = new ScheduleCluster();
+    // Intervals use cluster time, and cron patterns use the date, which is now five hours behind.
     cluster.apply({ type: 'setClock', downtimeMs: 0, aheadMs: -5 * HOUR });
     cluster.put();
     cluster.wait(HOUR).run();

@@ -1,4 +1,12 @@
-/** Unfinished tasks in memory: their packs, their ids, and what they share. */
+/**
+ * Unfinished tasks in memory: their packs, their ids, and what they share.
+ *
+ * A *pack* is a record of several tasks. To save memory, tasks with equal options share one object
+ * from the `optionPool`.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned.
+ */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { findTask } from '../../../src/cluster/queries/views.js';
@@ -57,6 +65,7 @@ t.test(
     const cluster = new Cluster();
     cluster.apply(register('n', { capacity: { slots: 2 } }), submit('unread'), submit('read'));
     cluster.place();
+    // Only `findTask` counts as a reader. The direct look into the store does not.
     const unread = cluster.state.tasks.get(taskId('unread')) as Task;
     const read = findTask(cluster.state, taskId('read'), () => undefined) as Task;
 
@@ -77,6 +86,7 @@ t.test(
 t.test('shared options count once, follow an update, and go with their last task', async (t) => {
   const cluster = new Cluster();
   const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
+  /** The number of shared option objects on each replica. The defaults need none. */
   const sizes = () =>
     [cluster.leader, cluster.follower, cluster.restarted].map(({ state }) => state.optionPool.size);
 
@@ -136,10 +146,10 @@ const operation = fc.oneof(
     }),
   },
   { weight: 2, arbitrary: fc.record({ do: fc.constant('cancel' as const), pick: fc.nat(500) }) },
-  { weight: 1, arbitrary: fc.record({ do: fc.constant('again' as const), pick: fc.nat(500) }) },
+  { weight: 1, arbitrary: fc.record({ do: fc.constant('resubmit' as const), pick: fc.nat(500) }) },
   { weight: 1, arbitrary: fc.record({ do: fc.constant('explain' as const), pick: fc.nat(500) }) },
-  { weight: 1, arbitrary: fc.record({ do: fc.constant('write' as const), who: fc.nat(1) }) },
-  { weight: 1, arbitrary: fc.record({ do: fc.constant('restart' as const), who: fc.nat(1) }) },
+  { weight: 1, arbitrary: fc.record({ do: fc.constant('write' as const), replica: fc.nat(1) }) },
+  { weight: 1, arbitrary: fc.record({ do: fc.constant('restart' as const), replica: fc.nat(1) }) },
 );
 type Operation = typeof operation extends fc.Arbitrary<infer Value> ? Value : never;
 const KINDS: Parameters<typeof submit>[1][] = [
@@ -156,9 +166,9 @@ slow.test(
   async (t) => {
     const run = (operations: readonly Operation[]): void => {
       const replicas = [new Replica(), new Replica()];
-      const [plain] = replicas as [Replica, ...Replica[]];
+      const [reference] = replicas as [Replica, ...Replica[]];
       let index = 0;
-      let next = 0;
+      let submittedCount = 0;
 
       const apply = (...commands: Command[]): void => {
         index++;
@@ -177,14 +187,15 @@ slow.test(
       for (const [at, step] of operations.entries()) {
         if (step.do === 'submit') {
           const kind = KINDS[step.kind] as Parameters<typeof submit>[1];
-          const from = next;
-          next += step.count;
+          const from = submittedCount;
+          submittedCount += step.count;
           apply(
             ...Array.from({ length: step.count }, (_, at) =>
               submit(`t${from + at}`, {
                 run: handler,
                 maxAttempts: 2,
                 backoff: { delay: 1500 },
+                // Every fifth task may be of another kind, so that packs are mixed.
                 ...(at % 5 === 0 ? KINDS[at % 6] : kind),
               }),
             ),
@@ -194,7 +205,7 @@ slow.test(
           for (const other of plans) assert.deepEqual(other, plans[0], 'the same plan');
           apply({ type: 'assign', pairs: plans[0] as ReturnType<typeof plan> });
         } else if (step.do === 'end') {
-          const reports = [...plain.state.nodes.values()].map((node): Command => {
+          const reports = [...reference.state.nodes.values()].map((node): Command => {
             const chosen = [...node.assigned.values()].filter((_, at) => at % step.every === 0);
             return {
               type: 'report',
@@ -209,19 +220,19 @@ slow.test(
         } else if (step.do === 'cancel')
           apply({
             type: 'cancel',
-            taskId: taskId(`t${step.pick % Math.max(1, next)}`),
+            taskId: taskId(`t${step.pick % Math.max(1, submittedCount)}`),
             reason: 'random',
           });
-        else if (step.do === 'again')
+        else if (step.do === 'resubmit')
           apply(
-            submit(`t${step.pick % Math.max(1, next)}`, {
+            submit(`t${step.pick % Math.max(1, submittedCount)}`, {
               run: handler,
               maxAttempts: 2,
               backoff: { delay: 1500 },
             }),
           );
         else if (step.do === 'explain') {
-          const id = taskId(`t${step.pick % Math.max(1, next)}`);
+          const id = taskId(`t${step.pick % Math.max(1, submittedCount)}`);
           const explanations = replicas.map(({ state, finished }) => {
             const task = findTask(state, id, finished);
             // The summary is not compared: it describes the position of a requeued task differently
@@ -231,9 +242,10 @@ slow.test(
           for (const other of explanations)
             assert.deepEqual(other, explanations[0], 'the same explanation');
         } else {
-          const replica = replicas[step.who] as Replica;
+          const replica = replicas[step.replica] as Replica;
           if (step.do === 'restart') replica.restart();
           else {
+            // Start a write of the changed records, and complete it.
             replica.take();
             replica.durable();
           }
@@ -243,11 +255,11 @@ slow.test(
         // States that diverge stay different, and comparing whole states is the most expensive operation
         // here.
         if (at % 5 === 0 || at === operations.length - 1) {
-          const dump = plain.dump();
+          const dump = reference.dump();
           for (const replica of replicas) assert.equal(replica.dump(), dump, 'the same state');
         }
         for (const { state } of replicas)
-          assert.equal(stateBytes(state), stateBytes(plain.state), 'the same size');
+          assert.equal(stateBytes(state), stateBytes(reference.state), 'the same size');
       }
     };
 

@@ -1,6 +1,15 @@
 /**
  * The life cycle of tasks. Each test runs on a leader, a follower and a replica that restarts after
  * every batch; see helpers.ts.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned. `events` are those of
+ * the latest batch, where `placeable` wakes the scheduler.
+ *
+ * Each assignment gets the next *epoch*, starting at 1, and the epoch 0 stands for a refusal. Each
+ * registration of a node gets the next *session*. `reportAs(node, session, task, epoch, state)`
+ * sends a report with any of these. `leader.take()` starts a write of the changed records, and
+ * `leader.durable()` completes it. P2 and P3 are guarantees in README.md.
  */
 
 import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
@@ -291,51 +300,51 @@ t.test('a key called __proto__ is a key like any other', async (t) => {
   t.equal(cluster.one(submit('a', run('{"__proto__":{}}')), 'existing').taskId, 'a');
 });
 
-t.test(
-  'cancel ends a pending task at once, and an assigned or running task through its worker',
-  async (t) => {
-    const cluster = new Cluster();
-    t.same(cluster.one(cancel('a'), 'taskNotFound'), { code: 'taskNotFound', taskId: 'a' });
+t.test('cancel ends a pending task at once', async (t) => {
+  const cluster = new Cluster();
+  t.same(cluster.one(cancel('a'), 'taskNotFound'), { code: 'taskNotFound', taskId: 'a' });
 
-    cluster.submit('a');
-    cluster.one(cancel('a'), 'ok');
-    t.match(cluster.events, [{ type: 'finished', taskId: 'a' }]);
-    t.equal(cluster.task('a').status.result?.error, 'not needed any more');
-    t.equal(cluster.task('a').status.nodeId, null);
-    t.same(cluster.one(cancel('a'), 'taskFinished'), {
-      code: 'taskFinished',
-      taskId: 'a',
-      state: 'cancelled',
-    });
+  cluster.submit('a');
+  cluster.one(cancel('a'), 'ok');
+  t.match(cluster.events, [{ type: 'finished', taskId: 'a' }]);
+  t.equal(cluster.task('a').status.result?.error, 'not needed any more');
+  t.equal(cluster.task('a').status.nodeId, null);
+  t.same(cluster.one(cancel('a'), 'taskFinished'), {
+    code: 'taskFinished',
+    taskId: 'a',
+    state: 'cancelled',
+  });
+});
 
-    for (const reportFirst of [false, true]) {
-      const id = `running-${reportFirst}`;
-      cluster.submit(id);
-      cluster.register('n');
-      cluster.place();
-      if (reportFirst) cluster.report(id, 'running');
+t.test('cancel ends an assigned or running task through its worker', async (t) => {
+  const cluster = new Cluster();
+  for (const reportFirst of [false, true]) {
+    const id = `running-${reportFirst}`;
+    cluster.submit(id);
+    cluster.register('n');
+    cluster.place();
+    if (reportFirst) cluster.report(id, 'running');
 
-      cluster.one(cancel(id), 'ok');
-      const attemptEpoch = cluster.task(id).status.epoch;
-      t.same(cluster.events, [
-        { type: 'stop', nodeId: 'n', taskId: id, epoch: attemptEpoch, reason: 'cancelled' },
-      ]);
-      t.equal(
-        cluster.stateOf(id),
-        reportFirst ? 'running' : 'assigned',
-        'it ends only when its worker reports',
-      );
+    cluster.one(cancel(id), 'ok');
+    const attemptEpoch = cluster.task(id).status.epoch;
+    t.same(cluster.events, [
+      { type: 'stop', nodeId: 'n', taskId: id, epoch: attemptEpoch, reason: 'cancelled' },
+    ]);
+    t.equal(
+      cluster.stateOf(id),
+      reportFirst ? 'running' : 'assigned',
+      'it ends only when its worker reports',
+    );
 
-      cluster.one(cancel(id), 'ok');
-      t.same(cluster.events, [], 'a second cancel changes nothing');
+    cluster.one(cancel(id), 'ok');
+    t.same(cluster.events, [], 'a second cancel changes nothing');
 
-      cluster.report(id, 'cancelled');
-      t.equal(cluster.stateOf(id), 'cancelled');
-      t.same(listAttemptEnds(cluster, id), [[attemptEpoch, 'n', 'cancelled']]);
-      t.equal(cluster.task(id).status.attempts[0]?.reason, 'not needed any more');
-    }
-  },
-);
+    cluster.report(id, 'cancelled');
+    t.equal(cluster.stateOf(id), 'cancelled');
+    t.same(listAttemptEnds(cluster, id), [[attemptEpoch, 'n', 'cancelled']]);
+    t.equal(cluster.task(id).status.attempts[0]?.reason, 'not needed any more');
+  }
+});
 
 t.test(
   'an attempt that its worker returns does not count and causes no backoff, but uses up its epoch',
@@ -344,6 +353,7 @@ t.test(
     cluster.submit('a', { maxAttempts: 2, backoff: { delay: 1000 } });
     cluster.register('n');
 
+    // A task lists only its last 10 attempts, so 12 rounds push out the first one.
     for (let round = 1; round <= 12; round++) {
       t.same(cluster.place(), { a: 'n' });
       if (round % 2 === 0) cluster.report('a', 'running');
@@ -404,7 +414,12 @@ t.test(
 );
 
 t.test('the final state of a cancelled task depends on how its attempt ends', async (t) => {
-  const cases: [string, (cluster: Cluster) => void, string, string][] = [
+  const cases: [
+    name: string,
+    endAttempt: (cluster: Cluster) => void,
+    taskState: string,
+    attemptOutcome: string,
+  ][] = [
     [
       'failed while it was stopped',
       (cluster) => void cluster.report('a', 'failed'),
@@ -495,6 +510,7 @@ t.test(
     cluster.place();
     t.equal(verdictOf('succeeded', 1), 'superseded', 'while the next attempt is on the same node');
 
+    // Fail often enough to push the first attempt out of the 10 that a task lists.
     for (let tries = 2; tries <= 12; tries++) {
       t.equal(cluster.report('a', 'failed'), 'accepted');
       cluster.place();
@@ -509,14 +525,17 @@ t.test(
 
     const last = cluster.task('a').status.epoch;
     t.equal(verdictOf('succeeded', last), 'accepted');
-    for (const where of ['in memory', 'being written', 'in its record']) {
+    const checkLateReports = (where: string): void => {
       t.equal(verdictOf('succeeded', last), 'accepted', `the accepted result again, ${where}`);
       t.equal(verdictOf('failed', last), 'superseded', where);
       t.equal(verdictOf('succeeded', last - 1), 'superseded', where);
       t.equal(verdictOf('succeeded', last, 'n'), 'unknown', where);
-      if (where === 'in memory') cluster.leader.take();
-      else cluster.leader.durable();
-    }
+    };
+    checkLateReports('in memory');
+    cluster.leader.take();
+    checkLateReports('being written');
+    cluster.leader.durable();
+    checkLateReports('in its record');
     t.equal(cluster.state.counts.succeeded, 1, 'completed once');
   },
 );
@@ -632,7 +651,7 @@ t.test('reports count only with the current session of a node that is not lost',
 t.test(
   'the backoff after attempt n is min(backoff x 2^(n-1), max), and never less than the first backoff',
   async (t) => {
-    const table: [number, number, number[]][] = [
+    const table: [delay: number, maxDelay: number, expectedWaits: number[]][] = [
       [1000, 60_000, [1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000]],
       [0, 60_000, [0, 0, 0]],
       [500, 100, [500, 500]],
@@ -679,36 +698,40 @@ t.test(
         t.equal(cluster.task('a').status.attempts.at(-1)?.reason, 'broken');
       }
     }
-
-    const cluster = new Cluster();
-    cluster.register('n');
-    cluster.submit('a', {
-      backoff: { delay: 86_400_000, maxDelay: 86_400_000 },
-      maxAttempts: 1000,
-    });
-    for (let attempt = 1; attempt < 40; attempt++) {
-      cluster.place();
-      cluster.report('a', 'failed', { exitCode: attempt });
-      t.equal(cluster.task('a').status.backoffUntil, cluster.at + 86_400_000);
-      cluster.wait(86_400_000).one({ type: 'tick' }, 'ok');
-    }
-
-    t.same(
-      cluster
-        .task('a')
-        .status.attempts.map(({ reason }) => reason)
-        .slice(0, 2),
-      ['exit code 30', 'exit code 31'],
-    );
   },
 );
+
+t.test('the backoff stays at its maximum, and only the latest attempts are kept', async (t) => {
+  const cluster = new Cluster();
+  cluster.register('n');
+  cluster.submit('a', {
+    backoff: { delay: 86_400_000, maxDelay: 86_400_000 },
+    maxAttempts: 1000,
+  });
+  for (let attempt = 1; attempt < 40; attempt++) {
+    cluster.place();
+    cluster.report('a', 'failed', { exitCode: attempt });
+    t.equal(cluster.task('a').status.backoffUntil, cluster.at + 86_400_000);
+    cluster.wait(86_400_000).one({ type: 'tick' }, 'ok');
+  }
+
+  t.same(
+    cluster
+      .task('a')
+      .status.attempts.map(({ reason }) => reason)
+      .slice(0, 2),
+    // The last 10 of the 39 attempts are kept.
+    ['exit code 30', 'exit code 31'],
+  );
+});
 
 t.test(
   'a lost attempt is retried at once, but a second loss in a row causes a backoff',
   async (t) => {
     const cluster = new Cluster();
     cluster.submit('a', { maxAttempts: 2, maxLostAttempts: 3, backoff: { delay: 100 } });
-    const lose = (state: string, attempt: number, waitMs: number): void => {
+    const loseAndExpect = (expected: { state: string; attempt: number; waitMs: number }): void => {
+      const { state, attempt, waitMs } = expected;
       const { session: currentSession } = cluster.register('n');
       t.same(cluster.place(), { a: 'n' });
       cluster.one(
@@ -721,16 +744,17 @@ t.test(
       cluster.wait(waitMs).one({ type: 'tick' }, 'ok');
     };
 
-    lose('pending', 1, 0);
-    lose('pending', 2, 200);
+    loseAndExpect({ state: 'pending', attempt: 1, waitMs: 0 });
+    loseAndExpect({ state: 'pending', attempt: 2, waitMs: 200 });
 
     cluster.register('n');
     cluster.place();
     cluster.report('a', 'failed');
     cluster.wait(400).one({ type: 'tick' }, 'ok');
 
-    lose('pending', 4, 0);
-    lose('failed', 5, 0);
+    // The failure has ended the run of losses. The fourth loss in all exceeds `maxLostAttempts`.
+    loseAndExpect({ state: 'pending', attempt: 4, waitMs: 0 });
+    loseAndExpect({ state: 'failed', attempt: 5, waitMs: 0 });
   },
 );
 
@@ -790,6 +814,7 @@ t.test('a timeout stops the attempt it was meant for, and no other', async (t) =
   cluster.register('n');
   cluster.place();
   cluster.report('a', 'running');
+  // Epoch 1 belongs to `a`, and epoch 2 to `endless`, which has no timeout.
   cluster.one(timeOut('endless', 2), 'stale');
   cluster.one(timeOut('a', 2), 'stale');
 
@@ -851,6 +876,7 @@ t.test(
     const purge = (upTo: number): Command => ({ type: 'purge', upTo });
     for (const id of ['alive', 'fresh', 'written', 'underway']) cluster.submit(id);
 
+    // The three tasks finish as numbers 1 to 3. Their names say how far their records have got.
     cluster.one(cancel('written'), 'ok');
     cluster.leader.take();
     cluster.leader.durable();
@@ -872,6 +898,7 @@ t.test(
     t.equal(cluster.stateOf('alive'), 'pending');
 
     cluster.leader.durable();
+    // The reused ids finish as numbers 4 to 6, and share one record, or "pack".
     for (const id of ['fresh', 'written', 'underway']) {
       cluster.one(cancel(id), 'taskNotFound');
       cluster.submit(id, { priority: 9 });
@@ -1003,12 +1030,15 @@ t.test(
   },
 );
 
-t.test('a taken unique key and too many pauses have their own outcomes', async (t) => {
+t.test('a taken unique key has its own outcome', async () => {
   const cluster = new Cluster();
   const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'reject' } as const;
   cluster.submit('a', { unique });
   cluster.one(submit('b', { unique }), 'uniqueConflict');
+});
 
+t.test('too many pauses have their own outcome', async (t) => {
+  const cluster = new Cluster();
   const pauses = Array.from(
     { length: MAX_PAUSES + 1 },
     (_, at): Command => ({ type: 'pause', queue: `h${at}` }),
@@ -1116,6 +1146,7 @@ t.test('the tests have covered every outcome code', async (t) => {
     tokenNameConflict: true,
     tooManyTokens: true,
   };
+  // `Cluster.codes` has collected the outcome codes of all the tests above.
   t.same([...Cluster.codes].filter((code) => code in all).sort(), Object.keys(all).sort());
 });
 

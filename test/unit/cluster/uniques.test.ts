@@ -1,4 +1,9 @@
-/** At most one task holds a unique key, and at most one more waits for it to finish. */
+/**
+ * At most one task holds a unique key, and at most one more waits for it to finish.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned.
+ */
 
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
@@ -9,9 +14,9 @@ import { Cluster, submit } from './helpers.js';
 
 const unique = (
   onConflict: Unique['onConflict'] = 'reject',
-  forMs = 0,
+  ttl = 0,
   key = 'k',
-): { unique: Unique } => ({ unique: { key, ttl: forMs, maxWait: 0, onConflict } });
+): { unique: Unique } => ({ unique: { key, ttl, maxWait: 0, onConflict } });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
 t.test('reject: a second task is rejected until the first has finished', async (t) => {
@@ -29,6 +34,7 @@ t.test('reject: a second task is rejected until the first has finished', async (
   cluster.place();
   cluster.one(submit('b', unique()), 'uniqueConflict');
 
+  // The task has attempts left, so it keeps the key during its backoff.
   cluster.report('a', 'failed');
   cluster.one(submit('b', unique()), 'uniqueConflict');
 
@@ -127,6 +133,7 @@ t.test(
     });
 
     cluster.one({ type: 'purge', upTo: 1 }, 'ok');
+    // This is 999 ms after the submit, from which the duration counts.
     cluster.wait(989).one(submit('b', unique()), 'uniqueConflict');
 
     cluster.wait(1).submit('b', unique('reject', 1000));

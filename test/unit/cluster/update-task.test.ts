@@ -1,4 +1,9 @@
-/** Changes to the priority and the start time of a pending task. */
+/**
+ * Changes to the priority and the start time of a pending task.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned.
+ */
 
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
@@ -46,6 +51,7 @@ t.test(
     cluster.apply({ type: 'resume', queue: 'work' });
     t.same(cluster.place(), { a: 'n' });
 
+    // Now `b` waits for the unique key, and `a` for its backoff.
     cluster.submit('b', { delay: 5000, unique });
     cluster.report('a', 'failed');
     cluster.apply(update('b', { runAt: 0 }), update('a', { priority: 1 }));
@@ -60,16 +66,16 @@ t.test('the original submit is recognized after updates, a retry and a delete', 
   const cluster = new Cluster();
   const original = submit('a', { priority: 1, delay: 5000 });
   const cancel: Command = { type: 'cancel', taskId: taskId('a'), reason: '' };
-  const check = (...commands: Command[]): void => {
+  const applyAndResubmit = (...commands: Command[]): void => {
     for (const command of commands) cluster.one(command, 'ok');
     cluster.one(original, 'existing');
     cluster.one(submit('a', { priority: 2, delay: 5000 }), 'taskConflict');
   };
 
   cluster.apply(original);
-  check(update('a', { priority: 2 }));
-  check(update('a', { runAt: 0 }));
-  check(cancel, { type: 'retry', taskId: taskId('a') });
+  applyAndResubmit(update('a', { priority: 2 }));
+  applyAndResubmit(update('a', { runAt: 0 }));
+  applyAndResubmit(cancel, { type: 'retry', taskId: taskId('a') });
   t.match(cluster.task('a'), { options: { priority: 2 }, own: { delay: 0 } });
-  check(cancel, { type: 'deleteTask', taskId: taskId('a'), retryWindowMs: 1000 });
+  applyAndResubmit(cancel, { type: 'deleteTask', taskId: taskId('a'), retryWindowMs: 1000 });
 });

@@ -12,6 +12,7 @@ import { packageVersion } from '../../../src/shared/package.js';
 import t from '../../exact-tap.js';
 import { Cluster } from './helpers.js';
 
+/** An imaginary release, in which `logRetention` and `metrics` need cluster version 2. */
 const NEXT: Versions = {
   releases: ['0.2.0', '0.3.0'],
   options: { logRetention: 2 },
@@ -21,8 +22,8 @@ const NEXT: Versions = {
 const DAY = 86_400_000;
 /** For each manager: the version that it supports, null if it has not reported, or 'away'. */
 const managers = (...known: (number | null | 'away')[]): VersionReport[] =>
-  known.map((each) =>
-    each === 'away' ? { version: 2, isConnected: false } : { version: each, isConnected: true },
+  known.map((report) =>
+    report === 'away' ? { version: 2, isConnected: false } : { version: report, isConnected: true },
   );
 
 t.test(
@@ -31,39 +32,39 @@ t.test(
     const nextCommand = (
       version: typeof FIRST_VERSION,
       nowMs: number,
-      ...known: (number | null | 'away')[]
+      known: (number | null | 'away')[],
     ) => nextVersionCommand(version, managers(...known), NEXT, nowMs, DAY);
     const planned = { ...FIRST_VERSION, next: { number: 2, at: DAY + 5 } };
 
-    t.equal(nextCommand(FIRST_VERSION, 5, 2, 2, 1), null, 'one manager does not support it');
-    t.equal(nextCommand(FIRST_VERSION, 5, 2, 2, null), null, 'one manager has not reported yet');
-    t.same(nextCommand(FIRST_VERSION, 5, 2, 2, 2), {
+    t.equal(nextCommand(FIRST_VERSION, 5, [2, 2, 1]), null, 'one manager does not support it');
+    t.equal(nextCommand(FIRST_VERSION, 5, [2, 2, null]), null, 'one manager has not reported yet');
+    t.same(nextCommand(FIRST_VERSION, 5, [2, 2, 2]), {
       type: 'planVersion',
       next: { number: 2, at: DAY + 5 },
     });
 
-    t.equal(nextCommand(planned, DAY, 2, 2, 2), null, 'not yet');
+    t.equal(nextCommand(planned, DAY, [2, 2, 2]), null, 'not yet');
     t.equal(
-      nextCommand(planned, DAY + 5, 2, 2, 'away'),
+      nextCommand(planned, DAY + 5, [2, 2, 'away']),
       null,
       'an absent manager may return with the previous release',
     );
     t.equal(
-      nextCommand(planned, DAY + 5, 2, 2, null),
+      nextCommand(planned, DAY + 5, [2, 2, null]),
       null,
       'a new leader first waits for all others to report',
     );
     t.same(
-      nextCommand(planned, 6, 2, 1, 2),
+      nextCommand(planned, 6, [2, 1, 2]),
       { type: 'planVersion', next: null },
       'one manager was downgraded',
     );
-    t.same(nextCommand(planned, DAY + 5, 2, 2, 2), {
+    t.same(nextCommand(planned, DAY + 5, [2, 2, 2]), {
       type: 'setVersion',
       number: 2,
       release: '0.3.0',
     });
-    t.equal(nextCommand({ number: 2, release: '0.3.0', next: null }, 9 * DAY, 2, 2, 2), null);
+    t.equal(nextCommand({ number: 2, release: '0.3.0', next: null }, 9 * DAY, [2, 2, 2]), null);
   },
 );
 
@@ -103,6 +104,7 @@ t.test(
 t.test('the newest version belongs to this release or an earlier one', async (t) => {
   const parts = (release: string): number[] => release.split('.').map(Number);
   const [newest, own] = [parts(VERSIONS.releases.at(-1) as string), parts(packageVersion())];
+  // The first of major, minor and patch in which the two differ decides.
   const first = newest.findIndex((part, at) => part !== own[at]);
   t.ok(first < 0 || (newest[first] as number) < (own[first] as number), `${newest} and ${own}`);
 });

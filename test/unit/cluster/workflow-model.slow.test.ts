@@ -1,4 +1,11 @@
-/** Compares the state machine with the reference model of workflows, on random graphs. */
+/**
+ * Compares the state machine with the reference model of workflows, on random graphs.
+ *
+ * The id `w:a` names the member `a` of the workflow `w`, and `h:0` an element of the array `h`. A
+ * definition with `members` is a workflow, and one with a `size` is an array. The task that has a
+ * unique key is its *holder*. A member with the same key *joins* the holder, and shares its outcome
+ * instead of running.
+ */
 import assert from 'node:assert/strict';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
@@ -19,6 +26,8 @@ const NODE = nodeId('n');
 const SKIP_CODE = 78;
 
 const START_MS = 1e6;
+/** Matches the states waiting, ready, running and stopping. */
+const UNFINISHED = /ing$|ready/;
 
 /** A definition with additional fields that the model does not know. */
 type Member = Definition & { readonly options?: OptionChanges; readonly inputs?: string[] };
@@ -84,7 +93,7 @@ function toSpec(definition: Member, prefix = ''): FullSpec {
   );
 }
 
-/** Two replicas. The second one restarts from time to time. */
+/** The real state machine, on two replicas. The second one restarts from time to time. */
 class Product {
   readonly replicas = [new Replica(), new Replica()] as const;
   #at = START_MS;
@@ -95,6 +104,7 @@ class Product {
 
   /** Returns whether the action is accepted. */
   apply(action: Action): boolean {
+    // This outlasts every backoff, and the deadline of LATE.
     if (action.type === 'wait') this.#at += 100_000;
     const outcome = this.send(this.#toCommand(action));
     if (outcome.code === 'assigned') return outcome.epochs[0] !== 0;
@@ -114,7 +124,10 @@ class Product {
     return state.tasks.get(taskId(id)) ?? findFinished(state.finished, taskId(id), finished);
   }
 
-  /** In the words of the model. A task that nothing needs any more has its `expected` state. */
+  /**
+   * The states of the tasks in `expected`, in the words of the model. A purged task cannot be
+   * checked, so it gets its expected state, unless it should still be unfinished.
+   */
   getStates({ state, finished: lookup }: Replica, expected: Model['states']): object {
     const reader = { state, lookup };
     const stateOf = (id: string): string | undefined => {
@@ -122,7 +135,7 @@ class Product {
       if (task === undefined) {
         const ended = findRemains(reader, taskId(id));
         if (ended !== null) return getEnding(ended).outcome;
-        return /ing$|ready/.test(expected[id] as string) ? 'missing' : expected[id];
+        return UNFINISHED.test(expected[id] as string) ? 'missing' : expected[id];
       }
 
       if (task.status.state !== 'pending')
@@ -174,6 +187,7 @@ function drawDefinition(
 ): Definition {
   const keys = new Set<string>();
   const draw = (own: string, candidates: readonly string[], kind: string): Definition => {
+    // A member depends on one or two earlier members on average, and seldom on an outside task.
     const needs = candidates
       .filter((each) =>
         random.chance(each.includes(':') ? 1.6 / (candidates.length + 1 - earlier.length) : 0.06),
@@ -249,7 +263,7 @@ function drawAction(
 
   const retried = random.chance(0.8) ? /failed|cancelled/ : /./;
   const id = pick(
-    { start: /ready/, report: /running|stopping/, cancel: /ing$|ready/, retry: retried }[type],
+    { start: /ready/, report: /running|stopping/, cancel: UNFINISHED, retry: retried }[type],
   );
   if (id === null) return null;
   if (type === 'start') return { type, id };
@@ -262,6 +276,7 @@ function drawAction(
   };
 }
 
+/** Applies random actions to the model and the product, and compares all states after each one. */
 function compare(seed: number): void {
   const random = new SimRandom(seed, 'workflow model');
   const keyChance = random.pick([0, 0.3, 0.7]);
@@ -319,6 +334,7 @@ t.test('the model: a cleanup waits for all before it, and runs again after a ret
     return Object.values(play(actions)).join(' ');
   };
 
+  // The states are those of the workflow, lint, test, publish and cleanup.
   t.equal(after(...run('lint', 'failed')), 'waiting failed ready failed waiting');
   t.equal(after(...run('test', 'succeeded')), 'waiting failed succeeded failed ready');
   t.equal(after(...run('cleanup', 'succeeded')), 'failed failed succeeded failed succeeded');
@@ -333,7 +349,7 @@ class Story {
   readonly product = new Product();
   readonly #model: Model | null;
 
-  constructor(hasModel = true) {
+  constructor({ hasModel = true } = {}) {
     this.#model = hasModel ? new Model() : null;
   }
 
@@ -345,12 +361,12 @@ class Story {
   }
 
   submit = (definition: Member) => this.do({ type: 'submit', definition });
-  flow = (id: string, ...members: Member[]) => this.submit({ id, needs: [], members });
+  submitWorkflow = (id: string, ...members: Member[]) => this.submit({ id, needs: [], members });
   start = (id: string) => this.do({ type: 'start', id });
   end = (id: string, outcome: 'succeeded' | 'failed' | 'backoff' = 'succeeded') =>
     this.do({ type: 'report', id, outcome });
   run = (id: string, outcome?: 'failed' | 'backoff') => this.start(id).end(id, outcome);
-  retry = (id: string, dependents = false) => this.do({ type: 'retry', id, dependents });
+  retry = (id: string, { dependents = false } = {}) => this.do({ type: 'retry', id, dependents });
   wait = () => this.do({ type: 'wait' });
 
   expect(states: Model['states']): this {
@@ -363,6 +379,7 @@ class Story {
   }
 }
 
+/** `needs` maps each dependency to the condition on which this task runs. */
 const member = (
   id: string,
   needs: Record<string, On> = {},
@@ -373,6 +390,7 @@ const member = (
   ...more,
 });
 const SHARED = { unique: { key: 'k', onConflict: 'ignore' } } as const;
+/** Like SHARED, but the key outlives its task. The model knows neither this nor deadlines. */
 const RETAINED = { options: { unique: { ...SHARED.unique, ttl: 3_600_000, maxWait: 0 } } };
 const LATE = { options: { startDeadline: START_MS + 1000 } };
 
@@ -381,7 +399,7 @@ t.test('an array shares the end only of one with the same elements', async () =>
     .submit(member('h', {}, { ...SHARED, size: 1 }))
     .submit(member('h:1'))
     .run('h:1')
-    .flow('w', member('w:a', {}, { ...SHARED, size: 2 }))
+    .submitWorkflow('w', member('w:a', {}, { ...SHARED, size: 2 }))
     .run('h:0')
     .expect({ 'w:a:0': 'ready', 'w:a:1': 'ready' });
 
@@ -389,33 +407,37 @@ t.test('an array shares the end only of one with the same elements', async () =>
     [['x'], 'succeeded'],
     [['y'], 'ready'],
   ] as const)
-    new Story(false)
+    new Story({ hasModel: false })
       .submit(member('h', {}, { ...RETAINED, size: 1, inputs: ['x'] }))
       .run('h:0')
-      .flow('w', member('w:a', {}, { ...RETAINED, size: 1, inputs: [...inputs] }))
+      .submitWorkflow('w', member('w:a', {}, { ...RETAINED, size: 1, inputs: [...inputs] }))
       .expect({ 'w:a:0': state });
 });
 
 t.test('a workflow conflicts with the key that a finished array has retained', async (t) => {
-  const { product } = new Story(false).submit(member('h', {}, { ...RETAINED, size: 1 })).run('h:0');
+  const { product } = new Story({ hasModel: false })
+    .submit(member('h', {}, { ...RETAINED, size: 1 }))
+    .run('h:0');
   const members = [member('w:a')];
   const task = toSpec(member('w', {}, { ...SHARED, members }));
   t.equal(product.send({ type: 'submit', task }).code, 'uniqueConflict');
 });
 
 t.test('an element takes nothing from a task that has reused the id of its twin', async () => {
-  const story = new Story(false).submit(member('h', {}, { ...RETAINED, size: 1 })).run('h:0');
+  const story = new Story({ hasModel: false })
+    .submit(member('h', {}, { ...RETAINED, size: 1 }))
+    .run('h:0');
   story.product.purgeMembers(['h:0']);
   story
     .submit(member('h:0'))
     .run('h:0', 'failed')
-    .flow('w', member('w:a', {}, { ...RETAINED, size: 1 }))
+    .submitWorkflow('w', member('w:a', {}, { ...RETAINED, size: 1 }))
     .expect({ 'w:a:0': 'succeeded' });
 });
 
 t.test('a deadline that passes behind a dependency is no allowed failure', async () => {
   const create = () =>
-    new Story(false).flow(
+    new Story({ hasModel: false }).submitWorkflow(
       'w',
       member('w:test'),
       member('w:scan', { 'w:test': 'succeeded' }, { ...LATE, allowFailure: true }),
@@ -429,7 +451,7 @@ t.test('a deadline that passes behind a dependency is no allowed failure', async
 t.test('what follows a kept member waits for a retry before that member', async () => {
   const create = (options: OptionChanges, story = new Story()) =>
     story
-      .flow(
+      .submitWorkflow(
         'w',
         member('w:a', {}, { allowFailure: true, options }),
         member('w:b', { 'w:a': 'succeeded' }),
@@ -453,7 +475,7 @@ t.test('what follows a kept member waits for a retry before that member', async 
 });
 
 function withOrderedQueue(): Story {
-  const story = new Story(false);
+  const story = new Story({ hasModel: false });
   story.product.send({ type: 'upsertQueue', name: 'q', merge: false, settings: { ordered: true } });
   return story;
 }
@@ -471,13 +493,13 @@ t.test('a retry with its dependents reruns what failFast has cancelled', async (
       .run('w:1', 'failed')
       .end('w:0', 'failed')
       .expect({ w: 'failed', 'w:0': 'cancelled' })
-      .retry('w:1', true)
+      .retry('w:1', { dependents: true })
       .expect({ w: 'waiting', 'w:0': 'ready', 'w:1': 'ready' });
 });
 
 t.test('an array has run only if one of its elements has', async () => {
   const create = () =>
-    new Story(false).flow(
+    new Story({ hasModel: false }).submitWorkflow(
       'w',
       member('w:deploy', {}, { ...LATE, size: 2, allowFailure: true }),
       member('w:rollback', { 'w:deploy': 'ranAndFailed' }),
@@ -491,7 +513,7 @@ t.test('an array has run only if one of its elements has', async () => {
 t.test('a member forgets the holder that it joined when its dependency runs again', async () => {
   new Story()
     .submit(member('h', {}, SHARED))
-    .flow('w', member('w:d'), member('w:s', { 'w:d': 'finished' }, SHARED))
+    .submitWorkflow('w', member('w:d'), member('w:s', { 'w:d': 'finished' }, SHARED))
     .run('w:d', 'failed')
     .retry('w:d')
     .run('h')
@@ -523,7 +545,7 @@ t.test('a workflow can be retried before a dependency of its member', async () =
   const create = () =>
     new Story()
       .submit(member('x'))
-      .flow('w', member('w:s', { x: 'succeeded' }))
+      .submitWorkflow('w', member('w:s', { x: 'succeeded' }))
       .run('x', 'failed')
       .retry('w');
 
@@ -532,10 +554,10 @@ t.test('a workflow can be retried before a dependency of its member', async () =
 });
 
 t.test('a retry does not share a failure that a ttl has kept', async () => {
-  new Story(false)
+  new Story({ hasModel: false })
     .submit(member('h', {}, RETAINED))
     .run('h', 'failed')
-    .flow('w', member('w:s', {}, RETAINED))
+    .submitWorkflow('w', member('w:s', {}, RETAINED))
     .expect({ 'w:s': 'failed' })
     .retry('w')
     .expect({ 'w:s': 'ready' });
@@ -545,7 +567,7 @@ t.test('a member fails if a retry makes the holder that it joined wait for it', 
   const behind = member('x:a', { w: 'succeeded' });
   for (const x of [{ ...behind, id: 'x' }, member('x', {}, { members: [behind] })])
     new Story()
-      .flow('w', member('w:s', {}, SHARED))
+      .submitWorkflow('w', member('w:s', {}, SHARED))
       .run('w:s', 'failed')
       .submit(x)
       .submit(member('h', { x: 'finished' }, SHARED))

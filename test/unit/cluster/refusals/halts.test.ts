@@ -1,4 +1,14 @@
-/** Ordered groups that halt at a failure. */
+/**
+ * Ordered groups that halt at a failure.
+ *
+ * When a task of such a group fails, the later tasks wait until the failed task is retried or
+ * skipped. A task `w:a` is the member `:a` of the workflow `w`.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `start` submits and starts a task.
+ * `job(id, options, ...dependencies)` describes a task. Appending `children('a', 'w')` gives the
+ * task `a` the child `w:0`.
+ */
 
 import { selectPurge } from '../../../../src/cluster/queries/retention.js';
 import type { Command } from '../../../../src/model/command.js';
@@ -23,6 +33,7 @@ import {
 } from './story.js';
 
 const GROUPED = { group: 'g' };
+/** Lets the group continue without the failed task `id`. */
 const resumeAfter = (id: string, queue = 'work'): Command => ({
   type: 'resume',
   queue,
@@ -37,11 +48,12 @@ class HaltingCluster extends Story {
     this.accepts(setQueue('work', { ordered: true, haltOnFailure: true }), ...commands);
   }
 
-  /** Runs all that the scheduler starts, and returns the ids in order. Only `failing` fail. */
-  drain(...failing: string[]): string {
+  /** Runs all that the scheduler starts, and returns the ids in order. Only `failing` fails. */
+  drain({ failing = '' } = {}): string {
     const started = Object.keys(this.place());
-    for (const id of started) this.end(id, failing.includes(id) ? 'failed' : 'succeeded');
-    return started.length === 0 ? '' : `${started.join(' ')} ${this.drain(...failing)}`.trim();
+    for (const id of started) this.end(id, id === failing ? 'failed' : 'succeeded');
+    if (started.length === 0) return '';
+    return `${started.join(' ')} ${this.drain({ failing })}`.trim();
   }
 
   purge(): this {
@@ -54,14 +66,15 @@ const inGroup = (ids: string): Command[] => [...ids].map((id) => submit(id, GROU
 
 t.test('a failure halts only its group, and each retry runs in its old place', async (t) => {
   const cluster = new HaltingCluster(...inGroup('abc'));
-  t.equal(cluster.drain('b'), 'a b');
+  t.equal(cluster.drain({ failing: 'b' }), 'a b');
+  // The epoch 0 means that the task was not assigned.
   cluster.refuses(assign('c'), { code: 'assigned', epochs: [0] });
 
   cluster.accepts(submit('x', { group: 'other' }), { type: 'resume', queue: 'work' });
   t.equal(cluster.drain(), 'x');
 
   cluster.accepts(setQueue('work', { maxPending: 1 }));
-  t.equal(cluster.accepts(retry('b')).drain('b'), 'b');
+  t.equal(cluster.accepts(retry('b')).drain({ failing: 'b' }), 'b');
   t.equal(cluster.accepts(retry('b')).drain(), 'b c');
 });
 
@@ -70,7 +83,7 @@ t.test('a halt outlasts the tasks of its group, purges, and the setting', async 
     submit('x'),
     add(withLinks(workflow('w', job(':a', GROUPED)), afterEndOf('x'))),
   );
-  t.equal(cluster.drain('w:a'), 'x w:a');
+  t.equal(cluster.drain({ failing: 'w:a' }), 'x w:a');
   t.equal(selectPurge(cluster.state, cluster.leader.finished, 1, () => true).slots, 0);
 
   cluster
@@ -92,14 +105,9 @@ t.test(
       { type: 'resetQueue', name: 'work' } as const,
     ]) {
       const cluster = new HaltingCluster(...inGroup('ab'));
-      t.same(
-        [
-          cluster.drain('a'),
-          cluster.accepts(command).drain(),
-          cluster.state.queues.keptByHalts.size,
-        ],
-        ['a', 'b', 0],
-      );
+      t.equal(cluster.drain({ failing: 'a' }), 'a');
+      t.equal(cluster.accepts(command).drain(), 'b');
+      t.equal(cluster.state.queues.keptByHalts.size, 0);
     }
   },
 );
@@ -110,15 +118,16 @@ t.test('a cancel and an allowed failure halt nothing', async (t) => {
     ...inGroup('bc'),
     cancel('b'),
   );
-  t.equal(cluster.drain('a'), 'a c');
+  t.equal(cluster.drain({ failing: 'a' }), 'a c');
 });
 
 t.test('a task that fails while it waits halts the group when its turn comes', async (t) => {
+  // The clock begins at 1,000,000, so these tasks miss their deadline after 10 ms.
   const late = (id: string) => submit(id, { ...GROUPED, deadline: 1_000_010 });
   const cluster = new HaltingCluster(submit('a', GROUPED), late('b'), late('c'), ...inGroup('de'));
 
   t.equal(cluster.wait(20).accepts({ type: 'tick' }).drain(), 'a');
-  t.equal(cluster.accepts(resumeAfter('c')).drain('d'), 'd');
+  t.equal(cluster.accepts(resumeAfter('c')).drain({ failing: 'd' }), 'd');
   t.equal(cluster.accepts(resumeAfter('c')).drain(), '', 'a repeat skips no later failure');
 
   cluster.refuses(resumeAfter('typo'), { code: 'taskNotFound' });
@@ -141,7 +150,7 @@ t.test(
       ];
       const cluster = new HaltingCluster(add(workflow('w', ...members)), submit('x', GROUPED));
 
-      t.equal(cluster.drain('w:a'), 'w:a');
+      t.equal(cluster.drain({ failing: 'w:a' }), 'w:a');
       t.equal(cluster.accepts(retry('w:a')).drain(), `w:a w:b ${ids} x`);
     }
   },
@@ -151,7 +160,7 @@ t.test('a child that is retried keeps its place', async (t) => {
   const cluster = new HaltingCluster()
     .start('p')
     .append('p', children('p', 'k', job(':0', GROUPED)));
-  t.equal(cluster.accepts(submit('x', GROUPED)).drain('k:0'), 'k:0');
+  t.equal(cluster.accepts(submit('x', GROUPED)).drain({ failing: 'k:0' }), 'k:0');
   t.equal(cluster.accepts(retry('k:0')).drain(), 'k:0 x');
 });
 
@@ -161,7 +170,7 @@ t.test('a task does not return to a place at which it would wait for a later one
     add(job('b', GROUPED, 'a')),
     submit('x', GROUPED),
   );
-  t.equal(cluster.drain('a'), 'a');
+  t.equal(cluster.drain({ failing: 'a' }), 'a');
 
   cluster.accepts(resumeAfter('a'), retry('a'));
   cluster.refuses(retry('b'), { code: 'retryRejected', reason: /^at its place in group g/ });
@@ -170,7 +179,7 @@ t.test('a task does not return to a place at which it would wait for a later one
 
 t.test('tasks without a group are ordered and halted as one group', async (t) => {
   const cluster = new HaltingCluster(...[...'abc'].map((id, priority) => submit(id, { priority })));
-  t.equal(cluster.drain('b'), 'a b');
+  t.equal(cluster.drain({ failing: 'b' }), 'a b');
   cluster.refuses(assign('c'), { code: 'assigned', epochs: [0] });
 
   t.equal(cluster.accepts(submit('x', GROUPED)).drain(), 'x');
@@ -183,11 +192,11 @@ for (const onConflict of ['reject', 'ignore', 'replace', 'coalesce'] as const)
     async (t) => {
       const keyed = { ...GROUPED, unique: { key: 'k', onConflict } };
       const cluster = new HaltingCluster(submit('a', keyed));
-      t.equal(cluster.drain('a'), 'a');
+      t.equal(cluster.drain({ failing: 'a' }), 'a');
 
       cluster.accepts(submit('b', keyed), retry('a'));
       t.same(cluster.state.uniqueKeys.getUnfinished('k', [job('b')]), ['b']);
-      t.equal(cluster.drain('a'), 'a');
+      t.equal(cluster.drain({ failing: 'a' }), 'a');
       t.equal(cluster.accepts(retry('a')).drain(), 'a b');
     },
   );
@@ -197,39 +206,38 @@ t.test('a key still blocks the retry if its holder is not behind the halt', asyn
   const conflict = { code: 'uniqueConflict', holder: 'b' } as const;
   const cluster = new HaltingCluster(submit('a', { ...GROUPED, unique }));
 
-  t.equal(cluster.drain('a'), 'a');
+  t.equal(cluster.drain({ failing: 'a' }), 'a');
   cluster.accepts(submit('b', { group: 'other', unique })).refuses(retry('a'), conflict);
   t.equal(cluster.drain(), 'b');
   t.equal(cluster.accepts(retry('a')).drain(), 'a');
 });
 
-t.test(
-  'a key also blocks a retry that ends no halt, and a key that a finished task keeps',
-  async (t) => {
-    const conflict = { code: 'uniqueConflict', holder: 'b' } as const;
-    const keyed = { ...GROUPED, unique: { key: 'k', ttl: 60_000 } };
-    const cluster = new HaltingCluster(
-      submit('x', GROUPED),
-      submit('a', { ...GROUPED, unique: { key: 'k' } }),
-      cancel('a'),
-    );
+t.test('a key blocks a retry that ends no halt', async (t) => {
+  const conflict = { code: 'uniqueConflict', holder: 'b' } as const;
+  const keyed = { ...GROUPED, unique: { key: 'k', ttl: 60_000 } };
+  const cluster = new HaltingCluster(
+    submit('x', GROUPED),
+    submit('a', { ...GROUPED, unique: { key: 'k' } }),
+    cancel('a'),
+  );
 
-    t.equal(cluster.drain('x'), 'x');
-    cluster.accepts(submit('b', keyed)).refuses(retry('a'), conflict);
+  t.equal(cluster.drain({ failing: 'x' }), 'x');
+  cluster.accepts(submit('b', keyed)).refuses(retry('a'), conflict);
+});
 
-    const kept = new HaltingCluster(submit('a', { ...GROUPED, unique: { key: 'k' } }));
-    t.equal(kept.drain('a'), 'a');
+t.test('a key that a finished task keeps blocks the retry', async (t) => {
+  const cluster = new HaltingCluster(submit('a', { ...GROUPED, unique: { key: 'k' } }));
+  t.equal(cluster.drain({ failing: 'a' }), 'a');
 
-    kept.accepts(submit('b', { ...keyed, group: 'other' }));
-    t.equal(kept.drain(), 'b');
-    kept.refuses(retry('a'), conflict);
-  },
-);
+  cluster.accepts(submit('b', { group: 'other', unique: { key: 'k', ttl: 60_000 } }));
+  t.equal(cluster.drain(), 'b');
+  cluster.refuses(retry('a'), { code: 'uniqueConflict', holder: 'b' });
+});
 
 t.test('before the upgrade is finished, a key behind the halt blocks the retry', async (t) => {
   const keyed = { ...GROUPED, unique: { key: 'k' } };
   const cluster = new HaltingCluster(submit('a', keyed));
-  t.equal(cluster.drain('a'), 'a');
+  t.equal(cluster.drain({ failing: 'a' }), 'a');
 
   for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
     state.version = { ...NEWEST_VERSION, number: 3 };
@@ -244,8 +252,8 @@ for (const overlap of ['skip', 'replace'] as const) {
       putSchedule({ overlap, task: job('', { ...GROUPED, unique }) }),
       trigger('a'),
     );
-    t.equal(cluster.drain('a'), 'a');
-    t.equal(cluster.accepts(trigger('b'), retry('a')).drain('a'), 'a');
+    t.equal(cluster.drain({ failing: 'a' }), 'a');
+    t.equal(cluster.accepts(trigger('b'), retry('a')).drain({ failing: 'a' }), 'a');
     t.equal(cluster.accepts(retry('a')).drain(), 'a b');
   });
 
@@ -257,7 +265,7 @@ for (const overlap of ['skip', 'replace'] as const) {
         const task = { ...flow, own: { ...flow.own, unique: job('', { unique }).own.unique } };
         const cluster = new HaltingCluster(putSchedule({ overlap, task }), trigger('a'));
 
-        t.equal(cluster.drain('a:x'), 'a:x');
+        t.equal(cluster.drain({ failing: 'a:x' }), 'a:x');
         t.equal(cluster.accepts(trigger('b')).drain(), '');
         t.equal(cluster.accepts(retry(retried)).drain(), 'a:x b:x');
         t.equal(cluster.state.tasks.size, 0);
@@ -269,7 +277,7 @@ t.test('a member with a key passes the member of a later workflow', async (t) =>
   const member = job(':x', { ...GROUPED, unique: { key: 'k', onConflict: 'ignore' } });
   const cluster = new HaltingCluster(add(workflow('a', member)));
 
-  t.equal(cluster.drain('a:x'), 'a:x');
+  t.equal(cluster.drain({ failing: 'a:x' }), 'a:x');
   t.equal(cluster.accepts(add(workflow('b', member))).drain(), '');
   t.equal(cluster.accepts(retry('a')).drain(), 'a:x b:x');
 });

@@ -1,4 +1,16 @@
-/** The reasons for which a manual retry is refused. */
+/**
+ * The reasons for which a manual retry is refused.
+ *
+ * A plain retry continues from the task's stored steps, and a *fresh* retry drops them.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `refusesAfter` puts other commands before it in the same batch.
+ * `refusesWithEffect` expects a change. `start` submits and starts a task. `run` starts a pending
+ * task. `fill()` lowers the size limit so that the state is full.
+ * `job(id, options, ...dependencies)` describes a task. Appending `children('a', 'w')` gives the
+ * task `a` the child `w:0`. `reconcileOf` builds the leader's command for the next step of a
+ * rollout.
+ */
 
 import type { Command } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
@@ -34,6 +46,7 @@ import {
 
 const rejected = (reason: RegExp) => ({ code: 'retryRejected', reason }) as const;
 const retryFresh = (id: string): Command => ({ ...retry(id), fresh: true });
+/** A step begins. The handler has seen the entries below the index `seen`, and so acts on them. */
 const begin = (name: string, seen = 0): Entry => ({ kind: 'begin', name, seen });
 const FAILED_AND_UNDONE: Entry[] = [
   begin('pay'),
@@ -76,6 +89,7 @@ t.test('neither a workflow nor an unfinished task with steps starts afresh', asy
   cluster.start('a').accepts(retryFresh('a')).append('a', begin('s'));
   cluster.refuses(retryFresh('a'), rejected(/cancel it first/));
 
+  // Soon after a fresh retry, another one counts as a repeated request, and is accepted.
   cluster.accepts(retry('a')).end('a', 'failed').accepts(retryFresh('a'));
   cluster.run('a').append('a', begin('s')).accepts(retryFresh('a'));
   cluster.wait(RETRY_GRACE_MS).refuses(retryFresh('a'), rejected(/cancel it first/));
@@ -189,6 +203,7 @@ t.test('a retried task does not go behind its dependent in an ordered group', as
   cluster.refuses(retry('a'), rejected(/runs in order.* depend on a/));
 
   cluster.accepts(
+    // The wait can also be indirect, through a task in another queue.
     submit('behind', { group: 'g' }),
     add(job('c', { queue: 'unordered' }, 'behind')),
     after('d', 'c'),
@@ -235,6 +250,7 @@ t.test('the tasks of a service are not retried', async () => {
     .refuses(retry(instance), rejected(/an instance of service web/));
 
   cluster.accepts(putService('db', {}, { beforeRollout: program() }));
+  // This step of the rollout submits the `beforeRollout` task.
   cluster.accepts(cluster.reconcileOf('db', { hasHoldAction: true }));
   const migration = cluster.state.services.byId.get('db')?.beforeRolloutTaskId as string;
   cluster
@@ -306,33 +322,29 @@ t.test('a parent is not retried if its failed child cannot be', async () => {
   cluster.accepts(deleteTask('w')).refuses(retry('a'), rejected(/its children were deleted/));
 });
 
-t.test(
-  'a parent is retried if its children have succeeded since, or are not all that failed',
-  async () => {
-    const cluster = new Story();
-    cluster
-      .start('a')
-      .append('a', children('a', 'w'))
-      .run('w:0')
-      .end('w:0', 'failed')
-      .end('a', 'failed');
-    cluster
-      .accepts(retry('w:0'))
-      .run('w:0')
-      .end('w:0', 'succeeded')
-      .accepts(deleteTask('w'), retry('a'));
+t.test('a parent is retried if its children have succeeded since', async () => {
+  const cluster = new Story();
+  cluster
+    .start('a')
+    .append('a', children('a', 'w'))
+    .run('w:0')
+    .end('w:0', 'failed')
+    .end('a', 'failed');
+  cluster
+    .accepts(retry('w:0'))
+    .run('w:0')
+    .end('w:0', 'succeeded')
+    .accepts(deleteTask('w'), retry('a'));
+});
 
-    cluster
-      .start('b')
-      .append('b', begin('pay'), children('b', 'x'))
-      .run('x:0')
-      .end('x:0', 'failed');
-    cluster
-      .append('b', { kind: 'failure', name: 'pay', error: 'no' })
-      .end('b', 'failed')
-      .accepts(retry('b'));
-  },
-);
+t.test('a parent is retried if both a child and a step of its own have failed', async () => {
+  const cluster = new Story();
+  cluster.start('b').append('b', begin('pay'), children('b', 'x')).run('x:0').end('x:0', 'failed');
+  cluster
+    .append('b', { kind: 'failure', name: 'pay', error: 'no' })
+    .end('b', 'failed')
+    .accepts(retry('b'));
+});
 
 slow.test(
   'an array is not retried while it takes over the results of the holder of its key',
@@ -351,6 +363,7 @@ slow.test(
 const BEGIN_ANSWER: Entry = { kind: 'begin', name: 'answer', seen: 0 };
 const ABORTED_ANSWER: Entry = { kind: 'step', name: 'answer', payload: '11', wasAborted: true };
 
+/** Cancels `a` during a step, which then returns a value that may be incomplete. */
 const abortStep = (cluster: Story): Story =>
   cluster
     .start('a')

@@ -1,4 +1,11 @@
-/** Refused commands about the volume `v`: its creation, moves, deletion, backups and restores. */
+/**
+ * Refused commands about the volume `v`: its creation, moves, deletion, backups and restores.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `refusesAfter` puts other commands before it in the same batch.
+ * `start` submits and starts a task. `run` starts a pending task.
+ * `job(id, options, ...dependencies)` describes a task.
+ */
 
 import type { Command } from '../../../../src/model/command.js';
 import { epoch, nodeId } from '../../../../src/model/ids.js';
@@ -26,13 +33,15 @@ import {
 } from './story.js';
 
 const conflict = (reason: RegExp) => ({ code: 'volumeConflict', id: 'v', reason }) as const;
-const create = (node: string, isPinned = true): Command => ({
+/** A volume is pinned if a user has chosen its node. Otherwise the leader has chosen. */
+const create = (node: string, { isPinned = true } = {}): Command => ({
   type: 'createVolume',
   id: 'v',
   nodeId: nodeId(node),
   isPinned,
 });
 const move = (node: string): Command => ({ type: 'moveVolume', id: 'v', nodeId: nodeId(node) });
+/** `replacedId` is the id of the volume that the user expects to replace, or null for none. */
 const restore = (node: string, replacedId: string | null): Command => ({
   type: 'restoreVolume',
   id: 'v',
@@ -60,25 +69,28 @@ t.test('a volume with data is not replaced by an empty one, even if its node is 
   ] as const) {
     cluster.accepts(change);
     for (const isPinned of [true, false])
-      cluster.refuses(create('m', isPinned), conflict(/it exists on node n/));
+      cluster.refuses(create('m', { isPinned }), conflict(/it exists on node n/));
   }
 });
 
 t.test('the leader creates no volume against the settings or the choice of a user', async () => {
   const cluster = new Story();
   cluster.accepts(withoutCopy('n'), withoutCopy('m')).configure({ autoCreateVolumes: false });
-  cluster.refuses(create('n', false), stale(/not for the leader/));
+  cluster.refuses(create('n', { isPinned: false }), stale(/not for the leader/));
 
-  cluster.configure({ autoCreateVolumes: true }).accepts(create('n', false)).accepts(create('m'));
-  cluster.refuses(create('n', false), stale(/not for the leader/));
+  cluster
+    .configure({ autoCreateVolumes: true })
+    .accepts(create('n', { isPinned: false }))
+    .accepts(create('m'));
+  cluster.refuses(create('n', { isPinned: false }), stale(/not for the leader/));
 });
 
 t.test('the choice of a user holds if the leader has just chosen the same node', async () => {
   const cluster = new Story();
   cluster
-    .accepts(withoutCopy('n'), withoutCopy('m'), create('n', false))
-    .accepts(create('n'), create('n', false));
-  cluster.refuses(create('m', false), stale(/not for the leader/));
+    .accepts(withoutCopy('n'), withoutCopy('m'), create('n', { isPinned: false }))
+    .accepts(create('n'), create('n', { isPinned: false }));
+  cluster.refuses(create('m', { isPinned: false }), stale(/not for the leader/));
 });
 
 t.test('a volume is created only on a node that can keep it, and has no copy', async () => {
@@ -171,6 +183,7 @@ t.test('a volume is not deleted while another node of its team has a copy', asyn
   cluster.accepts(withoutCopy('m'), DELETE);
 });
 
+/** A higher generation means newer data. The generation is odd while a writer runs. */
 const withGeneration = (node: string, generation: number, id = '1') =>
   register(node, { volumes: [{ name: 'v', id, generation }] });
 const forceMove = (node: string) => ({ ...move(node), allowOutdated: true }) as Command;
@@ -224,7 +237,7 @@ const DECLARE_BACKUPS: Command = {
 };
 const LAST_BACKUP = { id: 'b', createdAt: 1, bytes: 1, volumeId: '1', store: 's' };
 /** The node `n` has the volume, and can back it up and restore it. */
-const KEEPER = register('n', {
+const REGISTER_WITH_BACKUPS = register('n', {
   volumes: [{ name: 'v', id: '1' }],
   capabilities: { programs: true, handlers: [], features: ['volumeBackups'] },
 });
@@ -253,6 +266,7 @@ t.test(
     for (const id of [null, '2'])
       cluster.refuses(restore('n', id), conflict(/replaced after this restore was planned/));
 
+    // The restore runs as a task, whose id ends with the number of the latest submit.
     cluster.accepts(restore('n', '1')).run(`v:restore:${cluster.state.queuedSeq}`);
     for (const command of [restore('n', '1'), create('n'), move('n'), DELETE, BACK_UP])
       cluster.refuses(command, conflict(/is being restored/));
@@ -272,7 +286,7 @@ t.test(
 );
 
 t.test('the task of a backup cannot advance a restore, and is not retried', async () => {
-  const cluster = new Story().accepts(KEEPER, DECLARE_BACKUPS).accepts(BACK_UP);
+  const cluster = new Story().accepts(REGISTER_WITH_BACKUPS, DECLARE_BACKUPS).accepts(BACK_UP);
   const id = `v:backup:${cluster.state.queuedSeq}`;
   const attempt = { id: 'v', epoch: cluster.run(id).state.epoch };
 
@@ -283,7 +297,7 @@ t.test('the task of a backup cannot advance a restore, and is not retried', asyn
 });
 
 t.test('a restore does not finish while a task still runs on the old volume', async () => {
-  const cluster = new Story().accepts(KEEPER).start('a', MOUNTS_V);
+  const cluster = new Story().accepts(REGISTER_WITH_BACKUPS).start('a', MOUNTS_V);
   cluster.accepts(restore('n', '1')).run(`v:restore:${cluster.state.queuedSeq}`);
   const done = {
     type: 'advanceRestore',
@@ -297,8 +311,9 @@ t.test('a restore does not finish while a task still runs on the old volume', as
 });
 
 t.test('a test never leaves the phase checking, and ends with its volume', async (t) => {
+  // A test is a trial restore, which checks a backup without replacing the volume.
   const test = { ...restore('n', '1'), test: { memoryMiB: 0 } };
-  const cluster = new Story().accepts(KEEPER, DECLARE_BACKUPS).accepts(test);
+  const cluster = new Story().accepts(REGISTER_WITH_BACKUPS, DECLARE_BACKUPS).accepts(test);
   const attempt = { id: 'v', epoch: cluster.run(`v:test:${cluster.state.queuedSeq}`).state.epoch };
 
   cluster.refuses(test, conflict(/another test/));

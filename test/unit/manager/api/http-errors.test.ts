@@ -1,4 +1,9 @@
-/** The errors of the HTTP server, for invalid requests and for handlers that fail. */
+/**
+ * The errors of the HTTP server, for invalid requests and for handlers that fail.
+ *
+ * `serve` starts a server with fake handlers, which record their `calls`. `isProblem` asserts that
+ * a response is an error (application/problem+json) with the given code and detail.
+ */
 import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
 import {
   API_ERRORS,
@@ -12,12 +17,13 @@ import { isProblem, sendRequest, serve, TASK } from '../http-helpers.js';
 
 t.setTimeout(300_000);
 
+const json = (value: unknown): string => JSON.stringify(value);
+
 t.test('a request rejected before its handler gets a problem with a precise detail', async (t) => {
   const { server, base, calls } = await serve(
     {},
     { limits: { ...DEFAULT_LIMITS, maxBodyBytes: 600 << 10 } },
   );
-  const json = (value: unknown): string => JSON.stringify(value);
   const cases: [
     name: string,
     method: string,
@@ -370,6 +376,11 @@ t.test('a request rejected before its handler gets a problem with a precise deta
   for (const [name, method, path, body, headers, code, detail] of cases)
     isProblem(t, await sendRequest(base, method, path, body, headers), code, detail, name);
   t.same(calls, [], 'no handler was called');
+  await server.close();
+});
+
+t.test('a route is chosen by both method and path', async (t) => {
+  const { server, base } = await serve();
 
   t.equal((await sendRequest(base, 'PUT', '/v1/tasks')).headers['allow'], 'POST, GET');
   for (const id of ['batch', 'purge', 'cancel', 'retry'])
@@ -384,8 +395,12 @@ t.test('a request rejected before its handler gets a problem with a precise deta
     { status: 405, headers: { allow: 'GET' } },
     'a route accepts only its own method',
   );
+  await server.close();
+});
 
-  // Unusual requests that must be accepted.
+t.test('unusual but valid requests are accepted', async (t) => {
+  const { server, base } = await serve();
+
   for (const [what, headers] of [
     ['its address', {}],
     ['localhost', { host: 'localhost:7101' }],

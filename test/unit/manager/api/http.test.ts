@@ -1,4 +1,10 @@
-/** The HTTP server with fake handlers: routing, limits, closing and its own endpoints. */
+/**
+ * The HTTP server with fake handlers: routing, limits, closing and its own endpoints.
+ *
+ * `serve(handlers, options)` starts the server. Its handlers record their `calls`, and most of them
+ * answer `{ answerOf: ROUTE }`. `taken` builds the response to an accepted submit. `isProblem`
+ * asserts that a response is an error with the given code and detail.
+ */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { createHttpTransport } from '../../../../src/client/http-call.js';
@@ -26,6 +32,7 @@ t.test(
       },
     });
     const transport = createHttpTransport();
+    // A valid body for each route that needs one.
     const input = {
       params: { id: 't1' },
       session: 3,
@@ -116,6 +123,7 @@ t.test(
     };
 
     for (const [name, route] of Object.entries(routes) as [RouteName, Route][]) {
+      // These routes answer with a stream, which `transport.call` does not read.
       if (name === 'watchAssignments' || name === 'watchEvents' || name === 'getBackup') continue;
 
       const provided = {
@@ -166,6 +174,7 @@ t.test(
         });
         throw new QuorateError('shuttingDown', 'ask another one');
       },
+      // This stream stays open and sends nothing.
       watchAssignments: async () => pushed().lines,
     });
 
@@ -249,6 +258,7 @@ t.test(
     const slowSockets = Array.from({ length: MAX_FULL_SIZE_BODIES - 1 }, () =>
       sendHeadersOnly(`content-length: ${maxBodyBytes}`),
     );
+    // A chunked body counts as it arrives. This one takes all but 10 bytes of the remaining budget.
     const chunked = sendHeadersOnly('transfer-encoding: chunked');
     chunked.write(`${(maxBodyBytes - 10).toString(16)}\r\n${'x'.repeat(maxBodyBytes - 10)}\r\n`);
     await untilRejectionIs('the next large body is refused', true);
@@ -325,6 +335,7 @@ t.test('invalid HTTP gets an HTTP error, and the number of connections is limite
     });
 
   t.match(
+    // This is how a TLS handshake begins.
     await sendRaw('\x16\x03\x01\x02\x00garbage'),
     /^HTTP\/1\.1 400 Bad Request\r\n.*application\/problem\+json.*invalidRequest/s,
   );
@@ -351,6 +362,7 @@ t.test('invalid HTTP gets an HTTP error, and the number of connections is limite
   t.match(both, /^HTTP\/1\.1 200 .*answerOf/s, 'the valid request is answered');
   t.notMatch(both, /400/, 'the error for the garbage after it is not mistaken for its response');
 
+  // This client ignores the error, and keeps its side of the connection open.
   const stubborn = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => {});
   let cutOff = false;
   stubborn.on('close', () => {
@@ -379,15 +391,16 @@ t.test('invalid HTTP gets an HTTP error, and the number of connections is limite
 });
 
 t.test('health, readiness, metrics and the OpenAPI document are served', async (t) => {
-  let alive: string | null = null;
-  let ready: string | null = null;
-  const { server, base } = await serve({}, { health: { alive: () => alive, ready: () => ready } });
+  let whyUnhealthy: string | null = null;
+  let whyNotReady: string | null = null;
+  const health = { alive: () => whyUnhealthy, ready: () => whyNotReady };
+  const { server, base } = await serve({}, { health });
 
   t.match(await sendRequest(base, 'GET', '/healthz'), { status: 200, text: '{"status":"ok"}' });
   for (const path of ['/healthz', '/readyz', '/metrics', '/v1/openapi.json'])
     t.match(await sendRequest(base, 'HEAD', path), { status: 200, text: '' }, `HEAD ${path}`);
 
-  ready = 'no leader is known';
+  whyNotReady = 'no leader is known';
   isProblem(t, await sendRequest(base, 'GET', '/readyz'), 'notReady', /no leader is known/);
   t.equal(
     (await sendRequest(base, 'GET', '/healthz')).status,
@@ -395,7 +408,7 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
     'a manager that is not ready is still healthy',
   );
 
-  alive = 'the disk failed';
+  whyUnhealthy = 'the disk failed';
   isProblem(t, await sendRequest(base, 'GET', '/healthz'), 'internal', /the disk failed/);
 
   t.match(await sendRequest(base, 'GET', '/metrics'), {
@@ -459,18 +472,19 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
   t.match(document.paths['/v1/tasks/{id}/cancel']?.['post']?.requestBody, { required: false });
   t.notOk(document.paths['/v1/nodes/{id}/drain']?.['post']?.requestBody);
 
-  const bodies = JSON.stringify(document);
+  const documentText = JSON.stringify(document);
   t.match(
-    bodies,
+    documentText,
     containing('"propertyNames":{"pattern":"^[^=\\\\x00-\\\\x1f\\\\x7f]{1,256}$"'),
     'the pattern of env names',
   );
   t.match(
-    bodies,
+    documentText,
     containing('"propertyNames":{"pattern":"^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$"'),
     'the pattern of label names',
   );
 
+  // Four HEADs and four GETs have succeeded above, and /readyz and /healthz have each failed once.
   const { ok, rejected, failed } = server.stats.responses['other'] as {
     ok: number;
     rejected: number;
@@ -487,6 +501,7 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
 t.test(
   'the guard accepts manager names and allowed hosts, and never a foreign origin',
   async (t) => {
+    // `check` takes the headers Host and Origin, and returns why it refuses them, or null.
     const guard = new HostCheck(directoryOf(founded(1)), ['Proxy.example']);
     t.equal(guard.check('proxy.example:443', undefined), null);
     t.equal(guard.check('proxy.example', 'https://proxy.example'), null, 'a same-origin request');

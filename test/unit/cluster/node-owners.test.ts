@@ -1,4 +1,8 @@
-/** Which token and which key may use the name of a node. */
+/**
+ * Which token and which key may use the name of a node.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome.
+ */
 
 import { MAX_NODE_OWNERS, type Token } from '../../../src/model/access.js';
 import type { Command } from '../../../src/model/command.js';
@@ -11,6 +15,7 @@ const putToken = (id: string, more: Partial<Token> = {}): Command => ({
   type: 'putToken',
   token: { id, name: id, role: 'worker', hash: 'h', createdAt: 0, expiresAt: null, ...more },
 });
+/** A worker asks for a certificate for `key`. In a renewal, `renewsKey` is its current key. */
 const issueCertificate = (
   tokenId: string,
   key: string,
@@ -36,14 +41,17 @@ t.test('a name belongs to its key, then to its token, until an operator removes 
     'reserved until its worker registers',
   );
 
+  // The reservation ends after 5 s. The next key registers, and so keeps the name.
   cluster.wait(5000).one(issueCertificate('a', 'k2'), 'ok');
   cluster.one(registerAs('a', 'k1'), 'credentialRevoked');
   const { session } = cluster.one(registerAs('a', 'k2'), 'registered');
   t.match(cluster.wait(60_000).one(issueCertificate('a', 'k3'), 'nodeOwned'), { reason: 'inUse' });
 
+  // The name of a lost node still belongs to its token.
   cluster.one({ type: 'loseNode', nodeId: NODE, session, reason: 'silent' }, 'ok');
   t.match(cluster.one(issueCertificate('b', 'k3'), 'nodeOwned'), { reason: 'otherToken' });
 
+  // A removal with a session is the leader's cleanup of a lost node.
   cluster.one({ type: 'removeNode', nodeId: NODE, session }, 'ok');
   t.match(
     cluster.one(issueCertificate('b', 'k3'), 'nodeOwned'),
@@ -51,9 +59,11 @@ t.test('a name belongs to its key, then to its token, until an operator removes 
     'only an operator frees the name',
   );
 
+  // The same token may bring a new key, which revokes the old one.
   cluster.one(issueCertificate('a', 'k3'), 'ok');
   cluster.one(issueCertificate('a', 'k2', 'k2'), 'credentialRevoked');
 
+  // A removal without a session comes from an operator.
   cluster.one({ type: 'removeNode', nodeId: NODE }, 'ok');
   cluster.one(issueCertificate('a', 'k3', 'k3'), 'credentialRevoked');
   cluster.one(issueCertificate('b', 'k4'), 'ok');
@@ -78,6 +88,7 @@ t.test('a token fixes labels and can be revoked after its record has expired', a
 
 t.test('only a later token of the same agent gets its live node', async () => {
   const cluster = new Cluster();
+  // An agent runs both a manager and a worker. Its token has the name of that manager.
   const putAgentToken = (id: string, manager: string) => putToken(id, { role: 'admin', manager });
   cluster.apply(putAgentToken('a', 'n'), issueCertificate('a', 'k1'), registerAs('a', 'k1'));
   cluster.one({ type: 'removeToken', id: 'a' }, 'ok');

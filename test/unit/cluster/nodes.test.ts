@@ -1,4 +1,14 @@
-/** The life cycle of nodes: registration, draining, loss, return and removal. */
+/**
+ * The life cycle of nodes: registration, draining, loss, return and removal.
+ *
+ * Each registration gets a new *session* number, and each assignment a new *epoch*. A worker
+ * registers with its `incarnation`, which identifies its process, and with the attempts that it has
+ * `held`, as pairs of task and epoch. The response says which of them to `keep`.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned. `events` are those of
+ * the latest batch, where `placeable` wakes the scheduler.
+ */
 
 import { nodeView } from '../../../src/cluster/queries/views.js';
 import type { Command } from '../../../src/model/command.js';
@@ -135,6 +145,7 @@ t.test(
   'a worker that resumes after a failover does not take its node back from a newer worker',
   async (t) => {
     const cluster = withBusyNode();
+    /** Registers again, and names the session that the worker had before. */
     const resume = (incarnation: string, ofSession: number): Command => ({
       type: 'registerNode',
       nodeId: nodeId('n'),
@@ -170,6 +181,7 @@ t.test(
     t.equal(states(cluster), before, 'and nothing is lost');
     cluster.one(resume('second', 3), 'registered');
 
+    // Once the node is removed, there is no newer worker to protect.
     cluster.one(remove('n'), 'ok');
     cluster.one(resume(first, 2), 'registered');
   },
@@ -274,6 +286,7 @@ t.test('undraining a node triggers placement', async (t) => {
 
 t.test('a node that has long been lost is purged, unless it has returned meanwhile', async (t) => {
   const cluster = withBusyNode();
+  /** The leader's cleanup, which applies only to a node that was lost in this session. */
   const forget = (ofSession: number): Command => ({
     type: 'removeNode',
     nodeId: nodeId('n'),

@@ -1,6 +1,9 @@
 /**
  * One batch may read only a limited number of packs (records of several tasks). Work on tasks that
  * are scattered over a backlog therefore takes several batches, the same on every replica.
+ *
+ * An unfinished pack has 16 tasks, and a batch may read 2 MiB of packs. With inputs of 2 kB, that
+ * is fewer than 60 packs, so 150 tasks in different packs take three batches.
  */
 import assert from 'node:assert/strict';
 import type { Command } from '../../../src/model/command.js';
@@ -44,6 +47,7 @@ function open(version = NEWEST_VERSION.number) {
         restarted.take();
         restarted.durable();
         restarted.state = restarted.restore();
+        // Only the first batch has commands. At 5000 ms, all deadlines and sleeps are over.
         apply(5000, first.splice(0));
         assert.equal(count(restarted.state), count(live.state), 'the replicas agree');
         steps.push(left - count(live.state));
@@ -75,6 +79,7 @@ t.test('an overdue task that waits for its batch does not start', async (t) => {
   const { scatter, apply, state } = open();
   scatter(withDeadline);
 
+  // t149 is overdue, and its neighbour has no deadline. The epoch 0 means "not assigned".
   const pairs = ['t149', 't149-0'].map((id) => ({ taskId: taskId(id), nodeId: NODE }));
   t.match(
     apply(5000, [register('n', { capacity: { slots: 2 } }), { type: 'assign', pairs }])?.[1],
@@ -114,6 +119,7 @@ t.test('scattered sleeps end in several batches', async (t) => {
   ]);
 
   t.same(
+    // This counts 1 while any sleep is still due, so it drops only in the third batch.
     drain(({ histories }) => Number(histories.dueAt <= 5000)),
     [0, 0, 1],
   );
@@ -131,5 +137,6 @@ t.test('the retry of members that have ended far apart takes several batches', a
   );
 
   const countEnded = ({ tasks }: Replica['state']) => members.filter((id) => !tasks.has(id)).length;
+  // Each member is in a finished pack of its own, and one batch can afford 128 of those.
   t.same(drain(countEnded, [{ type: 'retry', taskId: taskId('a') }]), [128, 22]);
 });

@@ -1,4 +1,10 @@
-/** Paused tasks are never started. Running attempts continue. */
+/**
+ * Paused tasks are never started. Running attempts continue.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned. `events` are those of
+ * the latest batch, where `placeable` wakes the scheduler.
+ */
 
 import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
@@ -8,6 +14,7 @@ import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';
 import { bare, Cluster } from './helpers.js';
 
+/** Without a queue, this pauses the whole cluster. */
 const pause = (queue: string | null = null): Command => ({ type: 'pause', queue });
 const resume = (queue: string | null = null): Command => ({ type: 'resume', queue });
 const resize = { run: { type: 'handler', name: 'resize', input: null } } as const;
@@ -26,6 +33,7 @@ t.test('pausing a queue holds its tasks, and others still run', async (t) => {
   cluster.submit('a', resize);
   cluster.submit('b');
   t.same(cluster.place(), { b: 'n' });
+  // An explicit assignment is refused too, which the epoch 0 shows.
   t.same(
     cluster.one(
       { type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] },
@@ -76,6 +84,7 @@ t.test('a paused quarantined task is not retried', async (t) => {
   const cluster = new Cluster();
   const startWorker = (start: number) => cluster.register('n', { incarnation: `worker.${start}` });
 
+  // The worker crashes twice while it has the task, which puts the task in quarantine.
   startWorker(1);
   cluster.submit('a');
   cluster.place();

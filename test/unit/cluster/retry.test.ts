@@ -1,6 +1,10 @@
 /**
  * Manual retries of finished tasks. If an id has finished twice, the newer result counts, wherever
  * it is stored.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned. `events` are those of
+ * the latest batch, where `placeable` wakes the scheduler.
  */
 
 import type { Command } from '../../../src/model/command.js';
@@ -76,6 +80,8 @@ t.test(
 t.test(
   'the older result is purged completely and counted once, whether or not it shares a pack with the newer one',
   async (t) => {
+    // A pack is a record of up to 64 finished tasks, so 70 others put the results in different
+    // packs.
     for (const between of [0, 70]) {
       const cluster = new Cluster();
       cluster.register('n');
@@ -95,6 +101,7 @@ t.test(
       cluster.report('a', 'succeeded');
       t.equal(cluster.stateOf('a'), 'succeeded');
 
+      // `upTo` counts ends of tasks: the first failure, the others, and the second failure.
       cluster.one({ type: 'purge', upTo: between + 2 }, 'ok');
       t.match(cluster.state.counts, { pending: 0, failed: 0, succeeded: 1, cancelled: 0 });
       t.equal(cluster.stateOf('a'), 'succeeded');
@@ -165,6 +172,7 @@ t.test(
       'reported',
     );
 
+    // A jitter of 0.5 spreads the pauses from 500 to 1000 ms, with about 50 in each quarter.
     const pauses = ids.map((id) => cluster.task(id).status.backoffUntil - cluster.at);
     const shortest = Math.min(...pauses);
     const longest = Math.max(...pauses);

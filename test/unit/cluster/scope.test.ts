@@ -1,4 +1,8 @@
-/** A scope limits a caller or a node to certain queues. */
+/**
+ * A scope limits a caller or a node to certain queues.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome.
+ */
 
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -50,6 +54,7 @@ t.test(
 
     cluster.apply({ type: 'removeToken', id: 'w' }, submit('a', { queue: 'other' }), submit('b'));
     const pairs = ['a', 'b'].map((id) => ({ taskId: taskId(id), nodeId: nodeId('n') }));
+    // The epoch 0 means that `a` was not assigned.
     t.same(cluster.one({ type: 'assign', pairs }, 'assigned').epochs, [0, 1]);
   },
 );

@@ -15,6 +15,7 @@ t.test(
   'the log entry and the records in docs/internals/state.md match what is written',
   async (t) => {
     const page = readFileSync(join(packageRoot(), 'docs/internals/state.md'), 'utf8');
+    // The contents of the page's code blocks that name no language.
     const shown = [...page.matchAll(/^```\n([\s\S]*?)^```$/gm)].map(([, text]) => text);
     // Skips the version byte.
     const textOf = (bytes: Uint8Array): string =>
@@ -26,6 +27,9 @@ t.test(
       id,
     );
     const state = createState();
+    /**
+     * Applies a command, and prints the changed records of unfinished (t/) and finished (f/) tasks.
+     */
     const write = (index: number, at: number, command: Command): string => {
       applyBatch(state, { at, commands: [command] }, revision(index), () => undefined);
       return takeChanges(state)

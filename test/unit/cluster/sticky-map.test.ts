@@ -3,6 +3,7 @@ import { StickyMap } from '../../../src/cluster/state/sticky-map.js';
 import t from '../../exact-tap.js';
 import { seededRandom } from '../../support/seeded-random.js';
 
+// For speed, a StickyMap keeps deleted keys for a while. Callers must not be able to notice that.
 t.test('a sticky map has the content of a Map, whatever comes and goes', async (t) => {
   const random = seededRandom(1);
   const [map, expected] = [new StickyMap<number, object>(), new Map<number, object>()];

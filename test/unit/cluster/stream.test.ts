@@ -1,4 +1,11 @@
-/** How the managers store a stream, compared with a plain list of chunks for each step. */
+/**
+ * How the managers store a stream, compared with a plain list of chunks for each step.
+ *
+ * A handler's steps emit chunks of output. A *segment* has some chunks of one step. A segment
+ * without chunks is a *reset*: the step has begun a new try, which replaces its earlier chunks.
+ * Segments are stored in records called *parts*. A *salvage* rebuilds the state from the records of
+ * a damaged disk, and must accept a history only if its records fit together.
+ */
 import { readPart, readSegments } from '../../../src/cluster/queries/stream.js';
 import { readHistory } from '../../../src/cluster/salvage/histories.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
@@ -20,6 +27,7 @@ function addSegments(steps: ChunksByStep, segments: readonly Segment[]): void {
   }
 }
 
+/** Puts the task `a` on a node, and returns functions that write and read its stream. */
 function start() {
   const cluster = new Cluster();
   cluster.register('n');
@@ -113,6 +121,7 @@ t.test('a long try is hidden at once, and deleted by the following writes', asyn
 t.test('a write that is repeated after a failover adds its chunks once', async (t) => {
   const { cluster, createReader } = start();
 
+  // `seq` numbers the writes of an attempt, so the second and fourth are repeats.
   for (const seq of [1, 1, 2, 1])
     cluster.write('a', [], { seq, segments: [{ name: 'step', chunks: [String(seq)] }] });
 

@@ -1,6 +1,9 @@
 /**
  * In a large backlog, the texts of tasks (such as inputs and labels) are kept only on disk. These
  * tests cover when texts leave memory, and towards which limit they count.
+ *
+ * Each task here has an input of 2 kB, and the state is limited to 2 MiB. Tasks are stored together
+ * in records called *packs*. `replica.take()` starts a write, and `replica.durable()` completes it.
  */
 import { randomBytes } from 'node:crypto';
 import { encodeUnfinishedPack, splitKey } from '../../../src/cluster/codec/records.js';
@@ -84,6 +87,7 @@ t.test('a task that replaces another does not get its cached texts', async (t) =
 
   apply(submitReminder('new', { unique }));
   write();
+  // The new task has taken over the first place in the queue.
   t.same([find('new').queuedSeq, hasTexts(find('new')), read('new')], [1, false, toInput('new')]);
 });
 
@@ -93,6 +97,7 @@ t.test('texts are found while their pack is split, and after it is joined', asyn
   cluster.apply(submitReminder('large', { delay: 0 }), submitReminder('waiting'));
   cluster.place();
 
+  // A pack above 4 MiB is split into one record for each task, with a key that ends in a minus.
   cluster.report('large', 'failed', { error: 'x'.repeat(4 * MIB) });
   const isSplit = () => [...cluster.restarted.records.keys()].some((key) => key.endsWith('-'));
   t.ok(isSplit());
@@ -107,6 +112,7 @@ t.test('texts are found after a salvage has brought back a part of a split pack'
   fill(300);
   write();
 
+  // A salvage rebuilds the state from a damaged disk. Here it finds t3 both in its pack and alone.
   const records = new Records();
   for (const [key, value] of replica.records) records.set(key, value);
   const task = readTexts(replica.state, find('t3'));
@@ -129,6 +135,7 @@ t.test('the switch to version 2 makes room, and fills neither limit', async (t) 
   apply({ type: 'setVersion', number: 2, release: '0.5.0' });
   replica.restart();
   t.same([backlogBytes(replica.state), payloadStorageBytes(replica.state)], [onDisk, 0]);
+  // The texts of 450 tasks fit into 1 MiB, and those of 500 do not.
   t.match(fill(450), { code: 'submitted' });
   t.match(fill(50), { code: 'stateFull', of: 'payloads' }, 'new texts count as payloads');
 
@@ -142,5 +149,6 @@ t.test('large inputs at their limit leave a twentieth of it to small ones', asyn
   const input = randomBytes(MIB - 1000);
   t.match(apply(submit('large', { run: { ...handler, input } })), [{ code: 'submitted' }]);
   t.match(fill(30), { code: 'stateFull', of: 'payloads' });
+  // A twentieth of 1 MiB holds the texts of 24 small tasks.
   t.equal(replica.state.tasks.size, 1 + 24);
 });

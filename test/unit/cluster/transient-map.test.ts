@@ -1,6 +1,7 @@
 import { TransientMap } from '../../../src/cluster/state/transient-map.js';
 import t from '../../exact-tap.js';
 
+// All empty TransientMaps use the same inner Map. Callers must not be able to notice that.
 t.test(
   'transient maps share nothing, keep their order, and can be emptied during an iteration',
   async (t) => {

@@ -1,5 +1,9 @@
 /**
- * The size limit of the state. Each operation runs on a leader, a follower and a replica that restarts.
+ * The size limit of the state. Each operation runs on a leader, a follower and a replica that
+ * restarts.
+ *
+ * `cluster.one(command, code)` applies a command and asserts the code of its outcome. `place()`
+ * runs the scheduler, and returns the node of each task that it has assigned.
  */
 
 import { stateBytes } from '../../../src/cluster/state/usage.js';
@@ -52,6 +56,8 @@ t.test(
 t.test('text counts in bytes, wherever it is in a task', async () => {
   const cluster = new Cluster();
   leaveSpace(cluster, 10_000);
+  // Both texts have fewer than 10,000 characters. But one wide character makes a whole string take
+  // at least two bytes per character.
   for (const text of ['語'.repeat(4000), `語${'x'.repeat(5000)}`]) {
     cluster.one(submit('a', { run: { type: 'exec', argv: [text] } }), 'stateFull');
     cluster.one(
@@ -135,6 +141,7 @@ t.test('schedules count, and runs that do not fit stay due', async (t) => {
   } as const;
   cluster.wait(1000).one(run, 'stateFull');
 
+  // This is room for only the first of the two runs.
   leaveSpace(cluster, 2000);
   cluster.one(run, 'scheduleRun');
   t.match(cluster.state.schedules.get(id), { submitted: 1, skipped: 0, dueAt: cluster.at });
@@ -143,6 +150,7 @@ t.test('schedules count, and runs that do not fit stay due', async (t) => {
 t.test('nodes have a limit of their own, and a known node can always return', async () => {
   const cluster = new Cluster();
   leaveSpace(cluster, 0);
+  // One such node fits into the limit for nodes, but two do not.
   const large = { labels: { text: 'x'.repeat(5 << 20) } };
 
   cluster.register('a', large);
@@ -193,5 +201,6 @@ t.test('a frame of a stack counts little more than its texts', async (t) => {
     return stateBytes(cluster.state);
   };
 
+  // Each frame counts 128 bytes, plus its function name and file.
   t.equal(bytesWith(11) - bytesWith(1), 10 * (128 + 'resize/srv/a.js'.length));
 });

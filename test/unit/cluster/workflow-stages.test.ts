@@ -11,6 +11,7 @@ import {
 import { MAX_WORKFLOW_TASKS } from '../../../src/model/workflow.js';
 import t from '../../exact-tap.js';
 
+/** `dependencies` are the indexes of earlier members. */
 const member = (kind: string, ...dependencies: number[]) => ({ kind, dependencies });
 const times = <Item>(length: number, create: (index: number) => Item): Item[] =>
   Array.from({ length }, (_, index) => create(index));
@@ -20,6 +21,7 @@ t.test('a small graph stays as it is', async (t) => {
 });
 
 t.test('a fan-out is one stage, apart from other kinds beside it', async (t) => {
+  // More than six members of one kind side by side are a fan-out.
   const members = [member('a'), ...times(7, () => member('b', 0)), member('c', 0), member('b', 8)];
   t.same(collapse(members), [0, ...times(7, () => 1), 2, 3]);
 });

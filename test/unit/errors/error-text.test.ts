@@ -25,6 +25,7 @@ t.test('frames are read in every form that V8 writes', async (t) => {
     ].join('\n'),
   );
 
+  // The columns are function, file, line, column, and whether the frame is in the user's code.
   t.same(frames.map(Object.values), [
     ['Client.send [as post]', '/srv/app/node_modules/mailer/index.js', 10, 3, false],
     ['sendMail', 'file:///srv/app%20(old)/mail.js', 4, 9, true],
@@ -92,6 +93,7 @@ t.test('a cause that has no JSON does not replace the error', async (t) => {
 
 t.test('secrets are masked in every field, also where a message is cut', async (t) => {
   const secret = 'correct-horse-battery';
+  // A message is cut at 4096 characters, which is in the middle of the second secret.
   const leak = () =>
     withStack(new Error(secret + '.'.repeat(4060) + secret), `${secret} (/${secret}.js:1:2)`);
   const error = new AggregateError([leak()], secret, { cause: leak() });
@@ -102,6 +104,7 @@ t.test('secrets are masked in every field, also where a message is cut', async (
 });
 
 t.test('the worker limits the size of errors, and so does the manager', async (t) => {
+  /** Returns what the manager keeps of the errors in a worker's report. */
   const store = (errors: ReturnType<typeof describeThrown>['errors']) => {
     const item = { taskId: 'a', epoch: 1, state: 'failed', result: { errors } } as const;
     const stored = splitReport([item], 1000, (result) => result)[0]?.items[0];
@@ -120,6 +123,7 @@ t.test('the worker limits the size of errors, and so does the manager', async (t
   );
   t.same(store(errors), errors);
 
+  // If a worker sends oversized frames anyway, the manager drops them.
   const frame = { functionName: 'f'.repeat(2000), file: '', line: 1, column: 1, isUser: true };
   const error = { name: 'Error', message: 'no', code: null };
   t.same(store([{ ...error, frames: Array(256).fill(frame) }]), [error]);

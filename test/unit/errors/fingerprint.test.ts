@@ -67,6 +67,7 @@ function catchTask(run: () => void): FailedTask {
 t.test(
   'a group survives a new bundle, but another function or file is another group',
   async (t) => {
+    /** Bundles and runs a file in which the function `name` throws. `before` is code above it. */
     const fingerprintOf = (
       filename: string,
       name: string,

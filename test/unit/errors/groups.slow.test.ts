@@ -36,6 +36,7 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
   await cluster.advance('1m');
   await client.waitFor('t1009');
 
+  // The failures form one group for each status, although every message has another address.
   const { groups, ...totals } = await client.getErrorGroups();
   t.same(totals, { count: 1013, isComplete: true });
   t.match(groups, [
@@ -59,6 +60,7 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
   t.equal(large.failedAt.length, large.ids.length);
   t.match(await client.getErrorGroups({}, { maxTasks: 1 }), { isComplete: false });
 
+  // Each filter selects a part of the small group, or nothing.
   const { fingerprint } = small;
   const counts = async (filter: Parameters<typeof client.getErrorGroups>[0]) =>
     (await client.getErrorGroups(filter)).groups.map((group) => [group.fingerprint, group.count]);

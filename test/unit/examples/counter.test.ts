@@ -9,6 +9,7 @@ t.test('examples/counter: it runs, and its servers agree', (t) => {
     { encoding: 'utf8', timeout: 300_000 },
   );
 
+  // Each line lists the counters of three servers. One is down while the count goes from 5 to 15.
   const [duringOutage, afterOutage] = output.trim().split('\n');
   t.equal(
     [...(duringOutage ?? '').matchAll(/has 15(?! \(down\))/g)].length,

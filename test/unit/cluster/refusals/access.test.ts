@@ -1,4 +1,9 @@
-/** Refused commands about tokens, certificates and the names of nodes. */
+/**
+ * Refused commands about tokens, certificates and the names of nodes.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed.
+ */
 
 import { MAX_TOKENS } from '../../../../src/model/access.js';
 import type { Command } from '../../../../src/model/command.js';
@@ -10,6 +15,7 @@ import { register } from '../helpers.js';
 import { job, putSchedule, putToken, Story, stale, times } from './story.js';
 
 const removeToken = (id: string): Command => ({ type: 'removeToken', id });
+/** The worker of node `m` asks for a certificate. In a renewal, `renewsKey` is its current key. */
 const issueCertificate = (
   tokenId: string,
   key: string,
@@ -73,6 +79,7 @@ t.test('the last lasting admin token stays', async () => {
 
 t.test('of two concurrent rotations of the CA, the first counts', async () => {
   const cluster = new Story();
+  /** `after` is the certificate that the caller believes to be the newest. */
   const addCa = (certificate: string, after: string | null): Command => ({
     type: 'addCa',
     ca: { certificate, crossSigned: null, key: 'k' },
@@ -92,6 +99,7 @@ t.test(
     cluster.accepts(putToken('a'), putToken('b'), issueCertificate('a', 'k1'));
     cluster.refuses(issueCertificate('a', 'k2'), inUse);
 
+    // A name is reserved for 5 s after its certificate was issued.
     cluster.wait(5000).accepts(issueCertificate('a', 'k2'), registerAs('a', 'k2'));
     cluster.refuses(issueCertificate('a', 'k3'), inUse);
 
@@ -136,6 +144,7 @@ t.test(
     const cluster = new Story();
     const claim = (node: string, tokenId: string) =>
       ({ ...register(node, {}), credential: { tokenId, key: null } }) as Command;
+    // The worker processes of the agent `m` are named m, m-2 and so on. m-x is not one of them.
     const agent = { role: 'admin', manager: 'm' } as const;
 
     cluster.accepts(putToken('a', agent), claim('m', 'a'), claim('m-2', 'a'), claim('m-x', 'a'));

@@ -1,4 +1,9 @@
-/** Commands about the backup store that are refused because they are out of date. */
+/**
+ * Commands about the backup store that are refused because they are out of date.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed.
+ */
 
 import { STORE, toStoredBackup } from '../../../backups/examples.js';
 import t from '../../../exact-tap.js';

@@ -1,4 +1,9 @@
-/** Refused commands about notification channels. */
+/**
+ * Refused commands about notification channels.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed.
+ */
 
 import { MAX_CHANNELS } from '../../../../src/model/channel.js';
 import type { Command } from '../../../../src/model/command.js';
@@ -15,6 +20,7 @@ const putChannel = (name: string): Command => ({
 t.test('a channel that does not exist, or has another receiver by now', async () => {
   const cluster = new Story();
   const notFound = { code: 'channelNotFound', id: 'ops' } as const;
+  // `recordChannel` stores what was delivered. It must name the channel's current revision.
   const progress = { id: 'ops', revision: revision(0), problems: [], lastDelivery: null };
 
   cluster.refuses({ type: 'removeChannel', id: 'ops' }, notFound);

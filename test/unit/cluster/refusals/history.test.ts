@@ -1,4 +1,14 @@
-/** Refused signals, and refused writes to the history of a task. */
+/**
+ * Refused signals, and refused writes to the history of a task.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `refusesWithEffect` expects a change. `start` submits and starts a
+ * task. `run` starts a pending task. `fill(factor = 1)` limits the state to that multiple of its
+ * present size. Appending `children('a', 'w')` gives the task `a` the child `w:0`.
+ *
+ * The verdict `superseded` means that the write has ended its attempt. In a full cluster, the task
+ * is then postponed.
+ */
 
 import type { Command, ReportItem, SignalRefusal } from '../../../../src/model/command.js';
 import {
@@ -143,6 +153,7 @@ t.test('a full cluster finishes what it has begun before another task begins', a
   cluster.start('a').start('b').start('c').append('a', children('a', 'w')).run('w:0').fill(0.5);
   cluster.refusesWithEffect(write(cluster, 'b', [BEGIN]), verdict('superseded'));
 
+  // A child may begin, because its parent has. Then the disk is full instead of the state.
   cluster.append('w:0', BEGIN).fill(9).configure({ maxPayloadStorageBytes: 1 });
   cluster.refusesWithEffect(write(cluster, 'c', [BEGIN]), verdict('superseded'));
   for (const id of ['b', 'c']) t.match(cluster.task(id).status, { ...POSTPONED, history: null });
@@ -164,6 +175,7 @@ t.test(
       .refuses(write(cluster, 'b', [step('1')]), verdict('stateFull'));
 
     cluster
+      // An empty write needs no room. Once `a` is stuck beyond its timeout, `b` may write too.
       .append('b')
       .append('a', step('1'))
       .accepts({ type: 'timeoutAttempt', taskId: A, epoch: epoch(2) });
@@ -219,6 +231,7 @@ t.test('only one line of descent starts children in a full state', async (t) => 
       childRefused(/deadline/),
     );
 
+  // `a` is the first to exceed the limit. From then on, only its descendants may do so.
   cluster.fill(0.6).append('a', children('a', 'w'));
   cluster.refusesWithEffect(write(cluster, 'c', [children('c', 'x')]), verdict('superseded'));
   cluster

@@ -1,4 +1,11 @@
-/** One queue cannot take the whole state from the others. */
+/**
+ * One queue cannot take the whole state from the others.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `start` submits and starts a task. `fill(factor = 1)` limits the
+ * state to that multiple of its present size. Appending `children('a', 'w')` gives the task `a` the
+ * child `w:0`.
+ */
 
 import { FIRST_VERSION } from '../../../../src/model/versions.js';
 import t from '../../../exact-tap.js';
@@ -25,6 +32,7 @@ t.test('the last tenth is closed to a large queue while another one has work', a
   const cluster = new Story()
     .start('a')
     .accepts(...backlog('t'))
+    // The state is now just over nine tenths full.
     .fill(1.11);
 
   cluster.accepts(submit('alone'), submit('mail', MAIL));
@@ -32,6 +40,7 @@ t.test('the last tenth is closed to a large queue while another one has work', a
   cluster.refuses(add(array('b', 1)), QUEUE_TOO_LARGE);
   cluster.one(submit('t0'), 'existing');
 
+  // Without other work, the large queue may grow again. A schedule counts as other work.
   cluster.accepts(submit('more', MAIL), cancel('mail'), cancel('more'), submit('b'));
   cluster.accepts(putSchedule({ task: job('', MAIL) })).refuses(submit('c'), QUEUE_TOO_LARGE);
   cluster.accepts(trigger('run')).append('a', children('a', 'w'));
@@ -50,6 +59,7 @@ t.test('elements count before they are tasks, and only from cluster version 2 on
   state.version = FIRST_VERSION;
   const arrays = times(30, (i) => add(array(`a${i}`, 400)));
 
+  // Version 1 refuses only when the whole state is full, so no refusal names a queue.
   const first = apply(limit, submit('mail', MAIL), ...arrays, submit('last')).outcomes;
   t.ok(
     first.some(({ code }) => code === 'stateFull') &&

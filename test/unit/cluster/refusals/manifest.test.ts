@@ -1,4 +1,14 @@
-/** Refusals of `applyManifest`, which stores all parts of a file or none of them. */
+/**
+ * Refusals of `applyManifest`, which stores all parts of a file or none of them.
+ *
+ * The parts are the commands for the file's queues, services and schedules. They belong to the
+ * file's application, which can take over things without an owner by listing them in `adopts`.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `refusesAfter` puts other commands before it in the same batch.
+ * `fill(factor = 1)` limits the state to that multiple of its present size. `reconcileOf` builds
+ * the leader's command for the next step of a rollout.
+ */
 
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/attempts.js';
 import type { Command, CommandOf, ManifestPart } from '../../../../src/model/command.js';
@@ -19,6 +29,7 @@ const applyFile = (
   replace: false,
   ...more,
 });
+/** The whole file is refused because of its part at `position`. */
 const rejectedAt = (position: number, rejection: object) =>
   ({ code: 'manifestRejected', position, rejection }) as const;
 const ownerConflict = (kind: string, reason: RegExp) =>
@@ -70,6 +81,7 @@ t.test('only its owner changes a service, schedule or volume', async () => {
   cluster.accepts(applyFile('', [putService('db', {}, WITH_VOLUME), reader, putSchedule()]));
   cluster.register('keeper', { volumes: [{ name: 'v', id: '1' }] });
 
+  // The application must adopt both the service and its volume.
   cluster.refuses(applyFile('shop', [db]), ownerConflict('service', /exists outside/));
   cluster.refuses(
     applyFile('shop', [db], { adopts: ['service db'] }),
@@ -80,6 +92,7 @@ t.test('only its owner changes a service, schedule or volume', async () => {
   cluster.accepts(applyFile('shop', [db, schedule], { adopts }), applyFile('', [reader]));
 
   cluster.refuses(
+    // Now that they belong to shop, nobody else can adopt or change them.
     applyFile('blog', [db], { adopts }),
     ownerConflict('service', /belongs to application shop/),
   );
@@ -110,6 +123,10 @@ t.test('only its owner changes a service, schedule or volume', async () => {
 t.test('a service with a volume is changed only by its file', async () => {
   const cluster = new Story();
   let shutdownDelay = 0;
+  /**
+   * The service as declared by the file at `path`, or on stdin if that is null. Each call has
+   * another `shutdownDelay`, so that it is a change.
+   */
   const db = (path: string | null, name = 'v') =>
     ({
       ...putService(
@@ -122,8 +139,10 @@ t.test('a service with a volume is changed only by its file', async () => {
   const foreign = ownerConflict('service', /has applied it/);
   const { origin: _, ...restored } = db(null) as Command & { origin: unknown };
 
+  // The service begins without a known file.
   cluster.accepts(restored as Command).refuses(applyFile('', [db(null, 'w')]), foreign);
 
+  // A file without a path cannot be recognized, so every later change needs `replace`.
   cluster.accepts(applyFile('', [db(null)]));
   cluster.refuses(applyFile('', [db(null)]), foreign);
   cluster.refuses(applyFile('', [db('/a')]), foreign);
@@ -186,6 +205,7 @@ t.test('a service is checked in every state of its rollout', async () => {
     cluster.refuses(applyFile('', [part]), rejectedAt(0, { code: 'serviceConflict' }));
   };
 
+  // The names say what becomes of each service: its rollout fails, it rolls back, or it is removed.
   cluster.accepts(putService('failed'), putService('back'), putService('gone'));
   refuse('back', { shutdownDelay: 1 });
 
@@ -214,6 +234,7 @@ t.test('a service is checked if it begins to use the addresses of the managers',
 
 t.test('a schedule from before explicit lost attempts is unchanged by saving it', async (t) => {
   const cluster = new Story();
+  // Newer releases set a bit in `explicitMask` if the user has given `maxLostAttempts`.
   const stored = withOptions(putSchedule().schedule.task, { maxAttempts: 1, maxLostAttempts: 3 });
   const task = withOptions(stored, { explicitMask: EXPLICIT_LOST_ATTEMPTS });
 

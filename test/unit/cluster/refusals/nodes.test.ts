@@ -1,4 +1,13 @@
-/** Refused commands about nodes, and refused reports from them. */
+/**
+ * Refused commands about nodes, and refused reports from them.
+ *
+ * Each registration gets a new *session* number, and each assignment a new *epoch*.
+ * `item(task, epoch, state)` is a worker's report on an attempt.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `start` submits and starts a task. `run` starts a pending task.
+ * `fill()` lowers the size limit so that the state is full.
+ */
 
 import { getNodeLimit } from '../../../../src/cluster/state/usage.js';
 import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/attempts.js';
@@ -23,6 +32,7 @@ t.test('commands for a removed node are refused', async () => {
   cluster.accepts(...commands);
   for (const command of commands) cluster.refuses(command, { code: 'nodeNotFound', nodeId: 'n' });
 
+  // Only the name is reserved now. An operator, who sends no session, can still remove that.
   const worker = { nodeId: N, tokenId: 'a', key: 'k', renewsKey: null };
   cluster.accepts(putToken('a'), { type: 'issueCertificate', id: 'worker/n/1', worker });
   cluster.refuses({ type: 'removeNode', nodeId: N, session: session(1) }, { code: 'nodeNotFound' });
@@ -86,6 +96,7 @@ t.test('a report counts only for the current attempt of its node', async (t) => 
   t.equal(cluster.reportAs('n', 1, 'a', 1, 'released'), 'accepted', 'a repeat');
   cluster.run('a').refuses(success(1), verdict('superseded'));
 
+  // Push the first attempt out of the task's list of attempts.
   for (let count = 0; count < MAX_RETAINED_ATTEMPTS; count++) {
     cluster.report('a', 'released');
     cluster.run('a');
@@ -96,6 +107,7 @@ t.test('a report counts only for the current attempt of its node', async (t) => 
 
 t.test('only a newer session than that of a lost node may be from before a restore', async () => {
   const [cluster, old] = [new Story(), new Story()];
+  // After a restore from a backup, a worker can have a session that is `ahead` of the stored one.
   const reconnect = (ahead: number) =>
     ({
       ...register('n', { incarnation: 'other' }),

@@ -1,5 +1,8 @@
 /**
  * Commands that are refused because the caller's token is limited to certain queues or to handlers.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed.
  */
 
 import type { Command } from '../../../../src/model/command.js';

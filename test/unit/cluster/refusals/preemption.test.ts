@@ -1,4 +1,10 @@
-/** Refused preemptions. The urgent task `u` wants the room of the preemptible task `a`. */
+/**
+ * Refused preemptions. The urgent task `u` wants the room of the preemptible task `a`.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `refusesWithEffect` expects a change. `start` submits and starts a
+ * task. `run` starts a pending task.
+ */
 
 import type { Command, ReportItem } from '../../../../src/model/command.js';
 import { MAX_HISTORY_BYTES } from '../../../../src/model/history.js';
@@ -8,6 +14,7 @@ import { item, submit } from '../helpers.js';
 import { A, cancel, type Entry, putService, Story, stale, verdict } from './story.js';
 
 const STALE = stale(/would not let task/);
+/** The note with which a handler begins `pay`, a step that must run at most once. */
 const STARTED: Entry = { kind: 'note', name: 'pay', payload: '{"type":"started"}' };
 const preempt = (id: string, ofEpoch = 1, node = 'n'): Command => ({
   type: 'preempt',
@@ -49,6 +56,7 @@ t.test('no preemption interrupts a step that runs at most once', async (t) => {
     .accepts(preempt('u'))
     .append('a', { kind: 'begin', name: 's' });
 
+  // The preempted attempt finishes a step, and tries to begin an at-most-once step.
   const write = (payload: string) => {
     const entries = [{ kind: 'step', name: 's', payload }, STARTED];
     return cluster.reportOf({
@@ -59,6 +67,7 @@ t.test('no preemption interrupts a step that runs at most once', async (t) => {
 
   cluster.refuses(write('1'.repeat(MAX_HISTORY_BYTES + 1)), verdict('tooLarge'));
   cluster.refusesWithEffect(write('1'), verdict('superseded'));
+  // The attempt was released. Its step was added to the four earlier entries, but not its note.
   t.match(cluster.task('a').status, {
     state: 'pending',
     attempt: 0,

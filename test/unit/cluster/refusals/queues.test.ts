@@ -1,4 +1,11 @@
-/** Refused pauses and settings of queues. */
+/**
+ * Refused pauses and settings of queues.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `start` submits and starts a task. `run` starts a pending task.
+ * `fill()` lowers the size limit so that the state is full. `job(id, options, ...dependencies)`
+ * describes a task.
+ */
 
 import { MAX_PAUSES } from '../../../../src/cluster/commands/pause.js';
 import type { Command } from '../../../../src/model/command.js';

@@ -1,4 +1,13 @@
-/** Refused commands about schedules and their runs. */
+/**
+ * Refused commands about schedules and their runs.
+ *
+ * `putSchedule` stores the schedule `s`, which is due at once, and `trigger(id)` runs it by hand.
+ * The leader sends `runSchedule` for due runs, and `catchUpSchedule` for a run that had to wait.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `refusesWithEffect` expects a change. `fill(factor = 1)` limits the
+ * state to that multiple of its present size. `job(id, options, ...dependencies)` describes a task.
+ */
 
 import type { Command, CommandOf } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
@@ -85,6 +94,7 @@ t.test('in a full state, runs stay due', async (t) => {
   cluster.refuses(trigger('a'), STATE_FULL);
 
   cluster.accepts({ ...runSchedule(cluster, 0), nextDueAt: cluster.at }).fill(9);
+  // Only some of the 100 runs fit. The first one that does not fit stays due.
   cluster.refusesWithEffect(runSchedule(cluster, 100), { code: 'scheduleRun' });
   t.match(getSchedule(cluster), { dueAt: runOf(cluster.state.tasks.size).dueAt, skipped: 0 });
 
@@ -114,12 +124,14 @@ t.test('missed runs are submitted in order, one at a time, and if there is room'
   cluster.fill().refuses(catchUp(0), STATE_FULL);
   cluster.fill(99).accepts(catchUp(0)).refuses(catchUp(1), CHANGED);
 
+  // A retried run is active again, so the next run keeps waiting.
   cluster.accepts(cancel('s:0'), retry('s:0')).refusesWithEffect(catchUp(1), CHANGED);
   t.match(getSchedule(cluster), {
     activeTaskId: 's:0',
     waitingRuns: [runOf(1).dueAt, runOf(2).dueAt],
   });
 
+  // Run 1 finds its unique key taken by the task `a`, and run 2 finds the queue full.
   cluster.accepts(cancel('s:0'), add({ ...getSchedule(cluster).task, id: A }), catchUp(1));
   cluster.accepts(cancel('a'), submit('b'), setQueue('work', { maxPending: 1 }), catchUp(2));
   t.match(
@@ -155,6 +167,7 @@ slow.test(
     const cluster = new Story();
     cluster.accepts(
       putSchedule(),
+      // This is one more than a command cancels.
       ...times(1001, (i) => trigger(`t${i}`)),
       trigger('last'),
       cancel('last'),

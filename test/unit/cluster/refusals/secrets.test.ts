@@ -1,4 +1,10 @@
-/** Refused commands about secrets, and about the work that uses them. */
+/**
+ * Refused commands about secrets, and about the work that uses them.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `refusesAfter` puts other commands before it in the same batch.
+ * `fill()` lowers the size limit so that the state is full.
+ */
 
 import type { Command } from '../../../../src/model/command.js';
 import { withOptions } from '../../../../src/model/spec.js';
@@ -16,6 +22,7 @@ const SET = setSecrets('shop', ['A', 'one']);
 const REMOVE = { type: 'removeSecret', id } as const;
 const SHOP = { application: 'shop' };
 const USES_A = { task: { ...program(), secrets: [id] } };
+/** Values of 64 KiB. An application has room for 15 of them, but not for 16. */
 const largeValues = (count: number) =>
   times<[string, string]>(count, (index) => [`L${index}`, 'x'.repeat(65_536)]);
 
@@ -54,6 +61,7 @@ t.test('an unfinished task keeps its secret, and needs the rights of its applica
     putService('shop.a', SHOP, USES_A),
     putService('shop.b', { ...SHOP, queue: 'other' }),
   );
+  // Neither scope covers the whole application, because shop.b is in the queue `other`.
   for (const scope of [
     ['work', 'shop.a'],
     ['work', 'shop.*'],

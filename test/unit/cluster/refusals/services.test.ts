@@ -1,4 +1,13 @@
-/** Refused changes to services. */
+/**
+ * Refused changes to services.
+ *
+ * `putService(id, settings, template)` creates or changes a service. Each change of the template,
+ * such as another `shutdownDelay`, makes a new version.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `run` starts a pending task. `fill()` lowers the size limit so that
+ * the state is full. `reconcileOf` builds the leader's command for the next step of a rollout.
+ */
 
 import type { Command } from '../../../../src/model/command.js';
 import { MAX_SERVICES } from '../../../../src/model/service.js';
@@ -109,6 +118,7 @@ t.test('a restart cannot run a migration that the service does not have', async 
 
 t.test('a restart can run a migration that has passed before', async () => {
   const cluster = new Story().accepts(putService('web', {}, { beforeRollout: program() }));
+  // The first of these two rollout steps submits the migration, and the second notices its success.
   cluster.accepts(cluster.reconcileOf('web', { hasHoldAction: true }));
   const migration = cluster.state.services.byId.get('web')?.beforeRolloutTaskId as string;
   cluster.run(migration).report(migration, 'succeeded');

@@ -1,4 +1,12 @@
-/** The reasons for which a submit is refused. */
+/**
+ * The reasons for which a submit is refused.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `refusesAfter` puts other commands before it in the same batch.
+ * `start` submits and starts a task. `fill()` lowers the size limit so that the state is full.
+ * `job(id, options, ...dependencies)` describes a task. Appending `children('a', 'w')` gives the
+ * task `a` the child `w:0`.
+ */
 
 import type { Payload } from '../../../../src/model/payload.js';
 import { withOptions } from '../../../../src/model/spec.js';
@@ -26,6 +34,7 @@ t.test('an id is refused to another task, also after a delete', async () => {
   const otherInput = submit('a', { run: { ...handler, input: 1 } });
   const { revision } = cluster.submit('a');
 
+  // If only the input differs, `otherInputAt` has the revision of the original submit.
   cluster.refuses(submit('a', { priority: 1 }), { ...conflict('a'), otherInputAt: undefined });
   cluster.refuses(submit('a', { run: PROGRAM }), { ...conflict('a'), otherInputAt: undefined });
   cluster.refuses(otherInput, { ...conflict('a'), otherInputAt: revision });
@@ -107,6 +116,7 @@ t.test('a full queue or state takes no task, workflow or array', async () => {
   for (const command of all)
     cluster.refuses(command, { code: 'queueFull', queue: 'work', maxPending: 1 });
 
+  // A replacement and a child are exempt from the queue's limit.
   cluster.accepts(submit('replacement', { unique })).append('parent', children('parent', 'w'));
   cluster.accepts({ type: 'resetQueue', name: 'work' }).fill();
   for (const command of all) cluster.refuses(command, STATE_FULL);

@@ -1,4 +1,13 @@
-/** Refused commands about existing tasks: cancels, updates, assignments and timeouts. */
+/**
+ * Refused commands about existing tasks: cancels, updates, assignments and timeouts.
+ *
+ * Each assignment gets the next *epoch*, starting at 1. The epoch 0 stands for a refusal.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed. `refusesAfter` puts other commands before it in the same batch.
+ * `start` submits and starts a task. `run` starts a pending task. `fill(factor = 1)` limits the
+ * state to that multiple of its present size.
+ */
 
 import type { AssignedPair, Command, ReportItem } from '../../../../src/model/command.js';
 import { epoch, taskId } from '../../../../src/model/ids.js';
@@ -43,6 +52,7 @@ t.test('a cancel that spares started tasks needs a task that has not started', a
   cluster.report('a', 'released');
   cluster.accepts(command);
 
+  // A prefetched task is on a node, but has not started.
   cluster.register('n', {
     capabilities: { programs: true, handlers: ['work'], features: ['prefetch'] },
   });
@@ -63,6 +73,7 @@ t.test('before version 5, a cancel does not spare a started task', async () => {
 
 t.test('a cancel that spares joined tasks needs a task that nobody has joined', async () => {
   const cluster = new Story();
+  // A caller joins a task by submitting the id that another caller has submitted before.
   const submitAs = (id: string, callerId: string) => ({ ...submit(id), callerId });
   const giveUp = (id: string) => ({ ...cancel(id), unlessJoined: true }) as const;
 
@@ -153,6 +164,7 @@ t.test('a task is not assigned again to a node that has rejected it', async (t) 
 
 t.test('a task in quarantine shares its node with no other', async () => {
   const cluster = new Story();
+  // The worker restarts twice while it runs `a`, which puts the task in quarantine.
   cluster.start('a').register('n', { incarnation: 'worker.1' });
   cluster.run('a').register('n', { incarnation: 'worker.2' });
 

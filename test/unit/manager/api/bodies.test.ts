@@ -64,11 +64,14 @@ t.test('invalid JSON stays invalid when it is cut into parts', async (t) => {
 
 t.test('the heap budget holds the whole array, and is freed if the caller leaves', async (t) => {
   const text = `[${LARGE_ITEM},${LARGE_ITEM}]`;
+  // Parsing takes several times the size of the text. This is enough for one such body, not two.
   const createBudgetForOne = () => new ParseBudget(8 * Buffer.byteLength(text));
   await t.rejects(parse(`[${text},${text}]`, { budget: createBudgetForOne() }), {
     code: 'bodyTooLarge',
   });
 
+  // The caller leaves while the two parts are measured (pause 1), or while they are parsed (pause
+  // 3).
   for (const leavesAtPause of [1, 3]) {
     const budget = createBudgetForOne();
     const response = createResponse();

@@ -1,4 +1,11 @@
-/** Cancel and retry by filter, over several slices and through a failover. Uses virtual time. */
+/**
+ * Cancel and retry by filter, over several slices and through a failover. Uses virtual time.
+ *
+ * The leader changes the selected tasks in *slices* of MAX_SLICE_TASKS, and returns a cursor with
+ * which the caller continues. The scheduler runs between slices, so a careless cancel could start a
+ * task that a later slice is about to cancel. `state.epoch` counts all assignments, and so reveals
+ * such a start. `sim.wait` advances virtual time until a promise settles.
+ */
 
 import { findTask } from '../../../../src/cluster/queries/views.js';
 import { MAX_SLICE_TASKS } from '../../../../src/manager/api/handlers/bulk/change.js';
@@ -213,6 +220,7 @@ t.test('a failover amid running workflows starts nothing, and the repeat ends th
     { id: 'runs', run },
     { id: 'alert', run, dependsOn: [{ id: 'runs', on: 'failed' }] },
   ]);
+  // w500 is the last of the workflows above.
   await cluster.call('submitWorkflow', { id: 'next', ...after('w500'), tasks: [{ id: 'a', run }] });
   await cluster.sim.elapse(100);
 
@@ -257,6 +265,7 @@ t.test('a cancel and a retry continue after a failover that lost a response', as
   const { cursor, found } = await cluster.callOnce('cancelTasks', { filter, dryRun: true });
   t.same([found, cluster.unfinished()], [{ pending: ids.length }, ids], 'a dry run only counts');
 
+  // The response to the first slice is lost, so the caller sends the old cursor to the new leader.
   await cluster.submit(['later']);
   await cluster.callOnce('cancelTasks', { filter, cursor });
   const former = cluster.sim.leader;
@@ -270,6 +279,7 @@ t.test('a cancel and a retry continue after a failover that lost a response', as
     'a repeat',
   );
 
+  // The same happens to a retry. The crashed manager returns, so that a majority survives again.
   await cluster.sim.wait(cluster.sim.boot(former));
   const retry = await cluster.callOnce('retryTasks', { filter, dryRun: true });
   await cluster.callOnce('retryTasks', { filter, cursor: retry.cursor });
@@ -362,6 +372,7 @@ t.test('no retried task overtakes one of its group for which the queue was full'
   await cluster.call('upsertQueue', { ordered: true, maxPending: 1 }, 'work');
   const { cursor } = await cluster.callOnce('retryTasks', { filter });
 
+  // Only t0 has fitted into the queue. Its end makes room before the second slice.
   const { session } = await cluster.sim.wait(cluster.sim.register(cluster.sim.leader, 'n'));
   await cluster.sim.until(() => cluster.status('t0')?.state === 'assigned', 't0 is assigned');
   await cluster.sim.wait(
@@ -370,6 +381,7 @@ t.test('no retried task overtakes one of its group for which the queue was full'
 
   const end = await cluster.callToEnd('retryTasks', { filter, cursor });
   t.match(end, { changed: 1, rejectedCount: MAX_SLICE_TASKS });
+  // A response lists only the first 100 rejections.
   t.match([end.rejected.length, end.rejected[0]], [100, { id: 't1', code: 'queueFull' }]);
   t.same(cluster.unfinished(), []);
 });

@@ -35,6 +35,7 @@ t.test('a body in several TLS records is read after a large response', async (t)
   // An unread response holds the socket in the state that a busy manager has for a moment.
   const { socket } = await send('GET /v1/tasks/large');
   await until(() => socket.writableNeedDrain, 'the response');
+  // A TLS record holds 16 KiB, so this body needs two.
   await send('POST /v1/tasks', JSON.stringify(TASK).padEnd(20_000));
   await until(() => calls.length === 2 || errors.length > 0, 'the submit');
   t.same(errors, []);
@@ -45,5 +46,6 @@ t.test('a body in several TLS records is read after a large response', async (t)
     tail = (tail + chunk).slice(-1000);
   });
   await until(() => tail.includes('"existing"'), 'its response');
+  // The response to the submit directly follows the end of the large response.
   t.match(tail, /x"}HTTP\/1.1 20\d/);
 });

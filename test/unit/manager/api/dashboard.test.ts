@@ -1,4 +1,8 @@
-/** The dashboard that managers serve: its files, its content security policy, and its login. */
+/**
+ * The dashboard that managers serve: its files, its content security policy, and its login.
+ *
+ * `isProblem` asserts that a response is an error with the given code and detail.
+ */
 import { get } from 'node:http';
 import { gunzipSync } from 'node:zlib';
 import { createHttpTransport } from '../../../../src/client/http-call.js';
@@ -41,6 +45,7 @@ t.test(
     const page = (await sendRequest(base, 'GET', '/')).text;
     t.notMatch(
       page,
+      // Finds inline scripts, styles and event handlers, and absolute URLs.
       /<script(?![^>]*src=)|<style|\son\w+=|style=|https?:/,
       'no inline or external resources',
     );
@@ -89,6 +94,7 @@ async function getCompressedBytes(base: string, path: string, text: string): Pro
 }
 
 t.test('a browser logs in with a token, and other sites cannot use its session', async (t) => {
+  // Start one manager, and create a token for Ann with the key that it leaves in its directory.
   const cluster = await InProcessCluster.open(t, 1, { tokens: true });
   const key = readConsoleKey(cluster.directoryOf(1));
   if (key === null) throw new Error('the manager left no key');
@@ -117,6 +123,7 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
     authorization: `Login ${JSON.parse((await exchange(token)).text).credential}`,
   });
 
+  // A valid token is exchanged for a credential, which is not a cookie.
   const wrongToken = `${token.slice(0, -1)}${token.endsWith('a') ? 'b' : 'a'}`;
   isProblem(t, await exchange(wrongToken), 'tokenInvalid', /./);
   t.equal((await exchange(token)).headers['set-cookie'], undefined, 'other ports would get it');
@@ -130,6 +137,7 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   const extended = await sendRequest(base, 'POST', '/v1/login', '{}', login);
   isProblem(t, extended, 'invalidRequest', /use a token/, 'a login cannot extend itself');
 
+  // The login works only from the dashboard's own origin.
   const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
   const crossOrigin = await sendRequest(base, 'POST', '/v1/tasks', task, {
     ...login,
@@ -142,6 +150,7 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   const stored = await sendRequest(base, 'GET', '/v1/tasks/a', undefined, login);
   t.match(stored.text, /"submittedBy":"ann"/);
 
+  // A logout ends the login on the server.
   t.equal((await sendRequest(base, 'DELETE', '/v1/login', undefined, login)).status, 200);
   const afterLogout = await sendRequest(base, 'GET', '/v1/tasks', undefined, login);
   isProblem(t, afterLogout, 'tokenInvalid', /login has ended/, 'a copy of the login');

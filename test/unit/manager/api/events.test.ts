@@ -27,6 +27,7 @@ function parseServerSentEvent(message: string): Record<string, string> {
 t.test(
   'events are streamed as lines or as server-sent events, from a cursor, and filtered',
   async (t) => {
+    // On a cluster with one manager, submit a-0 to a-2 and cancel a-1.
     const cluster = await InProcessCluster.open(t, 1);
     const base = cluster.at(1).apiAddress;
     await cluster.submit(1, tasks('a', 3));
@@ -67,6 +68,7 @@ t.test(
         'id' in line ? [`${line.id} ${line.type}`] : [],
       );
 
+    // The cursor of each line resumes right after that line.
     for (const [index, line] of all.entries()) {
       const rest = all
         .slice(index + 1)
@@ -79,6 +81,7 @@ t.test(
     t.strictSame(await read({ since: '0', handler: 'other' }), []);
     t.strictSame(await read({}), [], 'without a cursor, only new events are sent');
 
+    // As server-sent events, the messages are a heartbeat, the two events of a-1, and the end.
     const sse = await sendRequest(base, 'GET', path({ since: '0', task: 'a-1' }), undefined, {
       accept: 'text/event-stream',
     });
@@ -98,6 +101,7 @@ t.test(
       'a browser that reconnects resumes where it was',
     );
 
+    // Invalid cursors and filters are rejected.
     t.match(JSON.parse((await sendRequest(base, 'GET', path({ after: 'nonsense' }))).text), {
       code: 'invalidRequest',
     });
@@ -123,10 +127,12 @@ t.test(
     t.match(old, { code: 'compacted', status: 410 });
     t.strictSame(
       (await read({ after: old.cursor as string })).length,
+      // These are the change of version, three submits and the cancel.
       5,
       'it gives a cursor to resume from',
     );
 
+    // The SDK follows new events, and leaves no reader behind when its loop ends.
     const seen: EventView[] = [];
     const stop = new AbortController();
     const reading = (async () => {

@@ -1,6 +1,9 @@
 /**
  * Tests tasks that give both `maxAttempts: 1` and `maxLostAttempts`, and what becomes of the unique
  * key of a deleted task.
+ *
+ * Alone, `maxAttempts: 1` means that a task never runs twice. With an explicit `maxLostAttempts`,
+ * the task does run again if its worker is lost.
  */
 
 import { defineHandlers } from '../../../../src/index.js';
@@ -48,6 +51,7 @@ t.test('only a new task that gives both options runs again after a loss', async 
   await submit('none', { ...BOTH, maxLostAttempts: 0 });
   await submit('array', { ...BOTH, array: { inputs: [1] } });
   await cluster.elapse(200);
+  // The only worker runs the five submitted tasks and the two scheduled ones.
   t.equal(cluster.workers.get('w1')?.attempts.size, 7);
 
   cluster.kill('w1');
@@ -57,6 +61,7 @@ t.test('only a new task that gives both options runs again after a loss', async 
     left.map(({ id, own, options }) => own.links?.parent ?? (options.scheduleId || id)).sort(),
     ['array', 'both', 'default', 'schedule'],
   );
+  // These are `stored`, `none` and the run of `stored-schedule`.
   t.equal(cluster.state.counts.failed, 3);
 });
 
@@ -98,6 +103,8 @@ t.test('deleting a cancelled task frees its unique key, and no key of another ta
   };
   const remove = (id: string) => cluster.call('deleteTask', { params: { id } });
 
+  // `holder` is the task that the second submit returns. In version 1, a deleted task keeps its
+  // key.
   for (const [key, version, options, holder] of [
     ['a', FIRST_VERSION, {}, 'a1'],
     ['b', NEWEST_VERSION, {}, 'b2'],

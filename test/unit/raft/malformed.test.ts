@@ -204,6 +204,7 @@ t.test(
         prevIndex: small,
         prevTerm: small,
         commit: small,
+        commitTerm: small,
         round: small,
       })
       .chain((fields) =>

@@ -310,6 +310,7 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
         prevIndex,
         prevTerm: drawNumber(),
         commit: drawNumber(),
+        commitTerm: drawNumber(),
         entries,
         accepted: random.chance(50),
         matchIndex: drawNumber(),

@@ -1,6 +1,10 @@
 /**
  * Tests the verdict on a week of operation (README.md). Each case changes the evidence of a good
  * week, and names the only fault that the verdict must then report, or null if there is none.
+ *
+ * The week runs a bookshop through *troubles*, such as a reboot. A *span* is the time of one
+ * trouble, and an *episode* is a series of troubles with the recovery from them. A *visit* places
+ * one order.
  */
 
 import { HANDED_BACK } from '../../src/model/prefetch.js';
@@ -35,10 +39,12 @@ const toEpisode = (...spans: Episode['spans']): Episode => {
   return { spans, requests: [], recoveredMs, pausedMs: 0 };
 };
 
+/** Ann's order is paid, and Bob's was refused during a reboot. */
 const GOOD: Evidence = {
   episodes: [toEpisode(toSpan('reboot', 0, 1000))],
   visits: [visit, refused],
   orders: withState('paid'),
+  // The ledger has the order of each charge. The two maps have the time of each address's mail.
   ledger: ['a'],
   confirmations: new Map([['ann', 2]]),
   receipts: new Map([['ann', 3]]),
@@ -85,6 +91,7 @@ const rolledBack: Ending['alerts'][number] = {
   level: 'warn',
   text: '',
 };
+/** These troubles happen in this order, and a variant of `rolledBack` is left at the end. */
 const alerted = (change: Partial<typeof rolledBack>, ...names: TroubleName[]) => ({
   ...during(['newsletter', ...names], {}),
   ...ending({ alerts: [{ ...rolledBack, ...change }] }),
@@ -116,24 +123,30 @@ const CASES: readonly [change: Partial<Evidence>, fault: string | null][] = [
     during(['broken deploy'], { requests: [refused] }),
     'a deploy that overlaps nothing fails a request',
   ],
+  // The last argument says how often the operator had to repeat a command.
   [during(['deploy', 'reboot'], { requests: [refused] }, 1), null],
   [during(['deploy'], {}, 1), 'a command that overlaps nothing has to be repeated'],
+  // A recovery may take 30 s from the end of the trouble.
   [during(['reboot'], { recoveredMs: 42_000 }), null],
   [during(['reboot'], { recoveredMs: 42_001 }), LATE],
-  // The try after 7 s waits for 8 s more.
+  // Retries come after 1, 3 and 7 s, and then wait 8 s. So the limit is 12 + 8 + 30 s.
   [during(['payment outage'], { recoveredMs: 50_000 }), null],
   [during(['payment outage'], { recoveredMs: 50_001 }), LATE],
+  // If the cluster has held tasks back, the 30 s count from `pausedMs`.
   [during(['reboot'], { recoveredMs: 100_000, pausedMs: 70_000 }), null],
   [during(['reboot'], { recoveredMs: 100_001, pausedMs: 70_000 }), LATE],
   [{ backup: { startMs: 4, orders: new Map() } }, 'the restored backup lacks an order'],
   [{ backup: { startMs: 0, orders: new Map() } }, null],
   [{ crashes: ['m1'] }, 'a manager or worker has crashed'],
 
+  // The reboot ends at 1 s, and explains refusals for 30 s more, but none before its start.
   [refusedAt(31_000), null],
   [refusedAt(31_001), REFUSED],
   [{ episodes: [toEpisode(toSpan('reboot', 2, 1000))] }, REFUSED],
+  // The shop must accept orders during these two troubles.
   [{ episodes: [toEpisode(toSpan('newsletter', 0, 9), toSpan('payment outage', 0, 9))] }, REFUSED],
 
+  // Each attempt that was lost or interrupted excuses one copy, unless it had never started.
   [repeated(1), REPEATED],
   [repeated(1, lost), null],
   [repeated(2, lost), REPEATED],
@@ -148,8 +161,9 @@ const CASES: readonly [change: Partial<Evidence>, fault: string | null][] = [
     'a task has started before its order was committed',
   ],
 
+  // The alert must show from 150 s after the start of the outage until its end.
   [outage({ 150: '', 160: ALERT, 290: ALERT }), null],
-  // The last backoff takes 60 s, and the backlog 100 s.
+  // The limit is 300 s of outage + 60 s of backoff + 100 s for the backlog + 30 s.
   [recoveredFromOutageAt(490_000), null],
   [recoveredFromOutageAt(490_001), LATE],
   [outage({}), SILENT],
@@ -158,9 +172,11 @@ const CASES: readonly [change: Partial<Evidence>, fault: string | null][] = [
   [outage({ 160: '', 170: ALERT }), SILENT],
   [outage({ 160: ALERT, 290: '' }), SILENT],
   [outage({ 160: ALERT, 290: '' }, toSpan('newsletter', 200_000, 295_000)), SILENT],
+  // A reboot excuses a missing alert for 60 s after its end.
   [outage({ 160: ALERT, 260: '' }, toSpan('reboot', 190_000, 200_000)), null],
   [outage({ 160: ALERT, 261: '' }, toSpan('reboot', 190_000, 200_000)), SILENT],
 
+  // A warning about a rollback may remain only if the last deploy was the broken one.
   [alerted({}, 'deploy', 'broken deploy'), null],
   [alerted({}), ALERTED],
   [alerted({}, 'broken deploy', 'deploy'), ALERTED],
@@ -182,6 +198,8 @@ t.test('the verdict names the broken promise', async (t) => {
 
 t.test('the refused orders are counted for each trouble', async (t) => {
   const episode = toEpisode(toSpan('newsletter', 0, 100_000), toSpan('reboot', 10_000, 20_000));
+  // The refusals at 15, 45 and 60 s fall into the newsletter. The first two also fall into the
+  // reboot or the 30 s after it.
   const visits = [5, 15, 45, 60, 101].map((second) => ({
     ...(second < 10 ? visit : refused),
     startMs: second * 1000,

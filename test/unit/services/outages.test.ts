@@ -1,12 +1,20 @@
 /**
  * Services during outages of nodes, managers and dependencies. A serving instance is stopped only
  * once its replacement serves. A failed health check only takes the instance out of discovery.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `deploy` applies a service and waits for its
+ * rollout. `listed` returns the instances that discovery lists. `kill` makes a worker fall silent.
+ * `join(node, zone, slots)` registers a worker, or registers it again.
  */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { type FakeWorker, firstIdOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
+/**
+ * A *surge* starts a replacement before the old instance stops. A writer of a mount cannot surge.
+ */
 const KINDS: Record<string, ServiceDefinition> = {
   replicated: { replicas: 3 },
   'without surge': { replicas: 3, update: { maxSurge: 0 } },
@@ -48,6 +56,7 @@ for (const [kind, definition] of Object.entries(KINDS)) {
     const cluster = await ServiceCluster.withWorkers(3);
     const ids = idsOf(await cluster.deploy('api', definition));
 
+    // While this is set, no new instance becomes healthy either.
     cluster.isDependencyDown = true;
     for (const id of ids) await cluster.setHealth(id, 'unhealthy');
     await cluster.elapse(10_000);
@@ -94,6 +103,7 @@ t.test('a sole unhealthy instance is replaced, also without room beside it', asy
 
 t.test('a returning worker stops only what was replaced or removed', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
+  // These two services cannot move to w2, which is in the zone b.
   const constraints = [{ label: 'zone', operator: 'in' as const, values: ['a'] }];
   const kept = idsOf(await cluster.deploy('kept', { constraints }));
   const [cancelled] = idsOf(await cluster.deploy('cancelled', { constraints }));
@@ -136,10 +146,12 @@ t.test('a worker that restarts keeps its containers, and its programs move first
   await cluster.deploy('shipper', { mode: 'global' });
   await cluster.join('w2', 'a');
 
+  // The worker announces its restart, and offers no slots.
   await cluster.join('w1', 'a', 0, { stopping: true, restarting: true });
   for (const id of ['program', 'shipper'])
     await cluster.until(id, (view) => view.instances.length === 1 && nodesOf(view).join() === 'w2');
 
+  // A new incarnation means a new worker process.
   await cluster.joinWith('w1', { incarnation: 'i2' });
   t.strictSame(idsOf(await cluster.settle('container')), container);
   t.equal(idsOf(await cluster.settle('global'))[0], global[0]);
@@ -161,6 +173,7 @@ t.test('a restart in place unlists the instance, and is recorded', async (t) => 
   t.strictSame([idsOf(view), view.failureCount, view.instances[0]?.restarts], [[taskId], 1, 1]);
 });
 
+// A proxy may take that long to poll again, and would send requests to a stopped instance.
 t.test('no listed instance is stopped in the first 30 s after an outage of managers', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('api', { replicas: 2, ports: ['http'] });

@@ -1,4 +1,12 @@
-/** A service keeps its static ports while it has no instance, and gives them up when it is done. */
+/**
+ * A service keeps its static ports while it has no instance, and gives them up when it is done.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `deploy` applies a service and waits for its
+ * rollout. `join(node, zone, slots)` registers a worker, or registers it again. A worker has ten
+ * slots, and the program `crash` exits at once. `callerOf(role, queues)` is a caller whose token is
+ * limited to those queues.
+ */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';

@@ -1,4 +1,10 @@
-/** Services and writers of volumes on nodes that are full of preemptible jobs. */
+/**
+ * Services and writers of volumes on nodes that are full of preemptible jobs.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `callerOf(role, queues)` is a caller whose
+ * token is limited to those queues. The jobs are in the queue `work`.
+ */
 
 import { formatTaskDetail } from '../../../src/cli/lib/describe.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
@@ -46,6 +52,7 @@ t.test('a replica whose node dies preempts one job, whose view names the service
   );
 });
 
+/** Each service, and how many jobs it preempts: one for each replica. */
 const KINDS: Record<string, [ServiceDefinition, stops: number]> = {
   'three replicas': [{ replicas: 3 }, 3],
   'a global service': [{ mode: 'global' }, 2],
@@ -60,6 +67,7 @@ for (const [kind, [definition, stops]] of Object.entries(KINDS))
     const cluster = await ServiceCluster.withWorkers(2, { slots: 2 });
     await fillWithJobs(cluster);
 
+    // The preempted jobs take six seconds to stop. No further job may be preempted meanwhile.
     cluster.holdsStops = true;
     await cluster.apply('s', definition);
     await cluster.elapse(6000);
@@ -74,6 +82,7 @@ for (const [kind, [definition, stops]] of Object.entries(KINDS))
 
 t.test('the new volume of an urgent job is created where it can preempt', async (t) => {
   const cluster = await ServiceCluster.withWorkers(2, { slots: 1 });
+  // This job takes w1, and cannot be preempted.
   await cluster.call('submitTask', { body: { id: 'plain', run } });
   await fillWithJobs(cluster);
 

@@ -2,6 +2,12 @@
  * Before an update stops an instance, a preflight task pulls the new image on the instance's node,
  * so that a failed pull costs no downtime. The image `missing` cannot be pulled, and the pull of
  * `large` lasts until the test ends it.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `deploy` applies a service and waits for its
+ * rollout. `cluster.preflights` has the node of each preflight so far. Every pull fails on
+ * `offlineNodeIds`, and `digest` is the image to which all tags point. `sim.checkAll` checks the
+ * cluster's invariants.
  */
 
 import { waitForRollout } from '../../../src/client/rollout.js';
@@ -78,6 +84,7 @@ t.test('an exclusive instance moves only when its next node has the image', asyn
   });
   t.strictSame((await cluster.until('db', isRolledBack)).instances, first.instances);
 
+  // A drain also waits until w2 can pull the image.
   await cluster.call('drainNode', { params: { id: 'w1' } });
   await cluster.elapse(5000);
   t.match(await cluster.get('db'), {
@@ -117,10 +124,13 @@ t.test('a pull ends with its version, its node or its service', async (t) => {
   };
   await cluster.deploy('db', DB);
 
+  // A newer version ends the pull.
   await beginLongPull();
   const { instances } = await cluster.deploy('db', { ...DB, image: 'db:2' });
   t.equal(findPreflight(cluster), undefined);
 
+  // The loss of the node counts as no failure, and the update still waits for a preflight
+  // afterwards.
   await beginLongPull();
   cluster.kill('w1');
   await cluster.until('db', (view) => view.instances[0]?.state === 'unknown');
@@ -129,6 +139,7 @@ t.test('a pull ends with its version, its node or its service', async (t) => {
   await cluster.elapse(1000);
   t.match(await cluster.get('db'), { instances, failures: [], blocked: /its preflight/ });
 
+  // Removing the service leaves no task behind.
   await cluster.call('removeService', { params });
   await cluster.elapse(1000);
   t.strictSame([cluster.state.tasks.size, cluster.state.services.byId.size], [0, 0]);
@@ -142,6 +153,7 @@ for (const slots of [1, 3])
       const cluster = await ServiceCluster.withWorkers(1, { slots: 4 });
       await cluster.deploy('db', DB);
       const run = { type: 'handler', name: 'work', input: null };
+      // Three jobs fill the node beside the replica, and two more wait for room.
       for (const size of [1, 1, 1, slots, slots])
         await cluster.call('submitTask', {
           body: { run, priority: 1000, resources: { slots: size } },

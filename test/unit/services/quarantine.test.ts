@@ -1,6 +1,10 @@
 /**
  * When a worker crashes twice, its jobs are quarantined: they run one at a time, to find the job
  * that causes the crash. In these tests every node also has a service, which must not suffer.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `join(node, zone, slots)` registers a
+ * worker, or registers it again.
  */
 
 import t from '../../exact-tap.js';
@@ -52,15 +56,18 @@ t.test('the view of a node says that a quarantine keeps its slots idle', async (
     taskId: 'job-0',
     running: true,
     until: quarantinedUntil,
+    // Of ten slots, the replica and the quarantined job use one each.
     idleSlots: 8,
   });
 
+  // While its queue is paused, the second quarantined job keeps no slots idle.
   await cluster.call('pause', { body: { queue: 'work' } });
   await cluster.succeed('job-0');
   await cluster.call('submitTask', { body: { id: 'job-other', run: RUN, queue: 'other' } });
   await cluster.elapse(200);
   t.equal(await getQuarantine('w1'), undefined);
 
+  // Now job-1 waits until job-other has left the node.
   await cluster.call('resume', { body: { queue: 'work' } });
   await cluster.elapse(200);
   t.match(await getQuarantine('w1'), { taskId: 'job-1', running: false });
@@ -84,9 +91,11 @@ t.test('after two crashes, the jobs run one at a time, and delay no replica', as
     );
 
     await cluster.settle('s', 5000);
+    // A new service starts despite the quarantine.
     await cluster.apply('new', { ...SERVICE, mode: 'global' });
     await cluster.settle('new', 5000);
 
+    // A later job does not overtake the second quarantined job on w1.
     await cluster.call('submitTask', { body: { id: 'job-later', run: RUN } });
     await cluster.succeed(first);
     await cluster.elapse(200);

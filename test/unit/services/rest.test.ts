@@ -1,6 +1,10 @@
 /**
  * To save CPU time, the leader rarely plans a service that has nothing to do: the service is "at
  * rest". A rest must not delay the reaction to a change or a deadline.
+ *
+ * To *plan* a service is to decide which instances to start or stop. The leader makes a *pass* over
+ * the services every 100 ms. A rest lasts up to 5 s, or 1 s while other things change. Time is
+ * virtual.
  */
 import { mock } from 'node:test';
 import { followReferences } from '../../../src/cluster/queries/addresses.js';
@@ -39,6 +43,7 @@ t.test('a change of the state ends a rest at once', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('web', {});
   for (const replicas of [2, 3, 4]) {
+    // Each change comes at a different moment of the rest.
     await cluster.elapse(6000 + 170 * replicas);
 
     const scaledAt = cluster.nowMs;
@@ -91,6 +96,7 @@ for (const [name, change] of Object.entries(CHANGES))
 
       await change(cluster);
       await elapseBusy(cluster, 200);
+      // The new instance exists beside the first instance.
       t.equal(cluster.state.services.instances.size, 2);
     }
   });
@@ -125,6 +131,7 @@ t.test('beside a flow of jobs, a reference follows its service at once', async (
     let lateMs = 0;
     for (let step = 0; step < 60; step++) {
       await elapseBusy(cluster, 50);
+      // `followReferences` returns the same object if the service is up to date.
       if (followReferences(state, getWeb(), state.nowMs) !== getWeb()) lateMs += 50;
     }
 

@@ -1,6 +1,11 @@
 /**
  * An update that cannot succeed stops no serving instance, and a rollback restores what ran before.
  * The program `crash` exits at once, and the program `slow` never becomes healthy.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `deploy` applies a service and waits for its
+ * rollout. `listed` returns the instances that discovery lists. `cluster.digest` is the image to
+ * which every tag points at the moment.
  */
 
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
@@ -61,6 +66,7 @@ t.test('an instance is stopped only for a version that fits into its room', asyn
   t.strictSame(await cluster.listed('api'), ids);
   t.match((await cluster.get('api')).blocked, /even in place of an old instance/);
 
+  // A version of the old size does roll out. Otherwise `deploy` would throw.
   await cluster.deploy('api', { ...definition, ...release('2'), resources: { slots: 2 } });
 });
 
@@ -92,6 +98,7 @@ t.test('a pause does not use up the progress deadline', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('api', {});
 
+  // Only the pause after a restore holds back instances.
   await cluster.pauseAsRestored();
   await cluster.apply('api', {
     ...release('2'),
@@ -202,6 +209,7 @@ t.test('rollbacks go back in order, past restarts, and never to what they left',
     return (await cluster.settle('api')).definition.command?.[1];
   };
 
+  // The releases are versions 1 to 3, and the restart makes version 4 from release 3.
   for (const name of ['1', '2', '3']) await cluster.deploy('api', release(name));
   await restart(cluster);
   const restarted = await cluster.settle('api');
@@ -216,6 +224,7 @@ t.test('rollbacks go back in order, past restarts, and never to what they left',
   await t.rejects(rollBack(), { code: 'serviceConflict' });
   t.equal(await rollBack({ version: 3 }), '3');
 
+  // A service keeps ten versions, but eleven restarts must not push out the target of a rollback.
   await cluster.deploy('api', release('4'));
   for (let count = 0; count < 11; count++) {
     await restart(cluster);
@@ -254,16 +263,19 @@ t.test('a version keeps the image of its first pull', async (t) => {
       (each) => each.instance?.imageDigest,
     );
 
+  // The worker reports no digest for the first image.
   t.equal((await cluster.deploy('api', { image: 'local' })).versions[0]?.imageDigest, null);
 
   cluster.digest = digestOf('a');
   t.equal((await cluster.deploy('api', { image: 'web' })).versions[1]?.imageDigest, digestOf('a'));
 
+  // The tag moves, but a restart keeps the image.
   cluster.digest = digestOf('b');
   await restart(cluster);
   await cluster.settle('api');
   t.strictSame(getDigests(), [digestOf('a')]);
 
+  // With `pull: always`, a restart follows the tag, and a rollback returns to the earlier image.
   await cluster.deploy('api', { image: 'web', pull: 'always' });
   cluster.digest = digestOf('c');
   await restart(cluster);
@@ -276,6 +288,7 @@ t.test('a version keeps the image of its first pull', async (t) => {
 
 t.test('each node keeps its own build of an image', async (t) => {
   const cluster = await ServiceCluster.withWorkers(2);
+  // `local:` marks an image that was built on its node, and that no registry has.
   cluster.digest = `local:${digestOf('a')}`;
   await cluster.deploy('api', { image: 'built' });
   cluster.digest = `local:${digestOf('b')}`;
@@ -310,6 +323,7 @@ for (const maxSurge of [0, 1])
   t.test(`one broken node does not roll a global update back (surge ${maxSurge})`, async (t) => {
     const cluster = await ServiceCluster.withWorkers(3);
     const definition = { mode: 'global', update: { maxSurge, minHealthyTime: 500 } } as const;
+    // Every instance on this node exits at once.
     cluster.brokenNodeId = 'w2';
     await cluster.apply('api', definition);
     await cluster.until(

@@ -1,6 +1,11 @@
 /**
  * The routes that services publish to Traefik: which service gets a host that two services ask for,
  * which routes are invalid, and the alert about a proxy that has stopped polling.
+ *
+ * A service's *claims* record since when it has had each route. `ServiceCluster` has a real manager
+ * and fake workers (w1, w2, ...) in virtual time. `settle` waits until all replicas of a service
+ * are available. `deploy` applies a service and waits for its rollout. `callerOf(role, queues)` is
+ * a caller whose token is limited to those queues.
  */
 import { raiseVersion } from '../../../src/cluster/commands/versions.js';
 import type { ServiceRoute } from '../../../src/model/route.js';
@@ -42,6 +47,8 @@ for (const hasClaims of [false, true])
       { code: 'routeConflict', text: /shop\.example.*because service live has had/ },
     ]);
 
+    // `live` keeps its claim through more releases than it stores versions, through a failed update
+    // to another host, and without replicas.
     for (let release = 0; release < 12; release++)
       await cluster.deploy('live', web(SHOP, { command: ['serve', `${release}`] }));
     await cluster.apply('live', web({ host: 'typo.example' }, { command: ['crash'] }));
@@ -86,6 +93,7 @@ t.test('a renamed service gets the route when the old one is pruned', async (t) 
   await cluster.settle('shop.web');
   t.same(await listRouted(cluster), ['shop.old']);
 
+  // The route moves while the old instance is still stopping.
   cluster.holdsStops = true;
   t.same(await apply('web', { prune: 'true' }), []);
   t.same(listWarnings(await cluster.get('shop.web')), []);
@@ -143,6 +151,7 @@ t.test('services share a host by path or entry point, and lose only what is take
     const { z: before } = await getRouters(cluster);
 
     const { changes } = await cluster.apply('b', web(newer));
+    // The newer service is `b`. If it has several routers, their names have a suffix.
     const newerRouters = Object.entries(expected).map(([name, router]) => [
       name,
       { ...router, service: 'b' },
@@ -208,6 +217,7 @@ t.test('an invalid route that an earlier release has stored is left out', async 
   await cluster.apply('old', web(SHOP));
   await cluster.apply('other', web({ host: 'other.example' }));
 
+  // The API would refuse this route, so write it to the log directly.
   const { settings, template } = getVersion(cluster.state.services.byId.get('old') as Service);
   const route = { ...SHOP, middlewares: [`login${INVISIBLE}`] };
   const command = { settings: { ...settings, route }, template, tokenId: '' };
@@ -239,6 +249,8 @@ async function openWithRoute(managers: number) {
 
 t.test('a cluster that has never had a proxy gets no alert', async (t) => {
   const { sim, poll, hasAlert } = await openWithRoute(1);
+  // A caller counts as a proxy if it has the role `metrics`, or after three polls. The alert comes
+  // after 60 s of silence.
   await poll(sim.leader, 'admin');
   await sim.elapse(70_000);
   t.equal(await hasAlert(), false, 'a person has looked at the list');
@@ -260,6 +272,7 @@ t.test('a silent proxy raises an alert, and an outage of the managers does not',
     t.equal(await hasAlert(), false, 'the leader knows of the polls at a follower');
   }
 
+  // The 60 s of silence begin again when the managers are back.
   for (const manager of sim.managers) sim.crash(manager);
   await sim.elapse(120_000);
   for (const manager of sim.managers) await sim.wait(sim.boot(manager));
@@ -293,6 +306,7 @@ t.test('a single manager with default settings remembers its proxy after a resta
   t.equal(await hasAlert(), true);
 });
 
+/** In this cluster version, a host with the prefix / did not yet conflict with the bare host. */
 const VERSION_4 = { number: 4, release: '0.7.0', next: null };
 const SHOP_ROOT = { ...SHOP, pathPrefix: '/' };
 
@@ -315,6 +329,7 @@ t.test('the path prefix / does not take a site from an older service', async (t)
   await cluster.deploy('copy', web({ ...SHOP_ROOT, entryPoints: ['websecure'] }));
   t.match((await getRouters(cluster))['copy'], { priority: RULE.length - 1 });
 
+  // A prefix without a host is no conflict, and no service conflicts with itself.
   await cluster.deploy('fallback', web({ pathPrefix: '/' }));
   await cluster.deploy(
     'twice',

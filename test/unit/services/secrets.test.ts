@@ -1,5 +1,12 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: references of a service
-/** Secrets that the cluster stores for an application: which value each task gets, and when. */
+/**
+ * Secrets that the cluster stores for an application: which value each task gets, and when.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. Each new value of a secret gets the next
+ * version number. A version of a service *pins* the values with which it was created.
+ * `callerOf(role, queues)` is a caller whose token is limited to those queues.
+ */
 
 import { listMissingSecrets } from '../../../src/cluster/queries/secrets.js';
 import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
@@ -8,12 +15,16 @@ import { callerOf, firstIdOf, idsOf, nodesOf, ServiceCluster } from './helpers.j
 
 const API = 'shop.api';
 const named = (id: string) => ({ params: { id }, body: {} });
+/** A worker that declares no features, and so cannot receive stored secrets. */
 const OLD_CAPABILITIES = { programs: true, containers: true, handlers: ['work'] };
 const JOB = {
   every: '1d',
   task: { run: { type: 'handler', name: 'work' }, secrets: ['A'] },
 } as const;
 
+/**
+ * The application `shop`, whose service uses A. The arguments override the service and the file.
+ */
 const toFile = (api: ServiceDefinition = {}, more: Manifest = {}): Manifest => ({
   name: 'shop',
   secrets: ['A'],
@@ -98,6 +109,7 @@ t.test(
       { secrets: ['A'], secretValues: undefined, run: { env: { X: '${secrets.A}' } } },
     ]);
 
+    // New instances now crash, as they would after a wrong change of the worker's file.
     cluster.brokenNodeId = 'w1';
     const { rollout } = await settle(cluster.call('restartService', named(API)));
     t.match(rollout, {
@@ -113,6 +125,7 @@ t.test("a rollback that needs a worker's removed file stops nothing, and names i
   await cluster.deploy('web', { secrets: ['F'], update: { maxSurge: 0 } });
   const serving = idsOf(await cluster.deploy('web', { update: { maxSurge: 0 } }));
 
+  // The worker registers again, without the secret F.
   await cluster.join('w1', 'a');
   await cluster.rollback('web');
   await cluster.elapse(6000);
@@ -127,14 +140,17 @@ t.test('a version pins its values until the next apply, which keeps its image', 
   cluster.digest = imageDigest;
   const { definition } = await settle(apply(file));
 
+  // Setting the same value changes nothing.
   t.match(await set('one'), { changed: [], secrets: [{ version: 1, outdatedServices: [] }] });
   t.match(await apply(toFile(definition)), { changes: [{ action: 'none' }] });
 
+  // A new value reaches neither a replacement nor an additional replica.
   t.match(await set('two'), { changed: ['A'], secrets: [{ version: 2, outdatedServices: [API] }] });
   t.match(await crash(), { version: 1, warnings: [{ code: 'secretOutdated' }] });
   await settle(cluster.scale(API, 2));
   t.same(values(), ['one', 'one']);
 
+  // The next apply rolls the value out. It keeps the image, although the tag has moved.
   cluster.digest = `sha256:${'2'.repeat(64)}`;
   const fields = [{ field: 'secrets.A.version', before: 1, after: 2 }];
   t.match(await apply(file), { changes: [{ replacesInstances: true, fields }] });
@@ -149,6 +165,7 @@ t.test(
   'a migration has the values of its version, and each attempt of a job the newest',
   async (t) => {
     const { cluster, set, apply, values } = await open();
+    // The pause holds back the migration and the job until the value has changed.
     await cluster.pauseAsRestored();
     await apply(toFile({ beforeRollout: { command: ['migrate'] } }, { schedules: { job: JOB } }));
     const { taskId } = await cluster.call('triggerSchedule', named('shop.job'));
@@ -181,6 +198,7 @@ for (const volumes of [[], [{ name: 'data' }]])
 
     await crash();
     t.same(values(), ['one']);
+    // Version 1 is in use, 3 is the previous version, and 4 is the current version.
     t.match(await secret(), { storedVersions: [1, 3, 4] });
 
     for (const _ of ['request', 'retry'])
@@ -197,10 +215,12 @@ t.test('a rollback by hand keeps the values that are in use', async (t) => {
   const expectRunning = (release: string) =>
     t.match(assignments(), [{ run: { argv: [release] }, secretValues: { 'shop:A': 'two' } }]);
 
+  // These are versions 1 to 3 of the service, with the value `one`.
   for (const release of ['a', 'b', 'c']) await settle(apply(toFile({ command: [release] })));
   await set('two');
   const serving = idsOf(await restart());
 
+  // This rotation stalls, because its new instance does not become healthy.
   await set('untried');
   cluster.isDependencyDown = true;
   t.match(await cluster.call('restartService', named(API)), { rollout: { secrets: ['A'] } });
@@ -278,6 +298,7 @@ t.test('what uses a secret needs execute for the whole application', async (t) =
     await t.rejects(cluster.call('apply', { body }, callerOf('submit')), denied);
 
   await apply(toFile({}, file));
+  // The first caller's token covers one service of shop, and the second covers all of shop.
   const [partialCaller, fullCaller] = [
     callerOf('execute', [API, 'work']),
     callerOf('execute', ['shop.*', 'work']),
@@ -339,6 +360,7 @@ for (const singleNode of [false, true])
     await set('two');
     const before = await settle(apply(toFile({}, { singleNode, schedules: { job: JOB } })));
 
+    // The API refuses to remove a secret that is in use, so remove it from the state directly.
     for (const { replica } of cluster.sim.managers) replica.state.secrets.remove('shop:A');
     t.same(listMissingSecrets(cluster.state), ['shop:A']);
 

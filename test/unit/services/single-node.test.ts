@@ -1,4 +1,10 @@
-/** `singleNode` keeps the services, migrations, schedules and volumes of an application together. */
+/**
+ * `singleNode` keeps the services, migrations, schedules and volumes of an application together.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `join(node, zone, slots)` registers a
+ * worker, or registers it again. `kill` makes a worker fall silent.
+ */
 import type { Service } from '../../../src/model/service.js';
 import { planService } from '../../../src/scheduler/services/reconcile.js';
 import t from '../../exact-tap.js';
@@ -40,6 +46,7 @@ t.test('an application waits for a node that fits all of it, and runs there', as
   await cluster.elapse(1000);
   t.match((await cluster.get('app.db')).blocked, /^no node can run all/);
 
+  // Five slots are enough for db, two replicas of api, and the two scheduled tasks.
   await cluster.join('w3', 'a', 5);
   await cluster.until('app.api', ({ blocked }) =>
     /beforeRollout task, which is running/.test(blocked ?? ''),
@@ -71,11 +78,13 @@ t.test(
     await cluster.restartManager();
     for (const id of ['w1', 'w2', 'w3']) await cluster.join(id, 'a');
 
+    // A move that has begun is completed, even if the drain is undone.
     await cluster.call('drainNode', { params: { id: 'w1' } });
     await cluster.elapse(150);
     await cluster.call('undrainNode', { params: { id: 'w1' } });
     t.same(await listBusyNodes(cluster), ['w2']);
 
+    // The application also moves when its node is lost.
     await cluster.call('removeService', { params: { id: 'app.g' } });
     await cluster.elapse(1000);
     cluster.kill('w2');
@@ -103,6 +112,7 @@ t.test('singleNode gathers a running application on the node that has its data',
   await apply(cluster, { ...services, added: service });
   t.same(await listBusyNodes(cluster), home);
 
+  // The data cannot leave a drained node, so the stateless services stay too.
   await cluster.call('drainNode', { params: { id: home[0] } });
   await cluster.elapse(2000);
   t.same(nodesOf(await cluster.get('app.a')), home);
@@ -133,6 +143,9 @@ t.test('a nearly full disk is the last resort', async (t) => {
 
   const { state } = cluster;
   const context = { state, nowMs: state.nowMs, outageEndedAt: 0, pausedAt: 0, loads: new Map() };
+  /**
+   * The node that the planner chooses for the application if these nodes are short of disk space.
+   */
   const choose = (...lowDiskNodes: string[]) =>
     planService(
       { ...context, isConnected: () => true, hasLowDisk: (id) => lowDiskNodes.includes(id) },

@@ -1,7 +1,13 @@
-/** What the leader does with the CPU and memory that workers report for their tasks. */
+/**
+ * What the leader does with the CPU and memory that workers report for their tasks.
+ *
+ * The workers are fakes, and time is virtual. `callerOf(role, queues)` is a caller whose token is
+ * limited to those queues.
+ */
 import t from '../../exact-tap.js';
 import { callerOf, type FakeWorker, ServiceCluster } from './helpers.js';
 
+/** The figures of one task. Anonymous memory excludes cached files. */
 const used = (memoryMiB: number, cpuMillis = 100, anonymousMiB = memoryMiB) => ({
   cpuMillis,
   memoryMiB,
@@ -48,6 +54,7 @@ t.test('figures are sorted, summed and filtered, and never written to the log', 
   await send([item(first, used(20)), item(second, used(70)), item('job', used(30, 900))]);
   t.equal(cluster.state.revision, revision);
 
+  // By default, tasks are sorted by memory. A service has the sums of its two instances.
   const limits = { cpuLimitMillis: 500, memoryLimitMiB: 100 };
   t.match(await get(), {
     tasks: [
@@ -99,11 +106,13 @@ t.test('a leak shows in a bounded history, and raises an alert near the limit', 
     return alerts.filter(({ code }) => code === 'serviceMemoryHigh');
   };
 
+  // The instance grows to 89 of its 100 MiB, which raises no alert yet.
   for (let memoryMiB = 1; memoryMiB < 90; memoryMiB++) {
     await send([item(first, used(memoryMiB))]);
     await cluster.elapse(500);
   }
   const history = (await get({ taskId: first })).tasks[0]?.memoryHistory ?? [];
+  // The history is thinned out to at most 32 points, so its last point may lag a little.
   t.ok(history.length >= 16 && history.length <= 32, `${history.length} points`);
   t.equal(history[0]?.memoryMiB, 1);
   t.ok((history.at(-1)?.memoryMiB as number) > 84);

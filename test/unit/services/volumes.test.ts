@@ -1,6 +1,11 @@
 /**
  * Where volumes are created, who may write to them, and how they are moved and deleted.
  * `cluster.disks` holds the volumes that each fake worker reports when it joins.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `deploy` applies a service and waits for its
+ * rollout. `join(node, zone, slots)` registers a worker, or registers it again. `kill` makes a
+ * worker fall silent. `callerOf(role, queues)` is a caller whose token is limited to those queues.
  */
 import { describeImmovableInstance } from '../../../src/client/drain.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
@@ -56,6 +61,7 @@ t.test('a service waits for its data, and never gets an empty volume instead', a
   await cluster.call('removeNode', named('w1'));
   t.match(await waitForBlockedReason(cluster), /^volume db is on node w1, which is gone/);
 
+  // w1 returns with an empty disk, and then with another volume of the same name.
   for (const other of [[], [{ name: 'db', id: 'other' }]]) {
     cluster.disks.set('w1', other);
     await cluster.join('w1', 'a');
@@ -91,6 +97,7 @@ t.test('a volume that its worker fails to create is created elsewhere', async (t
 
 t.test('a restored cluster learns of volumes, and creates none by itself', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
+  // This command marks the cluster as restored from a backup.
   await cluster.sim.wait(cluster.sim.leader.replica.propose([{ type: 'beginTimeline' }], 1));
   await cluster.apply('db', DB);
   t.match(
@@ -143,6 +150,7 @@ t.test('a second writer is refused, or waits', async (t) => {
 
 t.test('volumes are created where their writers fit, and beside their other volumes', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'b']);
+  // A worker has ten slots, so two such services need two nodes.
   const large = (name: string) => ({
     command: ['x'],
     resources: { slots: 6 },
@@ -178,6 +186,7 @@ t.test('a drain names the instances with a volume, and leaves them', async (t) =
   await cluster.elapse(10_000);
   t.strictSame(idsOf(await cluster.get('db')), idsOf(before));
 
+  // The part of the client that `describeImmovableInstance` uses.
   const source = {
     nodes: { get: async () => node },
     services: { get: (id: string) => cluster.get(id) },
@@ -260,6 +269,7 @@ t.test('a volume outlives its users, and is deleted even if its node is away', a
   await cluster.join('w1', 'a');
   t.strictSame(await listVolumes(cluster), [], 'it is not found again');
 
+  // A new service gets a new volume, and the old volume is gone from the disk.
   await cluster.deploy('db', DB);
   t.strictSame(
     cluster.disks.get('w1')?.map(({ id }) => id === old?.id),
@@ -336,6 +346,7 @@ t.test('a team neither rolls back to a foreign volume, nor learns who uses its o
 
 t.test('a cluster takes the volumes of its origin and unmarked ones, and no others', async (t) => {
   const cluster = await ServiceCluster.withWorkers(0);
+  // The cluster has been restored twice. Its origin is the first cluster of that chain.
   for (const restoredFrom of ['first', 'second'])
     await cluster.sim.wait(
       cluster.sim.leader.replica.propose([{ type: 'beginTimeline', restoredFrom }], 1),
@@ -380,12 +391,14 @@ t.test('new work cannot write to the mount of a service, and stored work stays',
   for (const more of [{ task }, { workflow }, { task: { ...task, array: { from: 1, to: 2 } } }])
     await t.rejects(schedule('new', more), refusal);
 
+  // Another directory, a reader and a shared mount are accepted.
   for (const body of [
     toTask('/srv/db2'),
     toTask('/srv', { readOnly: true }),
     toTask('/srv', { shared: true }),
   ])
     await cluster.call('submitTask', { body });
+  // So is the task of a team that may not see the service.
   await cluster.call(
     'submitTask',
     { body: { ...task, queue: 'own' } },

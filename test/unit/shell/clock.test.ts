@@ -32,6 +32,7 @@ t.test('a negative delay becomes 0, and one longer than the maximum timer is spl
     [0, 5],
   );
 
+  // A timer lasts at most 2 ** 31 - 1 ms, about 25 days. So 60 days take the timers 2, 3 and 4.
   const day = 86_400_000;
   const long = systemClock.after(60 * day, call);
   timers[2]?.call();

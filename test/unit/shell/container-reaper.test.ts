@@ -31,6 +31,8 @@ t.test(
       rmSync(folder, { recursive: true });
     });
 
+    // The script acts as two workers: one closes properly, and the other is killed. NODE_OPTIONS
+    // would break a reaper that inherited it.
     const script = `
     const { ContainerReaper } = await import('${MODULE}');
     process.env.NODE_OPTIONS = '--require=/absent';

@@ -1,4 +1,9 @@
-/** Runs the contract of the storage port against LevelDB, and against the simulator's disk. */
+/**
+ * Runs the contract of the storage port against LevelDB, and against the simulator's disk.
+ *
+ * A `Home` is a place for one storage, which can be opened repeatedly. `another` creates a new
+ * place.
+ */
 
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -75,6 +75,7 @@ t.test(
     const flags = ['-fy', '-e', 'trace=fsync,/^rename', '-E', 'UV_USE_IO_URING=0', '-o', trace];
     execFileSync('strace', [...flags, process.execPath, '-e', script, path]);
 
+    // With -y, strace prints `fsync(3</path>)`. Capture that path, or match any kind of rename.
     const calls = [...fs.readFileSync(trace, 'utf8').matchAll(/fsync\(\d+<(.+?)>|rename\w*\(/g)];
     const expected = [getNextPath(path), 'rename', directory];
     t.same(

@@ -12,6 +12,7 @@ t.test(
   async (t) => {
     const written: string[][] = [];
     const begin = createBatches(async (operations) => {
+      // Describe a put by its key, its first and last byte, and its size.
       written.push(
         operations.map((operation) =>
           operation.type === 'del'
@@ -31,6 +32,7 @@ t.test(
 
       key.fill(0);
       value.fill(0);
+      // The argument of `write` says whether to sync.
       await Promise.all([first.write(true), second.write(false)]);
       t.same(
         written.splice(0),

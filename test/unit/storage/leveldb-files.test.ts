@@ -1,4 +1,10 @@
-/** `inspectFiles` reads LevelDB's table files itself, to find damage before LevelDB opens them. */
+/**
+ * `inspectFiles` reads LevelDB's table files itself, to find damage before LevelDB opens them.
+ *
+ * It returns a description of the damage, or else a list of torn file ends, which is empty here.
+ * Its second argument, the last acknowledged write, does not matter for tables. Each block of a
+ * table is followed by one byte for its compression, and by its checksum.
+ */
 
 import {
   copyFileSync,

@@ -89,5 +89,6 @@ t.test("each manager's database uses its own write buffer size", async (t) => {
 });
 
 t.test('a manager that can get no peers has a write buffer of 8 MiB', async (t) => {
+  // The ninth write of 1 MiB finds the buffer full.
   t.equal(await measureBufferMiB(t, 1, { isAlone: true }), 9);
 });

@@ -1,6 +1,10 @@
 /**
  * The path from a batch to bytes: validation, the head record, the encoder's buffer, and device
  * failures.
+ *
+ * The *head* is the record that describes the whole database. The builders are `hard(term, vote,
+ * commit)` for a hard state, `run(first, last, term)` for entries, and `meta(index, term)` for a
+ * position in the log.
  */
 
 import type { HardState } from '../../../raft/entry.js';
@@ -22,6 +26,9 @@ const noRecord = (): never => {
   throw new Error('no old record is needed');
 };
 
+/**
+ * A head with a vote for server 2, whose log is compacted up to `base`. Its hashes are arbitrary.
+ */
 function headOf(lastIndex: number, lastTerm: number, base: number, more: Partial<Head> = {}): Head {
   return {
     sequence: 9,
@@ -75,6 +82,7 @@ t.test('a head is read as it was written', async (t) => {
 });
 
 t.test('a head has each of its configurations once', async (t) => {
+  // A configuration's address book is a text, which the test can count in the serialized head.
   const metaWithBook = (index: number, book: string) => ({
     index: logIndex(index),
     term: term(index + 1),
@@ -95,6 +103,8 @@ t.test(
   async (t) => {
     const encoder = new RecordEncoder(16);
     const key = Buffer.from('s0000key');
+    // A record adds a checksum of 4 bytes, so 12 bytes just fill the initial buffer. The larger
+    // sizes make the buffer grow and shrink.
     for (const bytes of [0, 1, 11, 12, 13, 5000, 3, 3 << 20, 7, 2 << 20]) {
       const body = Buffer.alloc(bytes, bytes & 0xff);
       const value = encoder.encode(key, body);

@@ -1,4 +1,8 @@
-/** The handshake for Windows, on Unix sockets. test/windows/checks.ts uses named pipes. */
+/**
+ * The handshake for Windows, on Unix sockets. test/windows/checks.ts uses named pipes.
+ *
+ * The file at `path` has the pipe's name and the secrets with which both sides prove themselves.
+ */
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { connect, createServer } from 'node:net';

@@ -1,6 +1,9 @@
 /**
  * Clients cache the addresses of a service's instances. When an instance ends, its addresses move
  * to a healthy instance, so that an old cache still reaches every replica.
+ *
+ * With `stopsFirst`, an update stops an old instance before it starts a new instance. Otherwise it
+ * starts the new instance first (a *surge*). Addresses are called a0, a1 and so on.
  */
 
 import { AddressMoves } from '../../../src/worker/executors/docker/networks/address-moves.js';
@@ -16,6 +19,7 @@ function createService({ replicas, stopsFirst }: { replicas: number; stopsFirst:
   const allAddresses: string[] = [];
   const create = (address: string) => ({
     address,
+    /** The addresses that lead to this instance: its own, and those that it has inherited. */
     held: [address],
     isHealthy: false,
     version,
@@ -45,6 +49,7 @@ function createService({ replicas, stopsFirst }: { replicas: number; stopsFirst:
     allAddresses.push(`a${allAddresses.length}`);
     settle();
   };
+  /** Ends `count` instances from `index` on. By default, that is the oldest instance. */
   const end = (index = 0, count = 1): void => {
     instances.splice(index, count);
     settle();
@@ -58,6 +63,7 @@ function createService({ replicas, stopsFirst }: { replicas: number; stopsFirst:
     end,
     update: () => void version++,
     lookUp: () => instances.map(({ address }) => address),
+    /** How many different instances a client reaches through these addresses. */
     countReached: (cached: string[]) =>
       new Set(cached.flatMap((address) => findHolder(address) ?? [])).size,
   };
@@ -72,11 +78,13 @@ for (const replicas of [1, 2, 3])
           replicas,
           stopsFirst,
         });
+        // Before each deploy, one more client looks the addresses up, and caches them for ever.
         const clients: string[][] = [];
         const reached = new Set<number>();
 
         for (let deploys = 0; deploys < 6; deploys++) {
           clients.push(lookUp());
+          // Halfway through, the newest instance crashes and is replaced.
           if (deploys === 3) {
             if (!stopsFirst) t.same(taken, [], 'a surge without a crash breaks no connection');
             end(replicas - 1);
@@ -91,6 +99,7 @@ for (const replicas of [1, 2, 3])
           }
         }
 
+        // After every replacement, every client has reached all replicas.
         t.same([...reached], [replicas]);
         t.ok(instances.every(({ address, held }) => held.includes(address)));
       },

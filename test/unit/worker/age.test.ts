@@ -14,6 +14,8 @@ import { folder } from './programs.js';
 const DAY_MS = 86_400_000;
 
 t.test('the output of finished attempts takes no more memory than its limit', async (t) => {
+  // The program prints the MiB that remain in use after each of three workloads. The limit is 4
+  // MiB.
   const host = join(import.meta.dirname, 'logs-host.js');
   const output = execFileSync(process.execPath, ['--expose-gc', host, folder(t)]);
   const figures = Object.entries<number>(JSON.parse(String(output)));
@@ -25,6 +27,7 @@ t.test('a short log counts as the block that it takes, also after a restart', as
   const directory = folder(t);
   const clock = new ManualClock();
 
+  // Two worker processes write 15 logs each. The space has 20 blocks, so logs 10 to 29 remain.
   for (const first of [0, 15]) {
     const logs = new LogStore({ directory, maxBytes: 20 * 4096, clock, logger });
     for (let epoch = first; epoch < first + 15; epoch++) {
@@ -55,6 +58,7 @@ t.test('the retention of an image runs from its last use, across restarts', asyn
   } as unknown as DockerClient;
 
   const counts: number[] = [];
+  // The worker restarts every day. The advisor says that the cluster needs no image.
   for (let day = 0; day < 6; day++) {
     const images = new PulledImages(docker, {
       imageRetentionMs: 2.5 * DAY_MS,

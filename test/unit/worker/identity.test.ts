@@ -30,6 +30,8 @@ t.test(
       openIdentity(dataDir, name, managers, systemRandom, silentLogger);
 
     const first = await open();
+    // The order of the managers does not matter. The first identity is in use, so this gets
+    // another.
     const second = await open('w', [...MANAGERS].reverse());
     t.same([first.nodeId, second.nodeId], ['w', 'w-2']);
     t.not(first.key, second.key);
@@ -48,6 +50,7 @@ t.test(
     t.match(renamed, { nodeId: 'w-abc', key: first.key }, 'an assigned name is kept');
     await renamed.release();
 
+    // Each list shares one address with the previous list, which identifies the cluster.
     for (const managers of [['http://b:1', 'http://0:1'], ['http://0:1']]) {
       const moved = await open('w', managers);
       t.equal(moved.key, first.key, 'its managers are replaced one at a time');
@@ -58,6 +61,7 @@ t.test(
 
 t.test('a worker registers with the boot id', NEEDS_LINUX, async (t) => {
   const identity = await openIdentity(folder(t), 'w', MANAGERS, systemRandom, silentLogger);
+  // The incarnation identifies a worker process. Capture it from the worker's first call.
   const incarnation = await new Promise<string>((resolve) => {
     const connection = {
       findLeader: async () => 'http://a:1',
@@ -80,6 +84,7 @@ t.test('a worker registers with the boot id', NEEDS_LINUX, async (t) => {
 });
 
 t.test('of many contenders for the lock of a killed process, one wins', async (t) => {
+  // The lock uses a socket, and this path is longer than the address of a socket may be.
   const path = join(folder(t), 'long'.repeat(40), 'lock');
   const program = `
     const { lockFolder } = await import('${import.meta.resolve('../../../system/folder-lock.js')}');
@@ -111,6 +116,7 @@ t.test(
     const log = (to: Parameters<typeof toLogger>[0]): void =>
       toLogger(to).child({ a: 1 }).log('warn', 'words', { b: 2 });
 
+    // The shapes of console, of pino, and of a logger that lacks some levels.
     log({ ...levels, log() {} } as never);
     log({ ...levels, child() {} } as never);
     log({ warn: levels.warn, error() {}, log() {} });

@@ -20,6 +20,7 @@ t.test('a log is kept for its retention time, even if the wall clock jumps', asy
     await clock.advance(590_000);
     t.not(logs.find('a', 1), null);
 
+    // Expired logs are deleted once a minute.
     await clock.advance(70_000);
     t.equal(logs.find('a', 1), null);
     logs.close();

@@ -71,6 +71,7 @@ t.test('times are found in memory, in every part on disk, and after a restart', 
     written.push([clock.wallMs(), line]);
     output.write(index % 100 === 0 ? 'stderr' : 'stdout', Buffer.from(line));
   }
+  // Each part has three files.
   t.ok(readdirSync(directory).length > 6, 'the log has several parts');
 
   const expectTimes = async (source: TaskLogs): Promise<void> => {
@@ -85,9 +86,11 @@ t.test('times are found in memory, in every part on disk, and after a restart', 
   const tail = splitByTime(output.result()).map(({ time, bytes }) => [time, bytes.toString()]);
   t.same(tail.slice(-2000), written.slice(-2000), 'the result has the times of its lines');
 
+  // The attempt fails, and a new worker process opens the same directory.
   logs.end(assignment(1), false);
   await expectTimes(openLogs(t, clock, directory));
 
+  // Release 0.6.0 wrote no files with times.
   for (const file of readdirSync(directory))
     if (file.endsWith('.times')) rmSync(join(directory, file));
   const old = await readTimes(openLogs(t, clock, directory), clock.wallMs());
@@ -111,6 +114,8 @@ t.test('the times of very many short lines take bounded space', async (t) => {
   t.ok((result.outputTimes?.length as number) <= 2 * MAX_TIME_MARKS);
   t.ok(output.heldBytes < 2 << 20);
 
+  // The result has the last 65,536 lines, of one byte and one millisecond each. Neighbouring lines
+  // share a time, so measure how far the end of each piece is from that time.
   let actual = clock.wallMs() - 65_535;
   const errors = splitByTime(result).map(({ time, bytes }) => {
     actual += bytes.length;
@@ -147,11 +152,13 @@ t.test('printed output has whole, masked lines with their task', async (t) => {
 
   const time = new Date(clock.wallMs()).toISOString();
   const bytes = Buffer.from('grün hunter2-hunter2\n\n');
+  // The writes split both the ü and the secret.
   output.write('stdout', bytes.subarray(0, 3));
   output.write('stderr', Buffer.from('no line feed'));
   await clock.advance(10);
   output.write('stdout', bytes.subarray(3, 10));
   output.write('stdout', bytes.subarray(10));
+  // A line is printed in parts of 16,384 UTF-16 units, and that limit falls inside the emoji.
   output.write('stdout', Buffer.from(`${'x'.repeat(16_383)}😀y\n`));
   logs.end(assignment(1));
   await settle();
@@ -176,6 +183,7 @@ t.test('a stdout that nobody reads costs bounded memory, and only its own lines'
     output.write('stdout', Buffer.from(`${'x'.repeat(9999)}\n`));
   await settle();
   t.equal(output.total, 2e7);
+  // Of these 20 MB, about 8 MiB may wait for the reader.
   t.ok(stdout.writableLength < 9 << 20);
   t.equal(state.warnings.length, 1);
 
@@ -201,6 +209,7 @@ t.test('the lines of an adopted container are not printed again', async (t) => {
   before.write('stdout', Buffer.from('one\n'));
   before.persist();
 
+  // The next worker process reads the container's output again from its beginning.
   const { lines, printer } = createPrinter(clock);
   openLogs(t, clock, directory, printer)
     .begin(assignment(1))

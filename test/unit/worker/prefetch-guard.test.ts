@@ -1,6 +1,10 @@
 /**
  * A prefetched attempt waits on the worker for a free slot. If the main thread is blocked, the
  * connection thread hands such attempts back, and reports finished results in its place.
+ *
+ * Attempts are numbered by their epochs. Both threads claim them through shared memory:
+ * `claimThrough(epoch)` claims all attempts up to that epoch, and returns the highest earlier
+ * claim. The tests act as the main thread, and the guard belongs to the connection thread.
  */
 import { PrefetchGuard } from '../../../src/worker/connection/prefetch-guard.js';
 import { PrefetchClaims } from '../../../src/worker/shared/prefetch-claims.js';
@@ -36,6 +40,7 @@ t.test(
     receive(4);
     t.same(reported, []);
 
+    // Attempts 2 and 3 are now overdue, but attempt 4 has only just arrived.
     await clock.advance(20);
     t.same(reported, ['2 released', '3 released']);
 
@@ -50,6 +55,7 @@ t.test(
 t.test('it reports only the results that the main thread has not sent', async (t) => {
   const { clock, guard, reported } = open();
   guard.keep([{ taskId: 'a', epoch: 1, state: 'succeeded' }]);
+  // The main thread sends a report, which includes the result of a.
   guard.onReport();
   guard.keep([{ taskId: 'b', epoch: 2, state: 'succeeded' }]);
 
@@ -73,6 +79,7 @@ t.test('the connection thread gets the last progress together with a success', a
     ({ assignment: { epoch, run }, history: null, startedAt: 0 }) as Attempt;
   const next = createAttempt(2);
 
+  // Attempt 1 succeeds. The claim of the next attempt hands over what has not been sent yet.
   prefetched.add(next);
   outbox.running('a', 1, { fraction: 1, message: null });
   prefetched.onOutcome(createAttempt(1), { taskId: 'a', epoch: 1, state: 'succeeded' }, 0);

@@ -1,4 +1,11 @@
-/** Handlers in real Python processes. The worker's clock moves only when a test moves it. */
+/**
+ * Handlers in real Python processes. The worker's clock moves only when a test moves it.
+ *
+ * `open` starts a pool of one process, whose default handler runs its input as Python code. `start`
+ * begins an attempt, `run` also waits for its outcome, and `value` returns its result.
+ * `untilProgress` waits for the first progress, and returns `[fraction, message, data]`. The
+ * arguments of an attempt's `stop` are the reason and the grace period in milliseconds.
+ */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { getDefaultSlots } from '../../../src/worker/create-handlers.js';
 import { createOutcome, finishedAttempt } from '../../../src/worker/executors/executor.js';
@@ -62,6 +69,7 @@ t.test('exceptions have their tracebacks, and steer retries', NEEDS_PYTHON, asyn
     nonRetryable: false,
     errors: [{ name: 'KeyError', message: "'a'", frames }, { name: 'JSONDecodeError' }],
   });
+  // The cause has three frames in the json library, and one in the handler.
   t.same(
     result.errors[1]?.frames?.map(({ isUser }) => isUser),
     [false, false, false, true],
@@ -105,6 +113,7 @@ for (const isolation of ['tree', 'group'] as const) {
 
   t.test(`${isolation}: all output goes to the log of its own task`, needs, async (t) => {
     const { run } = open(t, { isolation }, { 'tasks.py': `${TASKS}print("loading")` });
+    // Prints from Python (a line that looks like the protocol), from C, and from a shell.
     const native = `import ctypes; print('{"type":"result"}é'); ctypes.CDLL(None).printf(b"C"); os.system("cat; echo sh")`;
     t.equal((await run(native)).result.output, '{"type":"result"}é\nCsh\n');
 
@@ -119,6 +128,7 @@ for (const isolation of ['tree', 'group'] as const) {
   t.test(`${isolation}: a crash fails only its attempt`, needs, async (t) => {
     const { run, value } = open(t, { isolation });
     for (const [code, error] of [
+      // A forked child lives on, and keeps the pipes open.
       ['os.fork() or time.sleep(600); os._exit(0)', /exited with code 0/],
       ['os.kill(os.getpid(), 9)', /SIGKILL, perhaps for lack of memory/],
     ] as const) {
@@ -169,6 +179,7 @@ t.test('a handler that obeys a stop keeps its process', NEEDS_PYTHON, async (t) 
   );
 
   for (const code of [
+    // A plain handler, an async handler, and an async handler that waits for a thread.
     'context.progress(0); context.wait_for_stop(); print(context.stop_reason)',
     'import asyncio; context.progress(0)\ntry: await asyncio.sleep(600)\nfinally: print(context.stop_reason)',
     'import asyncio; await asyncio.to_thread(lambda: (context.progress(0), context.wait_for_stop(), time.sleep(0.05), print("shutdown")))',
@@ -183,6 +194,7 @@ t.test('a handler that obeys a stop keeps its process', NEEDS_PYTHON, async (t) 
   attempt.stop('shutdown', 5000);
   t.equal((await attempt.done).state, 'succeeded', 'work that has not seen the stop counts');
 
+  // The next task sees no stop, and has the same event loop and process.
   t.equal(await value('return context.stop_reason'), null);
   t.equal(
     await value(
@@ -194,6 +206,8 @@ t.test('a handler that obeys a stop keeps its process', NEEDS_PYTHON, async (t) 
 });
 
 t.test('a line that breaks the protocol fails its attempt', async (t) => {
+  // The program reads requests from descriptor 3, and answers on descriptor 4 with the output of
+  // the script `program.next`. The attempts have the epochs 1, 2, 3 and so on.
   const program = `#!/bin/sh
 echo '{"type":"ready","handlers":["evaluate"]}' >&4
 while read -r line <&3; do . "$0.next" >&4; done`;
@@ -237,6 +251,7 @@ t.test(
     const info = await pool.handlers;
     const pid = await getPid();
 
+    // The process ends after its second task, and its replacement cannot load the file.
     writeFileSync(file, 'raise OSError("no model")');
     t.equal(await getPid(), pid);
     const waiting = pool.reserve();
@@ -304,6 +319,7 @@ t.test('options are checked, and the slots of all handlers add up', async (t) =>
   });
 
   const handlers = [{}, new URL('file:///a.py'), new URL('file:///a.js')];
+  // 10 slots for the handlers in the main thread, 4 for Python, and 2 for the threads.
   t.equal(getDefaultSlots({ handlers, processes: 4, threads: 2 }), 16);
 });
 

@@ -1,6 +1,14 @@
 /**
  * An attempt includes every process that its program starts. These tests use real processes, with
  * each kind of isolation.
+ *
+ * The *isolation* is how a worker finds all processes of an attempt: through a PID `namespace`,
+ * through the process `tree` below a supervisor, or through a process `group`.
+ *
+ * `sh` starts a Bash script as an attempt. The arguments of an attempt's `stop` are the reason and
+ * the grace period in milliseconds. Scripts show how far they have got by writing files, which
+ * `written` reads. `uniqueSleep` returns a very long duration, by which `processes` finds a `sleep`
+ * among all command lines.
  */
 
 import { spawn } from 'node:child_process';
@@ -25,6 +33,7 @@ const saver = (file: string): string =>
 const SHAPES: readonly {
   readonly name: string;
   readonly script: (saver: string, folder: string) => string;
+  /** The work leaves the process group, so the isolation `group` cannot find it. */
   readonly leavesGroup?: true;
 }[] = [
   { name: 'a command followed by another', script: (saver) => `${saver}; true` },
@@ -94,6 +103,7 @@ for (const isolation of ['namespace', 'tree', 'group'] as const satisfies readon
       const { sh } = launcher(t, isolation);
       const dir = folder(t);
       const mark = uniqueSleep();
+      // This child records each SIGTERM, and goes on. The program exits once the child is up.
       const deaf = `bash -c 'trap "echo asked >> ${dir}/asked" TERM; echo up > ${dir}/up; while :; do sleep ${mark}; done'`;
 
       const outcome = await sh(
@@ -117,16 +127,21 @@ for (const isolation of ['namespace', 'tree', 'group'] as const satisfies readon
     const mark = uniqueSleep();
     const TMPDIR = folder(t);
     const setsid = isolation === 'group' ? '' : 'setsid ';
+    // The host stands in for a worker, and runs each script as an attempt.
     const host = spawn(
       process.execPath,
       [
         join(import.meta.dirname, 'exec-host.js'),
         isolation,
         'echo one that ends',
+        // A program with a file in its scratch directory.
         `touch $TMPDIR/file; echo > ${dir}/1; exec sleep ${mark}`,
+        // A program that ignores SIGTERM.
         `trap '' TERM; echo > ${dir}/2; while :; do ${setsid}sleep ${mark}; done`,
+        // A program that records SIGTERM.
         // Its stderr has no reader any more, and bash would report there that sleep was terminated.
         `exec 2> /dev/null; trap 'echo asked > ${dir}/asked; exit' TERM; echo > ${dir}/3; while :; do sleep 0.05; done`,
+        // A program that leaves an orphan, and suspends itself.
         `(${setsid}sleep ${mark} > /dev/null 2>&1 &); echo > ${dir}/4; kill -STOP $$`,
       ],
       { stdio: ['ignore', 'pipe', 'inherit'], env: { ...process.env, TMPDIR } },
@@ -193,6 +208,7 @@ t.test(
   async (t) => {
     const { sh } = launcher(t);
     const dir = folder(t);
+    // After SIGTERM, this prints a line, saves for a moment, and prints another line.
     const work = `bash -c 'trap "echo saving; sleep 0.3; echo saved > ${dir}/work; echo bye; exit" TERM; echo > ${dir}/up; sleep 1000 & wait'`;
     // A shell builds a pipeline from left to right, so wait until every part has started.
     const attempt = sh(
@@ -221,6 +237,7 @@ t.test(
 t.test('a process that starts during the grace period also gets the stop signal', async (t) => {
   const { sh } = launcher(t);
   const dir = folder(t);
+  // On SIGTERM, the program starts this subshell and exits.
   const late = `(trap 'echo heard; exit' TERM; echo > ${dir}/late; while :; do sleep 0.02; done)`;
   const attempt = sh(`trap "${late} & exit" TERM; echo > ${dir}/up; while :; do sleep 0.02; done`);
   await waitUntil('it runs', () => written(`${dir}/up`) !== '');

@@ -1,4 +1,8 @@
-/** The output, exit status and start failures of real programs. */
+/**
+ * The output, exit status and start failures of real programs.
+ *
+ * `start` runs a command as an attempt, and `sh` does so for a Bash script.
+ */
 
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -52,6 +56,7 @@ t.test(
   '/dev/stdout and /dev/stderr can be opened by name without truncating the output',
   async (t) => {
     const { sh, start } = launcher(t);
+    // Prints 1 to 5 through different names of the streams, and checks that stdout is a pipe.
     const script =
       'echo 1; echo 2 | tee /dev/stderr > /dev/null; sleep 0.05; echo 3 > /dev/stdout; echo 4 > /proc/self/fd/1; cat /etc/hostname > /dev/null; echo 5 >> /dev/stdout; [ -p /dev/stdout ]';
     for (const mergeOutput of [false, true])
@@ -199,6 +204,7 @@ for (const isolation of ['tree', 'group'] as const)
       };
       mkdirSync(`${dir}/directory`);
 
+      // Shells exit with 127 if a command is not found, and with 126 if it cannot be run.
       const cases: [argv: string[], exitCode: number, error: RegExp, cwd?: string][] = [
         [['no-such-program'], 127, /cannot start no-such-program: not found on this node/],
         [['echo hi | wc'], 127, /if it is a line for the shell, run sh -c 'echo hi \| wc'/],
@@ -226,6 +232,7 @@ for (const isolation of ['tree', 'group'] as const)
           `${error}`,
         );
 
+      // A script without a #! line.
       t.match(await start([file('no-line', 'echo a shell runs this')]).done, {
         state: 'succeeded',
         result: { output: 'a shell runs this\n' },
@@ -244,6 +251,10 @@ t.test('programs have the soft limit on open files that the worker was started w
     'tree',
     `ulimit -S -n > ${dir}/soft; ulimit -H -n > ${dir}/hard`,
   ];
+  /**
+   * Starts a stand-in for a worker, which is "$@" in `script`. Returns the soft and the hard limit
+   * that its program sees.
+   */
   const limits = async (script: string): Promise<[string, string]> => {
     const host = spawn('bash', ['-c', script, 'bash', ...worker], {
       stdio: ['ignore', 'pipe', 'inherit'],

@@ -10,6 +10,7 @@ const HOUR_MS = 3_600_000;
 /** A disk for `capacity` images. Only older versions need web:1 to web:3, and nothing needs job:1. */
 async function fillDisk(capacity: number) {
   const clock = new ManualClock();
+  // The worker has not pulled this image, so it must never remove it.
   const present = new Set(['foreign:1']);
   const docker = {
     listImages: async () => [...present].map((Id) => ({ Id, RepoTags: [Id] })),
@@ -30,6 +31,7 @@ async function fillDisk(capacity: number) {
       if (present.size + size > capacity) throw new Error('write: no space left on device');
       present.add(name);
     });
+  // This makes six images. The order of the pulls differs from the order of the versions.
   for (const name of ['web:3', 'web:1', 'web:2', 'job:1', 'web:4']) await pull(name);
   return { clock, images, pull, list: () => [...present].sort().join(' ') };
 }

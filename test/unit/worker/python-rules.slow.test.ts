@@ -1,4 +1,11 @@
-/** How Python processes find their package, stop, and run many tasks. See also processes.test.ts. */
+/**
+ * How Python processes find their package, stop, and run many tasks. See also processes.test.ts.
+ *
+ * `open` starts a pool of one process, whose default handler runs its input as Python code. `start`
+ * begins an attempt, `run` also waits for its outcome, and `value` returns its result.
+ * `untilProgress` waits for the first progress, and returns `[fraction, message, data]`. The
+ * arguments of an attempt's `stop` are the reason and the grace period in milliseconds.
+ */
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { WorkerOutput } from '../../../src/worker/executors/handler/processes/worker-output.js';
@@ -22,11 +29,16 @@ t.test(
     const script = `#!/bin/sh\nPYTHONPATH=${copied}:${installed} exec '${PYTHON}' "$@"`;
     writeFileSync(python, script, { mode: 0o755 });
     writeFileSync(join(copied, 'quorate.py'), 'raise OSError("the copy")');
+    /**
+     * Returns the file from which `quorate` was imported, after a spawned child has imported it
+     * too.
+     */
     const locate = () =>
       open(t, { python }).value(`import multiprocessing, concurrent.futures as futures
 with futures.ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool: pool.submit(double, 1).result()
 return sys.modules["quorate"].__file__`);
 
+    // Without an installed package, the worker provides its own in a temporary directory.
     t.match(await locate(), /quorate-handlers-/);
 
     cpSync(join(packageRoot(), 'dist/python'), installed, { recursive: true });
@@ -48,6 +60,8 @@ t.test("the worker's own files hide no module of the application", NEEDS, async 
 
 for (const isolation of ['tree', 'group'] as const) {
   t.test(`${isolation}: only the worker stops a process`, NEEDS, async (t) => {
+    // The handler survives SIGINT (2) and SIGTERM (15) to itself and to its supervisor, if any. Its
+    // children still die of them, which Python reports as negative exit codes.
     const code = `import multiprocessing, subprocess
 for number in 2, 15:
   for pid in os.getpid(), ${isolation === 'tree' ? 'os.getppid()' : ''}: os.kill(pid, number)
@@ -75,9 +89,11 @@ except KeyboardInterrupt as error: print(isinstance(error, StoppedError), error.
       const [pid] = (await untilProgress())[2] as [number];
 
       attempt.stop(reason, 5000);
+      // The state S shows that the process is blocked. Then the grace period ends.
       await waitFor('its sleep', () => / S /.test(readFileSync(`/proc/${pid}/stat`, 'utf8')));
       clock.jump(5000);
 
+      // An interrupted handler prints its stack and the reason. A released handler is just killed.
       const output =
         state === 'released' ? '' : new RegExp(`tasks.py", line.*True ${reason}\n$`, 's');
       t.match(await attempt.done, { state, result: { output } });
@@ -173,6 +189,7 @@ async def awaited(input, context): print(name.get())
 
     t.equal((await run('print(name.get())')).result.output, 'evaluate\ninner\nouter\n');
     t.equal((await run(null, 'awaited')).result.output, 'awaited\ninner\nouter\n');
+    // This raises a KeyError, which the outer middleware maps.
     t.match((await run('await {}[1]')).result, { nonRetryable: true, output: 'outer\n' });
   });
 
@@ -192,6 +209,10 @@ async def awaited(input, context): pass
   });
 });
 
+/**
+ * Handlers for a process that runs four tasks at once. `plain` and `awaited` print their input
+ * before and after all four have met. `waits` runs until `release`, and `ignores` ignores a stop.
+ */
 const CONCURRENT_TASKS = `${TASKS}import asyncio, logging, threading
 logging.basicConfig(format="%(message)s")
 set_process_concurrency(4)
@@ -232,10 +253,12 @@ t.test('tasks in one process keep their logs and stops apart', NEEDS, async (t) 
     ['0\n0\n', '1\n1\n', '2\n2\n', '3\n3\n'],
   );
 
+  // Native output belongs to no task, so it goes to the worker's log. Earlier secrets stay masked.
   await run('global kept; kept = context.secrets["KEY"]', 'evaluate', { KEY: 'first-secret' });
   await run('os.system("echo native " + kept)', 'evaluate', { KEY: 'other-secret' });
   t.same(lines, ['native ***']);
 
+  // Neither a stop nor sys.exit ends a neighbouring task, but the end of the process does.
   const [stopped, neighbour] = [await begin('waits'), await begin('waits')];
   stopped.stop('cancelled', 5000);
   t.equal((await stopped.done).state, 'cancelled');
@@ -253,6 +276,7 @@ t.test('a process whose handler ignores a stop is killed after the others', NEED
   ignoring.stop('timeout', 5000);
   clock.jump(5000);
   t.not(await getPid(), pid, 'new tasks go to its successor');
+  // `leftover` is null unless the attempt's code is still running.
   t.not(ignoring.leftover?.(), null);
 
   release();
@@ -267,6 +291,7 @@ t.test(
     const { begin, release, getPid } = openConcurrent(t, { maxTasksPerProcess: 2 });
     const long = await begin('waits');
     const pids = await Promise.all([1, 2, 3, 4, 5].map(getPid));
+    // Six tasks, including the long task, at two for each process.
     t.equal(new Set(pids).size, 3);
 
     release();

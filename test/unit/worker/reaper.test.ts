@@ -19,6 +19,7 @@ t.test(
     const reaper = new ProcessReaper(silentLogger);
     const first = spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
     t.teardown(() => first.kill('SIGKILL'));
+    /** The children of this process whose command line has a piece of the reaper's script. */
     const listReapers = (): number[] =>
       readFileSync(`/proc/${process.pid}/task/${process.pid}/children`, 'utf8')
         .trim()
@@ -40,6 +41,7 @@ t.test(
     await waitUntil('it is gone', () => !existsSync(`/proc/${firstReaper}`));
     await new Promise((resolve) => setImmediate(resolve));
 
+    // Adding the next program starts a new reaper. This program records its SIGTERM.
     const second = spawn(
       'sh',
       [
@@ -64,6 +66,7 @@ t.test(
       () => listReapers().length === 1 && listReapers()[0] !== firstReaper,
     );
 
+    // To the reaper, this looks like the death of its worker.
     reaper.close();
     await waitUntil(
       'both were ended',
@@ -79,6 +82,8 @@ t.test(
   'exec: a reaper that fails to start throws nothing, and is retried with the next program',
   NEEDS_LINUX,
   async (t) => {
+    // The host acts as a worker. It is out of file descriptors when its first program needs a
+    // reaper, but not for its second program.
     const host = spawn(
       '/bin/sh',
       [

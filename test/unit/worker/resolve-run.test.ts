@@ -13,6 +13,7 @@ import {
 } from '../../../src/worker/resources/resolve-run.js';
 import t from '../../exact-tap.js';
 
+/** The value of A looks like references and a replacement pattern, which must all stay as text. */
 const secretValues = { 'shop:A': "${secrets.b.c}${files.dir}$&'😀", 'shop:b.c': 'b'.repeat(1000) };
 
 function resolve(env: Record<string, string>, config: RunConfig = {}) {
@@ -41,6 +42,7 @@ t.test('the values can be read back from variables and files', async (t) => {
   const { run, files, positions } = resolve({ X: '${files.dir}/${secrets.A.url}' }, config);
   t.match(run.env['X'], /^\/f\/[\w.%]+$/);
 
+  // `positions` records where each secret was filled in.
   const contents = new Map(files.map(({ target, content }) => [target, content]));
   t.same(
     recoverSecrets({ ...run.env, [POSITIONS_VARIABLE]: positions as string }, contents),

@@ -25,10 +25,12 @@ t.test(
       fs.lchownSync(pathOf(name), uid, uid);
     }
 
+    /** Locks and releases a directory, as a worker does with its data directory. */
     const use = async (name: string) => (await lockFolder(pathOf(`${name}/.lock`)))?.release();
     make('precious', 0);
     fs.writeFileSync(pathOf('precious/file'), '');
 
+    // Another user tries to lead root to `precious`, through a directory or through links.
     make('prepared', OTHER_UID);
     make('prepared/.lock', OTHER_UID, 'precious');
     make('link', OTHER_UID, 'precious');
@@ -38,6 +40,7 @@ t.test(
     t.same(fs.readdirSync(pathOf('precious')), ['file']);
     t.equal(fs.statSync(pathOf('prepared')).uid, OTHER_UID);
 
+    // An empty directory of another user is acceptable, because a new disk may look like that.
     make('empty', OTHER_UID);
     fs.chmodSync(pathOf('empty'), 0o777);
     make('disk', 0, 'empty');

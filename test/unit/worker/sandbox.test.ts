@@ -13,6 +13,9 @@ const skip =
   spawnSync('unshare', ['--mount', '--net', 'true']).status !== 0 &&
   'this test needs root on Linux';
 
+/**
+ * Runs a command. `prefix` is the result of `sandbox.enter`, or empty to run outside the sandbox.
+ */
 function succeeds(prefix: readonly string[], ...argv: string[]): boolean {
   const [program = '', ...args] = [...prefix, ...argv];
   return spawnSync(program, args).status === 0;
@@ -62,6 +65,8 @@ t.test(
       t.same([succeeds([], ...connect), succeeds(inside, ...connect)], [true, false], target);
     }
 
+    // All writes succeed inside, but only the writable path and the scratch directory are the real
+    // ones.
     const names = ['new', 'scratch', 'live'];
     t.ok(succeeds(inside, 'touch', ...names.map((name) => pathOf(`${name}/file`))));
     t.same(
@@ -76,6 +81,9 @@ t.test('a load fails if it has created the directory of a lost volume again', as
   const create = async (name: string): Promise<void> => {
     mkdirSync(join(folder, name, 'data'), { recursive: true });
   };
+  /**
+   * Acts as the command that loads a dump, during a restore of the volumes `present` and `lost`.
+   */
   const loadInto = (name: string) =>
     refuseRecreatedPaths(folder, ['present', 'lost'], () => create(name));
   await create('present');

@@ -13,6 +13,7 @@ t.test(
     const disk = folder(t);
     t.equal(spawnSync('mount', ['-t', 'tmpfs', '-o', 'size=32m', 'tmpfs', disk]).status, 0);
     try {
+      // The executor reads TMPDIR when it is created, and puts its scratch directories there.
       const { env } = process;
       const { TMPDIR } = env;
       env['TMPDIR'] = disk;
@@ -21,6 +22,7 @@ t.test(
       else env['TMPDIR'] = TMPDIR;
 
       const write = (mebibytes: number) => `head -c ${mebibytes}M /dev/zero > $TMPDIR/file`;
+      // This program writes 3 of the disk's 32 MiB, and waits for the file `end`.
       const modest = sh(
         `${write(3)}; cd ${disk}; touch ready; until [ -e end ]; do sleep 0.05; done`,
       );

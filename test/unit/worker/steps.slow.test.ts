@@ -28,6 +28,8 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   await worker.start();
   const client = cluster.closing(new QuorateClient({ managers, requestTimeout: '2m' }));
 
+  // `continues` stores its epoch in a step and in the checkpoint `last`, runs a child that returns
+  // 7, and waits for a signal. The leader stops during that wait.
   const { id } = await client.submit('continues', null);
   let checkpoints: Awaited<ReturnType<typeof client.listCheckpoints>> = [];
   const isWaiting = async (): Promise<boolean> => {
@@ -45,12 +47,15 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
     { name: 'last', value: epoch },
   );
 
+  // `leaks` puts the secret into a step's value, a name, a child's input or an error. Of the error,
+  // it returns the message, the first line of the stack, and a property.
   for (const how of ['step', 'name', 'child'])
     await t.rejects(client.run('leaks', how, { secrets: ['KEY'] }), { code: 'secretInResult' });
   const copy = await client.run('leaks', 'error', { id: 'caught', secrets: ['KEY'] });
   t.strictSame(copy, ['***', 'Error: ***', ['***']]);
   t.match(await client.listCheckpoints('caught'), [{ kind: 'failure', error: 'Error: ***' }]);
 
+  // `listens` waits for a signal inside a step.
   const listener = await client.submit('listens', null);
   const hasBegun = async () => (await client.getTask(listener.id)).progress !== null;
   await waitFor('the body', hasBegun, () => 'no progress');
@@ -61,12 +66,16 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
     'a wait ends while a step runs',
   );
 
+  // `races` waits for a short timer, or for a signal that never comes.
   t.equal(await client.run('races', null), 'timer', 'a suspension that came too early is ended');
 
+  // The step of `hangs` never ends. The handler returns the code of the step's error.
   const limits = { timeout: '3s', stopTimeout: '2s', maxAttempts: 1 };
   if (!isQuick)
     t.equal(await client.run('hangs', null, limits), 'timedOut', 'its thread had to be ended');
 
+  // The step of `retries` fails once, and its backoff is longer than the timeout. With the input
+  // true, the handler also blocks its thread for ever during the backoff.
   await client.queues.upsert('retries', { rateLimit: { max: 10, per: '1s' } });
   for (const outcome of ['succeeded', 'timedOut']) {
     const backoff = { delay: '4s', jitter: 0 };
@@ -76,6 +85,7 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
     t.equal(attempts[0]?.outcome, outcome, 'the timeout is paused, but only during the backoff');
   }
 
+  // `large` stores 4 MiB in a step, sleeps, and returns their length.
   t.equal(await client.run('large', null), 4 << 20, 'the largest value is stored and read back');
 
   const last = await client.submit('retries', false);
@@ -93,6 +103,8 @@ t.test('a thread of a closing worker leaves the last retry to another worker', a
   await old.start();
   const client = cluster.closing(new QuorateClient({ managers: options.managers }));
 
+  // The first try of `lastRetry` fails once this file exists. The handler writes any error that it
+  // catches into the file.
   const file = join(cluster.root, 'fail');
   const { id } = await client.submit('lastRetry', file, { maxAttempts: 2, backoff: { delay: 10 } });
   await waitFor('the first try', async () => (await client.getTask(id)).progress !== null);
@@ -111,6 +123,7 @@ t.test('a thread of a closing worker leaves the last retry to another worker', a
 t.test(
   'instanceof works between the copies of the package in a worker and its handlers',
   async (t) => {
+    // The query makes Node.js load the module a second time.
     const url = new URL('../../../src/worker/executors/errors.js?copy', import.meta.url);
     const copy = await import(url.href);
     const stopped = new StoppedError('cancelled', 'cancelled');
@@ -136,6 +149,8 @@ t.test('a stream from a thread outlasts a failover, and carries no secret', asyn
   await cluster.closing(new Worker({ nodeId: 'w', ...options })).start();
   const client = cluster.closing(new QuorateClient({ managers, requestTimeout: '2m' }));
 
+  // The step `count` emits 0, 1, 2, ... until the signal. The next step tries to emit the secret.
+  // `take` reads that many events as text, or all of them.
   const { id } = await client.submit('streams', null, { secrets: ['KEY'] });
   const reader = client.stream(id);
   const first = await take(reader, 20);

@@ -45,6 +45,7 @@ t.test(
 
     t.same([await readCpuMillis(), calls], [[], 0], 'a task that has just begun costs nothing');
 
+    // One second of CPU in two seconds is 500 millicores.
     await clock.advance(2000);
     t.match(await meter.measure(), [{ used: { cpuMillis: 500, memoryMiB: 10, anonymousMiB: 4 } }]);
     t.same([await readCpuMillis(), calls], [[500], 1], 'a second reader gets the same figures');
@@ -63,6 +64,7 @@ t.test(
     await clock.advance(5000);
     t.same(await readCpuMillis(), [0], 'the counter of a restarted instance begins again');
 
+    // The engine hangs. After two seconds, the reader gets the previous figure.
     nextSample = new Promise(() => {});
     await clock.advance(5000);
     const waiting = readCpuMillis();
@@ -70,6 +72,7 @@ t.test(
     await clock.advance(2000);
     t.same(await waiting, [0]);
 
+    // The hanging request was the fifth, and no sixth is sent.
     await clock.advance(60_000);
     t.same(
       [await readCpuMillis(), calls],
@@ -92,6 +95,7 @@ t.test('a control group of version 2 is read as docker stats reads it', async (t
     'anon 3000\nfile 6000\nshmem 500\nanon_thp 0\ninactive_anon 1\ninactive_file 4000\nactive_file 1500\n',
   );
   writeFileSync(join(group, 'cpu.stat'), 'usage_usec 2500000\nuser_usec 2000000\n');
+  // Memory is current - inactive_file, and anonymous memory is anon + shmem.
   t.same(measureGroup(2, group), { cpuMs: 2500, memoryBytes: 5000, anonymousBytes: 3500 });
 });
 

@@ -1,4 +1,9 @@
-/** A task reaches nothing through the worker: neither its descriptors nor its rights on files. */
+/**
+ * A task reaches nothing through the worker: neither its descriptors nor its rights on files.
+ *
+ * The *isolation* is how a worker finds all processes of an attempt: through a PID `namespace`,
+ * through the process `tree` below a supervisor, or through a process `group`.
+ */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, closeSync, mkdirSync, openSync, writeFileSync } from 'node:fs';
@@ -25,6 +30,7 @@ async function runAll(
   runs: readonly HostedRun[],
 ): Promise<string[] | null> {
   const descriptor = openSync(import.meta.filename, 'r');
+  // The entries of `stdio` from descriptor 3 on.
   const extra = Array.from({ length: Math.max(...INHERITED_DESCRIPTORS) - 2 }, (_, i) =>
     INHERITED_DESCRIPTORS.includes(i + 3) ? descriptor : ('ignore' as const),
   );
@@ -49,6 +55,7 @@ for (const isolation of ISOLATION_MODES) {
     `${isolation}: a program has three descriptors, and cannot block the worker`,
     async (t) => {
       const dir = folder(t);
+      // Whoever opens this FIFO blocks, because it has no writer.
       execFileSync('mkfifo', ['-m', '777', `${dir}/fifo`]);
       writeFileSync(`${dir}/script`, `#!${dir}/fifo\n`, { mode: 0o755 });
 
@@ -104,6 +111,8 @@ for (const isolation of ISOLATION_MODES) {
       const results = await runAll(t, isolation, { user: '54321', cwd }, names.flatMap(probes));
       if (results === null) return;
 
+      // Apart from the name, the answers about existing files must equal those about a missing
+      // file.
       const [absent = [], ...others] = names.map((name) =>
         results.splice(0, probes(name).length).map((result) => result.replaceAll(name, 'X')),
       );

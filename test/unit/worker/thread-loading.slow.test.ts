@@ -1,6 +1,10 @@
 /**
  * A thread gets an attempt only when it has loaded its module. The threads are real, and the clock
  * is virtual.
+ *
+ * The handler `echo` returns at once, `holds` never returns, and `exit` ends its thread. The module
+ * reads a file while it is imported, and then waits, throws or loads. `cluster.ends` lists the
+ * outcomes that the worker has reported to the fake cluster.
  */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -63,6 +67,7 @@ t.test(
   async (t) => {
     const { clock, assign, ended, setImport } = await open(t, 1);
     setImport('throw');
+    // End the only thread, so that the next attempt needs a new thread.
     await assign('exit', 'exit');
     await ended('exit');
 

@@ -1,4 +1,11 @@
-/** Handlers in threads have the same interface, and are isolated from each other. */
+/**
+ * Handlers in threads have the same interface, and are isolated from each other.
+ *
+ * Of the handlers in thread-handlers.ts, `tell` reports progress, logs a word, and returns its
+ * input and context. `given` returns its devices and secrets. `holds` waits for an abort, and
+ * `block` loops for ever. The arguments of an attempt's `stop` are the reason and the grace period
+ * in milliseconds.
+ */
 
 import { formatErrorChain } from '../../../src/model/error-text.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
@@ -59,6 +66,7 @@ t.test('a thread decodes its input, and encodes its result', async (t) => {
     threads.run('tell', { run: { type: 'handler', name: 'tell', input: null, payload } });
 
   t.match(decodeValue((await run(payload)).result.payload as EncodedPayload), { input });
+  // The compressed payload claims a wrong length.
   t.match(await run({ ...payload, length: 1 }), {
     state: 'failed',
     result: { nonRetryable: true, error: /^invalidPayload: / },
@@ -99,6 +107,7 @@ t.test('a faulty handler ends only its own attempt', async (t) => {
 
   for (const [name, error] of [
     ['exit', /^Error: the handler called process\.exit\(3\).*thread-handlers\.[jt]s/s],
+    // This handler throws from a microtask, outside its own promise.
     ['microtask', /^Error: out of place/],
   ] as const) {
     const { state, result } = await run(name);
@@ -119,6 +128,7 @@ t.test(
   'if leftovers of an attempt kill its thread, the next attempt there is returned and does not count',
   async (t) => {
     const { run } = open(t, 1);
+    // The handler returns, but leaves a timer that calls process.exit during the next attempt.
     t.match(await run('exitsLater'), { state: 'succeeded' });
 
     t.match(await run('holds'), {
@@ -208,6 +218,7 @@ t.test('an invalid module and invalid options are rejected', async (t) => {
 
 t.test('a thread passes on progress data and a postponement, but no secret', async (t) => {
   const { start, run, progress } = open(t, 1);
+  // `busy` reports these fields and its secrets as progress, and throws a RetryAfterError of 1 s.
   const about = { submittedAt: 7, queue: 'q', group: 'g', labels: { team: 'red' } };
   t.match(await run('busy', about), {
     state: 'failed',

@@ -32,12 +32,14 @@ t.test(
     const withBody = await fetch(base, { method: 'POST', body: 'x' });
     t.equal(withBody.headers.get('connection'), 'close', 'it reads no body');
 
+    // Two attempts succeed at once, one fails, and one keeps running.
     for (const id of ['a', 'b']) cluster.assign('n1', id, handler('now'));
     cluster.assign('n1', 'c', handler('nobody-has-it'));
     cluster.assign('n1', 'd', handler('hold'));
     await settle();
 
     const text = await (await ask('/metrics')).text();
+    // The page is well formed, and has every worker metric that the alerts, dashboard and docs use.
     t.same(faultsOf(text), []);
     promtool(t, ['check', 'metrics'], text);
     t.same(

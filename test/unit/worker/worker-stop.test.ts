@@ -1,6 +1,14 @@
 /**
  * How a worker shuts down, against a fake cluster in virtual time. The handler `hold` runs until
  * the test finishes its gate or it is aborted, and `deaf` ignores an abort.
+ *
+ * `started` starts the worker n1 in a fake cluster. `cluster.assign` gives the worker an attempt
+ * and returns its epoch, the number that identifies it. `cluster.ends` lists the reported outcomes.
+ * `cluster.open` counts the open streams of assignments. Each attempt of `hold` or `deaf` adds a
+ * *gate* to `gates` when it starts, through which the test can inspect and finish it.
+ *
+ * `close` lets attempts finish for `timeout`, then aborts them, and waits for `stopTimeout` more.
+ * An attempt that is `released` goes back to its queue.
  */
 
 import t from '../../exact-tap.js';
@@ -43,6 +51,7 @@ t.test(
     ]);
     t.notOk(stopped);
 
+    // The two seconds of `stopTimeout` end, and the worker gives up on the deaf attempt.
     await clock.advance(1600);
     await stopping;
     t.match(cluster.ends('b'), [{ state: 'released', result: { error: 'worker shutting down' } }]);
@@ -73,6 +82,7 @@ t.test(
     await clock.until(() => cluster.nodes.has('n1'), 'registered');
     await settle();
     t.same(cluster.node('n1').capacity, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
+    // `until` returns the milliseconds that have passed.
     t.ok((await clock.until(() => stopped, 'stopped')) < 500);
   },
 );

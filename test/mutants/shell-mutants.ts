@@ -512,7 +512,7 @@ const worker: readonly Mutant[] = [
     'src/worker/task/report-sender.ts',
     "      if (state === 'running') attempts.stop(epoch, 'superseded');\n",
     '',
-    unit('an epoch is started at most once'),
+    unit('the response to a report stops an attempt'),
   ),
   mutant(
     'stopped-counts-as-failed',
@@ -576,7 +576,7 @@ const worker: readonly Mutant[] = [
     'src/worker/task/logs.ts',
     'output.end(!succeeded);',
     'output.end();',
-    unit('output that the cluster may not have survives the worker'),
+    unit('short output survives a restart, unless'),
   ),
   mutant(
     'secret-in-pieces',
@@ -619,7 +619,7 @@ const logs: readonly Mutant[] = [
     'src/worker/executors/output.ts',
     'soFar = this.#ring.slice(this.#ring.begin,',
     'soFar = this.#ring.slice(this.#ring.total,',
-    unit('output that exceeds the memory buffer is read from disk'),
+    unit('longer output is read from disk'),
   ),
   mutant(
     'log-over-its-share',
@@ -627,7 +627,7 @@ const logs: readonly Mutant[] = [
     'src/worker/task/log-store.ts',
     'while (this.bytes + bytes > this.#maxBytes)',
     'while (bytes > this.#maxBytes)',
-    unit('logs on disk have a size limit'),
+    unit('long logs spare a short log'),
   ),
 ];
 

@@ -2,6 +2,12 @@
  * A replica keeps its place: its room on a node stays reserved while its instance is replaced. In
  * most of these tests, a backlog of jobs waits to take any slot that becomes free. A job runs until
  * the test ends it. The service under test is called `s`.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `deploy` applies a service and waits for its
+ * rollout. `join(node, zone, slots)` registers a worker, or registers it again. While `holdsStops`
+ * is set, stopped instances do not end. On the node `brokenNodeId`, instances crash and no volume
+ * is created.
  */
 
 import { formatNodeTable } from '../../../src/cli/lib/describe.js';
@@ -17,6 +23,7 @@ import { callerOf, type FakeWorker, idsOf, nodesOf, ServiceCluster } from './hel
 
 const SLOTS = 3;
 const update = { minHealthyTime: 0 };
+/** Without a *surge*, an update stops the old instance before it starts the new instance. */
 const PLAIN = { update: { ...update, maxSurge: 0 } };
 const DB = { volumes: [{ name: 'db' }], update };
 const WEB = { ports: [{ name: 'http', static: 8080 }], update };
@@ -27,7 +34,7 @@ const submit = (cluster: ServiceCluster, id: string, options: object = {}) =>
   });
 
 /** Deploys the services, with one worker for each zone, and submits more jobs than fit. */
-async function open(services: Record<string, ServiceDefinition>, zones = ['a']) {
+async function openWithBacklog(services: Record<string, ServiceDefinition>, zones = ['a']) {
   const cluster = await ServiceCluster.open(zones, SLOTS);
   for (const [id, definition] of Object.entries(services)) await cluster.deploy(id, definition);
   for (let index = 0; index < 12; index++) await submit(cluster, `job-${index}`);
@@ -35,6 +42,7 @@ async function open(services: Record<string, ServiceDefinition>, zones = ['a']) 
   return cluster;
 }
 
+/** The jobs that are running on a node. */
 const listJobs = (cluster: ServiceCluster, nodeId = 'w1'): string[] =>
   [...(cluster.workers.get(nodeId) as FakeWorker).attempts.values()]
     .map(({ taskId }) => taskId)
@@ -81,7 +89,7 @@ const KINDS: Record<string, ServiceDefinition> = {
 
 for (const [kind, definition] of Object.entries(KINDS))
   t.test(`no job delays ${kind}`, async (t) => {
-    const cluster = await open({ s: definition });
+    const cluster = await openWithBacklog({ s: definition });
     for (const [name, event] of Object.entries(EVENTS)) {
       const before = cluster.startTimes.length;
       await event(cluster, definition);
@@ -93,10 +101,11 @@ for (const [kind, definition] of Object.entries(KINDS))
   });
 
 t.test('reserved room is shown, and scaling to zero frees it', async (t) => {
-  const cluster = await open({ s: DB });
+  const cluster = await openWithBacklog({ s: DB });
   await submit(cluster, 'writer', { volumes: [{ name: 'db' }], resources: { slots: 0 } });
   await crashReplica(cluster);
 
+  // Until the replacement starts, the replica's slot and volume are unused but reserved.
   const explain = async (id: string, caller = {}) =>
     (await cluster.call('explainTask', { params: { id } }, caller)).nodes[0]?.reasons;
   t.same(await explain('job-11'), [
@@ -119,6 +128,7 @@ t.test('reserved room is shown, and scaling to zero frees it', async (t) => {
   t.match(await cluster.call('getTask', { params: { id: 'writer' } }), { state: 'running' });
   t.equal(listJobs(cluster).length, SLOTS);
 
+  // The service returns once the writer has freed the volume, and a job has freed a slot.
   await cluster.scale('s', 1);
   await cluster.succeed('writer');
   await cluster.elapse(500);
@@ -127,7 +137,7 @@ t.test('reserved room is shown, and scaling to zero frees it', async (t) => {
 });
 
 t.test('no other service takes the room of a replica, or delays its replacement', async (t) => {
-  const cluster = await open({ s: DB });
+  const cluster = await openWithBacklog({ s: DB });
   await cluster.apply('large', { resources: { slots: 2 } });
   await cluster.apply('port', WEB);
   await cluster.apply('small', {});
@@ -142,7 +152,7 @@ t.test('no other service takes the room of a replica, or delays its replacement'
 t.test(
   'a surge gets the next free slot of any node, and one is enough for the update',
   async (t) => {
-    const cluster = await open({ s: { replicas: 2 } }, ['a', 'a', 'a']);
+    const cluster = await openWithBacklog({ s: { replicas: 2 } }, ['a', 'a', 'a']);
 
     await cluster.apply('s', { env: { V: '2' }, update });
     await cluster.elapse(1000);
@@ -158,7 +168,7 @@ t.test(
 );
 
 t.test('a replica that grows serves until it has collected its room', async (t) => {
-  const cluster = await open({ s: DB });
+  const cluster = await openWithBacklog({ s: DB });
   const before = await cluster.listed('s');
 
   await cluster.apply('s', { ...DB, resources: { slots: 3 } });
@@ -171,7 +181,7 @@ t.test('a replica that grows serves until it has collected its room', async (t) 
 });
 
 t.test('an update that shrinks a replica keeps the room for its rollback', async (t) => {
-  const cluster = await open({ s: { ...PLAIN, resources: { slots: 2 } } });
+  const cluster = await openWithBacklog({ s: { ...PLAIN, resources: { slots: 2 } } });
   await cluster.apply('s', { ...PLAIN, command: ['crash'] });
   await cluster.until('s', ({ rollout }) => rollout.state === 'rolledBack');
 
@@ -183,6 +193,7 @@ t.test('an update that shrinks a replica keeps the room for its rollback', async
 t.test('a static port moves only after repeated failures', async (t) => {
   const cluster = await ServiceCluster.withWorkers(2);
   await cluster.deploy('s', WEB);
+  // The replica restarts in place twice, and moves after its third crash.
   for (const nodeId of ['w1', 'w1', 'w2']) {
     await crashReplica(cluster);
     t.same(nodesOf(await cluster.settle('s')), [nodeId]);
@@ -209,7 +220,7 @@ for (const [name, event] of Object.entries(MOVES))
     `after ${name}, a replica gets the next free slot, and gives up its old place`,
     async (t) => {
       for (const definition of [WEB, { update }]) {
-        const cluster = await open({ s: definition }, ['a', 'b']);
+        const cluster = await openWithBacklog({ s: definition }, ['a', 'b']);
         await event(cluster, definition);
         await cluster.elapse(8000);
 
@@ -221,20 +232,23 @@ for (const [name, event] of Object.entries(MOVES))
     },
   );
 
-t.test('a held version has its place before its first instance', async (t) => {
-  const cluster = await open({});
-  await cluster.apply('s', { ...WEB, beforeRollout: { command: ['migrate'] } });
-  await cluster.until('s', ({ blocked }) =>
-    /beforeRollout task, which is running/.test(blocked ?? ''),
-  );
+t.test(
+  'a version that waits for its migration has its place before its first instance',
+  async (t) => {
+    const cluster = await openWithBacklog({});
+    await cluster.apply('s', { ...WEB, beforeRollout: { command: ['migrate'] } });
+    await cluster.until('s', ({ blocked }) =>
+      /beforeRollout task, which is running/.test(blocked ?? ''),
+    );
 
-  const service = cluster.state.services.byId.get('s') as Service;
-  t.same(findVersionNodes(cluster.state, service), ['w1']);
+    const service = cluster.state.services.byId.get('s') as Service;
+    t.same(findVersionNodes(cluster.state, service), ['w1']);
 
-  await endJob(cluster);
-  await cluster.succeed(service.beforeRolloutTaskId as string);
-  t.same(nodesOf(await cluster.settle('s')), ['w1']);
-});
+    await endJob(cluster);
+    await cluster.succeed(service.beforeRolloutTaskId as string);
+    t.same(nodesOf(await cluster.settle('s')), ['w1']);
+  },
+);
 
 t.test(
   'a static port is not picked for others, even while its service is scaled away',
@@ -246,6 +260,7 @@ t.test(
 
     const { instance } =
       [...(cluster.workers.get('w1') as FakeWorker).attempts.values()].at(-1) ?? {};
+    // With this random source, the pool would choose 19300 first.
     const pool = new PortPool({ uint32: () => 0 } as never, [19_300, 19_399]);
     t.same(instance?.staticPorts, [19_300]);
     t.not(await pool.take(undefined, instance?.staticPorts), 19_300);
@@ -255,7 +270,7 @@ t.test(
 t.test('a static port that must move gets the next free slot of any node', async (t) => {
   for (const name of ['a drain', 'a lost node'])
     for (const nodeId of ['w2', 'w3']) {
-      const cluster = await open({ s: WEB }, ['a', 'a', 'a']);
+      const cluster = await openWithBacklog({ s: WEB }, ['a', 'a', 'a']);
       await MOVES[name]?.(cluster, WEB);
       await cluster.elapse(8000);
 
@@ -285,7 +300,7 @@ t.test('room on another node is reserved for a replica before the replica stops'
 });
 
 t.test('a pause keeps no service down, unless the cluster was restored', async (t) => {
-  const cluster = await open({ s: DB });
+  const cluster = await openWithBacklog({ s: DB });
 
   await cluster.call('pause', { body: {} });
   await endJob(cluster);
@@ -296,6 +311,7 @@ t.test('a pause keeps no service down, unless the cluster was restored', async (
   }
   t.same(listJobs(cluster), []);
 
+  // The pause after a restore also holds back services, and an ordinary pause does not weaken it.
   await cluster.pauseAsRestored();
   t.match(await cluster.call('pause', { body: {} }), { paused: [{ queue: null }] });
   await crashReplica(cluster);
@@ -306,7 +322,7 @@ t.test('a pause keeps no service down, unless the cluster was restored', async (
 });
 
 t.test('an update stops nothing while a restored cluster is paused', async (t) => {
-  const cluster = await open({ s: DB });
+  const cluster = await openWithBacklog({ s: DB });
   const before = await cluster.listed('s');
 
   await cluster.apply('s', { ...DB, resources: { slots: 2 } });
@@ -355,9 +371,15 @@ const EXCLUSIVE = { exclusive: true, update };
 
 for (const [kind, given] of Object.entries({ volume: DB, mount: MOUNTED, lease: EXCLUSIVE }))
   t.test(`a replica with a ${kind} gets the node that has room first`, async (t) => {
-    for (const winner of ['awaited', 'other']) {
+    for (const otherWins of [false, true]) {
       const definition = { ...given, resources: { slots: 2 } };
-      const cluster = await open(given === EXCLUSIVE ? { s: definition } : {}, ['a', 'a', 'a']);
+      // A replica with data could not leave w1, so only the exclusive service is deployed before
+      // the drain. In each case, the replica then waits for room on w2 or w3.
+      const cluster = await openWithBacklog(given === EXCLUSIVE ? { s: definition } : {}, [
+        'a',
+        'a',
+        'a',
+      ]);
       await cluster.call('drainNode', { params: { id: 'w1' } });
       await cluster.apply('s', definition);
       await cluster.elapse(8000);
@@ -376,14 +398,15 @@ for (const [kind, given] of Object.entries({ volume: DB, mount: MOUNTED, lease: 
       );
 
       // The winner gets two free slots, through a single report.
-      const worker = cluster.workers.get(winner === 'other' ? other : awaited) as FakeWorker;
-      const ended = [...worker.attempts.values()].slice(0, winner === 'other' ? 2 : 1);
+      const worker = cluster.workers.get(otherWins ? other : awaited) as FakeWorker;
+      const ended = [...worker.attempts.values()].slice(0, otherWins ? 2 : 1);
       for (const { epoch } of ended) worker.attempts.delete(epoch);
       await cluster.report(
         worker,
         ended.map(({ taskId, epoch }) => ({ taskId, epoch, state: 'succeeded' })),
       );
-      if (winner === 'other') {
+      // Ask the scheduler directly, before time passes and the replica takes the slots.
+      if (otherWins) {
         const scheduler = cluster.sim.leader.replica.leadership?.placement.scheduler ?? null;
         const { nodes } = explainTask(
           cluster.state,
@@ -398,11 +421,11 @@ for (const [kind, given] of Object.entries({ volume: DB, mount: MOUNTED, lease: 
       }
 
       await cluster.elapse(2000);
-      t.same(nodesOf(await cluster.get('s')), [worker.id], winner);
+      t.same(nodesOf(await cluster.get('s')), [worker.id], `the other node wins: ${otherWins}`);
       t.match(getPlaces(), [{ nodeId: worker.id }]);
       t.equal(
         listJobs(cluster, 'w2').length + listJobs(cluster, 'w3').length,
-        4,
+        2 * SLOTS - definition.resources.slots,
         'jobs fill all other slots',
       );
     }
@@ -464,6 +487,7 @@ t.test('when one slot becomes free, only one of many new volumes is created', as
     await submit(cluster, `job-${index}`, { volumes: [{ name: `v${index}` }] });
   await cluster.elapse(1000);
 
+  // Jobs 0 and 1 are running. Each further job gets its volume only when it gets a slot.
   for (let index = 2; index < 6; index++) {
     await endJob(cluster, 'w2');
     await cluster.elapse(500);
@@ -480,10 +504,12 @@ t.test('a node that does not create the volume keeps no room for ever', async (t
     await endJob(cluster);
     await endJob(cluster);
 
+    // It is the writer's turn. w1 keeps its slot for the writer, so job-4, the next job, must wait.
     cluster.brokenNodeId = 'w1';
     await endJob(cluster);
     t.match(await getTask(cluster, 'job-4'), { state: 'pending', nodeId: null });
 
+    // The slot is freed by a cancel, or when the creation times out after ten seconds.
     if (isCancelled) await cluster.call('cancelTask', { params: { id: 'writer' }, body: {} });
     await cluster.elapse(isCancelled ? 500 : 11_000);
     t.match(await getTask(cluster, 'job-4'), { attempts: [{ nodeId: 'w1' }] });
@@ -506,6 +532,7 @@ t.test('jobs with new volumes follow priorities and the limit of their queue', a
     });
   await cluster.elapse(500);
 
+  // `a` gets the two slots of w2. The queue's limit holds `b` back, so w1 goes to other jobs.
   for (const nodeId of ['w2', 'w2', 'w1', 'w1']) await endJob(cluster, nodeId);
   t.match(await getTask(cluster, 'a'), { state: 'running', nodeId: 'w2' });
   t.same([[...cluster.state.volumes.byName.keys()], listJobs(cluster).length], [['a'], 2]);

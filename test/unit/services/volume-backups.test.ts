@@ -1,6 +1,12 @@
 /**
  * The rules for backups and restores of volumes. Time is virtual, and the tests make the calls that
  * a worker would make.
+ *
+ * `ServiceCluster` has a real manager and fake workers (w1, w2, ...) in virtual time. `settle`
+ * waits until all replicas of a service are available. `join(node, zone, slots)` registers a
+ * worker, or registers it again. The worker then reports the volumes in `cluster.disks`. A backup
+ * either archives files (with `live`, even while they are written), or stores the output of a
+ * `dump` command.
  */
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Command } from '../../../src/model/command.js';
@@ -14,6 +20,9 @@ const DB = { command: ['serve'], volumes: [{ name: 'db' }] };
 const LIVE = { live: true, every: '1m' };
 const named = (id: string) => ({ params: { id } });
 
+/**
+ * Applies the application `shop`. If `backup` is undefined, the file says nothing about backups.
+ */
 const apply = (cluster: ServiceCluster, backup: unknown, service: object = DB) =>
   cluster.call('apply', {
     body: {
@@ -26,9 +35,10 @@ const apply = (cluster: ServiceCluster, backup: unknown, service: object = DB) =
 const propose = async (cluster: ServiceCluster, command: Command) =>
   (await cluster.sim.wait(cluster.sim.leader.replica.propose([command], 1)))[0];
 
-const getRecord = (cluster: ServiceCluster) => cluster.state.volumes.backups.get('shop.db');
-const getTask = (cluster: ServiceCluster) =>
-  cluster.state.tasks.get(getRecord(cluster)?.taskId as never);
+const getBackupRecord = (cluster: ServiceCluster) => cluster.state.volumes.backups.get('shop.db');
+/** The task of the current backup or restore. */
+const getVolumeTask = (cluster: ServiceCluster) =>
+  cluster.state.tasks.get(getBackupRecord(cluster)?.taskId as never);
 
 const listAlerts = async (cluster: ServiceCluster) =>
   (await cluster.call('getAlerts')).alerts
@@ -50,14 +60,18 @@ async function open(backup: unknown = LIVE, slots = 10): Promise<ServiceCluster>
 }
 
 /** Asks the leader for a step of the current backup or restore, as its worker would. */
-function takeStep(cluster: ServiceCluster, type: VolumeStep['type'], task = getTask(cluster)) {
+function takeStep(
+  cluster: ServiceCluster,
+  type: VolumeStep['type'],
+  task = getVolumeTask(cluster),
+) {
   const body = { task: task?.id, epoch: task?.status.epoch, step: { type } };
   return cluster.call('takeVolumeStep', { ...named(task?.status.nodeId ?? 'w2'), body });
 }
 
 /** Lets the running task succeed with a backup that has this id. */
 async function finishBackup(cluster: ServiceCluster, id: string): Promise<void> {
-  const task = getTask(cluster);
+  const task = getVolumeTask(cluster);
   const volumeId = cluster.state.volumes.byName.get('shop.db')?.id ?? '';
   await propose(cluster, {
     type: 'recordVolumeBackup',
@@ -97,6 +111,7 @@ t.test('a file must say how a volume with a writer is saved', async (t) => {
     message: /no service or schedule of this file mounts/,
   });
 
+  // This cluster version has no backups of volumes yet.
   await cluster.setVersion({ number: 4, release: '0.7.0', next: null });
   await t.rejects(apply(cluster, LIVE), { code: 'upgradeUnfinished' });
 });
@@ -135,10 +150,10 @@ t.test('an older file does not end the backups, but backup: false does', async (
     { kind: 'service', action: 'none' },
     { kind: 'volume', action: 'none', warnings: [{ code: 'backupKept' }] },
   ]);
-  t.match(getRecord(cluster)?.policy, { isLive: true });
+  t.match(getBackupRecord(cluster)?.policy, { isLive: true });
 
   await apply(cluster, false);
-  t.equal(getRecord(cluster)?.policy, false);
+  t.equal(getBackupRecord(cluster)?.policy, false);
 });
 
 t.test('files are not archived under a writer that a later file has added', async (t) => {
@@ -158,11 +173,12 @@ t.test('a file that only reads a volume does not end its backups', async (t) => 
   const cluster = await open();
   const report = { command: ['report'], volumes: [{ name: 'db', readOnly: true }] };
   await cluster.call('apply', { body: { name: 'shop', services: { report } } });
-  t.match(getRecord(cluster)?.policy, { isLive: true });
+  t.match(getBackupRecord(cluster)?.policy, { isLive: true });
 });
 
 t.test('the plan of a restore names a copy that has survived on another node', async (t) => {
   const cluster = await open(false);
+  // w1 returns with an empty disk.
   cluster.disks.set('w1', []);
   cluster.workers.get('w1')?.attempts.clear();
   await cluster.join('w1', 'a');
@@ -180,7 +196,7 @@ t.test('the plan of a restore names a copy that has survived on another node', a
 
 t.test('a backup runs on a full node, and again after its interval', async (t) => {
   const cluster = await open(LIVE, 1);
-  t.match(getTask(cluster)?.status, { state: 'running', nodeId: 'w1' });
+  t.match(getVolumeTask(cluster)?.status, { state: 'running', nodeId: 'w1' });
 
   await finishBackup(cluster, 'b');
   await cluster.elapse(50_000);
@@ -190,8 +206,9 @@ t.test('a backup runs on a full node, and again after its interval', async (t) =
   });
 
   await cluster.elapse(15_000);
-  t.match(getTask(cluster)?.status, { state: 'running' });
+  t.match(getVolumeTask(cluster)?.status, { state: 'running' });
 
+  // The second backup never finishes.
   await cluster.elapse(120_000);
   t.same(await listAlerts(cluster), ['volumeBackupOverdue']);
 });
@@ -205,7 +222,7 @@ t.test(
     await cluster.join('w1', 'a');
     await cluster.elapse(200_000);
 
-    t.equal(getTask(cluster)?.status.state, 'pending');
+    t.equal(getVolumeTask(cluster)?.status.state, 'pending');
     await t.rejects(cluster.call('backUpVolume', named('shop.db')), {
       message: /is missing on node w1/,
     });
@@ -225,6 +242,7 @@ t.test('a volume is saved again at once if its last backup may be useless', asyn
     return (await cluster.call('getVolume', named('shop.db'))).backup;
   };
 
+  // Neither the deletion of another backup nor setting the same key starts a backup task.
   await finishBackup(cluster, 'first');
   await propose(cluster, { type: 'deleteBackup', id: 'older' });
   await cluster.call('setRecoveryKey', { body: { publicKey: cluster.state.access.recoveryKey } });
@@ -255,6 +273,10 @@ t.test('a call that omits the interval and the retention of the store keeps them
 t.test('the plan of a restore says how to free a service from its mount', async (t) => {
   const mounts = [{ source: '/srv/logs', target: '/logs' }];
   const db = { image: 'db', volumes: [{ name: 'db', target: '/db' }] };
+  /**
+   * Deploys the file on w1, loses w1, and plans a restore to w2. Before the plan, the service
+   * `removed` is removed and applied again.
+   */
   const planAfterLoss = async (file: object, removed?: string) => {
     const cluster = await ServiceCluster.withWorkers(1);
     const body = { name: 'shop', volumes: { db: { backup: false } }, ...file };
@@ -308,7 +330,7 @@ t.test('an outdated volume is not backed up', async (t) => {
   }
 
   await cluster.elapse(60_000);
-  t.equal(getTask(cluster)?.status.state, 'pending');
+  t.equal(getVolumeTask(cluster)?.status.state, 'pending');
   await t.rejects(cluster.call('backUpVolume', named('shop.db')), {
     message: /is an outdated copy/,
   });
@@ -346,6 +368,7 @@ t.test(
       });
     await t.rejects(takeStep(cluster, 'finishRestore'), { message: /have not been stopped/ });
 
+    // The instance is told to stop, but does not end yet.
     cluster.holdsStops = true;
     t.match(await takeStep(cluster, 'stopUsers'), { running: 1 });
     await t.rejects(takeStep(cluster, 'finishRestore'), { message: /have not been stopped/ });
@@ -354,7 +377,7 @@ t.test(
     await cluster.elapse(20_000);
     t.match(await cluster.get('shop.db'), { blocked: /is being restored/, counts: { healthy: 0 } });
 
-    await cluster.call('cancelTask', { ...named(getTask(cluster)?.id ?? ''), body: {} });
+    await cluster.call('cancelTask', { ...named(getVolumeTask(cluster)?.id ?? ''), body: {} });
     await t.rejects(takeStep(cluster, 'finishRestore'), { code: /volumeConflict|taskNotFound/ });
     t.same(nodesOf(await cluster.settle('shop.db')), ['w1']);
     t.equal(cluster.state.volumes.byName.get('shop.db')?.id, id);
@@ -376,6 +399,7 @@ t.test('a restore whose worker dies after the replacement is not done twice', as
   await takeStep(cluster, 'finishRestore');
   const { id = '' } = cluster.state.volumes.byName.get('shop.db') ?? {};
 
+  // The cluster has replaced the volume, but w2 restarts before it has installed the data.
   cluster.workers.get('w2')?.attempts.clear();
   await cluster.join('w2', 'b', 10, { incarnation: 'w2.2' });
   await cluster.elapse(5000);
@@ -388,13 +412,20 @@ t.test('a restore whose worker dies after the replacement is not done twice', as
   t.same(nodesOf(await cluster.settle('shop.db')), ['w2']);
 });
 
-t.test('a restore never replaces data long after it was asked for', async (t) => {
-  for (const cause of ['node', 'timeline']) {
-    const cluster = await open();
-    await beginRestore(cluster);
-    if (cause === 'node') cluster.kill('w2');
-    else await propose(cluster, { type: 'beginTimeline' });
-    await cluster.elapse(cause === 'node' ? 630_000 : 0);
-    t.equal(getRecord(cluster)?.restore, null, cause);
-  }
+// A restore must never replace data long after it was asked for.
+t.test('a restore is given up when its node has been away for ten minutes', async (t) => {
+  const cluster = await open();
+  await beginRestore(cluster);
+
+  cluster.kill('w2');
+  await cluster.elapse(630_000);
+  t.equal(getBackupRecord(cluster)?.restore, null);
+});
+
+t.test('a restore is given up when the cluster itself continues from a backup', async (t) => {
+  const cluster = await open();
+  await beginRestore(cluster);
+
+  await propose(cluster, { type: 'beginTimeline' });
+  t.equal(getBackupRecord(cluster)?.restore, null);
 });

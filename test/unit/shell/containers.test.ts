@@ -102,6 +102,10 @@ t.test("a container's access to the host is checked against the worker's rules",
   };
   const allowNothing: ContainerPolicy = { mounts: [], users: [], networks: [] };
   const mount = (source: string) => run({ mounts: [{ source, target: '/x', readOnly: false }] });
+  /**
+   * Returns `allowed` or the error's code. With `hasFiles`, the worker copies files into the
+   * container.
+   */
   const verdictOf = (
     container: ContainerRun,
     rules: ContainerPolicy,
@@ -119,8 +123,10 @@ t.test("a container's access to the host is checked against the worker's rules",
   );
   t.equal((await applyPolicy(run({}), allowNothing)).user, null);
 
+  // The entry `image` allows the image's own user, which a run expresses as null.
   const withImage = { ...strict, users: ['1001', 'image'] };
-  t.equal((await applyPolicy(mount(data), withImage, true)).user, null);
+  const hasFiles = true;
+  t.equal((await applyPolicy(mount(data), withImage, hasFiles)).user, null);
   t.equal((await applyPolicy(run({ user: '1001' }), withImage)).user, '1001');
   t.equal(await verdictOf(run({ user: '0' }), withImage), 'userNotAllowed');
 
@@ -222,16 +228,19 @@ t.test("registry credentials and the engine's socket are found", async (t) => {
   const token = { identitytoken: 'a.io' };
   t.match(await findLogin('a.io/a', { auths: { 'a.io': token } }), token);
 
+  /** Looks up a login through a credential helper that consists of this shell script. */
   const withHelper = (script: string) => {
     writeFileSync(join(folder, 'docker-credential-secretservice'), `#!/bin/sh\n${script}`, {
       mode: 0o755,
     });
     return findLogin('a.io/a', { credsStore: 'secretservice' });
   };
+  // The helper returns the host that it was asked for as the token.
   t.match(await withHelper(`read h; printf '{"Username":"<token>","Secret":"%s"}' $h`), token);
   if (process.platform === 'linux')
     t.match(await findLogin('a.io/a', {}), token, 'the default helper');
   t.equal(await withHelper('echo credentials not found in native keychain; exit 1'), null);
+  // No error may quote the output or the file, which could contain a password.
   await t.rejects(withHelper('echo private; exit 3'), /get' failed \(3\)$/);
   await t.rejects(withHelper('echo private'), /secretservice is not valid JSON$/);
   await t.rejects(findLogin('a', '{"auths": private'), /config.json is not valid JSON$/);
@@ -285,6 +294,7 @@ t.test('a worker logs once that the container engine does not respond', async (t
 });
 
 t.test('a worker that has left instances waits a minute for its engine, once', async (t) => {
+  // An earlier worker has noted that it left instances running during this boot of the machine.
   const folder = t.testdir({ 'has-instances': 'boot-1' });
   const clock = new ManualClock();
   /** Returns how long the start has taken. */
@@ -364,6 +374,7 @@ t.test('a call to the engine does no work for the other open connections', async
     rmSync(folder, { recursive: true });
   });
 
+  // The server never answers this call, so its connection stays open.
   engine.wait('a').catch(() => {});
   await once(server, 'request');
   await engine.kill('b');
@@ -371,6 +382,7 @@ t.test('a call to the engine does no work for the other open connections', async
 });
 
 t.test('long output that arrives late is marked, because Docker may drop its end', async (t) => {
+  /** Whether output of this size gets a warning if it ends `lagMs` after the container's exit. */
   const isMarked = async (bytes: number, lagMs: number): Promise<boolean> => {
     const frame = Buffer.alloc(8 + bytes);
     frame.writeUInt32BE(bytes, 4);

@@ -27,10 +27,13 @@ t.test('numbers in inputs and results keep their value', async (t) => {
     for (const text of [
       number,
       `[5e-324,${number},"5e-324"]`,
+      // The digits also appear inside a key with escapes, and inside a string.
       `{"__proto__":${number},"\\":${number}\\\\":[",${number}",${number}]}`,
     ])
       t.equal(stringifyJson(parsePayload(text)), text);
+});
 
+t.test('only numbers that a double cannot hold get a special type', async (t) => {
   t.strictSame(
     parsePayload(
       `[ ${LARGE},\n1.50000000000000000, 0.10000000000000001, 9007199254740991]`,
@@ -45,7 +48,9 @@ t.test('numbers in inputs and results keep their value', async (t) => {
     { call: 'a', input: { fraction: 0.1, value: new RawNumber(LARGE) } },
     'other fields remain doubles',
   );
+});
 
+t.test('any integer survives between any JSON values', async (t) => {
   fc.assert(
     fc.property(fc.json(), fc.bigInt(), (json, integer) => {
       const text = `[${json},${integer},${json}]`;
@@ -55,6 +60,7 @@ t.test('numbers in inputs and results keep their value', async (t) => {
     }),
     { seed: 1, numRuns: 300 },
   );
+  t.pass();
 });
 
 t.test('digits in strings neither hide a large number nor become one', async (t) => {

@@ -3,6 +3,11 @@
  *
  * The builders are `hard(term, vote, commit)` for a hard state, `run(first, last, term)` for
  * entries, and `meta(index, term)` for a position in the log.
+ *
+ * A *stage* collects the chunks of a snapshot beside the records of the state, and a later write
+ * installs it. The disk works only while the clock moves: `clock.step` fires one timer, and
+ * `runClock` fires timers until a promise settles. `picture` returns a storage's contents as plain
+ * data.
  */
 
 import { deepStrictEqual } from 'node:assert';
@@ -18,7 +23,7 @@ import { openStorage, runClock, settled, writeBatch } from './sim-helpers.js';
 t.setTimeout(120_000);
 
 t.test('installing a snapshot is atomic, at whichever step a crash occurs', async (t) => {
-  const outcomes = new Map<string, number>();
+  const outcomes = { old: 0, new: 0 };
   for (let seed = 1; seed <= 60; seed += 1) {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(seed) });
@@ -52,7 +57,7 @@ t.test('installing a snapshot is atomic, at whichever step a crash occurs', asyn
     const again = await openStorage(clock, disk);
     const found = await picture(again);
     const isInstalled = found.base === 30;
-    outcomes.set(isInstalled ? 'new' : 'old', (outcomes.get(isInstalled ? 'new' : 'old') ?? 0) + 1);
+    outcomes[isInstalled ? 'new' : 'old'] += 1;
     deepStrictEqual(found.state, isInstalled ? { a: 'new', b: 'new' } : { a: 'old', c: 'old' });
     deepStrictEqual(
       [found.applied, found.log.length, found.commit],
@@ -61,10 +66,7 @@ t.test('installing a snapshot is atomic, at whichever step a crash occurs', asyn
     disk.crash();
   }
 
-  t.ok(
-    (outcomes.get('new') ?? 0) > 5 && (outcomes.get('old') ?? 0) > 5,
-    JSON.stringify([...outcomes]),
-  );
+  t.ok(outcomes.new > 5 && outcomes.old > 5, JSON.stringify(outcomes));
 });
 
 t.test(
@@ -85,6 +87,8 @@ t.test(
       clock.after(1, () => done(storage.openSnapshot()));
     });
     await settled();
+    // Fire the disk's timer and ours together, so that the snapshot opens before the write
+    // resolves.
     clock.jump(clock.nextDueMs - clock.nowMs());
     const reader = await opened;
 
@@ -145,38 +149,35 @@ t.test(
   },
 );
 
-t.test(
-  'a stage left by a crash is deleted, and its generation is not reused until then',
-  async (t) => {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(9) });
-    const sender = await openStorage(clock, new SimDisk({ clock, random: seeded(9) }));
-    await writeBatch(clock, sender, {
-      hardState: hard(1, 0, 0),
-      entries: run(1, 30, 1),
-      state: Array.from({ length: 700 }, (_, i) => put(`k/${i}`, 'x'.repeat(1000))),
-      applied: meta(30, 1),
-    });
-    const chunks = await chunksOf(await sender.openSnapshot());
+t.test('a stage left by a crash is deleted when the storage opens again', async (t) => {
+  const clock = new ManualClock();
+  const disk = new SimDisk({ clock, random: seeded(9) });
+  const sender = await openStorage(clock, new SimDisk({ clock, random: seeded(9) }));
+  await writeBatch(clock, sender, {
+    hardState: hard(1, 0, 0),
+    entries: run(1, 30, 1),
+    state: Array.from({ length: 700 }, (_, i) => put(`k/${i}`, 'x'.repeat(1000))),
+    applied: meta(30, 1),
+  });
+  const chunks = await chunksOf(await sender.openSnapshot());
 
-    let storage = await openStorage(clock, disk);
-    await writeBatch(clock, storage, {
-      hardState: hard(1, 0, 0),
-      entries: run(1, 3, 1),
-      state: [put('mine', 'mine')],
-      applied: meta(1, 1),
-    });
-    const empty = disk.bytes;
+  let storage = await openStorage(clock, disk);
+  await writeBatch(clock, storage, {
+    hardState: hard(1, 0, 0),
+    entries: run(1, 3, 1),
+    state: [put('mine', 'mine')],
+    applied: meta(1, 1),
+  });
+  const bytesBefore = disk.bytes;
 
-    const stage = await storage.stageSnapshot(meta(30, 1));
-    await runClock(clock, stage.add(chunks[0] as Uint8Array));
-    await runClock(clock, stage.add(chunks[1] as Uint8Array));
-    t.ok(disk.bytes > empty + 200_000);
+  const stage = await storage.stageSnapshot(meta(30, 1));
+  await runClock(clock, stage.add(chunks[0] as Uint8Array));
+  await runClock(clock, stage.add(chunks[1] as Uint8Array));
+  t.ok(disk.bytes > bytesBefore + 200_000);
 
-    disk.crash();
-    storage = await openStorage(clock, disk);
-    while (await clock.step());
-    t.equal(disk.bytes, empty, 'deleted after opening');
-    t.same(await state(storage), { mine: 'mine' });
-  },
-);
+  disk.crash();
+  storage = await openStorage(clock, disk);
+  while (await clock.step());
+  t.equal(disk.bytes, bytesBefore, 'deleted after opening');
+  t.same(await state(storage), { mine: 'mine' });
+});

@@ -5,6 +5,11 @@
  *
  * The builders are `hard(term, vote, commit)` for a hard state, `run(first, last, term)` for
  * entries, and `meta(index, term)` for a position in the log.
+ *
+ * The *repair mark* is the index and term up to which entries may have been acknowledged. The
+ * *head* is the record that describes the whole database. `disk.lose` deletes a random record of a
+ * kind, or reverts it to an older copy. The disk works only while the clock moves, which `runClock`
+ * does until a promise settles. The numbered traps are listed in docs/internals/raft-traps.md.
  */
 
 import { deepStrictEqual } from 'node:assert';
@@ -21,6 +26,9 @@ import { openStorage, runClock, settled, writeBatch } from './sim-helpers.js';
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);
 
+/** The prefix of the keys of each kind of record. */
+const [LOG, STATE, HEAD, IDENTITY] = ['l', 's', 'h', 'i'] as const;
+
 t.test(
   'a crash at any point keeps all acknowledged writes, and all or none of the batch in flight (traps A11, A12)',
   async (t) => {
@@ -34,6 +42,8 @@ t.test(
         random,
         writeMs: (bytes, from) => 1 + (from.uint32() % 5) + bytes / 10_000,
       });
+      // The model is a naive storage. `draw` returns a random batch and the model after it, and a
+      // picture is the contents of either storage as plain data.
       let model = new Model();
 
       for (let life = 0; life < 8; life += 1) {
@@ -77,6 +87,7 @@ t.test(
         }
 
         disk.crash();
+        // Half of the time, undo the recovery, so that the next life starts from the crashed disk.
         if (random.uint32() % 2 === 0) disk.restore(copy);
       }
     }
@@ -161,8 +172,8 @@ t.test(
       const written = await state(storage);
       await runClock(clock, storage.close());
 
-      // The prefixes of keys: log entry, state record, head and identity.
-      const place = ['l', 'l', 's', 'h', 'i'][seed % 5] as string;
+      // The log is hit twice as often, because its damage has two outcomes.
+      const place = [LOG, LOG, STATE, HEAD, IDENTITY][seed % 5] as string;
       const what = disk.flipBit(place);
 
       const again = await openStorage(clock, disk);
@@ -170,7 +181,7 @@ t.test(
       t.match(hardState, { term: 3, vote: 2 }, what);
       t.ok(damage, what);
 
-      if (place === 'l') {
+      if (place === LOG) {
         t.same(await state(again), written, what);
         if (lastIndex === 30) {
           seen.add('below applied');
@@ -231,7 +242,7 @@ t.test(
 
     t.same(
       [...seen].sort(),
-      ['above applied', 'below applied', 'h', 'i', 's'],
+      ['above applied', 'below applied', HEAD, IDENTITY, STATE],
       'each kind of record was hit',
     );
   },
@@ -258,9 +269,10 @@ t.test(
       await runClock(clock, storage.close());
       const intact = disk.copy();
 
+      // A record is either deleted (null), or reverted to its value before the truncation.
       for (const from of [null, old]) {
         disk.restore(intact);
-        const what = disk.lose('l', from);
+        const what = disk.lose(LOG, from);
         const cut = await expectRepairMark(t, clock, disk, what, {
           term: 2,
           vote: 0,
@@ -274,7 +286,7 @@ t.test(
 
         disk.restore(intact);
         storage = await openStorage(clock, disk);
-        const rotten = disk.loseUnderWay('l', from);
+        const rotten = disk.loseUnderWay(LOG, from);
         if (rotten !== null)
           await t.rejects(
             runClock(clock, readAll(storage)),
@@ -284,7 +296,7 @@ t.test(
         disk.crash();
       }
 
-      for (const key of ['h', 'i']) {
+      for (const key of [HEAD, IDENTITY]) {
         disk.restore(intact);
         disk.lose(key);
         const empty = await expectRepairMark(t, clock, disk, key, {
@@ -321,7 +333,7 @@ t.test(
       });
       await runClock(clock, storage.close());
 
-      const what = disk.flipBit(['l', 's', 'h', 'i'][seed % 4]);
+      const what = disk.flipBit([LOG, STATE, HEAD, IDENTITY][seed % 4]);
       const before = disk.copy();
 
       const again = await runClock(clock, disk.open(alone)).catch((error: StorageError) => error);
@@ -335,6 +347,7 @@ t.test(
           },
           what,
         );
+        // The beginning of the message tells the kinds of record apart.
         rejected.push(again.message.slice(0, 9));
         t.same(disk.copy(), before, 'nothing was changed');
       } else {
@@ -356,7 +369,7 @@ t.test(
 );
 
 t.test(
-  'a rolled-back database opens with a repair mark from the slots, a rolled-back position file is refused, and a rollback of both is undetectable',
+  'a rolled-back database opens with a repair mark from the slots, and a rolled-back position file is refused',
   async (t) => {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(5) });
@@ -384,7 +397,7 @@ t.test(
     disk.crash('process');
 
     // The mark survives a second damage, because it is in the slots too.
-    disk.lose('h');
+    disk.lose(HEAD);
     const headless = await expectRepairMark(t, clock, disk, 'and its head', {
       term: 7,
       vote: 3,
@@ -431,7 +444,8 @@ t.test(
 
 /**
  * Opens the storage, writes `count` one-entry batches in the same term, and crashes. Most
- * acknowledged batches are recorded only in notes, not in a slot.
+ * acknowledged batches are recorded only in notes, not in a slot. Returns a copy of the disk after
+ * each batch.
  */
 async function writeAndCrash(
   clock: ManualClock,
@@ -480,6 +494,7 @@ t.test(
 t.test(
   'without a machine crash a note is as reliable as a slot: a database that is older or newer by a batch is detected',
   async (t) => {
+    // The counts lie around 64, the number of batches after which a slot is written.
     for (const count of [3, 40, 64, 65, 66, 70, 140]) {
       const clock = new ManualClock();
       const disk = new SimDisk({ clock, random: seeded(count) });
@@ -517,7 +532,7 @@ t.test(
         const disk = new SimDisk({ clock, random: seeded(seed) });
         const count = 2 + ((seed * 7) % 150);
         await writeAndCrash(clock, disk, count, crashed);
-        disk.lose('h');
+        disk.lose(HEAD);
 
         const again = await openStorage(clock, disk).catch((error: StorageError) => error);
         if (again instanceof Error) throw again;
@@ -560,7 +575,7 @@ t.test(
         await writeBatch(clock, second, { entries: run(index, index, 3) });
       disk.crash('machine');
       const damaged = seed % 4 < 2;
-      if (damaged) disk.lose('h');
+      if (damaged) disk.lose(HEAD);
 
       const slots = (): readonly Uint8Array[] =>
         (disk.copy() as { readonly slots: readonly Uint8Array[] }).slots;
@@ -613,7 +628,7 @@ t.test('an unreadable note counts as lost, and is not needed after a clean close
 
   disk.restore(current);
   disk.spoilSlot('note');
-  disk.lose('h');
+  disk.lose(HEAD);
   const lost = await openStorage(clock, disk);
   t.ok((lost.recovered.hardState.repair?.index ?? 0) > 20);
   disk.crash('process');
@@ -623,7 +638,7 @@ t.test('an unreadable note counts as lost, and is not needed after a clean close
   await writeBatch(clock, clean, { entries: run(21, 21, 3) });
   await runClock(clock, clean.close());
   disk.spoilSlot('note');
-  disk.lose('h');
+  disk.lose(HEAD);
   await expectRepairMark(t, clock, disk, 'closed, then damaged', {
     term: 3,
     vote: 2,
@@ -680,8 +695,9 @@ t.test(
       });
       await runClock(clock, storage.close());
 
-      if (seed % 2 === 0) disk.lose('h');
-      else disk.lose('l');
+      if (seed % 2 === 0) disk.lose(HEAD);
+      else disk.lose(LOG);
+      // Opening begins the repair, and the crash comes a few steps into it.
       void disk.open(OPTIONS).catch(() => undefined);
       for (let steps = seed % 4; steps > 0; steps -= 1) await clock.step();
       disk.crash();
@@ -700,6 +716,6 @@ t.test(
       outcomes.add(again.recovered.lastIndex);
       disk.crash();
     }
-    t.ok(outcomes.size > 3);
+    t.ok(outcomes.size > 3, 'the seeds have cut the log at different places');
   },
 );

@@ -1,4 +1,15 @@
-/** Failures that are specific to LevelDB and the file system. */
+/**
+ * Failures that are specific to LevelDB and the file system.
+ *
+ * A data directory has the database in `db`, and the file `position`, which records how far the
+ * database must reach. The marker `creating` exists during the first boot, and the marker `damaged`
+ * until a damaged database has been replaced. A *repair mark* is the index and term up to which
+ * lost entries may have been acknowledged.
+ *
+ * The builders are `hard(term, vote, commit)` for a hard state, `run(first, last, term)` for
+ * entries, and `meta(index, term)` for a position in the log. A *specimen* is a closed directory
+ * with every kind of LevelDB file. Its term is 6, and its last entry is from term 5.
+ */
 
 import { spawn, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -125,6 +136,7 @@ t.test('swapped, renamed and half-copied directories are refused, with the reaso
     message: /belongs to server 2.*started as server 1/,
   });
 
+  // The same server's database beside the position file of another directory.
   const twin = join(path, 'twin');
   await (await open(twin, { randomIncarnation: () => 'incarnation-3' })).close();
   renameSync(join(twin, 'db'), join(twin, 'kept'));
@@ -142,6 +154,7 @@ t.test('swapped, renamed and half-copied directories are refused, with the reaso
     message: /no position file\. It cannot be repaired: .*--rejoin.*--salvage-to/,
   });
 
+  // With only the position file, the storage opens empty, and is marked for repair.
   cpSync(join(a, 'position'), join(half, 'position'));
   rmSync(join(half, 'db'), { recursive: true });
   for (const [what, prepare] of [
@@ -241,7 +254,8 @@ t.test('an interrupted first boot is repeated', async (t) => {
   await (await open(full)).close();
 });
 
-t.test('every write is one synced batch, and an empty write does no I/O (trap A9)', async (t) => {
+// This is trap A9 of docs/internals/raft-traps.md.
+t.test('every write is one synced batch, and an empty write does no I/O', async (t) => {
   let synced = 0;
   const directory = join(temporaryFolder(t), 'd');
   const storage = await open(directory, {
@@ -292,31 +306,28 @@ t.test('every write is one synced batch, and an empty write does no I/O (trap A9
   await expectSyncs('closing', 0, () => storage.close());
 });
 
-t.test(
-  'a database restored from an old copy is marked for repair, but a copy of the whole directory cannot be detected locally',
-  async (t) => {
-    const path = temporaryFolder(t);
-    const directory = join(path, 'd');
-    await createFilled(directory);
-    cpSync(join(directory, 'db'), join(path, 'old'), { recursive: true });
-    const storage = await open(directory);
-    for (let index = 6; index < 9; index += 1)
-      await storage.write(batch({ entries: [entry(index, 1)] }));
-    await storage.close();
+t.test('a database restored from an old copy is marked for repair', async (t) => {
+  const path = temporaryFolder(t);
+  const directory = join(path, 'd');
+  await createFilled(directory);
+  cpSync(join(directory, 'db'), join(path, 'old'), { recursive: true });
+  const storage = await open(directory);
+  for (let index = 6; index < 9; index += 1)
+    await storage.write(batch({ entries: [entry(index, 1)] }));
+  await storage.close();
 
-    rmSync(join(directory, 'db'), { recursive: true });
-    cpSync(join(path, 'old'), join(directory, 'db'), { recursive: true });
+  rmSync(join(directory, 'db'), { recursive: true });
+  cpSync(join(path, 'old'), join(directory, 'db'), { recursive: true });
 
-    const reopened = await open(directory);
-    t.match(reopened.recovered, {
-      damage: /last log entry 5\), older than.*led to log entry 8/s,
-      lastIndex: 5,
-      hardState: { term: 1, repair: { index: 8, term: 1 } },
-    });
-    t.same((await readAll(reopened)).length, 5);
-    await reopened.close();
-  },
-);
+  const reopened = await open(directory);
+  t.match(reopened.recovered, {
+    damage: /last log entry 5\), older than.*led to log entry 8/s,
+    lastIndex: 5,
+    hardState: { term: 1, repair: { index: 8, term: 1 } },
+  });
+  t.same((await readAll(reopened)).length, 5);
+  await reopened.close();
+});
 
 t.test(
   'a write-ahead file truncated after a clean stop is marked for repair, as is one with a damaged batch',
@@ -350,6 +361,7 @@ t.test(
       }
     }
 
+    // Flip a bit in an early batch. A sole voter has nobody to repair it, so it refuses to open.
     const dropped = join(path, 'dropped');
     cpSync(directory, dropped, { recursive: true });
     flip(join(dropped, 'db', log), 60, 3);
@@ -365,6 +377,7 @@ t.test(
       'on the second try too',
     );
 
+    // With other voters, the database is moved aside, and an empty database takes its place.
     const before = readdirSync(join(dropped, 'db'));
     let rebuilt = await open(dropped);
     const last = specimen.entries.length + SPECIMEN_BASE;
@@ -381,6 +394,7 @@ t.test(
     t.notOk(existsSync(join(dropped, 'damaged')) || existsSync(join(dropped, 'db.lock')));
     await rebuilt.close();
 
+    // The mark survives a restart. A hard state without a mark ends the repair.
     rebuilt = await open(dropped);
     t.match(rebuilt.recovered.hardState.repair, { index: last, term: 5 });
     await rebuilt.write(batch({ hardState: hard(7, 0, 0) }));
@@ -461,6 +475,8 @@ t.test(
   'on a really full disk the first failed write is final, and all acknowledged writes are there after a restart with free space',
   async (t) => {
     const path = temporaryFolder(t);
+    // The script runs on a private disk of 4 MiB. It writes ten entries, fills the disk, and writes
+    // until the `first` error. Then it frees the space, tries a `second` write, and reopens.
     const script = `
     import { closeSync, openSync, rmSync, writeSync } from 'node:fs';
     import { openLevelStorage } from ${JSON.stringify(new URL('../../../storage/level-storage.js', import.meta.url).href)};
@@ -576,6 +592,8 @@ t.test(
     const size = readFileSync(table).length;
     const originalMeaning = footerMeaning(table);
 
+    // `footerMeaning` is the footer without its padding. `exact` means that all data was read
+    // intact.
     const seen = { exact: 0, repaired: 0 };
     for (let i = size - FOOTER_BYTES; i < size; i += 1) {
       const copy = join(path, 'copy');
@@ -613,6 +631,7 @@ t.test(
     const startedAt = performance.now();
     storage = await open(directory, { maxTailBytes: 1 << 20 });
     t.comment(`opening a log of 64 MiB took ${Math.round(performance.now() - startedAt)} ms`);
+    // The tail of 1 MiB holds 16 entries of 64 KiB.
     t.equal(storage.recovered.tail.length, 16);
     t.equal(storage.recovered.lastIndex, 1024);
     t.equal((await readAll(storage, 1000)).length, 25);

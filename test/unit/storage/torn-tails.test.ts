@@ -2,6 +2,12 @@
  * A power cut can leave the last batch of LevelDB's write-ahead file half written. Such a torn tail
  * was never acknowledged, so the storage drops it and starts. The tests damage copies of a real
  * directory. A sector has 512 bytes, and a block of the file has 32,768.
+ *
+ * A garbled tail could also be an acknowledged write that was damaged later. So one of three voters
+ * sets a *repair mark*: the index up to which it may have acknowledged entries. That index comes
+ * from the file `position`, which has synced *slots* and an unsynced *note*. A slot's *reach* is
+ * the next 128 entries. `hard(term, vote, commit)` builds a hard state, and `run(first, last,
+ * term)` entries.
  */
 
 import * as fs from 'node:fs';
@@ -81,6 +87,7 @@ async function prepare(t: Test, voters: number, { reopens = false, data = noise(
   };
 }
 
+/** Damages the batch that begins at the offset `at`, and has about 100,000 bytes. */
 type Tear = (file: Buffer, at: number) => Buffer;
 
 const UNWRITTEN: Record<string, Tear> = {
@@ -100,6 +107,10 @@ const GARBLED: Record<string, Tear> = {
     file.fill(Buffer.concat([noise(9), file.subarray(0, at)]), 32_768),
   'two flipped bits': (file) => flipAt(flipAt(file, 70_000), 70_001),
 };
+/**
+ * A single bit can be corrected. A record begins with a checksum (4 bytes), length (2) and type
+ * (1).
+ */
 const FLIPPED: Record<string, Tear> = {
   'a flipped bit in a checksum': (file, at) => flipAt(file, at),
   'a flipped bit in a type': (file, at) => flipAt(file, at + 6),
@@ -109,8 +120,10 @@ const FLIPPED: Record<string, Tear> = {
 
 const TAIL_DROPPED = { lastIndex: 3, term: 2, vote: 1, repair: null, isReported: true };
 const TAIL_RECOVERED = { ...TAIL_DROPPED, lastIndex: 4, isReported: false };
+/** The last slot was written with entry 4. */
+const SLOT_REACH = 4 + 128;
 /** Only Linux has a boot id. Without one, the mark covers the whole reach of the last slot. */
-const REPAIR_MARK = { index: isLinux ? 4 : 132, term: 2 };
+const REPAIR_MARK = { index: isLinux ? 4 : SLOT_REACH, term: 2 };
 
 for (const [voters, reopens] of [
   [1, false],
@@ -150,6 +163,7 @@ for (const [voters, reopens] of [
 
 t.test('a batch that is acknowledged or followed by another is damaged, not torn', async (t) => {
   const { copy, start, before, pending, followed, closed, at } = await prepare(t, 1);
+  // Each case combines the database of one copy with the position file of another.
   const cases: [database: string, position: string, tear: Tear | undefined][] = [
     [pending, followed, UNWRITTEN['the first bytes, then zeros']],
     [closed, closed, UNWRITTEN['zeros in the last bytes']],
@@ -176,6 +190,7 @@ t.test('zeros in the data do not make a flipped bit a torn write', async (t) => 
 
 t.test('a crash at any step of dropping a garbled tail still leads to a repair mark', async (t) => {
   const { copy, start, pending, at } = await prepare(t, 3);
+  // The state after a crash that has left the tail cut off, and its marker file in place.
   fs.truncateSync(findLog(pending), at);
   fs.writeFileSync(join(pending, 'in-doubt'), '');
   t.same(
@@ -184,6 +199,7 @@ t.test('a crash at any step of dropping a garbled tail still leads to a repair m
     'after the truncation',
   );
 
+  // The next crash comes after the slot is written, and before the database gets the mark.
   const original = Level.prototype.batch;
   Level.prototype.batch = () => {
     throw new Error('crash');
@@ -200,11 +216,12 @@ t.test(
   async (t) => {
     const { start, followed } = await prepare(t, 3);
     edit(findLog(followed), (file) => file.fill(7, file.length - 20));
+    // The note follows the header and the two slots, of 4096 bytes each.
     edit(join(followed, 'position'), (file) => file.fill(7, 3 * 4096));
     t.same(await start(followed), {
       ...TAIL_DROPPED,
       lastIndex: 4,
-      repair: { index: 132, term: 2 },
+      repair: { index: SLOT_REACH, term: 2 },
     });
   },
 );
@@ -227,6 +244,8 @@ t.test('deletions are not synced, so a whole batch may follow torn ones', async 
     valueEncoding: 'buffer',
   });
 
+  // Write deletions, and then the batch of entry 4. The hole in the second sector hits the
+  // deletions.
   await database.batch(Array.from({ length: 256 }, () => ({ type: 'del', key: logKey(0) })));
   const deletions = fs.readFileSync(findLog(before)).fill(0, 512, 1024);
   const changes = readLog(fs.readFileSync(findLog(pending))).records.flatMap(parseBatch);

@@ -1,6 +1,10 @@
 /**
  * A worker keeps a connection to every manager, and sends its calls to one of them, the "target".
  * The managers announce who leads, and the leader invites the worker with `ready: true`.
+ *
+ * A follower can relay calls to a leader that the worker cannot reach (a *detour*). The worker
+ * sends `hello` to ask a manager who leads, and the event `broken` says that a call has failed.
+ * `settle` lets the fake sockets open.
  */
 
 import type {
@@ -18,7 +22,7 @@ const A = 'http://a:1';
 const B = 'http://b:1';
 const C = 'http://c:1';
 
-interface Opened {
+interface FakeSocket {
   readonly address: string;
   readonly sent: FromWorker[];
   readonly events: SocketEvents;
@@ -35,7 +39,7 @@ function setUp(
   { refused = new Set<string>(), slow = new Set<string>() } = {},
 ) {
   const clock = new ManualClock();
-  const sockets: Opened[] = [];
+  const sockets: FakeSocket[] = [];
   const emitted: ConnectionEvent[] = [];
   let blockedMs = 0;
   const connections = new ManagerConnections({
@@ -44,7 +48,7 @@ function setUp(
     emit: (event) => emitted.push(event),
     blockedMs: () => blockedMs,
     dial: (address, events, cluster) => {
-      const opened: Opened = { address, sent: [], events, cluster, closed: false };
+      const opened: FakeSocket = { address, sent: [], events, cluster, closed: false };
       sockets.push(opened);
       const close = (reason: string): void => {
         if (opened.closed) return;
@@ -61,8 +65,8 @@ function setUp(
   });
   connections.handle({ type: 'addManagers', addresses, cluster: null });
 
-  const socketTo = (address: string): Opened =>
-    sockets.filter((opened) => opened.address === address && !opened.closed).at(-1) as Opened;
+  const socketTo = (address: string): FakeSocket =>
+    sockets.filter((opened) => opened.address === address && !opened.closed).at(-1) as FakeSocket;
   return {
     clock,
     connections,
@@ -73,6 +77,9 @@ function setUp(
     announce: (address: string, event: LeaderInfo) =>
       socketTo(address).events.onText(JSON.stringify({ leader: event })),
     target: () => emitted.filter((event) => event.type === 'target').at(-1)?.address ?? null,
+    /** Sends a call to a manager. With `stream`, updates may follow its response. */
+    send: (address: string, id: number, options: { timeoutMs: number; stream: boolean }) =>
+      connections.handle({ type: 'send', address, id, text: `{"id":${id}}`, ...options }),
     blockMainLoop: (ms: number) => {
       blockedMs = ms;
     },
@@ -179,6 +186,7 @@ t.test('a worker that cannot reach the leader goes through a manager that can', 
   await clock.advance(500);
   t.equal(target(), null, 'first the leader itself is tried');
 
+  // After 1.5 s, the worker sends the follower a second `hello`.
   await clock.until(() => socketTo(B).sent.length === 2, 'the follower is asked again', 1600);
   t.equal(target(), null, 'an old answer is not enough: the leader may be dead');
 
@@ -197,18 +205,11 @@ t.test(
     ];
 
     for (const [what, event, ended] of cases) {
-      const { connections, announce, emitted, socketTo } = setUp();
+      const { send, announce, emitted, socketTo } = setUp();
       const broken = () => emitted.some(({ type }) => type === 'broken');
       await settle();
       announce(A, event);
-      connections.handle({
-        type: 'send',
-        address: A,
-        id: 1,
-        text: '{"id":1}',
-        timeoutMs: 6000,
-        stream: true,
-      });
+      send(A, 1, { timeoutMs: 6000, stream: true });
 
       announce(B, { term: 2, address: B, ready: false });
       t.notOk(broken(), `${what}: the stream stays until the invitation`);
@@ -224,18 +225,11 @@ t.test(
 );
 
 t.test('a relay ends when its manager reports a new term', async (t) => {
-  const { connections, announce, emitted } = setUp([B], { refused: new Set([A, C]) });
+  const { send, announce, emitted } = setUp([B], { refused: new Set([A, C]) });
   const broken = () => emitted.some(({ type }) => type === 'broken');
   await settle();
   announce(B, { term: 1, address: A, ready: false });
-  connections.handle({
-    type: 'send',
-    address: B,
-    id: 1,
-    text: '{"id":1}',
-    timeoutMs: 6000,
-    stream: true,
-  });
+  send(B, 1, { timeoutMs: 6000, stream: true });
 
   announce(B, { term: 1, address: A, ready: false });
   t.notOk(broken());
@@ -261,6 +255,7 @@ t.test(
     await elapse(3);
     t.equal(dials(), 1);
 
+    // While another manager is connected, the pause between two dials is up to 8 s.
     await elapse(5);
     t.equal(dials(), 2);
 
@@ -274,7 +269,7 @@ t.test(
 t.test(
   'heartbeats are sent even when the main loop is blocked, and report for how long',
   async (t) => {
-    const { clock, connections, socketTo, announce, emitted, blockMainLoop } = setUp([A]);
+    const { clock, connections, socketTo, announce, emitted, send, blockMainLoop } = setUp([A]);
     await settle();
     announce(A, { term: 1, address: A, ready: true });
     connections.handle({
@@ -297,14 +292,8 @@ t.test(
     await clock.advance(3000);
     t.equal(heartbeats().length, 2);
 
-    connections.handle({
-      type: 'send',
-      address: A,
-      id: 5,
-      text: '{"id":5}',
-      timeoutMs: 60_000,
-      stream: true,
-    });
+    // If the manager answers no heartbeat, the worker closes the connection and ends its streams.
+    send(A, 5, { timeoutMs: 60_000, stream: true });
     connections.handle({
       type: 'heartbeat',
       config: { address: A, nodeId: 'n1', session: 8, intervalMs: 1000, silenceMs: 6000 },
@@ -330,6 +319,7 @@ t.test(
 
     const asked = () => socketTo(B).sent.filter((message) => 'hello' in message).length;
     let answered = 0;
+    /** Counts the `hello` messages to the follower B during `ms`, and answers each of them. */
     const countProbes = async (ms: number): Promise<number> => {
       const before = asked();
       for (const endMs = clock.nowMs() + ms; clock.nowMs() < endMs; await clock.advance(500)) {
@@ -348,6 +338,7 @@ t.test(
     });
     const registered = await countProbes(60_000);
 
+    // A registered worker probes about every 15 s, and an unregistered worker every 5 s.
     t.ok(registered >= 3 && registered <= 6, `${registered} times`);
     t.ok(unregistered > 2 * registered, `${unregistered} times`);
     t.equal(sockets.length, 2, 'no connection was closed');
@@ -357,32 +348,18 @@ t.test(
 t.test(
   'calls are answered once, streams run until they end, and a broken connection fails pending calls',
   async (t) => {
-    const { clock, connections, socketTo, emitted } = setUp([A]);
+    const { clock, send, socketTo, emitted } = setUp([A]);
     const eventsOf = (id: number) =>
       emitted.filter(
         (event) => (event.type === 'text' || event.type === 'broken') && event.id === id,
       );
 
-    connections.handle({
-      type: 'send',
-      address: A,
-      id: 1,
-      text: '{"id":1}',
-      timeoutMs: 1000,
-      stream: false,
-    });
+    send(A, 1, { timeoutMs: 1000, stream: false });
     t.match(eventsOf(1), [{ type: 'broken', sent: false }], 'the connection is not open yet');
 
     await settle();
-    for (const id of [2, 3, 4, 5])
-      connections.handle({
-        type: 'send',
-        address: A,
-        id,
-        text: `{"id":${id}}`,
-        timeoutMs: 1000,
-        stream: id > 3,
-      });
+    // 2 and 3 are plain calls, and 4 and 5 are streams. Only 2 and 4 get a response.
+    for (const id of [2, 3, 4, 5]) send(A, id, { timeoutMs: 1000, stream: id > 3 });
 
     const { events } = socketTo(A);
     events.onText('{"id":2,"response":{"x":1}}');
@@ -399,14 +376,7 @@ t.test(
     events.onText('{"id":4,"update":{}}');
     t.equal(eventsOf(4).length, 3);
 
-    connections.handle({
-      type: 'send',
-      address: A,
-      id: 6,
-      text: '{"id":6}',
-      timeoutMs: 1000,
-      stream: false,
-    });
+    send(A, 6, { timeoutMs: 1000, stream: false });
     events.onClosed('reset');
     t.match(eventsOf(6), [{ type: 'broken', sent: true, reason: 'reset' }]);
   },
@@ -462,6 +432,7 @@ t.test('a worker that registers sends heartbeats, and does not claim its node ye
   await settle();
   announce(A, { term: 1, address: A, ready: true });
 
+  // Session 0 means that the worker has not registered yet.
   const heartbeat = { nodeId: 'n', session: 0, incarnation: 'i' };
   const config = { ...heartbeat, address: A, intervalMs: 1000, silenceMs: 6000 };
   connections.handle({ type: 'heartbeat', config });
@@ -475,6 +446,7 @@ t.test('a worker that registers sends heartbeats, and does not claim its node ye
 t.test("a connection keeps its place in a busy manager's queue, but not for ever", async (t) => {
   const { clock, socketTo } = setUp([A], { slow: new Set([A]) });
   const socket = socketTo(A);
+  // The manager's machine accepts the connection, but the manager does not answer yet.
   socket.events.onAccepted?.();
 
   await clock.advance(29_000);
@@ -491,6 +463,7 @@ t.test('a worker that was stalled reads its sockets before it closes them', asyn
   const config = { address: A, nodeId: 'n', session: 7, intervalMs: 1000, silenceMs: 6000 };
   connections.handle({ type: 'heartbeat', config });
 
+  // The timers of ten seconds fire at once, before the waiting message is read.
   clock.jump(10_000);
   announce(A, { term: 1, address: A, ready: true });
   await settle();
@@ -498,7 +471,7 @@ t.test('a worker that was stalled reads its sockets before it closes them', asyn
 });
 
 t.test(
-  'behind one address a worker is relayed at once, and follows no weaker address',
+  'behind a proxy, a worker is relayed at once, and does not change from HTTPS to HTTP',
   async (t) => {
     const secure = setUp(['https://proxy']);
     const refused = setUp([B], { refused: new Set([A]) });
@@ -523,22 +496,26 @@ t.test(
 );
 
 t.test(
-  'behind one address a worker leaves a manager that hangs or is cut off, within its lease',
+  'behind a proxy, a worker leaves a manager that hangs or is cut off, within its lease',
   async (t) => {
     const address = 'https://proxy';
-    for (const trouble of ['hangs', 'is cut off', 'sends a long message']) {
+    for (const { trouble, leader, sendsBytes, isLeft } of [
+      { trouble: 'hangs', leader: A, sendsBytes: false, isLeft: true },
+      { trouble: 'is cut off', leader: null, sendsBytes: true, isLeft: true },
+      { trouble: 'sends a long message', leader: A, sendsBytes: true, isLeft: false },
+    ]) {
       const { clock, connections, announce, socketTo } = setUp([address]);
       await settle();
       const first = socketTo(address);
       const config = { address, nodeId: 'n', session: 1, intervalMs: 1500, silenceMs: 6000 };
       connections.handle({ type: 'heartbeat', config });
 
-      announce(address, { term: 1, address: trouble === 'is cut off' ? null : A, ready: false });
+      announce(address, { term: 1, address: leader, ready: false });
       for (let step = 0; step < 4; step++) {
         await clock.advance(800);
-        if (trouble !== 'hangs') first.events.onBytes?.();
+        if (sendsBytes) first.events.onBytes?.();
       }
-      t.equal(first.closed, trouble !== 'sends a long message', trouble);
+      t.equal(first.closed, isLeft, trouble);
     }
   },
 );

@@ -1,4 +1,8 @@
-/** The executors of programs and of handlers, each called directly, without a worker. */
+/**
+ * The executors of programs and of handlers, each called directly, without a worker.
+ *
+ * The arguments of an attempt's `stop` are the reason and the grace period in milliseconds.
+ */
 import { chmodSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
@@ -40,7 +44,7 @@ const sh = (script: string, env: Record<string, string> = {}): Assignment =>
 /** Hooks for one attempt. */
 const hooks = (): ExecutorHooks => ({ progress() {}, output: new AttemptOutput() });
 
-function exec(t: Test, environment?: { readonly [name: string]: string | undefined }) {
+function openExec(t: Test, environment?: { readonly [name: string]: string | undefined }) {
   const executor = createExecExecutor({
     nodeId: 'node-9',
     clock: systemClock,
@@ -54,7 +58,7 @@ function exec(t: Test, environment?: { readonly [name: string]: string | undefin
 t.setTimeout(300_000);
 
 t.test('exec: passes the environment, and returns the exit code and the output', async (t) => {
-  const executor = exec(t, {
+  const executor = openExec(t, {
     PATH: process.env['PATH'],
     HOME: '/home/x',
     CUDA_VISIBLE_DEVICES: '2',
@@ -109,7 +113,7 @@ t.test('exec: passes the environment, and returns the exit code and the output',
 });
 
 t.test('exec: a program that cannot start fails with the reason', async (t) => {
-  const executor = exec(t);
+  const executor = openExec(t);
   const dir = folder(t);
   const file = join(dir, 'no-program');
   writeFileSync(file, 'data');
@@ -161,7 +165,7 @@ function isOutputOf(
 }
 
 t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', async (t) => {
-  const executor = exec(t);
+  const executor = openExec(t);
   const { result } = await executor.start(
     sh('i=0; while [ $i -lt 30000 ]; do echo "line $i ü"; i=$((i+1)); done'),
     hooks(),
@@ -175,7 +179,9 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
   );
   t.match(result.output, /line 29999 ü\n$/);
   t.notMatch(result.output, /\ufffd/);
+});
 
+t.test('an output ring keeps its last bytes, and knows their offset', async (t) => {
   const ring = new OutputRing(16);
   const text = (): string => ring.output().bytes.toString();
   const write = (content: string): void => ring.write('stdout', Buffer.from(content));
@@ -192,32 +198,36 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
 
   write('漢字漢字漢字漢字');
   t.equal(text(), '字漢字漢字', 'a character that lost its first byte is dropped');
+});
 
-  // For any sequence of writes, the result is the tail of the output, and each byte keeps its
-  // stream.
-  let whole: [string, string][] = [];
-  const other = new OutputRing(100);
+t.test('an output ring has the tail of any writes, and each byte keeps its stream', async (t) => {
+  // The model has the last 100 letters. The writes vary in letter, length and stream.
+  let model: [string, string][] = [];
+  const ring = new OutputRing(100);
   for (let at = 0; at < 500; at++) {
     const chunk = String.fromCharCode(97 + (at % 26)).repeat((at * 7) % 230);
     const stream = at % 3 === 0 ? 'stderr' : 'stdout';
-    whole = [...whole, ...[...chunk].map((letter): [string, string] => [letter, stream])].slice(
+    model = [...model, ...[...chunk].map((letter): [string, string] => [letter, stream])].slice(
       -100,
     );
-    other.write(stream, Buffer.from(chunk));
-    const output = other.output();
+    ring.write(stream, Buffer.from(chunk));
+    const output = ring.output();
 
-    const [begin, end] = [other.begin + (at % 7), other.total - (at % 5)];
+    // Also compare a slice that omits a few bytes at each end.
+    const [begin, end] = [ring.begin + (at % 7), ring.total - (at % 5)];
     if (begin < end) {
-      const part = other.slice(begin, end);
-      const wanted = whole.slice(
-        begin - other.total + whole.length,
-        end - other.total + whole.length,
+      const part = ring.slice(begin, end);
+      const wanted = model.slice(
+        begin - ring.total + model.length,
+        end - ring.total + model.length,
       );
       if (!isOutputOf(part, wanted)) t.fail(`a part differs after ${at} writes`);
     }
-    if (!isOutputOf(output, whole)) t.fail(`differs after ${at} writes`);
+    if (!isOutputOf(output, model)) t.fail(`differs after ${at} writes`);
   }
+});
 
+t.test('an output ring keeps a limited number of segments', async (t) => {
   // If the stream changes with every byte, the limit on segments decides how much is kept.
   const alternating = new OutputRing(1 << 16);
   for (let at = 0; at < 30_000; at++)
@@ -233,7 +243,7 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
 });
 
 /** An executor of these handlers on a manual clock, which records its log and all progress. */
-function handlers(table: Handlers) {
+function openHandlers(table: Handlers) {
   const clock = new ManualClock();
   const logged: string[] = [];
   const logger: Logger = { log: (_level, message) => logged.push(message), child: () => logger };
@@ -249,15 +259,15 @@ function handlers(table: Handlers) {
 
 t.test('handler: receives its input and context, and returns a result', async (t) => {
   const seen: unknown[] = [];
-  const { start, progress, clock } = handlers({
+  const { start, progress, clock } = openHandlers({
     echo: (input) => input,
-    late: async (input, { taskId, epoch, attempt, log, progress: tell }) => {
+    late: async (input, { taskId, epoch, attempt, log, progress: report }) => {
       log('begins');
       setImmediate(() => log('too late'));
       seen.push([taskId, epoch, attempt]);
-      tell(0.5, 'half');
-      tell(7);
-      tell(Number.NaN, 'x'.repeat(5000));
+      report(0.5, 'half');
+      report(7);
+      report(Number.NaN, 'x'.repeat(5000));
       return { got: input, at: new Date(0), nothing: undefined };
     },
     nothing: () => {},
@@ -273,6 +283,7 @@ t.test('handler: receives its input and context, and returns a result', async (t
   t.strictSame(late.result.payload, '{"got":"in","at":"1970-01-01T00:00:00.000Z"}');
   t.equal(late.result.output, 'begins\n', 'its log is the output');
   t.same(seen, [['task-1', 7, 2]]);
+  // Each entry is [fraction, message, data]. 7 is no fraction, so it counts as data.
   t.match(progress, [
     [0.5, 'half', undefined],
     [null, null, 7],
@@ -287,7 +298,7 @@ t.test('handler: receives its input and context, and returns a result', async (t
 t.test('handler: exceptions, unknown names and non-JSON results fail the attempt', async (t) => {
   const circle: Record<string, unknown> = {};
   circle['self'] = circle;
-  const { start } = handlers({
+  const { start } = openHandlers({
     sync: () => {
       throw new TypeError('not like this', { cause: new Error('because') });
     },
@@ -308,26 +319,27 @@ t.test('handler: exceptions, unknown names and non-JSON results fail the attempt
     set: () => ({ at: new Date(), rows: [{ ids: new Set([1]) }] }),
   });
 
-  const error = async (name: string): Promise<string | null> => {
+  const expectFailure = async (name: string): Promise<string | null> => {
     const end = await start(name).done;
     t.equal(end.state, 'failed', name);
     return end.result.error;
   };
 
-  t.equal(await error('sync'), 'TypeError: not like this, caused by Error: because');
-  t.match(await error('async'), /threw a string/);
-  t.match(await error('weird'), /cannot be described/);
-  t.match(await error('circle'), /cannot be written as JSON: .*circular/);
-  t.match(await error('big'), /BigInt/);
-  t.match(await error('fn'), /it is a function/);
-  t.match(await error('huge'), /1048579 bytes of JSON; at most 1048576/);
-  t.match(await error('wide'), /1500002 bytes/);
-  t.match(await error('absent'), /handlerNotFound: .*'absent'; it has async, big, circle/);
-  t.match(await error('toString'), /handlerNotFound/);
+  t.equal(await expectFailure('sync'), 'TypeError: not like this, caused by Error: because');
+  t.match(await expectFailure('async'), /threw a string/);
+  t.match(await expectFailure('weird'), /cannot be described/);
+  t.match(await expectFailure('circle'), /cannot be written as JSON: .*circular/);
+  t.match(await expectFailure('big'), /BigInt/);
+  t.match(await expectFailure('fn'), /it is a function/);
+  // The sizes include two quotes, and 漢 takes three bytes.
+  t.match(await expectFailure('huge'), /1048579 bytes of JSON; at most 1048576/);
+  t.match(await expectFailure('wide'), /1500002 bytes/);
+  t.match(await expectFailure('absent'), /handlerNotFound: .*'absent'; it has async, big, circle/);
+  t.match(await expectFailure('toString'), /handlerNotFound/);
 
   t.equal((await start('nan').done).result.payload, 'null', 'NaN becomes null, as in JSON');
   t.equal((await start('response').done).state, 'succeeded');
-  t.match(await error('map'), /value is an instance of Map/);
+  t.match(await expectFailure('map'), /value is an instance of Map/);
   t.match((await start('set').done).result, {
     error: /value.rows.0.ids is an instance of Set/,
     nonRetryable: true,
@@ -350,7 +362,7 @@ t.test('handler: whatever it returns or throws ends only its own attempt', async
     return value;
   };
 
-  const { start } = handlers({
+  const { start } = openHandlers({
     thenGetter: () => ({
       // biome-ignore lint/suspicious/noThenProperty: a thenable is what is tested
       get then() {
@@ -396,25 +408,28 @@ t.test('handler: whatever it returns or throws ends only its own attempt', async
     deepEnough: async () => deep(64),
   });
 
-  const error = async (name: string): Promise<string | null> => {
+  const expectFailure = async (name: string): Promise<string | null> => {
     const end = await start(name).done;
     t.equal(end.state, 'failed', name);
     return end.result.error;
   };
 
-  t.match(await error('thenGetter'), /no then here/);
-  t.match(await error('proxy'), /no look inside/);
-  t.match(await error('promised'), /cannot be written as JSON: Error: no look inside/);
-  t.match(await error('thenThrows'), /not yet/);
-  t.match(await error('strangeReason'), /cannot be described/);
-  t.match(await error('strangeCause'), /Error: odd/);
-  t.match(await error('getter'), /cannot be written as JSON: Error: no name/);
-  t.match(await error('toJson'), /cannot be written as JSON: .*cannot be described/);
-  t.match(await error('toJsonProxy'), /cannot be written as JSON: .*cannot be described/);
-  t.match(await error('inner'), /BigInt/);
+  t.match(await expectFailure('thenGetter'), /no then here/);
+  t.match(await expectFailure('proxy'), /no look inside/);
+  t.match(await expectFailure('promised'), /cannot be written as JSON: Error: no look inside/);
+  t.match(await expectFailure('thenThrows'), /not yet/);
+  t.match(await expectFailure('strangeReason'), /cannot be described/);
+  t.match(await expectFailure('strangeCause'), /Error: odd/);
+  t.match(await expectFailure('getter'), /cannot be written as JSON: Error: no name/);
+  t.match(await expectFailure('toJson'), /cannot be written as JSON: .*cannot be described/);
+  t.match(await expectFailure('toJsonProxy'), /cannot be written as JSON: .*cannot be described/);
+  t.match(await expectFailure('inner'), /BigInt/);
   // Up to Node 24 JSON.stringify runs out of stack here; Node 26 writes any depth.
-  t.match(await error('endless'), /cannot be written as JSON: .*stack|nests deeper than 64 levels/);
-  t.match(await error('tooDeep'), /nests deeper than 64 levels/);
+  t.match(
+    await expectFailure('endless'),
+    /cannot be written as JSON: .*stack|nests deeper than 64 levels/,
+  );
+  t.match(await expectFailure('tooDeep'), /nests deeper than 64 levels/);
 
   t.match(await start('deepEnough').done, {
     state: 'succeeded',
@@ -433,7 +448,7 @@ t.test(
     const reasons: unknown[] = [];
     const owners: unknown[] = [];
     let release: () => void = () => {};
-    const { start, clock, logged, progress } = handlers({
+    const { start, clock, logged, progress } = openHandlers({
       listens: (_input, { signal }) =>
         new Promise((_resolve, reject) => {
           signal.addEventListener('abort', () => {
@@ -467,6 +482,7 @@ t.test(
       t.equal((await attempt.done).state, state);
       const seen = reasons.pop();
       t.ok(seen instanceof StoppedError && seen.reason === reason);
+      // 7 is the epoch of every assignment in this file.
       t.equal(owners.pop(), 7, 'an exception in an abort listener is attributed to this attempt');
     }
     t.equal(clock.pending, 0, 'the grace timers are gone');
@@ -487,6 +503,7 @@ t.test(
     t.match(await ignores.done, { state: 'timedOut', result: { error: 'timed out after 250 ms' } });
     t.match(logged, [/ignores its signal/]);
 
+    // After the attempt has ended, neither its progress nor another stop has any effect.
     release();
     await settle();
     t.same(progress, []);
@@ -501,7 +518,7 @@ t.test('handler: a second stop can shorten the grace period, but not extend it',
     { first: 'preempted', secondGraceMs: 1000, remainingMs: 400 },
     { first: 'timeout', secondGraceMs: 100, remainingMs: 100 },
   ] as const) {
-    const { start, clock } = handlers({ ignores: () => new Promise(() => {}) });
+    const { start, clock } = openHandlers({ ignores: () => new Promise(() => {}) });
     const attempt = start('ignores');
     const hasEnded = () =>
       Promise.race([attempt.done.then(() => true), settle().then(() => false)]);

@@ -24,34 +24,38 @@ function createMachine(groups: Record<string, string>) {
     void watch
       .wait(id, new AbortController().signal)
       .then((hasExited) => hasExited && exited.push(id));
+  /** Lets a second pass, and returns the containers whose exit has been noticed so far. */
   const listExited = async (): Promise<string[]> => {
     await new Promise(setImmediate);
     await clock.advance(1000);
     await new Promise(setImmediate);
     return exited;
   };
-  return { machine, begin: watchContainer, listExited };
+  return { machine, watchContainer, listExited };
 }
 
 t.test('the end of a sandbox inside a container is not the exit of the container', async (t) => {
+  // Process 20 is the container's first process, and 10 is the first process of its sandbox.
   const groups: Record<string, string> = { 10: '/docker/web', 20: '/docker/web' };
-  const { begin: watchContainer, listExited } = createMachine(groups);
+  const { watchContainer, listExited } = createMachine(groups);
   watchContainer('web');
 
   delete groups[10];
   t.same(await listExited(), []);
 
+  // The container has ended, and another process has got its pid.
   groups[20] = '/a-later-process';
   t.same(await listExited(), ['web']);
 });
 
 t.test('neither an error nor an invisible process counts as an exit', async (t) => {
-  const { machine, begin: watchContainer, listExited } = createMachine({ 10: '/docker/web' });
+  const { machine, watchContainer, listExited } = createMachine({ 10: '/docker/web' });
   machine.errorCode = 'EMFILE';
   watchContainer('web');
   watchContainer('invisible');
   t.same(await listExited(), []);
 
+  // Unlike EMFILE, this error says that the process is gone.
   machine.errorCode = 'ESRCH';
   t.same(await listExited(), ['web']);
 });
@@ -59,11 +63,10 @@ t.test('neither an error nor an invisible process counts as an exit', async (t) 
 t.test(
   'the containers of one outage share a search, and the next outage has its own',
   async (t) => {
-    const {
-      machine,
-      begin: watchContainer,
-      listExited,
-    } = createMachine({ 10: '/docker/web', 20: '/docker/db' });
+    const { machine, watchContainer, listExited } = createMachine({
+      10: '/docker/web',
+      20: '/docker/db',
+    });
     watchContainer('web');
     watchContainer('db');
     await listExited();

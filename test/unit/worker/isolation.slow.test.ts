@@ -1,5 +1,8 @@
 /**
  * The user, scratch directory and common limits of programs. `make check ONLY=systemd` covers cgroup v2.
+ *
+ * The *isolation* is how a worker finds all processes of an attempt: through a PID `namespace`,
+ * through the process `tree` below a supervisor, or through a process `group`.
  */
 import { execFileSync } from 'node:child_process';
 import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -26,6 +29,8 @@ import { containing } from '../../pattern.js';
 import { folder, waitUntil } from './programs.js';
 
 const isRoot = process.getuid?.() === 0;
+/** A user without an account, in a cluster that is not for development. */
+const chooseOtherUser = () => chooseExecUser('54321', false);
 const needsRoot = { skip: isRoot ? false : 'needs root' };
 
 /**
@@ -49,6 +54,7 @@ async function openShell(t: Test, options: Partial<ExecOptions>) {
     return null;
   }
 
+  // `memoryMiB` is the task's request, or 0 for none.
   return (script: string, memoryMiB = 0) =>
     executor.start(
       {
@@ -68,7 +74,7 @@ for (const isolation of ISOLATION_MODES) {
     `${isolation}: programs run as another user, in a scratch directory`,
     needsRoot,
     async (t) => {
-      const start = await openShell(t, { isolation, user: chooseExecUser('54321', false) });
+      const start = await openShell(t, { isolation, user: chooseOtherUser() });
       if (start === null) return;
       const output = async (script: string) => (await start(script).done).result.output.trim();
 
@@ -79,9 +85,12 @@ for (const isolation of ISOLATION_MODES) {
       t.match(await output('cat /proc/$PPID/environ'), /Permission denied/);
       t.match(
         await output('cat /proc/self/status'),
+        // All user and group ids have changed, and no other group or capability is left.
         /Uid:(\t54321){4}\nGid:(\t54321){4}\n.*Groups:\s+(54321 )?\n.*CapPrm:\t0+\n/s,
       );
 
+      // The script makes its scratch directory hard to remove: it adds a link that leads outside,
+      // and takes away all permissions.
       const printed = await output(
         `[ $PWD = $TMPDIR ] && mkdir -p a/b/c && ln -s ${shared} link && chmod 0 a/b a . && echo $USER $PWD $HOME $TMPDIR`,
       );
@@ -90,6 +99,7 @@ for (const isolation of ISOLATION_MODES) {
       await waitUntil('the scratch directory is removed', () => !existsSync(scratch));
       t.strictSame(readdirSync(shared), ['key'], 'links are not followed');
 
+      // This script runs until SIGTERM, and then prints its scratch directory.
       const cancelled = start(
         `touch $TMPDIR/file; trap 'echo $PWD; exit' TERM; touch ${shared}/started; while :; do sleep 1 & wait; done`,
       );
@@ -112,14 +122,16 @@ for (const isolation of ISOLATION_MODES) {
       if (limits === null)
         return void t.pass('limits', { skip: 'needs writable control groups of version 1' });
       t.teardown(() => limits.close());
-      const start = await openShell(t, { isolation, limits, user: chooseExecUser('54321', false) });
+      const start = await openShell(t, { isolation, limits, user: chooseOtherUser() });
       if (start === null) return;
 
+      // `allocate(MiB, seconds)` holds memory. With `| cat`, the script's exit code hides the kill.
       t.match(await start(`${allocate(40)} | cat`, 16).done, {
         state: 'failed',
         result: { error: /^outOfMemory: it took more than the 16 MiB/ },
       });
 
+      // 100 MiB exceed the shared limit of 64 MiB, whatever the task has requested.
       for (const memoryMiB of [0, 200])
         t.match(await start(`${allocate(100)} | cat`, memoryMiB).done, {
           state: 'failed',
@@ -153,6 +165,7 @@ t.test('a worker that was started without HOME and USER still sets them', async 
 t.test('a new worker removes the scratch directories of a dead one only', async (t) => {
   const live = new ScratchDirectories('orphans', null, silentLogger).create();
   t.teardown(() => rmSync(live, { recursive: true }));
+  // A directory's name identifies its worker process. No process has this pid.
   const orphan = live.replace(OWN_PROCESS_KEY, '99999999.1');
   mkdirSync(join(orphan, 'a'), { recursive: true });
 
@@ -222,6 +235,7 @@ t.test('a worker switches users by default, or warns that it cannot', async (t) 
 
     chmodSync(secrets, 0o711);
     t.match((await open({ secrets })).warnings, containing(`can read ${secrets}`));
+    // For the rest of the test, pretend not to be root.
     t.capture(process as { getuid(): number }, 'getuid', () => 1000);
   } else t.pass('a worker that runs as root', { skip: 'needs root' });
 
@@ -240,6 +254,8 @@ t.test("a kill at a container's limit is attributed only on evidence", async (t)
     writeFileSync(join(directory, 'memory.events'), `oom_kill ${count}\n`);
   setKills(1);
   const limit = SharedMemoryLimit.open(cgroup) as SharedMemoryLimit;
+  // Programs share the limit of the worker's container, which only counts its kills. `create`
+  // begins to watch one program.
   const [victim, bystander] = [limit.create(), limit.create()];
 
   // The argument of `outOfMemory` says whether the program itself was killed.
@@ -265,6 +281,7 @@ t.test('a pipeline does not succeed after a kill that nothing explains', async (
   const directory = folder(t);
   const limits = SharedMemoryLimit.open({ version: 2, mount: directory, directory });
   const start = await openShell(t, { limits });
+  // A second program is running, so the kill that the script fakes could have hit either.
   limits?.create();
 
   t.match(await start?.(`echo oom_kill 1 > ${directory}/memory.events | cat`).done, {

@@ -28,6 +28,7 @@ import { packageRoot } from '../../support/package-root.js';
 import { folder, isRunning, waitUntil } from './programs.js';
 
 t.test('the worker finds its own control group', async (t) => {
+  /** Builds /proc/self/mountinfo. The second argument of `parseCgroupPath` is /proc/self/cgroup. */
   const mounts = (...lines: string[]) =>
     lines.map((line, i) => `${30 + i} 25 0:${i} ${line}`).join('\n');
   const v1 = mounts(
@@ -73,6 +74,7 @@ t.test('the smallest limit of a control group and its ancestors applies', async 
   const directory = join(mount, 'pod', 'container');
   mkdirSync(directory, { recursive: true });
   const put = (path: string, text: string) => writeFileSync(join(mount, path), `${text}\n`);
+  /** The limits as [bytes, millicores]. The CPU limit is the quota divided by the period. */
   const limits = (version: 1 | 2) =>
     (['memory', 'cpu'] as const).map((controller) =>
       readEffectiveLimit(controller, { version, mount, directory }),
@@ -86,6 +88,7 @@ t.test('the smallest limit of a control group and its ancestors applies', async 
   put('pod/cpu.max', 'max 100000');
   t.same(limits(2), [768 << 20, 1500]);
 
+  // Version 1 shows "unlimited" as this number for memory, and as -1 for CPU.
   put('memory.limit_in_bytes', '9223372036854771712');
   put('pod/container/memory.limit_in_bytes', String(64 << 20));
   put('pod/cpu.cfs_quota_us', '50000');
@@ -110,6 +113,7 @@ t.test('cgroup v2: the worker moves into its own group, and creates sibling grou
     ['memory.max', 'cpu.max'].map((name) => readFileSync(join(directory, name), 'utf8')),
     [String(64 << 20), '50000 100000'],
   );
+  // The argument says whether the program itself was killed. The result says whose limit was hit.
   t.equal(group.outOfMemory(false), null);
 
   writeFileSync(join(directory, 'memory.events'), 'low 0\nmax 12\noom 1\noom_kill 2\n');
@@ -120,7 +124,7 @@ t.test('cgroup v2: the worker moves into its own group, and creates sibling grou
  * Creates a control group as systemd or a container engine would. Returns null if this machine does
  * not allow it.
  */
-function serviceGroup(): { readonly memory: string; readonly cpu: string } | null {
+function createServiceGroup(): { readonly memory: string; readonly cpu: string } | null {
   const memory = findOwnCgroup('memory');
   const cpu = findOwnCgroup('cpu');
   if (process.getuid?.() !== 0 || memory?.version !== 1 || cpu?.version !== 1) return null;
@@ -135,7 +139,7 @@ function serviceGroup(): { readonly memory: string; readonly cpu: string } | nul
 }
 
 slow.test('real control groups limit programs to the resources that they requested', async (t) => {
-  const service = serviceGroup();
+  const service = createServiceGroup();
   if (service === null)
     return void t.pass('limits', { skip: 'needs root, and control groups of version 1' });
   t.teardown(async () => {
@@ -170,6 +174,7 @@ slow.test('real control groups limit programs to the resources that they request
       limits,
     });
     let epoch = 0;
+    /** Runs a Perl script with these requests. 0 means no limit. */
     const run = (script: string, memoryMiB: number, cpuMillis = 0) =>
       executor.start(
         {
@@ -185,6 +190,7 @@ slow.test('real control groups limit programs to the resources that they request
       ).done;
 
     // The process that exceeds the limit is a child of the program.
+    // Both tasks request 64 MiB. One allocates 200 MiB, and the other 20 MiB.
     const [greedy, modest] = await Promise.all([
       run(
         'system "perl", "-e", q{my $x = "x" x (200 << 20); print "had it"}; exit(($? & 127) || 1)',
@@ -215,6 +221,7 @@ slow.test('real control groups limit programs to the resources that they request
     );
     t.ok(Number(throttled.result.output) > 1.5, `${isolation}: ${throttled.result.output} s`);
 
+    // A task that requests nothing runs too.
     t.match(
       await executor.start(
         {
@@ -237,6 +244,7 @@ slow.test('real control groups limit programs to the resources that they request
   // A worker in a container or a systemd unit offers its own limits as capacity.
   writeFileSync(join(service.memory, 'memory.limit_in_bytes'), String(768 << 20));
   writeFileSync(join(service.cpu, 'cpu.cfs_quota_us'), '50000');
+  // The shell joins both groups (0 means the writing process), and then becomes Node.js.
   const inside = [
     '-c',
     'echo 0 > "$0/cgroup.procs"; echo 0 > "$1/cgroup.procs"; exec "$2" --input-type=module -e "$3"',
@@ -268,10 +276,11 @@ slow.test('real control groups limit programs to the resources that they request
     },
   );
   await new Promise((resolve) => host.stdout.once('data', resolve));
-  t.equal(groups().length, 2);
+  t.equal(groups().length, 2, 'one for memory, and one for CPU');
 
   host.kill('SIGKILL');
   await waitUntil('it is gone', () => !isRunning(host.pid as number));
+  // The constructor begins the cleanup.
   new CgroupLimits(systemClock, { cgroups });
   await waitUntil('its groups are removed', () => groups().length === 0);
 

@@ -1,4 +1,9 @@
-/** The output of attempts: in memory, on disk, and when it is read. */
+/**
+ * The output of attempts: in memory, on disk, and when it is read.
+ *
+ * An *epoch* is the number that identifies an attempt. In a response, `from` and `to` are byte
+ * offsets, and `outputSegments` has the lengths of alternating stretches of stdout and stderr.
+ */
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { splitByStream } from '../../../src/client/output.js';
@@ -6,34 +11,53 @@ import type { LogResponse } from '../../../src/protocol/schemas/logs.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
 import { TaskLogs } from '../../../src/worker/task/logs.js';
-import t from '../../exact-tap.js';
+import t, { type Test } from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { assignment } from './helpers.js';
 import { folder } from './programs.js';
 
 const HOUR_MS = 3_600_000;
+/** The second argument of `TaskLogs.end`. By default, an attempt has succeeded. */
+const [SUCCEEDED, FAILED] = [true, false];
+
+/** A directory for logs. Each call of `startWorker` opens it as a new worker process would. */
+function createDisk(t: Test, maxBytes = 10 << 20) {
+  const clock = new ManualClock();
+  const directory = folder(t);
+  const startWorker = (): TaskLogs => {
+    const logs = new TaskLogs(clock, silentLogger);
+    logs.storeIn(directory, maxBytes);
+    t.teardown(() => logs.close());
+    return logs;
+  };
+  return { clock, directory, startWorker };
+}
+
+/** Reads once, without waiting for output. A negative `from` counts from the end. */
+const readPage = (logs: TaskLogs, epoch: number, from = 0): Promise<LogResponse> =>
+  logs.read({ taskId: assignment(epoch).taskId, epoch, from, waitMs: 0 });
 
 /**
  * Reads until the log ends or has nothing new. Returns the output of each stream, and the number of
  * lost bytes.
  */
 async function readAll(
-  read: (from: number) => Promise<LogResponse>,
-  begin = 0,
-): Promise<{ out: string; err: string; gone: number; finished: boolean }> {
+  logs: TaskLogs,
+  epoch: number,
+): Promise<{ out: string; err: string; lostBytes: number; finished: boolean }> {
   const [out, err]: [Buffer[], Buffer[]] = [[], []];
-  let gone = 0;
-  for (let from = begin; ; ) {
-    const response = await read(from);
+  let lostBytes = 0;
+  for (let from = 0; ; ) {
+    const response = await readPage(logs, epoch, from);
     if (response === null) throw new Error('the worker has no such log');
-    gone += response.from - from;
+    lostBytes += response.from - from;
     for (const { stream, bytes } of splitByStream(response))
       (stream === 'stdout' ? out : err).push(bytes);
     if (response.finished || response.to === from)
       return {
         out: Buffer.concat(out).toString(),
         err: Buffer.concat(err).toString(),
-        gone,
+        lostBytes,
         finished: response.finished,
       };
     from = response.to;
@@ -45,11 +69,13 @@ t.test(
   async (t) => {
     const clock = new ManualClock();
     const output = new AttemptOutput();
+    const waitMs = 1000;
     const answers: LogResponse[] = [];
-    void output.read(0, 1000, clock).then((response) => answers.push(response));
+    void output.read(0, waitMs, clock).then((response) => answers.push(response));
     await settle();
     t.same(answers, [], 'it waits');
 
+    // The write ends between the two bytes of ü.
     output.write('stdout', Buffer.from('grün').subarray(0, 3));
     await settle();
     t.match(
@@ -60,18 +86,18 @@ t.test(
 
     output.write('stdout', Buffer.from('grün').subarray(3));
     output.write('stderr', Buffer.from('!'));
-    t.match(await output.read(2, 1000, clock), {
+    t.match(await output.read(2, waitMs, clock), {
       from: 2,
       to: 6,
       output: 'ün!',
       outputSegments: [3, 1],
     });
 
-    const late = output.read(6, 1000, clock);
-    await clock.advance(1000);
+    const late = output.read(6, waitMs, clock);
+    await clock.advance(waitMs);
     t.match(await late, { from: 6, to: 6, output: '', finished: false });
 
-    const last = output.read(6, 1000, clock);
+    const last = output.read(6, waitMs, clock);
     output.end();
     t.match(await last, { from: 6, to: 6, finished: true });
     t.match(
@@ -82,7 +108,7 @@ t.test(
 
     t.match(
       await output.read(-2, 0, clock),
-      { from: 4, output: 'n!'.slice(0, 2), finished: true },
+      { from: 4, output: 'n!', finished: true },
       'the last bytes',
     );
 
@@ -91,178 +117,195 @@ t.test(
   },
 );
 
-t.test(
-  'output that exceeds the memory buffer is read from disk, and short output stays in memory',
-  async (t) => {
-    const clock = new ManualClock();
-    const logs = new TaskLogs(clock, silentLogger);
-    const directory = folder(t);
-    logs.storeIn(directory, 10 << 20);
-    t.teardown(() => logs.close());
-    const read = (epoch: number) => (from: number) =>
-      logs.read({ taskId: 'task-1', epoch, from, waitMs: 0 });
+t.test('output that fits into the memory buffer is not written to disk', async (t) => {
+  const { directory, startWorker } = createDisk(t);
+  const logs = startWorker();
 
-    const short = logs.begin(assignment(1, 'task-1'));
-    short.write('stdout', Buffer.alloc(OUTPUT_BYTES, 'x'));
-    t.same(readdirSync(directory), [], 'short output stays in memory');
-    logs.end(assignment(1, 'task-1'));
-    t.match(await readAll(read(1)), { out: 'x'.repeat(OUTPUT_BYTES), gone: 0, finished: true });
+  logs.begin(assignment(1)).write('stdout', Buffer.alloc(OUTPUT_BYTES, 'x'));
+  t.same(readdirSync(directory), []);
 
-    const long = logs.begin(assignment(2, 'task-1'));
-    const expected = { stdout: '', stderr: '' };
-    for (let i = 0; i < 30_000; i++) {
-      const stream = i % 3 === 0 ? 'stderr' : 'stdout';
-      const line = `${i} ü\n`;
-      expected[stream] += line;
-      long.write(stream, Buffer.from(line));
-    }
-    t.equal(readdirSync(directory).length, 3);
-    t.same(await readAll(read(2)), {
-      out: expected.stdout,
-      err: expected.stderr,
-      gone: 0,
-      finished: false,
-    });
-
-    logs.end(assignment(2, 'task-1'));
-    t.same(await readAll(read(2)), {
-      out: expected.stdout,
-      err: expected.stderr,
-      gone: 0,
-      finished: true,
-    });
-
-    const program = {
-      ...assignment(9, 'task-1'),
-      run: { type: 'exec' as const, argv: ['true'], env: {}, cwd: null },
-    };
-    logs.begin(program);
-    logs.end(program);
-    t.match(await read(9)(0), { output: '', finished: true }, 'a silent program has an empty log');
-
-    // The worker restarts.
-    const kept = logs.begin({ ...assignment(3, 'task-1'), logRetention: HOUR_MS });
-    kept.write('stderr', Buffer.from('in short'));
-    logs.end(assignment(3, 'task-1'));
-    const restarted = new TaskLogs(clock, silentLogger);
-    restarted.storeIn(directory, 10 << 20);
-    t.teardown(() => restarted.close());
-    const readLater = (epoch: number) => (from: number) =>
-      restarted.read({ taskId: 'task-1', epoch, from, waitMs: 0 });
-
-    t.same(await readAll(readLater(2)), {
-      out: expected.stdout,
-      err: expected.stderr,
-      gone: 0,
-      finished: true,
-    });
-    t.same(await readAll(readLater(3)), { out: '', err: 'in short', gone: 0, finished: true });
-    t.match(await readLater(3)(-5), {
-      from: 3,
-      output: 'short',
-      outputSegments: [0, 5],
-      finished: true,
-    });
-    t.equal(await restarted.read({ taskId: 'another', epoch: 3, from: 0, waitMs: 0 }), null);
-  },
-);
-
-t.test('logs on disk have a size limit, keep their end, and share the space', async (t) => {
-  const clock = new ManualClock();
-  const directory = folder(t);
-  const open = (): TaskLogs => {
-    const logs = new TaskLogs(clock, silentLogger);
-    logs.storeIn(directory, 2_000_000);
-    t.teardown(() => logs.close());
-    return logs;
-  };
-  const logs = open();
-
-  const outputs = new Map<number, AttemptOutput>();
-  /** Each line has 1000 bytes, and begins with its number. */
-  const toLine = (number: number): string => `${`${number}`.padEnd(999)}\n`;
-  const write = (epoch: number, lines: number, logRetention = 0): void => {
-    const output = outputs.get(epoch) ?? logs.begin({ ...assignment(epoch), logRetention });
-    outputs.set(epoch, output);
-    for (let left = lines; left > 0; left--)
-      output.write('stdout', Buffer.from(toLine(output.total / 1000)));
-  };
-
-  /** How many lines can be read, to the nearest 100. They must be the last ones. */
-  const countLines = async (epoch: number, from = logs): Promise<number> => {
-    const { out, gone } = await readAll((at) =>
-      from.read({ taskId: `t${epoch}`, epoch, from: at, waitMs: 0 }),
-    );
-    const lines = (outputs.get(epoch) as AttemptOutput).total / 1000 - gone / 1000;
-    t.ok(out === Array.from({ length: lines }, (_, i) => toLine(gone / 1000 + i)).join(''));
-    const used = readdirSync(directory).map((name) => statSync(join(directory, name)).size);
-    t.ok(used.reduce((sum, size) => sum + size) <= 2_000_000);
-    return Math.round(lines / 100) * 100;
-  };
-
-  const epochs = (): string[] =>
-    [...new Set(readdirSync(directory).map((name) => name.split('-')[0] as string))].sort();
-
-  write(1, 200);
-  logs.end(assignment(1), false);
-  write(2, 5000);
-  t.same([await countLines(1), await countLines(2)], [200, 1800], 'a long log spares a short one');
-
-  write(3, 5000);
-  t.same([await countLines(2), await countLines(3)], [900, 900], 'a later log gets its share');
-
-  write(4, 1200, HOUR_MS);
-  logs.end(assignment(4));
-  write(3, 5000);
-  t.equal(await countLines(4), 1200, 'a log with logRetention does not give way to one without');
-  t.equal(await countLines(3, open()), await countLines(3), 'the next process finds all parts');
-
-  for (const epoch of [2, 3]) logs.end(assignment(epoch));
-  write(5, 1000, HOUR_MS);
-  t.same(
-    [await countLines(4), await countLines(5)],
-    [800, 800],
-    'unless such logs have three quarters',
-  );
-
-  logs.end(assignment(5));
-  await clock.advance(130_000);
-  t.same(epochs(), ['4', '5'], 'a log without logRetention is deleted a minute after it ends');
-
-  await clock.advance(25 * HOUR_MS);
-  t.same(epochs(), []);
+  logs.end(assignment(1));
+  t.match(await readAll(logs, 1), { out: 'x'.repeat(OUTPUT_BYTES), lostBytes: 0, finished: true });
 });
 
-t.test('output that the cluster may not have survives the worker, within limits', async (t) => {
-  const clock = new ManualClock();
-  const directory = folder(t);
-  const open = (): TaskLogs => {
-    const logs = new TaskLogs(clock, silentLogger);
-    logs.storeIn(directory, 100_000);
-    t.teardown(() => logs.close());
-    return logs;
-  };
-  const logs = open();
-  const begin = (epoch: number): AttemptOutput => {
-    const output = logs.begin(assignment(epoch));
-    output.write('stdout', Buffer.from('begun'));
-    return output;
+t.test('longer output is read from disk, also after a restart', async (t) => {
+  const { directory, startWorker } = createDisk(t);
+  const logs = startWorker();
+
+  const output = logs.begin(assignment(1));
+  const written = { stdout: '', stderr: '' };
+  for (let i = 0; i < 30_000; i++) {
+    const stream = i % 3 === 0 ? 'stderr' : 'stdout';
+    const line = `${i} ü\n`;
+    written[stream] += line;
+    output.write(stream, Buffer.from(line));
+  }
+  const expected = { out: written.stdout, err: written.stderr, lostBytes: 0 };
+  t.equal(readdirSync(directory).length, 3, 'the bytes, their streams and their times');
+  t.same(await readAll(logs, 1), { ...expected, finished: false });
+
+  logs.end(assignment(1));
+  t.same(await readAll(logs, 1), { ...expected, finished: true });
+  t.same(await readAll(startWorker(), 1), { ...expected, finished: true });
+});
+
+t.test('a silent program has an empty log', async (t) => {
+  const logs = createDisk(t).startWorker();
+  const program = {
+    ...assignment(1),
+    run: { type: 'exec' as const, argv: ['true'], env: {}, cwd: null },
   };
 
+  logs.begin(program);
+  logs.end(program);
+  t.match(await readPage(logs, 1), { output: '', finished: true });
+});
+
+t.test('with logRetention, even short output survives a restart', async (t) => {
+  const { startWorker } = createDisk(t);
+  const logs = startWorker();
+  logs.begin({ ...assignment(1), logRetention: HOUR_MS }).write('stderr', Buffer.from('in short'));
+  logs.end(assignment(1));
+
+  const restarted = startWorker();
+  t.same(await readAll(restarted, 1), { out: '', err: 'in short', lostBytes: 0, finished: true });
+  t.match(await readPage(restarted, 1, -5), {
+    from: 3,
+    output: 'short',
+    outputSegments: [0, 5],
+    finished: true,
+  });
+  t.equal(await restarted.read({ taskId: 'another', epoch: 1, from: 0, waitMs: 0 }), null);
+});
+
+const LINE_BYTES = 1000;
+const toLine = (number: number): string => `${String(number).padEnd(LINE_BYTES - 1)}\n`;
+
+/**
+ * A worker whose logs share the space for about 2000 lines. When that space is full, a log loses
+ * its oldest part, which has at most 125 lines.
+ */
+function openSmallDisk(t: Test) {
+  const maxBytes = 2000 * LINE_BYTES;
+  const disk = createDisk(t, maxBytes);
+  const logs = disk.startWorker();
+  const outputs = new Map<number, AttemptOutput>();
+
+  /** Appends numbered lines to the log of an attempt. The first call begins the attempt. */
+  const writeLines = (epoch: number, count: number, { logRetention = 0 } = {}): void => {
+    const output = outputs.get(epoch) ?? logs.begin({ ...assignment(epoch), logRetention });
+    outputs.set(epoch, output);
+    for (let left = count; left > 0; left--)
+      output.write('stdout', Buffer.from(toLine(output.total / LINE_BYTES)));
+  };
+
+  /**
+   * Asserts that a log has lost only its first lines, and that the disk is within its limit. Returns
+   * how many lines are kept, to the nearest 100.
+   */
+  const checkKeptLines = async (epoch: number, source = logs): Promise<number> => {
+    const { out, lostBytes } = await readAll(source, epoch);
+    const lostLines = lostBytes / LINE_BYTES;
+    const keptLines = (outputs.get(epoch) as AttemptOutput).total / LINE_BYTES - lostLines;
+    t.ok(out === Array.from({ length: keptLines }, (_, i) => toLine(lostLines + i)).join(''));
+
+    const { directory } = disk;
+    const sizes = readdirSync(directory).map((name) => statSync(join(directory, name)).size);
+    t.ok(sizes.reduce((sum, size) => sum + size) <= maxBytes);
+    return Math.round(keptLines / 100) * 100;
+  };
+
+  return { ...disk, logs, writeLines, checkKeptLines };
+}
+
+t.test('long logs spare a short log, and share the remaining space equally', async (t) => {
+  const { logs, writeLines, checkKeptLines } = openSmallDisk(t);
+  const [short, long, later] = [1, 2, 3];
+  writeLines(short, 200);
+  logs.end(assignment(short), FAILED);
+
+  writeLines(long, 5000);
+  t.same([await checkKeptLines(short), await checkKeptLines(long)], [200, 1800]);
+
+  writeLines(later, 5000);
+  t.same([await checkKeptLines(long), await checkKeptLines(later)], [900, 900]);
+});
+
+t.test('a log with logRetention does not give way to an ordinary log', async (t) => {
+  const { logs, startWorker, writeLines, checkKeptLines } = openSmallDisk(t);
+  const [ordinary, retained] = [1, 2];
+  writeLines(ordinary, 2000);
+  writeLines(retained, 1200, { logRetention: HOUR_MS });
+  logs.end(assignment(retained));
+
+  writeLines(ordinary, 5000);
+  t.equal(await checkKeptLines(retained), 1200);
+  t.equal(
+    await checkKeptLines(ordinary, startWorker()),
+    await checkKeptLines(ordinary),
+    'the next process finds all parts',
+  );
+});
+
+t.test('logs with logRetention give way once they have three quarters of the space', async (t) => {
+  const { logs, writeLines, checkKeptLines } = openSmallDisk(t);
+  const [ordinary, first, second] = [1, 2, 3];
+  writeLines(ordinary, 300);
+  logs.end(assignment(ordinary));
+
+  writeLines(first, 1200, { logRetention: HOUR_MS });
+  logs.end(assignment(first));
+  writeLines(second, 1000, { logRetention: HOUR_MS });
+
+  // The two logs share the other 1700 lines, less the part that was dropped last.
+  t.equal(await checkKeptLines(ordinary), 300);
+  t.same([await checkKeptLines(first), await checkKeptLines(second)], [800, 800]);
+});
+
+t.test('a finished log is deleted after a minute, or after its logRetention', async (t) => {
+  const { clock, directory, logs, writeLines } = openSmallDisk(t);
+  // The name of each file begins with the epoch.
+  const listStoredEpochs = (): number[] =>
+    [...new Set(readdirSync(directory).map((name) => Number.parseInt(name, 10)))].sort();
+  const [ordinary, retained] = [1, 2];
+  writeLines(ordinary, 200);
+  writeLines(retained, 200, { logRetention: HOUR_MS });
+  for (const epoch of [ordinary, retained]) logs.end(assignment(epoch));
+  t.same(listStoredEpochs(), [ordinary, retained]);
+
+  // The worker looks for expired logs once a minute, so a deletion can take two minutes.
+  await clock.advance(130_000);
+  t.same(listStoredEpochs(), [retained]);
+
+  await clock.advance(25 * HOUR_MS);
+  t.same(listStoredEpochs(), []);
+});
+
+function beginShortLog(logs: TaskLogs, epoch: number): void {
+  logs.begin(assignment(epoch)).write('stdout', Buffer.from('begun'));
+}
+
+// The cluster stores the short output of a success with its result, but may lack other output.
+t.test('short output survives a restart, unless its attempt has succeeded', async (t) => {
+  const { clock, startWorker } = createDisk(t, 100_000);
+  const logs = startWorker();
   const [failed, running, succeeded] = [1, 2, 3];
-  for (const epoch of [failed, running, succeeded]) begin(epoch);
-  logs.end(assignment(failed), false);
+  for (const epoch of [failed, running, succeeded]) beginShortLog(logs, epoch);
+  logs.end(assignment(failed), FAILED);
   await clock.advance(HOUR_MS);
-  logs.end(assignment(succeeded), true);
+  logs.end(assignment(succeeded), SUCCEEDED);
 
-  const restarted = open();
-  const read = async (epoch: number) =>
-    (await restarted.read({ taskId: `t${epoch}`, epoch, from: 0, waitMs: 0 }))?.output;
+  const restarted = startWorker();
+  const read = async (epoch: number) => (await readPage(restarted, epoch))?.output;
   t.same(await Promise.all([failed, running, succeeded].map(read)), ['begun', 'begun', undefined]);
-  restarted.close();
+});
 
-  for (let epoch = 5; epoch < 1010; epoch++) begin(epoch);
-  for (let epoch = 2; epoch < 1010; epoch++) logs.end(assignment(epoch), false);
+t.test('the logs of at most 1000 failed attempts are kept, for a day', async (t) => {
+  const { clock, directory, startWorker } = createDisk(t, 100_000);
+  const logs = startWorker();
+
+  for (let epoch = 1; epoch < 1010; epoch++) beginShortLog(logs, epoch);
+  for (let epoch = 1; epoch < 1010; epoch++) logs.end(assignment(epoch), FAILED);
   t.equal(readdirSync(directory).length, 3 * 1000, 'at most 1000 logs, of three files each');
 
   await clock.advance(25 * HOUR_MS);

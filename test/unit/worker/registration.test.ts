@@ -1,6 +1,10 @@
 /**
  * How a worker registers its node, and what happens if two workers claim the same node. The cluster
  * is a fake, and time is virtual.
+ *
+ * `setUp` creates the worker n1, and `started` also starts it. `failure.error` is the error that
+ * has ended the worker, if any. `cluster.open` counts the open streams of assignments.
+ * `cluster.intercept` may replace the response to a call, or returns null to leave the call alone.
  */
 
 import { problem } from '../../../src/protocol/errors.js';
@@ -19,6 +23,7 @@ t.test('a start that keeps waiting says why, after 5 s and then every 30 s', asy
   const warnings = () =>
     logged.filter((line) => /^warn: .*cannot register.*name is in use/.test(line));
 
+  // The steps add up: the warnings are counted after 4, 10 and 45 seconds.
   for (const [ms, count] of [
     [4000, 0],
     [6000, 1],
@@ -50,6 +55,7 @@ t.test('the worker goes to the leader named in the last line of the stream', asy
 t.test('a worker does not mistake its own lost registration for another worker', async (t) => {
   const { clock, cluster, failure } = await started(t);
   for (let round = 0; round < 5; round++) {
+    // The node has a newer session, as after a registration whose response was lost.
     cluster.node('n1').session += 100;
     cluster.endStreams({ type: 'end', reason: 'sessionSuperseded', leader: null });
     await clock.until(() => cluster.open === 1, 'registered again', 5000);
@@ -67,11 +73,8 @@ t.test(
       await settle();
 
       const second = await setUp(t, { cluster, clock, seed: seed + 100 });
-      await clock.until(
-        () => second.worker.start() !== null && first.failure.error !== null,
-        'the first gives up',
-        20_000,
-      );
+      void second.worker.start();
+      await clock.until(() => first.failure.error !== null, 'the first gives up', 20_000);
       t.match(first.failure.error, {
         code: 'sessionSuperseded',
         message: /node n1 was taken over by another worker .*an id of its own/,
@@ -98,6 +101,7 @@ t.test('a failover during a takeover does not return the node to the older worke
   // failover.
   const second = await setUp(t, { cluster, clock, seed: 100, managers: ['http://m2:1'] });
   cluster.intercept = ({ name, input }) => {
+    // Wait for the first registration of the second worker, which has no session yet.
     if (name !== 'registerNode' || (input.body as { session?: number }).session !== undefined)
       return null;
     cluster.kill('http://m1:1');
@@ -105,11 +109,8 @@ t.test('a failover during a takeover does not return the node to the older worke
     return null;
   };
 
-  await clock.until(
-    () => second.worker.start() !== null && first.failure.error !== null,
-    'the first gives up',
-    20_000,
-  );
+  void second.worker.start();
+  await clock.until(() => first.failure.error !== null, 'the first gives up', 20_000);
   t.match(first.failure.error, { code: 'sessionSuperseded' });
 
   await clock.advance(10_000);
@@ -125,11 +126,8 @@ t.test(
     const { clock, cluster } = first;
     cluster.intercept = ({ name }) => (name === 'getRegistration' ? refusal('noLeader') : null);
     const second = await setUp(t, { cluster, clock, seed: 100 });
-    await clock.until(
-      () => second.worker.start() !== null && cluster.count('registerNode') === 2,
-      'the second registers',
-      20_000,
-    );
+    void second.worker.start();
+    await clock.until(() => cluster.count('registerNode') === 2, 'the second registers', 20_000);
 
     await clock.advance(10_000);
     t.equal(cluster.count('registerNode'), 2);

@@ -1,4 +1,12 @@
-/** The exclusive devices and the secrets that an attempt is given. */
+/**
+ * The exclusive devices and the secrets that an attempt is given.
+ *
+ * `started` starts the worker n1 in a fake cluster. `cluster.assign` gives the worker an attempt
+ * and returns its epoch, the number that identifies it. `cluster.ends` lists the reported outcomes.
+ * The handler `hold` runs until it is finished or aborted, and `deaf` ignores an abort. Each
+ * attempt of `hold` or `deaf` adds a *gate* to `gates` when it starts, through which the test can
+ * inspect and finish it.
+ */
 import { chmodSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
@@ -86,12 +94,14 @@ t.test('a worker uses only the GPUs that its environment shows', async (t) => {
   const gpuLines = ['aa', 'ab', 'cc', 'dd'].map(
     (id, index) => `GPU ${index}: A (UUID: GPU-${id})\n`,
   );
+  // The last GPU is partitioned into the instances MIG-x and MIG-y.
   const text = `${gpuLines.join('')}  MIG (UUID: MIG-x)\n  MIG (UUID: MIG-y)\n`;
   for (const [cuda, nvidia, expected] of [
     ['2', undefined, 'GPU-cc'],
     ['2, 0', 'all', 'GPU-cc,GPU-aa'],
     ['GPU-c,MIG-y', 'void', 'GPU-cc,MIG-y'],
     ['3', undefined, 'MIG-x,MIG-y'],
+    // An invalid entry ends the list, and so does an ambiguous prefix.
     ['0,-1,1', undefined, 'GPU-aa'],
     ['GPU-a', undefined, ''],
     ['', undefined, ''],
@@ -106,10 +116,12 @@ t.test('a worker uses only the GPUs that its environment shows', async (t) => {
       `${cuda} of ${nvidia}`,
     );
 
+  // Ids that are not visible themselves count as positions among the visible GPUs, if those exist.
   for (const [ids, expected] of Object.entries({ '0,1': '2,3', 3: '3', 7: '7' }))
     t.equal(resolveGpuIds(ids.split(','), { CUDA_VISIBLE_DEVICES: '2,3' }).join(), expected);
 
   t.match(toGpuVariables(['3'], { HIP_VISIBLE_DEVICES: '2,3' }), { HIP_VISIBLE_DEVICES: '3' });
+  // HIP numbers the GPUs that ROCR has left visible.
   t.match(toGpuVariables(['3'], { ROCR_VISIBLE_DEVICES: '2,3' }), {
     ROCR_VISIBLE_DEVICES: '3',
     HIP_VISIBLE_DEVICES: '0',
@@ -157,6 +169,7 @@ t.test(
 
     const start = (id: string, gpu: number, name = 'hold') =>
       cluster.assign('n1', id, handler(name), { devices: { gpu }, stopTimeout: 1000 });
+    /** The GPUs of every attempt that has started so far, including those that have ended. */
     const gpusByTask = () =>
       Object.fromEntries(gates.map(({ context }) => [context.taskId, context.devices['gpu']]));
 
@@ -184,7 +197,7 @@ t.test(
     gates[0]?.finish();
     await settle();
     t.same(gpusByTask()['d'], ['0']);
-    t.equal(worker.stats.running, 3);
+    t.equal(worker.stats.running, 3, 'c, d and e');
 
     // An attempt that does not end keeps its devices, even if the cluster counts them as free.
     const registrations = cluster.count('registerNode');
@@ -275,6 +288,7 @@ t.test(
       { state: 'failed', result: { nonRetryable: true, error: /^secretInResult: .* DB_PASSWORD/ } },
     ]);
 
+    // The files change while the worker runs.
     put('DB_PASSWORD', 'changed');
     put('NEW', 'n');
     await clock.until(() => offered().secrets.includes('NEW'), 'the new name is registered');
@@ -345,6 +359,7 @@ t.test(
 );
 
 t.test('a secret is redacted however the output is chunked', async (t) => {
+  // A is a prefix of B, C can overlap A and has two lines, and D is too short to be masked.
   const secrets = { A: 'secret', B: 'secretive-word', C: 'ette-two\nlines of a key', D: 'no' };
   const mask = new SecretMask(secrets);
   t.equal(mask.text('secretive-word, secret, ette-two, no'), '***, ***, ***, no');
@@ -406,6 +421,7 @@ t.test(
       PEM: '-----BEGIN KEY-----\r\nthe first line of it\r\n-----END KEY-----',
     });
 
+    // Short secrets, and the public parts of long secrets, can occur in a result by chance.
     const value = {
       orderId: 1543210,
       postgresVersion: 16,
@@ -436,6 +452,8 @@ t.test(
         },
       );
 
+    // In an error, the message loses even short secrets, while the name and code lose only long
+    // ones.
     const error = { name: 'postgresError', message: 'port 5432', code: 54321 };
     const errors = [error, { ...error, code: '123456789012' }];
     t.strictSame(mask.outcome(createOutcome('failed', { errors })).result.errors, [
@@ -447,6 +465,7 @@ t.test(
     t.equal(mask.text(other), other, 'the structure of a JSON secret is no secret');
     t.equal(mask.text(`${JSON.stringify(account)} a "quoted" password`), '*** ***');
 
+    // The remaining checks are about text, such as logs and messages.
     const urls = new SecretMask({
       URL: 'amqp://app:a-broker-password@mq/',
       JSON: '{"replica":"postgres://app:a-database-password@db/","passphrase":"open sesame"}',
@@ -457,6 +476,7 @@ t.test(
       'the password of a URL is a secret wherever the URL is',
     );
     t.equal(
+      // A message is cut off after 1024 characters.
       mask.text('the first line'.padStart(1024)).trim(),
       '***',
       'a message that is cut off within a secret',

@@ -1,4 +1,11 @@
-/** Who gets the stop signal of a program, with real servers and wrappers, in each isolation. */
+/**
+ * Who gets the stop signal of a program, with real servers and wrappers, in each isolation.
+ *
+ * With the scope `all`, every process gets the signal. With `main`, only the main process gets it,
+ * and can let its children finish. The *isolation* is how a worker finds all processes of an
+ * attempt: through a PID `namespace`, through the process `tree` below a supervisor, or through a
+ * process `group`.
+ */
 import { existsSync, writeFileSync } from 'node:fs';
 import { get } from 'node:http';
 import { join } from 'node:path';
@@ -14,6 +21,10 @@ const STOP_SCOPE = new URL('../../../src/worker/executors/exec/stop-scope.js', i
 /** So long that a test fails before any process is killed. */
 const GRACE_MS = 600_000;
 
+/**
+ * Each server runs work.sh as a child, and creates the file `stopping` on SIGTERM. So `result` is
+ * written only if the server gets the signal and its child does not.
+ */
 const FILES = {
   // The work lasts until the server has begun to stop.
   'work.sh': 'touch busy; until [ -e stopping ]; do sleep 0.05; done; echo done > result',
@@ -26,6 +37,7 @@ const FILES = {
       process.on('SIGTERM', () => { fs.writeFileSync('stopping', ''); cluster.disconnect(); });
     } else require('http').createServer((_, response) =>
       require('child_process').exec('sh work.sh', () => response.end('answer'))).listen('socket');`,
+  // Like a Quorate worker, this program declares that it stops its descendants itself.
   'worker.mjs': `import { spawn } from 'node:child_process';
     import { writeFileSync } from 'node:fs';
     (await import('${STOP_SCOPE}')).claimDescendants();
@@ -61,16 +73,17 @@ async function open(t: Test, isolation: Isolation | null) {
   const stopDuringWork = async (
     argv: string[],
     stopScope: 'all' | 'main',
-    { isServer = false } = {},
+    { servesHttp = false } = {},
   ) => {
     const cwd = folder(t);
     const pathOf = (name: string): string => join(cwd, name);
     for (const [name, content] of Object.entries(FILES)) writeFileSync(pathOf(name), content);
 
     const attempt = start(argv, { cwd, stopScope, env: { npm_config_update_notifier: 'false' } });
-    if (isServer) await waitUntil('it listens', () => existsSync(pathOf('ready')));
+    if (servesHttp) await waitUntil('it listens', () => existsSync(pathOf('ready')));
+    // An HTTP server begins its work only when it gets a request.
     const answer =
-      isServer &&
+      servesHttp &&
       new Promise((resolve) => {
         const options = { socketPath: pathOf('socket'), agent: false };
         get(options, (response) => resolve(text(response))).on('error', resolve);
@@ -110,6 +123,7 @@ for (const isolation of ISOLATION_MODES)
       const script = ['sh', '-c', 'trap : TERM; sh work.sh'];
       t.match(await stop(script, 'all'), { result: '' }, 'by default, children get the signal');
 
+      // The trailing `:` keeps a shell from replacing itself with its command.
       t.match(
         await stop(['sh', '-c', 'sh -c "sh server.sh; :"; :'], 'main'),
         DONE,
@@ -117,7 +131,7 @@ for (const isolation of ISOLATION_MODES)
       );
 
       t.match(
-        await stop([process.execPath, 'cluster.cjs'], 'main', { isServer: true }),
+        await stop([process.execPath, 'cluster.cjs'], 'main', { servesHttp: true }),
         ANSWERED,
         'node:cluster',
       );
@@ -143,7 +157,7 @@ t.test('npm and npx pass the stop on', { timeout: 0 }, async (t) => {
   t.match(await stop?.(['npx', '-c', 'sh server.sh'], 'main'), DONE);
 });
 
-for (const [name, args, isServer] of [
+for (const [name, args, servesHttp] of [
   ['gunicorn', '--bind unix:socket web:app', true],
   ['celery', '-A jobs worker -c 1 --without-mingle', false],
 ] as const) {
@@ -152,6 +166,6 @@ for (const [name, args, isServer] of [
   t.test(`${name} finishes its subprocess`, { skip, timeout: 0 }, async (t) => {
     const stop = await open(t, null);
     const argv = [python, '-m', name, ...args.split(' ')];
-    t.match(await stop?.(argv, 'main', { isServer }), isServer ? ANSWERED : DONE);
+    t.match(await stop?.(argv, 'main', { servesHttp }), servesHttp ? ANSWERED : DONE);
   });
 }

@@ -13,7 +13,7 @@ import { folder, launcher } from './programs.js';
 t.setTimeout(300_000);
 
 t.test('only a regular file with JSON becomes the value', async (t) => {
-  const { sh } = await launcher(t, 'group');
+  const { sh } = launcher(t, 'group');
   const run = async (script: string) => {
     const { state, result } = await sh(`f=$QUORATE_VALUE_FILE; ${script}`).done;
     return [state, decodeValue(result.payload ?? 'null'), result.error];
@@ -35,11 +35,13 @@ t.test('only a regular file with JSON becomes the value', async (t) => {
     ['ln -s /etc/passwd $f', /is not a regular file/],
     ['mkfifo $f', /is not a regular file/],
     ['mkdir $f', /is not a regular file/],
+    // A huge sparse file.
     ['dd if=/dev/null of=$f bs=1 seek=99999999999 2>&1', /has 99999999999 bytes/],
     ['echo version=1 > $f', /is not one JSON value/],
     [`printf '"\\377"' > $f`, /is not one JSON value/],
     ['echo 1e999 > $f', /1e999/],
     ['(yes [ | head -n 9999; yes ] | head -n 9999) > $f', /nests deeper/],
+    // The file is small enough, but each 1e20 becomes 21 digits when the value is encoded.
     ['(echo [; yes 1e20, | head -n 99999; echo 1]) > $f', /has 2\d{6} bytes/],
   ] as const) {
     const [state, value, error] = await run(script);
@@ -60,15 +62,20 @@ t.test("the worker does not read another user's file for a program", async (t) =
 });
 
 t.test('the values of members that succeeded become variables with a prefix', async (t) => {
+  // Each row is a dependency's id, value and state. `w:` marks a member of the task's own workflow.
   const results = [
+    // Keys that would get the same variable are all left out: `version` and `Version` here, and the
+    // two sources of BUILD_LINUX_FILE below.
     ['w:my-build', { version: '1.2', PATH: '/evil', 'a=b': [1], nul: '\0', Version: 'again' }],
     ['w:count', 3],
     ['w:build', { linux_file: 'forged' }],
     ['w:build-linux', { file: 'app' }],
     ['earlier', { LD_PRELOAD: 'x' }],
+    // An item of an array, a failed task and a task without a value give no variables.
     ['w:array:0', { a: 1 }],
     ['w:failed', { a: 1 }, 'failed'],
     ['w:silent', null],
+    // All variables share 64 KiB, so `second` does not fit.
     ['w:large', { first: 'x'.repeat(40_000), second: 'x'.repeat(40_000), third: true }],
   ].map(([id, value, state = 'succeeded']) => ({ id, value, state }));
 

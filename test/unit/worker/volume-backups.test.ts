@@ -16,6 +16,10 @@ import t, { type Test } from '../../exact-tap.js';
 
 const skip = !spawnSync('tar', ['--version']).stdout?.includes('GNU') && 'GNU tar is not installed';
 
+/**
+ * Creates the folders `data` (the volume) and `outside`, and the context of a backup task. `parts`
+ * are added to that context.
+ */
 function prepare(t: Test, parts: object = {}) {
   const folder = fs.mkdtempSync(join(tmpdir(), 'quorate-archive-'));
   t.teardown(() => fs.rmSync(folder, { recursive: true, force: true }));
@@ -27,11 +31,11 @@ function prepare(t: Test, parts: object = {}) {
     signal: new AbortController().signal,
     ...parts,
   } as unknown as VolumeTaskContext;
-  return { at: pathOf, context };
+  return { pathOf, context };
 }
 
 t.test('a file may change during its backup only with live: true', { skip }, async (t) => {
-  const { at: pathOf, context } = prepare(t);
+  const { pathOf, context } = prepare(t);
   const file = pathOf('data', 'invoice-of-alice');
   // The file is larger than the pipe, so tar is still reading it when the first chunk arrives.
   fs.writeFileSync(file, Buffer.alloc(4 << 20, 1));
@@ -50,7 +54,7 @@ t.test('a file may change during its backup only with live: true', { skip }, asy
 });
 
 t.test('even a live archive fails if tar cannot read the volume', { skip }, async (t) => {
-  const { at: pathOf, context } = prepare(t);
+  const { pathOf, context } = prepare(t);
   await t.rejects(buffer(readArchive(context, pathOf('missing'), true)), {
     message: 'tar has failed: No such file or directory',
   });
@@ -67,7 +71,7 @@ t.test('a volume that disappears during its backup is not saved', { skip }, asyn
       return { kind: 'ok', response: { recipient, isLive: true, commands: null } };
     },
   };
-  const { at: pathOf, context } = prepare(t, {
+  const { pathOf, context } = prepare(t, {
     assignment: { volumes: [{ name: 'db', id: '1' }] },
     leader: { connection },
     volumes: { has: () => false },
@@ -79,6 +83,8 @@ t.test('a volume that disappears during its backup is not saved', { skip }, asyn
 
 t.test('no link in a forged archive leads a restore out of the volume', { skip }, async (t) => {
   // Each script makes an archive whose last member would change something in `outside`.
+  // The archive is called `a`. `--transform` renames a member, `-r` appends, and `-P` keeps unsafe
+  // paths.
   const throughLink = (target: string): string =>
     `ln -s ${target} link; tar -cf a link; tar -rf a --transform s,file,link/kept, file`;
   for (const script of [
@@ -86,13 +92,15 @@ t.test('no link in a forged archive leads a restore out of the volume', { skip }
     throughLink('../outside'),
     'tar -Pcf a --transform s,file,../outside/kept, file',
     'tar -Pcf a --transform s,file,$PWD/outside/kept, file',
+    // `Rh` rewrites only the target of the hard link.
     'ln file hard; tar -Pcf a --transform s,^file,$PWD/outside/kept,Rh file hard',
   ]) {
-    const { at: pathOf, context } = prepare(t);
+    const { pathOf, context } = prepare(t);
     fs.writeFileSync(pathOf('outside', 'kept'), 'private');
     fs.writeFileSync(pathOf('file'), 'forged');
     execFileSync('sh', ['-ec', script], { cwd: pathOf() });
 
+    // The extraction may fail or skip the member. Only its effect on `outside` matters.
     await extractArchive(context, pathOf('data'), fs.createReadStream(pathOf('a'))).catch(() => {});
     t.same(
       [

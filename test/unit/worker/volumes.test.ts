@@ -1,4 +1,11 @@
-/** A worker's volumes in a real directory, with an executor that only records its starts. */
+/**
+ * A worker's volumes in a real directory, with an executor that only records its starts.
+ *
+ * `change` carries out the leader's orders and scans the directory. `declared` lists the volumes
+ * that the worker then reports. A volume's *generation* shows which copy is newer. The first writer
+ * here has the epoch 1, so it raises the generation to 3 (2 * epoch + 1), and its end raises it to
+ * 4.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -30,7 +37,8 @@ async function open(t: Test, path: string, { isSupervised = true } = {}) {
     };
     const uses = [{ ...DB, target: null, readOnly, shared: false }];
     const hooks = { progress() {} } as unknown as ExecutorHooks;
-    const executor = volumes.wrap({ start: run }, false);
+    const isAdopted = false;
+    const executor = volumes.wrap({ start: run }, isAdopted);
     return executor.start({ ...assignment(1, taskId), volumes: uses }, hooks).done;
   };
   return { clock, volumes, started, start };
@@ -45,10 +53,12 @@ t.test(
     volumes.change({ create: [later], delete: [DB] });
     writeFileSync(join(path, 'db', 'data', 'row'), '');
 
+    // Orders about the old volume arrive late.
     volumes.change({ create: [DB], delete: [DB] });
     t.strictSame([volumes.declared, readdirSync(join(path, 'db', 'data'))], [[later], ['row']]);
     t.match(await start('old'), { result: { error: /volume db is not on this node/ } });
 
+    // A volume whose data has disappeared is no longer reported.
     rmSync(join(path, 'db', 'data'), { recursive: true });
     volumes.change({ create: [], delete: [] });
     t.strictSame([volumes.declared, started], [[], []]);
@@ -61,6 +71,7 @@ t.test(
   async (t) => {
     const path = join(folder(t), 'données 2');
     const { clock, started, start } = await open(t, path);
+    // Imitate a supervisor. Its title names a worker process that does not exist, and the volume.
     const argv0 = `quorate-supervisor 99999999.1 QUORATE_VOLUME_DB=${path}/db/data`;
     const orphan = spawn('sh', ['-c', 'echo; read line'], { argv0 });
     t.teardown(() => orphan.kill());
@@ -84,6 +95,7 @@ t.test('without supervisors, a writer waits for a killed worker to be reaped', a
   ] as const) {
     const path = folder(t);
     mkdirSync(join(path, '.lock'));
+    // A killed worker leaves an entry in the lock. Its programs count as ended after six seconds.
     if (wasKilled) writeFileSync(join(path, '.lock', 'dead'), '');
     const { clock, started, start } = await open(t, path, { isSupervised: false });
 
@@ -125,6 +137,7 @@ t.test('a restore sets aside a directory that the cluster has forgotten', async 
 
   const restored = { name: 'db', id: 'restored' };
   const { staging } = await volumes.openDirectory();
+  // The restore with the epoch 1 prepares the new data beside the volume.
   staging.create(1, 'db');
   await staging.complete(1, restored, null);
 
@@ -146,6 +159,7 @@ t.test('the private logs of a volume are erased with the volume', async (t) => {
 // A generation is odd while a volume may be incomplete, and even after its last writer has ended.
 t.test('a writer marks a volume, and another cluster neither uses nor deletes it', async (t) => {
   const { volumes, started, start } = await open(t, folder(t));
+  // `originId` identifies the cluster that the worker belongs to.
   volumes.originId = 'ours';
   await start('reader', { readOnly: true });
   t.same([volumes.declared, volumes.generations.listUnreported()], [[DB], undefined]);
@@ -170,6 +184,10 @@ t.test('a copy has the generation of its original only when it is complete', asy
   for (let row = 0; row < 300; row++) writeFileSync(rowPath(from, `${row}`), 'row');
   await source.start('writer');
 
+  /**
+   * Waits for two scans, in which a worker lists the files of its volume. A copy is complete if it
+   * matches the listing of its original.
+   */
   const scanGeneration = async ({ clock, volumes } = target) => {
     await clock.advance(10_100);
     return volumes.declared?.[0]?.generation;
@@ -210,6 +228,7 @@ t.test('a failed change is asked for again, even after another scan in between',
   volumes.generations.open(DB, 1);
   volumes.change({ create: [], delete: [], setAside: [DB] });
   volumes.change({ create: [], delete: [] });
+  // `onChange` makes the worker register again, and the leader then repeats its orders.
   const registrations = onChange.calls.length;
   await clock.advance(60_000);
 

@@ -2,6 +2,15 @@
  * How a worker runs its assignments and reports their outcomes. The cluster is a fake, and time is
  * virtual. The handler `now` returns at once, `hold` runs until the test finishes its gate or it is
  * aborted, and `deaf` ignores an abort.
+ *
+ * `started` starts the worker n1 in a fake cluster. `cluster.assign` gives the worker an attempt
+ * and returns its epoch, the number that identifies it. `cluster.ends` lists the reported outcomes.
+ * `cluster.open` counts the open streams of assignments. Each attempt of `hold` or `deaf` adds a
+ * *gate* to `gates` when it starts, through which the test can inspect and finish it.
+ *
+ * A *line* of that stream is either a `set` of all assignments or a `change`. `cluster.set` builds
+ * the current set, and `cluster.send` delivers a line. `cluster.intercept` may replace the response
+ * to a call, or returns null to leave the call alone. The first leader is m1.
  */
 
 import { failure as failed } from '../../../src/worker/executors/executor.js';
@@ -34,6 +43,7 @@ t.test(
       },
     );
 
+    // Fast attempts share their reports.
     for (let i = 0; i < 10; i++) cluster.assign('n1', `fast${i}`, handler('now', i));
     await settle();
     t.equal(cluster.ends().length, 10);
@@ -41,6 +51,7 @@ t.test(
     t.equal(cluster.accepted.length, 10, 'a fast attempt is never reported as running');
     t.ok(cluster.count('reportNode') <= 2, `${cluster.count('reportNode')} reports`);
 
+    // A slow attempt is reported as running, then with its progress, and then with its result.
     const epoch = cluster.assign('n1', 'slow', handler('hold', 'in'));
     await settle();
     t.match(cluster.accepted.slice(-1), [
@@ -69,6 +80,7 @@ t.test(
     t.match(cluster.ends('slow'), [{ epoch, state: 'succeeded', result: { value: 'out' } }]);
     t.match(worker.stats, { started: 11, succeeded: 11, running: 0, registrations: 1 });
 
+    // An idle worker sends heartbeats, which the fake connection turns into empty reports.
     const before = cluster.count('reportNode');
     await clock.advance(10 * cluster.heartbeatMs);
     const heartbeats = cluster.count('reportNode') - before;
@@ -104,85 +116,103 @@ t.test(
     cluster.assign('n1', 'first', handler('brief'));
     await settle();
     t.match(cluster.ends('second'), [{ state: 'succeeded' }]);
+    // The intercepted report of `first` was not recorded, so this is the outcome of `second`.
     t.equal(cluster.accepted.length, 1);
   },
 );
 
-t.test(
-  'an epoch is started at most once, and cancelled or superseded attempts are stopped',
-  async (t) => {
-    const { clock, cluster, gates, worker } = await started(t);
-    const first = cluster.assign('n1', 'a', handler('hold'));
-    await settle();
+t.test('an epoch is started at most once', async (t) => {
+  const { cluster, gates, worker } = await started(t);
+  const first = cluster.assign('n1', 'a', handler('hold'));
+  await settle();
 
-    cluster.send('n1', cluster.set('n1'));
-    cluster.send('n1', {
-      type: 'change',
-      term: 1,
-      revision: cluster.revision,
-      start: [...cluster.node('n1').assigned.values()],
-      stop: [],
-    });
-    await settle();
-    t.equal(gates.length, 1);
+  // The leader repeats the assignment in both kinds of line.
+  cluster.send('n1', cluster.set('n1'));
+  cluster.send('n1', {
+    type: 'change',
+    term: 1,
+    revision: cluster.revision,
+    start: [...cluster.node('n1').assigned.values()],
+    stop: [],
+  });
+  await settle();
+  t.equal(gates.length, 1);
 
-    const stale = cluster.set('n1');
-    gates[0]?.finish();
-    await settle();
-    t.equal(cluster.ends('a').length, 1);
+  const stale = cluster.set('n1');
+  gates[0]?.finish();
+  await settle();
+  t.equal(cluster.ends('a').length, 1);
 
-    cluster.send('n1', {
-      ...stale,
-      revision: (stale as { revision: number }).revision,
-    } as typeof stale);
-    await settle();
-    t.equal(gates.length, 1, 'a stale line does not restart a finished attempt');
+  cluster.send('n1', stale);
+  await settle();
+  t.equal(gates.length, 1, 'a stale line does not restart a finished attempt');
 
-    const second = cluster.assign('n1', 'b', handler('hold'));
-    await settle();
-    cluster.stop('n1', second, 'cancelled');
-    await settle();
-    t.match(cluster.ends('b'), [
-      { epoch: second, state: 'cancelled', result: { error: 'cancelled' } },
-    ]);
+  // A later epoch still starts, and can be cancelled.
+  const second = cluster.assign('n1', 'b', handler('hold'));
+  await settle();
+  cluster.stop('n1', second, 'cancelled');
+  await settle();
+  t.match(cluster.ends('b'), [
+    { epoch: second, state: 'cancelled', result: { error: 'cancelled' } },
+  ]);
+  t.ok(first < second);
+  t.equal(gates.length, 2);
+  t.equal(worker.stats.running, 0);
+});
 
-    const third = cluster.assign('n1', 'c', handler('hold'));
-    await settle();
-    cluster.stop('n1', third, 'superseded');
-    await settle();
-    t.same(cluster.ends('c'), []);
-    t.equal(worker.stats.superseded, 1);
-    t.ok(gates[2]?.context.signal.aborted);
+t.test('a superseded attempt is stopped, and its end is not reported', async (t) => {
+  const { cluster, gates, worker } = await started(t);
+  const epoch = cluster.assign('n1', 'c', handler('hold'));
+  await settle();
 
-    const fourth = cluster.assign('n1', 'd', handler('hold'));
-    await settle();
-    cluster.node('n1').assigned.delete(fourth);
-    cluster.revision++;
-    cluster.send('n1', cluster.set('n1'));
-    await settle();
-    t.ok(gates[3]?.context.signal.aborted, 'an attempt missing from the set is stopped');
+  cluster.stop('n1', epoch, 'superseded');
+  await settle();
+  t.same(cluster.ends('c'), []);
+  t.equal(worker.stats.superseded, 1);
+  t.ok(gates[0]?.context.signal.aborted);
+  t.equal(worker.stats.running, 0);
+});
 
-    // The task is reassigned while its reports are in flight, so the verdict stops it.
-    const fifth = cluster.assign('n1', 'e', handler('hold'));
-    cluster.node('n1').assigned.delete(fifth);
-    await settle();
-    t.ok(gates[4]?.context.signal.aborted);
+t.test('an attempt that is missing from a set is stopped', async (t) => {
+  const { cluster, gates, worker } = await started(t);
+  const epoch = cluster.assign('n1', 'd', handler('hold'));
+  await settle();
 
-    // Cancelled before it was ever started here.
-    const sixth = cluster.epoch + 1;
-    cluster.epoch = sixth;
-    cluster.node('n1').assigned.set(sixth, assignment(sixth, 'f'));
-    cluster.node('n1').stops.add(sixth);
-    cluster.send('n1', cluster.set('n1'));
-    await settle();
-    t.match(cluster.ends('f'), [{ epoch: sixth, state: 'cancelled' }]);
-    t.equal(gates.length, 5);
-    t.ok(first < second);
+  cluster.node('n1').assigned.delete(epoch);
+  cluster.revision++;
+  cluster.send('n1', cluster.set('n1'));
+  await settle();
+  t.ok(gates[0]?.context.signal.aborted);
+  t.equal(worker.stats.running, 0);
+});
 
-    await clock.advance(5000);
-    t.equal(worker.stats.running, 0);
-  },
-);
+t.test('the response to a report stops an attempt that is no longer assigned', async (t) => {
+  const { cluster, gates, worker } = await started(t);
+
+  // The task is reassigned while its first report is in flight.
+  const epoch = cluster.assign('n1', 'e', handler('hold'));
+  cluster.node('n1').assigned.delete(epoch);
+  await settle();
+  t.ok(gates[0]?.context.signal.aborted);
+  t.equal(worker.stats.running, 0);
+});
+
+t.test('an attempt that is already cancelled when it arrives never starts', async (t) => {
+  const { clock, cluster, gates, worker } = await started(t);
+
+  // `assign` would send the attempt at once, so add it to the leader's state by hand.
+  const epoch = cluster.epoch + 1;
+  cluster.epoch = epoch;
+  cluster.node('n1').assigned.set(epoch, assignment(epoch, 'f'));
+  cluster.node('n1').stops.add(epoch);
+  cluster.send('n1', cluster.set('n1'));
+  await settle();
+  t.match(cluster.ends('f'), [{ epoch, state: 'cancelled' }]);
+  t.equal(gates.length, 0);
+
+  await clock.advance(5000);
+  t.equal(worker.stats.running, 0);
+});
 
 t.test('a newer attempt of a task waits until the older one has ended', async (t) => {
   const { clock, cluster, gates } = await started(t);
@@ -203,20 +233,23 @@ t.test('a newer attempt of a task waits until the older one has ended', async (t
   gates[1]?.finish('ok');
   await settle();
   t.match(cluster.ends('a'), [{ epoch: newer, state: 'succeeded' }]);
+});
 
-  const third = cluster.assign('n1', 'b', handler('deaf'), { stopTimeout: 500 });
+t.test('an attempt that waits for an older attempt can be cancelled', async (t) => {
+  const { clock, cluster, gates } = await started(t);
+  const older = cluster.assign('n1', 'b', handler('deaf'), { stopTimeout: 500 });
   await settle();
-  cluster.stop('n1', third, 'superseded');
-  const fourth = cluster.assign('n1', 'b', handler('deaf'));
+  cluster.stop('n1', older, 'superseded');
+  const newer = cluster.assign('n1', 'b', handler('deaf'));
   await settle();
 
-  cluster.stop('n1', fourth, 'cancelled');
+  cluster.stop('n1', newer, 'cancelled');
   await settle();
   t.match(cluster.ends('b'), [
-    { epoch: fourth, state: 'cancelled', result: { error: /before it was started/ } },
+    { epoch: newer, state: 'cancelled', result: { error: /before it was started/ } },
   ]);
   await clock.advance(1000);
-  t.equal(gates.length, 3);
+  t.equal(gates.length, 1, 'only the older attempt has started');
 });
 
 t.test("the worker enforces timeouts, with the task's grace period", async (t) => {
@@ -360,6 +393,7 @@ t.test('temporary refusals lose no report and stop no attempt', async (t) => {
     const epoch = cluster.assign('n1', `x-${code}`, handler('hold'));
     await settle();
 
+    // Three reports are refused, each with the advice to retry after 200 ms.
     let times = 0;
     cluster.intercept = ({ name }) =>
       name === 'reportNode' && times++ < 3 ? refusal(code, 'x', 200) : null;
@@ -377,6 +411,7 @@ t.test('temporary refusals lose no report and stop no attempt', async (t) => {
   cluster.endStreams();
   await clock.advance(3000);
   const registrations = cluster.count('registerNode');
+  // One try every 100 ms makes about 30 in three seconds.
   t.ok(registrations < 35, `${registrations} registrations: their rate is limited`);
 
   cluster.intercept = () => null;

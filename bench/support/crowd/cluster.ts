@@ -60,16 +60,16 @@ export async function startCluster(
     return body.text();
   }
 
-  /** Reads the highest value of each metric among the living managers. */
-  async function read() {
-    const pages = await Promise.all(living.map(scrape));
+  /** Reads the highest value of each metric among the given managers. */
+  async function read(addresses = living) {
+    const pages = await Promise.all(addresses.map(scrape));
     const highest = (name: string): number =>
       Math.max(
         ...pages.map((page) => Number.parseFloat(page.split(`\nquorate_${name} `)[1] ?? '0')),
       );
     return {
       at: performance.now(),
-      leaderAddress: living[pages.findIndex((page) => page.includes(IS_LEADER))],
+      leaderAddress: addresses[pages.findIndex((page) => page.includes(IS_LEADER))],
       completed: highest('tasks{state="succeeded"}'),
       connected: highest('nodes_connected'),
       lost: highest('nodes_lost_total'),
@@ -91,11 +91,15 @@ export async function startCluster(
       while ((await read()).completed < tasks) await sleep(POLL_MS);
     },
 
-    /** Resolves with the completed tasks per second. */
+    /**
+     * Resolves with the completed tasks per second. Only the followers are asked, because a flooded
+     * leader of 0.8.0 can take minutes to answer a scrape.
+     */
     async measureRate(ms: number): Promise<number> {
-      const first = await read();
+      const followers = living.filter((address) => address !== leader.address);
+      const first = await read(followers);
       await sleep(ms);
-      const last = await read();
+      const last = await read(followers);
       return (1000 * (last.completed - first.completed)) / (last.at - first.at);
     },
 

@@ -87,11 +87,11 @@ async function post(pool: Pool, signal: AbortSignal | null = null): Promise<numb
 }
 
 /** Starts calls by the clock, but skips those that are due while `maxOpen` calls are open. */
-function offer(perSecond: number, maxOpen: number, call: () => Promise<void>): void {
+function offer(perSecond: number, maxOpen: number, call: () => Promise<void>): NodeJS.Timeout {
   const startedAt = performance.now();
   let offered = 0;
   let open = 0;
-  setInterval(() => {
+  return setInterval(() => {
     for (; offered < ((performance.now() - startedAt) * perSecond) / 1000; offered += 1) {
       if (open >= maxOpen) continue;
       open += 1;
@@ -118,7 +118,7 @@ async function flood(trial: Trial): Promise<Figures> {
   const capacity = await cluster.measureRate(trial.windowMs / 2);
   await stop();
 
-  offer(FLOOD_FACTOR * capacity, trial.callers, () => flooding.record(submit()));
+  const floodTimer = offer(FLOOD_FACTOR * capacity, trial.callers, () => flooding.record(submit()));
   for (let caller = 0; caller < 10; caller += 1) {
     const own = new Pool(cluster.leaderAddress, { connections: 1 });
     repeat(1, () => polite.record(post(own, AbortSignal.timeout(1500))).then(() => sleep(1000)));
@@ -128,6 +128,8 @@ async function flood(trial: Trial): Promise<Figures> {
   flooding.take();
   const atOnset = polite.take();
   const rate = await cluster.measureRate(trial.windowMs);
+  clearInterval(floodTimer);
+
   return {
     'capacity, tasks a second': capacity,
     'in the flood, tasks a second': rate,

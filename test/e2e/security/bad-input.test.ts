@@ -111,7 +111,7 @@ async function waitUntilLeader(manager: RunningManager): Promise<void> {
 }
 
 t.test('invalid requests', async (t) => {
-  const { options, directory } = await prepareManager(t);
+  const { options } = await prepareManager(t);
   const manager = await startManager({ ...options, maxBodyBytes: String(4 << 20) });
   t.teardown(() => manager.stop());
   await waitUntilLeader(manager);
@@ -377,7 +377,6 @@ t.test('invalid requests', async (t) => {
       { id, state: 'pending' },
       `${id} is there after a restart`,
     );
-  t.ok(directory);
 });
 
 /** Opens the assignment stream. A node without one is assigned nothing. */
@@ -525,9 +524,9 @@ t.test('unknown callers on the peer port', async (t) => {
   t.equal(
     await sendToPeerPort(
       Buffer.concat([PREAMBLE, Buffer.from([0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0, 1])]),
-    ).then((text) => text.includes('refusal')),
+    ).then((text) => text.includes('"code"')),
     false,
-    'a frame of 2 GiB is not waited for',
+    'a frame of 2 GiB ends the connection without a response',
   );
 
   const metrics = (await send(manager.apiAddress, 'GET', '/metrics')).body as string;

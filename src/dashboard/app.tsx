@@ -32,7 +32,7 @@ const AUTH_ERRORS: ReadonlySet<string> = new Set([
 /** The root of the dashboard. It loads what all views need, and shows the login or a page. */
 export function App() {
   const route = useLocation();
-  const { overview, error, since, refresh } = useOverview();
+  const { overview, error, respondedAt, refresh } = useOverview();
   const caller = useQuery('whoAmI', {}, CALLER_POLL_MS);
   const loggedIn = overview !== null;
   const { events, live } = useRecentEvents(loggedIn);
@@ -73,7 +73,7 @@ export function App() {
       cluster={overview.cluster}
       path={route.path}
       login={caller.response?.role == null ? null : caller.response.name}
-      connection={{ error, since, live }}
+      connection={{ error, respondedAt, live }}
     >
       <Page {...props} path={route.path} />
     </Frame>
@@ -87,7 +87,7 @@ function useOverview() {
     readonly error: ApiError | null;
   }>({ overview: null, error: null });
   /** When the leader last responded, which tells the user how old the data is. */
-  const since = useRef(Date.now());
+  const respondedAt = useRef(Date.now());
   /** Requests are numbered, so that a slow response cannot overwrite a newer response. */
   const latestRequest = useRef(0);
 
@@ -97,7 +97,7 @@ function useOverview() {
       const overview = await callApi('getOverview');
       if (sequence !== latestRequest.current) return;
       syncClock(overview.at);
-      since.current = Date.now();
+      respondedAt.current = Date.now();
       setState({ overview, error: null });
     } catch (failed) {
       const error = failed as ApiError;
@@ -110,7 +110,7 @@ function useOverview() {
   }, []);
 
   usePolling(refresh, POLL_MS);
-  return { ...state, since: since.current, refresh };
+  return { ...state, respondedAt: respondedAt.current, refresh };
 }
 
 /** Returns recent events, newest first. A hidden page disconnects, and catches up when visible. */
@@ -131,14 +131,14 @@ function useRecentEvents(loggedIn: boolean): {
         return [...later.slice(-MAX_EVENTS).reverse(), ...before].slice(0, MAX_EVENTS);
       });
 
-    // Fill the list with past events, and then follow new events, even if the first request fails.
+    const followNewEvents = (): void =>
+      void follow({ type: EVENT_TYPES }, { onEvents: add, live: setLive }, controller.signal);
+
+    // Past events come from the audit log, newest first and without cursors. They are optional.
     callApi('listAuditEvents', { query: { type: EVENT_TYPES, limit: MAX_EVENTS } })
-      .then(({ events }) => add(events.map((change) => ({ ...change, cursor: '' })).reverse()))
+      .then((past) => add(past.events.map((event) => ({ ...event, cursor: '' })).reverse()))
       .catch(() => {})
-      .finally(
-        () =>
-          void follow({ type: EVENT_TYPES }, { onEvents: add, live: setLive }, controller.signal),
-      );
+      .finally(followNewEvents);
 
     return () => controller.abort();
   }, [loggedIn]);

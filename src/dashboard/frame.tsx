@@ -11,7 +11,7 @@ interface Connection {
   /** Why the last poll failed, or null. */
   readonly error: ApiError | null;
   /** When the last poll succeeded, by the clock of this machine. */
-  readonly since: number;
+  readonly respondedAt: number;
   /** Whether the last request for events has succeeded. */
   readonly live: boolean;
 }
@@ -123,13 +123,13 @@ function LogoutButton({ name }: { readonly name: string }) {
 /** Warns that the page shows old data. */
 function StaleBanner({
   error,
-  since,
+  respondedAt,
   managers,
 }: Connection & { readonly managers: ClusterView['managers'] }) {
   // The empty element stays, so that screen readers announce a text that appears in it later.
   if (error === null) return <div role="status" />;
 
-  const old = `What you see is ${duration(Date.now() - since)} old.`;
+  const old = `What you see is ${duration(Date.now() - respondedAt)} old.`;
   if (error.code === 'noLeader')
     return (
       <div role="status" class="trouble">

@@ -100,7 +100,7 @@ class Follower {
 
   /** Acts as if its backlog were large. The cache holds one pack, or all. */
   dropTexts(): void {
-    this.#machine.state.tasks.texts.drop(this.#random.pick([0, 1 << 20]));
+    this.#machine.state.tasks.texts.dropAndSetBudget(this.#random.pick([0, 1 << 20]));
   }
 
   finishWrite(): void {

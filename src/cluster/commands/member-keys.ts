@@ -53,7 +53,7 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   // With `replace` or `coalesce`, the newest task wins. A task that was submitted after this member
   // may have claimed the key while the member was waiting for its dependencies.
   const newerTaskId =
-    replacesOthers(unique) && state.uniqueKeys.findLater(task, scopedKey(task, unique.key));
+    replacesOthers(unique) && state.uniqueKeys.findLaterSubmit(task, scopedKey(task, unique.key));
   const rival = findRival(context, task);
   // A retried task may find its own key, which its `ttl` has kept.
   const refusal = rival === null || rival.taskId === task.id ? null : checkRival(task, rival);

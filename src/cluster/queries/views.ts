@@ -55,7 +55,7 @@ import { dependencyView } from './workflows.js';
 export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup): Task | null {
   const task = state.tasks.get(id);
   if (task === undefined) return findFinished(state.finished, id, lookup);
-  state.tasks.retained.add(task);
+  state.tasks.readByRequests.add(task);
   return task;
 }
 

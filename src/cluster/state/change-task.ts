@@ -177,7 +177,7 @@ const RELEASED: { readonly [State in FinishedState]: TaskStatus } = {
  */
 export function releaseStatuses({ state, removed }: ApplyContext): void {
   for (const task of removed) {
-    if (!state.tasks.retained.has(task))
+    if (!state.tasks.readByRequests.has(task))
       (task as Writable<Task>).status = RELEASED[task.status.state as FinishedState];
   }
 }

@@ -43,7 +43,7 @@ export const dirtyCount = ({ tasks, dirty, finished }: ClusterState) => ({
 export function takeChanges(state: ClusterState): { changes: RecordChange[]; writeSeq: number } {
   const writeSeq = ++state.dirty.writeSeq;
   const changes = ENTITY_KINDS.flatMap((kind) => kind.takeDirty(state));
-  state.tasks.texts.markTaken(writeSeq);
+  state.tasks.texts.markWriteBegun(writeSeq);
   // Payloads are no entity kind, because a restart does not load them.
   return { changes: changes.concat(state.payloads.takeDirty(writeSeq)), writeSeq };
 }

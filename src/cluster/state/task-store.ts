@@ -62,7 +62,7 @@ export class TaskStore {
   /** Drops the tasks' *texts* (input, labels and headers) from memory, and reads them back. */
   readonly texts: TextStore;
   /** Entries that a request may still read after their tasks have finished (`releaseStatuses`). */
-  readonly retained = new WeakSet<Task>();
+  readonly readByRequests = new WeakSet<Task>();
   readonly #shards = Array.from({ length: SHARDS }, () => new Map<TaskId, TaskEntry>());
   /** The task that joined each pack last. Its `nextInPack` leads to the others. */
   readonly #packs = new Map<number, TaskEntry>();
@@ -96,6 +96,8 @@ export class TaskStore {
    * `nextSeq` continues the range, or is null at its end. PERF: sorts the numbers of the packs.
    */
   slice(fromSeq: number, toSeq: number, limit: number) {
+    // A pack's number is the queuedSeq at which the pack begins, negated for a large task. So two
+    // packs can begin at one queuedSeq.
     const starts = Float64Array.from(this.#packs.keys(), Math.abs)
       .filter((seq) => seq >= fromSeq && seq <= toSeq)
       .sort();
@@ -108,14 +110,15 @@ export class TaskStore {
         nextSeq = seq;
         break;
       }
-      // The pack of a large task has a negative number, so two packs can begin at one queuedSeq.
-      for (const pack of new Set([seq, -seq])) {
-        for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack)
-          tasks.push(task);
-      }
+      for (const pack of new Set([seq, -seq])) this.#collectPack(pack, tasks);
     }
 
     return { tasks: tasks.sort((a, b) => a.queuedSeq - b.queuedSeq), nextSeq };
+  }
+
+  #collectPack(pack: number, into: TaskEntry[]): void {
+    for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack)
+      into.push(task);
   }
 
   /**
@@ -215,22 +218,27 @@ export class TaskStore {
       if (remaining <= 0) return;
       remaining--;
 
-      // The pack's old records are deleted, unless a new record has the same key.
-      if (hasRecord) {
-        const oldKeys = this.#splitKeys.get(pack) ?? [keyOf(pack)];
-        for (const key of oldKeys) this.#encoded.set(key, null);
-      }
-      const records = this.#encode(pack);
-      for (const { key, value } of records) this.#encoded.set(key, value);
-
-      if (records.length > 1)
-        this.#splitKeys.set(
-          pack,
-          records.map(({ key }) => key),
-        );
-      else this.#splitKeys.delete(pack);
+      this.#replaceRecords(pack, hasRecord);
       this.#dirty.delete(pack);
     }
+  }
+
+  #replaceRecords(pack: number, hasRecord: boolean): void {
+    // The pack's old records are deleted, unless a new record has the same key.
+    if (hasRecord) {
+      const oldKeys = this.#splitKeys.get(pack) ?? [keyOf(pack)];
+      for (const key of oldKeys) this.#encoded.set(key, null);
+    }
+    const records = this.#encode(pack);
+    for (const { key, value } of records) this.#encoded.set(key, value);
+
+    const isSplit = records.length > 1;
+    if (isSplit)
+      this.#splitKeys.set(
+        pack,
+        records.map(({ key }) => key),
+      );
+    else this.#splitKeys.delete(pack);
   }
 
   /** The records that changed since the last call. */

@@ -101,13 +101,13 @@ export class TextStore {
   /** The budget for held and cached texts together. The cache gets what `heldBytes` leaves. */
   #maxBytes = 0;
   /** The numbers of the last write of the state that has begun, and of the last that is on disk. */
-  #takenSeq = 0;
-  #durableSeq = 0;
+  #begunWriteSeq = 0;
+  #durableWriteSeq = 0;
   /**
    * For each pack whose tasks hold droppable texts, the first write that includes all those tasks,
    * or 0 if they were loaded from disk. The texts may be dropped once that write is durable.
    */
-  readonly #holding = new Map<number, number>();
+  readonly #writeSeqByPack = new Map<number, number>();
   /** The packs that were read last, oldest first. */
   readonly #cache = new Map<number, PackTexts>();
   readonly #packs: ReadonlyMap<number, TaskEntry>;
@@ -124,46 +124,49 @@ export class TextStore {
     const bytes = droppableBytes(task);
     if (bytes === 0) return;
     this.heldBytes += bytes;
-    this.#holding.set(pack, isStored ? 0 : this.#takenSeq + 1);
+    this.#writeSeqByPack.set(pack, isStored ? 0 : this.#begunWriteSeq + 1);
     this.#evict(0);
   }
 
   onRemoved(task: TaskEntry, pack: number): void {
     if (hasTexts(task)) this.heldBytes -= droppableBytes(task);
     if (this.#packs.has(pack)) return;
-    this.#holding.delete(pack);
+    this.#writeSeqByPack.delete(pack);
     this.#uncache(pack);
   }
 
   /** Called when all tasks that were added so far are part of this write or an earlier one. */
-  markTaken(writeSeq: number): void {
-    this.#takenSeq = writeSeq;
+  markWriteBegun(writeSeq: number): void {
+    this.#begunWriteSeq = writeSeq;
   }
 
   markDurable(writeSeq: number): void {
-    this.#durableSeq = writeSeq;
+    this.#durableWriteSeq = writeSeq;
   }
 
   /** Drops all texts that can be read on disk. From now on, reads fill memory up to `maxBytes`. */
-  drop(maxBytes: number): void {
+  dropAndSetBudget(maxBytes: number): void {
     if (this.#lookup === null) return;
 
-    for (const [pack, writeSeq] of this.#holding) {
-      if (writeSeq > this.#durableSeq) continue;
-      for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack) {
-        const bytes = hasTexts(task) ? droppableBytes(task) : 0;
-        if (bytes > 0) dropTexts(task);
-        this.heldBytes -= bytes;
-      }
-
-      this.#holding.delete(pack);
-      // The cache lacks these texts, and may have those of a replaced task under the same
-      // queuedSeq.
-      this.#uncache(pack);
+    for (const [pack, writeSeq] of this.#writeSeqByPack) {
+      if (writeSeq <= this.#durableWriteSeq) this.#dropPack(pack);
     }
 
     this.#maxBytes = maxBytes;
     this.#evict(0);
+  }
+
+  #dropPack(pack: number): void {
+    for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack) {
+      const bytes = hasTexts(task) ? droppableBytes(task) : 0;
+      if (bytes > 0) dropTexts(task);
+      this.heldBytes -= bytes;
+    }
+
+    this.#writeSeqByPack.delete(pack);
+    // The cache lacks these texts, and may have those of a replaced task under the same
+    // queuedSeq.
+    this.#uncache(pack);
   }
 
   /**
@@ -206,7 +209,6 @@ export class TextStore {
 
   /** Texts never change, so they can be read from any version of the record that has the task. */
   #load(pack: number, scanned?: RecordLookup): PackTexts {
-    const lookup = this.#lookup as RecordLookup;
     const key = keyOf(pack);
     const texts: PackTexts = { bySeq: new Map(), bytes: CACHED_PACK_BYTES };
     let stored = decode(scanned?.(key));
@@ -214,10 +216,8 @@ export class TextStore {
     for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack) {
       if (hasTexts(task)) continue;
       let found = findSubmit(stored, task);
-      // Try the pack's record, the task's own record, and the pack's record again. A salvage can
-      // leave a pack partly split, and a write can join the pack between two lookups.
-      for (let tries = 0; found === undefined && tries < 3; tries++) {
-        stored = decode(lookup(tries === 1 ? splitKey(task.queuedSeq) : key));
+      if (found === undefined) {
+        stored = this.#readRecordWith(task, key);
         found = findSubmit(stored, task);
       }
 
@@ -226,6 +226,21 @@ export class TextStore {
       texts.bytes += CACHED_TASK_BYTES + droppableBytes(task);
     }
     return texts;
+  }
+
+  /** Reads the record that contains `task`, and returns all tasks of that record. */
+  #readRecordWith(task: Task, packKey: string): FullTask[] {
+    const lookup = this.#lookup as RecordLookup;
+    const packed = decode(lookup(packKey));
+    if (findSubmit(packed, task) !== undefined) return packed;
+
+    // A large pack is split into one record for each task. After a damaged disk has been salvaged,
+    // a pack can have both kinds of record.
+    const split = decode(lookup(splitKey(task.queuedSeq)));
+    if (findSubmit(split, task) !== undefined) return split;
+
+    // A write may have joined the pack again between the two lookups.
+    return decode(lookup(packKey));
   }
 
   /** Evicts the oldest cached packs until the budget has room for `neededBytes` more. */

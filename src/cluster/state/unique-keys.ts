@@ -43,7 +43,7 @@ interface Holder extends Claim {
   /** Set if its task has finished. */
   readonly retained: RetainedEntry | null;
   /** The task that gets the key when the holder has finished. It was submitted after the holder. */
-  readonly next: Claim | null;
+  readonly waiter: Claim | null;
 }
 
 /**
@@ -184,7 +184,7 @@ export class UniqueKeys {
   getBlocker(task: Task): TaskId | null {
     if (task.own.unique === null) return null;
     const holder = this.#holders.get(scopedKey(task, task.own.unique.key));
-    return holder?.next?.taskId === task.id ? holder.taskId : null;
+    return holder?.waiter?.taskId === task.id ? holder.taskId : null;
   }
 
   /** Until when submits can join a task that has just finished, or 0. */
@@ -195,7 +195,7 @@ export class UniqueKeys {
 
   /** The task that waits for the key, or null. */
   getWaiter(key: string): TaskId | null {
-    return this.#holders.get(key)?.next?.taskId ?? null;
+    return this.#holders.get(key)?.waiter?.taskId ?? null;
   }
 
   /** The holders and waiters of a key, as the user wrote it, in any of these scheduling classes. */
@@ -204,7 +204,7 @@ export class UniqueKeys {
     return [...scopedKeys].flatMap((scoped) => {
       const holder = this.#holders.get(scoped);
       if (holder === undefined || holder.retained !== null) return [];
-      return holder.next === null ? [holder.taskId] : [holder.taskId, holder.next.taskId];
+      return holder.waiter === null ? [holder.taskId] : [holder.taskId, holder.waiter.taskId];
     });
   }
 
@@ -215,7 +215,7 @@ export class UniqueKeys {
 
     const key = scopedKey(task, unique.key);
     if (links?.lacksKey) {
-      if (replacesOthers(unique)) this.#countContenders(key, 1);
+      if (replacesOthers(unique)) this.#addContender(key);
       return;
     }
 
@@ -223,14 +223,14 @@ export class UniqueKeys {
     const holder = this.#holders.get(key);
     if (holder === undefined || holder.retained !== null) {
       if (holder !== undefined) this.#endRetention(key, holder);
-      this.#holders.set(key, { ...claim, retained: null, next: null });
+      this.#holders.set(key, { ...claim, retained: null, waiter: null });
       return;
     }
 
-    invariant(holder.next === null, 'one task at most waits for a unique key', key, task.id);
+    invariant(holder.waiter === null, 'one task at most waits for a unique key', key, task.id);
     // A restart may add the two tasks in either order.
-    const [first, next] = isLater(claim, holder) ? [holder, claim] : [claim, holder];
-    this.#holders.set(key, { ...first, retained: null, next });
+    const [first, waiter] = isLater(claim, holder) ? [holder, claim] : [claim, holder];
+    this.#holders.set(key, { ...first, retained: null, waiter });
   }
 
   /**
@@ -252,17 +252,22 @@ export class UniqueKeys {
   }
 
   /** A later submit that has the key, or has taken it since the contender was queued; or null. */
-  findLater(task: Task, key: string): TaskId | null {
+  findLaterSubmit(task: Task, key: string): TaskId | null {
     const holder = this.#holders.get(key);
     const claims = this.histories.get(toHistoryId(key))?.claims ?? [];
     const rivals: Claim[] = claims.filter(({ lastSeq }) => lastSeq >= task.queuedSeq);
     const isHolderUnfinished = holder !== undefined && holder.retained === null;
-    if (isHolderUnfinished) rivals.push(holder.next ?? holder);
+    if (isHolderUnfinished) rivals.push(holder.waiter ?? holder);
     return rivals.find((rival) => isLater(rival, toClaim(task)))?.taskId ?? null;
   }
 
-  #countContenders(key: string, change: 1 | -1): void {
-    const count = (this.#contenders.get(key) ?? 0) + change;
+  #addContender(key: string): void {
+    this.#contenders.set(key, (this.#contenders.get(key) ?? 0) + 1);
+  }
+
+  /** The key's history is deleted with its last contender. */
+  #removeContender(key: string): void {
+    const count = (this.#contenders.get(key) ?? 0) - 1;
     if (count > 0) this.#contenders.set(key, count);
     else {
       this.#contenders.delete(key);
@@ -273,37 +278,44 @@ export class UniqueKeys {
 
   /** Undoes `acquire`. A holder must have finished. Returns the task that gets its key, or null. */
   release(task: Task, nowMs: ClusterTime): TaskId | null {
-    const { id, submitted, queuedSeq } = task;
+    const { id } = task;
     const { unique } = task.own;
-    const { state, replacedBy } = task.status;
+    const { state } = task.status;
     if (unique === null) return null;
 
     const key = scopedKey(task, unique.key);
     if (task.own.links?.lacksKey) {
-      if (replacesOthers(unique)) this.#countContenders(key, -1);
+      if (replacesOthers(unique)) this.#removeContender(key);
       return null;
     }
 
     const holder = this.#holders.get(key);
     invariant(
       holder !== undefined &&
-        (holder.taskId === id ? FINISHED.has(state) : holder.next?.taskId === id),
+        (holder.taskId === id ? FINISHED.has(state) : holder.waiter?.taskId === id),
       'an unfinished task has its unique key, or waits for it',
       id,
       key,
     );
     if (holder.taskId !== id) {
-      this.#holders.set(key, { ...holder, next: null });
+      this.#holders.set(key, { ...holder, waiter: null });
       return null;
     }
 
-    const { next } = holder;
-    if (next !== null) {
-      this.#holders.set(key, { ...next, retained: null, next: null });
-      return next.taskId;
+    const { waiter } = holder;
+    if (waiter !== null) {
+      this.#holders.set(key, { ...waiter, retained: null, waiter: null });
+      return waiter.taskId;
     }
 
-    const expiresAt = submitted.at + unique.ttl;
+    this.#retainOrFree(key, task, task.submitted.at + unique.ttl, nowMs);
+    return null;
+  }
+
+  /** A finished task keeps its key until `expiresAt`, unless another task has replaced it. */
+  #retainOrFree(key: string, task: Task, expiresAt: ClusterTime, nowMs: ClusterTime): void {
+    const { id, submitted, queuedSeq } = task;
+    const { state, replacedBy } = task.status;
     if (expiresAt > nowMs && replacedBy === null)
       this.retain({
         key,
@@ -316,7 +328,6 @@ export class UniqueKeys {
         submittedRevision: submitted.revision,
       });
     else this.#holders.delete(key);
-    return null;
   }
 
   retain(retained: RetainedKey): void {
@@ -326,7 +337,7 @@ export class UniqueKeys {
       submittedRevision: retained.submittedRevision,
       queuedSeq: retained.queuedSeq,
       retained: item,
-      next: null,
+      waiter: null,
     });
     this.#retained.push(item);
     this.retainedBytes += retainedKeyBytes(retained);

@@ -53,7 +53,7 @@ export const hasLargeBacklog = (state: ClusterState): boolean =>
 
 /** Called when texts have reached the disk, or were loaded from it. */
 export function dropStoredTexts(state: ClusterState): void {
-  if (hasLargeBacklog(state)) state.tasks.texts.drop(getTextBudget(state) / 2);
+  if (hasLargeBacklog(state)) state.tasks.texts.dropAndSetBudget(getTextBudget(state) / 2);
 }
 
 /**
@@ -69,7 +69,7 @@ export const countsTexts = (state: ClusterState, { queuedSeq }: Task): boolean =
  * shares both is smaller by at least OWN_OPTIONS_BYTES, which is credited for the tasks that have
  * such options.
  */
-const savedBytes = ({ usage, tasks }: ClusterState): number =>
+const overstatedBytes = ({ usage, tasks }: ClusterState): number =>
   usage.droppableBytes +
   OWN_OPTIONS_BYTES * Math.min(usage.droppableWithOptions, tasks.sharingCount);
 
@@ -77,14 +77,14 @@ const savedBytes = ({ usage, tasks }: ClusterState): number =>
 export function stateBytes(state: ClusterState): number {
   if (!hasRule(state, 'textsCountAsPayloads')) return bytesWithTexts(state);
 
-  const beyondBudget = Math.max(0, savedBytes(state) - getTextBudget(state));
+  const beyondBudget = Math.max(0, overstatedBytes(state) - getTextBudget(state));
   return bytesWithTexts(state) - beyondBudget;
 }
 
 /** The size of the state with the texts that this replica holds now. `apply` must not use it. */
 export function residentBytes(state: ClusterState): number {
   const { heldBytes, cachedBytes } = state.tasks.texts;
-  return bytesWithTexts(state) - savedBytes(state) + heldBytes + cachedBytes;
+  return bytesWithTexts(state) - overstatedBytes(state) + heldBytes + cachedBytes;
 }
 
 /**
@@ -196,7 +196,7 @@ export function checkTaskSpace(
  * While other queues have work, a queue that holds over half of the state's limit can fill the
  * state only up to this share.
  */
-const LARGE_QUEUE_LIMIT = 0.9;
+const MAX_FILL_BY_LARGE_QUEUE = 0.9;
 
 /**
  * A queue's part of `stateBytes`. Space outside the tasks' own entries, such as shared options and
@@ -215,9 +215,9 @@ function queueBytes(state: ClusterState, queue: string): number {
   const allTaskBytes = usage.taskBytes - discount;
   const share = ownTaskBytes / (allTaskBytes || 1);
 
-  const ofTasks =
+  const bytesToDivide =
     total - graph.reservedBytes - schedules.bytes - services.bytes - uniqueKeys.retainedBytes;
-  return share * ofTasks + (graph.reservedBytesByQueue.get(queue) ?? 0);
+  return share * bytesToDivide + (graph.reservedBytesByQueue.get(queue) ?? 0);
 }
 
 /** Whether the queue holds over half of the limit of the state, once it has grown by `bytes`. */
@@ -239,7 +239,7 @@ export function checkQueueShare(
   spec: TaskSpec,
   bytes: number,
 ): StateFull | null {
-  const limitBytes = Math.floor(LARGE_QUEUE_LIMIT * getStateLimit(state.settings));
+  const limitBytes = Math.floor(MAX_FILL_BY_LARGE_QUEUE * getStateLimit(state.settings));
   const full = checkLimit('tasks', stateBytes(state), bytes, limitBytes);
   // A submit that exceeds this lower limit by itself is exempt, because waiting would never help
   // it.

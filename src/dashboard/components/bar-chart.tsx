@@ -56,31 +56,32 @@ const UNITS = {
  */
 export function BarChart(props: Props) {
   const { label, startAt, intervalMs, series, unit, isGap } = props;
-  const [chosen, setChosen] = useState<number | null>(null);
-  const { container, plot } = usePlot(props, setChosen);
+  const [cursorInterval, setCursorInterval] = useState<number | null>(null);
+  const { container, plot } = usePlot(props, setCursorInterval);
 
-  const last = (series[0]?.values.length ?? 1) - 1;
-  const interval = Math.min(last, chosen ?? last);
-  const time = (index: number) => formatTime(startAt + index * intervalMs, intervalMs < MINUTE_MS);
-  const period = `${time(interval)} to ${time(interval + 1)}`;
+  const lastInterval = (series[0]?.values.length ?? 1) - 1;
+  const interval = Math.min(lastInterval, cursorInterval ?? lastInterval);
+  const formatStart = (index: number) =>
+    formatTime(startAt + index * intervalMs, intervalMs < MINUTE_MS);
+  const period = `${formatStart(interval)} to ${formatStart(interval + 1)}`;
   const format = ({ values }: BarSeries): string => {
     const value = values[interval] ?? null;
     // The label follows, as in "no mean wait".
     return value === null ? 'no' : UNITS[unit].format(value);
   };
-  const values = series.map((bars) => `${format(bars)} ${bars.label}`).join(', ');
+  const valuesText = series.map((bars) => `${format(bars)} ${bars.label}`).join(', ');
 
   const toCentreX = (index: number): number =>
     plot.current?.valToPos(startAt + (index + 0.5) * intervalMs, 'x') ?? 0;
   const choose = (index: number): void => {
     plot.current?.setCursor({ left: toCentreX(index), top: 0 });
-    setChosen(index);
+    setCursorInterval(index);
   };
   const intervalByKey: { readonly [key: string]: number } = {
     ArrowLeft: Math.max(0, interval - 1),
-    ArrowRight: Math.min(last, interval + 1),
+    ArrowRight: Math.min(lastInterval, interval + 1),
     Home: 0,
-    End: last,
+    End: lastInterval,
   };
 
   return (
@@ -90,13 +91,13 @@ export function BarChart(props: Props) {
       tabIndex={0}
       aria-label={label}
       aria-valuemin={0}
-      aria-valuemax={last}
+      aria-valuemax={lastInterval}
       aria-valuenow={interval}
-      aria-valuetext={`${period}: ${isGap(interval) ? 'no data' : values}`}
+      aria-valuetext={`${period}: ${isGap(interval) ? 'no data' : valuesText}`}
       onFocus={() => choose(interval)}
       onBlur={() => {
         plot.current?.setCursor(HIDDEN_CURSOR);
-        setChosen(null);
+        setCursorInterval(null);
       }}
       onKeyDown={(event) => {
         const index = intervalByKey[event.key];
@@ -106,7 +107,7 @@ export function BarChart(props: Props) {
       }}
     >
       <div ref={container} />
-      {chosen !== null && (
+      {cursorInterval !== null && (
         <div class="readout" style={placeReadout(plot.current, toCentreX(interval))}>
           <small>{period}</small>
           {isGap(interval) ? <p>no data</p> : <Legend series={series} format={format} />}

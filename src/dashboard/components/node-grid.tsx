@@ -107,13 +107,13 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
 
   useEffect(() => {
     if (canvas.current !== null && width > 0)
-      draw(canvas.current, tiles, side, columns, width, chosen);
+      draw(canvas.current, tiles, { side, columns, width }, chosen);
   });
 
   const tile = chosen === null ? undefined : tiles[chosen];
   const move = (by: number): void =>
     setChosen(Math.min(tiles.length - 1, Math.max(0, (chosen ?? -1) + by)));
-  const busy = tiles.filter(({ utilization }) => utilization >= 90).length;
+  const busyCount = tiles.filter(({ utilization }) => utilization >= 90).length;
 
   return (
     <div class="node-field">
@@ -121,7 +121,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
         ref={canvas}
         role="img"
         tabIndex={0}
-        aria-label={`${pluralize(tiles.length, 'node')}, ${busy} of them at least 90% full. Use the arrow keys to select a node, and Enter to open its page.`}
+        aria-label={`${pluralize(tiles.length, 'node')}, ${busyCount} of them at least 90% full. Use the arrow keys to select a node, and Enter to open its page.`}
         onPointerMove={({ offsetX, offsetY }) => {
           const row = Math.floor(offsetY / (side + GAP));
           const column = Math.min(columns - 1, Math.floor(offsetX / (side + GAP)));
@@ -132,16 +132,18 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
         onClick={() => tile !== undefined && navigate(linkTo(['nodes', tile.id]))}
         onKeyDown={(event) => {
           const steps = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -columns, ArrowDown: columns };
-          if (event.key in steps) move(steps[event.key as keyof typeof steps]);
-          else if (event.key === 'Enter' && tile !== undefined)
+          if (event.key in steps) {
+            move(steps[event.key as keyof typeof steps]);
+            event.preventDefault();
+          } else if (event.key === 'Enter' && tile !== undefined) {
             navigate(linkTo(['nodes', tile.id]));
-          else return;
-          event.preventDefault();
+            event.preventDefault();
+          }
         }}
       />
       <p aria-live="polite">
         {tile === undefined
-          ? `${busy} of ${pluralize(tiles.length, 'node')} are at least 90% full.`
+          ? `${busyCount} of ${pluralize(tiles.length, 'node')} are at least 90% full.`
           : describeTile(tile)}
       </p>
     </div>
@@ -160,9 +162,7 @@ function layout(count: number, width: number): { readonly side: number; readonly
 function draw(
   canvas: HTMLCanvasElement,
   tiles: readonly Tile[],
-  side: number,
-  columns: number,
-  width: number,
+  { side, columns, width }: { side: number; columns: number; width: number },
   chosen: number | null,
 ): void {
   const context = canvas.getContext('2d');

@@ -16,13 +16,18 @@ const PAGE_SIZE = 50;
 const MAX_LABELS = 3;
 const DEFAULT_ORDER = '-state';
 
-/** `first` is the order after the first click on the heading. A minus sign means descending. */
-const COLUMNS: readonly { key: NodeSortKey; title: string; first: NodeOrder; style?: string }[] = [
-  { key: 'id', title: 'Node', first: 'id' },
-  { key: 'state', title: 'State', first: '-state' },
-  { key: 'utilization', title: 'Usage', first: '-utilization' },
-  { key: 'tasks', title: 'Tasks', first: '-tasks', style: 'number' },
-  { key: 'failures', title: 'Failures, 15 min', first: '-failures', style: 'number' },
+/** In an order, a minus sign means descending. */
+const COLUMNS: readonly {
+  key: NodeSortKey;
+  title: string;
+  firstOrder: NodeOrder;
+  className?: string;
+}[] = [
+  { key: 'id', title: 'Node', firstOrder: 'id' },
+  { key: 'state', title: 'State', firstOrder: '-state' },
+  { key: 'utilization', title: 'Usage', firstOrder: '-utilization' },
+  { key: 'tasks', title: 'Tasks', firstOrder: '-tasks', className: 'number' },
+  { key: 'failures', title: 'Failures, 15 min', firstOrder: '-failures', className: 'number' },
 ];
 
 export function Nodes({ query }: ViewProps) {
@@ -110,7 +115,7 @@ function getDirection(order: NodeOrder, key: NodeSortKey): 'ascending' | 'descen
 }
 
 function SortHeading({
-  column: { key, title, first, style },
+  column: { key, title, firstOrder, className },
   order,
   text,
 }: {
@@ -120,10 +125,10 @@ function SortHeading({
 }) {
   const direction = getDirection(order, key);
   const reversed = direction === 'ascending' ? `-${key}` : key;
-  const next = direction === undefined ? first : reversed;
+  const next = direction === undefined ? firstOrder : reversed;
 
   return (
-    <th class={style} aria-sort={direction}>
+    <th class={className} aria-sort={direction}>
       <a href={linkTo(['nodes'], { text, order: next })}>
         {title}
         {direction && <span aria-hidden="true"> {direction === 'ascending' ? '↑' : '↓'}</span>}

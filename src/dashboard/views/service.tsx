@@ -24,8 +24,7 @@ const MAX_INSTANCES = 50;
 
 interface Props {
   readonly service: ServiceView;
-  /** Null if the service cannot be changed. */
-  readonly act: ReturnType<typeof useAction> | null;
+  readonly action: ReturnType<typeof useAction>;
 }
 
 export function Service({ id, role, scope }: DetailProps) {
@@ -47,20 +46,19 @@ export function Service({ id, role, scope }: DetailProps) {
     );
 
   const canChange = can({ role, scope }, 'scaleService') && service.state !== 'removing';
-  const act = canChange ? action : null;
 
   return (
     <>
       <div class="title">
         <h1>{id}</h1>
         <State of={service.state} />
-        {act !== null && (
+        {canChange && (
           <div class="buttons service-actions">
-            {service.mode === 'replicated' && <Scale service={service} act={act} />}
+            {service.mode === 'replicated' && <Scale service={service} action={action} />}
             <ConfirmButton
               text="Restart"
-              disabled={act.busy}
-              act={() => act.run(() => callApi('restartService', { params, body: {} }))}
+              disabled={action.busy}
+              act={() => action.run(() => callApi('restartService', { params, body: {} }))}
             />
           </div>
         )}
@@ -76,7 +74,7 @@ export function Service({ id, role, scope }: DetailProps) {
       <div class="beside service-beside">
         <History service={service} />
         <div>
-          <Versions service={service} act={act} />
+          <Versions service={service} canChange={canChange} action={action} />
           <Details service={service} />
         </div>
       </div>
@@ -85,16 +83,16 @@ export function Service({ id, role, scope }: DetailProps) {
 }
 
 /** Sets the number of replicas. Scaling to zero takes two clicks, and does not work with Enter. */
-function Scale({ service: { id, counts, definition }, act }: Props) {
+function Scale({ service: { id, counts, definition }, action }: Props) {
   // Null until the user types, so that the field follows the service's current number.
   const [typed, setTyped] = useState<string | null>(null);
   const replicas = typed === null || typed === '' ? counts.desired : Number(typed);
   const scale = (): void =>
-    act?.run(async () => {
+    action.run(async () => {
       await callApi('scaleService', { params: { id }, body: { replicas } });
       setTyped(null);
     });
-  const disabled = act?.busy === true || replicas === counts.desired;
+  const disabled = action.busy || replicas === counts.desired;
 
   return (
     <Form act={() => replicas > 0 && scale()}>
@@ -120,7 +118,11 @@ function Scale({ service: { id, counts, definition }, act }: Props) {
   );
 }
 
-function Versions({ service: { id, versions, version: current, rollout }, act }: Props) {
+function Versions({
+  service: { id, versions, version: current, rollout },
+  action,
+  canChange,
+}: Props & { readonly canChange: boolean }) {
   const newestFirst = versions.toReversed();
   const rollOut = (version: number) =>
     callApi('rollbackService', { params: { id }, body: { version } });
@@ -138,11 +140,11 @@ function Versions({ service: { id, versions, version: current, rollout }, act }:
               </small>
               <code>{formatRelease(release)}</code>
             </div>
-            {act !== null && number !== current && (
+            {canChange && number !== current && (
               <ConfirmButton
                 text={number < current ? `Roll back to ${number}` : `Roll out ${number} again`}
-                disabled={act.busy}
-                act={() => act.run(() => rollOut(number))}
+                disabled={action.busy}
+                act={() => action.run(() => rollOut(number))}
               />
             )}
             <Changes changes={changes} previous={newestFirst[index + 1]?.number} />

@@ -54,13 +54,7 @@ export function Task({ id, role, scope }: DetailProps) {
       </div>
       {error?.code === 'taskNotFound' ? (
         <p role="status" class="task-notice">
-          {task === null
-            ? 'There is no such task. It was never submitted, or it was deleted after it finished.'
-            : `This task has been deleted. The page shows it as it was last seen: ${getCondition(task)}.`}{' '}
-          {task === null &&
-            scope !== undefined &&
-            `Or it is in another queue: your token is limited to ${scope.join(', ')}. `}
-          <a href={linkTo(['tasks'])}>All tasks</a>
+          {describeMissing(task, scope)} <a href={linkTo(['tasks'])}>All tasks</a>
         </p>
       ) : (
         <ErrorMessage error={error} />
@@ -70,6 +64,16 @@ export function Task({ id, role, scope }: DetailProps) {
       )}
     </>
   );
+}
+
+function describeMissing(lastSeen: TaskView | null, scope: DetailProps['scope']): string {
+  if (lastSeen !== null)
+    return `This task has been deleted. The page shows it as it was last seen: ${getCondition(lastSeen)}.`;
+
+  const text =
+    'There is no such task. It was never submitted, or it was deleted after it finished.';
+  if (scope === undefined) return text;
+  return `${text} Or it is in another queue: your token is limited to ${scope.join(', ')}.`;
 }
 
 /**
@@ -122,15 +126,19 @@ function Heading({ task }: PartProps) {
   );
 }
 
+function describeStopping({ finishedAt, stuckAt, cancelRequested }: TaskView): string | null {
+  if (finishedAt !== null) return null;
+  if (stuckAt > 0)
+    return 'Stuck: its code does not stop, so the task still holds its slots and its key.';
+  return cancelRequested ? 'It is being cancelled.' : null;
+}
+
 function Notices({ task }: PartProps) {
-  const stopping =
-    task.stuckAt > 0
-      ? 'Stuck: its code does not stop, so the task still holds its slots and its key.'
-      : task.cancelRequested && 'It is being cancelled.';
+  const stopping = describeStopping(task);
 
   return (
     <>
-      {task.finishedAt === null && stopping && (
+      {stopping !== null && (
         <p role="status" class="task-notice">
           {stopping}
         </p>

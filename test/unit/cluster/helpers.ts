@@ -216,7 +216,7 @@ export class Cluster {
     }
 
     this.restarted.restart();
-    this.restarted.state.tasks.texts.drop(0);
+    this.restarted.state.tasks.texts.dropAndSetBudget(0);
     const dump = this.leader.dump();
     assert.equal(this.follower.dump(), dump, 'a follower has the same state');
     assert.equal(this.restarted.dump(), dump, 'a restarted replica has the same state');

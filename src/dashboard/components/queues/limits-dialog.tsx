@@ -35,7 +35,7 @@ export function LimitsDialog({
       onChange={(value) => setFields((before) => ({ ...before, [path]: value }))}
     />
   );
-  const limits = (legend: string, prefix: string) => {
+  const renderLimits = (legend: string, prefix: string) => {
     const hasNoRate = fields[`${prefix}max`] === '';
     return (
       <fieldset>
@@ -58,8 +58,8 @@ export function LimitsDialog({
           else save.run(() => callApi('updateQueue', { params: { id: queue.name }, body }));
         }}
       >
-        {limits('The whole queue', '')}
-        {limits('Each group', 'perGroup.')}
+        {renderLimits('The whole queue', '')}
+        {renderLimits('Each group', 'perGroup.')}
         <fieldset>
           <legend>Submits and fairness</legend>
           {input('maxPending', 'Max pending', 'no limit')}
@@ -84,15 +84,15 @@ export function LimitsDialog({
 }
 
 function toFields(settings: QueueView['settings']): Fields {
-  const limits = (prefix: string, { concurrency, rateLimit: rate }: StartLimits): Fields => ({
+  const formatLimits = (prefix: string, { concurrency, rateLimit: rate }: StartLimits): Fields => ({
     [`${prefix}concurrency`]: String(concurrency ?? ''),
     [`${prefix}max`]: String(rate?.max ?? ''),
     [`${prefix}per`]: rate === null ? '' : formatExactDuration(rate.per),
     [`${prefix}burst`]: String(rate?.burst ?? ''),
   });
   return {
-    ...limits('', settings),
-    ...limits('perGroup.', settings.perGroup),
+    ...formatLimits('', settings),
+    ...formatLimits('perGroup.', settings.perGroup),
     maxPending: String(settings.maxPending ?? ''),
     weight: String(settings.weight),
   };
@@ -102,21 +102,21 @@ function toFields(settings: QueueView['settings']): Fields {
  * Converts the form to settings for the API. An empty field becomes null, which means the default.
  */
 function toOptions(fields: Fields): Record<string, unknown> {
-  const number = (path: string) => (fields[path]?.trim() ? toNumberOrText(fields[path]) : null);
-  const limits = (prefix: string) => {
-    const max = number(`${prefix}max`);
-    const burst = number(`${prefix}burst`) ?? undefined;
+  const parseField = (path: string) => (fields[path]?.trim() ? toNumberOrText(fields[path]) : null);
+  const parseLimits = (prefix: string) => {
+    const max = parseField(`${prefix}max`);
+    const burst = parseField(`${prefix}burst`) ?? undefined;
     return {
-      concurrency: number(`${prefix}concurrency`),
-      rateLimit: max === null ? null : { max, per: number(`${prefix}per`) ?? '1s', burst },
+      concurrency: parseField(`${prefix}concurrency`),
+      rateLimit: max === null ? null : { max, per: parseField(`${prefix}per`) ?? '1s', burst },
     };
   };
 
   return {
-    ...limits(''),
-    perGroup: limits('perGroup.'),
-    maxPending: number('maxPending'),
-    weight: number('weight'),
+    ...parseLimits(''),
+    perGroup: parseLimits('perGroup.'),
+    maxPending: parseField('maxPending'),
+    weight: parseField('weight'),
   };
 }
 

@@ -15,23 +15,37 @@ import {
   QueueStatus,
 } from './status.js';
 
-/** The title of each column of numbers, and its cell. */
-const COLUMNS: { readonly [title: string]: (queue: QueueView) => string } = {
-  Running: (queue) => count(countRunning(queue)),
-  ...Object.fromEntries(
-    CONDITIONS.map((condition) => [
-      capitalize(condition),
-      (queue: QueueView) => count(countCondition(queue, condition)),
-    ]),
-  ),
-  Wait: ({ backlog, oldestDueAgeMs, recent }) => {
-    const waitMs = backlog > 0 ? oldestDueAgeMs : recent?.meanWaitMs;
-    return waitMs == null ? NONE : duration(waitMs);
+interface NumberColumn {
+  readonly title: string;
+  readonly format: (queue: QueueView) => string;
+  readonly isAlarming?: (queue: QueueView) => boolean;
+}
+
+const COLUMNS: readonly NumberColumn[] = [
+  { title: 'Running', format: (queue) => count(countRunning(queue)) },
+  ...CONDITIONS.map((condition) => ({
+    title: capitalize(condition),
+    format: (queue: QueueView) => count(countCondition(queue, condition)),
+  })),
+  {
+    title: 'Wait',
+    format: ({ backlog, oldestDueAgeMs, recent }) => {
+      const waitMs = backlog > 0 ? oldestDueAgeMs : recent?.meanWaitMs;
+      return waitMs == null ? NONE : duration(waitMs);
+    },
   },
-  'Per minute': ({ recent }) => formatPerMinute(recent),
-  'Failed attempts': ({ recent }) => formatFailureRate(recent?.attemptFailureRate),
-  'Failure rate': ({ recent }) => formatFailureRate(recent?.failureRate),
-};
+  { title: 'Per minute', format: ({ recent }) => formatPerMinute(recent) },
+  {
+    title: 'Failed attempts',
+    format: ({ recent }) => formatFailureRate(recent?.attemptFailureRate),
+    isAlarming: ({ failingSince }) => failingSince !== undefined,
+  },
+  {
+    title: 'Failure rate',
+    format: ({ recent }) => formatFailureRate(recent?.failureRate),
+    isAlarming: ({ recent }) => isFailing(recent),
+  },
+];
 
 /**
  * Queues with their figures. On a small screen each row becomes a card. `onChange` is called after
@@ -60,7 +74,7 @@ export function QueueTable({
           <tr>
             <th>Queue</th>
             <th>Status</th>
-            {Object.keys(COLUMNS).map((title) => (
+            {COLUMNS.map(({ title }) => (
               <th key={title} class="number">
                 {title}
               </th>
@@ -81,8 +95,8 @@ export function QueueTable({
               <td>
                 <QueueStatus queue={queue} />
               </td>
-              {Object.keys(COLUMNS).map((title) => (
-                <Cell key={title} title={title} queue={queue} />
+              {COLUMNS.map((column) => (
+                <Cell key={column.title} column={column} queue={queue} />
               ))}
               {canOperate && (
                 <td>
@@ -124,16 +138,15 @@ function useSteadyOrder(queues: readonly QueueView[]) {
 const EMPTY_FIGURES = new Set(['0', '0%', NONE]);
 
 /** The CSS class that highlights an alarming figure, or dims an empty figure. */
-function getEmphasis(title: string, queue: QueueView, text: string): string {
-  if (title === 'Failure rate' && isFailing(queue.recent)) return 'error';
-  if (title === 'Failed attempts' && queue.failingSince !== undefined) return 'error';
+function getEmphasis(column: NumberColumn, queue: QueueView, text: string): string {
+  if (column.isAlarming?.(queue)) return 'error';
   return EMPTY_FIGURES.has(text) ? 'quiet' : '';
 }
 
-function Cell({ title, queue }: { readonly title: string; readonly queue: QueueView }) {
-  const text = COLUMNS[title]?.(queue) ?? NONE;
+function Cell({ column, queue }: { readonly column: NumberColumn; readonly queue: QueueView }) {
+  const text = column.format(queue);
   return (
-    <td class={`number ${getEmphasis(title, queue, text)}`} data-title={title}>
+    <td class={`number ${getEmphasis(column, queue, text)}`} data-title={column.title}>
       {text}
     </td>
   );

@@ -61,8 +61,8 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
         <>
           <Failure
             failure={rollout.failure}
-            earlier={rollout.failures - 1}
-            isTask={rollout.failure.instanceId === service.beforeRolloutTaskId}
+            earlierFailures={rollout.failures - 1}
+            isBeforeRolloutTask={rollout.failure.instanceId === service.beforeRolloutTaskId}
           />
           {rollout.failure.instanceId !== null && <Output text={rollout.failure.output} />}
         </>
@@ -90,14 +90,12 @@ function HealthyInstances({ service }: { readonly service: ServiceView }) {
 
 const Failure = ({
   failure: { instanceId, version, nodeId, at, reason },
-  earlier = 0,
-  isTask = false,
+  earlierFailures = 0,
+  isBeforeRolloutTask = false,
 }: {
   readonly failure: Omit<NonNullable<ServiceView['rollout']['failure']>, 'output'>;
-  /** How many other failures came before this failure. */
-  readonly earlier?: number;
-  /** Whether the service's `beforeRollout` task has failed, rather than an instance. */
-  readonly isTask?: boolean;
+  readonly earlierFailures?: number;
+  readonly isBeforeRolloutTask?: boolean;
 }) => (
   <div>
     <p>
@@ -105,12 +103,13 @@ const Failure = ({
         'The rollout'
       ) : (
         <>
-          {isTask || isPreflightId(instanceId) ? 'Task' : 'Instance'} <TaskLink id={instanceId} />
+          {isBeforeRolloutTask || isPreflightId(instanceId) ? 'Task' : 'Instance'}{' '}
+          <TaskLink id={instanceId} />
         </>
       )}{' '}
       of version {version} failed <Ago at={at} />
       {nodeId !== null && ` on ${nodeId}`}
-      {earlier > 0 && `, after ${pluralize(earlier, 'other')}`}:
+      {earlierFailures > 0 && `, after ${pluralize(earlierFailures, 'other')}`}:
     </p>
     <ErrorView error={reason} />
   </div>

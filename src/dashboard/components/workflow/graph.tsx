@@ -17,10 +17,10 @@ const SIZES = {
   task: { width: 156, height: 52 },
   collapsed: { width: 212, height: 70 },
 } as const;
-const LABEL = { width: 76, height: 16 } as const;
+const LABEL_SIZE = { width: 76, height: 16 } as const;
 const ARROWHEAD_LENGTH = 6;
 /** The labels of the arrows. An ordinary dependency, which waits for a success, has no label. */
-const CONDITIONS: { readonly [on: string]: string } = {
+const ARROW_LABELS: { readonly [on: string]: string } = {
   succeededOrSkipped: 'or skipped',
   failed: 'on failure',
   ranAndFailed: 'if it ran and failed',
@@ -57,8 +57,8 @@ function computeLayout(workflowId: string, stages: readonly WorkflowStage[]) {
     graph.setNode(String(index), { width: Math.max(width, Math.ceil(nameWidth)), height });
     for (const { id, on } of stage.dependsOn)
       graph.setEdge(keys.get(id) as string, String(index), {
-        text: CONDITIONS[on],
-        ...(on in CONDITIONS && { ...LABEL, labelpos: 'c' }),
+        text: ARROW_LABELS[on],
+        ...(on in ARROW_LABELS && { ...LABEL_SIZE, labelpos: 'c' }),
       });
   }
 
@@ -150,6 +150,26 @@ export function WorkflowGraphView({ workflowId, stages, opened }: Props) {
   );
 }
 
+function describeDependencies(
+  workflowId: string,
+  stages: readonly WorkflowStage[],
+  { dependsOn }: WorkflowStage,
+): string[] {
+  return dependsOn.map(({ id, on }) => {
+    const other = stageName(
+      workflowId,
+      stages.find((candidate) => candidate.id === id) as WorkflowStage,
+    );
+    return on in ARROW_LABELS ? `${other} (${ARROW_LABELS[on]})` : other;
+  });
+}
+
+function formatSizeOrDuration({ type, size, startedAt, finishedAt }: WorkflowStage): string | null {
+  if (type === 'array') return `array of ${count(size)}`;
+  if (type === 'group') return `${count(size)} tasks`;
+  return startedAt === null ? null : duration((finishedAt ?? clusterNow()) - startedAt);
+}
+
 function Stage({
   workflowId,
   stages,
@@ -157,25 +177,13 @@ function Stage({
   stage,
   box: { x, y, width, height },
 }: Props & { readonly stage: WorkflowStage; readonly box: Box }) {
-  const { type, size, counts, startedAt, finishedAt, dependsOn } = stage;
+  const { type, counts } = stage;
   const name = stageName(workflowId, stage);
   const { tone, word } = stageState(stage);
   const isCollapsed = type !== 'task';
-  const took = startedAt === null ? null : duration((finishedAt ?? clusterNow()) - startedAt);
-  const detailByType = {
-    task: took,
-    array: `array of ${count(size)}`,
-    group: `${count(size)} tasks`,
-  };
-  const detail = detailByType[type];
+  const detail = formatSizeOrDuration(stage);
 
-  const after = dependsOn.map(({ id, on }) => {
-    const other = stageName(
-      workflowId,
-      stages.find((candidate) => candidate.id === id) as WorkflowStage,
-    );
-    return on in CONDITIONS ? `${other} (${CONDITIONS[on]})` : other;
-  });
+  const after = describeDependencies(workflowId, stages, stage);
   const label = [
     `${name}: ${word}`,
     detail,

@@ -61,16 +61,14 @@ interface Found {
   readonly cursor: string | null;
 }
 
-/** One page of the tasks in `state`. `total` is the number of tasks in that state. */
-function MemberList({
-  id,
-  stage,
-  size,
-  state,
-  total,
-  counts,
-  showsNodes,
-}: Props & { readonly state: MemberState; readonly total: number }) {
+interface ListProps extends Props {
+  readonly state: MemberState;
+  /** The number of tasks in that state. */
+  readonly total: number;
+}
+
+/** Loads one page of the tasks in `state`. A null cursor stands for the first page. */
+function useMemberPage({ id, stage, size, state, total, counts }: ListProps) {
   // Each new object causes a read, so Refresh works although it does not change the cursor.
   const [request, setRequest] = useState<{ readonly cursor: string | null }>({ cursor: null });
   const [found, setFound] = useState<Found | null>(null);
@@ -109,11 +107,19 @@ function MemberList({
     };
   }, [request, liveCounts]);
 
-  const goToPage = (cursor: string | null) => () => setRequest({ cursor });
-  if (found === null && error === null) return <p role="status">Searching…</p>;
+  return {
+    found,
+    error,
+    isFirstPage: request.cursor === null,
+    mayBeOutdated: !isLive || error !== null,
+    goToPage: (cursor: string | null) => setRequest({ cursor }),
+  };
+}
 
-  const isFirstPage = request.cursor === null;
-  const mayBeOutdated = !isLive || error !== null;
+function MemberList(props: ListProps) {
+  const { showsNodes } = props;
+  const { found, error, isFirstPage, mayBeOutdated, goToPage } = useMemberPage(props);
+  if (found === null && error === null) return <p role="status">Searching…</p>;
 
   return (
     <>
@@ -127,12 +133,12 @@ function MemberList({
       <Table columns={listColumns(showsNodes)} rows={found?.tasks ?? []} keyOf={({ id }) => id} />
       <div class="flow-states">
         {(!isFirstPage || mayBeOutdated) && (
-          <button type="button" onClick={goToPage(null)}>
+          <button type="button" onClick={() => goToPage(null)}>
             {isFirstPage ? 'Refresh' : 'First tasks'}
           </button>
         )}
         {found?.cursor != null && (
-          <button type="button" onClick={goToPage(found.cursor)}>
+          <button type="button" onClick={() => goToPage(found.cursor)}>
             Next tasks
           </button>
         )}

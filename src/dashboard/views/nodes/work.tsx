@@ -21,9 +21,12 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
   const running = useTasks(id, 'running');
   const assigned = useTasks(id, 'assigned');
   const usage = useUsage({ nodeId: id, limit: 1000 });
-  const figures = usageColumns(usage?.tasks).map((column) => ({ ...column, class: 'wide' }));
-  /** Inserts the CPU and memory before the last column. */
-  const withUsage = (columns: Column<TaskView>[]) => columns.toSpliced(-1, 0, ...figures);
+  const cpuAndMemory = usageColumns(usage?.tasks).map((column) => ({ ...column, class: 'wide' }));
+  const withUsageAndDuration = (columns: Column<TaskView>[]): Column<TaskView>[] => [
+    ...columns,
+    ...cpuAndMemory,
+    DURATION_COLUMN,
+  ];
 
   // A task that has just started can be in both lists.
   const all = [...(assigned.response?.tasks ?? []), ...(running.response?.tasks ?? [])];
@@ -38,7 +41,7 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
         <ErrorMessage error={running.error} />
         <Table
           class="node-work"
-          columns={withUsage(TASK_COLUMNS)}
+          columns={withUsageAndDuration(TASK_COLUMNS)}
           rows={tasks}
           keyOf={({ id }) => id}
         />
@@ -52,7 +55,7 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
         <Section title="Service instances">
           <Table
             class="node-work"
-            columns={withUsage(INSTANCE_COLUMNS)}
+            columns={withUsageAndDuration(INSTANCE_COLUMNS)}
             rows={instances}
             keyOf={({ id }) => id}
           />
@@ -79,12 +82,12 @@ const listColumns = (title: string, ownerTitle: string): Column<TaskView>[] => [
       </>
     ),
   },
-  {
-    title: 'For',
-    class: 'number',
-    cell: ({ attempts }) => duration(clusterNow() - (attempts.at(-1)?.assignedAt ?? 0)),
-  },
 ];
+const DURATION_COLUMN: Column<TaskView> = {
+  title: 'For',
+  class: 'number',
+  cell: ({ attempts }) => duration(clusterNow() - (attempts.at(-1)?.assignedAt ?? 0)),
+};
 const TASK_COLUMNS = listColumns('Task', 'Queue');
 const INSTANCE_COLUMNS = listColumns('Instance', 'Service');
 

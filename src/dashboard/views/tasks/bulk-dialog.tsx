@@ -172,11 +172,11 @@ function Report({
   action,
   name,
   plan: { total },
-  progress: { changed: done, rejectedCount: failed, rejected: errors },
+  progress: { changed, rejectedCount, rejected },
   isStopped = false,
   fatal,
 }: { readonly action: TaskAction } & Extract<Phase, { progress: Progress }>) {
-  const remaining = total - done - failed;
+  const remaining = total - changed - rejectedCount;
   const isOver = name === 'report';
   const remainderNote = isStopped
     ? ` Stopped: ${pluralize(remaining, 'task')} not changed.`
@@ -184,22 +184,24 @@ function Report({
 
   return (
     <>
-      <progress value={done + failed} max={total} aria-label="Progress" />
+      <progress value={changed + rejectedCount} max={total} aria-label="Progress" />
       <p role="status" aria-busy={!isOver}>
-        {count(done)} of {count(total)} {action.done}
-        {failed > 0 && `, ${count(failed)} failed`}
+        {count(changed)} of {count(total)} {action.done}
+        {rejectedCount > 0 && `, ${count(rejectedCount)} failed`}
         {isOver ? '.' : '…'}
         {isOver && remaining > 0 && remainderNote}
       </p>
       {isOver && <ErrorMessage error={fatal ?? null} />}
-      {isOver && failed > 0 && (
+      {isOver && rejectedCount > 0 && (
         <ul aria-label="Failures">
-          {errors.map(({ id, detail }) => (
+          {rejected.map(({ id, detail }) => (
             <li key={id}>
               <TaskLink id={id} /> {detail}
             </li>
           ))}
-          {failed > errors.length && <li>And {count(failed - errors.length)} more.</li>}
+          {rejectedCount > rejected.length && (
+            <li>And {count(rejectedCount - rejected.length)} more.</li>
+          )}
         </ul>
       )}
     </>

@@ -49,6 +49,17 @@ export async function planAction(
   }
 
   const request = { filter: ids === undefined ? toBulkFilter(filter) : { ids } };
+  return planOnManager(callBulk, request, skipped, onFound, signal);
+}
+
+/** Counts the tasks with a dry run. The real run continues from the last cursor of the dry run. */
+async function planOnManager(
+  callBulk: NonNullable<TaskAction['callBulk']>,
+  request: Pick<BulkRequest, 'filter'>,
+  skipped: number,
+  onFound: (found: number) => void,
+  signal: AbortSignal,
+): Promise<Plan> {
   const call = (cursor: string | null, { dryRun }: { readonly dryRun: boolean }) =>
     callWithRetries(() => callBulk({ ...request, dryRun, ...(cursor && { cursor }) }), signal);
 
@@ -89,8 +100,9 @@ async function findIds(
   signal: AbortSignal,
 ): Promise<string[]> {
   const ids = new Set<string>();
+  const getPaging = () => ({ order: 'oldest' as const, limit: 1000 });
   for (const part of narrow(action, filter)) {
-    for await (const { tasks } of scanTasks(part, { order: 'oldest', limit: 1000 }, signal)) {
+    for await (const { tasks } of scanTasks(part, getPaging, signal)) {
       for (const task of tasks) {
         if (canApply(action, caller, task)) ids.add(task.id);
         if (ids.size === MAX_IDS) return [...ids];

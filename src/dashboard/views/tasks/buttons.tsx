@@ -18,6 +18,13 @@ const POLL_MS = 10_000;
 const hasSucceeded = async ({ id }: { readonly id: string | undefined }): Promise<boolean> =>
   id !== undefined && (await callApi('getWorkflow', { params: { id } })).state === 'succeeded';
 
+function useWorkflowAllowsRun(task: TaskView): boolean {
+  const workflowId = task.state === 'cancelled' ? task.workflowId : undefined;
+  const { response: hasWorkflowSucceeded } = useLoader(hasSucceeded, { id: workflowId }, POLL_MS);
+  // `hasWorkflowSucceeded` is null until the workflow has been loaded.
+  return workflowId === undefined || hasWorkflowSucceeded === false;
+}
+
 /** The buttons on a task's page, or the reason why the token may not change the task. */
 export function TaskButtons({
   task,
@@ -43,11 +50,7 @@ export function TaskButtons({
     setDependents(0);
   };
 
-  const workflowId = task.state === 'cancelled' ? task.workflowId : undefined;
-  const { response: hasWorkflowSucceeded } = useLoader(hasSucceeded, { id: workflowId }, POLL_MS);
-  // `hasWorkflowSucceeded` is null until the workflow has been loaded.
-  const mayRun = workflowId === undefined || hasWorkflowSucceeded === false;
-  const runActions = mayRun ? [RUN_NOW, RETRY].filter((action) => action.appliesTo(task)) : [];
+  const mayRun = useWorkflowAllowsRun(task);
   const isStuck = task.finishedAt === null && task.stuckAt > 0;
   // The manager has refused a retry, because the user must say what happens to aborted steps.
   const needsChoice = act.error?.includes(ABORTED_STEPS_FLAG) === true;
@@ -59,17 +62,21 @@ export function TaskButtons({
   return (
     <>
       <div class="buttons">
-        {runActions.map((action) => (
+        {mayRun && RUN_NOW.appliesTo(task) && (
           <button
-            key={action.name}
             type="button"
             class="first"
             disabled={act.busy}
-            onClick={() => act.run(action === RETRY ? retry : () => runNow(id))}
+            onClick={() => act.run(() => runNow(id))}
           >
-            {action.name}
+            {RUN_NOW.name}
           </button>
-        ))}
+        )}
+        {mayRun && RETRY.appliesTo(task) && (
+          <button type="button" class="first" disabled={act.busy} onClick={() => act.run(retry)}>
+            {RETRY.name}
+          </button>
+        )}
         {task.kind === 'job' && task.serviceId === undefined && (
           <SubmitButton caller={caller} task={task} />
         )}

@@ -63,9 +63,12 @@ function pickTaskOptions(task: TaskView): Record<string, unknown> {
 
 /**
  * Returns a draft for a copy of the task, without the task's dates, delay and dependencies. If the
- * input is binary or too large to edit, the draft leaves it out, and `kept` holds the original run.
+ * input is binary or too large to edit, the draft leaves it out, and `originalRun` is set.
  */
-export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept: Run | null } {
+export function toDraft(task: TaskView): {
+  readonly draft: Draft;
+  readonly originalRun: Run | null;
+} {
   const run = task.run as Run;
 
   // These four options and the unique key have their own fields. The rest goes into `more`.
@@ -94,7 +97,7 @@ export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept:
     const isKept = run.payload !== undefined || input.length > MAX_EDITED_CHARS;
     return {
       draft: { ...draft, name: run.name, input: isKept ? '' : input, more: stringifyJson(more, 2) },
-      kept: isKept ? run : null,
+      originalRun: isKept ? run : null,
     };
   }
 
@@ -102,7 +105,7 @@ export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept:
   draft.command = formatWords(run.type === 'exec' ? run.argv : (command as string[]));
   draft.image = run.type === 'container' ? run.image : '';
   draft.more = stringifyJson({ run: runOptions, ...more }, 2);
-  return { draft, kept: null };
+  return { draft, originalRun: null };
 }
 
 /** An error that the form has found itself, in the same shape as an error from a manager. */
@@ -128,15 +131,16 @@ export function parseJson(text: string): unknown {
   return parsePayload(text);
 }
 
-function toRun({ type, name, input, image, command }: Draft, kept: Run | null): object {
+function toRun({ type, name, input, image, command }: Draft, originalRun: Run | null): object {
   if (type !== 'handler') {
     const words = parseField(['run', 'command'], () => parseWords(command));
-    if (type === 'exec' && words.length === 0) throw invalid(['run', 'argv'], 'name a program');
-    return type === 'exec' ? { type, argv: words } : { type, image: image.trim(), command: words };
+    if (type !== 'exec') return { type, image: image.trim(), command: words };
+    if (words.length === 0) throw invalid(['run', 'argv'], 'name a program');
+    return { type, argv: words };
   }
 
   if (name.trim() === '') throw invalid(['run', 'name'], 'name a handler');
-  if (input.trim() === '') return { ...kept, type, name: name.trim() };
+  if (input.trim() === '') return { ...originalRun, type, name: name.trim() };
   return { type, name: name.trim(), input: parseField(['run', 'input'], () => parseJson(input)) };
 }
 
@@ -159,8 +163,8 @@ function parseMoreOptions(text: string): MoreOptions {
 }
 
 /** Throws ApiError if the draft cannot be turned into a request. The manager validates the rest. */
-export function toRequest(draft: Draft, kept: Run | null): TaskRequest {
-  const run = toRun(draft, kept);
+export function toRequest(draft: Draft, originalRun: Run | null): TaskRequest {
+  const run = toRun(draft, originalRun);
   const more = parseMoreOptions(draft.more);
 
   const request: Record<string, unknown> = { ...more, run: { ...more.run, ...run } };

@@ -9,18 +9,18 @@ export type TaskPage = Omit<ResponseOf<'listTasks'>, 'revision'>;
 
 /**
  * Yields the pages of a search until the last page, or until `signal` aborts. A manager searches
- * only briefly for each page, so a page can be empty although more pages follow. The caller may
- * change `paging` between pages. Rejects with ApiError.
+ * only briefly for each page, so a page can be empty although more pages follow. `getPaging` is
+ * called for each request, but its cursor counts only for the first. Rejects with ApiError.
  */
 export async function* scanTasks(
   filter: Filter,
-  paging: Pick<QueryOf<'listTasks'>, 'order' | 'limit' | 'cursor'>,
+  getPaging: () => Pick<QueryOf<'listTasks'>, 'order' | 'limit' | 'cursor'>,
   signal: AbortSignal,
 ): AsyncGenerator<TaskPage> {
   const { schedule } = filter;
   const query = toApiQuery(filter);
   while (!signal.aborted) {
-    const page = await callApi('listTasks', { query: { ...paging, ...query } });
+    const page = await callApi('listTasks', { query: { ...getPaging(), ...query } });
     if (signal.aborted) return;
 
     // The API takes only one label, so the query may have left out the label of the schedule.
@@ -48,12 +48,15 @@ async function* fillPage(
 ): AsyncGenerator<TaskPage> {
   // By id, because a task that finishes between two requests is found twice.
   const found = new Map<string, TaskView>();
-  const paging = { order: 'newest' as const, limit: PAGE_SIZE, ...(cursor && { cursor }) };
-  for await (const page of scanTasks(filter, paging, signal)) {
+  const getPaging = () => ({
+    order: 'newest' as const,
+    limit: PAGE_SIZE - found.size,
+    ...(cursor && { cursor }),
+  });
+  for await (const page of scanTasks(filter, getPaging, signal)) {
     for (const task of page.tasks) found.set(task.id, task);
     yield { ...page, tasks: [...found.values()] };
-    paging.limit = PAGE_SIZE - found.size;
-    if (paging.limit === 0) return;
+    if (found.size === PAGE_SIZE) return;
   }
 }
 

@@ -40,9 +40,13 @@ const FIELD_BY_CODE: { readonly [code: string]: keyof Draft } = {
   taskFinished: 'id',
 };
 
-/** Returns the field at which to show an error (null for the end of the form), and the text. */
-function locateError({ code, message, problem }: ApiError): [field: string | null, text: string] {
-  if (problem === null || problem.path.length === 0) return [FIELD_BY_CODE[code] ?? null, message];
+/** Where an error is shown that belongs to no field. */
+const END_OF_FORM = 'endOfForm';
+
+/** Returns the field at which to show an error, and the text. */
+function locateError({ code, message, problem }: ApiError): [field: string, text: string] {
+  if (problem === null || problem.path.length === 0)
+    return [FIELD_BY_CODE[code] ?? END_OF_FORM, message];
 
   // For example, the path `run.image` belongs to the field `image`.
   const [first, second] = problem.path;
@@ -113,16 +117,16 @@ function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
 }
 
 function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onClose: () => void }) {
-  // `kept` is the original task's run if its input cannot be edited, and is sent as it was.
-  const [{ draft: initial, kept }] = useState(() =>
-    task === undefined ? { draft: { ...EMPTY_DRAFT, ...preset }, kept: null } : toDraft(task),
+  const [{ draft: initial, originalRun }] = useState(() =>
+    task === undefined
+      ? { draft: { ...EMPTY_DRAFT, ...preset }, originalRun: null }
+      : toDraft(task),
   );
   const [draft, setDraft] = useState(initial);
   const { dialog, ownId, existingId, isBusy, error, submit } = useSubmission(caller, () =>
-    toRequest(draft, kept),
+    toRequest(draft, originalRun),
   );
 
-  // `errorField` is undefined without an error, and null for an error that belongs to no field.
   const [errorField, errorText] = error === null ? [] : locateError(error);
   const set = (name: keyof Draft) => (value: string) =>
     setDraft((before) => ({ ...before, [name]: value }));
@@ -137,8 +141,8 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
     />
   );
   const keptInput =
-    kept?.type === 'handler' &&
-    `The input ${describePayload(kept) ?? '(too large to edit)'} is kept, unless you enter another.`;
+    originalRun?.type === 'handler' &&
+    `The input ${describePayload(originalRun) ?? '(too large to edit)'} is kept, unless you enter another.`;
 
   return (
     <Dialog element={dialog} title={task ? 'Run again' : 'Submit a task'} onClose={onClose}>
@@ -165,7 +169,7 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
           {field('more', 'Other options (JSON)', '{"labels": {"team": "web"}}', 8)}
         </details>
         <div class="outcome">
-          {errorField === null && (
+          {errorField === END_OF_FORM && (
             <p role="alert" class="error">
               {errorText}
               {isTransient(error) &&

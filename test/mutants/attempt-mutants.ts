@@ -53,8 +53,8 @@ export const ATTEMPTS: readonly Mutant[] = [
     'breaker-slows-good-work',
     'bad handlers close a node for the work that succeeds there',
     'src/cluster/state/health.ts',
-    'own.isOutlier) return own;',
-    'own.isOutlier) return own ?? findRate(node, MIXED_WORK);',
+    'own === undefined) return undefined;',
+    'own === undefined) return findRate(node, MIXED_WORK);',
     unit('work that has succeeded on a node is not slowed when it returns'),
   ),
 ];

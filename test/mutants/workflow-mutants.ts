@@ -84,8 +84,8 @@ export const WORKFLOWS: readonly Mutant[] = [
     'alarm-needs-all',
     'an alarm runs only if all its dependencies have failed',
     'cluster/state/graph-node',
-    "? 'aborted' : null;",
-    "? 'aborted' : 'skipped';",
+    'if (needsFailure(on)) return null;',
+    "if (needsFailure(on)) return 'skipped';",
     RARE,
   ),
   wrongRule(

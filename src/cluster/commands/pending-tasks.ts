@@ -13,7 +13,7 @@ import { createTask, withOptions } from '../../model/spec.js';
 import { changeLinks, createEntry, findEnded } from '../state/change-task.js';
 import { withCorrection } from '../state/corrections.js';
 import { findSlot } from '../state/finished.js';
-import { hasPlaces } from '../state/graph-node.js';
+import { hasMaxParallel } from '../state/graph-node.js';
 import { storeInput } from '../state/payloads.js';
 import { dueAt } from '../state/queue.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
@@ -66,7 +66,7 @@ export function requeue(context: ApplyContext, task: TaskEntry): void {
   const { state } = context;
   // In an array with `maxParallel`, an element that is not due lets other elements run meanwhile.
   const array = task.own.links?.isElement && state.graph.nodes.get(task.id)?.parent;
-  if (array && hasPlaces(array) && !task.status.inProgress)
+  if (array && hasMaxParallel(array) && !task.status.inProgress)
     changeLinks(context, task, { isDelayed: dueAt(task) > state.nowMs || undefined });
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }

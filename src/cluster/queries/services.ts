@@ -83,7 +83,10 @@ export function selectListed(
 export const awaitsAdoption = (node: NodeEntry, { run, options }: Task): boolean =>
   node.restarting && options.kind === 'instance' && isAdoptable(run, options.exclusive);
 
-/** Whether the task is an instance that probably still runs when its node has fallen silent. */
+/**
+ * Whether the task is an instance that probably still runs when its node has fallen silent. An
+ * exclusive instance does not, because its worker stops it when its lease is not renewed.
+ */
 export const survivesSilence = ({ services }: ClusterState, node: NodeEntry, task: Task): boolean =>
   task.options.kind === 'instance' &&
   !task.options.exclusive &&
@@ -121,8 +124,15 @@ export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): st
     if (parsePortKind(kind) !== null && countDevices(node, kind) === 0)
       flags.push(`--allow-port ${parsePortKind(kind)}`);
   }
-  if (run.type !== 'container') return flags.join(' ') || null;
+  if (run.type === 'container') flags.push(...listMissingContainerFlags(node, run));
+  return flags.join(' ') || null;
+}
 
+function listMissingContainerFlags(
+  node: NodeEntry,
+  run: Extract<TaskSpec['run'], { type: 'container' }>,
+): string[] {
+  const flags: string[] = [];
   // If the worker has not declared one of these lists, that permission is not checked here.
   const { mounts: directories, networks, users, ulimits } = node.capabilities?.allows ?? {};
   const { mounts = [], network, user } = run;
@@ -137,7 +147,7 @@ export function findMissingFlag(node: NodeEntry, { run, options }: TaskSpec): st
       flags.push(`--allow-mount ${source}`);
   }
 
-  return flags.join(' ') || null;
+  return flags;
 }
 
 /** Whether `path` is `directory` or lies below it. Symbolic links are not followed. */
@@ -268,11 +278,13 @@ export const isFullyAvailable = (state: ClusterState, service: Service, nowMs: n
 export function hasWorked({ update }: Service, { instance }: ObservedInstance, nowMs: number) {
   const { status, restarts, createdAt, failedAt } = instance;
   if (!status?.wasHealthy) return false;
-  const { health, since } = status;
-  // `since` is the last change of health, and `failedAt` is 0 unless the instance has failed. For
-  // an unhealthy instance, the start of the healthy period is unknown, so its creation is used.
-  const healthyMs = health === 'unhealthy' ? since - createdAt : (failedAt || nowMs) - since;
-  return restarts === 0 || healthyMs >= update.minHealthyTime;
+  if (restarts === 0) return true;
+
+  // `since` is the last change of health. It is unknown when an unhealthy instance had become
+  // healthy, so its creation stands in for that time.
+  if (status.health === 'unhealthy') return status.since - createdAt >= update.minHealthyTime;
+  const healthyUntil = failedAt > 0 ? failedAt : nowMs;
+  return healthyUntil - status.since >= update.minHealthyTime;
 }
 
 /** An instance that fails after it was healthy for this long is no part of a crash loop. */

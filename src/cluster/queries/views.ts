@@ -76,31 +76,6 @@ export const resultView = (
     ? (result as AttemptResult<never>)
     : { ...result, payload: readValue(result.payload, readPayload) };
 
-type StatusView = Readonly<typeof VIEW_FIELDS>;
-export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
-  id: string;
-  kind: TaskKind;
-  run: Run | WorkflowRun;
-  /** Only an instance has it. */
-  serviceId?: string;
-  /** Only a run of a schedule has it. */
-  scheduleId?: string;
-  /** Only a job that was preempted has it. */
-  preemption?: { by: Preemptor | null; epoch: number; count: number };
-  /**
-   * The sum of the clock's corrections that the task's times include, or absent if that is 0.
-   * `taskWithDates` needs it to convert those times to dates, and then removes it.
-   */
-  correctedMs?: number;
-  /** Set by the API, because it depends on more than the task. */
-  pendingReason: PendingReason | null;
-  attempts: Attempt[];
-  result: AttemptResult<SerializedValue> | null;
-  submittedAt: ClusterTime;
-  revision: number;
-  submittedRevision: number;
-}
-
 /** VIEW_FIELDS has the fields of a status that a view copies: all but those named here. */
 const {
   finishedSeq: _,
@@ -126,6 +101,31 @@ const {
   prefetchCancel: _prefetchCancel,
   ...VIEW_FIELDS
 } = NEW_STATUS;
+type StatusView = Readonly<typeof VIEW_FIELDS>;
+
+export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
+  id: string;
+  kind: TaskKind;
+  run: Run | WorkflowRun;
+  /** Only an instance has it. */
+  serviceId?: string;
+  /** Only a run of a schedule has it. */
+  scheduleId?: string;
+  /** Only a job that was preempted has it. */
+  preemption?: { by: Preemptor | null; epoch: number; count: number };
+  /**
+   * The sum of the clock's corrections that the task's times include, or absent if that is 0.
+   * `taskWithDates` needs it to convert those times to dates, and then removes it.
+   */
+  correctedMs?: number;
+  /** Set by the API, because it depends on more than the task. */
+  pendingReason: PendingReason | null;
+  attempts: Attempt[];
+  result: AttemptResult<SerializedValue> | null;
+  submittedAt: ClusterTime;
+  revision: number;
+  submittedRevision: number;
+}
 
 export function taskView(task: FullTask, readPayload: PayloadReader): TaskSnapshot {
   const view: TaskSnapshot = {
@@ -288,7 +288,7 @@ export function toAssignment(task: FullTask, readPayload: PayloadReader): Assign
   };
 
   assignment.maxAttempts = attemptLimit(task);
-  // A loss raises `maxAttempts`, which must not give the task's steps another try.
+  // A lost attempt raises `maxAttempts`, which must not give the task's steps another try.
   if (assignment.maxAttempts > task.options.maxAttempts && task.run.type === 'handler')
     Object.assign(assignment, { maxStepAttempts: task.options.maxAttempts });
 
@@ -297,15 +297,14 @@ export function toAssignment(task: FullTask, readPayload: PayloadReader): Assign
   // Handlers share one process, so they cannot be limited separately.
   const limited =
     task.run.type !== 'handler' && (resources.cpuMillis > 0 || resources.memoryMiB > 0);
-  // PERF: most assignments have none of these fields.
-  if (
-    !limited &&
-    !exclusive &&
-    devices === NO_DEVICES &&
-    secrets === NO_SECRETS &&
-    headers === NO_HEADERS
-  )
-    return assignment;
+  const hasOptionalFields =
+    limited ||
+    exclusive ||
+    devices !== NO_DEVICES ||
+    secrets !== NO_SECRETS ||
+    headers !== NO_HEADERS;
+  // PERF: most assignments have none of these fields, and need not be copied.
+  if (!hasOptionalFields) return assignment;
 
   return {
     ...assignment,

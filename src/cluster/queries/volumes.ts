@@ -142,6 +142,15 @@ export function findKeptVolume({ services, volumes }: ClusterState, { options }:
   });
 }
 
+/** Whether the service's current version, or its stable version if any, mounts the volume. */
+function serviceMounts(service: Service, name: string): boolean {
+  if (service.isRemoving) return false;
+  return [service.version, service.stableVersion].some((number) => {
+    if (!number) return false;
+    return mounts(getVersion(service, number).template.task, name);
+  });
+}
+
 /** Stands for the users of a volume that the caller may not see. */
 export const HIDDEN_USER = 'the work of another team';
 
@@ -154,11 +163,7 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
   const add = (isVisible: boolean, user: string) => users.add(isVisible ? user : HIDDEN_USER);
 
   for (const service of state.services.byId.values()) {
-    const versions = service.isRemoving ? [] : [service.version, service.stableVersion];
-    if (
-      versions.some((number) => number && mounts(getVersion(service, number).template.task, name))
-    )
-      add(inScope(scope, service.queue), `service ${service.id}`);
+    if (serviceMounts(service, name)) add(inScope(scope, service.queue), `service ${service.id}`);
   }
 
   for (const { id, task } of state.schedules.values()) {
@@ -195,14 +200,14 @@ function adviseRestore(record: VolumeBackups | undefined, restoreArguments: stri
 
 /** Why nothing can start on the volume, and what to do; or null. */
 export function findVolumeProblem(state: ClusterState, volume: Volume) {
-  const { name, nodeId, state: phase } = volume;
+  const { name, nodeId } = volume;
   const node = state.nodes.get(nodeId);
   const record = state.volumes.backups.get(name);
 
   const isReady = node?.readyVolumes.includes(name) === true;
   if (record?.restore && (record.restore.phase === 'loading' || !isReady))
     return `volume ${name} is being restored: see quorate logs ${record.taskId}`;
-  if (phase === 'creating')
+  if (volume.state === 'creating')
     return `volume ${name} is being created on node ${nodeId}: if that lasts, see its worker's log`;
   if (node?.state !== 'ready') {
     const nodeState = node?.state ?? 'gone';
@@ -229,6 +234,7 @@ export function findVolumeObstacle(state: ClusterState, uses: readonly VolumeUse
   if (problem) return problem;
 
   const unknown = uses.filter(({ name }) => !byName.has(name));
+  // A volume that is only read is the worse obstacle, because the task will not create it.
   const use = unknown.find(({ readOnly }) => readOnly) ?? unknown[0];
   return use === undefined ? null : explainUnknownVolume(state, use);
 }

@@ -115,19 +115,19 @@ export const findTaskOrRemains = (reader: Reader, id: TaskId): Task | null =>
   reader.state.tasks.get(id) ?? findRemains(reader, id);
 
 /** Returns null if the member was purged, even if another task has its id now. */
-function findMember(reader: Reader, owner: Task, id: TaskId): Task | null {
+function findMember(reader: Reader, parent: Task, id: TaskId): Task | null {
   const task = findTaskOrRemains(reader, id);
-  return task?.own.links?.parent === owner.id && task.submitted.revision >= owner.submitted.revision
-    ? task
-    : null;
+  if (task === null || task.own.links?.parent !== parent.id) return null;
+  const isOfEarlierWorkflow = task.submitted.revision < parent.submitted.revision;
+  return isOfEarlierWorkflow ? null : task;
 }
 
 /** The members from `from` on, with null for those that are not stored. */
-export function* listMembers(reader: Reader, owner: Task, from: number) {
-  const workflow = workflowOf(owner) as WorkflowSpec;
+export function* listMembers(reader: Reader, parent: Task, from: number) {
+  const workflow = workflowOf(parent) as WorkflowSpec;
   for (let index = from; index < workflowSize(workflow); index++) {
-    const id = memberId(owner.id, workflow, index);
-    yield { index, id, task: findMember(reader, owner, id) };
+    const id = memberId(parent.id, workflow, index);
+    yield { index, id, task: findMember(reader, parent, id) };
   }
 }
 
@@ -176,8 +176,9 @@ export function getCountedState(
 
 /** The dependencies whose results an unfinished task gets. An element has those of its array. */
 function getSources({ tasks }: ClusterState, { own: { links } }: TaskSpec): readonly Dependency[] {
-  const owner = links?.isElement === true ? tasks.get(links.parent as TaskId)?.own.links : links;
-  return owner?.dependsOn ?? [];
+  const sourceLinks =
+    links?.isElement === true ? tasks.get(links.parent as TaskId)?.own.links : links;
+  return sourceLinks?.dependsOn ?? [];
 }
 
 /** The most links of a span. Each may need a disk read, and OpenTelemetry's SDK keeps only 128. */
@@ -202,22 +203,19 @@ export const hasResults = (state: ClusterState, spec: TaskSpec): boolean =>
 
 /**
  * Yields the DependencyResults (src/protocol) of a task. A workflow or array stands for its
- * members. Each result comes with its position: `[2, 5]` is member 5 of dependency 2. The last
- * argument is the position at which to begin, so that a caller can continue with the next page.
+ * members. Each result comes with its position: `[2, 5]` is member 5 of dependency 2. `from` is
+ * the position at which to begin, so that a caller can continue with the next page.
  */
-export function* listResults(reader: Reader, spec: TaskSpec, [first = 0, ...rest]: number[]) {
+export function* listResults(reader: Reader, spec: TaskSpec, from: number[]) {
+  const [first = 0, ...withinFirst] = from;
   const sources = getSources(reader.state, spec);
   for (let index = first; index < sources.length; index++) {
     const source = sources[index] as Dependency;
+    if (!wantsResult(source)) continue;
+
     const id = dependencyId(source);
-    if (wantsResult(source))
-      yield* resultsOf(
-        reader,
-        id,
-        findTaskOrRemains(reader, id),
-        [index],
-        index === first ? rest : [],
-      );
+    const innerFrom = index === first ? withinFirst : [];
+    yield* resultsOf(reader, id, findTaskOrRemains(reader, id), [index], innerFrom);
   }
 }
 
@@ -226,12 +224,17 @@ function* resultsOf(
   id: TaskId,
   task: Task | null,
   position: number[],
-  [first = 0, ...rest]: number[],
+  from: number[],
 ): Generator<{ position: number[]; result: ReturnType<typeof resultView> }> {
-  if (task?.options.kind !== 'workflow') yield { position, result: resultView(id, task) };
-  else {
-    for (const { index, id, task: member } of listMembers(reader, task, first))
-      yield* resultsOf(reader, id, member, [...position, index], index === first ? rest : []);
+  if (task?.options.kind !== 'workflow') {
+    yield { position, result: resultView(id, task) };
+    return;
+  }
+
+  const [first = 0, ...withinFirst] = from;
+  for (const member of listMembers(reader, task, first)) {
+    const innerFrom = member.index === first ? withinFirst : [];
+    yield* resultsOf(reader, member.id, member.task, [...position, member.index], innerFrom);
   }
 }
 

@@ -13,6 +13,7 @@ import type { Node } from '../../model/node.js';
 import type { Schedule } from '../../model/schedule.js';
 import type { Instance, Service } from '../../model/service.js';
 import { withStatus } from '../../model/spec.js';
+import type { OpenWait } from '../../model/stored-history.js';
 import { OLDEST_VERSION } from '../../model/versions.js';
 import {
   dependencyId,
@@ -88,6 +89,7 @@ export function reconcile(records: Records, revision: Revision): Reconciliation 
   freeUniqueKeys(context);
   failOrphans(context);
   rebuildWaits(context);
+  dropEarlyEnds(context);
   failMissingDependencies(context);
   rebuildWorkflowRecords(context);
   dropAttemptLogs(context);
@@ -165,7 +167,8 @@ function failInstances({ records, tasks, findings }: Context): void {
  * A key has one holder and at most one waiter. If more unfinished tasks claim the key, the older
  * tasks must have finished in a record that is lost, so they are failed.
  */
-function freeUniqueKeys({ records, tasks }: Context): void {
+function freeUniqueKeys(context: Context): void {
+  const { tasks } = context;
   const claims = new Map<string, Task[]>();
   for (const task of tasks.unfinished.values()) {
     const { unique, links } = task.own;
@@ -183,8 +186,12 @@ function freeUniqueKeys({ records, tasks }: Context): void {
       tasks.fail(id, 'the record of its end is unreadable');
   }
 
-  // A finished task may retain a key only if no unfinished or newer task has that key.
-  const takenKeys = new Set(claims.keys());
+  dropRetainedKeys(context, claims.keys());
+}
+
+/** A finished task may retain a key only if no unfinished or newer task has that key. */
+function dropRetainedKeys({ records, tasks }: Context, claimedKeys: Iterable<string>): void {
+  const takenKeys = new Set(claimedKeys);
   const newestFirst = records.entities<RetainedKey>(PREFIX.retainedKeys).reverse();
   for (const [recordKey, { key, taskId }] of newestFirst) {
     if (takenKeys.has(key) || tasks.unfinished.has(taskId)) records.set(recordKey, null);
@@ -209,6 +216,16 @@ function isUnfinishedWorkflow(tasks: SalvagedTasks, id: TaskId): boolean {
   return tasks.unfinished.get(id)?.options.kind === 'workflow';
 }
 
+/**
+ * An early end says that a task has finished before its own dependencies (`waitsFor`). It is valid
+ * only if that task is still stored as finished.
+ */
+function dropEarlyEnds({ records, tasks }: Context): void {
+  for (const [key, { id }] of records.entities<EarlyEnd>(PREFIX.earlyEnds)) {
+    if (tasks.unfinished.has(id) || !tasks.has(id)) records.set(key, null);
+  }
+}
+
 /** A missing dependency counts as failed, because its dependents would wait for ever. */
 function failMissingDependencies({ records, tasks }: Context): void {
   const needed = new Set<TaskId>();
@@ -218,14 +235,8 @@ function failMissingDependencies({ records, tasks }: Context): void {
     if (links?.joined !== undefined) needed.add(links.joined);
   }
 
-  // An early end says that a task has finished before its own dependencies (`waitsFor`). It is
-  // valid only if that task is still stored as finished.
-  for (const [key, { id, waitsFor }] of records.entities<EarlyEnd>(PREFIX.earlyEnds)) {
-    if (tasks.unfinished.has(id) || !tasks.has(id)) {
-      records.set(key, null);
-    } else {
-      for (const dependency of waitsFor) needed.add(dependency);
-    }
+  for (const [, { waitsFor }] of records.entities<EarlyEnd>(PREFIX.earlyEnds)) {
+    for (const dependency of waitsFor) needed.add(dependency);
   }
 
   for (const id of needed) {
@@ -297,15 +308,13 @@ function rebuildWaits({ records, tasks, counters: { nowMs } }: Context): void {
   const owners = new Set(Array.from(tasks.unfinished.values(), ({ own }) => own.links?.owner));
   const histories = new Histories();
   for (const task of tasks.unfinished.values()) {
-    const { closing, history, suspension } = task.status;
+    const { closing, suspension } = task.status;
     const waits = readHistory(records, task)?.waits ?? [];
-    // With `retriesChildren`, ended children are expected, because the next attempt retries them.
-    const awaitsEndedChildren =
-      !history?.retriesChildren &&
-      waits.some(({ workflowId }) => workflowId !== null && !tasks.unfinished.has(workflowId));
     // A closing task does nothing but wait for its children to stop.
     const isClosing = closing !== null;
-    const lacksChildren = isClosing ? !owners.has(task.id) : awaitsEndedChildren;
+    const lacksChildren = isClosing
+      ? !owners.has(task.id)
+      : awaitsEndedChildren(tasks, task, waits);
     if (lacksChildren) {
       tasks.fail(task.id, 'a record of its children is unreadable');
       continue;
@@ -319,6 +328,16 @@ function rebuildWaits({ records, tasks, counters: { nowMs } }: Context): void {
   }
 
   for (const [id, wait] of histories.waits()) records.setEntity(`${PREFIX.waits}/${id}`, wait);
+}
+
+function awaitsEndedChildren(
+  tasks: SalvagedTasks,
+  task: Task,
+  waits: readonly OpenWait[],
+): boolean {
+  // Ended children are expected if the next attempt will retry them.
+  if (task.status.history?.retriesChildren) return false;
+  return waits.some(({ workflowId }) => workflowId !== null && !tasks.unfinished.has(workflowId));
 }
 
 function dropAttemptLogs({ records, tasks }: Context): void {

@@ -327,18 +327,21 @@ export class SalvagedTasks {
    */
   #handleUnreadableParts(id: TaskId): void {
     const task = this.unfinished.get(id) ?? (this.#readSlot(id) as Task);
+    // The unreadable part may have belonged only to an older version of the task.
     if (this.#isComplete(task)) return;
 
-    const { result, history } = task.status;
     const part = this.#findUnreadablePart(task);
     const reason = `its ${part} is unreadable`;
     const slot = this.#slots.get(id);
-    if (slot === undefined || part === 'result') {
-      this.fail(id, reason);
-      return;
-    }
+    const isFinished = slot !== undefined;
+    if (isFinished && part !== 'result') this.#dropUnreadableParts(task, slot, reason);
+    else this.fail(id, reason);
+  }
 
-    // The finished task keeps its outcome. The added error only prevents a retry.
+  /** Rewrites a finished task, which keeps its outcome. The added error only prevents a retry. */
+  #dropUnreadableParts(task: Task, slot: Slot, reason: string): void {
+    const { id } = task;
+    const { result, history } = task.status;
     const rest = this.#withReadableInput(this.#readTexts(task));
     const kept = withStatus(rest, {
       history: this.#isComplete(rest) ? history : null,

@@ -151,6 +151,76 @@ export const NODE_OWNERS = collection<NodeOwner>({
   load: ({ access }, owner) => access.nodeOwners.set(owner.nodeId, owner),
 });
 
+/** The bounds of the event log. Only its ends are compared, as each manager trims its own log. */
+const EVENT_LOG_BOUNDS: EntityKind = {
+  range: onlyKey(codec.EVENT_LOG_KEY),
+  takeDirty: ({ recorder, dirty }) => recorder.take(dirty.writeSeq),
+  records: () => [],
+  loader: ({ recorder }) => ({ add: (value) => recorder.restore(codec.decodeEventLog(value)) }),
+  logical(value) {
+    const { all, users, timelineStart } = codec.decodeEventLog(value);
+    return [[all.end, users.end, timelineStart]];
+  },
+};
+
+/** The cluster's counters, clock and settings, which are written whenever the revision changes. */
+const META: EntityKind = {
+  range: onlyKey(codec.META_KEY),
+  takeDirty(state) {
+    if (state.dirty.takenRevision === state.revision) return [];
+    state.dirty.takenRevision = state.revision;
+    return this.records(state);
+  },
+  records: (state) => [
+    {
+      key: codec.META_KEY,
+      value: codec.encodeMeta(state),
+    },
+  ],
+  loader: (state) => ({
+    add(value) {
+      Object.assign(state, codec.decodeMeta(value));
+      state.dirty.takenRevision = state.revision;
+      // If no event was recorded yet, the event log begins after this revision.
+      const isInFirstPack = state.recorder.all.last === 1;
+      if (isInFirstPack) state.recorder.all.beginAt({ revision: state.revision + 1, index: 0 });
+    },
+  }),
+  logical(value) {
+    const { settings = DEFAULT_SETTINGS, ...meta } = codec.decodeMeta(value);
+    return [[meta, omitDefaults(DEFAULT_SETTINGS, settings)]];
+  },
+};
+
+/** Unfinished tasks. Several tasks share one record, called a pack (task-store.ts). */
+const UNFINISHED_TASKS: EntityKind = {
+  range: codec.UNFINISHED_RANGE,
+  takeDirty: ({ tasks }) => tasks.takeDirty(),
+  records: ({ tasks }) => tasks.records(),
+  loader: taskLoader,
+  logical: (value) => codec.decodePack(value).map(toLogicalTask),
+};
+
+/** Packs of finished tasks. They stay on disk, so a restart only indexes them (finished.ts). */
+const FINISHED_TASKS: EntityKind = {
+  range: codec.FINISHED_RANGE,
+  takeDirty: ({ dirty, finished }) => takeFinished(finished, dirty.writeSeq),
+  records: () => [],
+  loader: (state) => ({
+    add(value) {
+      const header = codec.decodeFinishedHeader(value);
+      restoreFinished(state.finished, header);
+      if (state.graph.targets.size > 0) restoreEnds(state, header, value);
+    },
+    finish() {
+      // Only now does the graph know which dependencies have ended, and so which tasks may start.
+      state.graph.finishRestore();
+      settleLinkedTasks(state, Number.POSITIVE_INFINITY);
+    },
+  }),
+  logical: readFinishedSlots,
+};
+
 /**
  * Every kind of entity that is stored, in the order in which a restart loads them. A new kind needs
  * only a row here. Queues are loaded before tasks, because a queue's `ordered` setting decides
@@ -171,45 +241,8 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       Object.assign(access, rest);
     },
   }),
-  {
-    // The bounds of the event log. Only its ends are compared, as each manager trims its own log.
-    range: onlyKey(codec.EVENT_LOG_KEY),
-    takeDirty: ({ recorder, dirty }) => recorder.take(dirty.writeSeq),
-    records: () => [],
-    loader: ({ recorder }) => ({ add: (value) => recorder.restore(codec.decodeEventLog(value)) }),
-    logical(value) {
-      const { all, users, timelineStart } = codec.decodeEventLog(value);
-      return [[all.end, users.end, timelineStart]];
-    },
-  },
-  {
-    // The cluster's counters, clock and settings, which are written whenever the revision changes.
-    range: onlyKey(codec.META_KEY),
-    takeDirty(state) {
-      if (state.dirty.takenRevision === state.revision) return [];
-      state.dirty.takenRevision = state.revision;
-      return this.records(state);
-    },
-    records: (state) => [
-      {
-        key: codec.META_KEY,
-        value: codec.encodeMeta(state),
-      },
-    ],
-    loader: (state) => ({
-      add(value) {
-        Object.assign(state, codec.decodeMeta(value));
-        state.dirty.takenRevision = state.revision;
-        // If no event was recorded yet, the event log begins after this revision.
-        if (state.recorder.all.last === 1)
-          state.recorder.all.beginAt({ revision: state.revision + 1, index: 0 });
-      },
-    }),
-    logical(value) {
-      const { settings = DEFAULT_SETTINGS, ...meta } = codec.decodeMeta(value);
-      return [[meta, omitDefaults(DEFAULT_SETTINGS, settings)]];
-    },
-  },
+  EVENT_LOG_BOUNDS,
+  META,
   NODES,
   CHANNELS,
   singleton<number>({
@@ -295,32 +328,8 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       Array.from(graph.earlyEnds, ([id, node]) => [id, toEarlyEnd(node, node.edges)]),
     load: ({ graph }, earlyEnd) => graph.addEarlyEnd(earlyEnd),
   }),
-  {
-    // Unfinished tasks. Several tasks share one record, called a pack (task-store.ts).
-    range: codec.UNFINISHED_RANGE,
-    takeDirty: ({ tasks }) => tasks.takeDirty(),
-    records: ({ tasks }) => tasks.records(),
-    loader: taskLoader,
-    logical: (value) => codec.decodePack(value).map(toLogicalTask),
-  },
-  {
-    // Packs of finished tasks. They stay on disk, so a restart only indexes them (finished.ts).
-    range: codec.FINISHED_RANGE,
-    takeDirty: ({ dirty, finished }) => takeFinished(finished, dirty.writeSeq),
-    records: () => [],
-    loader: (state) => ({
-      add(value) {
-        const header = codec.decodeFinishedHeader(value);
-        restoreFinished(state.finished, header);
-        if (state.graph.targets.size > 0) restoreEnds(state, header, value);
-      },
-      finish() {
-        state.graph.finishRestore();
-        settleLinkedTasks(state, Number.POSITIVE_INFINITY);
-      },
-    }),
-    logical: readFinishedSlots,
-  },
+  UNFINISHED_TASKS,
+  FINISHED_TASKS,
   // A unique key that stays taken after its task has finished.
   collection<RetainedKey, number>({
     prefix: 'u',
@@ -509,7 +518,7 @@ function taskLoader(state: ClusterState): Loader {
           createTask(stored, submitted, stored.queuedSeq, stored.status),
         );
         state.tasks.restore(task, key);
-        if (task.own.links !== null) state.graph.add(task, null);
+        if (task.own.links !== null) state.graph.restore(task);
         if (task.status.state === 'pending') pending.push(task);
         else placed.push(task);
       }
@@ -549,13 +558,10 @@ export function adoptFinished(
 ): void {
   Object.assign(state.finished, finished);
 
-  // The search never reports a match, so that it visits every pack that may hold the task.
   const packStarts = new Set<number>();
-  for (const id of state.graph.targets.keys())
-    finished.index.find(id, (first) => {
-      packStarts.add(first);
-      return null;
-    });
+  for (const id of state.graph.targets.keys()) {
+    for (const first of finished.index.listPacks(id)) packStarts.add(first);
+  }
 
   for (const first of [...packStarts].sort((a, b) => a - b)) {
     const record = lookup(codec.finishedKey(first));

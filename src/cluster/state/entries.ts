@@ -84,6 +84,7 @@ export class TaskEntry implements Task, Position {
     return this.#position.queued;
   }
 
+  /** While this is `listed`, the position is shared, so `lane` and `heapIndex` must not be set. */
   set queued(queued: Position['queued']) {
     const { schedulingClass, queued: before } = this.#position;
     if (queued === 'listed') {
@@ -158,7 +159,7 @@ export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
 
 /** All queues, and the indexes of their pending tasks (queue.ts). */
 export interface Queues {
-  /** The queues that have settings, a hold or unfinished jobs. */
+  /** The queues that have settings, a hold (see `heldUntil`) or unfinished jobs. */
   readonly byName: Map<string, QueueEntry>;
   /** The queues of unfinished workflows and instances, by `schedulingQueueOf` (model/queue.ts). */
   readonly internal: Map<string, QueueEntry>;
@@ -311,7 +312,7 @@ export interface HaltEntry {
 export interface TurnRank {
   priority: number;
   turn: number;
-  /** The task's `placeOf`. */
+  /** The next task's position in the queue, which a postponement can move (`placeOf`). */
   queuedSeq: number;
 }
 

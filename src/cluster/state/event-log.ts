@@ -5,6 +5,8 @@
  * 2. Unflushed: The pack is closed, but stays in memory until it can be read from disk.
  * 3. Stored: The pack is read from disk when somebody asks for its events.
  * 4. Dropped: The log has become too old or too large, so the next write deletes the pack.
+ *
+ * The manager writes its state to disk from time to time, and `writeSeq` numbers those writes.
  */
 
 import type { Event, EventPosition } from '../../model/event.js';
@@ -212,6 +214,7 @@ export class EventLog {
 
   /** The bounds to store with the records that `take` has just returned. */
   get bounds(): EventLogBounds {
+    // A restart never appends to a stored pack, so a written open pack counts as closed.
     const next = this.#takenBytes > 0 ? this.#openPack + 1 : this.#openPack;
     return {
       first: this.#firstPack,

@@ -31,6 +31,8 @@ export const DEFAULT_EVENT_RETENTION: Retention = { ageMs: 7 * 86_400_000, maxBy
 /** Events by users are few, so they are kept longer. */
 const USER_RETENTION: Retention = { ageMs: 400 * 86_400_000, maxBytes: 64 << 20 };
 
+const NO_SEQ = -1;
+
 export class EventRecorder {
   readonly all: EventLog;
   /** A second copy of the events that users made, which is kept longer. */
@@ -39,8 +41,8 @@ export class EventRecorder {
   timelineStart = 0;
   /** null while events are caused by time, not by a command. */
   #command: Command | null = null;
-  /** The `#command` of the last event, or undefined before the first event. */
-  #lastCommand: Command | null | undefined;
+  /** This is undefined before the first event. */
+  #commandOfLastEvent: Command | null | undefined;
   #actor: string | null = null;
   /** `#action` and `#byUser` are derived from the command at its first event. */
   #action = '';
@@ -82,7 +84,7 @@ export class EventRecorder {
 
   /** Records an event of `subject`, unless the current command has caused one. */
   endCommand({ kind, id }: Subject): void {
-    if (this.#lastCommand !== this.#command) this.record(kind, id, null, null);
+    if (this.#commandOfLastEvent !== this.#command) this.record(kind, id, null, null);
   }
 
   /** `before` is null for a new task. Omit `before` if the task has changed but kept its state. */
@@ -96,7 +98,7 @@ export class EventRecorder {
     const handler = schedulingClass.run.type === 'handler' ? schedulingClass.run.name : null;
     const node = getNodeId(task, before);
     // Omit an inherited queuedSeq, or the writer would mistake this task for the one it replaced.
-    const seq = task.status.inheritsSeq ? -1 : task.queuedSeq;
+    const seq = task.status.inheritsSeq ? NO_SEQ : task.queuedSeq;
     const queue = task.own.links === null ? schedulingClass.queue : getEventQueues(task);
     const kind = EVENT_KINDS[task.options.kind];
 
@@ -154,8 +156,8 @@ export class EventRecorder {
   /** Writes position and author of the next event if they differ from those of the last one. */
   #beginEvent(): void {
     const command = this.#command;
-    if (command !== this.#lastCommand) {
-      this.#lastCommand = command;
+    if (command !== this.#commandOfLastEvent) {
+      this.#commandOfLastEvent = command;
       this.#action = actionOf(command);
       this.#byUser = command?.actor !== undefined && isUserActor(command.actor);
     }

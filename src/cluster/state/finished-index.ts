@@ -46,6 +46,16 @@ export class FinishedIndex {
     return this.#getShard(hash).find(hash, search);
   }
 
+  /** All packs that may hold the task, newest first. */
+  listPacks(id: TaskId): number[] {
+    const packs: number[] = [];
+    this.find(id, (first) => {
+      packs.push(first);
+      return null;
+    });
+    return packs;
+  }
+
   #getShard(hash: number): Shard {
     return this.#shards[shardIndex(hash)] as Shard;
   }

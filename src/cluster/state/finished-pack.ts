@@ -112,14 +112,7 @@ export class FinishedPack {
   add(task: FullTask, queue: string, heldUntil: ClusterTime): void {
     const { header } = this;
     const line = header.ids.length === 0 ? encodeTask(task) : `\n${encodeTask(task)}`;
-    // A UTF-16 unit takes three bytes at most.
-    if (this.#length + 3 * line.length > this.#bytes.length) {
-      const needed = this.#length + Buffer.byteLength(line);
-      if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
-    }
-
-    this.#hasPayloads = null;
-    this.#length += this.#bytes.write(line, this.#length);
+    this.#append(line);
 
     const parentOrOwner = task.own.links?.parent ?? task.own.links?.owner;
     if (parentOrOwner) header.members.push(header.ids.length);
@@ -147,13 +140,14 @@ export class FinishedPack {
    * `only`.
    */
   getTasks(only: TaskState | null = null): (FullTask | null)[] {
+    // PERF: the lines are scanned only once, and only up to the last wanted slot. The line with the
+    // number `line` begins at the byte `start`.
     let start = 0;
     let line = 0;
     return this.header.states.map((state, offset) => {
       const isWanted = holdsTask(state) && (only === null || state === only);
       if (!isWanted) return null;
 
-      // `start` is where the line with the number `line` begins. Skip the lines of unwanted slots.
       for (; line < offset; line++) start = this.#findLineEnd(start) + 1;
       const end = this.#findLineEnd(start);
       const task = decodeTask(this.#bytes, start, end);
@@ -191,6 +185,17 @@ export class FinishedPack {
 
   encode(): Uint8Array {
     return encodeFinishedPack(this.header, this.lines);
+  }
+
+  #append(line: string): void {
+    // A UTF-16 unit takes three bytes at most.
+    if (this.#length + 3 * line.length > this.#bytes.length) {
+      const needed = this.#length + Buffer.byteLength(line);
+      if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
+    }
+
+    this.#hasPayloads = null;
+    this.#length += this.#bytes.write(line, this.#length);
   }
 
   #splitLines(): Buffer[] {

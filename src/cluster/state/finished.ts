@@ -197,17 +197,24 @@ export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: 
   const { open, heads } = finished;
   const { header } = open;
   const offset = header.ids.length;
-  const hasHead = offset > 0;
-  if (hasHead) finished.headBytes -= headBytes(heads.at(-1) as PackSummary);
-  open.add(task, queueOf(task), keepUntil);
-  if (hasHead) addToSummary(heads.at(-1) as PackSummary, header, offset);
-  else heads.push(toPackSummary(header));
-  finished.headBytes += headBytes(heads.at(-1) as PackSummary);
+  let head: PackSummary;
+  if (offset === 0) {
+    open.add(task, queueOf(task), keepUntil);
+    head = toPackSummary(header);
+    heads.push(head);
+  } else {
+    head = heads.at(-1) as PackSummary;
+    // Subtract the old size first, because the head shares the hashes that `add` extends.
+    finished.headBytes -= headBytes(head);
+    open.add(task, queueOf(task), keepUntil);
+    addToSummary(head, header, offset);
+  }
+  finished.headBytes += headBytes(head);
 
   finished.dirtyCount++;
   if (open.full) {
     finished.addedBytes += open.lines.length;
-    sealSummary(heads.at(-1) as PackSummary);
+    sealSummary(head);
   }
   countSlot(finished, header, offset, 1);
 }
@@ -261,7 +268,7 @@ function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
 
 /** Adds a slot to the index and the counts, or removes it. */
 function countSlot(
-  { index, byQueue: ofJobs, internal }: FinishedTasks,
+  { index, byQueue, internal }: FinishedTasks,
   { first, ids, states, kinds, queues }: FinishedHeader,
   offset: number,
   sign: 1 | -1,
@@ -279,14 +286,14 @@ function countSlot(
 
   const kind = kinds[offset] as TaskKind;
   const queue = toSchedulingQueue(kind, queues[offset] as string);
-  const byQueue = kind === 'job' ? ofJobs : internal;
-  let counts = byQueue.get(queue);
+  const table = kind === 'job' ? byQueue : internal;
+  let counts = table.get(queue);
   if (counts === undefined) {
     counts = { succeeded: 0, failed: 0, cancelled: 0 };
-    byQueue.set(queue, counts);
+    table.set(queue, counts);
   }
   counts[state] += sign;
-  if (sumOutcomes(counts) === 0) byQueue.delete(queue);
+  if (sumOutcomes(counts) === 0) table.delete(queue);
 }
 
 /** The slot of a finished task, or of a deleted one whose id is still remembered; or null. */

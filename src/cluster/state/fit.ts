@@ -19,6 +19,7 @@ import {
   type Resources,
   type Task,
 } from '../../model/model.js';
+import { addToSum } from '../../model/multimap.js';
 import { findMissingGrantFlags } from '../../model/options/engine.js';
 import { type Amounts, DEVICE_PREFIX, VOLUME_PREFIX } from '../../model/places.js';
 import { findOutOfScope } from '../../model/scope.js';
@@ -175,19 +176,18 @@ function writableVolumes(load: NodeLoad): Map<string, number> {
   return load.usedVolumes;
 }
 
-/** The capacity of a volume. A writer that shares the volume uses 1, and a sole writer uses all. */
-const SOLE_WRITER = 2 ** 24;
-const getWeight = ({ shared }: VolumeUse): number => (shared ? 1 : SOLE_WRITER);
+/** A writer that shares its volume uses 1 of this capacity, and a sole writer uses all. */
+const VOLUME_CAPACITY = 2 ** 24;
+const getWeight = ({ shared }: VolumeUse): number => (shared ? 1 : VOLUME_CAPACITY);
 
-/** Writers are counted in the same way as devices, with the volume's name as the kind. */
 function addWriters(load: NodeLoad, volumes: readonly VolumeUse[], sign: 1 | -1): void {
   for (const use of volumes) {
-    if (!use.readOnly) addDevices(writableVolumes(load), { [use.name]: getWeight(use) }, sign);
+    if (!use.readOnly) addToSum(writableVolumes(load), use.name, sign * getWeight(use));
   }
 }
 
 export const isVolumeBusy = ({ usedVolumes }: NodeLoad, use: VolumeUse): boolean =>
-  !use.readOnly && (usedVolumes.get(use.name) ?? 0) + getWeight(use) > SOLE_WRITER;
+  !use.readOnly && (usedVolumes.get(use.name) ?? 0) + getWeight(use) > VOLUME_CAPACITY;
 
 function addCounts(counts: Map<string, number>, other: ReadonlyMap<string, number>): void {
   if (other.size === 0) return;
@@ -204,11 +204,7 @@ function hasFewer(a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>
 
 /** Adds devices to the counts, or subtracts them. A kind is deleted when its count becomes 0. */
 export function addDevices(counts: Map<string, number>, devices: DeviceCounts, sign: 1 | -1): void {
-  for (const kind in devices) {
-    const count = (counts.get(kind) ?? 0) + sign * (devices[kind] as number);
-    if (count === 0) counts.delete(kind);
-    else counts.set(kind, count);
-  }
+  for (const kind in devices) addToSum(counts, kind, sign * (devices[kind] as number));
 }
 
 /** Whether the worker can run this. A worker that declared no capabilities runs everything. */
@@ -287,7 +283,7 @@ export function toAmounts({ options: { resources, devices, volumes } }: Requirem
 /** The node's capacity for one key of Amounts, such as `memoryMiB`. */
 export function getCapacity(node: NodeEntry, key: string): number {
   if (key.startsWith(DEVICE_PREFIX)) return countDevices(node, key.slice(DEVICE_PREFIX.length));
-  return key.startsWith(VOLUME_PREFIX) ? SOLE_WRITER : node.capacity[key as keyof Resources];
+  return key.startsWith(VOLUME_PREFIX) ? VOLUME_CAPACITY : node.capacity[key as keyof Resources];
 }
 
 export function getUsed({ used, usedDevices, usedVolumes }: NodeLoad, key: string): number {

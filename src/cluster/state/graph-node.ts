@@ -54,7 +54,7 @@ export interface GraphNode {
    * The task keeps going if its workflow is stopped at this level or a lower level. The levels
    * (STOP_LEVELS) rise from `failFast` through `cancel` and `all` to `force`.
    */
-  survives: number;
+  survivedStopLevel: number;
   /** When the last of the task's dependencies finished. */
   readyAt: ClusterTime;
   /**
@@ -126,7 +126,7 @@ export interface WorkflowEntry {
   active: number;
   /**
    * For an array with `maxParallel`, these heaps hold the pending elements that are not delayed.
-   * The oldest elements are `admitted`, one for each free place, and the others are `waiting`. The
+   * The oldest elements are `admitted`, as many as may start now, and the others are `waiting`. The
    * newest admitted element is at the top of its heap.
    */
   readonly waiting: Heap<GraphNode>;
@@ -159,7 +159,7 @@ export const createNode = (id: TaskId, queuedSeq: number, isEarlyEnd: boolean): 
   fired: 0,
   aborted: 0,
   needsFailure: false,
-  survives: 0,
+  survivedStopLevel: 0,
   readyAt: 0,
   isActive: false,
   waitsForKey: false,
@@ -173,8 +173,8 @@ export const createNode = (id: TaskId, queuedSeq: number, isEarlyEnd: boolean): 
   isUnsettled: false,
 });
 
-/** Whether the workflow is an array with `maxParallel`. */
-export const hasPlaces = ({ spec }: WorkflowEntry): boolean => spec?.array?.maxParallel != null;
+export const hasMaxParallel = ({ spec }: WorkflowEntry): boolean =>
+  spec?.array?.maxParallel != null;
 
 export const toEarlyEnd = ({ id, queuedSeq }: GraphNode, edges: readonly Edge[]): EarlyEnd => ({
   id,
@@ -196,7 +196,9 @@ export const isOpenEdge = ({ target: { end } }: Edge): boolean => end === null |
 export function getEdgeState({ node, target: { end }, on }: Edge) {
   if (end === null) return null;
   if (isMet(on, end)) return needsFailure(on) ? 'fired' : null;
-  if (needsFailure(on)) return on === 'failed' && end.outcome === 'cancelled' ? 'aborted' : null;
+  if (on === 'failed' && end.outcome === 'cancelled') return 'aborted';
+  // A failure that has not happened breaks nothing, because another edge may still fire.
+  if (needsFailure(on)) return null;
   if (end.outcome === 'skipped') return 'skipped';
   return end.seq > node.retriedSeq ? 'broken' : 'stale';
 }
@@ -212,9 +214,9 @@ export function countEdge(edge: Edge, sign: 1 | -1): void {
 }
 
 /** Returns the stop of the node's workflow, or null if there is none or the node survives it. */
-export function getStop({ parent, survives }: GraphNode): Stop | null {
+export function getStop({ parent, survivedStopLevel }: GraphNode): Stop | null {
   const stop = parent?.record.stop ?? null;
-  return stop !== null && stop.level > survives ? stop : null;
+  return stop !== null && stop.level > survivedStopLevel ? stop : null;
 }
 
 /**

@@ -24,6 +24,9 @@
  * those dependencies have ended. This keeps a cleanup task that comes after it from starting while
  * earlier tasks are still running.
  *
+ * A task has *links* if it has dependencies, is a workflow, or is a *member* of a workflow (its
+ * `parent`). An *array* is a workflow whose members, the *elements*, are made from one template.
+ *
  * This file keeps the graph up to date, and graph-node.ts has its types and the decisions above.
  * Only WorkflowRecords and EarlyEnds are stored. A restart derives the rest from the tasks.
  *
@@ -60,7 +63,7 @@ import {
   type End,
   type GraphNode,
   getEndAt,
-  hasPlaces,
+  hasMaxParallel,
   isDone,
   isHeld,
   isOpenEdge,
@@ -75,8 +78,10 @@ import { Heap, setHeapIndex } from './heap.js';
 import { dueAt } from './queue.js';
 import { earlyEndBytes, elementBytes, elementPayloadBytes } from './sizes.js';
 
-/** Looks up a finished task. It is null during a restore, and where no new edge can need it. */
-type FindEnded = ((id: TaskId) => Task | null) | null;
+/** Returns the task with this id if it has finished. A new target learns its end in this way. */
+type FindEnded = (id: TaskId) => Task | null;
+/** For changes that create no target, and for a restore, which calls `setEnd` later. */
+const NO_LOOKUP: FindEnded = () => null;
 
 /** An early end can share its queuedSeq with the task that replaced it. */
 const olderFirst = (a: GraphNode, b: GraphNode): boolean =>
@@ -128,13 +133,13 @@ export class TaskGraph {
   /**
    * Called when an unfinished task is assigned, becomes pending again, or changes its LinkState.
    */
-  onChanged(task: Task, findEnded: FindEnded = null): void {
+  onChanged(task: Task, findEnded: FindEnded = NO_LOOKUP): void {
     const node = this.nodes.get(task.id) as GraphNode;
     this.#copyFromTask(node, task, findEnded);
 
     const { parent } = node;
     if (parent === null) return;
-    if (hasPlaces(parent)) this.#queueForPlace(parent, node);
+    if (hasMaxParallel(parent)) this.#updateAdmission(parent, node);
     if (parent.record.retry !== null) this.refresh(parent.node as GraphNode);
     if (!node.isActive) this.refresh(node);
   }
@@ -149,7 +154,8 @@ export class TaskGraph {
     for (; node != null; node = node.parent?.node) {
       at = Math.max(at, node.readyAt);
       const { parent } = node;
-      if (parent !== null && hasPlaces(parent)) at = Math.max(at, parent.record.lastFinishedAt);
+      if (parent !== null && hasMaxParallel(parent))
+        at = Math.max(at, parent.record.lastFinishedAt);
     }
     return at;
   }
@@ -230,11 +236,19 @@ export class TaskGraph {
     if (node.parent?.record.retry != null) this.refresh(node.parent.node as GraphNode);
   }
 
-  /**
-   * Adds an unfinished task with links. `findEnded` returns a dependency if that has finished. It
-   * is null during a restore, which calls `setEnd` and then `finishRestore` instead.
-   */
+  /** Adds a new or retried task with links. */
   add(task: Task, findEnded: FindEnded): void {
+    const node = this.#addNode(task, findEnded);
+    const { parent } = node;
+    if (parent !== null && hasMaxParallel(parent)) this.#updateAdmission(parent, node);
+  }
+
+  /** Adds a stored task. After the last task, call `setEnd` and then `finishRestore`. */
+  restore(task: Task): void {
+    this.#addNode(task, NO_LOOKUP);
+  }
+
+  #addNode(task: Task, findEnded: FindEnded): GraphNode {
     const { id } = task;
     const links = task.own.links as TaskLinks;
     const parent = links.parent === undefined ? undefined : this.workflows.get(links.parent);
@@ -251,28 +265,32 @@ export class TaskGraph {
       this.#addDependency(node, dependencyId(dependency), conditionOf(dependency), findEnded);
     this.#copyFromTask(node, task, findEnded);
 
-    if (workflow !== undefined) {
-      workflow.node = node;
-      workflow.spec = links.workflow as WorkflowSpec;
-      workflow.elementBytes = elementBytes(task);
-      workflow.elementPayloadBytes = elementPayloadBytes(task);
-      workflow.queue = queueOf(task);
-      this.#reserve(workflow, 1);
-    }
+    if (workflow !== undefined) this.#attachWorkflow(workflow, node, task);
+    if (parent !== undefined) this.#addMember(parent, node);
+    return node;
+  }
 
-    if (parent === undefined) return;
+  /** Completes the entry of a workflow from the task that stands for that workflow. */
+  #attachWorkflow(workflow: WorkflowEntry, node: GraphNode, task: Task): void {
+    workflow.node = node;
+    workflow.spec = task.own.links?.workflow as WorkflowSpec;
+    workflow.elementBytes = elementBytes(task);
+    workflow.elementPayloadBytes = elementPayloadBytes(task);
+    workflow.queue = queueOf(task);
+    this.#reserve(workflow, 1);
+  }
+
+  #addMember(parent: WorkflowEntry, node: GraphNode): void {
     parent.members.add(node);
     // Without any member, the workflow may have counted as done.
     if (parent.node !== null && parent.members.size === 1) this.refresh(parent.node);
-    // During a restore, `finishRestore` hands out the places of `maxParallel` instead.
-    if (findEnded !== null && hasPlaces(parent)) this.#queueForPlace(parent, node);
   }
 
   /** Called after all tasks were added and their dependencies' ends were set. */
   finishRestore(): void {
     for (const entry of this.workflows.values()) {
-      if (!hasPlaces(entry)) continue;
-      for (const member of entry.members) this.#queueForPlace(entry, member);
+      if (!hasMaxParallel(entry)) continue;
+      for (const member of entry.members) this.#updateAdmission(entry, member);
     }
     for (const node of this.nodes.values()) this.refresh(node);
   }
@@ -306,10 +324,10 @@ export class TaskGraph {
   }
 
   /**
-   * Adds an early end. If `findEnded` is null, each dependency must already be in `targets`, except
+   * Adds an early end. Without `findEnded`, each dependency must already be in `targets`, except
    * during a restore.
    */
-  addEarlyEnd(earlyEnd: EarlyEnd, findEnded: FindEnded = null): void {
+  addEarlyEnd(earlyEnd: EarlyEnd, findEnded: FindEnded = NO_LOOKUP): void {
     const { id, queuedSeq, waitsFor } = earlyEnd;
     const node = createNode(id, queuedSeq, true);
     for (const dependency of waitsFor) this.#addDependency(node, dependency, 'finished', findEnded);
@@ -333,7 +351,8 @@ export class TaskGraph {
   }
 
   /**
-   * Recomputes everything that depends on a node's counters, such as when the node has work to do.
+   * Must follow each change of a node. It updates the node's entry in `pendingWork`. A plain task
+   * then becomes `unsettled`, and a workflow that has opened or closed refreshes its members.
    */
   refresh(node: GraphNode): void {
     const { workflow } = node;
@@ -405,14 +424,14 @@ export class TaskGraph {
     const edge = this.#addEdge(node, id, on, findEnded);
     node.edges.push(edge);
     node.needsFailure ||= needsFailure(on);
-    node.survives = Math.max(node.survives, getSurvivedLevel(on));
+    node.survivedStopLevel = Math.max(node.survivedStopLevel, getSurvivedLevel(on));
     countEdge(edge, 1);
   }
 
   #addEdge(node: GraphNode, id: TaskId, on: Condition, findEnded: FindEnded): Edge {
     let target = this.targets.get(id);
     if (target === undefined) {
-      const ended = findEnded?.(id) ?? null;
+      const ended = findEnded(id);
       target = { id, edges: new Set(), end: ended && this.#toEnd(ended) };
       this.targets.set(id, target);
     }
@@ -465,7 +484,7 @@ export class TaskGraph {
     if (parent === null) return;
     parent.members.delete(node);
     if (node.isActive) parent.active--;
-    if (hasPlaces(parent)) this.#queueForPlace(parent, node);
+    if (hasMaxParallel(parent)) this.#updateAdmission(parent, node);
     this.#countEndedMember(parent, task);
   }
 
@@ -495,16 +514,20 @@ export class TaskGraph {
   }
 
   /**
-   * For an array with `maxParallel`: updates whether this element is waiting for a place, and gives
-   * the free places to the oldest waiting elements.
+   * For an array with `maxParallel`: called when an element is added, changed or removed. Only
+   * the elements that are *admitted* may start.
    */
-  #queueForPlace(entry: WorkflowEntry, node: GraphNode): void {
+  #updateAdmission(entry: WorkflowEntry, node: GraphNode): void {
     const { members, waiting, admitted } = entry;
     waiting.delete(node.waitingIndex);
     admitted.delete(node.admittedIndex);
-    const wantsPlace = members.has(node) && !node.isActive && node.delayedUntil === NEVER;
-    if (wantsPlace) waiting.push(node);
+    const wantsToStart = members.has(node) && !node.isActive && node.delayedUntil === NEVER;
+    if (wantsToStart) waiting.push(node);
+    this.#admitOldest(entry);
+  }
 
+  #admitOldest(entry: WorkflowEntry): void {
+    const { waiting, admitted } = entry;
     const free = (entry.spec?.array?.maxParallel as number) - entry.active;
     const move = (from: Heap<GraphNode>, to: Heap<GraphNode>): void => {
       const moved = from.remove() as GraphNode;

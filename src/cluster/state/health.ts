@@ -59,7 +59,9 @@ const hasNoSuccessSinceFailure = ({ likelihood }: FailureRate): boolean => likel
 export function findOutlier(node: NodeEntry, task: Requirements): FailureRate | undefined {
   if (node.failureRates.length === 0 || !isJob(task.options)) return undefined;
   const own = findRate(node, describeWork(task));
-  if (own === undefined || own.isOutlier) return own;
+  if (own === undefined) return undefined;
+  if (own.isOutlier) return own;
+
   const mixed = findRate(node, MIXED_WORK);
   return mixed?.isOutlier && isOfWork(node, mixed, task) ? mixed : undefined;
 }
@@ -147,16 +149,22 @@ export const isProven = (rate: FailureRate): boolean => rate.peerSucceededAt > r
 export function getPauseMs(rate: FailureRate): number {
   const share = failedShare(rate);
   const faultMs = rate.lastFailedAt - rate.slowedAt;
+  return isProven(rate)
+    ? getProvenPauseMs(rate, share, faultMs)
+    : getUnprovenPauseMs(rate, share, faultMs);
+}
 
-  if (!isProven(rate)) {
-    // The work itself may be broken, so the pauses end after a while. A degraded node is excepted,
-    // because a failure there costs no attempt, and would be repeated forever without a pause.
-    if (faultMs > MAX_UNPROVEN_MS && !rate.isDegraded) return 0;
-    // The sixth power keeps the pause short unless nearly all attempts fail.
-    const cube = share * share * share;
-    return MAX_UNPROVEN_PAUSE_MS * cube * cube;
-  }
+function getUnprovenPauseMs(rate: FailureRate, share: number, faultMs: number): number {
+  // The work itself may be broken, so the pauses end after a while. A degraded node is excepted,
+  // because a failure there costs no attempt, and would be repeated forever without a pause.
+  if (faultMs > MAX_UNPROVEN_MS && !rate.isDegraded) return 0;
+  // The sixth power keeps the pause short unless nearly all attempts fail.
+  const cube = share * share * share;
+  return MAX_UNPROVEN_PAUSE_MS * cube * cube;
+}
 
+/** The pause follows the peers' pace, and grows the more the node fails. */
+function getProvenPauseMs(rate: FailureRate, share: number, faultMs: number): number {
   // How many times as likely an attempt is to succeed on a peer as on this node.
   const ratio = (1 - rate.peerShare) / Math.max(0.001, 1 - share);
   const pauseMs = Math.min(

@@ -45,14 +45,14 @@ export class Heap<Item> {
     else if (this.items.length > 1) this.#sift(item, index);
   }
 
-  /** Removes the item at `index`, unless that is -1. */
+  /** Like `remove`, for an item that may be outside the heap, and then has the index -1. */
   delete(index: number): void {
     if (index >= 0) this.remove(index);
   }
 
   /**
-   * The items in order, at O(log n) each. The heap must not change meanwhile. With another
-   * `before`, an item still comes after its parent in the heap.
+   * The items in order, at O(log n) each. The heap must not change meanwhile. If `before` is not
+   * the heap's own order, the result is only roughly sorted, as no item can precede its parent.
    */
   *sorted(before = this.before): Generator<Item, void, undefined> {
     const { items } = this;

@@ -10,6 +10,10 @@ import { toBytes, toEncodedPayload, toReference } from '../codec/payload.js';
 import { payloadKey, type RecordChange } from '../codec/records.js';
 import type { RecordLookup } from './finished.js';
 
+const NOT_TAKEN = Number.POSITIVE_INFINITY;
+/** The id of a payload that still carries its own data. */
+const NO_RECORD = 0;
+
 /** The part of the state that these functions use. */
 interface PayloadState {
   readonly payloads: PayloadStore;
@@ -31,7 +35,7 @@ export class PayloadStore {
   readonly #unwritten = new Set<string>();
   /**
    * The records that may not be on disk yet. `writeSeq` is the number of the write that stores the
-   * record, and is Infinity until `takeDirty` passes the record to a write.
+   * record, and is NOT_TAKEN until `takeDirty` passes the record to a write.
    */
   readonly #unflushed = new Map<string, { readonly record: Uint8Array; writeSeq: number }>();
 
@@ -44,7 +48,7 @@ export class PayloadStore {
   put(key: string, record: Uint8Array): void {
     this.#release(key);
     this.#dirty.set(key, record);
-    this.#unflushed.set(key, { record, writeSeq: Number.POSITIVE_INFINITY });
+    this.#unflushed.set(key, { record, writeSeq: NOT_TAKEN });
     this.unflushedBytes += record.length;
   }
 
@@ -67,8 +71,9 @@ export class PayloadStore {
     const changes = Array.from(this.#dirty, ([key, value]) => ({ key, value }));
     this.#dirty.clear();
     this.#unwritten.clear();
-    for (const entry of this.#unflushed.values())
-      entry.writeSeq = Math.min(entry.writeSeq, writeSeq);
+    for (const entry of this.#unflushed.values()) {
+      if (entry.writeSeq === NOT_TAKEN) entry.writeSeq = writeSeq;
+    }
     return changes;
   }
 
@@ -116,7 +121,7 @@ export function copyResult(
   if (typeof result?.payload !== 'object') return result;
   const data = payloads.get(payloadKey(result.payload.id), lookup);
   invariant(data !== undefined, 'the payload of a task has a record', result.payload.id);
-  return { ...result, payload: { ...result.payload, id: 0, data } };
+  return { ...result, payload: { ...result.payload, id: NO_RECORD, data } };
 }
 
 /** The input and the result of a task, if they have records of their own. */

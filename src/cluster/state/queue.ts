@@ -231,6 +231,17 @@ function countDelayed(counts: QueueEntry['counts'], task: TaskEntry, sign: 1 | -
   if (reason === 'backoff' && awaitsRetry(task)) counts.retryBackoff += sign;
 }
 
+/** Counts a task that waits only for a node or a limit, in its class and in its group. */
+function countPlaceable(queues: Queues, { schedulingClass, lane }: TaskEntry, sign: 1 | -1): void {
+  if (schedulingClass.placeable === 0) queues.active.add(schedulingClass);
+  schedulingClass.placeable += sign;
+  if (schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
+
+  const { round, ungrouped } = schedulingClass.queueEntry;
+  countDue(round, lane?.group ?? ungrouped, sign);
+  queues.observer?.classChanged(schedulingClass);
+}
+
 /** Adds a pending task to its queue. Returns whether it may be placed now. */
 export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): boolean {
   const { schedulingClass, lane } = task;
@@ -250,12 +261,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     return true;
   }
 
-  if (schedulingClass.placeable === 0) queues.active.add(schedulingClass);
-  schedulingClass.placeable++;
-  const { round, ungrouped } = schedulingClass.queueEntry;
-  countDue(round, lane?.group ?? ungrouped, 1);
-  queues.observer?.classChanged(schedulingClass);
-
+  countPlaceable(queues, task, 1);
   if (lane !== null) {
     task.queued = 'grouped';
     lane.due.push(task);
@@ -305,12 +311,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     return;
   }
 
-  schedulingClass.placeable--;
-  if (schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
-  const { round, ungrouped } = schedulingClass.queueEntry;
-  countDue(round, lane?.group ?? ungrouped, -1);
-  queues.observer?.classChanged(schedulingClass);
-
+  countPlaceable(queues, task, -1);
   if (lane !== null) {
     lane.due.remove(task.heapIndex);
     touchGroup(queues, lane.group);
@@ -355,13 +356,13 @@ function enqueueAgain(queues: Queues, task: TaskEntry, nowMs: ClusterTime): void
   enqueue(queues, task, nowMs);
 }
 
-function unlink(queue: PriorityQueue, queued: TaskEntry): void {
-  if (queued.previous === null) queue.first = queued.next;
-  else queued.previous.next = queued.next;
-  if (queued.next === null) queue.last = queued.previous;
-  else queued.next.previous = queued.previous;
-  queued.previous = null;
-  queued.next = null;
+function unlink(queue: PriorityQueue, task: TaskEntry): void {
+  if (task.previous === null) queue.first = task.next;
+  else task.previous.next = task.next;
+  if (task.next === null) queue.last = task.previous;
+  else task.next.previous = task.previous;
+  task.previous = null;
+  task.next = null;
 }
 
 /** The index of the priority queue with this priority, or where it belongs. */

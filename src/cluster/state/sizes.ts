@@ -73,7 +73,7 @@ const EDGE_BYTES = 384;
 const WORKFLOW_BYTES = 1024;
 /** The overhead of one property of a JSON object and, below, of one item of a JSON array. */
 const PROPERTY_BYTES = 160;
-const ELEMENT_BYTES = 32;
+const LIST_ITEM_BYTES = 32;
 /** What a payload takes in memory. */
 const REFERENCE_BYTES = 320;
 
@@ -89,7 +89,7 @@ function valueBytes(value: unknown): number {
   if (typeof value !== 'object' || value === null) return 0;
   let bytes = 0;
   if (Array.isArray(value)) {
-    for (const item of value) bytes += ELEMENT_BYTES + valueBytes(item);
+    for (const item of value) bytes += LIST_ITEM_BYTES + valueBytes(item);
   } else {
     for (const key in value)
       bytes +=
@@ -121,7 +121,7 @@ function runBytes(run: StoredRun): number {
  * The size of a short input, of labels or of headers. A text that was dropped from memory has been
  * replaced by a number, which is its size.
  */
-export const textSize = (text: string | OwnOptions['labels']): number =>
+export const textSize = (text: string | number | OwnOptions['labels']): number =>
   typeof text === 'number' ? text : valueBytes(text);
 
 /** Smaller texts are not worth a read of the disk. */
@@ -295,6 +295,7 @@ export function statusBytes(status: TaskStatus): number {
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
 
   if (status.closing !== null && result !== null) bytes += closingResultBytes(result);
+  // While a stuck attempt is being stopped, `result` holds that attempt's output.
   if (stuckAt > 0) bytes += valueBytes(result);
   return bytes;
 }

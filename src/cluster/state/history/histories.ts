@@ -134,8 +134,9 @@ export class Histories {
   removeWait(wait: OpenWait): void {
     const timers = this.#timersOf(wait);
     this.#unindex(timers.get(wait.index) as Timer);
-    timers.delete(wait.index);
-    if (timers.size === 0) this.#byTask.delete(wait.taskId);
+    const isLastWait = timers.size === 1;
+    if (isLastWait) this.#byTask.delete(wait.taskId);
+    else timers.delete(wait.index);
   }
 
   #timersOf({ taskId }: OpenWait): Map<number, Timer> {

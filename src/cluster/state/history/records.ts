@@ -130,29 +130,46 @@ export const TABLES = [
 /** Limits the work of one batch. If more is left, the leader proposes another `tick`. */
 const MAX_DELETED_PER_BATCH = 2000;
 
+interface ShrinkingHeader extends Ref {
+  length: number;
+  readonly counts: {
+    -readonly [Table in keyof HistoryHeader['counts']]: HistoryHeader['counts'][Table];
+  };
+}
+
+/**
+ * Deletes up to `max` entries and rows from the end of a history, and updates `header` to count
+ * what is left. Returns the unused part of `max`.
+ */
+function deleteLastRecords(source: Source, header: ShrinkingHeader, max: number): number {
+  const { payloads } = source.state;
+  let budget = max;
+  for (; budget > 0 && header.length > 0; budget--) {
+    header.length--;
+    payloads.delete(entryKey(header, header.length));
+  }
+
+  for (const table of TABLES) {
+    for (; budget > 0 && countRows(header, table) > 0; budget--) {
+      const position = countRows(header, table) - 1;
+      header.counts[table] = position;
+      const key = positionKey(header, table, position);
+      payloads.delete(rowKey(header, table, read(source, key)));
+      payloads.delete(key);
+    }
+  }
+  return budget;
+}
+
 /** Deletes some records of the histories that were dropped. */
 export function deleteDroppedHistories(source: Source): void {
-  const { histories, payloads } = source.state;
+  const { histories } = source.state;
   let budget = MAX_DELETED_PER_BATCH;
   while (budget > 0 && histories.dropped.first !== undefined) {
-    // Records are deleted from the end, so this copy of the header always counts what is left.
     const header = { ...histories.dropped.first, counts: { ...histories.dropped.first.counts } };
     histories.dropped.remove();
 
-    for (; budget > 0 && header.length > 0; budget--) {
-      header.length--;
-      payloads.delete(entryKey(header, header.length));
-    }
-
-    for (const table of TABLES) {
-      for (; budget > 0 && countRows(header, table) > 0; budget--) {
-        const position = countRows(header, table) - 1;
-        header.counts[table] = position;
-        const key = positionKey(header, table, position);
-        payloads.delete(rowKey(header, table, read(source, key)));
-        payloads.delete(key);
-      }
-    }
+    budget = deleteLastRecords(source, header, budget);
 
     const mayHaveRecordsLeft = budget === 0;
     if (mayHaveRecordsLeft) histories.drop(header);

@@ -41,6 +41,7 @@ import type {
   Lane,
   QueueEntry,
   Queues,
+  SchedulingClass,
   TaskEntry,
   TurnRank,
 } from '../entries.js';
@@ -98,6 +99,7 @@ export function takeGroupTurn(round: QueueEntry['round'], group: GroupTurn): voi
 
   // A round has one start for each busy group. A new group is put nearly LEAD_ROUNDS rounds ahead.
   const leadStarts = Math.max(0, LEAD_ROUNDS * round.busyGroups - 2);
+  // The extra 1 puts the new group just before the group that has that turn, instead of tying.
   const leadTurns = TURN_INCREMENT * leadStarts + 1;
   round.newTurn = Math.max(round.newTurn + 1, round.turn - leadTurns);
 }
@@ -202,6 +204,17 @@ export function joinGroup(queues: Queues, task: TaskEntry): GroupEntry {
   link(group, task, previous === null ? group.first : previous.next);
   link(group, previous, task);
 
+  const lane = getOrCreateLane(queues, group, schedulingClass);
+  lane.tasks++;
+  task.lane = lane;
+  return group;
+}
+
+function getOrCreateLane(
+  queues: Queues,
+  group: GroupEntry,
+  schedulingClass: SchedulingClass,
+): Lane {
   let lane = group.lanes.get(schedulingClass);
   if (lane === undefined) {
     lane = {
@@ -218,10 +231,7 @@ export function joinGroup(queues: Queues, task: TaskEntry): GroupEntry {
     group.lanes.set(schedulingClass, lane);
     queues.bytes += LANE_BYTES;
   }
-
-  lane.tasks++;
-  task.lane = lane;
-  return group;
+  return lane;
 }
 
 export function leaveGroup(queues: Queues, task: TaskEntry, lane: Lane): void {
@@ -234,7 +244,7 @@ export function leaveGroup(queues: Queues, task: TaskEntry, lane: Lane): void {
   lane.tasks--;
   if (lane.tasks > 0) return;
 
-  indexLane(queues, lane, undefined, 0);
+  closeLane(queues, lane, 0);
   group.lanes.delete(lane.schedulingClass);
   queues.bytes -= LANE_BYTES;
 }
@@ -268,35 +278,42 @@ export const groupOpensAt = ({ queue, name, bucket, heldUntil }: GroupEntry): Cl
 
 /** Updates the lanes and the timer of a changed group. Returns whether it can start a task. */
 export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTime): boolean {
-  const { first, bucket, heldUntil } = group;
-  const { settings, heldGroups } = group.queue;
-  const { ordered } = settings;
   group.touched = false;
 
-  const isIdle = first === null && group.active === 0;
+  const isIdle = group.first === null && group.active === 0;
   if (isIdle) {
-    heldGroups.delete(group);
-    const { rateLimit } = getGroupLimits(settings, group.name);
-    const recoversAt = rateRecoversAt(bucket, rateLimit);
-    if (bucket === null && heldUntil === 0) dropGroup(queues, group);
-    else setTimer(group, queues.idleGroups, Math.max(heldUntil, recoversAt));
+    settleIdleGroup(queues, group);
     return false;
   }
 
   const opensAt = groupOpensAt(group);
   setTimer(group, opensAt > nowMs ? queues.throttledGroups : null, opensAt);
 
+  return settleLanes(queues, group, nowMs);
+}
+
+function settleIdleGroup(queues: Queues, group: GroupEntry): void {
+  const { bucket, heldUntil } = group;
+  const { settings, heldGroups } = group.queue;
+  heldGroups.delete(group);
+  const { rateLimit } = getGroupLimits(settings, group.name);
+  const recoversAt = rateRecoversAt(bucket, rateLimit);
+  if (bucket === null && heldUntil === 0) dropGroup(queues, group);
+  else setTimer(group, queues.idleGroups, Math.max(heldUntil, recoversAt));
+}
+
+/** Returns whether any lane of the group is open. */
+function settleLanes(queues: Queues, group: GroupEntry, nowMs: ClusterTime): boolean {
+  const { settings, heldGroups } = group.queue;
   const isOpen = findGroupLimit(group, nowMs) === null;
+
   let canStart = false;
   let isHeld = false;
   for (const lane of group.lanes.values()) {
     const due = lane.due.items.length;
-    // An open group offers the first due task of each lane. If it is ordered, it offers only its
-    // oldest task, provided that this task is due (`grouped`). All other tasks are held back.
-    if (isOpen && !ordered) indexLane(queues, lane, lane.due.first, 0);
-    else if (isOpen && first?.lane === lane && first.queued === 'grouped')
-      indexLane(queues, lane, first, due - 1);
-    else indexLane(queues, lane, undefined, due);
+    const next = isOpen ? findNextTask(lane) : undefined;
+    if (next === undefined) closeLane(queues, lane, due);
+    else openLane(queues, lane, next, settings.ordered ? due - 1 : 0);
     canStart ||= lane.heapIndex >= 0;
     isHeld ||= lane.held > 0;
   }
@@ -306,22 +323,32 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
   return canStart;
 }
 
-/**
- * Adds the lane to the open lanes of its class if it has a `next` task that may start, and
- * otherwise removes the lane. `held` is the number of the lane's due tasks that the group holds
- * back.
- */
-function indexLane(queues: Queues, lane: Lane, next: TaskEntry | undefined, held: number): void {
+/** The task that a lane of an open group may start. An ordered group starts only its oldest. */
+function findNextTask(lane: Lane): TaskEntry | undefined {
+  const { queue, first } = lane.group;
+  if (!queue.settings.ordered) return lane.due.first;
+  const isDueInLane = first !== null && first.lane === lane && first.queued === 'grouped';
+  return isDueInLane ? first : undefined;
+}
+
+/** Offers the task `next` to the scheduler. The group holds back `held` other tasks of the lane. */
+function openLane(queues: Queues, lane: Lane, next: TaskEntry, held: number): void {
+  lane.priority = next.options.priority;
+  lane.turn = lane.group.turn;
+  lane.queuedSeq = placeOf(next);
+  lane.schedulingClass.openLanes.upsert(lane, lane.heapIndex);
+  setHeldTasks(queues, lane, held);
+}
+
+function closeLane(queues: Queues, lane: Lane, held: number): void {
+  lane.schedulingClass.openLanes.delete(lane.heapIndex);
+  setHeldTasks(queues, lane, held);
+}
+
+function setHeldTasks(queues: Queues, lane: Lane, held: number): void {
   const { schedulingClass } = lane;
   schedulingClass.heldByGroup += held - lane.held;
   lane.held = held;
-  if (next === undefined) schedulingClass.openLanes.delete(lane.heapIndex);
-  else {
-    lane.priority = next.options.priority;
-    lane.turn = lane.group.turn;
-    lane.queuedSeq = placeOf(next);
-    schedulingClass.openLanes.upsert(lane, lane.heapIndex);
-  }
   queues.observer?.classChanged(schedulingClass);
 }
 

@@ -13,7 +13,7 @@
 
 import type { Outcome } from '../../../model/command.js';
 import { isJob, type TaskKind } from '../../../model/kind.js';
-import type { Resources, TaskState } from '../../../model/model.js';
+import { FINISHED, type Resources, type TaskState } from '../../../model/model.js';
 import {
   getGroupLimits,
   MAX_QUEUES,
@@ -166,18 +166,16 @@ export function countStateChange(
     counts[state]++;
   }
   countState(task, before, -1);
-  const isUnfinished = countState(task, state, 1);
-  if (!isUnfinished && task.lane !== null) leaveGroup(queues, task, task.lane);
+  countState(task, state, 1);
+  if (task.lane !== null && FINISHED.has(state)) leaveGroup(queues, task, task.lane);
 }
 
-/** Returns false for a finished task, which is not counted here. */
-function countState({ schedulingClass }: TaskEntry, state: TaskState, sign: 1 | -1): boolean {
+/** A queue counts only its unfinished tasks. */
+function countState({ schedulingClass }: TaskEntry, state: TaskState, sign: 1 | -1): void {
   const { counts } = schedulingClass.queueEntry;
   if (state === 'pending') counts.pending += sign;
   else if (state === 'assigned') counts.assigned += sign;
   else if (state === 'running') counts.running += sign;
-  else return false;
-  return true;
 }
 
 /** What an attempt counts towards its queue's fair share. */
@@ -245,8 +243,23 @@ const MAX_GROUP_TIMERS_PER_BATCH = 5000;
  * time has come, and drops unused ones. Returns whether a task may have become placeable.
  */
 export function settleQueues(queues: Queues, nowMs: ClusterTime): boolean {
+  const { touched, throttled } = queues;
+  // Groups come first, because dropping the last group of a queue touches that queue.
+  let opened = settleGroups(queues, nowMs);
+
+  while (isDue(throttled.first, nowMs)) touched.add(throttled.remove() as QueueEntry);
+  if (touched.size === 0) return opened;
+  for (const queue of touched) {
+    if (settleQueue(queues, queue, nowMs)) opened = true;
+  }
+  touched.clear();
+  return opened;
+}
+
+/** Handles the groups that have changed or are due. Returns whether any can start a task. */
+function settleGroups(queues: Queues, nowMs: ClusterTime): boolean {
   const maxTimers = MAX_GROUP_TIMERS_PER_BATCH;
-  const { touched, touchedGroups, throttled, throttledGroups, idleGroups } = queues;
+  const { touchedGroups, throttledGroups, idleGroups } = queues;
 
   let opened = false;
   for (const group of touchedGroups) {
@@ -259,13 +272,6 @@ export function settleQueues(queues: Queues, nowMs: ClusterTime): boolean {
   }
   for (let count = 0; count < maxTimers && isDue(idleGroups.first, nowMs); count++)
     dropGroup(queues, idleGroups.first);
-
-  while (isDue(throttled.first, nowMs)) touched.add(throttled.remove() as QueueEntry);
-  if (touched.size === 0) return opened;
-  for (const queue of touched) {
-    if (settleQueue(queues, queue, nowMs)) opened = true;
-  }
-  touched.clear();
   return opened;
 }
 

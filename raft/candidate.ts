@@ -90,13 +90,13 @@ export function countVotes(state: RaftState): StepResult {
 
 /**
  * Starts the election once a quorum agrees. If the pre-vote is lost, the server gives up, unless
- * late votes can still win its previous election (`role.votes`).
+ * late votes can still win its previous election.
  */
 function countPreVotes(state: RaftState): StepResult {
   const { role } = state;
   if (role.name !== 'preCandidate') return OK;
   if (isQuorum(state.configuration, [state.id, ...role.yes])) startElection(state);
-  else if (role.votes === null && isElectionLost(state.configuration, role.no))
+  else if (role.electionVotes === null && isElectionLost(state.configuration, role.no))
     becomeFollower(state, state.term, NO_SERVER);
   return OK;
 }
@@ -104,7 +104,7 @@ function countPreVotes(state: RaftState): StepResult {
 /** Starts the real election, which follows a successful pre-vote. */
 function startElection(state: RaftState): void {
   becomeCandidate(state);
-  requestVotes(state, false);
+  requestVotes(state, { transfer: false });
 }
 
 /** Starts an election without a pre-vote, if the current leader requests it. */
@@ -125,7 +125,7 @@ export function onTimeoutNow(state: RaftState, message: TimeoutNow): StepResult 
  */
 function startTransferElection(state: RaftState): void {
   becomeSuccessor(state);
-  requestVotes(state, true);
+  requestVotes(state, { transfer: true });
 }
 
 /**
@@ -133,7 +133,7 @@ function startTransferElection(state: RaftState): void {
  * and vote are durable. Otherwise a candidate could crash, return with a shorter log in the same
  * term, and count votes that were given to its longer log.
  */
-function requestVotes(state: RaftState, transfer: boolean): void {
+function requestVotes(state: RaftState, { transfer }: { readonly transfer: boolean }): void {
   const { log } = state;
   for (const to of members(state.configuration)) {
     if (to === state.id || !isVoter(state.configuration, to)) continue;

@@ -1,7 +1,7 @@
 /*
  * How a leader changes the membership. In a configuration, `next` is the target while new voters
  * catch up, and `outgoing` has the old voters during the joint step. Both are null otherwise.
- * `leader.first` is the index of the first entry in the leader's own term.
+ * A leader begins its term by appending a noop entry.
  *
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
@@ -49,7 +49,7 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
 
   // Before it has committed an entry of its own term, a leader does not know which changes are
   // committed (trap A34).
-  if (commit < role.first)
+  if (commit < role.noopIndex)
     return reject(
       'noCommitInTerm',
       'the leader has not committed an entry of its term yet: try again',
@@ -73,12 +73,12 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
 
   if (hasTooMuchUncommitted(state, role)) return BUSY;
 
-  const first = firstStep(configuration, target, (server) => {
+  const step = firstStep(configuration, target, (server) => {
     const peer = findPeer(role, server);
     return peer !== null && (hasAllCommitted(state, peer) || hasCaughtUp(state, peer));
   });
 
-  appendConfiguration(state, role, first);
+  appendConfiguration(state, role, step);
   trackProposed(state, log.last);
   return { code: 'proposed', first: log.last, term: state.term };
 }
@@ -90,7 +90,7 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
  * itself start a transfer.
  */
 export function advanceChange(state: RaftState, leader: Leader): void {
-  if (!leader.changing || state.commit < leader.first) return;
+  if (!leader.changing || state.commit < leader.noopIndex) return;
   const { index, configuration } = newestConfiguration(state);
   if (index > state.commit || leader.transferTo !== NO_SERVER) return;
 
@@ -103,7 +103,10 @@ export function advanceChange(state: RaftState, leader: Leader): void {
     if (configuration.voters.includes(state.id))
       appendConfiguration(state, leader, leaveJoint(configuration));
     else onTransferLeadership(state, NO_SERVER);
-  } else if (configuration.next !== null && allCaughtUp(state, leader, configuration.next.voters))
+    return;
+  }
+
+  if (configuration.next !== null && allCaughtUp(state, leader, configuration.next.voters))
     appendConfiguration(state, leader, toJoint(configuration));
   else finishChange(state, leader);
 }
@@ -130,16 +133,15 @@ export function advanceCatchUpRounds(state: RaftState, leader: Leader): void {
 function finishChange(state: RaftState, leader: Leader): void {
   const { configuration } = newestConfiguration(state);
   const all = members(configuration);
-  leader.changing = configuration.next !== null;
 
   let kept = 0;
   for (const peer of leader.peers) {
-    const leaves = !all.includes(peer.server);
-    if (leaves && !isLearningOfRemoval(state, peer)) continue;
-    if (leaves) leader.changing = true;
-    leader.peers[kept++] = peer;
+    if (all.includes(peer.server) || isLearningOfRemoval(state, peer)) leader.peers[kept++] = peer;
   }
   leader.peers.length = kept;
+
+  const tracksRemovedPeer = leader.peers.some((peer) => !all.includes(peer.server));
+  leader.changing = configuration.next !== null || tracksRemovedPeer;
 }
 
 /**

@@ -102,37 +102,43 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration {
 export function encodeMessage(message: Message): Uint8Array[] {
   const chunks: Uint8Array[] = [];
   const entries = message.type === 'appendRequest' ? message.entries : [];
-  const body = MESSAGE_HEADER_BYTES + bodyBytes(message);
 
   // Each pass fills one chunk. A large entry ends that chunk with its header, and the entry's data
   // follows as a chunk of its own.
-  let i = 0;
+  let next = 0;
   do {
-    // PERF: computes the size of each chunk first, so that it is allocated once.
-    const from = i;
-    let size = from === 0 ? body : 0;
-    while (i < entries.length && size < COPY_CHUNK_BYTES) {
-      const { data } = entries[i] as Entry;
-      i += 1;
-      size += ENTRY_HEADER_BYTES;
-      if (data.length > MAX_COPY_BYTES) break;
-      size += data.length;
-    }
-
-    const writer = new Writer(size);
+    const isFirstChunk = next === 0;
+    const prefixBytes = isFirstChunk ? MESSAGE_HEADER_BYTES + bodyBytes(message) : 0;
+    const writer = new Writer(chunkBytes(entries, next, prefixBytes));
     chunks.push(writer.out);
-    if (from === 0) {
+    if (isFirstChunk) {
       writer.head(message);
       writer.body(message);
     }
-    for (let index = from; index < i; index += 1) {
-      const entry = entries[index] as Entry;
+
+    for (; next < entries.length && !writer.isFull; next += 1) {
+      const entry = entries[next] as Entry;
       writer.entryHeader(entry);
       if (entry.data.length > MAX_COPY_BYTES) chunks.push(entry.data);
       else writer.bytes(entry.data);
     }
-  } while (i < entries.length);
+  } while (next < entries.length);
   return chunks;
+}
+
+/**
+ * The exact size of the chunk whose first entry is `entries[from]`. PERF: each chunk is measured
+ * first, so that it is allocated once.
+ */
+function chunkBytes(entries: readonly Entry[], from: number, prefixBytes: number): number {
+  let size = prefixBytes;
+  for (let i = from; i < entries.length && size < COPY_CHUNK_BYTES; i += 1) {
+    const { data } = entries[i] as Entry;
+    size += ENTRY_HEADER_BYTES;
+    if (data.length > MAX_COPY_BYTES) break;
+    size += data.length;
+  }
+  return size;
 }
 
 /**
@@ -329,6 +335,10 @@ class Writer {
     this.out = typeof sizeOrBuffer === 'number' ? new Uint8Array(sizeOrBuffer) : sizeOrBuffer;
     this.#view = new DataView(this.out.buffer, this.out.byteOffset, this.out.byteLength);
     this.#offset = offset;
+  }
+
+  get isFull(): boolean {
+    return this.#offset === this.out.length;
   }
 
   u8(value: number): void {

@@ -17,7 +17,7 @@ import { entryCost } from './log.js';
 import { reachedByQuorum } from './membership.js';
 import { ignored, OK } from './outcome.js';
 import { NO_FETCH } from './progress.js';
-import { endRepair } from './repair.js';
+import { endRepairIfComplete } from './repair.js';
 import { fetch, findPeer, type Leader, type ProposedRange, type RaftState } from './state.js';
 
 /**
@@ -26,9 +26,9 @@ import { fetch, findPeer, type Leader, type ProposedRange, type RaftState } from
  */
 export function advanceLeaderCommit(state: RaftState, leader: Leader): void {
   const reached = reachedByQuorum(state.configuration, state, getMatchIndex) as LogIndex;
-  // The leader's term begins with its noop at `leader.first`. Entries of earlier terms are
-  // committed only together with an entry of this term.
-  if (reached <= state.commit || reached < leader.first) return;
+  // The leader's term begins with its noop. Entries of earlier terms are committed only together
+  // with an entry of this term.
+  if (reached <= state.commit || reached < leader.noopIndex) return;
 
   for (let index = plus(state.commit, 1); index <= reached; index = plus(index, 1))
     leader.uncommittedBytes -= entryCost(state.log.entryAt(index));
@@ -55,7 +55,7 @@ function setCommit(state: RaftState, index: LogIndex): void {
     state.log.last,
   );
   state.commit = index;
-  endRepair(state);
+  endRepairIfComplete(state);
 }
 
 /**
@@ -80,22 +80,9 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
   if (state.delivered >= to) return;
 
   const from = plus(state.delivered, 1);
-  // The entries come from a completed fetch, or else from memory. If they are only on disk, they
-  // are fetched now, and a later call will deliver them.
-  let entries: readonly Entry[];
-  if (state.applyReady.length > 0) {
-    entries = state.applyReady;
-    state.applyReady = [];
-  } else if (from >= state.log.first) {
-    entries = state.log.slice(from, to, state.options.maxApplyBytes);
-  } else {
-    if (state.applyFetch === NO_FETCH)
-      state.applyFetch = fetch(
-        state,
-        from,
-        minIndex(state.log.first, plus(to, 1)),
-        state.options.maxApplyBytes,
-      );
+  const entries = takeLoadedEntries(state, from, to);
+  if (entries === null) {
+    fetchForApply(state, from, to);
     return;
   }
 
@@ -113,6 +100,27 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
   // Forget the proposals whose outcome the shell now knows.
   while (state.proposed.length > 0 && (state.proposed[0] as ProposedRange).last <= state.delivered)
     state.proposed.shift();
+}
+
+/** Returns the entries from a completed fetch or from memory, or null if they are only on disk. */
+function takeLoadedEntries(
+  state: RaftState,
+  from: LogIndex,
+  to: LogIndex,
+): readonly Entry[] | null {
+  const { applyReady, log, options } = state;
+  if (applyReady.length > 0) {
+    state.applyReady = [];
+    return applyReady;
+  }
+  return from >= log.first ? log.slice(from, to, options.maxApplyBytes) : null;
+}
+
+/** Asks storage for the entries, which a later call of `deliverCommitted` will deliver. */
+function fetchForApply(state: RaftState, from: LogIndex, to: LogIndex): void {
+  if (state.applyFetch !== NO_FETCH) return;
+  const end = minIndex(state.log.first, plus(to, 1));
+  state.applyFetch = fetch(state, from, end, state.options.maxApplyBytes);
 }
 
 /**

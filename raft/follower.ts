@@ -33,7 +33,7 @@ import { sameConfiguration, validateConfiguration } from './membership.js';
 import { type AppendRequest, type Heartbeat, type InstallSnapshot, NO_ROUND } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { NO_FETCH } from './progress.js';
-import { beginRepair, endRepair, requestRepairBound, sendTailLost } from './repair.js';
+import { beginRepair, endRepairIfComplete, requestRepairBound, sendTailLost } from './repair.js';
 import { becomeFollower, restartTimer } from './roles.js';
 import { MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 import {
@@ -99,7 +99,7 @@ function appendFromLeader(
       recordConfiguration(state, entry.index, decodeConfiguration(entry.data));
   }
 
-  endRepair(state);
+  endRepairIfComplete(state);
   acknowledge(state, leader, last);
 }
 
@@ -212,11 +212,11 @@ export function onDown(state: RaftState, server: ServerId): StepResult {
  * a disk may lack that entry, or may hold another entry there that the leader has since replaced.
  */
 function hasCommittedEntry(
-  { log, commit: committed }: RaftState,
+  { log, commit: ownCommit }: RaftState,
   { commit, commitTerm }: Heartbeat,
 ): boolean {
   if (commit > log.last) return false;
-  if (commit <= committed) return true;
+  if (commit <= ownCommit) return true;
 
   // The terms can be compared only if both servers still have the entry in memory.
   if (commitTerm === NO_TERM) return true;
@@ -256,7 +256,7 @@ export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): S
   rebaseConfigurations(state, snapshot, keepsRest);
   state.commit = snapshot.index;
   state.installing = { seq: state.writes.nextSeq, index: snapshot.index };
-  endRepair(state);
+  endRepairIfComplete(state);
 
   // The pending reads from storage are for the old log, so their results will be ignored.
   state.gapFetch = NO_FETCH;
@@ -290,9 +290,11 @@ function acceptLeader(state: RaftState, from: ServerId): string | null {
   const { role } = state;
   if (role.name === 'leader')
     return `server ${from} claims to lead term ${state.term}, which this server leads`;
-  if (role.name === 'follower' && role.leader === from) restartTimer(state);
-  else if (role.name === 'follower' && role.leader !== NO_SERVER)
-    return `server ${from} claims to lead term ${state.term}, which server ${role.leader} leads`;
+  const knownLeader = role.name === 'follower' ? role.leader : NO_SERVER;
+  if (knownLeader !== NO_SERVER && knownLeader !== from)
+    return `server ${from} claims to lead term ${state.term}, which server ${knownLeader} leads`;
+
+  if (knownLeader === from) restartTimer(state);
   else becomeFollower(state, state.term, from);
   return null;
 }

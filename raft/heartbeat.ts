@@ -21,8 +21,9 @@ export function startRound(state: RaftState, leader: Leader): void {
 export function sendHeartbeat(state: RaftState, leader: Leader, peer: FollowerProgress): void {
   const commit = minIndex(state.commit, peer.match);
   peer.commitSent = maxIndex(peer.commitSent, commit);
-  // Entries from `leader.first` on are of this term. An earlier entry may have left the memory.
-  const commitTerm = commit >= leader.first ? state.term : (state.log.termAt(commit) ?? NO_TERM);
+  // Entries from the noop on are of this term. An earlier entry may have left the memory.
+  const commitTerm =
+    commit >= leader.noopIndex ? state.term : (state.log.termAt(commit) ?? NO_TERM);
 
   state.outbox.push({
     type: 'heartbeat',

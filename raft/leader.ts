@@ -131,13 +131,14 @@ export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse
   const { role } = state;
   if (role.name !== 'leader') return ignored('only a leader sends heartbeats');
   const peer = findPeer(role, message.from);
-  if (peer !== null && message.round === NO_ROUND) {
+  if (peer === null) return ignored('no such heartbeat was sent');
+  if (message.round === NO_ROUND) {
     // The peer is still receiving an append. The append is therefore not lost, and sending a second
     // copy would only delay it.
     peer.lastContactAt = state.tick;
     return OK;
   }
-  if (peer === null || message.round > role.round) return ignored('no such heartbeat was sent');
+  if (message.round > role.round) return ignored('no such heartbeat was sent');
 
   peer.lastContactAt = state.tick;
   peer.probeSent = false;
@@ -239,40 +240,51 @@ export function replicateAll(state: RaftState, leader: Leader): void {
   for (const peer of leader.peers) {
     while (canSend(state, peer)) {
       const before = plus(peer.next, -1);
-      if (before < log.baseIndex) {
-        startSnapshot(state, peer);
-        break;
-      }
-
-      const beforeTerm = termBefore(state, peer, before);
-      const isOnlyOnDisk = peer.next < log.first && peer.next <= log.last;
-      if (beforeTerm === null || isOnlyOnDisk) {
-        const from = beforeTerm === null ? before : peer.next;
-        peer.fetchNext = peer.next;
-        peer.fetchId = fetch(state, from, log.first, options.maxAppendBytes);
-        break;
-      }
+      const beforeTerm = prepareAppend(state, peer, before);
+      if (beforeTerm === null) break;
 
       const to = sendLimit(state, peer);
-      // A non-voter gets only the committed part of the log, so it cannot use the shared array.
-      if (to < log.last) {
-        const entries = peer.next > to ? [] : log.slice(peer.next, to, options.maxAppendBytes);
-        sendAppend(state, peer, before, beforeTerm, entries);
-        recordSent(state, peer, entries);
-        continue;
+      let entries: Entry[];
+      if (peer.next > to) {
+        // A probe is sent even if there are no entries for it.
+        entries = [];
+      } else if (to < log.last) {
+        // A non-voter gets only the committed part of the log, so it cannot use the shared array.
+        entries = log.slice(peer.next, to, options.maxAppendBytes);
+      } else {
+        if (sharedFrom !== peer.next) shared = log.slice(peer.next, to, options.maxAppendBytes);
+        sharedFrom = peer.next;
+        entries = shared;
       }
 
-      if (peer.next > log.last) shared = [];
-      else if (sharedFrom !== peer.next || shared.length === 0)
-        shared = log.slice(peer.next, log.last, options.maxAppendBytes);
-      sharedFrom = peer.next;
-      sendAppend(state, peer, before, beforeTerm, shared);
-      recordSent(state, peer, shared);
+      sendAppend(state, peer, before, beforeTerm, entries);
+      recordSent(state, peer, entries);
     }
 
     if (!options.commitWithTick && needsCommitIndex(state, peer))
       sendHeartbeat(state, leader, peer);
   }
+}
+
+/**
+ * Returns the term at `before` if the peer's next append can be built from memory. Otherwise this
+ * asks for a snapshot or a fetch, and returns null.
+ */
+function prepareAppend(state: RaftState, peer: FollowerProgress, before: LogIndex): Term | null {
+  const { log, options } = state;
+  if (before < log.baseIndex) {
+    startSnapshot(state, peer);
+    return null;
+  }
+
+  const beforeTerm = termBefore(state, peer, before);
+  const isOnlyOnDisk = peer.next < log.first && peer.next <= log.last;
+  if (beforeTerm !== null && !isOnlyOnDisk) return beforeTerm;
+
+  const from = beforeTerm === null ? before : peer.next;
+  peer.fetchNext = peer.next;
+  peer.fetchId = fetch(state, from, log.first, options.maxAppendBytes);
+  return null;
 }
 
 /** Sends a peer the entries that were fetched from storage for that peer. */

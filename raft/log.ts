@@ -135,7 +135,7 @@ export class RaftLog {
   compact(meta: SnapshotMeta): void {
     this.baseIndex = meta.index;
     this.baseTerm = meta.term;
-    if (meta.index >= this.first) this.#drop(plus(meta.index, 1));
+    if (meta.index >= this.first) this.#dropBefore(plus(meta.index, 1));
     if (meta.index === this.first - 1) this.beforeTerm = meta.term;
   }
 
@@ -164,7 +164,7 @@ export class RaftLog {
       bytes -= entryCost(this.entryAt(first));
       first = plus(first, 1);
     }
-    if (first > this.first) this.#drop(first);
+    if (first > this.first) this.#dropBefore(first);
   }
 
   /** Adds fetched entries that end right before the tail. */
@@ -194,7 +194,7 @@ export class RaftLog {
   }
 
   /** Removes the entries before `first` from memory. */
-  #drop(first: LogIndex): void {
+  #dropBefore(first: LogIndex): void {
     const before = first === this.last + 1 ? this.lastTerm : this.entryAt(plus(first, -1)).term;
     for (let index = this.first; index < first; index = plus(index, 1))
       this.bytes -= entryCost(this.entryAt(index));

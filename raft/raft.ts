@@ -194,7 +194,7 @@ export class Raft {
    */
   get hasCommitInTerm(): boolean {
     const { role, commit } = this.#state;
-    return role.name === 'leader' && commit >= role.first;
+    return role.name === 'leader' && commit >= role.noopIndex;
   }
 
   /** Not 0 if this server was removed from the cluster (see RaftStatus). */

@@ -4,9 +4,9 @@
  * The read may be served once the remembered index is applied. The core numbers the rounds itself
  * (trap A45). Every read ends within an election timeout, whether or not it is granted.
  *
- * A follower forwards its reads to the leader in numbered requests, and `forward` is that number.
- * `context` is the id that the asker gave to a read. New reads start at the next *drain*, when the
- * core's caller collects the effects.
+ * A follower forwards its reads to the leader in numbered requests. `context` is the id that the
+ * asker gave to a read. New reads start at the next *drain*, when the core's caller collects the
+ * effects.
  *
  * A *trap* is a known mistake in implementing Raft, numbered in docs/internals/raft-traps.md.
  */
@@ -22,7 +22,7 @@ import type { Follower, ForwardedRead, Leader, LeaderRead, RaftState } from './s
 /** The maximum number of pending reads. Any further read gets `busy`, or is not granted. */
 const MAX_PENDING_READS = 65536;
 /**
- * The `round` or `forward` of a read until the next drain starts it. Such reads are listed last.
+ * The `round` or `requestId` of a read until the next drain starts it. Such reads are listed last.
  */
 const NOT_STARTED = 0;
 
@@ -34,7 +34,7 @@ export function onRead(state: RaftState, context: number): StepResult {
     role.reads.push({ context, from: state.id, deadline, round: NOT_STARTED, index: NO_INDEX });
   } else if (role.name === 'follower' && role.leader !== NO_SERVER) {
     if (role.reads.length >= MAX_PENDING_READS) return BUSY;
-    role.reads.push({ context, forward: NOT_STARTED, deadline });
+    role.reads.push({ context, requestId: NOT_STARTED, deadline });
   } else {
     state.grants.push({ context, granted: false, index: NO_INDEX });
   }
@@ -67,7 +67,7 @@ export function onReadIndexResponse(state: RaftState, message: ReadIndexResponse
   // One request may stand for several reads, and requests may be answered in any order.
   for (let i = 0; i < role.reads.length; i += 1) {
     const read = role.reads[i] as ForwardedRead;
-    if (read.forward === message.context) {
+    if (read.requestId === message.context) {
       state.grants.push({
         context: read.context,
         granted: message.granted,
@@ -94,14 +94,14 @@ export function startReads(state: RaftState): void {
 }
 
 function forwardReads(state: RaftState, { reads, leader }: Follower): void {
-  if (reads.length === 0 || (reads[reads.length - 1] as ForwardedRead).forward !== NOT_STARTED)
+  if (reads.length === 0 || (reads[reads.length - 1] as ForwardedRead).requestId !== NOT_STARTED)
     return;
 
-  state.forward += 1;
+  state.lastRequestId += 1;
   for (let i = reads.length - 1; i >= 0; i -= 1) {
     const read = reads[i] as ForwardedRead;
-    if (read.forward !== NOT_STARTED) break;
-    read.forward = state.forward;
+    if (read.requestId !== NOT_STARTED) break;
+    read.requestId = state.lastRequestId;
   }
 
   state.outbox.push({
@@ -109,7 +109,7 @@ function forwardReads(state: RaftState, { reads, leader }: Follower): void {
     from: state.id,
     to: leader,
     term: state.term,
-    context: state.forward,
+    context: state.lastRequestId,
   });
 }
 
@@ -118,7 +118,7 @@ function startLeaderReads(state: RaftState, leader: Leader): void {
   if (reads.length === 0 || (reads[reads.length - 1] as LeaderRead).round !== NOT_STARTED) return;
   // A leader does not know what is committed until it has committed an entry of its own term, so
   // the reads must wait until then (trap A44).
-  if (state.commit < leader.first) return;
+  if (state.commit < leader.noopIndex) return;
 
   startRound(state, leader);
   for (let i = reads.length - 1; i >= 0; i -= 1) {

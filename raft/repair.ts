@@ -44,7 +44,7 @@ export const isRepaired = (repair: RepairMark, commit: LogIndex, lastTerm: Term)
  * end of the repair is written together with the entries, so no later vote can become durable
  * before those entries.
  */
-export function endRepair(state: RaftState): void {
+export function endRepairIfComplete(state: RaftState): void {
   if (state.repair === null || !isRepaired(state.repair, state.commit, state.log.lastTerm)) return;
   state.repair = null;
   writeHardState(state.writes);
@@ -83,7 +83,7 @@ export function requestRepairBound(state: RaftState, leader: ServerId): void {
       from: state.id,
       to: leader,
       term: state.term,
-      context: state.forward,
+      context: state.lastRequestId,
     });
 }
 
@@ -113,16 +113,17 @@ export function onRepairResponse(
   state: RaftState,
   { context, lastIndex }: RepairResponse,
 ): StepResult {
-  // `context` was copied from the counter `state.forward`, which begins at a random multiple of
+  // `context` was copied from `state.lastRequestId`, which begins at a random multiple of
   // CONTEXT_SPACING in each run.
-  const isFromThisRun = context <= state.forward && state.forward - context < CONTEXT_SPACING;
+  const isFromThisRun =
+    context <= state.lastRequestId && state.lastRequestId - context < CONTEXT_SPACING;
   if (!isFromThisRun) return ignored('it was requested before a restart');
   if (state.repair === null || state.repair.index <= lastIndex)
     return ignored('it does not shorten a repair');
 
   state.repair = { index: lastIndex, term: state.repair.term };
   writeHardState(state.writes);
-  endRepair(state);
+  endRepairIfComplete(state);
   return OK;
 }
 

@@ -41,7 +41,7 @@ export function becomeFollower(state: RaftState, term: Term, leader: ServerId): 
   leaveRole(state);
   raiseTerm(state, term);
   (state as Mutable).role = { name: 'follower', leader, reads: [] };
-  resetTimer(state);
+  startRandomTimer(state);
 }
 
 /** Starts a pre-vote, which changes neither term nor vote (thesis 9.6). */
@@ -49,9 +49,9 @@ export function becomePreCandidate(state: RaftState): void {
   invariant(state.role.name !== 'leader', 'a leader does not campaign: term', state.term);
   leaveRole(state);
   // An election that has timed out can still be won by late votes, so its votes are carried over.
-  const votes = getVotes(state.role);
-  (state as Mutable).role = { name: 'preCandidate', yes: [], no: [], votes };
-  resetTimer(state);
+  const electionVotes = getVotes(state.role);
+  (state as Mutable).role = { name: 'preCandidate', yes: [], no: [], electionVotes };
+  startRandomTimer(state);
 }
 
 /**
@@ -82,7 +82,7 @@ function raiseToCandidate(state: RaftState): void {
   raiseTerm(state, nextTerm(state.term));
   castVote(state, state.id);
   (state as Mutable).role = { name: 'candidate', yes: [], no: [] };
-  resetTimer(state);
+  startRandomTimer(state);
 }
 
 /** Makes this server the leader. The caller must have counted the votes of a quorum. */
@@ -106,7 +106,7 @@ export function becomeLeader(state: RaftState): Leader {
   const role: Leader = {
     name: 'leader',
     peers: [],
-    first: next,
+    noopIndex: next,
     uncommittedBytes,
     round: 0,
     heartbeatAt: state.tick,
@@ -149,8 +149,7 @@ function raiseTerm(state: RaftState, term: Term): void {
   writeHardState(state.writes);
 }
 
-/** Restarts the election timer with a new random length. */
-function resetTimer(state: RaftState): void {
+function startRandomTimer(state: RaftState): void {
   state.timerAt = state.tick;
   state.timerTicks = randomElectionTimeout(state);
 }
@@ -163,13 +162,16 @@ function leaveRole(state: RaftState): void {
 /** Reports uncommitted proposals as `leadershipLost`: a later leader may still commit them. */
 function rejectUncommitted(state: RaftState): void {
   const { proposed, commit } = state;
-  let kept = 0;
   for (const range of proposed) {
     const from = range.first > commit ? range.first : plus(commit, 1);
     for (let index: LogIndex = from; index <= range.last; index = plus(index, 1)) {
       state.rejected.push({ index, term: range.term, reason: 'leadershipLost' });
     }
+  }
 
+  // The committed proposals stay in the list until they are delivered.
+  let kept = 0;
+  for (const range of proposed) {
     if (range.first > commit) continue;
     range.last = minIndex(range.last, commit);
     proposed[kept++] = range;

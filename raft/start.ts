@@ -11,7 +11,7 @@ import { RaftLog } from './log.js';
 import { members, validateConfiguration } from './membership.js';
 import { NO_FETCH } from './progress.js';
 import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.js';
-import { endRepair } from './repair.js';
+import { endRepairIfComplete } from './repair.js';
 import { validateInitShape } from './shape.js';
 import {
   CONTEXT_SPACING,
@@ -59,7 +59,7 @@ export function createState(init: RaftInit, options: RaftOptions): RaftState {
     applyFetch: NO_FETCH,
     applyReady: [],
     gapFetch: NO_FETCH,
-    forward: 0,
+    lastRequestId: 0,
     halted: false,
     outbox: [],
     grants: [],
@@ -69,11 +69,11 @@ export function createState(init: RaftInit, options: RaftOptions): RaftState {
   };
 
   // If the server was repairing lost entries, the recovered log may show that the repair is over.
-  endRepair(state);
+  endRepairIfComplete(state);
   for (const { index, configuration } of later) recordConfiguration(state, index, configuration);
   state.timerTicks = randomElectionTimeout(state);
   // Requests are numbered from a random start, so that no response to an earlier run matches.
-  state.forward = randomBits(state) * CONTEXT_SPACING;
+  state.lastRequestId = randomBits(state) * CONTEXT_SPACING;
 
   // The core needs all uncommitted entries in memory, and the term at the commit index.
   const from = maxIndex(commit, (snapshot.index + 1) as LogIndex);
@@ -110,11 +110,10 @@ function validateConfigurations({
   configurations,
 }: RaftInit): string | null {
   // An empty configuration (UNKNOWN_CLUSTER) is allowed here, so it is not validated.
-  const first =
-    members(snapshot.configuration).length === 0
-      ? null
-      : validateConfiguration(snapshot.configuration);
-  if (first !== null) return first;
+  if (members(snapshot.configuration).length > 0) {
+    const error = validateConfiguration(snapshot.configuration);
+    if (error !== null) return error;
+  }
 
   if (configurations === undefined && tail.length < lastIndex - snapshot.index)
     return 'the tail is not the whole log, so its configurations are needed';

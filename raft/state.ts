@@ -27,13 +27,11 @@ export const MAX_TERM_OR_INDEX = 2 ** 52;
 /** TimeoutNow has not been sent yet. This is lower than every round, because rounds begin at 0. */
 export const NO_TRANSFER_ROUND = -1;
 
-/**
- * A read on a follower. `forward` is the number of the request that carries the read to the leader,
- * or 0 until that request is sent.
- */
+/** A read on a follower. */
 export interface ForwardedRead {
   readonly context: number;
-  forward: number;
+  /** The request that carries the read to the leader, or 0 until that request is sent. */
+  requestId: number;
   readonly deadline: number;
 }
 /**
@@ -68,7 +66,7 @@ export interface PreCandidate {
    * The votes from this server's election in the current term, or null if it held none. That
    * election has timed out, but can still be won if slow disks have only delayed the other votes.
    */
-  readonly votes: ServerId[] | null;
+  readonly electionVotes: ServerId[] | null;
 }
 /**
  * A server in an election. `yes` holds the votes of other servers. The server's own vote counts
@@ -84,10 +82,10 @@ export interface Leader {
   /** Sorted by id. */
   readonly peers: FollowerProgress[];
   /**
-   * The index of this leader's noop. Earlier entries are never committed by counting their replicas
-   * (paper 5.4.2).
+   * The first entry of this leader's term. Earlier entries are never committed by counting their
+   * replicas (paper 5.4.2).
    */
-  readonly first: LogIndex;
+  readonly noopIndex: LogIndex;
   /** The sum of entryCost over uncommitted entries. */
   uncommittedBytes: number;
   /** The number of the newest round of heartbeats: 1, 2, 3, ... */
@@ -190,7 +188,7 @@ export interface RaftState {
    * The number of the last request that was forwarded to the leader. The count starts at a random
    * value, so that responses to requests from before a crash do not match new requests (trap A45).
    */
-  forward: number;
+  lastRequestId: number;
   /** Set for good when a write has failed. */
   halted: boolean;
   /** This field and the fields below it collect the output of the next drain. */
@@ -210,7 +208,7 @@ export function getLeader({ id, role }: RaftState): ServerId {
 /** The votes of others in an election that this server can still win, or null. */
 export function getVotes(role: RoleState): ServerId[] | null {
   if (role.name === 'candidate') return role.yes;
-  return role.name === 'preCandidate' ? role.votes : null;
+  return role.name === 'preCandidate' ? role.electionVotes : null;
 }
 
 /** Requests the durable entries from <= index < to from storage. Returns the request id. */
@@ -243,5 +241,5 @@ export function findPeer(leader: Leader, server: ServerId): FollowerProgress | n
   return null;
 }
 
-/** In each run, `RaftState.forward` starts at a random multiple of this. */
+/** In each run, `RaftState.lastRequestId` starts at a random multiple of this. */
 export const CONTEXT_SPACING = 2 ** 20;

@@ -57,7 +57,7 @@ export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): Ste
 
   // Give up this server's own pre-vote. If two concurrent pre-votes both succeed, the real vote is
   // split, which costs syncs and an election timeout.
-  if (granted && state.role.name === 'preCandidate' && state.role.votes === null)
+  if (granted && state.role.name === 'preCandidate' && state.role.electionVotes === null)
     becomeFollower(state, state.term, NO_SERVER);
   notifyIfRemoved(state, message.from);
   return OK;

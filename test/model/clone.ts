@@ -52,7 +52,7 @@ function cloneState(state: RaftState): RaftState {
     applyFetch: state.applyFetch,
     applyReady: state.applyReady,
     gapFetch: state.gapFetch,
-    forward: state.forward,
+    lastRequestId: state.lastRequestId,
     halted: state.halted,
     outbox: copy(state.outbox),
     grants: copy(state.grants),
@@ -78,7 +78,7 @@ function cloneRole(role: RoleState): RoleState {
         name: 'preCandidate',
         yes: role.yes.slice(),
         no: role.no.slice(),
-        votes: role.votes?.slice() ?? null,
+        electionVotes: role.electionVotes?.slice() ?? null,
       };
     case 'candidate':
       return { name: 'candidate', yes: role.yes.slice(), no: role.no.slice() };
@@ -86,7 +86,7 @@ function cloneRole(role: RoleState): RoleState {
       return {
         name: 'leader',
         peers: role.peers.map(cloneProgress),
-        first: role.first,
+        noopIndex: role.noopIndex,
         uncommittedBytes: role.uncommittedBytes,
         round: role.round,
         heartbeatAt: role.heartbeatAt,

@@ -38,8 +38,8 @@ export function encodeState(state: RaftState, out: Numbers): void {
   values[at++] = state.random;
   values[at++] = state.nextFetchId;
   // PERF: as two small integers, which are hashed faster than one large number.
-  values[at++] = Math.floor(state.forward / 0x1_0000_0000);
-  values[at++] = state.forward | 0;
+  values[at++] = Math.floor(state.lastRequestId / 0x1_0000_0000);
+  values[at++] = state.lastRequestId | 0;
   values[at++] = log.last;
   values[at++] = log.lastTerm;
   values[at++] = identity.a;
@@ -290,14 +290,14 @@ function encodeRole(role: RoleState, tick: number, out: Numbers): void {
       out.put(role.reads.length);
       for (const read of role.reads) {
         out.put(read.context);
-        out.put(read.forward);
+        out.put(read.requestId);
         out.put(read.deadline - tick);
       }
       return;
     case 'preCandidate':
     case 'candidate':
       if (role.name === 'candidate') out.put(2);
-      else out.put(role.votes === null ? 1 : 4);
+      else out.put(role.electionVotes === null ? 1 : 4);
       // Sets: the order in which the answers came does not matter.
       servers(
         [...role.yes].sort((a, b) => a - b),
@@ -307,9 +307,9 @@ function encodeRole(role: RoleState, tick: number, out: Numbers): void {
         [...role.no].sort((a, b) => a - b),
         out,
       );
-      if (role.name === 'preCandidate' && role.votes !== null)
+      if (role.name === 'preCandidate' && role.electionVotes !== null)
         servers(
-          [...role.votes].sort((a, b) => a - b),
+          [...role.electionVotes].sort((a, b) => a - b),
           out,
         );
       return;
@@ -325,7 +325,7 @@ function leader(role: Leader, tick: number, out: Numbers): void {
   const values = out.room(9);
   let at = out.length;
   values[at++] = 3;
-  values[at++] = role.first;
+  values[at++] = role.noopIndex;
   values[at++] = role.uncommittedBytes;
   values[at++] = role.round;
   values[at++] = tick - role.heartbeatAt;

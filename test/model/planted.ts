@@ -57,7 +57,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   'commits-old-terms': [
     {
       file: 'commit.js',
-      find: 'if (reached <= state.commit || reached < leader.first)',
+      find: 'if (reached <= state.commit || reached < leader.noopIndex)',
       replace: 'if (reached <= state.commit)',
     },
   ],
@@ -112,7 +112,11 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // Trap A44: a read before the first commit of the leader's term.
   'reads-too-soon': [
-    { file: 'reads.js', find: 'if (state.commit < leader.first)\n        return;', replace: '' },
+    {
+      file: 'reads.js',
+      find: 'if (state.commit < leader.noopIndex)\n        return;',
+      replace: '',
+    },
   ],
   // Thesis 6.4: a read without a round of heartbeats.
   'reads-without-round': [{ file: 'reads.js', find: 'read.round <= reached', replace: 'true' }],
@@ -184,7 +188,9 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     },
   ],
   // Trap A34: a new leader accepts a change before it knows the commit index.
-  'early-change': [{ file: 'change.js', find: 'if (commit < role.first)', replace: 'if (false)' }],
+  'early-change': [
+    { file: 'change.js', find: 'if (commit < role.noopIndex)', replace: 'if (false)' },
+  ],
   // No joint configuration at all: straight to the new one.
   'no-joint': [
     { file: 'membership.js', find: 'outgoing: waiting.voters', replace: 'outgoing: null' },

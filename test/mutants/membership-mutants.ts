@@ -99,7 +99,7 @@ const membership: readonly Mutant[] = [
     'change-before-an-entry-of-the-term',
     'A34: a new leader accepts a change before it knows the commit index',
     'raft/change.ts',
-    'if (commit < role.first)\n    return',
+    'if (commit < role.noopIndex)\n    return',
     'if (commit < 0) return',
     unit('6 an impossible change is refused with a reason'),
   ),

@@ -174,16 +174,11 @@ export class EmbeddedAgent {
 
   async #addHandlers(options: AgentOptions): Promise<RemoveHandlers> {
     const info = await this.running.serving;
-    const differs = (read: (options: AgentOptions) => unknown): boolean =>
-      JSON.stringify(read(options)) !== JSON.stringify(read(this.#options));
     const hasOtherName = options.name != null && options.name !== info.name;
-    const hasOtherAddress = differs(({ listen, initialCluster }) => [
-      listen,
-      String(initialCluster),
-    ]);
+    const hasOtherAddress = !isSameJson(listAddresses(options), listAddresses(this.#options));
     if (hasOtherName || hasOtherAddress) throw differentAgent(info);
 
-    if (differs(listFixedOptions))
+    if (!isSameJson(listFixedOptions(options), listFixedOptions(this.#options)))
       toLogger(options.logger).log(
         'warn',
         `an agent of this process already uses ${info.directory} with other options for its manager or worker. Those stay until the process is restarted`,
@@ -273,20 +268,20 @@ export class EmbeddedAgent {
 
     const leave = async (closeOptions: WorkerCloseOptions): Promise<void> => {
       this.#shares.delete(options);
-      const isLast = this.#shares.size === 0;
-      if (isLast) this.#onClosing();
-
-      // Closing the agent drains the last share's handlers, unless earlier shares are still
-      // draining.
-      const drainsOwnHandlers = !isLast || this.#removals.size > 0;
-      if (drainsOwnHandlers) {
+      if (this.#shares.size > 0) {
         const removal = removeHandlers(closeOptions);
         this.#removals.add(removal);
-        // The last share must not cut short the time that an earlier share gave its tasks to end.
-        await (isLast ? Promise.all(this.#removals) : removal);
+        await removal;
         this.#removals.delete(removal);
+        return;
       }
-      if (isLast) await this.running.close(closeOptions);
+
+      // The last share closes the agent, which drains all handlers. That must not cut short the
+      // time that an earlier share gave its tasks to end.
+      this.#onClosing();
+      if (this.#removals.size > 0)
+        await Promise.all([...this.#removals, removeHandlers(closeOptions)]);
+      await this.running.close(closeOptions);
     };
 
     let leaving: Promise<void> | null = null;
@@ -300,6 +295,12 @@ export class EmbeddedAgent {
       },
     };
   }
+}
+
+const isSameJson = (a: unknown, b: unknown): boolean => JSON.stringify(a) === JSON.stringify(b);
+
+function listAddresses({ listen, initialCluster }: AgentOptions): unknown[] {
+  return [listen, String(initialCluster)];
 }
 
 /** The options that a later call in the same process cannot change. */

@@ -99,13 +99,24 @@ export async function inheritVolumes(
       settlesAt = systemClock.nowMs() + SETTLE_MS;
     }
 
-    if (misplaced.length > 0) transport.setToken(readAccess(config.directory)?.token ?? '');
-    for (const volume of misplaced) {
-      const keeper = keepers.get(volume.name) ?? own;
-      if (!hasDeclared(keeper, volume)) continue;
-      const request = toMoveRequest(volume, keeper);
-      await transport.call(config.at.api, 'moveVolume', request, { timeoutMs: MOVE_TIMEOUT_MS });
-    }
+    if (misplaced.length > 0) await moveToKeepers(manager, transport, misplaced, keepers, own);
+  }
+}
+
+/** Step 3. A volume that its keeper has not declared yet is left for a later round. */
+async function moveToKeepers(
+  { config }: RunningManager,
+  transport: LocalTransport,
+  volumes: readonly Volume[],
+  keepers: ReadonlyMap<string, NodeEntry>,
+  own: NodeEntry,
+): Promise<void> {
+  transport.setToken(readAccess(config.directory)?.token ?? '');
+  for (const volume of volumes) {
+    const keeper = keepers.get(volume.name) ?? own;
+    if (!hasDeclared(keeper, volume)) continue;
+    const request = toMoveRequest(volume, keeper);
+    await transport.call(config.at.api, 'moveVolume', request, { timeoutMs: MOVE_TIMEOUT_MS });
   }
 }
 

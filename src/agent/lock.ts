@@ -60,14 +60,9 @@ export async function lockDirectory(directory: string, sharing: Sharing | null):
 
   // An agent that has joined a holder keeps trying, until it can take over or join the next holder.
   for (let waitedMs = 0; hasJoined || waitedMs < LOCK_WAIT_MS; waitedMs += RETRY_MS) {
-    const holder = sharing === null ? null : await connectToHolder(path);
-    if (holder !== null) {
-      requireOwner(realPath);
-      // This loop lasts until the holder closes the connection or dies.
-      for await (const message of readMessages(holder)) {
-        hasJoined = true;
-        await sharing?.onMessage(message, holder);
-      }
+    if (sharing !== null) {
+      const wasServed = await followHolder(path, realPath, sharing);
+      if (wasServed) hasJoined = true;
     }
 
     if (hasJoined) sharing?.beforeTakeover();
@@ -83,6 +78,27 @@ export async function lockDirectory(directory: string, sharing: Sharing | null):
     'storageLocked',
     `The data directory ${directory} is in use by another agent. Stop that one first, or give this one a directory of its own.`,
   );
+}
+
+/**
+ * Passes the holder's messages on until the holder closes the connection or dies. Resolves with
+ * false if there is no holder, or if the holder sent nothing.
+ */
+async function followHolder(
+  lockPath: string,
+  directory: string,
+  sharing: Sharing,
+): Promise<boolean> {
+  const holder = await connectToHolder(lockPath);
+  if (holder === null) return false;
+  requireOwner(directory);
+
+  let wasServed = false;
+  for await (const message of readMessages(holder)) {
+    wasServed = true;
+    await sharing.onMessage(message, holder);
+  }
+  return wasServed;
 }
 
 /** Locks the first node of the directory that no process serves, and returns its number. */

@@ -60,14 +60,14 @@ const formatHeaders = (headers: Record<string, string>): string =>
     .map(([name, value]) => `${name}: ${value}\n`)
     .join('');
 
-const littleEndian =
-  (size: number) =>
-  (...values: number[]): Buffer => {
-    const bytes = Buffer.alloc(size * values.length);
-    for (const [index, value] of values.entries()) bytes.writeUIntLE(value, size * index, size);
-    return bytes;
-  };
-const [u16, u32] = [littleEndian(2), littleEndian(4)];
+function littleEndian(size: number, values: readonly number[]): Buffer {
+  const bytes = Buffer.alloc(size * values.length);
+  for (const [index, value] of values.entries()) bytes.writeUIntLE(value, size * index, size);
+  return bytes;
+}
+
+const u16 = (...values: number[]): Buffer => littleEndian(2, values);
+const u32 = (...values: number[]): Buffer => littleEndian(4, values);
 
 /**
  * Writes a ZIP file without compression, because compressed output differs between zlib releases.
@@ -81,7 +81,9 @@ function zip(files: Files): Buffer {
     const header = Buffer.concat([
       // No flags, no compression, and midnight.
       u16(ZIP_VERSION, 0, 0, 0, JANUARY_1_1980),
+      // The compressed size equals the original size.
       u32(crc32(data), data.length, data.length),
+      // No extra field follows the name.
       u16(name.length, 0),
     ]);
 

@@ -147,15 +147,16 @@ async function serve(
   service.status('is looking for its cluster');
   // From now on the worker may adopt containers, so a signal must stop it in an orderly way.
   agent.serving.then(onStarted, () => {});
-  const first = await Promise.race([agent.superviseWorker(), stopped]).catch(async (error) => {
+  const hasStarted = await Promise.race([
+    agent.superviseWorker().then(() => true),
+    stopped.then(() => false),
+  ]).catch(async (error) => {
     await agent.close();
     throw error;
   });
 
   const json = flags.json === true;
-  // `stopped` resolves with its reason as a string, and `superviseWorker` with nothing.
-  const wasStoppedWhileStarting = typeof first === 'string';
-  if (!wasStoppedWhileStarting) {
+  if (hasStarted) {
     const { name, address, directory } = await agent.serving;
     service.status(`serves ${address}`);
     announce(

@@ -55,6 +55,17 @@ interface Link {
   countsEverywhereUntil: ClusterTime;
 }
 
+const createLink = ({ task, requirements }: NextTask): Link => ({
+  // `requirements` may be the task itself. A copy does not keep its input in memory.
+  requirements: withResources(requirements, requirements.options.resources),
+  queue: schedulingQueueOf(requirements),
+  group: task.own.group,
+  priority: task.options.priority,
+  dueAt: 0,
+  placedAt: 0,
+  countsEverywhereUntil: 0,
+});
+
 export class Chains {
   readonly #state: ClusterState;
   /** The link that was placed last is at the end. */
@@ -96,6 +107,21 @@ export class Chains {
     const dueAt = this.#getDueAt(next, nowMs);
     if (dueAt < nowMs - MAX_LINK_WAIT_MS || !this.#mayContinue(next, nowMs)) return;
 
+    const previous = this.#removeLink(next);
+    const link = previous ?? createLink(next);
+    if (previous === undefined) {
+      const isPipelineStage = this.#recordStage(requirements, node, nowMs);
+      if (isPipelineStage) link.countsEverywhereUntil = nowMs + MAX_GAP_MS;
+    }
+
+    link.dueAt = dueAt;
+    link.placedAt = nowMs;
+    this.#links.push(link);
+    if (this.#links.length > MAX_LINKS) this.#links.shift();
+  }
+
+  /** Removes and returns the link with the task's requirements, group and priority, if any. */
+  #removeLink({ task, requirements }: NextTask): Link | undefined {
     const { group } = task.own;
     const { priority } = task.options;
     const index = this.#links.findLastIndex(
@@ -104,29 +130,7 @@ export class Chains {
         link.priority === priority &&
         sameRequirements(link.requirements, requirements),
     );
-
-    let link = index < 0 ? undefined : this.#links[index];
-    if (link === undefined) {
-      const isPipelineStage = this.#recordStage(requirements, node, nowMs);
-      link = {
-        // `requirements` may be the task itself. A copy does not keep its input in memory.
-        requirements: withResources(requirements, requirements.options.resources),
-        queue: schedulingQueueOf(requirements),
-        group,
-        priority,
-        dueAt,
-        placedAt: nowMs,
-        countsEverywhereUntil: isPipelineStage ? nowMs + MAX_GAP_MS : 0,
-      };
-    } else {
-      // The known link moves to the end of the list.
-      this.#links.splice(index, 1);
-    }
-
-    link.dueAt = dueAt;
-    link.placedAt = nowMs;
-    this.#links.push(link);
-    if (this.#links.length > MAX_LINKS) this.#links.shift();
+    return index < 0 ? undefined : this.#links.splice(index, 1)[0];
   }
 
   /**
@@ -146,12 +150,12 @@ export class Chains {
   /**
    * Returns a test of whether a node should be kept free for a chain. The test is true if the node
    * may get the successor of a link, and that successor would go before the waiting task `next`.
+   * Such a link shows that its chain goes on, so this call also makes `watch` keep older links.
    */
   createKeepFreeTest(next: NextTask, nowMs: ClusterTime): (node: NodeEntry) => boolean {
     if (this.#links.length === 0) return () => false;
     const dueAt = this.#getDueAt(next, nowMs);
     const links = this.#links.filter((link) => this.#overtakes(link, next, dueAt));
-    // A link that overtakes a task shows that the chain goes on, so `watch` keeps older links too.
     const latest = links.at(-1);
     if (latest !== undefined) this.#overtakenAt = Math.max(this.#overtakenAt, latest.placedAt);
 

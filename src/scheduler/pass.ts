@@ -72,6 +72,7 @@ const MAX_SKIPPED_TASKS = 512;
 const MAX_SEARCHED_LAST_ATTEMPTS = 256;
 /**
  * To reach the tasks behind them, a pass skips at most this many last attempts without a search.
+ * Any further task gets an ordinary search, which can skip its whole class.
  */
 const MAX_PASSED_LAST_ATTEMPTS = 10_000;
 
@@ -145,13 +146,10 @@ export class Pass {
   /** Places or skips the next task, or changes the order so that another task may be next. */
   #step(next: NextTask): void {
     const { task, schedulingClass } = next;
-    if (this.#savesLastAttempt(next)) {
+    if (this.#savesLastAttempt(next) && this.#passedLastAttempts < MAX_PASSED_LAST_ATTEMPTS) {
       this.#passedLastAttempts++;
-      // Beyond this limit, the task gets an ordinary search, which can skip its whole class.
-      if (this.#passedLastAttempts <= MAX_PASSED_LAST_ATTEMPTS) {
-        this.#order.skipTask();
-        return;
-      }
+      this.#order.skipTask();
+      return;
     }
 
     // Setting a start aside may close the queue or group, so the order must be asked again.
@@ -343,12 +341,17 @@ export class Pass {
    * If the holder of a reservation is ahead of this task, sets aside one of the starts that the
    * queue's limits allow for that holder. Returns whether a start was set aside.
    */
-  #keepStartForHolder({ task, requirements, schedulingClass }: NextTask): boolean {
-    const { reservations, firstWriters } = this.#context;
+  #keepStartForHolder(next: NextTask): boolean {
+    const { task } = next;
+    const { reservations } = this.#context;
     if (reservations.all.length === 0 && this.#preemptors === null) return false;
     const queue = schedulingQueueOf(task);
     if (!this.#order.isLimited(queue) || this.#preemptors?.has(task.id)) return false;
 
+    return this.#keepStartForPreemptor(queue) || this.#keepStartForLargeTask(next);
+  }
+
+  #keepStartForPreemptor(queue: string): boolean {
     for (const preemption of this.#preemptors?.values() ?? []) {
       if (this.#withKeptStart.has(preemption)) continue;
       if (schedulingQueueOf(preemption.holder) !== queue) continue;
@@ -356,7 +359,11 @@ export class Pass {
       this.#order.keepStart(preemption.holder);
       return true;
     }
+    return false;
+  }
 
+  #keepStartForLargeTask({ task, requirements, schedulingClass }: NextTask): boolean {
+    const { reservations, firstWriters } = this.#context;
     // A job whose volumes do not exist yet reserves under its requirements without the volumes.
     const writer = schedulingClass && firstWriters.waiting.get(schedulingClass);
     const isHolder = reservations.findOwn(task, writer?.requirements ?? requirements) !== undefined;

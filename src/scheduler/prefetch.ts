@@ -144,7 +144,8 @@ export class Prefetcher {
       if (next === null) break;
 
       const mayPrefetch = isPrefetchable(state, next.task, nowMs) && !lessUrgent.blocks(next);
-      const chosen = this.#takeCandidate(candidates, next, mayPrefetch, nowMs);
+      const accepts = mayPrefetch ? this.#createCandidateTest(next, nowMs) : () => false;
+      const chosen = takeCandidate(candidates, next, accepts);
       if (chosen === null) {
         order.skipClass();
         continue;
@@ -238,34 +239,10 @@ export class Prefetcher {
     return active > 0 || nextLimitOpensAt(this.#context.state.queues) <= nowMs + LIMIT_HORIZON_MS;
   }
 
-  /**
-   * Returns the first candidate that can prefetch the task, and moves that candidate to the end so
-   * that nodes take turns. A candidate that is passed over is removed if it could run the task, so
-   * that no later task is prefetched there first. Returns null if all candidates were passed over.
-   */
-  #takeCandidate(
-    candidates: Set<Candidate>,
-    next: NextTask,
-    mayPrefetch: boolean,
-    nowMs: ClusterTime,
-  ): Candidate | null {
-    const isKeptForChain = mayPrefetch
-      ? this.#context.chains.createKeepFreeTest(next, nowMs)
-      : null;
-    for (const candidate of candidates) {
-      if (
-        isKeptForChain !== null &&
-        this.#hasRoom(candidate, next, nowMs) &&
-        !isKeptForChain(candidate.node)
-      ) {
-        candidates.delete(candidate);
-        candidates.add(candidate);
-        return candidate;
-      }
-      if (lacksOnlySlots(candidate.node, next.requirements, candidate.load))
-        candidates.delete(candidate);
-    }
-    return null;
+  /** Returns a test of whether a candidate can prefetch this task. */
+  #createCandidateTest(next: NextTask, nowMs: ClusterTime): (candidate: Candidate) => boolean {
+    const isKeptForChain = this.#context.chains.createKeepFreeTest(next, nowMs);
+    return (candidate) => this.#hasRoom(candidate, next, nowMs) && !isKeptForChain(candidate.node);
   }
 
   /**
@@ -277,26 +254,26 @@ export class Prefetcher {
     nowMs: ClusterTime,
   ): Map<NodeEntry, number> {
     const { state } = this.#context;
-    const successes = new Map<NodeEntry, number>();
+    const slotsByNode = new Map<NodeEntry, number>();
     for (const command of commands) {
-      if (command.type !== 'report' || successes.size >= MAX_NODES) continue;
+      if (command.type !== 'report' || slotsByNode.size >= MAX_NODES) continue;
       const node = state.nodes.get(command.nodeId);
       if (node?.session !== command.session || !this.#runTimes.get(node)?.size) continue;
       const count = command.items.filter((item) => item.state === 'succeeded').length;
-      if (count > 0) successes.set(node, Math.min(count, node.capacity.slots));
+      if (count > 0) slotsByNode.set(node, Math.min(count, node.capacity.slots));
     }
-    if (successes.size === 0) return successes;
+    if (slotsByNode.size === 0) return slotsByNode;
 
     // A freed slot that has just gone to other work will not take a prefetched task soon.
     for (const { taskId, nodeId } of placed) {
       const node = state.nodes.get(nodeId) as NodeEntry;
-      const count = successes.get(node);
+      const count = slotsByNode.get(node);
       const task = state.tasks.get(taskId);
       if (count === undefined || task === undefined) continue;
       const isQuick = this.#getRunMs(node, handlerOf(task.run), nowMs) !== null;
-      if (!isQuick) successes.set(node, count - 1);
+      if (!isQuick) slotsByNode.set(node, count - 1);
     }
-    return successes;
+    return slotsByNode;
   }
 
   /** The full nodes that report a quick success in these commands, and are allowed to prefetch. */
@@ -306,15 +283,15 @@ export class Prefetcher {
     nowMs: ClusterTime,
   ): Candidate[] {
     const { state, inFlight, nodes, reservations } = this.#context;
-    const successes = this.#countQuickSlots(commands, placed, nowMs);
-    if (successes.size === 0) return [];
+    const slotsByNode = this.#countQuickSlots(commands, placed, nowMs);
+    if (slotsByNode.size === 0) return [];
 
     for (const { node, task } of inFlight.listAssigned()) {
-      if (!survivesLoss(task)) successes.delete(node);
+      if (!survivesLoss(task)) slotsByNode.delete(node);
     }
 
     const candidates: Candidate[] = [];
-    for (const [node, quickSlots] of successes) {
+    for (const [node, quickSlots] of slotsByNode) {
       const takesTasks = nodes.get(node)?.isClosed === false;
       if (quickSlots <= 0 || !takesTasks) continue;
 
@@ -343,6 +320,28 @@ export class Prefetcher {
     const known = handler === null ? undefined : this.#runTimes.get(node)?.get(handler);
     return known !== undefined && known.at >= nowMs - RUN_TIME_TTL_MS ? known.ms : null;
   }
+}
+
+/**
+ * Returns the first candidate that accepts the task, and moves that candidate to the end so that
+ * nodes take turns. A candidate that is passed over is removed if it could run the task, so that no
+ * later task is prefetched there first. Returns null if all candidates were passed over.
+ */
+function takeCandidate(
+  candidates: Set<Candidate>,
+  next: NextTask,
+  accepts: (candidate: Candidate) => boolean,
+): Candidate | null {
+  for (const candidate of candidates) {
+    if (accepts(candidate)) {
+      candidates.delete(candidate);
+      candidates.add(candidate);
+      return candidate;
+    }
+    if (lacksOnlySlots(candidate.node, next.requirements, candidate.load))
+      candidates.delete(candidate);
+  }
+  return null;
 }
 
 /**

@@ -275,37 +275,52 @@ export class Scheduler implements PlacementObserver, PassContext {
   #readNodes(nowMs: ClusterTime, opened: Opening[]): boolean {
     let added = 0;
     for (const node of this.#changedNodes) {
-      const known = this.nodes.get(node);
-      if (known === undefined) added++;
+      if (this.nodes.get(node) === undefined) added++;
       if (added > this.budget) return false;
 
-      const inFlight = this.inFlight.usedBy(node);
-      this.#offers.update(node, inFlight, nowMs);
-      this.#changedNodes.delete(node);
-
-      const freeSlots = known?.values[SLOTS] ?? 0;
-      const reserved = listReservedCapacity(node, this.reservations, nowMs);
-      if (reserved.some(canExpire)) this.#expiring.add(node);
-      else this.#expiring.delete(node);
-
-      const load = withReserved(inFlight, this.reservations.firm.on(node));
-      const isQuarantined = reserved.some(isWholeNode);
-      if (isQuarantined) this.#quarantined.add(node);
-      else if (this.#quarantined.delete(node)) this.#reopened.add(node);
-      const isClosed = !this.isConnected(node.id);
-      const gain = this.nodes.update(node, load, isClosed, this.#reopened.delete(node));
-
-      const indexed = this.nodes.get(node);
-      if (indexed === undefined || isClosed) continue;
-      // Any change of a reserved node counts as a gain, because it may change which other tasks the
-      // reservation admits.
-      if (indexed.isReserved) this.reservations.nodeChanged(indexed);
-      else if (gain === 'nothing') continue;
-      const slotsBefore = gain === 'slots' && !indexed.isReserved ? freeSlots : ANY_GAIN;
-      this.classes.nodeOpened(indexed, slotsBefore);
-      opened.push({ indexed, slotsBefore });
+      const opening = this.#readNode(node, nowMs);
+      if (opening === null) continue;
+      this.classes.nodeOpened(opening.indexed, opening.slotsBefore);
+      opened.push(opening);
     }
     return true;
+  }
+
+  /** Updates the index with one changed node. Returns null unless the node has gained room. */
+  #readNode(node: NodeEntry, nowMs: ClusterTime): Opening | null {
+    const inFlight = this.inFlight.usedBy(node);
+    // Updating the offers can mark the node as changed, so the mark is removed afterwards.
+    this.#offers.update(node, inFlight, nowMs);
+    this.#changedNodes.delete(node);
+    this.#trackReservedRoom(node, nowMs);
+
+    const freeSlots = this.nodes.get(node)?.values[SLOTS] ?? 0;
+    const load = withReserved(inFlight, this.reservations.firm.on(node));
+    const isClosed = !this.isConnected(node.id);
+    const isReopened = this.#reopened.delete(node);
+    const gain = this.nodes.update(node, load, isClosed, isReopened);
+
+    const indexed = this.nodes.get(node);
+    if (indexed === undefined || isClosed) return null;
+    if (indexed.isReserved) {
+      // Any change of a reserved node counts as a gain, because it may change which other tasks the
+      // reservation admits.
+      this.reservations.nodeChanged(indexed);
+      return { indexed, slotsBefore: ANY_GAIN };
+    }
+    if (gain === 'nothing') return null;
+    return { indexed, slotsBefore: gain === 'slots' ? freeSlots : ANY_GAIN };
+  }
+
+  /** Updates `#expiring` and `#quarantined`, and reopens a node whose quarantine has ended. */
+  #trackReservedRoom(node: NodeEntry, nowMs: ClusterTime): void {
+    const reserved = listReservedCapacity(node, this.reservations, nowMs);
+    if (reserved.some(canExpire)) this.#expiring.add(node);
+    else this.#expiring.delete(node);
+
+    const isQuarantined = reserved.some(isWholeNode);
+    if (isQuarantined) this.#quarantined.add(node);
+    else if (this.#quarantined.delete(node)) this.#reopened.add(node);
   }
 
   /**

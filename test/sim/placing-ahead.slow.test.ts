@@ -140,7 +140,7 @@ function simulate(seed: number, groupedQueue?: string) {
 
     const pairs = scheduler.plan(100, at);
     compare(pairs);
-    inFlight.complete(leader.state, pairs);
+    inFlight.addAssignments(leader.state, pairs);
     commands.push({ type: 'assign', pairs });
     counts.ahead += pairs.length;
     counts.released += pairs.filter(

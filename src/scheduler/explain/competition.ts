@@ -43,15 +43,8 @@ export function findCompetition(
     }
   }
 
-  const competes = createOverlapTest(scheduler, nodes);
-  const ofSameQueue: SchedulingClass[] = [];
-  for (const other of state.queues.active) {
-    if (!isJob(other.options)) continue;
-    const isSameQueue = other.queue === own.queue;
-    if (!isSameQueue && findQueueBlocker(state, other.queueEntry, nowMs) !== null) continue;
-    if (other !== own && !competes(other)) continue;
-    if (isSameQueue) ofSameQueue.push(other);
-
+  const classes = listCompetingClasses(scheduler, own, nodes, nowMs);
+  for (const other of classes) {
     const includesTaskItself = other === own && isInOpenList(scheduler, task, own);
     // `placeable` counts all due tasks, including those that their group's limits hold back.
     const pending = other.placeable - other.heldByGroup - (includesTaskItself ? 1 : 0);
@@ -65,12 +58,35 @@ export function findCompetition(
   }
 
   const visible = [...rows.values()].filter(({ queue }) => canSee(queue as string));
-  visible.sort((a, b) => b.pending + b.running - a.pending - a.running);
-  const rest = visible.splice(MAX_LISTED_QUEUES);
-  if (rest.length > 0) visible.push(rest.reduce(addRows));
-
+  const ofSameQueue = classes.filter(({ queue }) => queue === own.queue);
   const position = estimatePosition(state.tasks.get(task.id) as TaskEntry, ofSameQueue, nowMs);
-  return { position, competing: visible };
+  return { position, competing: listBusiest(visible) };
+}
+
+/** The classes of due jobs that want some of these nodes, including `own`. */
+function listCompetingClasses(
+  scheduler: Scheduler,
+  own: SchedulingClass,
+  nodes: readonly NodeEntry[],
+  nowMs: ClusterTime,
+): SchedulingClass[] {
+  const { state } = scheduler;
+  const competes = createOverlapTest(scheduler, nodes);
+  return [...state.queues.active].filter((other) => {
+    if (!isJob(other.options)) return false;
+    // A blocked queue takes no nodes. The job's own queue counts anyway, for the job's position.
+    const isSameQueue = other.queue === own.queue;
+    if (!isSameQueue && findQueueBlocker(state, other.queueEntry, nowMs) !== null) return false;
+    return other === own || competes(other);
+  });
+}
+
+/** The rows with the most tasks, followed by one row for all further queues. */
+function listBusiest(rows: readonly Competitor[]): Competitor[] {
+  const listed = rows.toSorted((a, b) => b.pending + b.running - a.pending - a.running);
+  const rest = listed.splice(MAX_LISTED_QUEUES);
+  if (rest.length > 0) listed.push(rest.reduce(addRows));
+  return listed;
 }
 
 /** Whether the task itself is among the due tasks that no group holds back. */

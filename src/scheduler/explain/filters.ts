@@ -129,8 +129,8 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     detail: 'the handler has reached its concurrency on this worker',
   }),
   devicesBusy: (node, task) =>
-    Object.entries(task.options.devices).flatMap(([kind, count]) =>
-      describeDevices(node, kind, count),
+    Object.entries(task.options.devices).flatMap(
+      ([kind, count]) => findDeviceShortage(node, kind, count) ?? [],
     ),
   cpuBusy: (node, task) => describeResource(node, task.options.resources, 'cpuMillis'),
   memoryBusy: (node, task) => describeResource(node, task.options.resources, 'memoryMiB'),
@@ -215,25 +215,24 @@ export const formatAmount = (resources: Resources, name: keyof Resources): strin
   return `${amount} ${UNITS[name][amount === 1 ? 0 : 1]}`;
 };
 
-/** Describes the shortage of a resource. The result [] means that there is nothing to report. */
-function describeResource(node: NodeEntry, needed: Resources, name: keyof Resources): Reason | [] {
+function describeResource(node: NodeEntry, needed: Resources, name: keyof Resources): Reason[] {
   // The capacity of a stopped worker says nothing about the next worker of a lost node.
-  if (hasNoCapacity(node)) return node.state === 'lost' ? [] : NO_CAPACITY;
+  if (hasNoCapacity(node)) return node.state === 'lost' ? [] : [NO_CAPACITY];
 
   const { capacity, used } = node;
-  const [never, busy] = SHORTAGE_CODES[name];
+  const [tooSmall, busy] = SHORTAGE_CODES[name];
   const free = Math.max(0, capacity[name] - used[name]);
   const freeAmount = getAmount({ ...capacity, [name]: free }, name);
   const numbers = `needs ${formatAmount(needed, name)}, ${freeAmount} free of ${getAmount(capacity, name)}`;
   return needed[name] > capacity[name]
-    ? { code: never, detail: `${numbers}: can never fit here` }
-    : { code: busy, detail: `${numbers}: busy with other tasks` };
+    ? [{ code: tooSmall, detail: `${numbers}: can never fit here` }]
+    : [{ code: busy, detail: `${numbers}: busy with other tasks` }];
 }
 
-function describeDevices(node: NodeEntry, kind: string, needed: number): Reason | [] {
+function findDeviceShortage(node: NodeEntry, kind: string, needed: number): Reason | null {
   const offered = countDevices(node, kind);
   const free = Math.max(0, offered - (node.usedDevices.get(kind) ?? 0));
-  if (needed <= free) return [];
+  if (needed <= free) return null;
 
   // A fixed port is modelled as a kind of device, of which a node has at most one.
   const port = parsePortKind(kind);

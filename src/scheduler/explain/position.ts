@@ -94,24 +94,34 @@ function collectRivals(
     if (task.lane !== null) counter.addUngrouped(schedulingClass);
   }
 
-  // A group that is at its limit competes too, because it gets its turn again when one of its tasks
-  // ends.
+  addLimitedGroups(counter, task, classes, nowMs);
+  return counter.byGroup.values();
+}
+
+/**
+ * A group that is at its limit competes too, because it gets its turn again when one of its tasks
+ * ends. That is not true of a group that is halted or postponed.
+ */
+function addLimitedGroups(
+  counter: RivalCounter,
+  task: TaskEntry,
+  classes: readonly SchedulingClass[],
+  nowMs: ClusterTime,
+): void {
   const { heldGroups } = task.schedulingClass.queueEntry;
   const competing = new Set(classes);
-  const visited = Math.min(heldGroups.size, SAMPLE.lanes);
-  let left = visited;
+  const sampleSize = Math.min(heldGroups.size, SAMPLE.lanes);
+  let sampled = 0;
   for (const group of heldGroups) {
-    if (left === 0) break;
-    left--;
+    if (sampled === sampleSize) break;
+    sampled++;
 
     const limit = findGroupLimit(group, nowMs);
     if (limit === null || limit === 'halted' || limit === 'groupPostponed') continue;
     for (const lane of group.lanes.values()) {
-      if (competing.has(lane.schedulingClass)) counter.addLane(lane, heldGroups.size / visited);
+      if (competing.has(lane.schedulingClass)) counter.addLane(lane, heldGroups.size / sampleSize);
     }
   }
-
-  return counter.byGroup.values();
 }
 
 /** Counts the rivals of one task in each of the other groups. */

@@ -87,6 +87,16 @@ interface BatchEffect {
   }[];
 }
 
+/** What a batch reports and submits, if all its commands are plain. */
+interface PlainBatch {
+  /** The jobs whose success the batch reports. */
+  readonly reported: Set<TaskEntry>;
+  readonly submits: WaitingTask[];
+  /** For each of `submits`, how many of the batch's starts come before it. */
+  readonly startsBeforeSubmit: number[];
+  startsBeforeLastReport: number;
+}
+
 const NO_IDS: ReadonlySet<TaskId> = new Set();
 
 export class InFlight {
@@ -177,7 +187,7 @@ export class InFlight {
     this.#effects.push(added);
 
     for (const command of commands) {
-      if (command.type === 'assign') this.complete(state, command.pairs);
+      if (command.type === 'assign') this.addAssignments(state, command.pairs);
     }
 
     for (const effect of this.#effects) {
@@ -193,7 +203,7 @@ export class InFlight {
   }
 
   /** Adds assignments to the last batch. */
-  complete(state: ClusterState, pairs: Pairs): void {
+  addAssignments(state: ClusterState, pairs: Pairs): void {
     const effect = this.#effects.at(-1) as BatchEffect;
     let arrivals: Map<TaskId, WaitingTask> | undefined;
     const findArrival = (id: TaskId): WaitingTask | undefined => {
@@ -202,15 +212,15 @@ export class InFlight {
     };
 
     for (const { taskId, nodeId } of pairs) {
-      const requirements = state.tasks.get(taskId) ?? findArrival(taskId);
+      const task = state.tasks.get(taskId) ?? findArrival(taskId);
       const node = state.nodes.get(nodeId);
-      if (requirements === undefined || node === undefined) continue;
+      if (task === undefined || node === undefined) continue;
 
       this.#assignedIds.add(taskId);
-      effect.assigned.push({ node, task: requirements });
-      effect.queues.start(requirements);
-      this.#changeLoad(node, requirements, 1);
-      effect.uses.push({ node, requirements, sign: 1 });
+      effect.assigned.push({ node, task });
+      effect.queues.start(task);
+      this.#changeLoad(node, task, 1);
+      effect.uses.push({ node, requirements: task, sign: 1 });
     }
   }
 
@@ -238,24 +248,9 @@ export class InFlight {
     const isTimerDue = Math.min(nextChangeAt(state), groupOpensAt) <= nowMs;
     if (isTimerDue) return false;
 
-    const reported = new Set<TaskEntry>();
-    const submits: WaitingTask[] = [];
-    /** For each arrival, how many of the batch's starts come before it. */
-    const positions: number[] = [];
-    let starts = 0;
-    let startsAtReport = 0;
-    this.#queuedSeq = Math.max(this.#queuedSeq, state.queuedSeq);
-
-    for (const command of effect.commands) {
-      if (!readCommand(state, command, nowMs, reported)) return false;
-      if (command.type === 'assign') starts += command.pairs.length;
-      if (command.type === 'report') startsAtReport = starts;
-      if (command.type !== 'submit') continue;
-      if (!this.#takeKey(state, effect, command.task, nowMs)) return false;
-      this.#queuedSeq++;
-      submits.push(toWaiting(withQueueDefaults(state.queues, command.task), this.#queuedSeq));
-      positions.push(starts);
-    }
+    const plain = this.#readCommands(state, effect, nowMs);
+    if (plain === null) return false;
+    const { reported, submits, startsBeforeSubmit, startsBeforeLastReport } = plain;
 
     // A worker repeats a success when its report is slow, but the slot becomes free only once.
     const successes = [...reported].filter(({ status }) => !this.#succeeded.has(status.epoch));
@@ -272,12 +267,56 @@ export class InFlight {
 
     effect.ending = ending;
     effect.arrivals = arrivals;
-    // Only submits have a position. The released tasks arrive with the batch's last report.
-    for (const [i, task] of arrivals.entries())
-      effect.queues.arrive(task, positions[i] ?? startsAtReport);
+    for (const [i, task] of submits.entries())
+      effect.queues.arrive(task, startsBeforeSubmit[i] as number);
+    for (const task of released) effect.queues.arrive(task, startsBeforeLastReport);
 
     for (const task of successes) this.#recordSuccess(state, effect, task);
     return true;
+  }
+
+  /**
+   * Gives the batch's submits their numbers and unique keys, and collects its successes. Returns
+   * null at the first command that is not plain.
+   */
+  #readCommands(state: ClusterState, effect: BatchEffect, nowMs: ClusterTime): PlainBatch | null {
+    const batch: PlainBatch = {
+      reported: new Set(),
+      submits: [],
+      startsBeforeSubmit: [],
+      startsBeforeLastReport: 0,
+    };
+    let starts = 0;
+    this.#queuedSeq = Math.max(this.#queuedSeq, state.queuedSeq);
+
+    for (const command of effect.commands) {
+      switch (command.type) {
+        case 'submit': {
+          if (!isDueAtOnce(command.task, nowMs)) return null;
+          if (!this.#takeKey(state, effect, command.task, nowMs)) return null;
+          this.#queuedSeq++;
+          const spec = withQueueDefaults(state.queues, command.task);
+          batch.submits.push(toWaiting(spec, this.#queuedSeq));
+          batch.startsBeforeSubmit.push(starts);
+          break;
+        }
+        case 'report': {
+          const isPlain = collectSuccesses(state, command, batch.reported);
+          if (!isPlain) return null;
+          batch.startsBeforeLastReport = starts;
+          break;
+        }
+        case 'assign':
+          starts += command.pairs.length;
+          break;
+        case 'tick':
+        case 'purge':
+          break;
+        default:
+          return null;
+      }
+    }
+    return batch;
   }
 
   #recordSuccess(state: ClusterState, effect: BatchEffect, task: TaskEntry): void {
@@ -336,22 +375,21 @@ export class InFlight {
   }
 }
 
+/** Whether a submitted task waits neither for other tasks nor for a time. */
+function isDueAtOnce(task: TaskSpec, nowMs: ClusterTime): boolean {
+  const { links, delay, runAt } = task.own;
+  return links === null && delay === 0 && runAt <= nowMs;
+}
+
 /**
- * Returns whether the command is one of the few whose effect on the order is obvious. Adds the jobs
- * that it reports as succeeded to `successes`.
+ * Adds the jobs that are reported as succeeded to `successes`. Returns false if the report ends an
+ * attempt with anything but a plain success.
  */
-function readCommand(
+function collectSuccesses(
   state: ClusterState,
-  command: Command,
-  nowMs: ClusterTime,
+  command: Extract<Command, { type: 'report' }>,
   successes: Set<TaskEntry>,
 ): boolean {
-  if (command.type === 'submit') {
-    const { links, delay, runAt } = command.task.own;
-    return links === null && delay === 0 && runAt <= nowMs;
-  }
-  if (command.type !== 'report') return ['assign', 'tick', 'purge'].includes(command.type);
-
   const node = state.nodes.get(command.nodeId);
   // A report from an earlier session of the node will be ignored.
   if (node?.session !== command.session) return true;

@@ -164,9 +164,9 @@ export class NodeIndex {
   /**
    * Reads a node again, and adds `inFlight`, the effect of batches that are not yet applied, to its
    * load. A node that `isClosed` stays in the index, but takes no task. Returns what capacity the
-   * node has gained. With `force`, a ready node counts as having gained anything.
+   * node has gained. A ready node that `isReopened` counts as having gained anything.
    */
-  update(node: NodeEntry, inFlight: NodeLoad | null, isClosed: boolean, force: boolean): Gain {
+  update(node: NodeEntry, inFlight: NodeLoad | null, isClosed: boolean, isReopened: boolean): Gain {
     const isReady =
       node.state === 'ready' && !node.paused && this.#state.nodes.get(node.id) === node;
     const known = this.#nodes.get(node);
@@ -180,7 +180,7 @@ export class NodeIndex {
     if (inFlight !== null) addLoad(load, inFlight);
 
     const hasChanged = indexed.revision !== node.revision;
-    const mayAcceptOtherTasks = force || hasChanged || indexed.isClosed !== isClosed;
+    const mayAcceptOtherTasks = isReopened || hasChanged || indexed.isClosed !== isClosed;
     const gain = mayAcceptOtherTasks ? 'anything' : findGain(indexed, load);
     // With the loads in reverse order, `hasReleased` tells whether the node uses more than before.
     const isUnchanged =
@@ -287,10 +287,10 @@ export class NodeIndex {
   }
 
   /**
-   * Finds nodes that could run the task if they were empty. Returns at most `max` nodes of each
-   * group, the emptiest first.
+   * Finds nodes that could run the task if they were empty. Within each group, the emptiest nodes
+   * come first.
    */
-  findFeasible({ scope, requirements, accepts }: NodeQuery, max: number): IndexedNode[] {
+  findFeasible({ scope, requirements, accepts }: NodeQuery, maxPerGroup: number): IndexedNode[] {
     const { groups, pinned } = this.#resolve(scope);
     const byDevices = requirements.options.devices !== NO_DEVICES;
     const { cpuMillis, memoryMiB, slots } = requirements.options.resources;
@@ -299,9 +299,9 @@ export class NodeIndex {
     const visit = (branch: NodeBranch | null, limit: number): void => {
       if (branch === null || found.length >= limit) return;
       this.visits++;
-      const { max: top, item, left, right } = branch;
+      const { max, item, left, right } = branch;
       const areAllTooSmall =
-        cpuMillis > top[TOTAL_CPU] || memoryMiB > top[TOTAL_MEMORY] || slots > top[TOTAL_SLOTS];
+        cpuMillis > max[TOTAL_CPU] || memoryMiB > max[TOTAL_MEMORY] || slots > max[TOTAL_SLOTS];
       if (areAllTooSmall) return;
 
       // Only the tree with the fullest nodes first is sorted by devices, so it is read backwards.
@@ -311,7 +311,7 @@ export class NodeIndex {
       visit(byDevices ? left : right, limit);
     };
 
-    for (const group of groups) visit(rootOf(group, byDevices), found.length + max);
+    for (const group of groups) visit(rootOf(group, byDevices), found.length + maxPerGroup);
     for (const branch of pinned) visit(branch, Number.POSITIVE_INFINITY);
     return found;
   }
@@ -400,24 +400,14 @@ export class NodeIndex {
     if (scope.version === this.version) return scope;
 
     const { requirements } = scope;
-    const { constraints, devices, pinnedNodeId } = requirements.options;
+    const { constraints } = requirements.options;
     const { labels } = this.#state;
     for (const { label } of constraints) {
       if (labels.has(label) && label !== NODE_ID_LABEL) this.#groupBy(label);
     }
 
-    // A constraint is *exact* if it has the same result for all nodes of a group.
-    const isExact = ({ label, operator }: Constraint): boolean => {
-      const valuesDifferInGroup = label === NODE_ID_LABEL || this.#labels.get(label) === 'presence';
-      return !valuesDifferInGroup || operator === 'exists' || operator === 'notExists';
-    };
-    const inexact = constraints.filter((constraint) => !isExact(constraint));
-
-    // A task must run where its volumes are, so the first volume already decides the node.
-    const [volume] = requirements.options.volumes;
-    const nodeId = volume
-      ? (this.#state.volumes.byName.get(volume.name)?.nodeId ?? NO_NODE)
-      : pinnedNodeId;
+    const inexact = constraints.filter((constraint) => !this.#isExact(constraint));
+    const nodeId = this.#findRequiredNode(requirements);
     const selector =
       nodeId === null ? narrowestSelector(labels, inexact, null) : selectNode(labels, nodeId);
 
@@ -431,17 +421,36 @@ export class NodeIndex {
       scope.pinned = findNodes(labels, selector)
         .flatMap((node) => this.#nodes.get(node) ?? [])
         .map((indexed) => new Branch(indexed, indexed.values, indexed.values));
-      return scope;
+    } else {
+      scope.groups = this.#findSuitableGroups(requirements);
     }
+    return scope;
+  }
 
-    const options = { ...requirements.options, constraints: constraints.filter(isExact) };
-    const exact = { run: requirements.run, options };
-    scope.groups = [...this.#groups.values()].filter(
+  /** A constraint is *exact* if it has the same result for all nodes of a group. */
+  #isExact({ label, operator }: Constraint): boolean {
+    const valuesDifferInGroup = label === NODE_ID_LABEL || this.#labels.get(label) === 'presence';
+    return !valuesDifferInGroup || operator === 'exists' || operator === 'notExists';
+  }
+
+  /** The only node on which such a task may run, or null if the task is not tied to a node. */
+  #findRequiredNode({ options }: Requirements): NodeId | null {
+    // A task must run where its volumes are, so the first volume already decides the node.
+    const [volume] = options.volumes;
+    if (volume === undefined) return options.pinnedNodeId;
+    return this.#state.volumes.byName.get(volume.name)?.nodeId ?? NO_NODE;
+  }
+
+  /** Ignores the constraints that are not exact. A search checks those for each node. */
+  #findSuitableGroups({ run, options }: Requirements): NodeGroup[] {
+    const { devices } = options;
+    const constraints = options.constraints.filter((constraint) => this.#isExact(constraint));
+    const exact = { run, options: { ...options, constraints } };
+    return [...this.#groups.values()].filter(
       ({ sample }) =>
         isSuitable(sample, exact) &&
         Object.entries(devices).every(([kind, count]) => countDevices(sample, kind) >= count),
     );
-    return scope;
   }
 
   /** Splits the node groups by a label. PERF: rebuilds all groups, but at most twice per label. */

@@ -130,9 +130,7 @@ function createForServedJobs(context: Context, allWriters: readonly Writer[]): V
   for (const jobClass of firstWriters.waiting.keys()) {
     const node = firstWriters.turns.get(jobClass)?.node;
     const names = listNewVolumes(context, jobClass);
-    const isDue = jobClass.placeable > 0 && state.settings.autoCreateVolumes;
-    const awaitsVolumes = names.length > 0 || isBeingCreatedOn(context, jobClass, node);
-    if (!isDue || !awaitsVolumes) {
+    if (!awaitsVolumes(context, jobClass, names, node)) {
       firstWriters.delete(jobClass);
       continue;
     }
@@ -147,6 +145,18 @@ function createForServedJobs(context: Context, allWriters: readonly Writer[]): V
     else firstWriters.delete(jobClass);
   }
   return commands;
+}
+
+/** `node` is the node on which the job has had its turn, if any. */
+function awaitsVolumes(
+  context: Context,
+  jobClass: SchedulingClass,
+  newVolumes: readonly string[],
+  node: NodeEntry | undefined,
+): boolean {
+  const isDue = jobClass.placeable > 0;
+  if (!isDue || !context.state.settings.autoCreateVolumes) return false;
+  return newVolumes.length > 0 || isBeingCreatedOn(context, jobClass, node);
 }
 
 function isBeingCreatedOn(
@@ -202,15 +212,18 @@ function planForService(
   const [best] = nodes;
   if (best === undefined) return [];
 
-  // A service that has a place or a volume on another node would not get a place on this node.
   const { replicas, places = [] } = service;
   const hasPlace = state.services.placesOn(best.id).has(service.id);
-  const canGetPlace = places.length === 0 && names.every((name) => !state.volumes.byName.has(name));
-  const canWaitForRoom = (replicas ?? 0) > 0 && (hasPlace || canGetPlace);
-
   const isDecided =
     nodes.length === 1 || hasRoom(state, best, withoutVolumes(requirements), service);
-  if (!isDecided && canWaitForRoom) return hasPlace ? [] : [toPlaceCommand(service, best.id)];
+
+  // Another node may have room first, so a replica waits in a place, which can still move.
+  if (!isDecided && (replicas ?? 0) > 0) {
+    if (hasPlace) return [];
+    const isTiedToOtherNode =
+      places.length > 0 || names.some((name) => state.volumes.byName.has(name));
+    if (!isTiedToOtherNode) return [toPlaceCommand(service, best.id)];
+  }
 
   const commands = toCreateCommands(names, best.id);
   const waitsOnOtherNode = !hasPlace && places.some(({ awaited }) => awaited);

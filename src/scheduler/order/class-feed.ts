@@ -15,7 +15,14 @@ import { ranksFirst } from '../../cluster/state/queues/groups.js';
 import { schedulingQueueOf } from '../../model/queue.js';
 import { type NodeIndex, withResources } from '../nodes/node-index.js';
 import type { Reservations } from '../room/reservations.js';
-import { type Bucket, type ClassBranch, park, parkedAt } from './class-index.js';
+import {
+  type Bucket,
+  type ClassBranch,
+  MINUS_CPU,
+  MINUS_MEMORY,
+  park,
+  parkedAt,
+} from './class-index.js';
 import type { TaskOrder } from './order.js';
 
 /** A bucket during one pass. */
@@ -84,11 +91,12 @@ export class ClassFeed {
     if (this.#searches.has(bucket)) return false;
     // Buckets of a queue that keeps a start for a reservation do not count towards the limit: they
     // cannot sleep, so they would fill every pass.
-    const isCounted = !this.#mayKeepStart(bucket.queue);
-    if (isCounted) this.#countedBuckets++;
-    if (isCounted && this.#countedBuckets > BUCKETS_PER_BUDGET * this.#budget) {
-      this.hasLeftOut = true;
-      return false;
+    if (!this.#mayKeepStart(bucket.queue)) {
+      this.#countedBuckets++;
+      if (this.#countedBuckets > BUCKETS_PER_BUDGET * this.#budget) {
+        this.hasLeftOut = true;
+        return false;
+      }
     }
 
     const search: BucketSearch = { bucket, isBlocked: false, unread: 0, offered: [] };
@@ -162,8 +170,8 @@ export class ClassFeed {
     // turns the stored doubles, including -0, back into plain integers.
     const least = isSubtree ? branch.max : branch.values;
     const requirements = withResources(scope.requirements, {
-      cpuMillis: -least[0] | 0,
-      memoryMiB: -least[1] | 0,
+      cpuMillis: -least[MINUS_CPU] | 0,
+      memoryMiB: -least[MINUS_MEMORY] | 0,
       slots: scope.requirements.options.resources.slots,
     });
     if (!search.isBlocked) return this.#nodes.isFeasible(scope, requirements);

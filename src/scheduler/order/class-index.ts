@@ -37,7 +37,13 @@ import { takesOneSlot } from '../nodes/packing.js';
 
 /** Values are negated, so a subtree's maxima give its smallest request and earliest parking. */
 type ClassValues = [minusCpuMillis: number, minusMemoryMiB: number, minusParkedAt: number];
+export const MINUS_CPU = 0;
+export const MINUS_MEMORY = 1;
 const PARKED_AT = 2;
+
+/** The indexes into IndexedClass.branches. */
+const UNGROUPED = 0;
+const GROUPED = 1;
 
 export type ClassBranch = Branch<
   { readonly schedulingClass: SchedulingClass; readonly bucket: Bucket },
@@ -76,8 +82,10 @@ export interface IndexedClass {
 
 /** Z-order (Morton, 1966) keeps requests together that are similar in both CPU and memory. */
 function isBeforeInZOrder(a: ClassValues, b: ClassValues): boolean {
-  // Compare by the resource (0 is CPU, 1 is memory) whose two values differ in the higher bit.
-  const axis = Math.clz32(-a[0] ^ -b[0]) <= Math.clz32(-a[1] ^ -b[1]) ? 0 : 1;
+  // Compare by the resource whose two values differ in the higher bit.
+  const equalCpuBits = Math.clz32(-a[MINUS_CPU] ^ -b[MINUS_CPU]);
+  const equalMemoryBits = Math.clz32(-a[MINUS_MEMORY] ^ -b[MINUS_MEMORY]);
+  const axis = equalCpuBits <= equalMemoryBits ? MINUS_CPU : MINUS_MEMORY;
   return a[axis] > b[axis];
 }
 
@@ -136,7 +144,7 @@ export class ClassIndex {
       return false;
     }
 
-    const indexed = known ?? {
+    const indexed: IndexedClass = known ?? {
       scope: this.#nodes.scopeOf(schedulingClass),
       branches: [null, null],
       placeable: 0,
@@ -153,25 +161,43 @@ export class ClassIndex {
     // the first open *lane*, which holds the tasks of one group.
     const task = firstUngrouped(schedulingClass);
     const lane = openLanes.first ?? null;
-    const ranks: (TurnRank | null)[] = [
-      task && { priority: task.options.priority, turn: 0, queuedSeq: placeOf(task) },
-      lane && { priority: lane.priority, turn: lane.turn, queuedSeq: lane.queuedSeq },
-    ];
+    const taskRank = task && { priority: task.options.priority, turn: 0, queuedSeq: placeOf(task) };
+    const laneRank = lane && {
+      priority: lane.priority,
+      turn: lane.turn,
+      queuedSeq: lane.queuedSeq,
+    };
 
-    ranks.forEach((rank, i) => {
-      if (rank === null && indexed.branches[i] === null) return;
-      const isGrouped = i === 1;
-      const branch = indexed.branches[i] ?? this.#insert(schedulingClass, indexed.scope, isGrouped);
-      indexed.branches[i] = branch;
-      branch.rank = rank;
-      refresh(branch);
-
-      // PERF: a backlog of one-slot tasks changes in every batch, but that cannot make it fit, so
-      // its bucket stays asleep while no node has gained capacity.
-      const isStillParked = parkedAt(branch.values) === this.#nodes.clock && !hasReservations;
-      if (!isStillParked || !takesOneSlot(schedulingClass)) this.wake(branch.item.bucket);
-    });
+    const ungrouped = this.#rankBranch(schedulingClass, indexed, UNGROUPED, taskRank);
+    if (ungrouped !== null) this.#wakeAfterChange(ungrouped, hasReservations);
+    const grouped = this.#rankBranch(schedulingClass, indexed, GROUPED, laneRank);
+    if (grouped !== null) this.#wakeAfterChange(grouped, hasReservations);
     return known === undefined;
+  }
+
+  /** `rank` is null if there is no next task. A missing branch is not created in that case. */
+  #rankBranch(
+    schedulingClass: SchedulingClass,
+    { branches, scope }: IndexedClass,
+    kind: typeof UNGROUPED | typeof GROUPED,
+    rank: TurnRank | null,
+  ): ClassBranch | null {
+    if (rank === null && branches[kind] === null) return null;
+    const branch = branches[kind] ?? this.#insert(schedulingClass, scope, kind === GROUPED);
+    branches[kind] = branch;
+    branch.rank = rank;
+    refresh(branch);
+    return branch;
+  }
+
+  /**
+   * PERF: a backlog of one-slot tasks changes in every batch, but that cannot make it fit, so its
+   * bucket stays asleep while no node has gained capacity.
+   */
+  #wakeAfterChange(branch: ClassBranch, hasReservations: boolean): void {
+    const { schedulingClass } = branch.item;
+    const isStillParked = parkedAt(branch.values) === this.#nodes.clock && !hasReservations;
+    if (!isStillParked || !takesOneSlot(schedulingClass)) this.wake(branch.item.bucket);
   }
 
   /** The buckets that may use the node. */

@@ -242,9 +242,19 @@ export class TaskOrder {
 
   /** Adds the tasks that batches in flight submit or release. Call once. */
   addArrivals(arrivals: WaitingTask[]): void {
-    // In an ordered group, only the first arrival can start, and only if no older task remains.
+    for (const { requirements, tasks } of groupByRequirements(this.#selectStartable(arrivals))) {
+      const queue = this.#getQueue(schedulingQueueOf(requirements));
+      if (queue.allowed <= 0) continue;
+      for (const members of groupBy(tasks, (task) => task.own.group).values())
+        this.#addStream(queue, inOrder(this.#state, members), requirements, null);
+      this.#rankQueue(queue);
+    }
+  }
+
+  /** In an ordered group, only the first arrival can start, and only if no older task remains. */
+  #selectStartable(arrivals: readonly WaitingTask[]): WaitingTask[] {
     const seen = new Set<PassGroup>();
-    const isInTurn = (task: WaitingTask): boolean => {
+    return arrivals.filter((task) => {
       if (!isInOrderedGroup(this.#state.queues, task)) return true;
 
       const queue = this.#getQueue(schedulingQueueOf(task));
@@ -256,15 +266,7 @@ export class TaskOrder {
       if (queue.entry?.halts.has(task.own.group)) return false;
       const last = queue.entry?.groups.get(task.own.group)?.last;
       return last == null || last.id === group.succeeded;
-    };
-
-    for (const { requirements, tasks } of groupByRequirements(arrivals.filter(isInTurn))) {
-      const queue = this.#getQueue(schedulingQueueOf(requirements));
-      if (queue.allowed <= 0) continue;
-      for (const members of groupBy(tasks, (task) => task.own.group).values())
-        this.#addStream(queue, inOrder(this.#state, members), requirements, null);
-      this.#rankQueue(queue);
-    }
+    });
   }
 
   /** The next task, or null. `take`, `skipTask` and `skipClass` refer to it. */
@@ -484,16 +486,16 @@ export class TaskOrder {
     let group = queue.groups.get(name);
     if (group !== undefined) return group;
 
-    const own = getGroupLimits(queue.settings, name);
+    const configured = getGroupLimits(queue.settings, name);
     const entry = known ?? queue.entry?.groups.get(name);
     const change = sumChanges(this.#changes, queue.name, name);
-    const member = entry ?? (name === '' ? queue.entry?.ungrouped : undefined);
-    const limits = queue.settings.ordered ? { ...own, concurrency: 1 } : own;
+    const appliedTurn = entry ?? (name === '' ? queue.entry?.ungrouped : undefined);
+    const limits = queue.settings.ordered ? { ...configured, concurrency: 1 } : configured;
     const isHeld = (entry?.heldUntil ?? 0) > this.nowMs;
 
     group = {
       priority: 0,
-      turn: (queue.turns.get(name) ?? member)?.turn ?? 0,
+      turn: (queue.turns.get(name) ?? appliedTurn)?.turn ?? 0,
       queuedSeq: 0,
       allowed: isHeld ? 0 : countAllowed(limits, entry, change, this.nowMs),
       heapIndex: -1,

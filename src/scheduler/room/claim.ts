@@ -87,13 +87,20 @@ export function computeClaim(
     const users = all.filter((amounts) => (amounts[lackingIndex] as number) > 0);
     if (amount <= (free[lackingIndex] as number) || users.length === 0) return;
 
-    // Any of these tasks may be the one that ends, so count only on the least that they use.
-    needed.forEach((whole, i) => {
-      const freed = users.reduce((min, amounts) => Math.min(min, amounts[i] as number), whole);
-      claim[i] = Math.min(claim[i] as number, whole - freed);
-    });
+    lowerClaim(claim, needed, users);
   });
   return claim;
+}
+
+/**
+ * Lowers the claim to what is still needed after one of `users` has ended. Any of them may be the
+ * task that ends, so this counts only on the least that they use of each resource.
+ */
+function lowerClaim(claim: number[], needed: readonly number[], users: readonly number[][]): void {
+  needed.forEach((amount, i) => {
+    const freed = users.reduce((min, amounts) => Math.min(min, amounts[i] as number), amount);
+    claim[i] = Math.min(claim[i] as number, amount - freed);
+  });
 }
 
 /** Whether the holder must accumulate resources, because the end of one task may not suffice. */

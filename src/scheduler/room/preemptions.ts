@@ -55,7 +55,7 @@ import type { ClusterTime } from '../../model/time.js';
 import { TaskOrder } from '../order/order.js';
 import type { Placement } from '../pass.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
-import { type RoomChoice, type RoomContext, RoomSearch } from './room-search.js';
+import { type Finding, type RoomChoice, type RoomContext, RoomSearch } from './room-search.js';
 
 /**
  * At most this many tasks wait for victims at once, because each holder adds a few checks to every
@@ -115,16 +115,8 @@ export class Preemptions {
       if (pairs.length >= maxPairs || !isConnected(node.id) || !canPlace(node, task, load))
         continue;
 
-      // The holder must not take the room that the victims of other holders have freed. Replicas
-      // for which the node keeps room are left out, because `canPlace` respects that room anyway.
-      const others = firm
-        .on(node)
-        .filter(
-          (other) =>
-            other !== reservation &&
-            this.#withVictims.has(other) &&
-            !hasKeptRoom(node, other.holder),
-        );
+      // The holder must not take the room that the victims of other holders have freed.
+      const others = this.#listOthersWithVictims(reservation);
       if (!canPlace(node, task, withReserved(load, others))) continue;
 
       addUsage(load, task, 1);
@@ -133,6 +125,19 @@ export class Preemptions {
       pairs.push({ taskId: task.id, nodeId: node.id });
     }
     return pairs;
+  }
+
+  /**
+   * The other reservations on the same node for which jobs were stopped. Replicas for which the
+   * node keeps room are left out, because `canPlace` respects that room anyway.
+   */
+  #listOthersWithVictims(reservation: FirmReservation): FirmReservation[] {
+    const { node } = reservation;
+    const onNode = this.#context.reservations.firm.on(node);
+    return onNode.filter(
+      (other) =>
+        other !== reservation && this.#withVictims.has(other) && !hasKeptRoom(node, other.holder),
+    );
   }
 
   /**
@@ -188,13 +193,10 @@ export class Preemptions {
     search: RoomSearch,
     holders: Map<TaskId, TaskEntry>,
   ): CommandOf<'preempt'>[] {
-    const { state, inFlight } = this.#context;
     const commands: CommandOf<'preempt'>[] = [];
     const earlierVictims = this.#listVictims();
     const lowest = this.#lowestPriority;
-    const kept = new Set<TaskId>();
-    const hasRoom = (task: Pick<TaskSpec, 'id'>): boolean =>
-      holders.has(task.id) || inFlight.assigns(task);
+    const withKeptStart = new Set<TaskId>();
 
     let skipped = 0;
     while (holders.size < MAX_HOLDERS) {
@@ -210,15 +212,12 @@ export class Preemptions {
         order.skipTask();
         continue;
       }
-      if (this.#keepStartAhead(order, task, kept)) continue;
+      const hasOrderChanged = this.#keepStartAhead(order, task, withKeptStart);
+      if (hasOrderChanged) continue;
 
-      const { serviceId } = task.options;
-      // `isSurge` goes through the service's instances, so count them as work of this plan.
-      if (serviceId !== null) search.visits += state.services.instancesOf(serviceId).size;
-      // An extra instance during an update does not preempt, because no replica is missing.
-      const found = isSurge(state, task, hasRoom) ? null : search.find(task, state.nodes.values());
-      // If a node has free room, an ordinary pass will start the task.
+      const found = this.#findRoom(task, search, holders);
       if (found === 'free') {
+        // An ordinary pass will start the task.
         order.skipClass();
         order.keepStart(task);
       } else if (found !== null) {
@@ -227,7 +226,8 @@ export class Preemptions {
         holders.set(task.id, task);
         commands.push(...this.#reserve(task, found, earlierVictims.has(task.id)));
       } else if (task.status.attempts.length > 0 && skipped + 1 < MAX_SKIPPED_TASKS) {
-        // A retried task may exclude nodes that the next task of its class accepts.
+        // A retried task may exclude nodes that the next task of its class accepts. So only this
+        // task is hopeless, and the next iteration will skip it.
         this.#hopeless.add(task);
         skipped++;
       } else {
@@ -238,16 +238,27 @@ export class Preemptions {
     return commands;
   }
 
+  #findRoom(task: TaskEntry, search: RoomSearch, holders: ReadonlyMap<TaskId, TaskEntry>): Finding {
+    const { state, inFlight } = this.#context;
+    const { serviceId } = task.options;
+    const hasRoom = (instance: Pick<TaskSpec, 'id'>): boolean =>
+      holders.has(instance.id) || inFlight.assigns(instance);
+
+    // `isSurge` goes through the service's instances, so count them as work of this plan.
+    if (serviceId !== null) search.visits += state.services.instancesOf(serviceId).size;
+    // An extra instance during an update does not preempt, because no replica is missing.
+    return isSurge(state, task, hasRoom) ? null : search.find(task, state.nodes.values());
+  }
+
   /**
    * If a large task with a reservation is ahead of this task, sets aside one of the starts that the
-   * queue's limits allow for the large task. `kept` collects the large tasks that have such a
-   * start. Returns whether a start was set aside, in which case `order` may have another next task.
+   * queue's limits allow for the large task. Returns whether a start was set aside.
    */
-  #keepStartAhead(order: TaskOrder, task: TaskEntry, kept: Set<TaskId>): boolean {
+  #keepStartAhead(order: TaskOrder, task: TaskEntry, withKeptStart: Set<TaskId>): boolean {
     const { reservations } = this.#context;
-    const ahead = reservations.findAhead(task).find(({ spec }) => !kept.has(spec.id));
+    const ahead = reservations.findAhead(task).find(({ spec }) => !withKeptStart.has(spec.id));
     if (ahead === undefined || reservations.findOwn(task, task) !== undefined) return false;
-    kept.add(ahead.spec.id);
+    withKeptStart.add(ahead.spec.id);
     order.keepStart(ahead.spec);
     return true;
   }
@@ -305,12 +316,8 @@ export class Preemptions {
 
     // If a node cannot serve all its holders, the holders with a stuck victim lose their
     // reservations first, followed by the newest holders.
-    const stuck = new Set<string | undefined>();
-    for (const { assigned } of new Set(all.map(({ reservation }) => reservation.node))) {
-      for (const task of assigned.values()) {
-        if (task.status.stuckAt > 0) stuck.add(getOpenPreemption(task)?.by.taskId);
-      }
-    }
+    const nodes = new Set(all.map(({ reservation }) => reservation.node));
+    const stuck = findHoldersWithStuckVictims(nodes);
     all.sort((a, b) => Number(stuck.has(b.task.id)) - Number(stuck.has(a.task.id)));
 
     for (const { reservation, task } of all) {
@@ -333,6 +340,17 @@ export class Preemptions {
     }
     return groupBy(victims, ({ status }) => status.preemption?.by.taskId);
   }
+}
+
+/** A victim is *stuck* if it has ignored its stop. Returns the ids of such victims' holders. */
+function findHoldersWithStuckVictims(nodes: Iterable<NodeEntry>): Set<string | undefined> {
+  const holderIds = new Set<string | undefined>();
+  for (const { assigned } of nodes) {
+    for (const task of assigned.values()) {
+      if (task.status.stuckAt > 0) holderIds.add(getOpenPreemption(task)?.by.taskId);
+    }
+  }
+  return holderIds;
 }
 
 const isSecondChoice = ({ status }: TaskEntry): boolean =>

@@ -7,7 +7,7 @@
 
 import { couldRun, excludesNode } from '../../cluster/queries/avoid.js';
 import { hasInstances } from '../../cluster/queries/services.js';
-import type { NodeEntry, SchedulingClass } from '../../cluster/state/entries.js';
+import type { NodeEntry, SchedulingClass, TaskEntry } from '../../cluster/state/entries.js';
 import { canEverFit, canPlace, findJob, findQuarantinedTask } from '../../cluster/state/fit.js';
 import { olderFirst } from '../../cluster/state/queue.js';
 import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
@@ -47,9 +47,9 @@ export function planQuarantined(
   if (quarantined.first === undefined) return EMPTY_PLAN;
 
   const pairs: QuarantinePlan['pairs'][number][] = [];
-  // The nodes that this plan has given away, and the classes whose remaining tasks it skips.
+  // The nodes that this plan has given away.
   const taken = new Set<NodeEntry>();
-  const unavailable = new Set<SchedulingClass>();
+  const skippedClasses = new Set<SchedulingClass>();
   let skipped = 0;
   let reserved: QuarantinePlan['reserved'] = null;
   const hasNoJob = (node: NodeEntry): boolean =>
@@ -60,23 +60,16 @@ export function planQuarantined(
     if (pairs.length >= maxPairs) break;
     if (
       inFlight.assigns(task) ||
-      unavailable.has(schedulingClass) ||
+      skippedClasses.has(schedulingClass) ||
       findStartBlocker(state, task, nowMs) !== null
     )
       continue;
 
-    // A taken node is not empty any more, but this task may wait for its turn there. Instances of
-    // services stay on an emptied node, so the task must fit beside them.
-    const ofClass = [...candidatesOf(schedulingClass, taken), ...taken].filter(
-      (node) =>
-        canEverFit(node, schedulingClass) &&
-        (!hasInstances(state, node) || couldRun(state, node, task)),
-    );
-    const feasible = sparingServices(
-      state,
-      task,
-      ofClass.filter((node) => !excludesNode(state, task, node)),
-    );
+    // A taken node is not empty any more, but this task may wait for its turn there.
+    const candidates = [...candidatesOf(schedulingClass, taken), ...taken];
+    const suitable = candidates.filter((node) => fitsOnceEmptied(state, node, task));
+    const accepted = suitable.filter((node) => !excludesNode(state, task, node));
+    const feasible = selectSafestForServices(state, task, accepted);
 
     const isEmpty = (node: NodeEntry): boolean => hasNoJob(node) && canPlace(node, schedulingClass);
     const empty = fewestTasks(feasible, isEmpty);
@@ -87,15 +80,20 @@ export function planQuarantined(
     }
 
     // The next task of the class may accept a node that this one excludes.
-    const classHasEmptyNode = ofClass.some(isEmpty);
+    const classHasEmptyNode = suitable.some(isEmpty);
     if (classHasEmptyNode) skipped++;
-    if (!classHasEmptyNode || skipped >= MAX_SKIPPED_TASKS) unavailable.add(schedulingClass);
+    if (!classHasEmptyNode || skipped >= MAX_SKIPPED_TASKS) skippedClasses.add(schedulingClass);
 
     const awaited = chooseNodeToEmpty(feasible, taken, nowMs);
     if (awaited !== null) reserved ??= { task, node: awaited };
   }
   return { pairs, reserved };
 }
+
+/** Instances of services stay on an emptied node, so the task must fit beside them. */
+const fitsOnceEmptied = (state: ClusterState, node: NodeEntry, task: TaskEntry): boolean =>
+  canEverFit(node, task.schedulingClass) &&
+  (!hasInstances(state, node) || couldRun(state, node, task));
 
 /**
  * Prefers a node on which another quarantined task runs alone, or is about to. Otherwise it takes
@@ -116,7 +114,7 @@ function chooseNodeToEmpty(
  * nodes without instances. If every node has instances, it is the node on which the task has just
  * crashed, so that the replicas on other nodes keep serving.
  */
-function sparingServices(state: ClusterState, task: Task, nodes: NodeEntry[]): NodeEntry[] {
+function selectSafestForServices(state: ClusterState, task: Task, nodes: NodeEntry[]): NodeEntry[] {
   const without = nodes.filter((node) => !hasInstances(state, node));
   if (without.length > 0) return without;
 

@@ -252,14 +252,26 @@ export class Reservations {
     if (holders.length >= MAX_RESERVATIONS) return null;
 
     const rivals = [...holders.map((reservation) => reservation.requirements), ...ahead];
+    const isAwaitedByOthers = (indexed: IndexedNode): boolean =>
+      holders.some((holder) => holder.indexed === indexed) ||
+      rivals.some((rival) => this.#waitsFor(rival, indexed));
+
+    // A reservation without a claim would keep nothing free.
+    const best = this.#rankSample(query, isAwaitedByOthers).find(({ indexed }) =>
+      this.#claimOn(indexed, requirements).some((amount) => amount > 0),
+    );
+    return best?.indexed ?? null;
+  }
+
+  /** Samples the nodes that a task could reserve. The node that promises room soonest is first. */
+  #rankSample(query: NodeQuery, isAwaitedByOthers: (indexed: IndexedNode) => boolean) {
+    const { requirements } = query;
     // Instances of services do not end, so even one of the emptiest nodes may never have enough
     // room. Leave such nodes out of the sample.
     const accepts = (node: NodeEntry): boolean =>
       (query.accepts?.(node) ?? true) && canPlace(node, requirements, getInstanceLoad(node));
     const sampleQuery = this.#state.services.instances.size > 0 ? { ...query, accepts } : query;
-    const isAwaitedByOthers = (indexed: IndexedNode): boolean =>
-      holders.some((holder) => holder.indexed === indexed) ||
-      rivals.some((rival) => this.#waitsFor(rival, indexed));
+
     const sample = (size: number) =>
       this.#nodes
         .findFeasible(sampleQuery, size)
@@ -273,15 +285,9 @@ export class Reservations {
     const emptiest = sample(SAMPLE_SIZE);
     const hasTimeouts = emptiest.some(({ fitsAt }) => Number.isFinite(fitsAt));
     const candidates = hasTimeouts ? sample(TIMED_SAMPLE_SIZE) : emptiest;
-    candidates.sort(
+    return candidates.sort(
       (a, b) => a.fitsAt - b.fitsAt || a.lack - b.lack || a.indexed.session - b.indexed.session,
     );
-
-    // A reservation without a claim would keep nothing free.
-    const best = candidates.find(({ indexed }) =>
-      this.#claimOn(indexed, requirements).some((amount) => amount > 0),
-    );
-    return best?.indexed ?? null;
   }
 
   /**
@@ -390,19 +396,25 @@ export class Reservations {
   }
 
   #moveIfBetter(reservation: Reservation, other: IndexedNode): void {
-    const { indexed, requirements } = reservation;
+    const { indexed } = reservation;
     if (other.isReserved || !this.#isValid(reservation, other)) return;
-
-    const here = computeLatestFit(indexed, requirements);
-    const there = Number.isFinite(here) ? computeLatestFit(other, requirements) : here;
-    const areBothKnown = Number.isFinite(there);
-    const isBetter = areBothKnown ? there < here : this.#seemsBetter(reservation, other);
-    if (!isBetter) return;
+    if (!this.#hasRoomSooner(reservation, other)) return;
 
     reservation.indexed = other;
     reservation.terms = null;
     this.#nodes.setReserved(other, true);
     this.#open(indexed);
+  }
+
+  /** Timeouts decide if they will make room on both nodes. Otherwise the answer is a guess. */
+  #hasRoomSooner(reservation: Reservation, other: IndexedNode): boolean {
+    const { indexed, requirements } = reservation;
+    const here = computeLatestFit(indexed, requirements);
+    if (Number.isFinite(here)) {
+      const there = computeLatestFit(other, requirements);
+      if (Number.isFinite(there)) return there < here;
+    }
+    return this.#seemsBetter(reservation, other);
   }
 
   /**

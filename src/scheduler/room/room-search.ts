@@ -53,7 +53,7 @@ export interface RoomChoice {
  * 'free' means that ordinary placement can start the task, so nothing needs to be stopped. null
  * means that stopping jobs would not help.
  */
-type Finding = RoomChoice | 'free' | null;
+export type Finding = RoomChoice | 'free' | null;
 
 const isAlike = (a: TaskSpec, b: TaskSpec): boolean =>
   a.options.priority === b.options.priority && sameRequirements(a, b);
@@ -68,7 +68,7 @@ export class RoomSearch {
   readonly #nowMs: ClusterTime;
   readonly #measureLoss: (task: TaskEntry) => number;
   /** The victims of the choices that `take` has recorded. */
-  readonly #taken = new Set<TaskEntry>();
+  readonly #chosenVictims = new Set<TaskEntry>();
   /**
    * PERF: the findings are reused for the next task if it is alike. Urgent tasks often come in
    * bursts, and each task changes only one node.
@@ -112,7 +112,7 @@ export class RoomSearch {
 
   /** Records a choice, so that later searches assume that its victims will end. */
   take({ node, victims }: RoomChoice): void {
-    for (const { task } of victims) this.#taken.add(task);
+    for (const { task } of victims) this.#chosenVictims.add(task);
     this.#findings.delete(node);
   }
 
@@ -122,7 +122,7 @@ export class RoomSearch {
    */
   foresee(task: TaskSpec, node: NodeEntry): FutureNode {
     const { state, inFlight, reservations } = this.#context;
-    const future = foreseeNode(state, node, this.#taken);
+    const future = foreseeNode(state, node, this.#chosenVictims);
     addLoad(future.load, inFlight.usedBy(node) ?? NO_LOAD);
 
     // If the node keeps room for a replica, `canPlace` already leaves that room free. So the
@@ -146,7 +146,7 @@ export class RoomSearch {
       return null;
 
     const reserved = listReservedCapacity(node, reservations, this.#nowMs);
-    const isReserved = reserved.some(
+    const isKeptForLargeTask = reserved.some(
       (capacity) =>
         capacity.reason === 'largeTask' &&
         !isAlike(capacity.holder, task) &&
@@ -154,14 +154,14 @@ export class RoomSearch {
     );
     // A job must respect the reservation of a large task. An instance need not, because a missing
     // replica goes first even if the extra instance of an update has reserved the node.
-    if (isReserved && task.options.kind !== 'instance') return null;
+    if (isKeptForLargeTask && task.options.kind !== 'instance') return null;
     if (reserved.some(isWholeNode) && task.options.kind === 'job') return null;
 
     const load = copyLoad(node);
     addLoad(load, inFlight.usedBy(node) ?? NO_LOAD);
     // A node with room counts as free even if it is not connected. It is expected to return within
     // its lease, as it does after a failover.
-    if (!isReserved && canPlace(node, task, withReserved(load, reservations.firm.on(node))))
+    if (!isKeptForLargeTask && canPlace(node, task, withReserved(load, reservations.firm.on(node))))
       return 'free';
 
     return this.#findVictims(task, node);
@@ -176,7 +176,7 @@ export class RoomSearch {
     for (const other of node.assigned.values()) {
       if (!other.options.preemptible || other.options.priority >= rankOf(task.options)) continue;
       hasLowerJobs = true;
-      if (mayBeVictim(other, task) && !this.#taken.has(other) && isConnected(node.id))
+      if (mayBeVictim(other, task) && !this.#chosenVictims.has(other) && isConnected(node.id))
         candidates.push({ task: other, loss: this.#measureLoss(other) });
     }
 

@@ -46,7 +46,7 @@ class Leader {
     const pairs = this.inFlight.add(this.state, commands) ? this.scheduler.plan(MAX_PAIRS) : [];
     if (pairs.length > 0) {
       commands.push({ type: 'assign', pairs });
-      this.inFlight.complete(this.state, pairs);
+      this.inFlight.addAssignments(this.state, pairs);
     }
     this.batches.push(commands);
     return pairs.map(({ taskId, nodeId: node }) => `${taskId}:${node}`);

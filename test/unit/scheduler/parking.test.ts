@@ -203,7 +203,7 @@ slow.test('after any changes, no task stays parked that a full scan would start'
         const commands = Array.from({ length: 1 + below(3) }, anyCommand);
         inFlight.add(state, commands);
         const pairs = scheduler.plan(pick(1, 100), state.nowMs);
-        inFlight.complete(state, pairs);
+        inFlight.addAssignments(state, pairs);
         commands.push({ type: 'assign', pairs });
         return commands;
       });

@@ -112,7 +112,7 @@ export class PlacementController implements Controller {
     const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
     const pairs = this.#plan(maxPairs, at);
     const { inFlight, prefetcher } = this.scheduler;
-    inFlight.complete(state, pairs);
+    inFlight.addAssignments(state, pairs);
 
     // Prefetching sends tasks to workers that have no free slot yet. It needs a complete pass,
     // because until then a remaining task may still find a free slot elsewhere.
@@ -120,7 +120,7 @@ export class PlacementController implements Controller {
       ? prefetcher.plan(commands, pairs, maxPairs - pairs.length, at)
       : [];
     this.#cutToBudget(prefetched, pairs);
-    inFlight.complete(state, prefetched);
+    inFlight.addAssignments(state, prefetched);
     this.#context.stats.planned += prefetched.length;
 
     if (pairs.length + prefetched.length === 0) return null;

@@ -27,7 +27,10 @@ export class CodeCache {
   readonly #folder: string;
   readonly #suffix: string;
   /** The scripts that were compiled from their source, by the path of their cache file. */
-  readonly #missed = new Map<string, { readonly script: Script; readonly checksum: number }>();
+  readonly #missed = new Map<
+    string,
+    { readonly script: Script; readonly sourceChecksum: number }
+  >();
 
   /**
    * `folder` must lie inside the package, so that only those who could change the code can change
@@ -41,12 +44,12 @@ export class CodeCache {
   /** Compiles a chunk to the function that CommonJS calls. */
   compile(id: string, filename: string, source: Buffer): (...args: unknown[]) => void {
     const path = join(this.#folder, `${id}.${this.#suffix}`);
-    const checksum = crc32(source);
-    const cachedData = readBytecode(path, checksum);
+    const sourceChecksum = crc32(source);
+    const cachedData = readBytecode(path, sourceChecksum);
     const script = new Script(Module.wrap(source.toString()), { filename, cachedData });
     // `cachedDataRejected` is undefined if there was no cached data.
     const isHit = script.cachedDataRejected === false;
-    if (!isHit) this.#missed.set(path, { script, checksum });
+    if (!isHit) this.#missed.set(path, { script, sourceChecksum });
     return script.runInThisContext();
   }
 
@@ -64,28 +67,29 @@ export class CodeCache {
 
       if (statSync(this.#folder, { throwIfNoEntry: false }) === undefined)
         mkdirSync(this.#folder, { mode: 0o755 });
-      for (const [path, { script, checksum }] of missed)
-        writeBytecode(path, checksum, script.createCachedData());
+      for (const [path, { script, sourceChecksum }] of missed)
+        writeBytecode(path, sourceChecksum, script.createCachedData());
     } catch {
       // The package is read-only or has been removed, or the disk is full.
     }
   }
 }
 
-function readBytecode(path: string, checksum: number): Buffer | undefined {
+function readBytecode(path: string, sourceChecksum: number): Buffer | undefined {
   try {
     const file = readFileSync(path);
     const bytecode = file.subarray(HEADER_BYTES);
-    const isValid = file.readUInt32BE(0) === checksum && file.readUInt32BE(4) === crc32(bytecode);
+    const isValid =
+      file.readUInt32BE(0) === sourceChecksum && file.readUInt32BE(4) === crc32(bytecode);
     return isValid ? bytecode : undefined;
   } catch {
     return undefined;
   }
 }
 
-function writeBytecode(path: string, checksum: number, bytecode: Buffer): void {
+function writeBytecode(path: string, sourceChecksum: number, bytecode: Buffer): void {
   const header = Buffer.alloc(HEADER_BYTES);
-  header.writeUInt32BE(checksum, 0);
+  header.writeUInt32BE(sourceChecksum, 0);
   header.writeUInt32BE(crc32(bytecode), 4);
 
   const partial = `${path}.${process.pid}`;
@@ -129,6 +133,16 @@ export function installChunkLoader(entry: string, options: ChunkLoaderOptions): 
   const modules = requireChunk.cache;
   const requireFile = Module.prototype.require;
 
+  function evaluate(chunk: Module, id: string, source: Buffer): void {
+    const { exports, filename } = chunk;
+    if (cache === null || source.includes(DYNAMIC_IMPORT)) {
+      (chunk as Compiling)._compile(source.toString(), filename);
+      return;
+    }
+    const wrapper = cache.compile(id, filename, source);
+    wrapper.call(exports, exports, requireChunk, chunk, filename, folder);
+  }
+
   Module.prototype.require = function (this: Module, id: string) {
     if (this.path !== folder) return requireFile.call(this, id);
     if (!CHUNK_ID.test(id)) return requireFile.call(this, findPackage(id));
@@ -142,13 +156,7 @@ export function installChunkLoader(entry: string, options: ChunkLoaderOptions): 
     modules[filename] = chunk;
 
     try {
-      const { exports } = chunk;
-      if (cache === null || source.includes(DYNAMIC_IMPORT))
-        (chunk as Compiling)._compile(source.toString(), filename);
-      else
-        cache
-          .compile(id, filename, source)
-          .call(exports, exports, requireChunk, chunk, filename, folder);
+      evaluate(chunk, id, source);
     } catch (error) {
       // Forget the chunk so that it can be loaded again: a package may be missing only briefly.
       delete modules[filename];

@@ -28,11 +28,8 @@ export function stderrLogger(
   // Errors are handled in the callback of each write.
   if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore);
 
-  /**
-   * `weight` is the number of lines that are lost if a write fails. That is 1, except for the line
-   * that reports dropped lines, which stands for all of them.
-   */
-  const create = (level: LogLevel, weight: number) =>
+  // If the report of dropped lines is lost too, all those lines must be counted again.
+  const createPino = (level: LogLevel, linesAtStake: number) =>
     pino(
       {
         level,
@@ -41,14 +38,14 @@ export function stderrLogger(
         timestamp: pino.stdTimeFunctions.isoTime,
         formatters: { level: (label) => ({ level: label }) },
       },
-      { write: (line) => stream.write(format(line), (error) => onWritten(error, weight)) },
+      { write: (line) => stream.write(format(line), (error) => onWritten(error, linesAtStake)) },
     );
 
-  const onWritten = (error: unknown, weight: number): void => {
+  const onWritten = (error: unknown, linesAtStake: number): void => {
     if (error != null) {
-      dropped += weight;
+      dropped += linesAtStake;
     } else if (dropped > 0) {
-      create('warn', dropped).warn(
+      createPino('warn', dropped).warn(
         { ...fields, dropped },
         'log lines were dropped: they could not be written',
       );
@@ -57,7 +54,7 @@ export function stderrLogger(
   };
 
   // We avoid pino's child loggers, because they write a field twice if a call repeats it.
-  return adaptLogger(create(minimum, 1), fields);
+  return adaptLogger(createPino(minimum, 1), fields);
 }
 
 /** Formats a record for a terminal. Fields with several lines, such as stacks, come below it. */

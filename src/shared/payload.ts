@@ -5,7 +5,8 @@
  *
  * A payload has one of two forms. A short JSON text is *inline*, and stays a string. Longer JSON
  * and bytes become an EncodedPayload, which has the base64 of the (perhaps compressed) data, its
- * length and its hash. A *holder* is an object in a response that has a payload.
+ * length and its hash. A *holder* is an object in a response that has a payload: either a
+ * result, or a task's `run`, which names the handler and its input.
  */
 import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
@@ -138,20 +139,21 @@ export const isBytes = (
 ): payload is EncodedPayload & { type: 'bytes' } =>
   typeof payload === 'object' && payload.type === 'bytes';
 
+const NOT_JSON = 'its data is not JSON in UTF-8';
+
 /** Returns a JSON value or a Uint8Array. Throws InvalidPayloadError. */
 export function decodeValue(payload: SerializedValue, parseNumber = toBigInt): unknown {
   const plain = typeof payload === 'string' ? payload : expand(payload);
   // Copied, because a Buffer may share its memory with others.
   if (isBytes(payload)) return new Uint8Array(plain as Buffer);
 
+  if (typeof plain !== 'string' && !isUtf8(plain)) throw new InvalidPayloadError(NOT_JSON);
   try {
-    if (typeof plain === 'string' || isUtf8(plain))
-      return parsePayload(plain.toString(), parseNumber, requireFinite);
+    return parsePayload(plain.toString(), parseNumber, requireFinite);
   } catch (error) {
-    if (error instanceof InvalidPayloadError) throw error;
-    // Thrown below, without the parser's message, which quotes the data.
+    // Leave out the parser's message, which quotes the data.
+    throw error instanceof InvalidPayloadError ? error : new InvalidPayloadError(NOT_JSON);
   }
-  throw new InvalidPayloadError('its data is not JSON in UTF-8');
 }
 
 function requireFinite(number: string): void {

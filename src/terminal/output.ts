@@ -63,7 +63,7 @@ export function printList<Item>(
 
 interface OutputErrorPolicy {
   /** The part of the error message that says what continues although stdout has failed. */
-  readonly anyway: string;
+  readonly whatContinues: string;
   /**
    * The exit code if the command succeeds apart from its output. With `own`, the failure of stdout
    * does not change the command's exit code.
@@ -74,10 +74,10 @@ let outputErrorPolicy: OutputErrorPolicy | null = null;
 
 /** Keeps the command running when stdout cannot be written. A later call replaces the text. */
 export function continueOnOutputError(
-  anyway: string,
+  whatContinues: string,
   code: OutputErrorPolicy['code'] = 'outputFailed',
 ): void {
-  outputErrorPolicy = { anyway, code };
+  outputErrorPolicy = { whatContinues, code };
 }
 
 /** Ends a command that only prints, because stdout cannot be written. */
@@ -93,22 +93,22 @@ export function exitOnOutputError(error: NodeJS.ErrnoException): never {
  * Errors of stderr are ignored.
  */
 export function guardOutput(): void {
-  let failed = false;
+  let hasStdoutFailed = false;
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (outputErrorPolicy === null) exitOnOutputError(error);
-    if (error.code === 'EPIPE' || failed) return;
-    failed = true;
+    if (error.code === 'EPIPE' || hasStdoutFailed) return;
+    hasStdoutFailed = true;
     printStderr(
       formatErrorMessage(
         'outputFailed',
-        `stdout could not be written (${error.message}); ${outputErrorPolicy.anyway}`,
+        `stdout could not be written (${error.message}); ${outputErrorPolicy.whatContinues}`,
       ),
     );
   });
 
   process.stderr.on('error', () => {});
   process.on('exit', (code) => {
-    if (failed && code === EXIT.ok && outputErrorPolicy?.code === 'outputFailed')
+    if (hasStdoutFailed && code === EXIT.ok && outputErrorPolicy?.code === 'outputFailed')
       process.exitCode = EXIT.outputFailed;
   });
 }

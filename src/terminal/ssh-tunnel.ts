@@ -124,6 +124,12 @@ class Forwarding {
     for (const handle of [child, child.stdin, child.stdout, child.stderr])
       (handle as Socket | ChildProcess).unref();
 
+    await this.#waitForLogin(child);
+    return localPort;
+  }
+
+  /** Also keeps recording the complaints and the end of `ssh` after the login. */
+  #waitForLogin(child: ReturnType<typeof spawnSsh>): Promise<void> {
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
       this.#stderr = (this.#stderr + text).slice(-MAX_ERROR_LENGTH);
     });
@@ -133,7 +139,7 @@ class Forwarding {
       let output = '';
       child.stdout.setEncoding('utf8').on('data', (text: string) => {
         output = output.slice(-READY.length) + text;
-        if (output.includes(READY)) resolve(localPort);
+        if (output.includes(READY)) resolve();
       });
       child.on('error', (error) => {
         this.#stderr = `the program ssh could not be started (${error.message})`;
@@ -197,18 +203,18 @@ export class SshTunnel {
   async open(timeoutMs = 30_000, managers = Object.keys(this.#machines)): Promise<void> {
     const startedAt = systemClock.nowMs();
     const attempts = managers.map(this.redirect);
-    // Why no machine is connected. This becomes null as soon as one machine is.
-    let reasons: string | null = `no answer within ${timeoutMs} ms`;
+    let isConnected = false;
+    let reasons = `no answer within ${timeoutMs} ms`;
     const first = Promise.any(attempts).then(
       () => {
-        reasons = null;
+        isConnected = true;
       },
       ({ errors }: AggregateError) => {
         reasons = [...new Set(errors.map((error: Error) => error.message))].join('; ');
       },
     );
     await waitAtMost(systemClock, timeoutMs, first);
-    if (reasons !== null)
+    if (!isConnected)
       throw new QuorateError(
         'noLeader',
         `your login reaches the managers through SSH, but no machine has accepted the connection (${reasons}). ${adviseOnLogin(reasons)}`,

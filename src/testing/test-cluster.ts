@@ -49,8 +49,9 @@ const CLIENT_WATCH_MS = 500;
 const CAPACITY = { cpuMillis: 64_000, memoryMiB: 262_144 };
 const ESTIMATED_COMMAND_BYTES = 128;
 
-/** How many handlers, steps, sleeps and backoffs are in progress in one attempt. */
-type Activity = Record<'handlers' | 'steps' | 'sleeps' | 'backoffs', number>;
+/** How many handlers, steps and sleeps are in progress in one attempt. */
+type Activity = Record<ActivityKind, number> & { isIdle: boolean };
+type ActivityKind = 'handlers' | 'steps' | 'sleeps';
 
 /** Starts a cluster in this process: the real manager and workers, without ports or files. */
 export async function createTestCluster<HandlerMap extends Handlers = Handlers>(
@@ -96,7 +97,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   /** By epoch. One call of a batch handler counts as an activity of the batch's first attempt. */
   readonly #activities = new Map<number, Activity>();
   /** The names of the handlers whose next success is lost. */
-  readonly #faults: string[] = [];
+  readonly #handlersToLose: string[] = [];
   /**
    * For each handler of `loseWorkerAtEachStep`: the idempotency keys of the steps that were lost.
    */
@@ -220,7 +221,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
    * call causes one loss.
    */
   loseWorkerAfter(handler: NameOf<HandlerMap>): void {
-    this.#faults.push(handler);
+    this.#handlersToLose.push(handler);
   }
 
   /**
@@ -282,9 +283,9 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     await this.#runUntil(this.#manager.replica.stop());
     this.#clock.close();
 
-    if (this.#faults.length > 0)
+    if (this.#handlersToLose.length > 0)
       throw new Error(
-        `loseWorkerAfter('${this.#faults[0]}') had no effect: that handler did not return`,
+        `loseWorkerAfter('${this.#handlersToLose[0]}') had no effect: that handler did not return`,
       );
     for (const [handler, lost] of this.#lostSteps) {
       if (lost.size === 0)
@@ -336,9 +337,9 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
 
       return this.#track('handlers', async () => {
         const result = await next({ step: trackedStep });
-        const fault = this.#faults.indexOf(handler);
+        const fault = this.#handlersToLose.indexOf(handler);
         if (fault >= 0) {
-          this.#faults.splice(fault, 1);
+          this.#handlersToLose.splice(fault, 1);
           await this.loseWorker(getWorker());
         }
         return result;
@@ -350,7 +351,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
    * Counts `work` as an activity of the current attempt. The clock waits for an attempt, unless the
    * handler, or each of its running steps, is in `sleep` or in a backoff.
    */
-  async #track<Value>(kind: keyof Activity, work: () => Promise<Value>): Promise<Value> {
+  async #track<Value>(kind: ActivityKind, work: () => Promise<Value>): Promise<Value> {
     // The owner is the attempt whose code is calling, or null if the test itself is calling.
     const owner = getCurrentOwner();
     if (owner === null) return work();
@@ -359,15 +360,14 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       handlers: 0,
       steps: 0,
       sleeps: 0,
-      backoffs: 0,
+      isIdle: false,
     };
     this.#activities.set(owner.epoch, activity);
 
-    // The worker calls an attempt idle while it waits for the retry of a step.
+    // The worker calls an attempt idle while it waits for the retry of a step, or for its batch.
     owner.onIdleChanged ??= (isIdle) => {
-      const backoffs = isIdle ? 1 : 0;
-      if (activity.backoffs === backoffs) return;
-      activity.backoffs = backoffs;
+      if (activity.isIdle === isIdle) return;
+      activity.isIdle = isIdle;
       this.#updateBusy(owner.epoch, activity);
     };
 
@@ -381,10 +381,10 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     }
   }
 
-  #updateBusy(epoch: number, { handlers, steps, sleeps, backoffs }: Activity): void {
+  #updateBusy(epoch: number, { handlers, steps, sleeps, isIdle }: Activity): void {
     // A handler is assumed to await its running steps, so it does not count in addition to them.
     const inProgress = Math.max(handlers, steps);
-    const waitingForClock = sleeps + backoffs;
+    const waitingForClock = sleeps + (isIdle ? 1 : 0);
     if (inProgress > waitingForClock) this.#markBusy(epoch);
     else this.#markIdle(epoch);
   }

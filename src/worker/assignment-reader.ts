@@ -60,6 +60,8 @@ interface Session {
 /** Why the stream is over. The top of session.ts describes each reason. */
 export type AssignmentsEnd = ReportsEnd | 'removed';
 
+type SetUpdate = Extract<StateUpdate, { readonly type: 'set' }>;
+
 const RETRY_MS = 100;
 const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
 
@@ -165,7 +167,6 @@ export class AssignmentReader {
   #apply(update: StateUpdate): void {
     const { attempts, outbox, onHosts } = this.#options;
     const { finishedEpochs } = this.#session;
-    const isSet = update.type === 'set';
     this.#latestVersion = { term: update.term, revision: update.revision };
     const plan = reconcile(update, {
       running: attempts.epochs(),
@@ -173,26 +174,28 @@ export class AssignmentReader {
         attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
     });
 
-    if (update.hosts) onHosts(update.hosts, isSet);
-    if (isSet) {
-      for (const assignment of update.assignments) attempts.refresh(assignment);
-    }
-    this.#carryOut(plan);
-
-    // A complete set replaces any changes that the worker has missed. One of those changes may have
-    // recalled a prefetched attempt, so return all prefetched attempts.
-    if (isSet) {
-      attempts.prefetched.handBackAll();
-      this.#laterEpochs = new Set(update.later);
-    }
+    if (update.hosts) onHosts(update.hosts, update.type === 'set');
+    if (update.type === 'set') this.#carryOutSet(update, plan);
+    else this.#carryOut(plan);
 
     for (const { epoch, length } of update.histories ?? []) attempts.onHistoryGrown(epoch, length);
     finishedEpochs.pruneThrough(update.revision);
 
-    if (isSet) {
+    if (update.type === 'set') {
       this.#updateVolumes(update);
       this.#session.onSetApplied();
     }
+  }
+
+  #carryOutSet(update: SetUpdate, plan: ReconcilePlan): void {
+    const { attempts } = this.#options;
+    for (const assignment of update.assignments) attempts.refresh(assignment);
+    this.#carryOut(plan);
+
+    // A complete set replaces any changes that the worker has missed. One of those changes may have
+    // recalled a prefetched attempt, so return all prefetched attempts.
+    attempts.prefetched.handBackAll();
+    this.#laterEpochs = new Set(update.later);
   }
 
   #carryOut(plan: ReconcilePlan): void {
@@ -211,7 +214,7 @@ export class AssignmentReader {
     }
   }
 
-  #updateVolumes(update: Extract<StateUpdate, { readonly type: 'set' }>): void {
+  #updateVolumes(update: SetUpdate): void {
     const { volumes, attempts } = this.#options;
     if (update.volumes) volumes.change(update.volumes);
 

@@ -27,13 +27,13 @@ import { MAX_CHANGES, type Plan } from './plan.js';
 /** What an update has used of `maxSurge` and `maxUnavailable`, in nodes. */
 interface UpdateUsage {
   surge: number;
+  /** The sites that should serve but do not. This limits the stops of healthy instances. */
+  unserved: number;
   /**
-   * How many nodes count as unavailable when deciding whether to stop a healthy instance, and how
-   * many when deciding about an unhealthy instance. Unhealthy instances are replaced at the same
-   * pace as if they were serving, but their nodes count as unavailable before a healthy instance is
-   * stopped.
+   * The sites that do not serve because they are between two instances. This limits the stops of
+   * unhealthy instances, so that a service that is broken everywhere can still be updated.
    */
-  readonly unavailable: { healthy: number; unhealthy: number };
+  inTransition: number;
 }
 
 /** A matching node and its instances. */
@@ -62,18 +62,17 @@ export function planGlobal(plan: Plan): boolean {
     }),
   );
   const usage = countUsage(plan, sites);
-  const counted = sites.filter((site) => !site.isExempt || isServed(plan, site));
-  plan.minHealthy = Math.max(0, counted.length - plan.update.maxUnavailable);
+  const expectedToServe = sites.filter((site) => !site.isExempt || isServed(plan, site));
+  plan.minHealthy = Math.max(0, expectedToServe.length - plan.update.maxUnavailable);
 
   const updated = new Set<Site>();
   for (const site of sites) {
     const current = stopDuplicates(plan, site);
-    if (current !== undefined && plan.isAvailable(current)) updated.add(site);
-
-    for (const observed of plan.active(site.instances)) {
-      if (plan.isCurrent(observed)) continue;
-      if (updated.has(site)) plan.stopOutdated(observed);
-      else stopEarlyIfAllowed(plan, site, observed, usage);
+    if (current !== undefined && plan.isAvailable(current)) {
+      updated.add(site);
+      for (const old of listOutdated(plan, site)) plan.stopOutdated(old);
+    } else {
+      for (const old of listOutdated(plan, site)) stopEarlyIfAllowed(plan, site, old, usage);
     }
 
     if (current !== undefined) forgetFailed(plan, site);
@@ -88,11 +87,14 @@ export function planGlobal(plan: Plan): boolean {
   return isComplete && plan.live().every((observed) => plan.isCurrent(observed));
 }
 
+const listOutdated = (plan: Plan, { instances }: Site): ObservedInstance[] =>
+  plan.active(instances).filter((observed) => !plan.isCurrent(observed));
+
 const isServed = (plan: Plan, { instances }: Site): boolean =>
   instances.some((observed) => plan.isServing(observed));
 
 function countUsage(plan: Plan, sites: readonly Site[]): UpdateUsage {
-  const usage = { surge: 0, unavailable: { healthy: 0, unhealthy: 0 } };
+  const usage = { surge: 0, unserved: 0, inTransition: 0 };
   const isReplacing = (observed: ObservedInstance): boolean =>
     observed.state === 'stopping' || (plan.isCurrent(observed) && observed.state !== 'unhealthy');
 
@@ -100,8 +102,8 @@ function countUsage(plan: Plan, sites: readonly Site[]): UpdateUsage {
     const { instances } = site;
     usage.surge += Math.max(0, plan.live(instances).length - 1);
     if (isServed(plan, site)) continue;
-    if (!site.isExempt) usage.unavailable.healthy++;
-    if (instances.length === 0 || instances.some(isReplacing)) usage.unavailable.unhealthy++;
+    if (!site.isExempt) usage.unserved++;
+    if (instances.length === 0 || instances.some(isReplacing)) usage.inTransition++;
   }
   return usage;
 }
@@ -142,14 +144,15 @@ function stopEarlyIfAllowed(
     return;
   }
 
-  if (usage.unavailable[state] >= plan.update.maxUnavailable) return;
+  const counter = state === 'healthy' ? 'unserved' : 'inTransition';
+  if (usage[counter] >= plan.update.maxUnavailable) return;
   // On a node where the service did not work, a healthy instance may still be in a crash loop. Wait
   // until it has proved itself, so that its node will count as unavailable once it stops.
   const isInDoubt = state === 'healthy' && site.isExempt;
   if (isInDoubt && !hasWorked(plan.service, old, plan.context.nowMs)) return;
   if (!plan.room().fitsReplacementOf(old)) return;
 
-  usage.unavailable[state]++;
+  usage[counter]++;
   plan.stopOutdated(old);
 }
 

@@ -73,14 +73,14 @@ export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue
   const visible = [...nodes].filter((node) => inScope(node.queues, queue));
   const ready = visible.filter((node) => !isLeaving(node));
   const isAllowed = (node: NodeEntry): boolean => satisfiesAll(node, spec.options.constraints);
-  const choices = [
+  const groupsByRelevance = [
     ready.filter((node) => matches(node, spec)),
     ready.filter(isAllowed),
     // The node that the instance is pinned to may be lost or draining.
     ready.length > 0 ? visible.filter(isAllowed) : [],
   ];
 
-  const candidates = choices.find((choice) => choice.length > 0) ?? ready;
+  const candidates = groupsByRelevance.find((group) => group.length > 0) ?? ready;
   const [closest] = candidates
     .slice(0, MAX_EXPLAINED_NODES)
     .map((node) => ({ id: node.id, reasons: listReasons(node, spec) }))
@@ -124,7 +124,7 @@ interface Shortage extends Situation {
   /**
    * If every replica is tied to a node by its data, these are those nodes. Otherwise it is null.
    */
-  readonly bound: readonly NodeEntry[] | null;
+  readonly requiredNodes: readonly NodeEntry[] | null;
 }
 
 /** Each check returns its obstacle, or null. The first obstacle is reported. */
@@ -200,9 +200,11 @@ function findFirst<Facts>(checks: readonly ((facts: Facts) => string | null)[], 
 function toShortage(situation: Situation): Shortage {
   const { state, service, spec, dataNodeIds } = situation;
   const eligible = findEligibleNodes(state, spec);
-  const isBound = dataNodeIds.length > 0 && dataNodeIds.length === service.replicas;
-  const bound = isBound ? dataNodeIds.map((id) => state.nodes.get(id) as NodeEntry) : null;
-  return { ...situation, eligible, bound, desired: service.replicas ?? eligible.length };
+  const allHaveData = dataNodeIds.length > 0 && dataNodeIds.length === service.replicas;
+  const requiredNodes = allHaveData
+    ? dataNodeIds.map((id) => state.nodes.get(id) as NodeEntry)
+    : null;
+  return { ...situation, eligible, requiredNodes, desired: service.replicas ?? eligible.length };
 }
 
 function noSingleNode({ state, service, nowMs, spec }: Situation): string | null {
@@ -210,10 +212,10 @@ function noSingleNode({ state, service, nowMs, spec }: Situation): string | null
   const isNew = nowMs - service.createdAt < MIN_BLOCKED_MS;
   if (isNew && findApplicationMove(state, service, () => true) !== null) return null;
 
-  const plain = withOptions(spec, { application: '', volumes: NO_VOLUMES });
-  return findEligibleNodes(state, plain).length > 0
+  const specForAnyNode = withOptions(spec, { application: '', volumes: NO_VOLUMES });
+  return findEligibleNodes(state, specForAnyNode).length > 0
     ? describeNoSingleNode(service.application as string)
-    : `no ready node can run it: ${describeMisfit(state.nodes.values(), plain, service.queue)}`;
+    : `no ready node can run it: ${describeMisfit(state.nodes.values(), specForAnyNode, service.queue)}`;
 }
 
 /** A version waits at its *gate* for a dependency or its `beforeRollout` task, for example. */
@@ -246,12 +248,12 @@ function missingVolume({ state, service, spec, current }: Situation): string | n
   if (obstacle === null) return null;
 
   // If no node can run the service, its volume is never created. Report that cause first.
-  const plain = withOptions(spec, { volumes: NO_VOLUMES });
+  const specForAnyNode = withOptions(spec, { volumes: NO_VOLUMES });
   const isNew = spec.options.volumes.every(({ name }) => !state.volumes.byName.has(name));
   if (!isNew || state.nodes.size === 0) return obstacle;
-  if (findEligibleNodes(state, plain).length > 0) return obstacle;
+  if (findEligibleNodes(state, specForAnyNode).length > 0) return obstacle;
 
-  const misfit = describeMisfit(state.nodes.values(), plain, service.queue);
+  const misfit = describeMisfit(state.nodes.values(), specForAnyNode, service.queue);
   return `no ready node can run it: ${misfit}. Also, ${obstacle}`;
 }
 
@@ -262,11 +264,19 @@ function absentDataNode({ state: { nodes }, mount, dataNodeIds }: Situation): st
   return `its data in ${mount?.source} is on node ${nodeId}, which is ${nodeState}, and it does not move: bring the node back, or remove the service and apply it again to start elsewhere`;
 }
 
-/** Explains why no instance fits on `nodes`, or on any node if `nodes` is null. */
-function explain(shortage: Shortage, nodes = shortage.bound): string {
-  const { state, service, spec, eligible } = shortage;
-  const all = eligible.length > 0 ? eligible : state.nodes.values();
-  return describeMisfit(nodes ?? all, spec, service.queue);
+function explainOn({ spec, service }: Shortage, nodes: Iterable<NodeEntry>): string {
+  return describeMisfit(nodes, spec, service.queue);
+}
+
+function explainAnywhere(shortage: Shortage): string {
+  const { state, eligible } = shortage;
+  return explainOn(shortage, eligible.length > 0 ? eligible : state.nodes.values());
+}
+
+/** Explains why no instance fits on the nodes that the service may use. */
+function explain(shortage: Shortage): string {
+  const { requiredNodes } = shortage;
+  return requiredNodes === null ? explainAnywhere(shortage) : explainOn(shortage, requiredNodes);
 }
 
 function noEligibleNode(shortage: Shortage): string | null {
@@ -286,15 +296,15 @@ function fullState({ state, spec, current, desired }: Shortage): string | null {
 
 /** The service's static port is unavailable on a node that the service must use. */
 function closedNode(shortage: Shortage): string | null {
-  const { state, service, spec, scope, bound, eligible, desired } = shortage;
+  const { state, service, spec, scope, requiredNodes, eligible, desired } = shortage;
   const open = new Set(findOpenNodes(state, service, getVersion(service)));
-  const closed = (bound ?? eligible).find((node) => !open.has(node));
-  const canUseOtherNodes = bound === null && open.size >= desired;
+  const closed = (requiredNodes ?? eligible).find((node) => !open.has(node));
+  const canUseOtherNodes = requiredNodes === null && open.size >= desired;
   if (closed === undefined || canUseOtherNodes) return null;
 
   const [holder, kind] = state.services.findPortHolder(closed.id, spec) ?? [];
   if (holder === undefined)
-    return `no room for version ${service.version}: ${explain(shortage, [closed])}`;
+    return `no room for version ${service.version}: ${explainOn(shortage, [closed])}`;
   const name = inScope(scope, holder.queue) ? `service ${holder.id}` : 'another service';
   return `on ${closed.id}, ${name} holds the port ${kind}: add a node, or choose another port`;
 }
@@ -320,12 +330,12 @@ function blockedInstance(shortage: Shortage): string | null {
   const hasBusyVolume = (node: NodeEntry): boolean =>
     spec.options.volumes.some((volume) => isVolumeBusy(node, volume));
   if (eligible.some(hasBusyVolume))
-    return `instance ${pending.id} waits: ${explain(shortage, null)}. Wait until that ends, or cancel it`;
+    return `instance ${pending.id} waits: ${explainAnywhere(shortage)}. Wait until that ends, or cancel it`;
 
   const node = pending.nodeId === null ? undefined : state.nodes.get(pending.nodeId);
   const couldStopFirst = service.update.maxUnavailable === 0 && fitsInsteadOfOld(shortage);
   const advice = couldStopFirst ? ', or set update.maxSurge to 0' : '';
-  const misfit = explain(shortage, node ? [node] : null);
+  const misfit = node ? explainOn(shortage, [node]) : explainAnywhere(shortage);
   return `no room for instance ${pending.id}: ${misfit}. Add a node, or ask for less${advice}`;
 }
 

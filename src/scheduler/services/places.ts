@@ -32,25 +32,25 @@ import { type ServiceContext, Spread } from './spread.js';
 export function planPlaces(context: ServiceContext, service: Service): NodeId[] {
   const { state } = context;
   const { replicas } = service;
-  const isGlobal = replicas === null;
-  const isAtGate = getVersion(service).hold !== undefined;
   if (service.isRemoving || replicas === 0) return [];
-  if (isGlobal && !isAtGate) return [];
+
+  const isAtGate = getVersion(service).hold !== undefined;
+  // A dependency chooses first. Otherwise this service could take the only room that suits it.
+  if (isAtGate && hasUnplacedDependency(state, service)) return [];
+  if (replicas === null) return isAtGate ? chooseForGlobal(state, service) : [];
 
   const instances = observeAll(state, service.id);
   const failing = instances.filter(
     (observed) => observed.state === 'failed' && keepsFailing(observed),
   );
-  if (isAtGate) {
-    // A dependency chooses first. Otherwise this service could take the only room that suits it.
-    if (hasUnplacedDependency(state, service)) return [];
-  } else {
-    const hasPending = instances.some((observed) => observed.state === 'pending');
-    const needsPlace = failing.length > 0 || mayStopBeforeMoving(state, service);
-    if (hasPending || !needsPlace) return [];
-  }
+  if (isAtGate) return chooseForReplicas(context, service, replicas, failing);
+  if (instances.some((observed) => observed.state === 'pending')) return [];
 
-  if (!isGlobal) return chooseForReplicas(context, service, replicas, failing);
+  const needsPlace = failing.length > 0 || mayStopBeforeMoving(state, service);
+  return needsPlace ? chooseForReplicas(context, service, replicas, failing) : [];
+}
+
+function chooseForGlobal(state: ClusterState, service: Service): NodeId[] {
   const placedNodeIds = new Set(service.places?.map(({ nodeId }) => nodeId));
   return [...findUsableNodeIds(state, service)].filter((nodeId) => !placedNodeIds.has(nodeId));
 }

@@ -73,11 +73,11 @@ class ReplicatedPlanner {
 
     const mayStay = (observed: ObservedInstance): boolean =>
       plan.isCurrent(observed) && !plan.mustLeaveNode(observed);
-    const kept = plan
+    const candidates = plan
       .active()
       .filter((observed) => mayStay(observed) && observed !== this.#unhealthy);
-    const failed = this.#keepFailed(Math.max(0, desired - kept.length));
-    scaleDown(plan, kept, desired);
+    const failed = this.#keepFailed(Math.max(0, desired - candidates.length));
+    const kept = scaleDown(plan, candidates, desired);
 
     const outdated = plan.active().filter((observed) => !mayStay(observed));
     stopOutdated(plan, this.#targets, outdated);
@@ -218,7 +218,7 @@ class ReplicatedPlanner {
 
   /**
    * Starts an instance in each place. A replacement continues its predecessor's count of restarts,
-   * so that the backoff grows. The counts are taken from the end of `restartCounts`.
+   * so that the backoff grows. If there are too few places, the last `restartCounts` win.
    */
   #start(version: ServiceVersion, places: readonly Place[], restartCounts: number[]): void {
     for (const place of places) {

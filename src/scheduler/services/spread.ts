@@ -104,7 +104,8 @@ export class Spread {
    */
   findNode(avoided: ReadonlySet<NodeId | null>): NodeEntry | null {
     const { loads, isConnected } = this.#context;
-    const slots = (node: NodeEntry): number => (loads.get(node) ?? node).used.slots;
+    const usedShare = (node: NodeEntry): number =>
+      (loads.get(node) ?? node).used.slots / node.capacity.slots;
     // A node that has all private dependencies is never avoided. One failure is no reason to move
     // away from dependencies without which the instance cannot work at all.
     const isAvoided = ({ id }: NodeEntry): boolean =>
@@ -113,17 +114,15 @@ export class Spread {
     const compare = (a: NodeEntry, b: NodeEntry): number =>
       Number(isAvoided(a)) - Number(isAvoided(b)) ||
       this.compare(a.id, b.id) ||
-      slots(a) / a.capacity.slots - slots(b) / b.capacity.slots ||
+      usedShare(a) - usedShare(b) ||
       a.session - b.session;
 
     let best: NodeEntry | null = null;
-    for (const node of this.nodes)
-      if (
-        (best === null || compare(node, best) < 0) &&
-        canPlace(node, this.#spec, loads.get(node)) &&
-        isConnected(node.id)
-      )
-        best = node;
+    for (const node of this.nodes) {
+      const isBetter: boolean = best === null || compare(node, best) < 0;
+      if (!isBetter) continue;
+      if (canPlace(node, this.#spec, loads.get(node)) && isConnected(node.id)) best = node;
+    }
     return best;
   }
 
@@ -167,10 +166,10 @@ export class Spread {
     if (node !== null) return this.#placeOn(node);
 
     const nodes = this.nodes.toSorted((a, b) => this.compare(a.id, b.id));
-    const later = nodes.find((candidate) =>
+    const feasible = nodes.find((candidate) =>
       canPlace(candidate, this.#spec, getInstanceLoad(candidate)),
     );
-    return this.#placeOn(later ?? (nodes[0] as NodeEntry));
+    return this.#placeOn(feasible ?? (nodes[0] as NodeEntry));
   }
 
   #placeOn(node: NodeEntry): Place {

@@ -20,19 +20,25 @@ import type { Targets } from './targets.js';
  */
 const SURPLUS_ORDER = ['pending', 'unknown', 'unhealthy', 'starting', 'healthy'];
 
-/** Stops the least useful instances until `desired` are left, and removes them from `kept`. */
-export function scaleDown(plan: Plan, kept: ObservedInstance[], desired: number): void {
-  const count = Math.min(kept.length - desired, MAX_CHANGES);
-  if (count <= 0) return;
+/** Stops the least useful instances until `desired` are left, and returns the rest. */
+export function scaleDown(
+  plan: Plan,
+  instances: readonly ObservedInstance[],
+  desired: number,
+): readonly ObservedInstance[] {
+  const count = Math.min(instances.length - desired, MAX_CHANGES);
+  if (count <= 0) return instances;
 
   const rank = (observed: ObservedInstance): number =>
     plan.isAvailable(observed) ? SURPLUS_ORDER.length : SURPLUS_ORDER.indexOf(observed.state);
+  const kept = [...instances];
   const spread = createSpread(plan, kept);
   for (let i = 0; i < count; i++) {
-    const surplus = pickNextToStop(kept, spread, rank);
+    const surplus = takeFromSpread(kept, spread, rank);
     kept.splice(kept.indexOf(surplus), 1);
     plan.stop(surplus, 'its service has too many instances');
   }
+  return kept;
 }
 
 /** Stops as many as possible of these instances, which are outdated or must leave their nodes. */
@@ -122,7 +128,7 @@ function stopSurplus(
   spread: Spread,
 ): ObservedInstance {
   const rank = (candidate: ObservedInstance): number => (room.fitsReplacementOf(candidate) ? 0 : 1);
-  const old = pickNextToStop(candidates, spread, rank);
+  const old = takeFromSpread(candidates, spread, rank);
   plan.stopOutdated(old);
   room.assumeEnded(old);
   return old;
@@ -143,7 +149,7 @@ function stopReplaceable(
   const replaceable = candidates.filter(hasReplacement);
   if (replaceable.length === 0) return null;
 
-  const old = pickNextToStop(replaceable, spread);
+  const old = takeFromSpread(replaceable, spread);
   const nextNodeId = room.fitsInPlaceOf(old) ? undefined : findNextNode(plan, room, spread);
   plan.stopOutdated(old, nextNodeId);
   room.assumeEnded(old);
@@ -167,7 +173,7 @@ function findNextNode(plan: Plan, room: Room, spread: Spread): NodeId | undefine
  * Picks the instance with the lowest rank. Ties go to the most crowded zone and node, and then to
  * the newest instance. The picked instance is subtracted from the counts in `spread`.
  */
-function pickNextToStop(
+function takeFromSpread(
   instances: readonly ObservedInstance[],
   spread: Spread,
   rank: (observed: ObservedInstance) => number = () => 0,

@@ -46,8 +46,8 @@ export async function backUp(context: VolumeTaskContext, path: string): Promise<
   }
 
   announce(context, `dumping ${volume.name} in service ${commands.service}`);
-  const finished = new AbortController();
-  const signal = AbortSignal.any([context.signal, finished.signal]);
+  const stopDump = new AbortController();
+  const signal = AbortSignal.any([context.signal, stopDump.signal]);
   try {
     const dump = readDump(
       { ...context, signal },
@@ -60,7 +60,7 @@ export async function backUp(context: VolumeTaskContext, path: string): Promise<
     await save(context, volume, instructions, watched);
   } catch (error) {
     // The deploy may be waiting for the dump's locks, so the dump must end first.
-    finished.abort();
+    stopDump.abort();
     if (error instanceof IdleDumpError) throw error;
 
     const wasDeployed = await waitForDeploy(context, rollout);
@@ -97,8 +97,8 @@ async function waitForDeploy(
   // The step `beginBackup` may be repeated, and each response has the current state of the rollout.
   const readRollout = async () => (await takeStep(context, { type: 'beginBackup' })).rollout;
 
-  const now = await readRollout();
-  const wasDeployed = before.isUnderWay || now?.isUnderWay || now?.version !== before.version;
+  const after = await readRollout();
+  const wasDeployed = before.isUnderWay || after?.isUnderWay || after?.version !== before.version;
   if (!wasDeployed) return false;
 
   announce(context, 'waiting until the deploy of the service has ended');

@@ -79,6 +79,20 @@ async function startCommand(
   return { command, finished };
 }
 
+/** Lets a loop sleep by storing a `resolve` in `wake`, which the command's end will call too. */
+class ExitWatch {
+  hasEnded = false;
+  wake = (): void => {};
+
+  follow(finished: Promise<void>): void {
+    const onEnd = (): void => {
+      this.hasEnded = true;
+      this.wake();
+    };
+    finished.then(onEnd, onEnd);
+  }
+}
+
 /**
  * Yields the output of a command, and throws at the end unless the dump is good. The command pushes
  * chunks into a queue, and is paused when `write` returns false. This generator empties the queue,
@@ -90,9 +104,8 @@ export async function* readDump(
   argv: readonly string[],
 ): AsyncIterable<Uint8Array> {
   const waiting: Buffer[] = [];
-  let wake = (): void => {};
+  const watch = new ExitWatch();
   let totalBytes = 0;
-  let hasEnded = false;
   let hasOverflowed = false;
   const stdout = {
     bufferedBytes: 0,
@@ -101,21 +114,17 @@ export async function* readDump(
       this.bufferedBytes += bytes.byteLength;
       totalBytes += bytes.byteLength;
       hasOverflowed ||= this.bufferedBytes > MAX_WAITING_BYTES;
-      wake();
+      watch.wake();
       return this.bufferedBytes < PAUSE_BYTES;
     },
   };
 
   const { command, finished } = await startCommand(context, instance, argv, stdout);
-  const onEnd = (): void => {
-    hasEnded = true;
-    wake();
-  };
-  finished.then(onEnd, onEnd);
+  watch.follow(finished);
   command.endInput();
 
   try {
-    while (waiting.length > 0 || !hasEnded) {
+    while (waiting.length > 0 || !watch.hasEnded) {
       if (hasOverflowed)
         throw new Error(
           'the store and the container engine are both too slow, so the end of the dump could be lost',
@@ -127,7 +136,7 @@ export async function* readDump(
         // `resume` may have delivered chunks at once.
         if (waiting.length === 0)
           await new Promise<void>((resolve) => {
-            wake = resolve;
+            watch.wake = resolve;
           });
       } else {
         stdout.bufferedBytes -= chunk.byteLength;
@@ -138,7 +147,7 @@ export async function* readDump(
     await finished;
     if (totalBytes === 0) throw new Error(`${argv[0]} has written nothing to its standard output`);
   } finally {
-    if (!hasEnded) {
+    if (!watch.hasEnded) {
       command.kill();
       command.resume();
     }
@@ -157,28 +166,23 @@ export async function loadDump(
     bufferedBytes: 0,
   });
 
-  let hasEnded = false;
-  let wake = (): void => {};
-  const onEnd = (): void => {
-    hasEnded = true;
-    wake();
-  };
-  finished.then(onEnd, onEnd);
+  const watch = new ExitWatch();
+  watch.follow(finished);
 
   try {
     for await (const chunk of dump) {
-      if (hasEnded) {
+      if (watch.hasEnded) {
         await finished;
         throw new Error(`${argv[0]} has exited before it had read the whole dump`);
       }
       await new Promise<void>((resolve) => {
-        wake = resolve;
+        watch.wake = resolve;
         command.write(Buffer.from(chunk), resolve);
       });
     }
     command.endInput();
     await finished;
   } finally {
-    if (!hasEnded) command.kill();
+    if (!watch.hasEnded) command.kill();
   }
 }

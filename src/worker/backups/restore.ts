@@ -42,7 +42,7 @@ const MIN_FREE_SHARE = 0.05;
 
 export async function restore(task: VolumeTaskContext): Promise<void> {
   const {
-    isDone,
+    isDone: areVolumesReplaced,
     isTest = false,
     volumes,
     loaders = [],
@@ -60,7 +60,7 @@ export async function restore(task: VolumeTaskContext): Promise<void> {
   }
 
   // An earlier attempt may have been interrupted just after the leader had replaced the volumes.
-  if (!isDone) {
+  if (!areVolumesReplaced) {
     await fill(context);
     // From here on, only the leader knows whether the new directories are still needed.
     await takeStep(context, { type: 'finishRestore' });
@@ -116,7 +116,9 @@ async function rehearse(initial: RestoreContext, loaders: readonly Loader[]): Pr
     const dumps = await readBackups(context);
     for (const loader of loaders) await loadAndCheck(context, loader, dumps);
   } catch (error) {
-    throw ending.signal.reason ?? error;
+    // If the watch of the disk has ended the test, `error` is only a consequence.
+    const diskError = ending.signal.reason;
+    throw diskError ?? error;
   } finally {
     ending.abort();
     staging.remove((stagedEpoch) => stagedEpoch === epoch);
@@ -197,10 +199,17 @@ async function* read(
 }
 
 async function unpack(context: RestoreContext, volume: RestoredVolume): Promise<void> {
-  const { name, isForPrograms } = volume;
-  const path = must(context.paths.get(name), 'a restored volume has a directory');
+  const path = must(context.paths.get(volume.name), 'a restored volume has a directory');
   await extractArchive(context, path, read(context, volume));
+  await adjustOwner(context, volume, path);
+}
 
+/** The first task that writes to a volume becomes its owner, unless it is marked as owned. */
+async function adjustOwner(
+  context: RestoreContext,
+  { name, isForPrograms }: RestoredVolume,
+  path: string,
+): Promise<void> {
   const { uid, gid } = statSync(path);
   // A volume that has never had a writer belongs to the worker, and its first writer will get it.
   if (uid === process.getuid?.()) return;

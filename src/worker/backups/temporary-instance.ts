@@ -50,22 +50,21 @@ export async function withTemporaryInstance<Result>(
   options: TemporaryInstanceOptions,
   work: (instance: InstanceAttempt) => Promise<Result>,
 ): Promise<Result> {
-  const { assignment, keepsData } = options;
-  const isOffline = options.isOffline || context.isTest;
-  const run = await prepareTemporaryRun(context, assignment, { isOffline });
+  const { assignment, keepsData, isOffline: isOfflineInRealRestore } = options;
+  const shouldBeOffline = isOfflineInRealRestore || context.isTest;
+  const run = await prepareTemporaryRun(context, assignment, { isOffline: shouldBeOffline });
   const isProgram = assignment.run.type === 'exec';
-  const sandbox = isProgram ? await isolateProgram(context, isOffline) : null;
+  const sandbox = isProgram ? await isolateProgram(context, shouldBeOffline) : null;
 
-  // A program without a sandbox uses the node's network, even if it should be offline.
   const canBeOffline = !isProgram || sandbox !== null;
-  const hasOwnNetwork = isOffline && canBeOffline;
+  const isOffline = shouldBeOffline && canBeOffline;
   // Nobody can reach the static ports of a test, but a test must fail wherever a real restore would
   // fail. So the ports go unchecked only if a real restore would be offline too.
-  const mayOpenStaticPorts = hasOwnNetwork && options.isOffline;
+  const mayOpenStaticPorts = isOffline && isOfflineInRealRestore;
 
   const { instance, requireRunning, pollReady } = start(
     context,
-    { ...options, isOffline: hasOwnNetwork },
+    { ...options, isOffline },
     run,
     sandbox,
   );
@@ -74,12 +73,12 @@ export async function withTemporaryInstance<Result>(
   const fullGraceMs = Math.max(assignment.stopTimeout, MIN_STOP_MS);
   let graceMs = keepsData ? fullGraceMs : 0;
   try {
-    let isWaiting = true;
-    while (isWaiting) {
+    let isReady = false;
+    while (!isReady) {
       await pause(context.instanceHost.clock, POLL_MS, context.signal);
-      isWaiting = !pollReady();
+      isReady = pollReady();
       if (!mayOpenStaticPorts)
-        await refuseStaticPorts(context, assignment, hasOwnNetwork ? sandbox : null);
+        await refuseStaticPorts(context, assignment, isOffline ? sandbox : null);
     }
 
     const result = await work(instance);

@@ -63,6 +63,14 @@ async function waitToRetry(
   await pause(leader.clock, pauseMs, signal);
 }
 
+/** Returns the ETag, by which the store will recognize the part when it joins the parts. */
+async function putPart(url: string, { bytes, md5 }: Part, signal: AbortSignal): Promise<string> {
+  const headers = { 'content-md5': md5, 'content-length': bytes.byteLength };
+  const response = await send(url, { method: 'PUT', headers, signal }, bytes);
+  await text(response);
+  return response.headers.etag ?? '';
+}
+
 /** Uploads one part while it fills the next, so two parts are in memory. */
 export async function upload(context: VolumeTaskContext, encrypted: AsyncIterable<Uint8Array>) {
   const sha256 = createHash('sha256');
@@ -72,7 +80,7 @@ export async function upload(context: VolumeTaskContext, encrypted: AsyncIterabl
   let uploadId: string | null = null;
   let bytes = 0;
 
-  const sendPart = async ({ bytes: body, md5 }: Part): Promise<void> => {
+  const sendPart = async (part: Part): Promise<void> => {
     if (etags.length === MAX_PARTS)
       throw new Error('the compressed backup is larger than 78 GiB, which is the limit');
     for (let failures = 0; ; failures++) {
@@ -80,19 +88,12 @@ export async function upload(context: VolumeTaskContext, encrypted: AsyncIterabl
         type: 'signPart',
         uploadId,
         number: etags.length + 1,
-        md5,
+        md5: part.md5,
       });
       uploadId = signed.uploadId;
 
       try {
-        const headers = { 'content-md5': md5, 'content-length': body.byteLength };
-        const response = await send(
-          signed.url,
-          { method: 'PUT', headers, signal: context.signal },
-          body,
-        );
-        await text(response);
-        etags.push(response.headers.etag ?? '');
+        etags.push(await putPart(signed.url, part, context.signal));
         return;
       } catch (error) {
         await waitToRetry(context, failures, error);

@@ -14,8 +14,12 @@ export interface Connection {
   /** True if the worker was configured with this address, and false if a manager has named it. */
   readonly isGiven: boolean;
   hasOpened: boolean;
-  /** If this manager leads but is unreachable for this long, the worker uses another as a relay. */
-  relayDelayMs: number;
+  /**
+   * Whether this network leads to the address. That is `likely` if the address is given, or has
+   * accepted a connection. If a connection fails before a named address has ever opened, it is
+   * `unlikely` until a connection opens.
+   */
+  reachability: 'likely' | 'unknown' | 'unlikely';
   socket: Socket | null;
   open: boolean;
   /** The leader according to this manager. Reset to null on a reconnect or a failure. */

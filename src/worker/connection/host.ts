@@ -35,28 +35,31 @@ const MIN_BLOCKED_MS = 1000;
  * thread interrupts the main thread, to find out which handler is responsible.
  */
 function watchMainLoop(counts: Int32Array): () => number {
-  let lastTick = -1;
+  let lastTickAt = -1;
   /** The main loop is not blamed for a block that began before it was watched. */
   const startedAt = systemClock.nowMs();
 
-  /** How long code has blocked the main loop. A SIGSTOP counts as at most MIN_BLOCKED_MS. */
+  /**
+   * The part of the main loop's silence that its code is to blame for. If the whole process was
+   * stopped, as by SIGSTOP, that counts as at most MIN_BLOCKED_MS.
+   */
   let busyMs = 0;
   /** The value of `busyMs` at which the main thread is asked whose code blocks it. */
   let inspectAfterMs = MIN_BLOCKED_MS;
   let lastCheckAt = startedAt;
 
   // A tick is a time in 32 bits, so `| 0` keeps the difference right when the time wraps around.
-  const getSilentMs = (tick: number): number =>
-    Math.min((getSharedMs() - tick) | 0, systemClock.nowMs() - startedAt);
+  const getSilentMs = (tickAt: number): number =>
+    Math.min((getSharedMs() - tickAt) | 0, systemClock.nowMs() - startedAt);
 
   /** Checks whether the main loop has ticked, and sleeps until it could count as blocked. */
   function checkMainLoop(): void {
-    const tick = Atomics.load(counts, LAST_TICK);
+    const tickAt = Atomics.load(counts, LAST_TICK);
     const nowMs = systemClock.nowMs();
-    if (tick !== lastTick) {
-      lastTick = tick;
+    if (tickAt !== lastTickAt) {
+      lastTickAt = tickAt;
       // If the whole process was stopped, the main loop gets a moment to tick again.
-      busyMs = Math.min(getSilentMs(tick), MIN_BLOCKED_MS - CHECK_INTERVAL_MS);
+      busyMs = Math.min(getSilentMs(tickAt), MIN_BLOCKED_MS - CHECK_INTERVAL_MS);
       inspectAfterMs = MIN_BLOCKED_MS;
     } else {
       busyMs += Math.min(nowMs - lastCheckAt, MIN_BLOCKED_MS);
@@ -66,8 +69,8 @@ function watchMainLoop(counts: Int32Array): () => number {
     if (busyMs >= inspectAfterMs) {
       // Do not ask again until the main thread has answered, or has ticked.
       inspectAfterMs = Number.POSITIVE_INFINITY;
-      inspectMainThread(busyMs, tick, (recheckMs) => {
-        if (tick === lastTick) inspectAfterMs = busyMs + Math.max(recheckMs, MIN_BLOCKED_MS);
+      inspectMainThread(busyMs, tickAt, (recheckMs) => {
+        if (tickAt === lastTickAt) inspectAfterMs = busyMs + Math.max(recheckMs, MIN_BLOCKED_MS);
       });
     }
     systemClock.after(Math.max(CHECK_INTERVAL_MS, MIN_BLOCKED_MS - busyMs), checkMainLoop);

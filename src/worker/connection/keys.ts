@@ -92,7 +92,7 @@ export class WorkerKeys {
   #check(): void {
     this.#checkTimer = this.#clock.after(CHECK_INTERVAL_MS, () => this.#check());
     // After a failure the next check follows in an hour, or when a connection is opened.
-    this.#followCaRotation().catch(() => {});
+    this.#renewIfOutdated().catch(() => {});
   }
 
   /** Returns the TLS options for this manager. Rejects if no certificate can be obtained. */
@@ -143,7 +143,7 @@ export class WorkerKeys {
    * Renews the certificate if it is due, or if the cluster's CAs have changed. A worker that missed
    * a CA rotation would be locked out once the old CA is removed.
    */
-  async #followCaRotation(): Promise<void> {
+  async #renewIfOutdated(): Promise<void> {
     const current = this.#current;
     const address = this.#address;
     if (current === null) return;
@@ -174,7 +174,8 @@ export class WorkerKeys {
   /** Authenticates with the current certificate, or the token if that is missing or rejected. */
   async #requestCertificate(address: string): Promise<void> {
     const { token, nodeId, file } = this.#credentials;
-    const current = this.#needsToken ? null : this.#current;
+    const current = this.#current;
+    const usesToken = current === null || this.#needsToken;
 
     if (this.#privateKey === null) {
       const { privateKey } = await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' });
@@ -183,21 +184,17 @@ export class WorkerKeys {
     const key = this.#privateKey;
     const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
 
-    const credentials =
-      current === null
-        ? { trust: createTrust(token ?? undefined), ...(token !== null && { token }) }
-        : { trust: async () => current.tls };
+    const credentials = usesToken
+      ? { trust: createTrust(token ?? undefined), ...(token !== null && { token }) }
+      : { trust: async () => current.tls };
     const body = { kind: 'worker', name: nodeId, publicKey } as const;
     const result = await this.#call(address, 'issueCertificate', body, credentials);
 
     if (result.kind !== 'ok') {
       const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
       if (rejection === undefined) throw new Error((result as Unreachable).reason);
-      if (current !== null) this.onRejected(current.tls, rejection.code);
-      // The token was rejected too. It may have expired long ago, so go back to the certificate,
-      // which other managers may still accept.
-      else if (isPermanent(rejection.code) && this.#rejection !== 'certificateRevoked')
-        this.#rejection = null;
+      if (usesToken) this.#onTokenRejected(rejection.code);
+      else this.onRejected(current.tls, rejection.code);
       throw fromProblem(rejection);
     }
 
@@ -209,6 +206,14 @@ export class WorkerKeys {
     this.#rejection = null;
     this.#renewedAt = this.#clock.nowMs();
     if (file !== null) write(file, issued);
+  }
+
+  /**
+   * The token may have expired long ago, so go back to the certificate, which other managers may
+   * still accept.
+   */
+  #onTokenRejected(code: ErrorCode): void {
+    if (isPermanent(code) && this.#rejection !== 'certificateRevoked') this.#rejection = null;
   }
 
   /** Makes one call, on a connection of its own. */

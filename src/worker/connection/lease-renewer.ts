@@ -16,8 +16,9 @@ type SendRenewal = (body: BodyOf<'renewLeases'>, timeoutMs: number) => Promise<r
 
 interface HeldLease extends LeaseTerms {
   readonly shared: SharedLease;
-  /** Called at the first grant, and then set to null, which marks the lease as acquired. */
-  onAcquired: (() => void) | null;
+  /** Called at the first grant. */
+  readonly onAcquired: () => void;
+  isAcquired: boolean;
   renewAt: MonotonicTime;
 }
 
@@ -40,7 +41,13 @@ export class LeaseRenewer {
 
   /** Acquires the lease, and renews it until it is released or about to expire. */
   add(terms: LeaseTerms, shared: SharedLease, onAcquired: () => void): void {
-    this.#leases.push({ ...terms, shared, onAcquired, renewAt: Number.NEGATIVE_INFINITY });
+    this.#leases.push({
+      ...terms,
+      shared,
+      onAcquired,
+      isAcquired: false,
+      renewAt: Number.NEGATIVE_INFINITY,
+    });
     if (!this.#isSending) void this.#renew();
   }
 
@@ -74,8 +81,8 @@ export class LeaseRenewer {
       if (isGranted && isInTime) {
         lease.shared.extend(expiresAt);
         lease.renewAt = sentAt + lease.durationMs * RENEW_SHARE;
-        lease.onAcquired?.();
-        lease.onAcquired = null;
+        if (!lease.isAcquired) lease.onAcquired();
+        lease.isAcquired = true;
       } else {
         lease.renewAt = nowMs + RETRY_MS;
       }
@@ -90,9 +97,8 @@ export class LeaseRenewer {
  * A lease that has entered its grace period must not be extended. If this process was frozen, the
  * response to a renewal can be read when the watchdog has already killed the attempt.
  */
-function isRenewable({ shared, onAcquired, graceMs }: HeldLease): boolean {
+function isRenewable({ shared, isAcquired, graceMs }: HeldLease): boolean {
   if (shared.isReleased) return false;
-  const isAcquired = onAcquired === null;
   return !isAcquired || shared.remainingMs > graceMs;
 }
 

@@ -76,13 +76,16 @@ const FIRST_CONTACT_MS = 100;
  */
 const PROXY_PATIENCE_MS = 1500;
 const MAX_ADDRESSES = 32;
-/** This thread numbers its own calls from here on, far above the ids that the main thread uses. */
-const FIRST_OWN_ID = 2 ** 48;
+/** This thread's own calls have ranges of ids far above those that the main thread uses. */
+const RENEWAL_ID_BASE = 2 ** 48;
+const GUARD_REPORT_ID_BASE = 2 ** 49;
 
 /** Matches the beginning of a report from the main thread. */
 const REPORT_PREFIX = /^\{"id":\d+,"call":"reportNode"/;
 /** The beginning of a response: the id of its call and its kind. */
 const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;
+
+type Call = Omit<Extract<ConnectionCommand, { readonly type: 'send' }>, 'type'>;
 
 export class ManagerConnections {
   readonly #dial: Dial;
@@ -100,10 +103,9 @@ export class ManagerConnections {
   #heartbeat: { readonly config: HeartbeatConfig; timer: Timer } | null = null;
   readonly #leases: LeaseRenewer;
   /** The latest renewal of leases. */
-  #renewal = { id: FIRST_OWN_ID, resolve: (_renewed: readonly number[]): void => {} };
+  #renewal = { id: RENEWAL_ID_BASE, resolve: (_renewed: readonly number[]): void => {} };
   #guard: PrefetchGuard | null = null;
-  /** The id of the guard's latest report. These ids are above those of renewals. */
-  #guardReportId = 2 * FIRST_OWN_ID;
+  #lastGuardReportId = GUARD_REPORT_ID_BASE;
   #target: string | null = null;
   #cluster: ClusterRef | null = null;
   /** The worker's node id. All managers are told, because any of them may have requests for it. */
@@ -125,12 +127,7 @@ export class ManagerConnections {
     this.#usesSystemCas = options.usesSystemCas === true;
     this.#clock = options.clock;
     this.#random = options.random;
-    // Renewals are this thread's own calls, so their answers do not go to the main thread.
-    this.#emit = (event) => {
-      const answersRenewal = 'id' in event && event.id === this.#renewal.id;
-      if (answersRenewal) this.#renewal.resolve(readRenewed(event));
-      else options.emit(event);
-    };
+    this.#emit = options.emit;
     this.#leases = new LeaseRenewer(this.#clock, (...call) => this.#sendRenewal(...call));
     this.#blockedMs = options.blockedMs;
     this.#probeTimer = this.#clock.after(jitter(this.#random, PROBE_MS), () => this.#probe());
@@ -141,10 +138,7 @@ export class ManagerConnections {
     switch (command.type) {
       case 'addManagers':
         this.#announceCluster(command.cluster);
-        for (const address of command.addresses) this.#addManager(address);
-        // This must come last: `#addManager` treats an address as configured while there is no
-        // policy.
-        this.#policy ??= createAddressPolicy(command.addresses, this.#usesSystemCas);
+        this.#addManagers(command.addresses);
         return;
       case 'send':
         if (REPORT_PREFIX.test(command.text)) this.#guard?.onReport();
@@ -195,17 +189,23 @@ export class ManagerConnections {
     for (const connection of this.#connections.values()) this.#sendHello(connection);
   }
 
-  #addManager(url: string): void {
+  /** The first call has the configured addresses. Later calls have those that managers name. */
+  #addManagers(addresses: readonly string[]): void {
+    const isFirstCall = this.#policy === null;
+    for (const address of addresses) this.#addManager(address, { isGiven: isFirstCall });
+    if (isFirstCall) this.#policy = createAddressPolicy(addresses, this.#usesSystemCas);
+  }
+
+  #addManager(url: string, { isGiven }: { readonly isGiven: boolean }): void {
     const address = url.replace(/\/+$/, '');
     if (this.#connections.has(address) || this.#connections.size >= MAX_ADDRESSES) return;
     if (this.#policy?.allows(address) === false) return;
 
-    const isGiven = this.#policy === null;
     const connection: Connection = {
       address,
       isGiven,
       hasOpened: false,
-      relayDelayMs: isGiven ? RELAY_DELAY_MS : FIRST_CONTACT_MS,
+      reachability: isGiven ? 'likely' : 'unknown',
       socket: null,
       open: false,
       leaderInfo: null,
@@ -229,7 +229,7 @@ export class ManagerConnections {
    * Connects to a new leader without a backoff, because it may just have come back from a restart.
    */
   #onLeaderNamed(address: string, term: number): void {
-    this.#addManager(address);
+    this.#addManager(address, { isGiven: false });
     const connection = this.#connections.get(address);
     if (connection === undefined || term <= connection.leaderTerm) return;
     connection.leaderTerm = term;
@@ -244,12 +244,12 @@ export class ManagerConnections {
     if (this.#closed) return;
 
     const events: SocketEvents = {
-      // The connection is now waiting in the manager's queue, so allow more time. If the worker
-      // gave up, it would lose its position in that queue, and the manager's work would be wasted.
       onAccepted: () => {
-        // A delay of 0 marks an address that has only ever failed, and lasts until `#onOpen`.
-        if (connection.relayDelayMs > 0) connection.relayDelayMs = RELAY_DELAY_MS;
+        if (connection.reachability === 'unknown') connection.reachability = 'likely';
         if (isProxy(connection, this.#connections)) return;
+
+        // The connection is now waiting in the manager's queue, so allow more time. If the worker
+        // gave up, it would lose its position there, and the manager's work would be wasted.
         connectTimer.cancel();
         connectTimer = this.#clock.after(CALL_TIMEOUT_MS, () => socket.close());
       },
@@ -285,7 +285,7 @@ export class ManagerConnections {
   #onOpen(connection: Connection): void {
     connection.open = true;
     connection.hasOpened = true;
-    connection.relayDelayMs = RELAY_DELAY_MS;
+    connection.reachability = 'likely';
     connection.permanentError = null;
     connection.updatesReceived = 0;
     connection.lastMessageAt = this.#clock.nowMs();
@@ -316,8 +316,7 @@ export class ManagerConnections {
   #onClosed(connection: Connection, reason: string): void {
     const nowMs = this.#clock.nowMs();
     if (connection.open) connection.unreachableAt = nowMs;
-    // This address has never worked, so use a relay at once if its manager leads.
-    if (!isUsable(connection)) connection.relayDelayMs = 0;
+    if (!isUsable(connection)) connection.reachability = 'unlikely';
 
     connection.socket = null;
     connection.open = false;
@@ -326,6 +325,11 @@ export class ManagerConnections {
     this.#failPending(connection, reason);
     if (this.#closed) return;
 
+    this.#scheduleReconnect(connection);
+    this.#retarget();
+  }
+
+  #scheduleReconnect(connection: Connection): void {
     const allDisconnected = ![...this.#connections.values()].some((other) => other.open);
     const waitMs = Math.min(
       connection.retryMs,
@@ -336,13 +340,18 @@ export class ManagerConnections {
     connection.redial = this.#clock.after(jitter(this.#random, waitMs), () =>
       this.#reconnect(connection, MAX_RETRY_MS - waitMs),
     );
-    this.#retarget();
+  }
+
+  /** Passes a response or a failure to the caller: the lease renewer, or else the main thread. */
+  #deliver(event: Extract<ConnectionEvent, { readonly id: number }>): void {
+    if (event.id === this.#renewal.id) this.#renewal.resolve(readRenewed(event));
+    else this.#emit(event);
   }
 
   #failPending(connection: Connection, reason: string): void {
     for (const id of [...connection.pending.keys()]) {
       this.#cancel(connection.address, id);
-      this.#emit({ type: 'broken', id, sent: true, reason });
+      this.#deliver({ type: 'broken', id, sent: true, reason });
     }
   }
 
@@ -391,7 +400,7 @@ export class ManagerConnections {
 
     const isLastResponse = !request.stream || kind === 'problem' || kind === 'end';
     if (isLastResponse) connection.pending.delete(id);
-    this.#emit({ type: 'text', id, text });
+    this.#deliver({ type: 'text', id, text });
   }
 
   #onLeaderInfo(connection: Connection, leaderInfo: LeaderInfo): void {
@@ -415,32 +424,18 @@ export class ManagerConnections {
     });
   }
 
-  #send({
-    address,
-    id,
-    text,
-    timeoutMs,
-    stream,
-  }: Extract<ConnectionCommand, { readonly type: 'send' }>): void {
+  #send({ address, id, text, timeoutMs, stream }: Call): void {
     const connection = this.#connections.get(address);
     if (connection === undefined || !connection.open || connection.socket === null) {
-      this.#emit({
-        type: 'broken',
-        id,
-        sent: false,
-        reason: connection?.status ?? 'no such manager',
-      });
+      const reason = connection?.status ?? 'no such manager';
+      this.#deliver({ type: 'broken', id, sent: false, reason });
       return;
     }
 
     const timer = this.#clock.after(timeoutMs, () => {
       connection.pending.delete(id);
-      this.#emit({
-        type: 'broken',
-        id,
-        sent: true,
-        reason: `no response within ${Math.round(timeoutMs)} ms`,
-      });
+      const reason = `no response within ${Math.round(timeoutMs)} ms`;
+      this.#deliver({ type: 'broken', id, sent: true, reason });
     });
     const { leaderInfo } = connection;
     const isRelayed = leaderInfo?.ready === false;
@@ -461,14 +456,7 @@ export class ManagerConnections {
     const text = JSON.stringify({ id, call: 'renewLeases', input });
     return new Promise((resolve) => {
       this.#renewal = { id, resolve };
-      this.#send({
-        type: 'send',
-        address: this.#target ?? address,
-        id,
-        text,
-        timeoutMs,
-        stream: false,
-      });
+      this.#send({ address: this.#target ?? address, id, text, timeoutMs, stream: false });
     });
   }
 
@@ -479,10 +467,9 @@ export class ManagerConnections {
   #sendGuardReport(items: readonly ReportedItem[]): void {
     if (this.#heartbeat === null) return;
     const { nodeId, session, address } = this.#heartbeat.config;
-    const id = ++this.#guardReportId;
+    const id = ++this.#lastGuardReportId;
     const input = { params: { id: nodeId }, query: {}, body: { session, items } };
     this.#send({
-      type: 'send',
       address: this.#target ?? address,
       id,
       text: JSON.stringify({ id, call: 'reportNode', input }),
@@ -521,11 +508,15 @@ export class ManagerConnections {
       this.#heartbeat = config === null ? null : { config, timer: this.#armHeartbeat(config) };
     }
 
-    // Announce the node only after it has been registered. Until then, the id may belong to another
-    // worker.
+    // A heartbeat has an `incarnation` only while the registration awaits its response.
     const isRegistered = config !== null && config.incarnation === undefined;
-    if (!isRegistered || this.#nodeId === config.nodeId) return;
-    this.#nodeId = config.nodeId;
+    if (isRegistered) this.#announceNode(config.nodeId);
+  }
+
+  /** Must wait for the registration. Until then, the id may belong to another worker. */
+  #announceNode(nodeId: string): void {
+    if (this.#nodeId === nodeId) return;
+    this.#nodeId = nodeId;
     for (const connection of this.#connections.values()) this.#sendHello(connection);
   }
 
@@ -596,7 +587,7 @@ export class ManagerConnections {
   }
 
   #retarget(): void {
-    const target = this.#closed ? null : this.#chooseTarget();
+    const target = this.#closed ? null : this.#chooseTargetOrAskLater();
     // The main thread names the cluster only after a registration.
     const hasRegistered = this.#cluster !== null;
     const permanentError = findPermanentError(this.#connections, hasRegistered);
@@ -624,9 +615,10 @@ export class ManagerConnections {
 
   /**
    * Chooses the manager to register with. That is the leader of the highest known term or, if the
-   * leader is unreachable, another manager that can relay the calls.
+   * leader is unreachable, another manager that can relay the calls. If it is too early for a
+   * relay, that manager gets a hello later, and its answer leads here again.
    */
-  #chooseTarget(): string | null {
+  #chooseTargetOrAskLater(): string | null {
     this.#relayTimer?.cancel();
     this.#relayTimer = null;
 
@@ -636,13 +628,14 @@ export class ManagerConnections {
     if (newest.ready) return source.address;
 
     const leader = this.#connections.get(newest.address as string);
-    if (leader === undefined || leader.relayDelayMs === 0) return source.address;
+    if (leader === undefined || leader.reachability === 'unlikely') return source.address;
     // No relay is needed while the leader is connected: it will announce when it is ready.
     if (leader.open) return null;
 
     // Relay only if another manager still names this leader after RELAY_DELAY_MS. Otherwise
     // thousands of workers would start relaying whenever the leader dies.
-    const relayAt = leader.unreachableAt + leader.relayDelayMs;
+    const delayMs = leader.reachability === 'likely' ? RELAY_DELAY_MS : FIRST_CONTACT_MS;
+    const relayAt = leader.unreachableAt + delayMs;
     if (source.lastMessageAt >= relayAt) return source.address;
     this.#relayTimer = this.#clock.after(Math.max(1, relayAt - this.#clock.nowMs()), () =>
       this.#sendHello(source),

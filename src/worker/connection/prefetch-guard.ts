@@ -95,11 +95,19 @@ export class PrefetchGuard {
 
   #check(): void {
     this.#timer = null;
-    const dueAt = this.#clock.nowMs() - GUARD_MS;
-    const items = this.#outcomesAt <= dueAt ? this.#outcomes.splice(0) : [];
-    const overdue = this.#received.filter(({ at }) => at <= dueAt);
+    const cutoffAt = this.#clock.nowMs() - GUARD_MS;
+    const outcomes = this.#outcomesAt <= cutoffAt ? this.#outcomes.splice(0) : [];
+    const overdue = this.#received.filter(({ at }) => at <= cutoffAt);
     this.#received = this.#received.slice(overdue.length);
 
+    const items = [...outcomes, ...this.#claimUnstarted(overdue)];
+    if (items.length > 0) this.#report(items);
+    this.#arm();
+  }
+
+  /** Claims the attempts that the main thread has not, and returns items that hand them back. */
+  #claimUnstarted(overdue: readonly Received[]): ReportedItem[] {
+    const items: ReportedItem[] = [];
     const lastEpoch = overdue.at(-1)?.epoch ?? 0;
     // Claims all epochs up to `lastEpoch`, and returns the highest epoch that was claimed already.
     const claimedBefore = this.#claims.claimThrough(lastEpoch);
@@ -110,8 +118,6 @@ export class PrefetchGuard {
       if (epoch > claimedBefore && epoch <= lastEpoch)
         items.push({ taskId, epoch, state: 'released', result, rejected: true });
     }
-
-    if (items.length > 0) this.#report(items);
-    this.#arm();
+    return items;
   }
 }

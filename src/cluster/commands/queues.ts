@@ -90,18 +90,23 @@ export function storeQueue(state: ClusterState, command: Upsert): void {
 function countWaitingInGroups({ graph, tasks }: ClusterState, queue: string): number {
   let count = 0;
   for (const node of graph.nodes.values()) {
+    const task = tasks.get(node.id);
+    if (node.workflow === null) {
+      if (isHeld(node) && schedulingQueueOf(task as Task) === queue) count++;
+      continue;
+    }
+
     // The owner of a workflow is a task that waits for its children.
-    const ownerId = node.workflow && tasks.get(node.id)?.own.links?.owner;
+    const ownerId = task?.own.links?.owner;
     const owner = ownerId && tasks.get(ownerId);
     if (owner && schedulingQueueOf(owner) === queue) count++;
 
-    const unexpanded = node.workflow?.record.unexpanded ?? 0;
-    const isWaiting = node.workflow === null ? isHeld(node) : unexpanded > 0;
-    if (!isWaiting) continue;
-    const template = node.workflow?.spec?.template;
-    const task = template === undefined ? (tasks.get(node.id) as Task) : fromTemplate(template);
-    // An array counts with the elements that it has yet to create, and any other task counts once.
-    if (schedulingQueueOf(task) === queue) count += unexpanded || 1;
+    const uncreatedElements = node.workflow.record.unexpanded;
+    if (uncreatedElements > 0) {
+      const template = node.workflow.spec?.template;
+      const element = template === undefined ? (task as Task) : fromTemplate(template);
+      if (schedulingQueueOf(element) === queue) count += uncreatedElements;
+    }
   }
   return count;
 }
@@ -149,7 +154,7 @@ export function beginCountingQuotas({ queues, nowMs }: ClusterState): void {
 function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings): void {
   const { queues, nowMs } = state;
   const before = queue.settings;
-  const { rateLimit, perGroup, groupLimits, ordered } = before;
+  const { rateLimit, ordered } = before;
 
   queue.settings = next;
   queues.bytes += groupLimitsBytes(next) - groupLimitsBytes(before);
@@ -167,9 +172,7 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
   }
 
   if (ordered !== next.ordered) regroup(state, queue);
-  const affectsAll = ordered !== next.ordered || !sameFields(NO_LIMITS, perGroup, next.perGroup);
-  const named = Object.keys({ ...groupLimits, ...next.groupLimits });
-  for (const name of affectsAll ? queue.groups.keys() : named) {
+  for (const name of listAffectedGroups(queue, before, next)) {
     const group = queue.groups.get(name);
     if (group === undefined) continue;
     const from = getGroupLimits(before, name).rateLimit;
@@ -177,6 +180,18 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
     setGroupBucket(queues, group, convertBucket(group.bucket, from, to, nowMs, countedSince));
     touchGroup(queues, group);
   }
+}
+
+/** The names of the groups whose limits may differ between the two settings. */
+function listAffectedGroups(
+  queue: QueueEntry,
+  before: QueueSettings,
+  next: QueueSettings,
+): Iterable<string> {
+  const affectsAll =
+    before.ordered !== next.ordered || !sameFields(NO_LIMITS, before.perGroup, next.perGroup);
+  if (affectsAll) return queue.groups.keys();
+  return Object.keys({ ...before.groupLimits, ...next.groupLimits });
 }
 
 /**
@@ -195,8 +210,10 @@ function regroup({ queues, tasks, nowMs }: ClusterState, queue: QueueEntry): voi
 
     if (isDue) dequeue(queues, task);
     // A task has a `lane` if it is in a group. So it joins if it has none, and otherwise leaves.
-    if (task.lane === null) joinGroup(queues, task).active += active;
-    else {
+    if (task.lane === null) {
+      const group = joinGroup(queues, task);
+      group.active += active;
+    } else {
       task.lane.group.active -= active;
       leaveGroup(queues, task, task.lane);
       task.lane = null;

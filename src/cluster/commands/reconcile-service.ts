@@ -132,19 +132,21 @@ function stopInstances(
   if (stop.length === 0) return;
 
   const { state } = context;
-  const awaitedMember = findAwaitedMember(state, id, state.nowMs);
+  // Another service of the same `updateGroup` may have to become available first.
+  const waitsForGroup = findAwaitedMember(state, id, state.nowMs) !== undefined;
   const nextNodeIds: NodeId[] = [];
   let healthy = observeAll(state, id).filter((observed) => observed.state === 'healthy').length;
 
+  const mayStopHealthy = (planned: ServiceChange['stop'][number]): boolean => {
+    const hasRecoveredSincePlan = !planned.isHealthy;
+    if (healthy <= minHealthy || hasRecoveredSincePlan) return false;
+    if (planned.needsGroup && waitsForGroup) return false;
+    // If the replica is stopped in order to move, its next node must still have room.
+    return planned.nextNodeId === undefined || hasRoomOn(state, id, planned.nextNodeId);
+  };
+
   for (const planned of stop) {
-    const {
-      id: instanceId,
-      reason,
-      isFailure,
-      isHealthy: wasHealthy,
-      needsGroup,
-      nextNodeId,
-    } = planned;
+    const { id: instanceId, reason, isFailure, isHealthy: wasHealthy, nextNodeId } = planned;
     const instance = state.services.instances.get(instanceId);
     if (instance === undefined) continue;
     const current = observe(state, instance).state;
@@ -154,16 +156,8 @@ function stopInstances(
     if (current === 'unknown' && wasHealthy) continue;
 
     if (current === 'healthy') {
-      // Keep the instance if others have failed since the plan was made, or if this instance has
-      // become healthy since then.
-      if (healthy <= minHealthy || !wasHealthy) continue;
-      // Another service of the same `updateGroup` must become available first.
-      if (needsGroup && awaitedMember !== undefined) continue;
-      // The replica is stopped in order to move, so its next node must still have room.
-      if (nextNodeId !== undefined) {
-        if (!hasRoomOn(state, id, nextNodeId)) continue;
-        nextNodeIds.push(nextNodeId);
-      }
+      if (!mayStopHealthy(planned)) continue;
+      if (nextNodeId !== undefined) nextNodeIds.push(nextNodeId);
       healthy--;
     }
 

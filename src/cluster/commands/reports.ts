@@ -200,18 +200,16 @@ function applyFailure(
     result.nonRetryable ||
     (state === 'failed' && task.options.nonRetryableExitCodes.includes(result.exitCode ?? 0));
 
-  // If the node is at fault, the task moves to another node without using up an attempt.
   let moves = false;
   if (!wasStopped) {
     // A non-retryable error is the task's own, so it is not recorded against the node's health.
     const blamesNode = nonRetryable ? false : recordFailure(context, task, node);
-    const shouldMove = rejected === true || (blamesNode && task.options.maxAttempts > 1);
-    if (shouldMove) {
-      // `rejected` means that the worker refused to run the task. Other workers of the same variant
-      // would probably refuse it too.
-      const variant = rejected ? variantOf(node) : null;
-      moves = addRejection(context, task, { nodeId: node.id, variant });
-    }
+    // If the worker has refused the task, or the node is at fault, the task moves without using up
+    // an attempt. A refusal also counts against all workers of the same variant (queries/avoid.ts).
+    if (rejected)
+      moves = addRejection(context, task, { nodeId: node.id, variant: variantOf(node) });
+    else if (blamesNode && task.options.maxAttempts > 1)
+      moves = addRejection(context, task, { nodeId: node.id, variant: null });
   }
 
   const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
@@ -253,7 +251,8 @@ function addRejection(
 function getReleaseOutcome(task: TaskEntry, { rejected, suspend }: FinalItem): AttemptOutcome {
   // A service replaces what a drain has stopped.
   if (!isJob(task.options)) return task.status.evicted ? 'lost' : 'released';
-  return isAtMostOnce(task) && !rejected && suspend === undefined ? 'lost' : 'released';
+  const wasInterrupted = !rejected && suspend === undefined;
+  return isAtMostOnce(task) && wasInterrupted ? 'lost' : 'released';
 }
 
 function applyRelease(context: ApplyContext, task: TaskEntry, item: FinalItem): void {

@@ -127,6 +127,7 @@ export function checkKey(state: ClusterState, task: Task): Outcome | null {
   const canJoinHolder = links?.parent !== undefined && unique.onConflict === 'ignore';
   if (canJoinHolder) return null;
 
+  // A free key counts as the task's own.
   const holder = uniqueKeys.getHolder(scopedKey(task, unique.key), nowMs)?.taskId ?? task.id;
   return holder === task.id || passesKeyHolder(state, task)
     ? null
@@ -194,10 +195,9 @@ function checkOrder(context: ApplyContext, spec: TaskSpec, cost: Cost): Outcome 
 
   // Leave out what earlier retries have checked: the dependencies of a workflow that is already
   // unfinished, and the other members of the awaited workflow.
-  const dependencies = lineage
-    .filter(({ id }) => awaited === spec || !tasks.has(id))
-    .flatMap(listDependencyIds)
-    .filter((id) => graph.nodes.get(id)?.parent?.record.id !== awaited.id);
+  const unchecked = awaited === spec ? lineage : lineage.filter(({ id }) => !tasks.has(id));
+  const isMemberOfAwaited = (id: TaskId) => graph.nodes.get(id)?.parent?.record.id === awaited.id;
+  const dependencies = unchecked.flatMap(listDependencyIds).filter((id) => !isMemberOfAwaited(id));
   if (!isInOrderedGroup(queues, spec) && !waitsInOrderedGroup(context.state, dependencies, cost))
     return null;
 

@@ -71,19 +71,19 @@ export function retryMembers(
   const isArrayWithoutFailures = entry.spec?.array !== undefined && failed + cancelled === 0;
   if (selects === 'failed' && isArrayWithoutFailures) return;
 
-  const begun = entry.record.retry ?? {
+  const current = entry.record.retry ?? {
     selects,
     dependents,
     next: fromIndex,
     afterSeq: state.queuedSeq,
     waitsFor: null,
   };
-  const isWider = SELECTIONS.indexOf(selects) > SELECTIONS.indexOf(begun.selects);
+  const isWider = SELECTIONS.indexOf(selects) > SELECTIONS.indexOf(current.selects);
   const retry = {
-    ...begun,
-    selects: isWider ? selects : begun.selects,
-    dependents: dependents || begun.dependents,
-    next: Math.min(fromIndex, begun.next),
+    ...current,
+    selects: isWider ? selects : current.selects,
+    dependents: dependents || current.dependents,
+    next: Math.min(fromIndex, current.next),
     ...(abortedSteps && { abortedSteps }),
   };
   state.graph.update(entry, { retry, notRetried: 0 });
@@ -104,7 +104,7 @@ interface Visit {
 
 /** Visits the next member for the retry of a workflow, and returns the cost in work units. */
 export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
-  const { tasks, graph } = context.state;
+  const { graph } = context.state;
   const { record } = entry;
   const retry = record.retry as WorkflowRetry;
   const workflow = entry.spec as WorkflowSpec;
@@ -128,12 +128,8 @@ export function retryNext(context: ApplyContext, entry: WorkflowEntry): number {
 
   if (isUnfinished) retryUnfinished(context, member as TaskEntry, node, visit);
   else if (member !== null) {
-    context.packBudget?.addFinished(member);
-    if (shouldReopen(member, visit)) {
-      const wasReopened = tryToReopen(context, member, visit, cost);
-      if (!wasReopened) notRetried++;
-    }
-    if (!tasks.has(id)) holdFollowers(context, member, visit.dependencies, cost);
+    const { wasRefused } = retryFinished(context, member, visit, cost);
+    if (wasRefused) notRetried++;
   }
 
   const retriesElements = graph.workflows.get(id)?.record.retry != null;
@@ -195,6 +191,17 @@ function startAfresh(context: ApplyContext, task: TaskEntry): void {
   dropHistory(context, task);
   changeTask(context, task, { suspension: null });
   requeue(context, task);
+}
+
+/** A finished member is reopened, or else stays finished and may have to hold its followers. */
+function retryFinished(context: ApplyContext, member: Task, visit: Visit, cost: Cost) {
+  context.packBudget?.addFinished(member);
+  let wasRefused = false;
+  if (shouldReopen(member, visit)) wasRefused = !tryToReopen(context, member, visit, cost);
+
+  const staysFinished = !context.state.tasks.has(member.id);
+  if (staysFinished) holdFollowers(context, member, visit.dependencies, cost);
+  return { wasRefused };
 }
 
 function shouldReopen(member: Task, visit: Visit): boolean {

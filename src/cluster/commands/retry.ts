@@ -91,10 +91,11 @@ function reopenOnRequest(context: ApplyContext, task: Task, choices: RetryChoice
   const rejection =
     checkKey(state, task) ??
     checkOverlap(state, task) ??
-    checkRetry(context, task, { units: 0 }, choices) ??
-    reopenParent(context, task, dependents);
+    checkRetry(context, task, { units: 0 }, choices);
   if (rejection !== null) return rejection;
 
+  const parentRejection = reopenParent(context, task, dependents);
+  if (parentRejection !== null) return parentRejection;
   retryFollowers(context, task, choices);
 
   // After an allowed failure (`allowFailure`), the dependents that have succeeded do not run again.

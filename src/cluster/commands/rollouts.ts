@@ -92,6 +92,7 @@ export function putWithPlaces(
   const before = state.services.byId.get(service.id)?.places ?? [];
   const places = findPlaces(state, { ...service, places: before }, added);
 
+  // The former nodes count as changed, unless their places turn out to be the same.
   const changed = new Set(before.map(({ nodeId }) => nodeId));
   for (const onNode of places) {
     if (isSame(onNode, state.services.placesOn(onNode.nodeId).get(service.id)))
@@ -146,7 +147,8 @@ function findDataNodes(service: Service, target: ServiceVersion, all: ObservedIn
   const stable = users.filter(({ instance }) => instance.version === service.stableVersion);
   const rank = (id: NodeId): number => {
     const there = stable.filter(({ nodeId }) => nodeId === id);
-    return Number(there.length > 0) + Number(there.some(({ state }) => state === 'healthy'));
+    if (there.some(({ state }) => state === 'healthy')) return 2;
+    return there.length > 0 ? 1 : 0;
   };
   const nodeIds = new Set([...service.dataNodeIds, ...users.map(({ nodeId }) => nodeId as NodeId)]);
   return [...nodeIds].sort((a, b) => rank(b) - rank(a));
@@ -305,7 +307,7 @@ export function failRollout(
   }
 
   // The rollback also removes the replicas that the update has added, because the rollout may have
-  // failed for lack of room for them.
+  // failed for lack of room for them. But it never scales the service back to zero.
   const replicas = target.settings.replicas || service.replicas;
   const restored = restoreVersion(context, { ...service, replicas }, target);
   putService(context, { ...restored, rollout: { ...rollout, state: 'rollingBack' } });

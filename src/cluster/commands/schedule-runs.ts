@@ -78,27 +78,15 @@ export function runSchedule(context: ApplyContext, command: CommandOf<'runSchedu
   if (spaceError !== null) return spaceError;
 
   const round = beginRound(existing, runs, nowMs);
-  const submitted: FullSpec[] = [];
   for (const run of runs) {
-    const action = prepareRun(context, round, run);
-    if (action === 'wait') round.waitingRuns.push(run.dueAt);
-    else if (action !== 'submit') skip(context, id, action);
-    else {
-      if (checkRunSpace(state, existing) !== null) break;
-      const result = submitRun(context, existing, run);
-      if ('code' in result) {
-        const reason = getSkipReason(result);
-        round.isRejected = reason === 'rejected';
-        if (round.isRejected) break;
-        skip(context, id, reason);
-      } else submitted.push(result);
-    }
+    round.stoppedBy = handleRun(context, round, run);
+    if (round.stoppedBy !== null) break;
     round.handledRuns++;
   }
 
   storeRound(context, round, command);
-  if (round.isRejected) retryLater(context, id, nextDueAt);
-  return { code: 'scheduleRun', submitted, revision: index };
+  if (round.stoppedBy === 'rejection') retryLater(context, id, nextDueAt);
+  return { code: 'scheduleRun', submitted: round.submitted, revision: index };
 }
 
 /** The progress of one `runSchedule` command through its runs. */
@@ -112,8 +100,9 @@ interface Round {
   readonly waitingRuns: number[];
   /** How many runs were submitted, skipped or added to `waitingRuns`. The others stay due. */
   handledRuns: number;
-  /** Whether the round has ended early, because a submit was rejected. */
-  isRejected: boolean;
+  readonly submitted: FullSpec[];
+  /** Why the round has ended before its last run was handled, or null. */
+  stoppedBy: 'fullState' | 'rejection' | null;
 }
 
 function beginRound(schedule: Schedule, runs: readonly ScheduledRun[], nowMs: number): Round {
@@ -121,7 +110,30 @@ function beginRound(schedule: Schedule, runs: readonly ScheduledRun[], nowMs: nu
   const wasMissed = runs.length > 1 || nowMs - (schedule.dueAt as number) > MISSED_AFTER_MS;
   const isSerial =
     wasMissed && catchesUpSerially(schedule) && waitingRuns.length < MAX_CATCH_UP_RUNS;
-  return { schedule, nowMs, isSerial, waitingRuns, handledRuns: 0, isRejected: false };
+  return { schedule, nowMs, isSerial, waitingRuns, handledRuns: 0, submitted: [], stoppedBy: null };
+}
+
+/** Submits a run, skips it or lets it wait. Returns null, or else why the run must stay due. */
+function handleRun(context: ApplyContext, round: Round, run: ScheduledRun): Round['stoppedBy'] {
+  const { schedule } = round;
+  const action = prepareRun(context, round, run);
+  if (action === 'wait') {
+    round.waitingRuns.push(run.dueAt);
+    return null;
+  }
+  if (action !== 'submit') {
+    skip(context, schedule.id, action);
+    return null;
+  }
+
+  if (checkRunSpace(context.state, schedule) !== null) return 'fullState';
+  const result = submitRun(context, schedule, run);
+  if ('code' in result) {
+    const reason = getSkipReason(result);
+    if (reason === 'rejected') return 'rejection';
+    skip(context, schedule.id, reason);
+  } else round.submitted.push(result);
+  return null;
 }
 
 export const catchesUpSerially = ({ catchUp, overlap }: ScheduleSpec): boolean =>
@@ -144,7 +156,7 @@ function prepareRun(
   if (isSerial) return 'wait';
   if (waitingRuns.length > 0 && overlap !== 'allow') return 'overlap';
 
-  const isBlocked = awaitKeylessRuns(context, schedule);
+  const isBlocked = replaceOrAwaitKeylessRuns(context, schedule);
   if (!isBlocked) return 'submit';
   return overlap === 'skip' ? 'overlap' : 'wait';
 }
@@ -156,15 +168,14 @@ function storeRound(
   { id, runs, missedRuns, nextDueAt }: CommandOf<'runSchedule'>,
 ): void {
   const { state, index } = context;
-  const { schedule, waitingRuns, handledRuns, isRejected } = round;
+  const { schedule, waitingRuns, handledRuns, stoppedBy } = round;
 
   // If the state was full, the leader plans the remaining runs again.
-  const ranOutOfSpace = handledRuns < runs.length && !isRejected;
-  const missed = ranOutOfSpace ? 0 : missedRuns;
+  const missed = stoppedBy === 'fullState' ? 0 : missedRuns;
   skip(context, id, getMissReason(schedule), missed);
 
   const dueAt = runs[handledRuns]?.dueAt ?? nextDueAt;
-  const isStillRejected = isRejected && handledRuns === 0;
+  const isStillRejected = stoppedBy === 'rejection' && handledRuns === 0;
   state.schedules.update(id, {
     missedUntil: findBacklogEnd(round, dueAt),
     dueAt,
@@ -208,10 +219,10 @@ function retryLater(
   let retryAt = nowMs + Math.min(MIN_RETRY_MS * 2 ** count, MAX_RETRY_MS);
   if (nextDueAt !== null && nextDueAt > nowMs) retryAt = Math.min(retryAt, nextDueAt);
 
-  const isKnown = schedule.recentOutcomes.at(-1) === 'rejected';
+  const isAlreadyListed = schedule.recentOutcomes.at(-1) === 'rejected';
   state.schedules.update(id, {
     rejection: { count: count + 1, retryAt },
-    recentOutcomes: isKnown ? schedule.recentOutcomes : appendOutcome(schedule, 'rejected'),
+    recentOutcomes: isAlreadyListed ? schedule.recentOutcomes : appendOutcome(schedule, 'rejected'),
     revision: index,
   });
 }
@@ -224,7 +235,7 @@ export function catchUpSchedule(
   const { state, index } = context;
   const existing = state.schedules.get(id);
   if (existing === undefined) return notFound(id);
-  if (getWaitingRun(existing) !== run.dueAt || awaitKeylessRuns(context, existing))
+  if (getWaitingRun(existing) !== run.dueAt || replaceOrAwaitKeylessRuns(context, existing))
     return changed(id);
 
   const result = submitRun(context, existing, run);
@@ -291,7 +302,7 @@ export function triggerSchedule(
   const outcome = submit(context, spec);
   if (outcome.code !== 'submitted') return outcome;
   // Cancel the replaced runs only now that the new run has been accepted.
-  awaitKeylessRuns(context, existing);
+  replaceOrAwaitKeylessRuns(context, existing);
   recordSubmit(context, id, taskId, existing.lastDueAt);
   return { code: 'scheduleRun', submitted: [spec], revision: context.index };
 }
@@ -307,7 +318,7 @@ function findKeylessRuns({ schedules }: ClusterState, schedule: Schedule): Task[
  * Makes the schedule wait for its keyless runs, and returns whether any is still unfinished. With
  * `overlap: replace`, those runs are cancelled first.
  */
-function awaitKeylessRuns(context: ApplyContext, schedule: Schedule): boolean {
+function replaceOrAwaitKeylessRuns(context: ApplyContext, schedule: Schedule): boolean {
   const { tasks, schedules } = context.state;
   const all = findKeylessRuns(context.state, schedule);
   if (all.length === 0) return false;

@@ -109,15 +109,13 @@ function withCurrent({ nowMs }: ClusterState, secret: Secret, version: number): 
 function replaceLostPins(context: ApplyContext, service: Service, given: readonly Secret[]): void {
   const pinning = listPinningVersions(context.state, service);
   const versions = service.versions.map((serviceVersion) => {
-    const lost = pinning.includes(serviceVersion)
-      ? listLostPins(context.state, serviceVersion)
-      : [];
-    const pins = given.flatMap(({ id, version }) => (lost.includes(id) ? [[id, version]] : []));
-    if (pins.length === 0) return serviceVersion;
-    return {
-      ...serviceVersion,
-      secrets: { ...serviceVersion.secrets, ...Object.fromEntries(pins) },
-    };
+    if (!pinning.includes(serviceVersion)) return serviceVersion;
+    const lostIds = listLostPins(context.state, serviceVersion);
+    const replacements = given.filter(({ id }) => lostIds.includes(id));
+    if (replacements.length === 0) return serviceVersion;
+
+    const newPins = Object.fromEntries(replacements.map(({ id, version }) => [id, version]));
+    return { ...serviceVersion, secrets: { ...serviceVersion.secrets, ...newPins } };
   });
 
   if (versions.some((version, index) => version !== service.versions[index]))

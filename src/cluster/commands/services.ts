@@ -295,16 +295,8 @@ function createGate(
 ): ServiceVersion['hold'] {
   const isMigrating = existing !== undefined && findBeforeRollout(state, existing) !== null;
   const mustWait = settings.dependsOn?.length || findUnresolved(state, { settings, template });
-  // If an old instance must stop before its replacement starts, a *preflight* task first checks
-  // that the node can run the new version.
   const needsPreflight =
-    existing !== undefined &&
-    observeAll(state, existing.id).some(
-      ({ instance, state: phase }) =>
-        phase !== 'pending' &&
-        phase !== 'failed' &&
-        stopsFirst({ settings, template }, getVersion(existing, instance.version)),
-    );
+    existing !== undefined && stopsInstanceFirst(state, existing, { settings, template });
 
   const needsGate = mustWait || template.beforeRollout || isMigrating || needsPreflight;
   if (!needsGate) return undefined;
@@ -313,6 +305,20 @@ function createGate(
   if (existing === undefined || existing.isRemoving) return { previous: null, taskId: null };
   const { hold: gate } = getVersion(existing);
   return { previous: gate ? gate.previous : existing.version, taskId: null };
+}
+
+/**
+ * Whether an old instance must stop before its replacement starts. If so, a *preflight* task first
+ * checks that the node can run the new version.
+ */
+function stopsInstanceFirst(
+  state: ClusterState,
+  service: Service,
+  next: Pick<Upsert, 'settings' | 'template'>,
+): boolean {
+  return observeAll(state, service.id)
+    .filter((observed) => observed.state !== 'pending' && observed.state !== 'failed')
+    .some(({ instance }) => stopsFirst(next, getVersion(service, instance.version)));
 }
 
 /**
@@ -337,7 +343,7 @@ export function withSettings(
 ): Service {
   const { state } = context;
   const { id, replicas } = settings;
-  const { rollout, dataNodeIds } = service;
+  const { rollout } = service;
   const versions = service.versions.map((version) => {
     if (version.number === service.version) return { ...version, settings };
     const isScaled = isScale && replicas !== null && version.settings.replicas !== null;
@@ -346,10 +352,7 @@ export function withSettings(
 
   // When a single-writer service is scaled down, it keeps the nodes whose instances are healthy.
   const isShrinking = (replicas ?? 0) < (service.replicas ?? 0);
-  const healthy = observeAll(state, id).filter(
-    (observed) => isShrinking && observed.state === 'healthy',
-  );
-  const serving = new Set(healthy.map(({ nodeId }) => nodeId));
+  const dataNodeIds = isShrinking ? sortHealthyFirst(state, service) : service.dataNodeIds;
 
   // Scaling to zero clears a failed rollout, so that later instances get a new chance.
   const clearsFailure = rollout.state === 'failed' && replicas === 0 && !hasFailedAtGate(service);
@@ -358,11 +361,17 @@ export function withSettings(
     ...service,
     ...settings,
     versions,
-    dataNodeIds: dataNodeIds.toSorted((a, b) => Number(serving.has(b)) - Number(serving.has(a))),
+    dataNodeIds,
     rollout: clearsFailure
       ? beginRollout(context, id)
       : { ...rollout, progressAt: Math.max(rollout.progressAt, state.nowMs) },
   };
+}
+
+function sortHealthyFirst(state: ClusterState, { id, dataNodeIds }: Service) {
+  const healthy = observeAll(state, id).filter((observed) => observed.state === 'healthy');
+  const serving = new Set(healthy.map(({ nodeId }) => nodeId));
+  return dataNodeIds.toSorted((a, b) => Number(serving.has(b)) - Number(serving.has(a)));
 }
 
 const NO_HISTORY = {

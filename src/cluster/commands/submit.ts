@@ -40,7 +40,7 @@ export function submit(context: ApplyContext, requested: FullSpec, callerId?: st
 }
 
 function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
-  const { state, index } = context;
+  const { state } = context;
   const spec = withQueueDefaults(state.queues, requested);
   const unfinished = state.tasks.get(spec.id);
   // A slot is the record of a finished task. `readTexts` loads an input that is only on disk.
@@ -56,7 +56,12 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
   if (state.graph.findReservation(spec.id) !== null)
     return { code: 'taskConflict', taskId: spec.id };
   if (spec.own.links !== null) return submitLinked(context, spec);
+  return submitSingle(context, spec);
+}
 
+/** Adds a task that has neither dependencies nor members. */
+function submitSingle(context: ApplyContext, spec: FullSpec): Outcome {
+  const { state, index } = context;
   const missed = checkDeadlines(context, spec);
   if (missed !== null) return missed;
   const bytes = specBytes(spec) + state.optionPool.getAddedBytes(spec.options);

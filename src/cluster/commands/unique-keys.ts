@@ -137,32 +137,33 @@ export function replaceRival(
   spec: TaskSpec,
   { task, taskId, holderId, state }: Rival,
 ): CarriedOver | null {
+  if (task === null) return null;
   const { tasks, nowMs } = context.state;
   const isCoalesced = spec.own.unique?.onConflict === 'coalesce';
   const isWorkflow = spec.options.kind === 'workflow';
   // A workflow is pending until it ends, so it counts as running once it has the key.
   const isRunning = isWorkflow ? taskId === holderId : state !== 'pending';
-  if (task === null) return null;
   const hasBegun = task.status.inProgress || (taskId === holderId && hasHistory(task));
   if (isCoalesced && (isRunning || hasBegun)) return null;
 
+  const replacedIds = isCoalesced ? [taskId] : new Set([taskId, holderId]);
   let backoffUntil: ClusterTime = 0;
-  for (const id of isCoalesced ? [taskId] : new Set([taskId, holderId])) {
+  for (const id of replacedIds) {
     const replaced = tasks.get(id) as TaskEntry;
     if (replaced.status.backoffUntil > nowMs) backoffUntil = replaced.status.backoffUntil;
     replace(context, replaced, spec.id);
   }
 
   const { postponedSeq } = task.status;
-  const inheritsPlace =
-    isCoalesced &&
-    !isWorkflow &&
-    spec.own.group === '' &&
-    !isInOrderedGroup(context.state.queues, spec);
-  if (inheritsPlace)
+  if (isCoalesced && mayInheritPlace(context, spec))
     return { status: { backoffUntil, inheritsSeq: true, postponedSeq }, queuedSeq: task.queuedSeq };
   return backoffUntil === 0 ? null : { status: { backoffUntil } };
 }
+
+const mayInheritPlace = ({ state }: ApplyContext, spec: TaskSpec): boolean =>
+  spec.options.kind !== 'workflow' &&
+  spec.own.group === '' &&
+  !isInOrderedGroup(state.queues, spec);
 
 /**
  * Replaces the rival, if there is one, and adds the task. If the task would be due later than

@@ -185,8 +185,9 @@ export function discard(context: ApplyContext, volume: Volume): void {
   if (deletingCount >= MAX_VOLUMES) {
     const [oldest] = [...volumes.byKey]
       .filter(([, { state }]) => state === 'deleting')
-      .sort(([keyA, a], [keyB, b]) => a.createdAt - b.createdAt || (keyA < keyB ? -1 : 1));
-    if (oldest !== undefined) volumes.remove(oldest[1]);
+      .sort(([keyA, a], [keyB, b]) => a.createdAt - b.createdAt || (keyA < keyB ? -1 : 1))
+      .map(([, record]) => record);
+    if (oldest !== undefined) volumes.remove(oldest);
   }
 
   putVolume(context, { ...volume, state: 'deleting' });
@@ -205,15 +206,19 @@ export function distrustVolumes(context: ApplyContext): void {
   for (const volume of [...state.volumes.byName.values()]) {
     if (volume.state === 'creating') state.volumes.remove(volume);
   }
+  cancelBackupTasks(context);
+}
 
-  // A restore in this state has probably ended long ago, and must not replace the data once more.
+/** A restore in a saved state has probably ended long ago, and must not replace the data again. */
+function cancelBackupTasks(context: ApplyContext): void {
+  const { state } = context;
   const taskIds = [...state.volumes.backups.values()].flatMap(({ taskId }) => taskId ?? []);
   for (const taskId of new Set(taskIds.sort()))
     cancel(context, taskId, 'the cluster was restored', { force: true });
   for (const name of [...state.volumes.backups.keys()].sort())
     cancelTest(context, name, 'the cluster was restored');
 
-  // After a salvage, the state may name a task whose record is lost.
+  // A state that was salvaged from a damaged disk may still name a task whose record is lost.
   const records = [...state.volumes.backups.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   for (const record of records) {
     if (record.taskId === null) continue;

@@ -173,18 +173,22 @@ const REASONS = {
 } as const;
 
 /**
- * The ending that a node gets from its dependencies. A failure outweighs a cancel, and a cancel
+ * The dependency because of which a node will never run. A failure outweighs a cancel, and a cancel
  * outweighs a skip.
  */
-function findEnding(node: GraphNode): ForcedEnding {
+function findDecisiveEdge(node: GraphNode): Edge {
   const { edges } = node;
-  const wanted = getWorstEdgeState(node);
-  const unmet = edges.filter((edge) => getEdgeState(edge) === wanted);
+  const worstState = getWorstEdgeState(node);
+  const unmet = edges.filter((edge) => getEdgeState(edge) === worstState);
   // If no edge is in that state, the task was to run only after a failure, and none has happened.
   const candidates = unmet.length > 0 ? unmet : edges.filter(({ on }) => needsFailure(on));
   const failed = candidates.find(({ target }) => target.end?.outcome === 'failed');
-  const { target, on } = failed ?? (candidates[0] as Edge);
+  return failed ?? (candidates[0] as Edge);
+}
 
+/** The ending that a node gets from its dependencies. */
+function findEnding(node: GraphNode): ForcedEnding {
+  const { target, on } = findDecisiveEdge(node);
   const { outcome, cause } = target.end as Ending;
   const because = cause === target.id ? '' : ` because of task ${cause}`;
   const what = `${target.id} ${REASONS[outcome]}${because}`;

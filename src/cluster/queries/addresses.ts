@@ -93,16 +93,16 @@ export function resolveReference(
   const findPort = (candidate?: InstanceTemplate) =>
     candidate?.ports.find((port) => port.name === reference.port && port.static);
   // A port that an update adds is known before that update starts.
-  const running = isOwn ? template : location?.template;
-  const source = findPort(running) ? running : getVersion(target).template;
-  const port = findPort(source);
-  if (!host || !source || !port?.static) return null;
+  const templateInUse = isOwn ? template : location?.template;
+  const targetTemplate = findPort(templateInUse) ? templateInUse : getVersion(target).template;
+  const port = findPort(targetTemplate);
+  if (!host || !targetTemplate || !port?.static) return null;
 
   const { application } = target;
   const sharesNetwork =
     application !== undefined &&
     application === user.application &&
-    [source, template].every(({ task }) => joinsNetwork(task.run));
+    [targetTemplate, template].every(({ task }) => joinsNetwork(task.run));
   // A container cannot reach the loopback address of its node.
   if (sharesNetwork && isLoopbackHost(host)) {
     const alias = toLocalName(application, target.id);
@@ -141,21 +141,32 @@ function withCurrentTexts(state: ClusterState, service: Service, nowMs: number):
 
   const versions = service.versions.map((version) => {
     if (!startable.includes(version.number)) return version;
-    let { references } = version;
-    for (const reference of version.template.addresses ?? []) {
-      const text = resolveReference(state, version, reference);
-      const last = references?.[reference.name];
-      if (text === null || text === last?.text) continue;
-      // A change of the service's own address outdates no instance, because each instance gets the
-      // address of its own node.
-      const changedAt = last === undefined || reference.service === service.id ? 0 : nowMs;
-      references = { ...references, [reference.name]: { text, changedAt } };
-    }
+    const references = resolveTexts(state, service, version, nowMs);
     return references && references !== version.references ? { ...version, references } : version;
   });
 
   const isSame = versions.every((version, index) => version === service.versions[index]);
   return isSame ? service : { ...service, versions };
+}
+
+/** The version's `references` with their current texts, or the same object if none has changed. */
+function resolveTexts(
+  state: ClusterState,
+  service: Service,
+  version: ServiceVersion,
+  nowMs: number,
+): ServiceVersion['references'] {
+  let { references } = version;
+  for (const reference of version.template.addresses ?? []) {
+    const text = resolveReference(state, version, reference);
+    const last = references?.[reference.name];
+    if (text === null || text === last?.text) continue;
+    // For its service's own address, each instance gets the address of its own node.
+    const outdatesInstances = last !== undefined && reference.service !== service.id;
+    const changedAt = outdatesInstances ? nowMs : 0;
+    references = { ...references, [reference.name]: { text, changedAt } };
+  }
+  return references;
 }
 
 /** When a reference has last changed since the instance was created, or null if none has. */

@@ -57,12 +57,14 @@ export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntr
   if (penalty === 0) return false;
 
   const rate = findOutlier(node, task);
-  const isClosed =
-    rate !== undefined &&
-    ((isSlowed(rate) && rate.pausedUntil !== 0) || isKeptAway(state, task, node, rate));
+  if (rate !== undefined) {
+    const isPausing = isSlowed(rate) && rate.pausedUntil !== 0;
+    if (isPausing || isKeptAway(state, task, node, rate)) return hasNodeBelow(state, task, penalty);
+  }
+
   // While an outlier is open to the task, only rejections make the task wait for another node.
   const rejectionPenalty = penalty & ~(OUTLIER | DEGRADED);
-  return hasNodeBelow(state, task, isClosed ? penalty : rejectionPenalty);
+  return hasNodeBelow(state, task, rejectionPenalty);
 }
 
 /** Whether a task that has failed stays off an outlier, even between its pauses. */
@@ -146,12 +148,12 @@ export const hasUntriedNode = (state: ClusterState, task: Task): boolean =>
 /** Whether another node that is no outlier is suitable for such tasks. */
 export const hasHealthyPeer = (state: ClusterState, task: Task, node: NodeEntry): boolean =>
   getCandidates(state, task).some((nodes) =>
-    some(nodes, (other) => other !== node && findOutlier(other, task) === undefined),
+    someNode(nodes, (other) => other !== node && findOutlier(other, task) === undefined),
   );
 
 export const hasOtherNode = (state: ClusterState, task: Task, node: NodeEntry): boolean =>
   getCandidates(state, task).some((nodes) =>
-    some(nodes, (other) => other !== node && couldRun(state, other, task)),
+    someNode(nodes, (other) => other !== node && couldRun(state, other, task)),
   );
 
 function getPenalty(task: AnyTask, node: NodeEntry): number {
@@ -178,7 +180,7 @@ const hasNodeBelow = (state: ClusterState, task: AnyTask, penalty: number): bool
   getCandidates(state, task).some(
     (nodes) =>
       (getPenalty(task, anyOf(nodes)) & ~HAS_REJECTED) < penalty &&
-      some(nodes, (node) => getPenalty(task, node) < penalty && couldRun(state, node, task)),
+      someNode(nodes, (node) => getPenalty(task, node) < penalty && couldRun(state, node, task)),
   );
 
 /** Whether the task fits once the node's jobs have ended. Its instances stay. */
@@ -190,7 +192,7 @@ const withResources = ({ run, options }: Requirements, resources: Resources): Re
   options: { ...options, resources },
 });
 
-function some(nodes: Set<NodeEntry>, test: (node: NodeEntry) => boolean): boolean {
+function someNode(nodes: Set<NodeEntry>, test: (node: NodeEntry) => boolean): boolean {
   for (const node of nodes) if (test(node)) return true;
   return false;
 }

@@ -4,7 +4,11 @@
  */
 
 import { formatStore, getOverdueMs } from '../../model/backups/store.js';
-import type { LastBackup, VolumeBackups } from '../../model/backups/volumes.js';
+import {
+  getDumpCommands,
+  type LastBackup,
+  type VolumeBackups,
+} from '../../model/backups/volumes.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import { asRunning, getVersion, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -69,27 +73,32 @@ export const listWritingServices = (state: ClusterState, name: string): Service[
  * to which its service writes.
  */
 export function listRestoredTogether(state: ClusterState, name: string, nodeId: NodeId): string[] {
-  const { services, volumes } = state;
+  const { volumes } = state;
   const sets = listColocatedVolumes(state);
 
   const isElsewhere = (other: string): boolean => {
     const volume = volumes.byName.get(other);
     if (volume === undefined) return false;
-    const hasLostIt = state.nodes.get(nodeId)?.volumes?.every(({ id }) => id !== volume.id);
-    return volume.nodeId !== nodeId || (volume.state === 'created' && hasLostIt === true);
+    if (volume.nodeId !== nodeId) return true;
+    const declared = state.nodes.get(nodeId)?.volumes;
+    const lacksDirectory = declared?.every(({ id }) => id !== volume.id) ?? false;
+    return volume.state === 'created' && lacksDirectory;
   };
 
   // The loop also visits the volumes that it adds.
   const group = new Set([name]);
   for (const member of group) {
-    for (const set of sets) {
-      if (set.includes(member)) for (const other of set.filter(isElsewhere)) group.add(other);
-    }
-    const { commands } = volumes.backups.get(member)?.policy || {};
-    const service = commands && services.byId.get(commands.service);
-    for (const other of service ? listWrittenBy(service) : []) group.add(other);
+    const colocated = sets.filter((set) => set.includes(member)).flat();
+    for (const other of colocated.filter(isElsewhere)) group.add(other);
+    for (const other of listReplacedByDump(state, member)) group.add(other);
   }
   return [name, ...[...group].slice(1).sort()];
+}
+
+function listReplacedByDump({ services, volumes }: ClusterState, name: string): string[] {
+  const commands = getDumpCommands(volumes.backups.get(name)?.policy);
+  const service = commands && services.byId.get(commands.service);
+  return service ? listWrittenBy(service) : [];
 }
 
 /** The sets of volumes that must share a node: one for each service, schedule or `singleNode`. */
@@ -167,7 +176,7 @@ export function isBackupOverdue(
   nowMs: ClusterTime,
 ): boolean {
   // A database that somebody has scaled to zero cannot make a dump, and its data does not change.
-  const { commands } = policy || {};
+  const commands = getDumpCommands(policy);
   if (commands && state.services.byId.get(commands.service)?.replicas === 0) return false;
   const createdAt = state.volumes.byName.get(name)?.createdAt ?? 0;
   return !!policy && nowMs - Math.max(sinceAt, createdAt) > getOverdueMs(policy.everyMs);

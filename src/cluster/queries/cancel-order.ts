@@ -168,8 +168,9 @@ export class CancelOrder {
    */
   #endsWithParent({ own: { links } }: TaskEntry): boolean {
     const { tasks } = this.#state;
-    const owner = links?.parent && tasks.get(links.parent)?.own.links?.owner;
-    const parent = owner && tasks.get(owner);
+    const workflowId = links?.parent;
+    const parentId = workflowId && tasks.get(workflowId)?.own.links?.owner;
+    const parent = parentId && tasks.get(parentId);
     return !!parent && this.together.has(parent) && !parent.status.cancelRequested;
   }
 
@@ -197,12 +198,7 @@ export class CancelOrder {
     const node = graph.nodes.get(task.id);
     const ids = [...this.#listDirectWaiterIds(task)];
     for (const { id } of node?.workflow?.members ?? []) ids.push(id);
-    // A workflow ends with its last member, so the workflow's waiters wait for this task too.
-    for (let entry = node?.parent; entry && !this.#listed.has(entry); entry = entry.node?.parent) {
-      this.#listed.add(entry);
-      for (const id of this.#listDirectWaiterIds(tasks.get(entry.record.id) as TaskEntry))
-        ids.push(id);
-    }
+    for (const id of this.#takeWorkflowWaiterIds(task)) ids.push(id);
     const waiters = ids.flatMap((id) => tasks.get(id) ?? []);
 
     // A waiter that is not selected will end with its selected workflow or parent. So that ancestor
@@ -213,6 +209,20 @@ export class CancelOrder {
       .flatMap((waiter) => this.#listAncestors(waiter))
       .filter((ancestor) => this.#selected.has(ancestor) && !ownLineage.includes(ancestor));
     return [...waiters, ...ancestors].sort((a, b) => b.queuedSeq - a.queuedSeq);
+  }
+
+  /**
+   * A workflow ends with its last member, so the workflow's waiters wait for its members too. Only
+   * the first member that asks gets them, because the search needs to visit them only once.
+   */
+  *#takeWorkflowWaiterIds(member: TaskEntry): Generator<TaskId> {
+    const { tasks, graph } = this.#state;
+    let workflow = graph.nodes.get(member.id)?.parent;
+    while (workflow && !this.#listed.has(workflow)) {
+      this.#listed.add(workflow);
+      yield* this.#listDirectWaiterIds(tasks.get(workflow.record.id) as TaskEntry);
+      workflow = workflow.node?.parent;
+    }
   }
 
   /** The workflows and parents above a task. */

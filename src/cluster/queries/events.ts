@@ -1,6 +1,7 @@
 /*
  * Searches and follows the event log. Events are stored in numbered *packs*, of which only the last
- * can grow. The log keeps some packs decoded, and *shares* those among its readers.
+ * can grow. The log keeps some packs decoded, and *shares* those among its readers. The `end` in a
+ * pack's header is the position at which the previous pack ends.
  */
 
 import { type Event, type EventPosition, getEventType, isBefore } from '../../model/event.js';
@@ -142,14 +143,17 @@ export class EventTail {
     const last = read.at(-1);
     if (last !== undefined && !isBefore(last, this.#position))
       this.#position = { revision: last.revision, index: last.index + 1 };
-    if (read.length < max && isComplete) {
-      this.#enter(this.#packNumber + 1);
-      // If the last pack was skipped unread, the position must still advance to its end.
-      const next = log.pack(this.#packNumber, this.#lookup);
-      const { end } = next === null ? log : readEventPackHeader(next);
-      if (isBefore(this.#position, end)) this.#position = end;
-    }
+    if (read.length < max && isComplete) this.#enterNextPack();
     return found;
+  }
+
+  #enterNextPack(): void {
+    const { log } = this;
+    this.#enter(this.#packNumber + 1);
+    // If the previous pack was skipped unread, the position must still advance to its end.
+    const pack = log.pack(this.#packNumber, this.#lookup);
+    const end = pack === null ? log.end : readEventPackHeader(pack).end;
+    if (isBefore(this.#position, end)) this.#position = end;
   }
 
   #readEvents(pack: Uint8Array, isComplete: boolean, max: number): readonly Event[] {

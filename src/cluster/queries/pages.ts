@@ -169,16 +169,16 @@ export function listFromIndex(
   newestFirst = false,
   read: TextReader = (task) => readTexts(state, task),
 ): Task[] | null {
-  const sign = newestFirst ? -1 : 1;
+  const precedes: SeqOrder = newestFirst ? (a, b) => a > b : (a, b) => a < b;
   const page: Task[] = [];
   if (limit <= 0 || (filter.state !== null && FINISHED.has(filter.state))) return page;
 
   const add = (task: Task): void => {
     const last = page[limit - 1];
-    const isBeforePage = (task.queuedSeq - from) * sign <= 0;
-    const isAfterPage = last !== undefined && (task.queuedSeq - last.queuedSeq) * sign >= 0;
+    const isBeforePage = !precedes(from, task.queuedSeq);
+    const isAfterPage = last !== undefined && !precedes(task.queuedSeq, last.queuedSeq);
     if (isBeforePage || isAfterPage || !matches(filter, task, read)) return;
-    insert(page, task, sign);
+    insertSorted(page, task, precedes);
     if (page.length > limit) page.pop();
   };
 
@@ -258,13 +258,15 @@ function hasHandler({ queues }: ClusterState, { handler, scope }: TaskQuery): bo
   return false;
 }
 
-/** Keeps the page sorted by submission: ascending if `sign` is 1, and descending if it is -1. */
-function insert(page: Task[], task: Task, sign: 1 | -1): void {
+/** Whether the task with the queuedSeq `a` is listed before the task with `b`. */
+type SeqOrder = (a: number, b: number) => boolean;
+
+function insertSorted(page: Task[], task: Task, precedes: SeqOrder): void {
   let low = 0;
   let high = page.length;
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (((page[middle] as Task).queuedSeq - task.queuedSeq) * sign < 0) low = middle + 1;
+    if (precedes((page[middle] as Task).queuedSeq, task.queuedSeq)) low = middle + 1;
     else high = middle;
   }
   page.splice(low, 0, task);

@@ -167,12 +167,10 @@ function listSites(
     const instances = byNode.get(nodeId) ?? [];
     const site = { nodeId, node: state.nodes.get(nodeId), before: stored.get(nodeId), instances };
     const occupied = count(instances, 'starting', 'healthy', 'unhealthy', 'unknown');
-    const requested = (site.before?.replicas ?? 0) + (additions.get(nodeId)?.length ?? 0);
-    const wanted = Math.max(
-      requested,
-      occupied + count(instances, 'pending'),
-      count(instances, 'failed'),
-    );
+    const storedOrAdded = (site.before?.replicas ?? 0) + (additions.get(nodeId)?.length ?? 0);
+    const occupiedSoon = occupied + count(instances, 'pending');
+    // These three may count the same replicas, so they are not added up.
+    const wanted = Math.max(storedOrAdded, occupiedSoon, count(instances, 'failed'));
 
     const fitting = needs.map((need) =>
       belongsOn(state, service, site, need) ? countFitting(service, site, need, wanted) : 0,
@@ -332,6 +330,7 @@ function toPlaces({ id }: Service, needs: readonly Need[], site: Site): ReplicaP
   const { nodeId, instances, fitting, occupied, vacant } = site;
   const wanted = occupied + Math.max(vacant, count(instances, 'pending'));
   const possible = Math.min(wanted, Math.max(...fitting));
+  // An occupied place stays even if its instance would no longer fit on the node.
   const replicas = Math.max(occupied, possible);
   if (replicas === 0) return null;
 

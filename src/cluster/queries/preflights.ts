@@ -144,8 +144,8 @@ export function listUncheckedNodes(state: ClusterState, service: Service): NodeI
 }
 
 /**
- * The preflight's task if it is unfinished, or null. A salvage may have ended the task without
- * updating the service.
+ * The preflight's task if it is unfinished, or null. In a state that was salvaged from a damaged
+ * disk, the task may have ended without an update of the service.
  */
 export function findPreflightTask(
   { tasks }: ClusterState,
@@ -183,25 +183,28 @@ export function planPreflights(
   isWaiting: boolean,
 ): PreflightChange | null {
   const { preflights = [], version } = service;
-  const missing = new Set(isWaiting ? [] : listRequiredNodes(state, service));
+  const required = new Set(isWaiting ? [] : listRequiredNodes(state, service));
 
-  const change: PreflightChange = { start: [], cancel: [], forget: [] };
+  const withoutPreflight = new Set(required);
+  const dueForRetry: NodeId[] = [];
+  const cancel: Preflight[] = [];
+  const forget: Preflight[] = [];
   let unfinished = 0;
   for (const preflight of preflights) {
-    const isRequired = missing.has(preflight.nodeId) && preflight.version === version;
-    missing.delete(preflight.nodeId);
+    const isRequired = required.has(preflight.nodeId) && preflight.version === version;
+    withoutPreflight.delete(preflight.nodeId);
 
     const task = findPreflightTask(state, service, preflight);
     if (task !== null) {
       unfinished++;
-      if (!isRequired && !task.status.cancelRequested) change.cancel.push(preflight);
-    } else if (!isWorthKeeping(service, preflight, isRequired)) change.forget.push(preflight);
-    else if (isRetryDue(preflight, nowMs)) change.start.push(preflight.nodeId);
+      if (!isRequired && !task.status.cancelRequested) cancel.push(preflight);
+    } else if (!isWorthKeeping(service, preflight, isRequired)) forget.push(preflight);
+    else if (isRetryDue(preflight, nowMs)) dueForRetry.push(preflight.nodeId);
   }
 
-  const start = [...change.start, ...missing].slice(0, MAX_UNFINISHED - unfinished);
-  const count = start.length + change.cancel.length + change.forget.length;
-  return count === 0 ? null : { ...change, start };
+  const start = [...dueForRetry, ...withoutPreflight].slice(0, MAX_UNFINISHED - unfinished);
+  const count = start.length + cancel.length + forget.length;
+  return count === 0 ? null : { start, cancel, forget };
 }
 
 /**

@@ -58,15 +58,20 @@ export function worksOnEveryNode(
   });
 }
 
+function splitAddress(address: string) {
+  const [host, port] = address.split(':');
+  return { host, port };
+}
+type Address = ReturnType<typeof splitAddress>;
+
 /** PERF: a template's files are searched once, not in each pass over the services. */
-const usedAddresses = new WeakMap<InstanceTemplate, string[][]>();
+const usedAddresses = new WeakMap<InstanceTemplate, Address[]>();
 
 /** The pairs of host and port that a container's command, variables and files name. */
-function listUsedAddresses(template: InstanceTemplate): string[][] {
+function listUsedAddresses(template: InstanceTemplate): Address[] {
   const { command, env } = template.task.run as ContainerRun;
   const found =
-    usedAddresses.get(template) ??
-    findAddresses([command, env, template.files]).map((address) => address.split(':'));
+    usedAddresses.get(template) ?? findAddresses([command, env, template.files]).map(splitAddress);
   usedAddresses.set(template, found);
   return found;
 }
@@ -87,7 +92,7 @@ export function listPrivateDependencies({ services }: ClusterState, service: Ser
     if (other?.application !== application || !other.places?.length) return false;
     const { task, ports } = getVersion(other).template;
     const name = toLocalName(application, id);
-    const isLocal = ([host, port]: string[]): boolean =>
+    const isLocal = ({ host, port }: Address): boolean =>
       host === name && !worksOnEveryNode({ ...other, ports }, port);
     return (
       joinsNetwork(task.run) &&

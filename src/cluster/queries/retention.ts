@@ -58,20 +58,22 @@ export function selectPurge(
   // As long as no slot is left out, `upTo` alone describes the selection.
   let isPrefix = head === findHead(finished, FIRST_SEQ, OR_NEWER);
 
-  for (
-    let packs = 0, groups = 0;
-    head !== null;
-    head = findHead(finished, head.last + 1, OR_NEWER)
-  ) {
-    if (slice.slots >= MAX_PURGED_TASKS || packs >= MAX_READ_PACKS || groups >= MAX_CHECKED_GROUPS)
-      return { ...slice, next: head.first };
-    groups += head.groups.length;
+  let readPacks = 0;
+  let checkedGroups = 0;
+  for (; head !== null; head = findHead(finished, head.last + 1, OR_NEWER)) {
+    const isSliceFull =
+      slice.slots >= MAX_PURGED_TASKS ||
+      readPacks >= MAX_READ_PACKS ||
+      checkedGroups >= MAX_CHECKED_GROUPS;
+    if (isSliceFull) return { ...slice, next: head.first };
+
+    checkedGroups += head.groups.length;
     if (!head.groups.some(isDue)) {
       isPrefix = false;
       continue;
     }
 
-    packs++;
+    readPacks++;
     const pack = readPack(finished, head.first, lookup);
     for (let seq = head.first; seq <= head.last; seq++) {
       const slot = new Slot(pack, seq - head.first);

@@ -93,8 +93,8 @@ export const STEPS: readonly Mutant[] = [
     'at-most-once-step-repeats',
     'an interrupted step with one attempt runs again',
     `${WORKER}/bodies.ts`,
-    'this.#replay.started.has(call.name)',
-    "this.#replay.started.has('')",
+    'this.#replay.startedSteps.has(call.name)',
+    "this.#replay.startedSteps.has('')",
     WIDE_REFERENCE,
   ),
 ];

@@ -177,8 +177,11 @@ export class CgroupLimits {
   /** Removes the pool as soon as its last group is gone. */
   close(): void {
     this.#closed = true;
-    // From now on every `#remove` also tries to remove the pool, even with no other directory.
-    this.#remove([]);
+    this.#removePoolIfEmpty();
+  }
+
+  #removePoolIfEmpty(): void {
+    for (const pool of this.#poolDirectories) removeGroup(pool);
   }
 
   get #poolDirectories(): string[] {
@@ -197,12 +200,16 @@ export class CgroupLimits {
       if (existsSync(directory)) continue;
       mkdirSync(directory);
       if (directory === pids) writeFileSync(join(pids, 'pids.max'), String(this.#maxPoolProcesses));
-      if (directory !== memory) continue;
-      this.#limitMemory(memory, this.maxMemoryMiB * 2 ** 20);
-      if (this.#version === 2)
-        writeFileSync(join(memory, 'cgroup.subtree_control'), this.#controllers);
-      else writeFileSync(join(memory, 'memory.use_hierarchy'), '1');
+      if (directory === memory) this.#setUpMemoryPool();
     }
+  }
+
+  #setUpMemoryPool(): void {
+    const { memory } = this.#pool;
+    this.#limitMemory(memory, this.maxMemoryMiB * 2 ** 20);
+    if (this.#version === 2)
+      writeFileSync(join(memory, 'cgroup.subtree_control'), this.#controllers);
+    else writeFileSync(join(memory, 'memory.use_hierarchy'), '1');
   }
 
   /** Version 1 does not record whose limit caused a kill, so a peak within 1% of it counts. */
@@ -260,9 +267,7 @@ export class CgroupLimits {
    */
   #remove(directories: readonly string[], { tries = REMOVE_TRIES, areOrphans = false } = {}): void {
     const remaining = directories.filter((directory) => !removeGroup(directory));
-    if (this.#closed) {
-      for (const pool of this.#poolDirectories) removeGroup(pool);
-    }
+    if (this.#closed) this.#removePoolIfEmpty();
 
     const isLeftToNextWorker = areOrphans && this.#closed;
     if (remaining.length === 0 || tries <= 1 || isLeftToNextWorker) return;

@@ -40,7 +40,9 @@ export class ProcessGroup implements ProcessLauncher {
   #child: ChildProcess | null = null;
   #events: ProgramEvents | null = null;
   /** The timer of `#checkGroup`, which begins to poll when the program has ended. */
-  #timer: Timer | null = null;
+  #pollTimer: Timer | null = null;
+  /** The program has ended, and has left other processes in its group. */
+  #hasLeftOrphans = false;
   #killed = false;
   #stopScope: Program['stopScope'];
   #input: Writable | null = null;
@@ -83,7 +85,7 @@ export class ProcessGroup implements ProcessLauncher {
       if (child.pid === undefined) return;
 
       this.#reaper.add(child.pid);
-      confine(child, program, events);
+      confineAndRelease(child, program, events);
       if (program.hasChannel) this.#openChannel(child, events);
       this.#watchExit(child, events);
     } catch (error) {
@@ -161,10 +163,7 @@ export class ProcessGroup implements ProcessLauncher {
 
       await sleep(this.#clock, ORPHAN_CHECK_MS);
       // Without `ps`, signal the whole group as soon as the program itself has ended.
-      roots = await listGroupRoots(group).catch(() => {
-        const hasProgramEnded = this.#timer !== null;
-        return hasProgramEnded ? [-group] : [];
-      });
+      roots = await listGroupRoots(group).catch(() => (this.#hasLeftOrphans ? [-group] : []));
     }
   }
 
@@ -180,7 +179,7 @@ export class ProcessGroup implements ProcessLauncher {
 
   close(): void {
     this.kill();
-    this.#timer?.cancel();
+    this.#pollTimer?.cancel();
     this.#closeEnds();
     this.#pipes.close();
   }
@@ -189,7 +188,8 @@ export class ProcessGroup implements ProcessLauncher {
   #checkGroup(events: ProgramEvents, sinceKillMs = 0): void {
     const pid = this.#child?.pid as number;
     if (hasProcesses(pid) && sinceKillMs < KILL_WAIT_MS) {
-      this.#timer = this.#clock.after(CHECK_MS, () =>
+      this.#hasLeftOrphans = true;
+      this.#pollTimer = this.#clock.after(CHECK_MS, () =>
         this.#checkGroup(events, this.#killed ? sinceKillMs + CHECK_MS : 0),
       );
       return;
@@ -216,7 +216,14 @@ function spawnStartScript(program: Program, ends: WriteEnds): ChildProcess {
   const { user, mergeOutput, hasChannel } = program;
   const stderr = mergeOutput ? ends.stdout : ends.stderr;
   const channel = hasChannel ? (['pipe', 'pipe'] as const) : [];
-  const descriptors = ['pipe', ends.stdout, 'ignore', 'pipe', stderr, ...channel] as const;
+  const descriptors = [
+    'pipe', // The line from `confineAndRelease`.
+    ends.stdout,
+    'ignore', // The script's own stderr.
+    'pipe', // REPORT_DESCRIPTOR
+    stderr,
+    ...channel,
+  ] as const;
   const { stdio, masked } = maskDescriptors(descriptors);
   const { command, environment } = withNoNewPrivileges(toStartCommand(program, masked), program);
 
@@ -257,7 +264,7 @@ function sendSignal(pid: number, signal: number): void {
  * Applies the limits to the start script, which waits on its stdin. A line lets the script run the
  * program, and the end of the input without a line makes it exit.
  */
-function confine(
+function confineAndRelease(
   { pid, stdin }: ChildProcess,
   { oomScoreAdj, groups }: Program,
   events: ProgramEvents,

@@ -145,7 +145,8 @@ function buildEnvironment(
 
 /**
  * Chooses a program's working directory. A program that runs as another user, or in a sandbox, does
- * not start in the worker's directory, so a relative path must be made absolute.
+ * not start in the worker's directory, so a relative path must be made absolute. Returns null for
+ * the default: the worker's directory or, for another user, the attempt's scratch directory.
  */
 export function chooseDirectory(
   cwd: string | null,

@@ -12,9 +12,9 @@ const GRACE_S = 5;
  * 2. At the end of its input, it signals each group. For `kill`, a negative number means a group.
  * 3. It checks each second whether any group is left (signal 0), and kills them after GRACE_S.
  */
-function createScript(kills: boolean): string {
-  const ignoreSignals = kills ? "trap '' TERM INT" : '';
-  const firstSignal = kills ? 'KILL' : 'TERM';
+function createScript(skipsGrace: boolean): string {
+  const ignoreSignals = skipsGrace ? "trap '' TERM INT" : '';
+  const firstSignal = skipsGrace ? 'KILL' : 'TERM';
   return `
 ${ignoreSignals}
 groups=' '
@@ -52,11 +52,11 @@ export class ProcessReaper {
   #hasWarned = false;
 
   /**
-   * Set `kills` for programs that survive SIGTERM and SIGINT. The reaper then ignores those signals
-   * too, and ends the programs with SIGKILL at once.
+   * Set `skipsGrace` for programs that survive SIGTERM and SIGINT. The reaper then ignores those
+   * signals too, and ends the programs with SIGKILL at once.
    */
-  constructor(logger: Logger, { kills = false } = {}) {
-    this.#script = createScript(kills);
+  constructor(logger: Logger, { skipsGrace = false } = {}) {
+    this.#script = createScript(skipsGrace);
     this.#logger = logger;
   }
 

@@ -89,15 +89,19 @@ export class ScratchWatch {
     if (sum(sizes.values()) <= Math.max(freeBytes, reserveBytes / 4))
       return Math.min(MAX_CHECK_MS, PAUSE_FACTOR * (this.#clock.nowMs() - startedAt));
 
+    this.#evictLargest(sizes, freeBytes, parent);
+    return MIN_CHECK_MS;
+  }
+
+  #evictLargest(sizes: Map<string, number>, freeBytes: number, parent: string): void {
     const [path, bytes] = findLargest(sizes);
     const evict = this.#byPath.get(path);
     // The program may have ended while the directories were measured.
-    if (evict === undefined) return MIN_CHECK_MS;
+    if (evict === undefined) return;
     this.#evictedBytes.set(path, bytes);
     evict(
       `its scratch directory took ${toMiB(bytes)} MiB, and left only ${toMiB(freeBytes)} MiB free in ${parent}`,
     );
-    return MIN_CHECK_MS;
   }
 }
 

@@ -28,28 +28,18 @@ const ORPHANS_GRACE_S = 5;
 /** How long to wait for `ready` from a new supervisor. */
 const READY_MS = 10_000;
 
-/** The Linux syscall numbers of prctl(2), which makes the supervisor a subreaper, and capset(2). */
-const SYSCALLS: { readonly [arch: string]: readonly [prctl: number, capset: number] } = {
-  x64: [157, 126],
-  arm64: [167, 91],
-  arm: [172, 185],
-  ia32: [172, 185],
-  ppc64: [171, 184],
-  s390x: [172, 185],
-  riscv64: [167, 91],
-  loong64: [167, 91],
-};
+type Syscall = 'prctl' | 'capset' | 'unshare' | 'mount';
 
-/** The numbers of unshare(2) and mount(2). */
-const MOUNT_SYSCALLS: { readonly [arch: string]: string } = {
-  x64: '272 165',
-  arm64: '97 40',
-  arm: '337 21',
-  ia32: '310 21',
-  ppc64: '282 21',
-  s390x: '303 21',
-  riscv64: '97 40',
-  loong64: '97 40',
+/** Perl makes these Linux system calls by number. prctl(2) makes the supervisor a subreaper. */
+const SYSCALLS: { readonly [arch: string]: Readonly<Record<Syscall, number>> } = {
+  x64: { prctl: 157, capset: 126, unshare: 272, mount: 165 },
+  arm64: { prctl: 167, capset: 91, unshare: 97, mount: 40 },
+  arm: { prctl: 172, capset: 185, unshare: 337, mount: 21 },
+  ia32: { prctl: 172, capset: 185, unshare: 310, mount: 21 },
+  ppc64: { prctl: 171, capset: 184, unshare: 282, mount: 21 },
+  s390x: { prctl: 172, capset: 185, unshare: 303, mount: 21 },
+  riscv64: { prctl: 167, capset: 91, unshare: 97, mount: 40 },
+  loong64: { prctl: 167, capset: 91, unshare: 97, mount: 40 },
 };
 
 /** Shares all mounts but /proc with the host, so that tasks can mount and no disk is kept busy. */
@@ -75,6 +65,11 @@ export interface SupervisorOptions {
   readonly clock: Clock;
 }
 
+interface ExpectedOutput {
+  readonly stream: OutputStream | 'channel';
+  bytes: number;
+}
+
 const NEWLINE = 0x0a;
 
 const fromHex = (hex = ''): string | undefined => Buffer.from(hex, 'hex').toString() || undefined;
@@ -94,7 +89,7 @@ export class Supervisor implements ProcessLauncher {
   /** The received part of an incomplete line. */
   #partialLine = '';
   /** The output that the last line has announced, and that is still missing. */
-  #expected: { readonly stream: OutputStream | 'channel'; bytes: number } | null = null;
+  #expected: ExpectedOutput | null = null;
   #finished = false;
   #hasProgramFailedToStart = false;
   #onReady: () => void = () => {};
@@ -233,25 +228,32 @@ export class Supervisor implements ProcessLauncher {
 
   #onData(chunk: Buffer): void {
     for (let offset = 0; offset < chunk.length; ) {
-      if (this.#expected !== null) {
-        const part = chunk.subarray(offset, offset + this.#expected.bytes);
-        if (this.#expected.stream === 'channel') this.#events?.onChannelData?.(part);
-        else this.#events?.output(this.#expected.stream, part);
-        this.#expected.bytes -= part.length;
-        offset += part.length;
-        if (this.#expected.bytes === 0) this.#expected = null;
-        continue;
-      }
-
-      const end = chunk.indexOf(NEWLINE, offset);
-      this.#partialLine += chunk.toString('latin1', offset, end < 0 ? chunk.length : end);
-      if (end < 0) return;
-
-      offset = end + 1;
-      const fields = this.#partialLine.split(' ');
-      this.#partialLine = '';
-      this.#onResponse(fields);
+      if (this.#expected === null) offset = this.#readLine(chunk, offset);
+      else offset = this.#readOutput(chunk, offset, this.#expected);
     }
+  }
+
+  /** Returns the offset of the first unread byte. */
+  #readLine(chunk: Buffer, offset: number): number {
+    const end = chunk.indexOf(NEWLINE, offset);
+    this.#partialLine += chunk.toString('latin1', offset, end < 0 ? chunk.length : end);
+    if (end < 0) return chunk.length;
+
+    const fields = this.#partialLine.split(' ');
+    this.#partialLine = '';
+    this.#onResponse(fields);
+    return end + 1;
+  }
+
+  /** Returns the offset of the first unread byte. */
+  #readOutput(chunk: Buffer, offset: number, expected: ExpectedOutput): number {
+    const part = chunk.subarray(offset, offset + expected.bytes);
+    if (expected.stream === 'channel') this.#events?.onChannelData?.(part);
+    else this.#events?.output(expected.stream, part);
+
+    expected.bytes -= part.length;
+    if (expected.bytes === 0) this.#expected = null;
+    return offset + part.length;
   }
 
   #onResponse([response, first, ...rest]: string[]): void {
@@ -320,7 +322,9 @@ function encodeProgram(program: Program): string {
   const { user, groups, readOnlyPaths = [], stopScope = 'all' } = program;
   const userIds = user === null ? [] : [user.uid, user.gid, ...user.groups];
   const needsBindCapability = program.bindsLowPorts && user !== null;
-  const bindSyscalls = needsBindCapability ? (SYSCALLS[process.arch] ?? []) : [];
+  const syscalls = SYSCALLS[process.arch];
+  const bindSyscalls = syscalls && needsBindCapability ? [syscalls.prctl, syscalls.capset] : [];
+  const mountSyscalls = syscalls ? [syscalls.unshare, syscalls.mount] : [];
   const variables = Object.entries(program.environment).map(([name, value]) => `${name}=${value}`);
 
   const fields = [
@@ -333,7 +337,7 @@ function encodeProgram(program: Program): string {
     bindSyscalls.join(' '),
     groups.length,
     ...groups,
-    MOUNT_SYSCALLS[process.arch] ?? '',
+    mountSyscalls.join(' '),
     readOnlyPaths.length,
     ...readOnlyPaths,
     variables.length,
@@ -353,7 +357,7 @@ function parseWaitStatus(status: number): ProgramExit {
 
 function buildCommand({ namespace, maxOpenFiles, prefix = [] }: SupervisorOptions): string[] {
   const linux = process.platform === 'linux';
-  const prctl = linux ? SYSCALLS[process.arch]?.[0] : 0;
+  const prctl = linux ? SYSCALLS[process.arch]?.prctl : 0;
   if (prctl === undefined)
     throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
 

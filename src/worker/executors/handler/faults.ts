@@ -14,7 +14,7 @@ import { getLastTick } from '../../connection/thread.js';
 import { type CodeOwner, getCurrentOwner } from './code-owner.js';
 
 /** A worker in this process. */
-interface ExitListener {
+interface FaultListener {
   /** Must be synchronous. `owner` is the attempt that caused the exit, `state` its outcome. */
   onProcessExit(
     owner: CodeOwner | null,
@@ -26,7 +26,7 @@ interface ExitListener {
   readonly onBlocked: ((owner: CodeOwner, error: Error) => void) | null;
 }
 
-const workers = new Set<ExitListener>();
+const workers = new Set<FaultListener>();
 /** Set while a blocked loop is being handled, so that `onExit` can name it as the cause. */
 let blockedError: Error | null = null;
 let isExiting = false;
@@ -40,7 +40,7 @@ let reportedTick: number | null = null;
  */
 export const installFaultHandlers = getProcessWide('installFaultHandlers', install);
 
-function install(worker: ExitListener): () => void {
+function install(worker: FaultListener): () => void {
   if (workers.size === 0) {
     // Our `exit` listener must run before the program's own listeners, because those may throw.
     process.on('uncaughtException', onUncaught).prependListener('exit', onExit);
@@ -62,19 +62,15 @@ function install(worker: ExitListener): () => void {
 function onUncaught(error: unknown): void {
   const attempt = getCurrentOwner();
   // An `exit` listener threw. Node.js would keep running, but all attempts are already reported.
-  if (isExiting) {
-    process.stderr.write(`${inspect(error)}\n`);
-    process.exit(1);
-  }
+  if (isExiting) crash(error);
 
-  if (attempt !== null) {
-    attempt.onUncaughtError(error);
-    return;
-  }
+  const hasApplicationListener = process.listenerCount('uncaughtException') > 1;
+  if (attempt !== null) attempt.onUncaughtError(error);
+  else if (!hasApplicationListener) crash(error);
+}
 
-  // A program with its own listener decides what happens. Otherwise the process ends as it would
-  // without this listener.
-  if (process.listenerCount('uncaughtException') > 1) return;
+/** Ends the process as Node.js would if nobody listened for uncaught errors. */
+function crash(error: unknown): never {
   process.stderr.write(`${inspect(error)}\n`);
   process.exit(1);
 }

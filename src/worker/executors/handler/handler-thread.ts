@@ -37,39 +37,38 @@ let running: RunningAttempt | null = null;
 const requests = new Map<number, (response: { value?: unknown; error?: string }) => void>();
 let lastRequest = 0;
 /** The announced length of the running attempt's history, and who is told of it. */
-let watched: { length: number; listener?: (length: number) => void } = { length: 0 };
+let historyWatch: { length: number; listener?: (length: number) => void } = { length: 0 };
 /** Whether the worker has begun to close, and who is told of it. */
 const closing: { hasBegun: boolean; listener?: (() => void) | undefined } = { hasBegun: false };
 
 /**
- * Returns a function that calls a hook in the main thread. The function works only during the
- * attempt `owner`, because code that outlives its attempt must not call the next attempt's hooks.
+ * Calls a hook in the main thread. This works only during the attempt `owner`, because code that
+ * outlives its attempt must not call the next attempt's hooks.
  */
-const forwardHook =
-  (owner: Assignment, hook: CalledHook) =>
-  (...args: unknown[]) =>
-    new Promise<never>((resolve, reject) => {
-      if (owner !== assignment) throw new Error('the attempt has ended');
-      const request = ++lastRequest;
-      requests.set(request, ({ value, error }) =>
-        error === undefined ? resolve(value as never) : reject(new Error(error)),
-      );
-      emit({ type: 'call', request, hook, args });
-    });
+function callHook(owner: Assignment, hook: CalledHook, args: unknown[]): Promise<never> {
+  return new Promise<never>((resolve, reject) => {
+    if (owner !== assignment) throw new Error('the attempt has ended');
+    const request = ++lastRequest;
+    requests.set(request, ({ value, error }) =>
+      error === undefined ? resolve(value as never) : reject(new Error(error)),
+    );
+    emit({ type: 'call', request, hook, args });
+  });
+}
 
 const forwardHistory = (owner: Assignment): HistoryPort => ({
-  write: forwardHook(owner, 'write'),
-  read: forwardHook(owner, 'read'),
-  readChildren: forwardHook(owner, 'readChildren'),
-  readFailedChildren: forwardHook(owner, 'readFailedChildren'),
-  admitRetry: forwardHook(owner, 'admitRetry'),
-  pauseTimeout: forwardHook(owner, 'pauseTimeout'),
-  restartTimeout: forwardHook(owner, 'restartTimeout'),
-  suspendAfterStop: forwardHook(owner, 'suspendAfterStop'),
+  write: (...args) => callHook(owner, 'write', args),
+  read: (...args) => callHook(owner, 'read', args),
+  readChildren: (...args) => callHook(owner, 'readChildren', args),
+  readFailedChildren: (...args) => callHook(owner, 'readFailedChildren', args),
+  admitRetry: (...args) => callHook(owner, 'admitRetry', args),
+  pauseTimeout: (...args) => callHook(owner, 'pauseTimeout', args),
+  restartTimeout: (...args) => callHook(owner, 'restartTimeout', args),
+  suspendAfterStop: (...args) => callHook(owner, 'suspendAfterStop', args),
   watch(listener) {
     if (owner !== assignment) return;
-    watched.listener = listener;
-    listener(watched.length);
+    historyWatch.listener = listener;
+    listener(historyWatch.length);
   },
   watchClosing(listener) {
     if (owner !== assignment) return;
@@ -107,8 +106,8 @@ function onCommand(executor: Executor, command: ThreadCommand): void {
       requests.delete(command.request);
       return;
     case 'historyGrown':
-      watched.length = command.length;
-      watched.listener?.(command.length);
+      historyWatch.length = command.length;
+      historyWatch.listener?.(command.length);
       return;
     case 'workerClosing':
       closing.hasBegun = true;
@@ -124,11 +123,13 @@ function startAttempt(
   command: Extract<ThreadCommand, { type: 'start' }>,
 ): void {
   assignment = command.assignment;
-  watched = { length: 0 };
+  historyWatch = { length: 0 };
   const hooks: ExecutorHooks = {
     progress: (...values) => emit({ type: 'progress', values }),
     output: new ForwardedOutput(),
-    readResults: assignment.hasResults ? forwardHook(assignment, 'readResults') : undefined,
+    readResults: assignment.hasResults
+      ? (...args) => callHook(command.assignment, 'readResults', args)
+      : undefined,
     resume: (...values) => emit({ type: 'resume', values }),
     openHistory: () => forwardHistory(command.assignment),
   };

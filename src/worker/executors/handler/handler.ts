@@ -4,8 +4,8 @@
  * error becomes the outcome. Two things complicate that:
  *
  * - A function cannot be killed. `stop` aborts the context's signal, and ends the attempt after a
- *   grace period even if the function is still running. So the end of the attempt (`#finished`)
- *   can come before the end of the function (`#settled`).
+ *   grace period even if the function is still running. So the end of the attempt (`#hasOutcome`)
+ *   can come before the end of the function (`#isRunOver`).
  * - If the handler uses steps or checkpoints, a `Steps` object decides when its run has ended
  *   (steps/steps.ts). For example, the task may be suspended while the function awaits a sleep.
  *
@@ -34,7 +34,7 @@ import {
   withInput,
 } from '../../../protocol/handlers.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../../shared/clock.js';
+import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import { decodeValue } from '../../../shared/payload.js';
 import {
@@ -70,6 +70,7 @@ import type { BatchSettings } from './batches/batched.js';
 import { Batcher } from './batches/batcher.js';
 import { ATTEMPT, type CodeOwner, runAs } from './code-owner.js';
 import { checkHandlers } from './describe.js';
+import { GracePeriod } from './grace-period.js';
 import {
   applyMiddleware,
   getMiddleware,
@@ -234,35 +235,30 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   /** When the attempt times out. Infinity if it has no timeout, or while the timeout is paused. */
   #timeoutAt: number;
   #resolve!: (outcome: ExecutionOutcome) => void;
-  /** The handler's function has been called. */
-  #hasRun = false;
-  /** The attempt has its outcome. */
-  #finished = false;
+  #wasHandlerCalled = false;
+  #hasOutcome = false;
   /** The run is over, as by a return or a suspension. The attempt may have ended before that. */
-  #settled = false;
-  /** Resolves the promise of `leftover`. */
-  #onSettled: (() => void) | null = null;
+  #isRunOver = false;
+  #resolveLeftover: (() => void) | null = null;
 
   #stopReason: StopReason | null = null;
   /** The handler's code has seen that its signal is aborted (abort.ts). */
   #noticedStop = false;
   #isWorkerClosing = false;
-  /** The controller of the context's signal. */
-  #controller: AbortController | null = null;
-  /** Set only while the stop timeout is running. */
-  #graceTimer: Timer | null = null;
-  /** When the stop timeout ends, on the monotonic clock. It is null until that timeout begins. */
-  #graceEndsAt: number | null = null;
+  #grace: GracePeriod | null = null;
   /** The attempt has been preempted, and has not been stopped for any other reason. */
   #isOnlyPreempted = false;
   /** The attempt is waiting for a batch whose call has not been asked to stop. */
   #awaitsBatch = false;
   /** The stop timeout that will begin when the attempt no longer waits for its batch. */
   #deferredGraceMs: number | null = null;
+
+  #contextController: AbortController | null = null;
   /** The controller for steps inside `nonCancellable`. A cancel does not abort its signal. */
-  #uncancelledController: AbortController | null = null;
+  #nonCancellableController: AbortController | null = null;
   /** Tells the attempt's batch about a stop. It is null unless the handler is batched. */
   #batchController: AbortController | null = null;
+
   readonly #handler: PreparedHandler;
   #steps: Steps | null = null;
   /** The input as the handler's schema has parsed it. It is stored when the first step begins. */
@@ -310,7 +306,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #run(input: unknown): void {
-    this.#hasRun = true;
+    this.#wasHandlerCalled = true;
     // Even checking whether the result is a promise can throw, because it can run the handler's
     // code through a getter, a proxy or a custom `then`.
     try {
@@ -352,7 +348,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     // Each halving of a large batch adds a listener.
     setMaxListeners(0, stopped);
 
-    const reason = this.#finished ? 'superseded' : this.#stopReason;
+    const reason = this.#hasOutcome ? 'superseded' : this.#stopReason;
     if (reason !== null) this.#batchController.abort(this.#stoppedError(reason));
 
     // A lost attempt raises `maxAttempts`. In that case, `maxStepAttempts` has the task's own
@@ -388,7 +384,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #endBatchWait(): void {
     this.#awaitsBatch = false;
-    if (this.#deferredGraceMs !== null && !this.#finished) this.#endWithin(this.#deferredGraceMs);
+    if (this.#deferredGraceMs !== null && !this.#hasOutcome) this.#endWithin(this.#deferredGraceMs);
   }
 
   get taskId(): string {
@@ -489,10 +485,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#steps = new Steps(this.#createStepsHost(), history);
 
     // The steps are created on first use, so tell them what has happened before.
-    if (this.#controller !== null)
-      this.#steps.cancelWatch.watch(this.#controller.signal, { isNew: false });
+    if (this.#contextController !== null)
+      this.#steps.cancelWatch.watch(this.#contextController.signal, { isNew: false });
     if (this.#parsedInput !== null) this.#steps.storeInput(this.#parsedInput);
-    const reason = this.#finished ? 'superseded' : this.#stopReason;
+    const reason = this.#hasOutcome ? 'superseded' : this.#stopReason;
     if (reason !== null) this.#steps.stop(reason);
     return this.#steps;
   }
@@ -509,12 +505,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       getSignal: (isCancellable) => this.getSignal(isCancellable),
       hasNoticedStop: () => this.#noticedStop,
       onCancel: (error) => {
-        // Asking for the signal creates its controller.
-        this.getSignal();
-        const controller = this.#controller as AbortController;
+        const controller = this.#getController(true);
         runAs(this, () => this.#getSteps().cancelWatch.abort(controller, error));
       },
-      hasMiddleware: () => this.#onSuspended !== null,
+      hasMiddleware: () => this.#hasMiddleware,
       isWorkerClosing: () => this.#isWorkerClosing,
       onIdleChanged: (isIdle) => this.onIdleChanged?.(isIdle),
       getTimeoutAt: () => this.#timeoutAt,
@@ -540,25 +534,33 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     return this.#stopReason === null || (mayRunToEnd(this.#stopReason) && !this.#noticedStop);
   }
 
+  get #hasMiddleware(): boolean {
+    return this.#onSuspended !== null;
+  }
+
   getSignal(isCancellable = true): AbortSignal {
-    const existing = isCancellable ? this.#controller : this.#uncancelledController;
-    if (existing !== null) return existing.signal;
+    return this.#getController(isCancellable).signal;
+  }
+
+  #getController(isCancellable: boolean): AbortController {
+    const existing = isCancellable ? this.#contextController : this.#nonCancellableController;
+    if (existing !== null) return existing;
 
     const controller = new AbortController();
     if (isCancellable) {
-      this.#controller = controller;
+      this.#contextController = controller;
       this.#steps?.cancelWatch.watch(controller.signal, { isNew: true });
     } else {
-      this.#uncancelledController = controller;
+      this.#nonCancellableController = controller;
     }
 
     if (this.#stopReason !== null) this.#abort(this.#stoppedError(this.#stopReason));
-    return controller.signal;
+    return controller;
   }
 
   /** Logs and progress are dropped after the attempt's end, and while a replay repeats them. */
   #admitOutput(): boolean {
-    if (this.#finished) return false;
+    if (this.#hasOutcome) return false;
     return this.#steps === null || this.#steps.admitOutput();
   }
 
@@ -576,7 +578,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   stop(reason: StopReason, graceMs: number, isWorkerClosing = false): void {
     this.#isWorkerClosing ||= isWorkerClosing;
     this.#steps?.stop(reason);
-    if (this.#finished) return;
+    if (this.#hasOutcome) return;
 
     if (this.#stopReason === null) {
       this.#stopReason = reason;
@@ -588,13 +590,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#isOnlyPreempted = reason === 'preempted';
 
     // Only a preempted attempt can be unfinished after its stop timeout.
-    const hasGraceEnded = this.#graceEndsAt !== null && this.#graceTimer === null;
-    // The call of a batch has to go on for the other items, so a stopped item is not stuck. After
-    // any other kind of stop, the worker or the cluster cannot wait for that call.
-    const canWait = reason === 'cancelled' || reason === 'timeout' || reason === 'deadline';
-
-    if (hasGraceEnded) this.#end(this.#stoppedOutcome());
-    else if (this.#awaitsBatch && canWait) this.#deferGrace(graceMs);
+    if (this.#grace?.hasEnded) this.#end(this.#stoppedOutcome());
+    else if (this.#awaitsBatch && canWaitForBatch(reason)) this.#deferGrace(graceMs);
     else this.#endWithin(graceMs);
   }
 
@@ -604,18 +601,12 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#hooks.progress(null, STOPPED_IN_BATCH);
   }
 
-  /** Begins the stop timeout. A later call can shorten that timeout, but never extends it. */
   #endWithin(graceMs: number): void {
-    const endsAt = this.#clock.nowMs() + graceMs;
-    if (this.#graceEndsAt !== null && endsAt >= this.#graceEndsAt) return;
-
-    this.#graceEndsAt = endsAt;
-    this.#graceTimer?.cancel();
-    this.#graceTimer = this.#clock.after(graceMs, () => this.#onGraceEnded(graceMs));
+    this.#grace ??= new GracePeriod(this.#clock);
+    this.#grace.endWithin(graceMs, () => this.#onGraceEnded(graceMs));
   }
 
   #onGraceEnded(graceMs: number): void {
-    this.#graceTimer = null;
     // From now on, the batch no longer explains why the attempt is still running.
     if (this.#deferredGraceMs !== null) this.#hooks.progress(null, null);
 
@@ -650,7 +641,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   onUncaughtError(error: unknown): void {
     if (isSuspension(error)) return;
 
-    if (this.#finished) {
+    if (this.#hasOutcome) {
       const { taskId, epoch } = this;
       const masked = new SecretMask(this.#resources.secrets).error(describeThrown(error));
       this.#logger.log(
@@ -675,7 +666,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const onNoticed = (): void => {
       this.#noticedStop = true;
     };
-    for (const controller of [this.#controller, this.#uncancelledController]) {
+    for (const controller of [this.#contextController, this.#nonCancellableController]) {
       if (controller !== null && peekReason(controller.signal) === undefined)
         runAs(this, () => abortAndWatch(controller, reason, onNoticed));
     }
@@ -683,26 +674,25 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   leftover(): Promise<void> | null {
-    if (this.#settled) return null;
+    if (this.#isRunOver) return null;
     return new Promise((resolve) => {
-      this.#onSettled = resolve;
+      this.#resolveLeftover = resolve;
     });
   }
 
   #onHandlerEnd(end: HandlerEnd): void {
     // With middleware, NEXT_SETTLED reports when the handler's own code has continued.
-    const hasMiddleware = this.#onSuspended !== null;
-    if (!hasMiddleware) this.#steps?.onContinued();
+    if (!this.#hasMiddleware) this.#steps?.onContinued();
 
     if (this.#steps === null) this.#onRunEnd(end);
     else this.#steps.onHandlerEnd(end);
   }
 
   #onRunEnd(end: RunEnd): void {
-    this.#settled = true;
-    this.#onSettled?.();
+    this.#isRunOver = true;
+    this.#resolveLeftover?.();
     if (end.type === 'stopped') this.#stopReason ??= end.reason;
-    if (!this.#finished) {
+    if (!this.#hasOutcome) {
       this.#checkTimeout();
       this.#end(this.#toOutcome(end));
     }
@@ -735,21 +725,27 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #end(outcome: ExecutionOutcome): void {
-    this.#finished = true;
-    this.#graceTimer?.cancel();
-    this.#graceTimer = null;
+    this.#hasOutcome = true;
+    this.#grace?.cancel();
     this.#resolve(withOutput(outcome, this.#hooks.output));
   }
 
   #stoppedOutcome(): ExecutionOutcome {
     const outcome = stoppedOutcome(this.#stopReason as StopReason, this.#assignment.timeout);
-    return this.#hasRun ? outcome : asUnstarted(outcome);
+    return this.#wasHandlerCalled ? outcome : asUnstarted(outcome);
   }
 
   #stoppedError(reason: StopReason): StoppedError {
     return new StoppedError(reason, formatStopReason(reason, this.#assignment.timeout));
   }
 }
+
+/**
+ * The call of a batch has to go on for the other items, so a stopped item is not stuck. After any
+ * other kind of stop, the worker or the cluster cannot wait for that call.
+ */
+const canWaitForBatch = (reason: StopReason): boolean =>
+  reason === 'cancelled' || reason === 'timeout' || reason === 'deadline';
 
 const isThenable = (value: unknown): value is PromiseLike<unknown> =>
   value !== null &&

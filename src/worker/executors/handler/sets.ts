@@ -73,21 +73,12 @@ export class HandlerSets implements Executor {
 
   /** Describes the handlers that are offered to the cluster. */
   get info(): HandlerInfo {
-    const newest = [...indexByName(this.#offered)];
-    // Merges one table of all sets. Each handler's entry comes from the newest set with that
-    // handler.
-    const collect = <Value>(read: (info: HandlerInfo) => Record<string, Value>) =>
-      Object.fromEntries(
-        newest
-          .filter(([name, { info }]) => Object.hasOwn(read(info), name))
-          .map(([name, { info }]) => [name, read(info)[name] as Value]),
-      );
-
+    const newest = indexByName(this.#offered);
     return {
-      names: newest.map(([name]) => name),
-      concurrency: collect((info) => info.concurrency),
-      schemas: collect((info) => info.schemas),
-      batchSizes: collect((info) => info.batchSizes ?? {}),
+      names: [...newest.keys()],
+      concurrency: mergeTables(newest, (info) => info.concurrency),
+      schemas: mergeTables(newest, (info) => info.schemas),
+      batchSizes: mergeTables(newest, (info) => info.batchSizes ?? {}),
     };
   }
 
@@ -126,5 +117,19 @@ export class HandlerSets implements Executor {
   }
 }
 
+/** Builds one table by handler name, taking each handler's entry from the table of its own set. */
+function mergeTables<Value>(
+  setsByName: ReadonlyMap<string, HandlerSet>,
+  getTable: (info: HandlerInfo) => Record<string, Value>,
+): Record<string, Value> {
+  const entries: [string, Value][] = [];
+  for (const [name, { info }] of setsByName) {
+    const table = getTable(info);
+    if (Object.hasOwn(table, name)) entries.push([name, table[name] as Value]);
+  }
+  return Object.fromEntries(entries);
+}
+
+/** Maps the name of each handler to the last of these sets that has the handler. */
 const indexByName = (sets: readonly HandlerSet[]): Map<string, HandlerSet> =>
   new Map(sets.flatMap((set) => set.info.names.map((name) => [name, set] as const)));

@@ -36,7 +36,7 @@ export interface BatchItem {
 
 type Run = BatchSettings['run'];
 
-/** Resolves when every item has its outcome. */
+/** Resolves when every item has its outcome. If there is no item to send, `run` is not called. */
 export async function sendBatch(run: Run, candidates: readonly BatchItem[]): Promise<void> {
   const items: BatchItem[] = [];
   for (const item of candidates) {

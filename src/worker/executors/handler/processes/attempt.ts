@@ -83,12 +83,12 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   /** The process has sent a request, such as `getCheckpoint`, that has not been answered yet. */
   #awaitsReply = false;
   #wasInterrupted = false;
-  /** Resolves the promise of `leftover`. */
-  #onCallEnd: (() => void) | null = null;
+  #hasSentStop = false;
+  #resolveLeftover: (() => void) | null = null;
   /** When the stop timeout ends, on the monotonic clock. Infinite until a stop is requested. */
-  #killAt = Number.POSITIVE_INFINITY;
-  /** Null until the first stop. It then waits for each further step of the stop in turn. */
-  #timer: Timer | null = null;
+  #graceEndsAt = Number.POSITIVE_INFINITY;
+  /** Waits for the next step of a stop. */
+  #stopTimer: Timer | null = null;
 
   constructor(
     process: HandlerProcess,
@@ -125,7 +125,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   leftover(): Promise<void> | null {
     if (this.#call === null) return null;
     return new Promise((resolve) => {
-      this.#onCallEnd = resolve;
+      this.#resolveLeftover = resolve;
     });
   }
 
@@ -260,54 +260,60 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   }
 
   #stopProcess(reason: StopReason, graceMs: number): void {
-    const killAt = this.#clock.nowMs() + graceMs;
-    if (this.#call === null || killAt >= this.#killAt) return;
+    const graceEndsAt = this.#clock.nowMs() + graceMs;
+    if (this.#call === null || graceEndsAt >= this.#graceEndsAt) return;
 
-    const { taskId, epoch } = this.#assignment;
-    const isFirst = this.#timer === null;
-    if (isFirst) this.#process.send({ type: 'stop', epoch, reason });
+    const isFirstStop = !this.#hasSentStop;
+    if (isFirstStop) this.#process.send({ type: 'stop', epoch: this.#assignment.epoch, reason });
+    this.#hasSentStop = true;
 
-    this.#killAt = killAt;
-    this.#timer?.cancel();
-    this.#timer = this.#clock.after(graceMs, () => {
-      const when = this.#process.slots > 1 ? ' when its other tasks have ended' : '';
-      const text = `${IGNORED_STOP.message}: killing its process${when}`;
-      this.#logger.log('warn', text, { taskId, epoch, reason, graceMs });
-
-      const mayInterrupt = this.#process.canInterrupt && INTERRUPTING_REASONS.includes(reason);
-      if (isFirst && mayInterrupt) this.#interrupt();
+    // A later stop that shortens the stop timeout leaves no time for an interrupt.
+    const mayInterrupt = isFirstStop && INTERRUPTING_REASONS.includes(reason);
+    this.#graceEndsAt = graceEndsAt;
+    this.#stopTimer?.cancel();
+    this.#stopTimer = this.#clock.after(graceMs, () => {
+      this.#warnOfIgnoredStop(reason, graceMs);
+      if (mayInterrupt && this.#process.canInterrupt) this.#interrupt();
       else this.#retire({ waitsForKill: reason === 'shutdown' });
     });
+  }
+
+  #warnOfIgnoredStop(reason: StopReason, graceMs: number): void {
+    const { taskId, epoch } = this.#assignment;
+    const when = this.#process.slots > 1 ? ' when its other tasks have ended' : '';
+    const text = `${IGNORED_STOP.message}: killing its process${when}`;
+    this.#logger.log('warn', text, { taskId, epoch, reason, graceMs });
   }
 
   #interrupt(): void {
     this.#wasInterrupted = true;
     this.#process.interrupt();
-    this.#timer = this.#clock.after(INTERRUPT_GRACE_MS, () => this.#retire());
+    this.#stopTimer = this.#clock.after(INTERRUPT_GRACE_MS, () => this.#retire());
+  }
+
+  #retire({ waitsForKill = false } = {}): void {
+    this.#stopTimer?.cancel();
+    this.#process.retire(this.#assignment.epoch);
+    this.#finishLater(waitsForKill);
   }
 
   /**
-   * Retires the process, and finishes the attempt after KILL_WAIT_MS even if the process is still
-   * there. A worker that is shutting down does not wait for a `leftover`, so with `waitsForKill`
-   * the outcome is held back until the process has been killed.
+   * Finishes the attempt after KILL_WAIT_MS, even if the process is still there. A worker that is
+   * shutting down does not wait for a `leftover`, so with `waitsForKill` the wait is repeated for
+   * as long as the process's other attempts delay the kill.
    */
-  #retire({ waitsForKill = false } = {}): void {
-    const giveUpLater = (): void => {
-      this.#timer = this.#clock.after(KILL_WAIT_MS, () => {
-        if (waitsForKill && !this.#process.isEnding) giveUpLater();
-        else this.#finishIfOutcomeKnown();
-      });
-    };
-    this.#timer?.cancel();
-    this.#process.retire(this.#assignment.epoch);
-    giveUpLater();
+  #finishLater(waitsForKill: boolean): void {
+    this.#stopTimer = this.#clock.after(KILL_WAIT_MS, () => {
+      if (waitsForKill && !this.#process.isEnding) this.#finishLater(waitsForKill);
+      else this.#finishIfOutcomeKnown();
+    });
   }
 
   #endCall(): void {
     this.#call = null;
-    this.#onCallEnd?.();
+    this.#resolveLeftover?.();
     this.#process.detach(this.#assignment.epoch);
-    this.#timer?.cancel();
+    this.#stopTimer?.cancel();
     this.#finishIfOutcomeKnown();
   }
 

@@ -56,7 +56,7 @@ interface Place {
 /** The reservations of a process. */
 interface Usage {
   /** The reservations that have not been released. */
-  held: number;
+  active: number;
   /** All reservations so far, including those whose attempts have ended. */
   total: number;
 }
@@ -85,15 +85,15 @@ export class ProcessPool implements Executor {
   /** unused: newer handlers have replaced these, so processes start only for a reservation. */
   #phase: 'serving' | 'unused' | 'closed' = 'serving';
   /** The number of processes that the cluster knows of. */
-  #offered: number;
-  /** Runs while fewer processes are ready than `#offered`, and then lowers the offer. */
-  #withdrawal: Timer | null = null;
+  #offeredProcesses: number;
+  /** Runs while fewer processes are ready than `#offeredProcesses`, and then lowers the offer. */
+  #withdrawalTimer: Timer | null = null;
 
   constructor(options: PoolOptions) {
     this.#options = options;
     // Our Python package survives SIGTERM, so the reaper must use SIGKILL if the worker dies.
-    this.#reaper = new ProcessReaper(options.logger, { kills: options.python !== null });
-    this.#offered = options.size;
+    this.#reaper = new ProcessReaper(options.logger, { skipsGrace: options.python !== null });
+    this.#offeredProcesses = options.size;
     this.#places = Array.from({ length: options.size }, () => ({
       process: null,
       predecessor: null,
@@ -111,15 +111,15 @@ export class ProcessPool implements Executor {
   readonly start = () => finishedAttempt(failure('an attempt in a process needs a reservation'));
 
   reserve(): Reservation {
-    let held: HandlerProcess | null = null;
+    let granted: HandlerProcess | null = null;
     let hasStarted = false;
     let grant!: (process: HandlerProcess | null) => void;
     const ready = new Promise<string | null>((resolve) => {
       grant = (process) => {
         this.#waiting.delete(grant);
-        held = process;
+        granted = process;
         if (process !== null) {
-          this.#getUsage(process).held++;
+          this.#getUsage(process).active++;
           this.#getUsage(process).total++;
         }
         resolve(process === null ? NOT_READY : null);
@@ -127,24 +127,24 @@ export class ProcessPool implements Executor {
     });
 
     if (this.#phase === 'unused') this.#phase = 'serving';
-    if (this.#offered === 0 || this.#phase === 'closed') grant(null);
+    if (this.#offeredProcesses === 0 || this.#phase === 'closed') grant(null);
     else this.#waiting.add(grant);
     this.#reconcile();
 
     return {
       ready,
       start: (assignment, hooks, resources) => {
-        const process = held as HandlerProcess;
+        const process = granted as HandlerProcess;
         hasStarted = true;
         return new ProcessAttempt(process, assignment, hooks, resources, this.#options);
       },
       release: () => {
         this.#waiting.delete(grant);
-        if (held !== null) {
-          this.#getUsage(held).held--;
-          if (!hasStarted) this.#getUsage(held).total--;
+        if (granted !== null) {
+          this.#getUsage(granted).active--;
+          if (!hasStarted) this.#getUsage(granted).total--;
         }
-        held = null;
+        granted = null;
         this.#reconcile();
       },
     };
@@ -154,7 +154,7 @@ export class ProcessPool implements Executor {
   endIdle(): void {
     if (this.#phase === 'serving') this.#phase = 'unused';
     // An unused pool offers its full size, or no reservation would ever start it again.
-    this.#offered = this.#options.size;
+    this.#offeredProcesses = this.#options.size;
     this.#reconcile();
   }
 
@@ -162,7 +162,7 @@ export class ProcessPool implements Executor {
   async close(): Promise<void> {
     this.#phase = 'closed';
     this.#load.reject(new Error('was still being loaded when the worker stopped'));
-    this.#withdrawal?.cancel();
+    this.#withdrawalTimer?.cancel();
     for (const grant of this.#waiting) grant(null);
     for (const { timer } of this.#places) timer?.cancel();
 
@@ -210,7 +210,7 @@ export class ProcessPool implements Executor {
   }
 
   #endIfIdle(process: HandlerProcess): void {
-    if (this.#getUsage(process).held === 0) process.end();
+    if (this.#getUsage(process).active === 0) process.end();
   }
 
   #getUsage(process: HandlerProcess): Usage {
@@ -228,7 +228,7 @@ export class ProcessPool implements Executor {
     let mostFree = 0;
     for (const { process } of this.#places) {
       if (process === null || !process.isReady || this.#isSpent(process)) continue;
-      const free = process.slots - this.#getUsage(process).held;
+      const free = process.slots - this.#getUsage(process).active;
       if (free > mostFree) {
         emptiest = process;
         mostFree = free;
@@ -254,17 +254,17 @@ export class ProcessPool implements Executor {
     const ready = this.#isNeeded
       ? this.#places.filter(({ process }) => this.#isOffered(process)).length
       : size;
-    const isLess = ready < this.#offered;
+    const isLess = ready < this.#offeredProcesses;
     if (isLess && decrease === 'later') {
-      this.#withdrawal ??= clock.after(WITHDRAW_MS, () => this.#updateOffer('now'));
+      this.#withdrawalTimer ??= clock.after(WITHDRAW_MS, () => this.#updateOffer('now'));
       return;
     }
 
-    this.#withdrawal?.cancel();
-    this.#withdrawal = null;
-    if (ready === this.#offered) return;
+    this.#withdrawalTimer?.cancel();
+    this.#withdrawalTimer = null;
+    if (ready === this.#offeredProcesses) return;
 
-    this.#offered = ready;
+    this.#offeredProcesses = ready;
     onChange();
     if (isLess) {
       for (const grant of this.#waiting) grant(null);
@@ -277,7 +277,7 @@ export class ProcessPool implements Executor {
       onReady: (ready) => this.#onReady(ready),
       onRetired: () => this.#reconcile(),
     });
-    this.#usage.set(process, { held: 0, total: 0 });
+    this.#usage.set(process, { active: 0, total: 0 });
     place.process = process;
     void process.ended.then((cause) => this.#onEnded(place, process, cause));
   }
@@ -304,7 +304,7 @@ export class ProcessPool implements Executor {
 
     const limits = new Map(Object.entries(concurrency));
     const getLimit = (name: string) =>
-      Math.min(this.#offered * slots, limits.get(name) ?? MAX_CONCURRENCY);
+      Math.min(this.#offeredProcesses * slots, limits.get(name) ?? MAX_CONCURRENCY);
     this.#load.resolve({
       names,
       schemas: {},
@@ -318,7 +318,7 @@ export class ProcessPool implements Executor {
   }
 
   #onEnded(place: Place, process: HandlerProcess, { message }: Error): void {
-    const { file, clock, logger } = this.#options;
+    const { file, logger } = this.#options;
     const hasSuccessor = place.predecessor === process;
     if (hasSuccessor) place.predecessor = null;
     else place.process = null;
@@ -339,22 +339,23 @@ export class ProcessPool implements Executor {
           error: message,
         });
     } else {
-      place.pauseMs = Math.min(MAX_RESTART_MS, Math.max(MIN_RESTART_MS, 2 * place.pauseMs));
-      logger.log(
-        'error',
-        'a process for handlers ended before its first task, and is started again after a pause',
-        {
-          file,
-          pauseMs: place.pauseMs,
-          error: message,
-        },
-      );
-      place.timer = clock.after(place.pauseMs, () => {
-        place.timer = null;
-        this.#reconcile();
-      });
+      this.#pauseBeforeRestart(place, message);
     }
 
     this.#reconcile();
+  }
+
+  #pauseBeforeRestart(place: Place, error: string): void {
+    const { file, clock, logger } = this.#options;
+    place.pauseMs = Math.min(MAX_RESTART_MS, Math.max(MIN_RESTART_MS, 2 * place.pauseMs));
+    logger.log(
+      'error',
+      'a process for handlers ended before its first task, and is started again after a pause',
+      { file, pauseMs: place.pauseMs, error },
+    );
+    place.timer = clock.after(place.pauseMs, () => {
+      place.timer = null;
+      this.#reconcile();
+    });
   }
 }

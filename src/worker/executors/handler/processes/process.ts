@@ -203,7 +203,7 @@ export class HandlerProcess {
   }
 
   async #run(): Promise<void> {
-    const { file, python, createLauncher } = this.#options;
+    const { python, createLauncher } = this.#options;
     // Let the worker's constructor finish first. It may still move the worker's process into the
     // control group that child processes must inherit.
     await Promise.resolve();
@@ -216,28 +216,8 @@ export class HandlerProcess {
       // Do not await anything between here and the launch. If the worker dies, the supervisor
       // removes this directory, but it learns of the directory only at the launch.
       scratch = mkdtempSync(resolve(tmpdir(), 'quorate-handlers-'));
-      // The Python sources must be real files, because the processes of `multiprocessing` import
-      // them again.
-      for (const [path, text] of Object.entries(python?.files ?? {})) {
-        mkdirSync(dirname(join(scratch, path)), { recursive: true });
-        writeFileSync(join(scratch, path), text);
-      }
-
-      await this.#launch(this.#launcher, {
-        // -u also turns off the buffers of C's stdio, so output cannot reach a later task's log.
-        argv:
-          python === null
-            ? [file]
-            : [python.interpreter, '-u', join(scratch, 'quorate-main.py'), file],
-        environment: omitTokens(process.env),
-        cwd: null,
-        scratch,
-        user: null,
-        oomScoreAdj: oomScoreAdjFor(0),
-        mergeOutput: false,
-        groups: [],
-        hasChannel: true,
-      });
+      if (python !== null) writePythonSources(scratch, python.files);
+      await this.#launch(this.#launcher, toProgram(this.#options, scratch));
     } finally {
       if (scratch !== null) await rm(scratch, { recursive: true, force: true }).catch(() => {});
       this.#launcher?.close();
@@ -247,7 +227,7 @@ export class HandlerProcess {
 
   #launch(launcher: ProcessLauncher, program: Program): Promise<void> {
     // Even after an exit, the kill is needed: it records the cause, and ends the descendants.
-    const onExit = (text: string): void => this.kill(processError('processExited', text));
+    const killWithCause = (text: string): void => this.kill(processError('processExited', text));
     let hasBrokenProtocol = false;
 
     return new Promise((onEmpty) =>
@@ -269,13 +249,13 @@ export class HandlerProcess {
           const hint = this.#options.python
             ? '. Name the interpreter with --python, or the option python'
             : '';
-          onExit(`${explainStartError(program, failure).error}${hint}`);
+          killWithCause(`${explainStartError(program, failure).error}${hint}`);
         },
         onInterrupted() {},
-        onExit: (exit) => onExit(`the handler's process ${describeExit(exit)}`),
+        onExit: (exit) => killWithCause(`the handler's process ${describeExit(exit)}`),
         onEmpty,
         onLost(reason) {
-          onExit(`the supervisor of the handler's process has ended (${reason})`);
+          killWithCause(`the supervisor of the handler's process has ended (${reason})`);
           onEmpty();
         },
       }),
@@ -313,6 +293,30 @@ export class HandlerProcess {
     if (!this.#hasLoaded) this.#startOutput = (this.#startOutput + text).slice(-MAX_START_CHARS);
     if (text.trim() !== '') logger.log('info', text.trimEnd(), { file, stream });
   }
+}
+
+/** The sources must be real files, because the processes of `multiprocessing` import them again. */
+function writePythonSources(scratch: string, files: Readonly<Record<string, string>>): void {
+  for (const [path, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(scratch, path)), { recursive: true });
+    writeFileSync(join(scratch, path), text);
+  }
+}
+
+function toProgram({ file, python }: ProcessOptions, scratch: string): Program {
+  return {
+    // -u also turns off the buffers of C's stdio, so output cannot reach a later task's log.
+    argv:
+      python === null ? [file] : [python.interpreter, '-u', join(scratch, 'quorate-main.py'), file],
+    environment: omitTokens(process.env),
+    cwd: null,
+    scratch,
+    user: null,
+    oomScoreAdj: oomScoreAdjFor(0),
+    mergeOutput: false,
+    groups: [],
+    hasChannel: true,
+  };
 }
 
 function describeExit({ code, signal }: ProgramExit): string {

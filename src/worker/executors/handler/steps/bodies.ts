@@ -107,7 +107,7 @@ export class Bodies {
    * pod. The last retry would then fail the step for good, although another worker could finish it.
    */
   #isLeftToOthers(call: Call): boolean {
-    if (!this.#isWorkerClosing || this.#replay.timedOut.has(call.name)) return false;
+    if (!this.#isWorkerClosing || this.#replay.timedOutSteps.has(call.name)) return false;
     const { attempt, policy } = this.#getTry(call);
     return attempt > 1 && attempt >= policy.maxAttempts;
   }
@@ -117,17 +117,19 @@ export class Bodies {
   }
 
   /**
-   * For a run that times out now: the names of the steps that lose a try. Returns null if the
-   * timeout is outside the steps, and so uses an attempt of the task. With an empty list, the
-   * timeout costs neither a try nor an attempt. `isWriting` means that entries are being stored.
+   * Whether a timeout would now fall within the steps, and so would not use an attempt of the task.
+   * `isWriting` means that entries are being stored.
    */
-  listTimedOut(isWriting: boolean): string[] | null {
-    if (!this.isRunning) {
-      const hasOpenStep = [...this.#run.open.values()].some(({ step }) => step !== null);
-      const isBetweenSteps = this.#hasFinishedStep && (isWriting || hasOpenStep);
-      return this.isInBackoff || isBetweenSteps ? [] : null;
-    }
+  isWithinSteps(isWriting: boolean): boolean {
+    if (this.isRunning || this.isInBackoff) return true;
 
+    const hasOpenStep = [...this.#run.open.values()].some(({ step }) => step !== null);
+    const isBetweenSteps = this.#hasFinishedStep && (isWriting || hasOpenStep);
+    return isBetweenSteps;
+  }
+
+  /** The names of the steps that lose a try if the run times out now. */
+  listTimedOut(): string[] {
     // If earlier steps have used a part of the timeout, a running step is not to blame and keeps
     // its try. But a step with a single try must never be repeated.
     return [...this.#running]
@@ -185,26 +187,26 @@ export class Bodies {
 
   #startTry(call: Call, step: Step): void {
     const needsStartNote = step.policy.isAtMostOnce && !this.#starting.has(call);
-    const wasInterrupted = needsStartNote && this.#replay.started.has(call.name);
+    const wasInterrupted = needsStartNote && this.#replay.startedSteps.has(call.name);
 
-    // A try of an earlier run has ended without an outcome, and must first be counted as failed.
-    if (wasInterrupted || this.#replay.timedOut.has(call.name)) {
-      this.due.delete(call);
-      const error = wasInterrupted ? toInterruption(call) : this.#toTimeout(call);
-      this.#run.append(call, this.#describeFailedTry(call, error));
-      return;
-    }
-
-    if (needsStartNote) {
+    if (wasInterrupted) {
+      this.#failEarlierTry(call, toInterruption(call));
+    } else if (this.#replay.timedOutSteps.has(call.name)) {
+      this.#failEarlierTry(call, this.#toTimeout(call));
+    } else if (needsStartNote) {
       this.#starting.add(call);
       this.#run.note({ type: 'started' }, call.name);
-      return;
+    } else if (!this.#run.hasUnstoredNotes()) {
+      this.due.delete(call);
+      this.#starting.delete(call);
+      void step.context.runInAsyncScope(() => this.#runBody(call, step));
     }
-    if (this.#run.hasUnstoredNotes()) return;
+  }
 
+  /** A try of an earlier run has ended without an outcome, and must first be counted as failed. */
+  #failEarlierTry(call: Call, error: Error): void {
     this.due.delete(call);
-    this.#starting.delete(call);
-    void step.context.runInAsyncScope(() => this.#runBody(call, step));
+    this.#run.append(call, this.#describeFailedTry(call, error));
   }
 
   #toTimeout({ name }: Call): Error {

@@ -203,7 +203,7 @@ export class HistorySync {
    * Later chunks would leave a gap in the stream, and the step's value would make the gap final.
    */
   #followsLostChunks(item: Item): boolean {
-    const isStepValue = 'kind' in item && item.kind === 'step';
+    const isStepValue = isEntry(item) && item.kind === 'step';
     return (isSegment(item) || isStepValue) && this.hasLostChunks(item.name);
   }
 
@@ -212,6 +212,7 @@ export class HistorySync {
   }
 }
 
+const isEntry = (item: Item): item is NewEntry => 'kind' in item;
 const isSegment = (item: Item): item is Segment => 'chunks' in item;
 
 function toWrite(seq: number, queued: readonly Queued[]): HistoryWrite<ChildRequest[]> {
@@ -220,7 +221,7 @@ function toWrite(seq: number, queued: readonly Queued[]): HistoryWrite<ChildRequ
   const segments: Segment[] = [];
   for (const { item } of queued) {
     if (isSegment(item)) segments.push(item);
-    else if ('kind' in item) entries.push(item);
+    else if (isEntry(item)) entries.push(item);
     else values.set(item.name, item);
   }
 

@@ -119,14 +119,14 @@ export class Replay {
    */
   readonly cursors = new Map<string, number>();
   /** The names of the at-most-once steps whose try may have begun, and has no stored end. */
-  readonly started = new Set<string>();
+  readonly startedSteps = new Set<string>();
   /** The names of the steps whose last try has timed out, and has not been counted yet. */
-  readonly timedOut = new Set<string>();
+  readonly timedOutSteps = new Set<string>();
   /**
    * The stored error, if the handler has read a part of a step's value that JSON could not hold.
    * Every run fails with that error until the task is retried.
    */
-  unreadable: SerializedValue | null = null;
+  lostPartError: SerializedValue | null = null;
   /**
    * The index of the last `restart` or `cursor` note, or -1. After such a note, the handler may
    * skip earlier steps even though no deploy has changed its code.
@@ -238,7 +238,7 @@ export class Replay {
 
     // A step fails after it has succeeded if the handler reads a part that its value has lost.
     const failsAfterSuccess = entry.kind === 'failure' && call.outcome?.entry.kind === 'step';
-    if (failsAfterSuccess) this.unreadable = entry.payload ?? null;
+    if (failsAfterSuccess) this.lostPartError = entry.payload ?? null;
 
     if (entry.fingerprint === HAS_PARTS) call.parts = this.#parts.get(entry.name);
     call.outcome = { entry, index };
@@ -260,8 +260,8 @@ export class Replay {
   }
 
   #endTry(name: string): void {
-    this.started.delete(name);
-    this.timedOut.delete(name);
+    this.startedSteps.delete(name);
+    this.timedOutSteps.delete(name);
   }
 
   #addNote(entry: HistoryEntry, index: number): StoredCall | null {
@@ -294,13 +294,13 @@ export class Replay {
         this.awaitedMs = Math.max(this.awaitedMs, note.ms);
         return null;
       case 'started':
-        this.started.add(name);
+        this.startedSteps.add(name);
         return null;
       case 'notStarted':
-        this.started.delete(name);
+        this.startedSteps.delete(name);
         return null;
       case 'timedOut':
-        for (const step of note.steps) this.timedOut.add(step);
+        for (const step of note.steps) this.timedOutSteps.add(step);
         return null;
       case 'openAtCancel':
         this.openAtCancel.set(note.index, new Set(note.steps));

@@ -168,8 +168,8 @@ export class Steps {
     );
 
     // If an earlier run has ended in `#onLostPartRead`, this run fails with the same error.
-    const { unreadable } = this.#replay;
-    if (unreadable !== null) this.#abort(this.#answers.restoreError(unreadable));
+    const { lostPartError } = this.#replay;
+    if (lostPartError !== null) this.#abort(this.#answers.restoreError(lostPartError));
   }
 
   // The functions of the handler's context.
@@ -217,10 +217,8 @@ export class Steps {
 
   runChildren(name: string, tasks: readonly ChildTask[]) {
     return this.#call('children', name, (call, isNew) => {
-      const children = isNew ? encodeChildren(name, tasks, this.#mask) : [];
-      const fingerprint = fingerprintChildren(tasks);
       if (!isNew) {
-        if (fingerprint !== this.#replay.calls.get(call.key)?.fingerprint)
+        if (fingerprintChildren(tasks) !== this.#replay.calls.get(call.key)?.fingerprint)
           throw codedError(
             'stepMismatch',
             `children '${name}' were started with other handlers or inputs, or in another order: compute their list in a step, or give new children a new name`,
@@ -228,6 +226,8 @@ export class Steps {
         return;
       }
 
+      const children = encodeChildren(name, tasks, this.#mask);
+      const fingerprint = fingerprintChildren(tasks);
       const isEmptyList = fingerprint === undefined;
       if (isEmptyList) this.#writer.append(call, toEntry({ type: 'noChildren' }));
       else this.#writer.append(call, { kind: 'children', children, fingerprint });
@@ -403,35 +403,37 @@ export class Steps {
 
   /** Stops starting the bodies of steps. The handler can continue in another attempt. */
   stop(reason: StopReason): void {
-    const isUnderWay = !this.#phase.isAborted && !this.#phase.hasEnded;
-    if (this.#phase.stop === null) {
-      let isTimeoutInStep = false;
-      if (isUnderWay) isTimeoutInStep = this.#suspendIfFree(reason);
-      this.#phase.stop = { reason, isTimeoutInStep };
-    }
-
+    if (this.#phase.stop === null) this.#onFirstStop(reason);
     if (reason === 'superseded') this.#sync.close();
     this.#schedule();
   }
 
-  /**
-   * Turns a stop into a suspension if the stop must not cost the task an attempt. Returns whether
-   * the stop is a timeout inside the steps.
-   */
-  #suspendIfFree(reason: StopReason): boolean {
-    const suspend = () => void this.#host.port.suspendAfterStop().catch(() => {});
+  /** Records the stop. A stop that must not cost the task an attempt becomes a suspension. */
+  #onFirstStop(reason: StopReason): void {
+    if (this.#phase.isAborted || this.#phase.hasEnded) {
+      this.#phase.stop = { reason, isTimeoutInStep: false };
+      return;
+    }
+
     const { isInBackoff, isRunning, leavesRetry } = this.#bodies;
     const onlyAwaitsRetry = isInBackoff || (leavesRetry && !isRunning);
-    if (stoppedState(reason) === 'released' && onlyAwaitsRetry) suspend();
+    if (stoppedState(reason) === 'released' && onlyAwaitsRetry) this.#suspendAfterStop();
 
-    const steps = reason === 'timeout' ? this.#bodies.listTimedOut(this.#sync.isBusy) : null;
-    if (steps === null) return false;
+    const isTimeoutInStep = reason === 'timeout' && this.#bodies.isWithinSteps(this.#sync.isBusy);
+    if (isTimeoutInStep) this.#noteTimeoutAndSuspend();
+    this.#phase.stop = { reason, isTimeoutInStep };
+  }
 
+  #noteTimeoutAndSuspend(): void {
+    const steps = this.#bodies.listTimedOut();
     const entry = { ...toEntry({ type: 'timedOut', steps }), name: 'timedOut' };
     this.#sync.write(entry, (isStored) => {
-      if (isStored) suspend();
+      if (isStored) this.#suspendAfterStop();
     });
-    return true;
+  }
+
+  #suspendAfterStop(): void {
+    this.#host.port.suspendAfterStop().catch(() => {});
   }
 
   /**
@@ -522,16 +524,11 @@ export class Steps {
           `'${name}' is stored as ${stored.kind}, and is now called as ${kind}: give it a new name`,
         );
 
-      const isCancellable = this.#scope === null;
-      const seen = this.#answers.seen;
-      const call: Call = { kind, name, key, isCancellable, seen, step: null, ...createAnswer() };
-      // A wait can fail while the handler is awaiting a step, and only be awaited later. That must
-      // not count as an unhandled rejection.
-      if (kind !== 'step') call.answer.catch(() => {});
+      const call = this.#createCall(kind, name, key);
 
       // After a cancel, the history still answers the calls that it has stored as cancellable.
       const isNew = stored === undefined;
-      const isCancelled = isCancellable && this.#phase.isCancelled;
+      const isCancelled = call.isCancellable && this.#phase.isCancelled;
       if (isCancelled && (isNew || stored.nonCancellable)) {
         this.#answers.rejectAsCancelled(call);
       } else {
@@ -548,6 +545,16 @@ export class Steps {
     } catch (error) {
       return this.#refuse(name, error, leaveUnanswered);
     }
+  }
+
+  #createCall(kind: CallKind, name: string, key: string): Call {
+    const isCancellable = this.#scope === null;
+    const seen = this.#answers.seen;
+    const call: Call = { kind, name, key, isCancellable, seen, step: null, ...createAnswer() };
+    // A wait can fail while the handler is awaiting a step, and only be awaited later. That must
+    // not count as an unhandled rejection.
+    if (kind !== 'step') call.answer.catch(() => {});
+    return call;
   }
 
   #requireOutsideBody(name: string): void {

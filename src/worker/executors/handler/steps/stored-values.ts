@@ -166,7 +166,14 @@ class ValueSplitter {
     }
     this.#parents.pop();
 
-    // JSON also loses whatever is inherited or not enumerable.
+    this.#collectHiddenNames(object, json, lost);
+    this.#addLoss(object, lost);
+    return json;
+  }
+
+  /** Adds to `lost` the properties that JSON never sees: inherited, not enumerable, or symbols. */
+  #collectHiddenNames(object: Fields, json: Fields, lost: string[]): void {
+    const isArray = Array.isArray(object);
     const isLongArray =
       isArray && object.constructor === Array && object.length > MAX_SEARCHED_ITEMS;
     const ownNames = isLongArray ? [] : Object.getOwnPropertyNames(object);
@@ -182,9 +189,6 @@ class ValueSplitter {
         if (symbol in object) lost.push(name);
       }
     }
-
-    this.#addLoss(object, lost);
-    return json;
   }
 
   /** JSON cannot hold a cycle, a function or a symbol. */

@@ -88,22 +88,27 @@ function ignoreUnhandledSuspensions(): void {
   const { emit } = process;
   const ignored = new WeakSet<object>();
   process.emit = function (this: unknown, event: string, ...values: object[]): boolean {
-    // The first argument is a promise for `rejectionHandled`, and an error for the other two
-    // events.
-    const [first, promise] = values as [object, object?];
-    if (event === 'rejectionHandled' && ignored.has(first)) return true;
-
-    const isError = event === 'unhandledRejection' || event === 'uncaughtException';
-    const owner = event === 'unhandledRejection' ? getCurrentOwner() : null;
-    if (owner?.hasRejectedSteps) {
-      // A `catch` may have replaced the suspension with another error, which the attempt only logs.
-      owner.onUncaughtError(first);
-    } else {
-      const isUnhandledSuspension = isError && isSuspension(first);
-      if (!isUnhandledSuspension) return Reflect.apply(emit, this, [event, ...values]);
+    if (event === 'unhandledRejection') {
+      const [error, promise] = values;
+      if (absorbRejection(error)) {
+        if (typeof promise === 'object') ignored.add(promise);
+        return true;
+      }
     }
+    if (event === 'uncaughtException' && isSuspension(values[0])) return true;
+    // Node.js would warn if a rejection that was ignored above is handled later.
+    if (event === 'rejectionHandled' && ignored.has(values[0] as object)) return true;
 
-    if (typeof promise === 'object') ignored.add(promise);
-    return true;
+    return Reflect.apply(emit, this, [event, ...values]);
   } as typeof emit;
+}
+
+/** Returns true if a suspension has caused this rejection, so the application must not see it. */
+function absorbRejection(error: unknown): boolean {
+  const owner = getCurrentOwner();
+  if (!owner?.hasRejectedSteps) return isSuspension(error);
+
+  // A `catch` may have replaced the suspension with another error, which the attempt only logs.
+  owner.onUncaughtError(error);
+  return true;
 }

@@ -27,7 +27,7 @@ export interface ExecutorSet {
   readonly executors: Executors;
   /** How the processes of programs are tracked. It resolves with null if no programs run here. */
   readonly isolation: Promise<Isolation | null>;
-  /** Programs are held to the memory and CPU that they asked for. */
+  /** Whether programs are held to the memory and CPU that they asked for. */
   readonly limits: boolean;
   /** The memory limit of all programs together, or null if there is none. */
   readonly maxMemoryMiB: number | null;
@@ -60,8 +60,7 @@ function checkExecutorOptions({
 }: WorkerOptions): void {
   if (!Number.isInteger(maxProcesses) || maxProcesses < 1)
     throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
-  // This throws for an invalid grant.
-  toPolicy(containers);
+  if (typeof containers === 'object') containers.grants?.forEach(requireValidGrant);
   if (exec) rejectOnWindows('exec', 'programs');
   if (containers) rejectOnWindows('containers', 'containers');
 }
@@ -145,14 +144,15 @@ function resolveExecUser(
   return user;
 }
 
-/** Throws RangeError for an invalid grant. */
+function requireValidGrant(text: string): string {
+  const grant = parseGrant(text);
+  if (grant === null) throw new RangeError(`containers.grants: ${GRANT_ADVICE}, got ${text}`);
+  return grant;
+}
+
 function toPolicy(containers: WorkerOptions['containers']): ContainerPolicy {
   if (typeof containers !== 'object') return ALLOW_ALL;
-  const grants = (containers.grants ?? []).map((text) => {
-    const grant = parseGrant(text);
-    if (grant === null) throw new RangeError(`containers.grants: ${GRANT_ADVICE}, got ${text}`);
-    return grant;
-  });
+  const grants = (containers.grants ?? []).map(requireValidGrant);
   return { ...containers, grants };
 }
 

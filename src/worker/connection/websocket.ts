@@ -88,25 +88,19 @@ export const createDialer =
   };
 
 function createNodeTokenDialer(token: NodeToken): Dial {
-  return (address, events, cluster) =>
-    openWith(token.authorize(address), address, events, (authorization) =>
-      open(
-        address,
-        cluster,
-        { authorization },
-        {
-          ...events,
-          onRejected: (code) => token.onRejected(authorization, code),
-          // A proxy that is restarting may present a default certificate. So for a worker that has
-          // registered before, an untrusted certificate is not a permanent error.
-          onClosed: (reason, error) =>
-            events.onClosed(
-              reason,
-              cluster !== null && error?.code === 'certificateUntrusted' ? undefined : error,
-            ),
-        },
-      ),
-    );
+  return (address, events, cluster) => {
+    // A proxy that is restarting may present a default certificate. So for a worker that has
+    // registered before, an untrusted certificate is not a permanent error.
+    const onClosed: DialEvents['onClosed'] = (reason, permanentError) => {
+      const mayPass = cluster !== null && permanentError?.code === 'certificateUntrusted';
+      events.onClosed(reason, mayPass ? undefined : permanentError);
+    };
+
+    return openWith(token.authorize(address), address, events, (authorization) => {
+      const onRejected = (code: Problem['code']) => token.onRejected(authorization, code);
+      return open(address, cluster, { authorization }, { ...events, onRejected, onClosed });
+    });
+  };
 }
 
 /** A socket that connects when the worker has its credential. */
@@ -117,19 +111,18 @@ function openWith<Credential>(
   connect: (credential: Credential) => Socket,
 ): Socket {
   let socket: Socket | null = null;
-  let isClosed = false;
-  const close = (error: Error): void => {
-    if (!isClosed && socket === null) reportFailure(events, error, address);
-    isClosed = true;
-    socket?.close();
+  let hasFailed = false;
+  const fail = (error: Error): void => {
+    if (!hasFailed) reportFailure(events, error, address);
+    hasFailed = true;
   };
 
   credential.then((obtained) => {
-    if (!isClosed) socket = connect(obtained);
-  }, close);
+    if (!hasFailed) socket = connect(obtained);
+  }, fail);
   return {
     send: (text, written) => socket?.send(text, written),
-    close: () => close(new Error('no credential in time')),
+    close: () => (socket === null ? fail(new Error('no credential in time')) : socket.close()),
   };
 }
 

@@ -64,6 +64,10 @@ export function describeThrown(thrown: unknown): ErrorReport {
   return { error: summarize(chain), errors };
 }
 
+/** The HTTP library `got` gives its errors an empty object as their cause. */
+const isEmptyCause = (cause: unknown, { message, status }: SerializedError): boolean =>
+  !isError(cause) && message === PLAIN_OBJECT && status === undefined;
+
 function readChain(thrown: unknown): SerializedError[] {
   const chain: SerializedError[] = [];
   let remainingMembers = MAX_MEMBERS;
@@ -74,12 +78,10 @@ function readChain(thrown: unknown): SerializedError[] {
       remainingMembers -= members.length;
 
       const error = serialize(next);
-      // The HTTP library `got` gives its errors an empty object as their cause.
-      const isEmpty =
-        !isError(next) && error.message === PLAIN_OBJECT && error.status === undefined;
       if (chain.length === 0 && !isError(next))
         chain.push({ ...error, message: `the handler threw ${error.message}` });
-      else if (!isEmpty) chain.push(members.length === 0 ? error : { ...error, members });
+      else if (!isEmptyCause(next, error))
+        chain.push(members.length === 0 ? error : { ...error, members });
 
       next = isError(next) ? next.cause : undefined;
     } while (next !== undefined && chain.length < MAX_CHAIN_LENGTH);
@@ -165,8 +167,9 @@ const ERROR_FIELDS = ['name', 'type', 'code', 'error', 'reason', 'message'];
 
 function formatValue(value: unknown): string {
   const text = safeString(value);
+  if (text !== PLAIN_OBJECT) return text;
   try {
-    const fields = text === PLAIN_OBJECT ? JSON.stringify(value, ERROR_FIELDS) : '{}';
+    const fields = JSON.stringify(value, ERROR_FIELDS);
     // JSON.stringify returns undefined if the value's toJSON does.
     return fields === undefined || fields === '{}' ? text : fields;
   } catch {

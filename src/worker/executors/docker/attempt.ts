@@ -181,6 +181,10 @@ export class ContainerAttempt implements RunningAttempt {
   detach(): void {
     this.#isFinished = true;
     this.#preparing.abort();
+    this.#stopWatching();
+  }
+
+  #stopWatching(): void {
     this.#watching.abort();
     this.#killTimer?.cancel();
     this.#output.close();
@@ -189,8 +193,11 @@ export class ContainerAttempt implements RunningAttempt {
 
   stop(reason: StopReason, graceMs: number): void {
     // A container that has ended by itself keeps its outcome.
-    if (this.#hasExited && !OUTCOME_COMES_FIRST.includes(reason)) this.#lateStopReason ??= reason;
-    if (this.#isFinished || this.#hasExited) return;
+    if (this.#hasExited) {
+      if (!OUTCOME_COMES_FIRST.includes(reason)) this.#lateStopReason ??= reason;
+      return;
+    }
+    if (this.#isFinished) return;
 
     this.#stopReason ??= reason;
     this.#preparing.abort();
@@ -253,7 +260,7 @@ export class ContainerAttempt implements RunningAttempt {
 
   async #requestStop(): Promise<void> {
     if (this.#id === null) return;
-    this.#ignoresStop ??= this.#prepareStop(this.#id);
+    this.#ignoresStop ??= this.#checkAndMarkStop(this.#id);
     await this.#ignoresStop;
 
     const remainingSeconds = Math.max(
@@ -268,7 +275,7 @@ export class ContainerAttempt implements RunningAttempt {
    * that may adopt it. Returns true if the program ignores the signal, so that its exit code
    * counts.
    */
-  async #prepareStop(id: string): Promise<boolean> {
+  async #checkAndMarkStop(id: string): Promise<boolean> {
     const { docker, containerName, stopMark } = this.#context;
     // The program was already interrupted before this worker process adopted it.
     if (stopMark === 'interrupted') return false;
@@ -283,10 +290,7 @@ export class ContainerAttempt implements RunningAttempt {
   #finish(outcome: ExecutionOutcome): void {
     if (this.#isFinished) return;
     this.#isFinished = true;
-    this.#watching.abort();
-    this.#killTimer?.cancel();
-    this.#output.close();
-    this.#restartWatch.close();
+    this.#stopWatching();
     this.#resolve(this.#mayHaveRun ? outcome : asUnstarted(outcome));
   }
 
@@ -370,38 +374,46 @@ export class ContainerAttempt implements RunningAttempt {
   /** Drives the container from its current state to its exit. Throws the engine's errors. */
   async #continue(): Promise<ExecutionOutcome> {
     const { docker, isRestart } = this.#context;
-    let state: ContainerState['Status'] = 'created';
-    if (this.#id !== null) {
-      await this.#restartWatch.begin(this.#id);
-      state = (await docker.inspect(this.#id)).State.Status;
-      this.#exitedUnobserved = state === 'exited';
-    }
-
-    const needsStart = state === 'created';
-    if (needsStart && this.#stopReason === null) {
-      // Docker records a start only after the program has begun to run. If the engine died between
-      // those two steps, the container looks new, and starting it again would run the program twice
-      // in one attempt.
-      if (this.#mayHaveRun)
-        return createOutcome('released', {
-          ...this.#hooks.output.result(),
-          error: 'the engine stopped responding during the start, so the container may have run',
-        });
-      await this.#prepare();
-    }
-
     const id = this.#id;
-    const isStoppedBeforeStart = needsStart && this.#stopReason !== null;
-    if (id === null || isStoppedBeforeStart) return this.#stoppedOutcome();
+    if (id === null) return this.#runFromBeginning();
 
-    // A preflight and a restore of files need a container, but never start it.
-    const { preflight } = this.#assignment;
-    if (preflight) return checkCreated(docker, id, this.#run, preflight);
-    if (this.#context.restoredFiles) return createOutcome('succeeded', {});
+    await this.#restartWatch.begin(id);
+    const state = (await docker.inspect(id)).State.Status;
+    this.#exitedUnobserved = state === 'exited';
+    if (state === 'created') return this.#runFromBeginning();
+    if (this.#onlyCreatesContainer) return this.#outcomeWithoutStart(id);
 
-    if (needsStart) return this.#startAndFollow(id);
     const copied = this.#output.resume(id, isRestart);
     return this.#followToExit(id, state, copied);
+  }
+
+  /** Runs a container that does not exist yet, or that the engine shows as never started. */
+  async #runFromBeginning(): Promise<ExecutionOutcome> {
+    if (this.#stopReason !== null) return this.#stoppedOutcome();
+    // Docker records a start only after the program has begun to run. If the engine died between
+    // those two steps, the container looks new, and starting it again would run the program twice
+    // in one attempt.
+    if (this.#mayHaveRun)
+      return createOutcome('released', {
+        ...this.#hooks.output.result(),
+        error: 'the engine stopped responding during the start, so the container may have run',
+      });
+
+    await this.#prepare();
+    const id = this.#id;
+    if (id === null || this.#stopReason !== null) return this.#stoppedOutcome();
+    return this.#onlyCreatesContainer ? this.#outcomeWithoutStart(id) : this.#startAndFollow(id);
+  }
+
+  /** A preflight and a restore of files need a container, but never start it. */
+  get #onlyCreatesContainer(): boolean {
+    return Boolean(this.#assignment.preflight || this.#context.restoredFiles);
+  }
+
+  #outcomeWithoutStart(id: string): ExecutionOutcome | Promise<ExecutionOutcome> {
+    const { preflight } = this.#assignment;
+    if (preflight) return checkCreated(this.#context.docker, id, this.#run, preflight);
+    return createOutcome('succeeded', {});
   }
 
   async #startAndFollow(id: string): Promise<ExecutionOutcome> {

@@ -98,7 +98,7 @@ const EXITED_STATES: readonly ContainerState['Status'][] = [
   'removing',
   'dead',
 ];
-const UNMOUNT_MS = 5000;
+const MAX_UNMOUNT_WAIT_MS = 5000;
 const UNMOUNT_POLL_MS = 50;
 const MAX_LINE_BYTES = 16 << 20;
 
@@ -260,20 +260,12 @@ export class DockerClient {
     if (HostConfig.Init !== true) return false;
 
     const stopSignal = signalNumber(Config.StopSignal || 'SIGTERM') ?? SIGKILL;
-    // ps prints the signals that a process ignores as a mask, whose lowest bit is signal 1.
-    const signalBit = 1n << BigInt(stopSignal - 1);
     // Podman runs ps in the container, and does not select the processes for it.
     const options = `${(await this.isPodman()) ? '-eo' : '-o'} pid,ppid,ignored`;
     const { Processes }: { readonly Processes: readonly string[][] } = await this.#request(
       (docker, abortSignal) => docker.getContainer(id).top({ ps_args: options, abortSignal }),
     );
-
-    // The init process forwards the signal only to its direct children, so only they matter.
-    const pids = new Set(Processes.map(([pid]) => pid));
-    const roots = Processes.filter(([, parent]) => !pids.has(parent)).map(([pid]) => pid);
-    const children = Processes.filter(([, parent]) => roots.includes(parent));
-    const ignoredMasks = children.map(([, , hexMask]) => `0x${hexMask}`);
-    return children.length > 0 && ignoredMasks.every((mask) => (BigInt(mask) & signalBit) !== 0n);
+    return childrenOfInitIgnore(stopSignal, Processes);
   }
 
   async kill(id: string): Promise<void> {
@@ -331,7 +323,7 @@ export class DockerClient {
 
   /** Until Podman has unmounted a stopped container, its files seem to be missing or empty. */
   async #waitForUnmount(id: string): Promise<void> {
-    for (let waitedMs = 0; waitedMs < UNMOUNT_MS; waitedMs += UNMOUNT_POLL_MS) {
+    for (let waitedMs = 0; waitedMs < MAX_UNMOUNT_WAIT_MS; waitedMs += UNMOUNT_POLL_MS) {
       const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
       if (State.Status === 'exited') return;
       await sleep(systemClock, UNMOUNT_POLL_MS);
@@ -681,13 +673,8 @@ export class DockerClient {
       if (error instanceof DockerApiError) throw error;
 
       const { statusCode, message } = error as Error & { readonly statusCode?: number };
-      // Remove the prefix that dockerode adds. It guesses the reason from the status, and can be
-      // wrong: it says "no such container" for a missing network.
       if (statusCode !== undefined)
-        throw new DockerApiError(
-          statusCode,
-          message.replace(/^\(HTTP code \d+\) .*? - /, '').trim(),
-        );
+        throw new DockerApiError(statusCode, omitGuessedReason(message));
 
       aborter.abort();
       throw new DockerUnavailableError(
@@ -698,6 +685,27 @@ export class DockerClient {
     }
   }
 }
+
+/**
+ * The init process forwards a signal only to its direct children, so only they matter. Each row of
+ * `processes` has a pid, the parent's pid, and a mask of ignored signals, whose bit 0 is signal 1.
+ */
+function childrenOfInitIgnore(signal: number, processes: readonly string[][]): boolean {
+  const pids = new Set(processes.map(([pid]) => pid));
+  const roots = processes.filter(([, parent]) => !pids.has(parent)).map(([pid]) => pid);
+  const children = processes.filter(([, parent]) => roots.includes(parent));
+
+  const signalBit = 1n << BigInt(signal - 1);
+  const ignoredMasks = children.map(([, , hexMask]) => `0x${hexMask}`);
+  return children.length > 0 && ignoredMasks.every((mask) => (BigInt(mask) & signalBit) !== 0n);
+}
+
+/**
+ * dockerode begins a message with a reason that it guesses from the status. The guess can be wrong:
+ * it says "no such container" for a missing network.
+ */
+const omitGuessedReason = (message: string): string =>
+  message.replace(/^\(HTTP code \d+\) .*? - /, '').trim();
 
 async function connect(socketPath: string, agent: Agent): Promise<Docker> {
   // Load these modules even if no engine is running yet. By the time an engine appears, an upgrade

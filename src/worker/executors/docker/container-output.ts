@@ -109,12 +109,12 @@ export class ContainerOutput {
 
   /**
    * Copies the output of a container that has been running while the worker was not attached.
-   * `isPartial` means that earlier containers have written a part of the attempt's output.
+   * `hadEarlierContainers` means that other containers have written a part of the attempt's output.
    * Resolves when the output ends, and never rejects.
    */
-  resume(id: string, isPartial = false): Promise<void> {
+  resume(id: string, hadEarlierContainers = false): Promise<void> {
     const signal = this.#beginReading();
-    return this.#markGapOnFailure(this.#resume(id, isPartial, signal), signal);
+    return this.#markGapOnFailure(this.#resume(id, hadEarlierContainers, signal), signal);
   }
 
   /** Marks a gap if the engine's buffer may have been full for too long after this exit. */
@@ -155,7 +155,7 @@ export class ContainerOutput {
     });
   }
 
-  async #resume(id: string, isPartial: boolean, signal: AbortSignal): Promise<void> {
+  async #resume(id: string, hadEarlierContainers: boolean, signal: AbortSignal): Promise<void> {
     if (this.#state.phase === 'copying')
       return this.#bridgeGap(id, 'the connection to the container engine was lost', signal);
 
@@ -167,14 +167,17 @@ export class ContainerOutput {
     }
 
     // Way 2: replace the stored log with the engine's log.
-    const engineHasAllOutput = !isPartial && (await this.#readWholeLog(id, 'check', signal));
+    const engineHasAllOutput =
+      !hadEarlierContainers && (await this.#readWholeLog(id, 'check', signal));
     if (engineHasAllOutput) {
       if (stored !== null) this.#output.discard();
-      this.#beginAfter({ keptLog: null });
+      this.#beginAtStart();
       const wasCopied = await this.#copyWholeLog(id, signal);
       if (wasCopied) return;
+    } else if (stored === null) {
+      this.#beginAtStart();
     } else {
-      this.#beginAfter({ keptLog: stored });
+      this.#beginAfter(stored);
     }
 
     // Way 3: keep what the attempt has, and bridge the gap.
@@ -188,13 +191,13 @@ export class ContainerOutput {
     return this.#state.phase === 'storedLogOpened' ? this.#state.end : Promise.resolve(null);
   }
 
-  /** Sets where copying begins: after the stored log if that is kept, or else at the start. */
-  #beginAfter({ keptLog }: { readonly keptLog: StoredEnd | null }): void {
-    // An aborted `resume` may get here after its successor has begun to copy.
-    if (this.#state.phase === 'copying') return;
+  #beginAtStart(): void {
+    // An aborted `resume` may get here, or to `#beginAfter`, after its successor has begun to copy.
+    if (this.#state.phase !== 'copying') this.#state = { phase: 'noStoredLog' };
+  }
 
-    if (keptLog === null) this.#state = { phase: 'noStoredLog' };
-    else this.#advanceTo(keptLog.writtenAt);
+  #beginAfter(stored: StoredEnd): void {
+    if (this.#state.phase !== 'copying') this.#advanceTo(stored.writtenAt);
   }
 
   #advanceTo(time: WallTime): void {

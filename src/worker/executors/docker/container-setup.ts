@@ -41,7 +41,7 @@ import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.js'
 import { ADDRESS_LABEL } from './networks/service-addresses.js';
 import { applyPolicy } from './policy.js';
 import { pullImage } from './pull.js';
-import { copyFiles, putFiles } from './results-archive.js';
+import { putFiles, putJobFiles } from './results-archive.js';
 
 /** How often a waiting attempt checks whether another container still writes to its mounts. */
 const WRITER_POLL_MS = 1000;
@@ -104,9 +104,7 @@ export class ContainerSetup {
       const run = await applyPolicy(this.#run, policy, files.length > 0);
       if (run.pull === 'always' && !this.#hasPulled) await this.#pull(run.image);
 
-      const mounts = await identifyMounts(getWritableMounts({ ...this.#assignment, run }));
-      const written = this.#context.volumes.filter(({ readOnly }) => !readOnly);
-      const writes = [...mounts, ...(await identifyMounts(written))];
+      const writes = await this.#listWrites(run);
       let conflict = await describeWriteConflict(docker, this.#assignment, writes);
 
       if (conflict === null && !signal.aborted) {
@@ -123,6 +121,13 @@ export class ContainerSetup {
       await pause(clock, jitter(systemRandom, WRITER_POLL_MS), signal);
     }
     return null;
+  }
+
+  /** The mounts and volumes to which the container will write. */
+  async #listWrites(run: ContainerRun): Promise<WriteAccess[]> {
+    const mounts = getWritableMounts({ ...this.#assignment, run });
+    const volumes = this.#context.volumes.filter(({ readOnly }) => !readOnly);
+    return [...(await identifyMounts(mounts)), ...(await identifyMounts(volumes))];
   }
 
   /**
@@ -158,17 +163,22 @@ export class ContainerSetup {
       if (error.status === 409 || /name is already in use/.test(error.message))
         return this.#reuseOrRemoveExisting(error);
 
-      const lacksLogDriver = this.#logConfig === LOG_CONFIG && /log driver/i.test(error.message);
-      if (lacksLogDriver) {
-        this.#logConfig = FALLBACK_LOG_CONFIG;
-        return null;
-      }
-
-      const canPullHelp = error.status === 404 && run.pull !== 'never' && !this.#hasPulled;
-      if (!canPullHelp) throw error;
-      await this.#pull(run.image);
+      await this.#repairOrThrow(error, run);
       return null;
     }
+  }
+
+  /** Removes the cause of a failed creation, if that is a missing log driver or image. */
+  async #repairOrThrow(error: DockerApiError, run: ContainerRun): Promise<void> {
+    const lacksLogDriver = this.#logConfig === LOG_CONFIG && /log driver/i.test(error.message);
+    if (lacksLogDriver) {
+      this.#logConfig = FALLBACK_LOG_CONFIG;
+      return;
+    }
+
+    const canPullHelp = error.status === 404 && run.pull !== 'never' && !this.#hasPulled;
+    if (!canPullHelp) throw error;
+    await this.#pull(run.image);
   }
 
   /**
@@ -243,12 +253,13 @@ export class ContainerSetup {
     // A preflight copies no files. A file could be inside a mount, where the old instance would
     // see it.
     if (this.#assignment.preflight) return await this.#checkOwners(id);
-    await this.#putFiles(id);
+    await this.#putServiceFiles(id);
     // Only a job has files for its return value and for the results of its dependencies.
-    if (this.#assignment.instance === undefined) await copyFiles(this.#context.docker, id, results);
+    if (this.#assignment.instance === undefined)
+      await putJobFiles(this.#context.docker, id, results);
   }
 
-  async #putFiles(id: string): Promise<void> {
+  async #putServiceFiles(id: string): Promise<void> {
     const { docker, files } = this.#context;
     const copied = files.filter(
       ({ target }) => !this.#volumeFiles.some((file) => file.target === target),

@@ -60,7 +60,8 @@ export async function findStartProblem(
   for (const directory of directories) {
     const file = posix.resolve('/', container.cwd, directory, program);
     const head = await readHead(container, file, depth);
-    if (head === null) continue;
+    if (head === 'missing') continue;
+    if (head === 'unknown') return null;
 
     const foreign = await findForeignArchitecture(container.docker, head);
     if (foreign !== null)
@@ -76,24 +77,23 @@ export async function findStartProblem(
   return `has no executable ${program.replace('\r', '\\r')}`;
 }
 
-const UNKNOWN = Buffer.alloc(0);
-
 /**
- * Returns the first bytes of an executable, or null if there is no executable at this path. The
- * buffer is empty if the content cannot be known, for example because a mount will cover the file.
+ * Returns the first bytes of the executable at this path. They can be `unknown`, for example
+ * because a mount will cover the file.
  */
 async function readHead(
   container: CreatedContainer,
   file: string,
   depth: number,
-): Promise<Buffer | null> {
-  if (depth > MAX_DEPTH || container.isMounted(file)) return UNKNOWN;
+): Promise<Buffer | 'missing' | 'unknown'> {
+  if (depth > MAX_DEPTH || container.isMounted(file)) return 'unknown';
   const entry = await readEntry(container.docker, container.id, file);
   const isLink = typeof entry === 'string';
-  if (!isLink) return entry;
+  if (!isLink) return entry ?? 'missing';
 
   // The directory of a link may be a link too, so a missing target proves nothing.
-  return (await readHead(container, posix.resolve(file, '..', entry), depth + 1)) ?? UNKNOWN;
+  const head = await readHead(container, posix.resolve(file, '..', entry), depth + 1);
+  return head === 'missing' ? 'unknown' : head;
 }
 
 /** The target of a link, the first bytes of an executable, or null for any other path. */

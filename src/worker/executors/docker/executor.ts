@@ -133,8 +133,7 @@ export class ContainerExecutor implements Executor {
   readonly #volumePaths = new Set<string>();
   /** A file that tells the next worker process whether instances may still be running. */
   #instanceHint = new InstanceHint();
-  /** Whether a sweep has looked for containers to adopt, even if it has found none. */
-  #hasAdopted = false;
+  #isAdoptionDone = false;
   /** The cluster of the adopted containers, which may restart before any manager has responded. */
   #adoptedClusterId = '';
   /** null until the first container is started that must not outlive the worker. */
@@ -190,13 +189,13 @@ export class ContainerExecutor implements Executor {
     const giveUpAt = clock.nowMs() + ADOPTION_WAIT_MS;
     this.#instanceHint = hint;
     await this.#sweep(isNeeded);
-    if (this.#hasAdopted || !this.#instanceHint.isSet) return;
+    if (this.#isAdoptionDone || !this.#instanceHint.isSet) return;
 
     logger.log(
       'warn',
       `the containers of services may still be running, so the worker waits up to ${ADOPTION_WAIT_MS / 1000} s for the container engine before it takes tasks`,
     );
-    while (!this.#hasAdopted && !isStopping()) {
+    while (!this.#isAdoptionDone && !isStopping()) {
       // If the engine has been uninstalled, the next start must not wait again.
       if (clock.nowMs() >= giveUpAt) return this.#instanceHint.set(false);
       await sleep(clock, SWEEP_SOON_MS);
@@ -230,6 +229,7 @@ export class ContainerExecutor implements Executor {
     // `positions` says where secrets were filled in, so that an adopting worker can mask them.
     const { run: resolved, fill, files, positions } = resolveRun(run, assignment, resources, '');
     const network = this.#joinNetwork(assignment, run);
+    if (assignment.isTemporary) this.#temporaryCount += 1;
     const attempt = new ContainerAttempt(assignment, resolved, existingId, hooks, {
       network,
       fill,
@@ -340,7 +340,6 @@ export class ContainerExecutor implements Executor {
     const { key, start } = this.#options.worker;
     const owner = this.#outlivesWorker(assignment) ? `${key.slice(0, 8)}.instance` : start;
     // One attempt of a restore has several containers, which all stay until that attempt has ended.
-    if (assignment.isTemporary) this.#temporaryCount += 1;
     const suffix = assignment.isTemporary ? `-${this.#temporaryCount}` : '';
     return `quorate-${assignment.epoch}${suffix}.${owner}`;
   }
@@ -394,7 +393,7 @@ export class ContainerExecutor implements Executor {
       const timeoutMs = this.#engineState === 'notAsked' ? FIRST_LIST_TIMEOUT_MS : LIST_TIMEOUT_MS;
       const containers = await this.#docker.list(`${WORKER_LABEL}=${worker.key}`, timeoutMs);
       await this.networks.inspectEngine();
-      if (!this.#hasAdopted) await this.#adopt(containers);
+      if (!this.#isAdoptionDone) await this.#adopt(containers);
       return { isAvailable: true, containers };
     } catch (error) {
       // Most machines have no engine, so its absence at the start is not a warning.
@@ -436,7 +435,7 @@ export class ContainerExecutor implements Executor {
     }
 
     this.#silentSince ??= nowMs;
-    const hasWorked = this.#hasAdopted || this.images.hasAny;
+    const hasWorked = this.#isAdoptionDone || this.images.hasAny;
     this.#isSilenceReported = hasWorked && nowMs - this.#silentSince >= SILENCE_REPORT_MS;
   }
 
@@ -476,7 +475,7 @@ export class ContainerExecutor implements Executor {
 
   async #adopt(listed: readonly ContainerSummary[]): Promise<void> {
     const found = await Promise.all(listed.map((container) => this.#recover(container)));
-    this.#hasAdopted = true;
+    this.#isAdoptionDone = true;
 
     const attempts = found.filter((attempt) => attempt !== null);
     // If a task has two attempts, the newer one must be started last.

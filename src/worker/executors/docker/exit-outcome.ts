@@ -45,7 +45,8 @@ export async function toExitOutcome(
 
   // The mark says that the container was told to stop before this process adopted it. A program
   // that was `ignoring` the stop signal keeps its own outcome, unless SIGKILL has followed.
-  const wasEndedByEarlierStop = stopMark === 'interrupted' || (stopMark !== null && wasKilled);
+  const wasEndedByEarlierStop =
+    stopMark === 'interrupted' || (stopMark === 'ignoring' && wasKilled);
   if (wasEndedByEarlierStop)
     return createOutcome('released', {
       ...fields,

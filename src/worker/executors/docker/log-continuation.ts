@@ -199,7 +199,10 @@ export class LogContinuation {
     return { since: requestedAt, bytes };
   }
 
-  /** Step 3: copies the engine's log between two places. */
+  /**
+   * Step 3: copies the engine's log between two places. The bytes of each place are counted down
+   * from its own `since`. After a short restart, one line can count towards both places.
+   */
   async #copyBetween(from: StoredEndPosition, to: LogPosition): Promise<void> {
     let bytesToSkip = { ...from.bytes };
     const bytesUntilEnd = { ...to.bytes };

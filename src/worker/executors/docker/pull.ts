@@ -42,17 +42,18 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
   let loginError = '';
   let refusal = '';
   try {
-    if (options.login)
-      refusal = await pullWithApplicationLogin(options.login, image, { ...options, signal });
-    const isPulled = options.login && refusal === '';
-    if (!isPulled) {
-      // A public image needs no login, so the pull is tried anyway.
-      const login = await findRegistryLogin(image, signal).catch((error: Error) => {
-        loginError = ` (no login was sent: ${error.message})`;
-        return null;
-      });
-      await docker.pull(image, login, signal, trackProgress(image, options));
+    if (options.login) {
+      const result = await pullWithApplicationLogin(options.login, image, { ...options, signal });
+      if (result === 'pulled') return progress(null, null);
+      refusal = `with the application's login as ${options.login.username}: ${result.error}. Without it: `;
     }
+
+    // A public image needs no login, so the pull is tried anyway.
+    const login = await findRegistryLogin(image, signal).catch((error: Error) => {
+      loginError = ` (no login was sent: ${error.message})`;
+      return null;
+    });
+    await docker.pull(image, login, signal, trackProgress(image, options));
     progress(null, null);
   } catch (error) {
     if (timeout.signal.aborted)
@@ -77,24 +78,19 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
   }
 }
 
-/**
- * Pulls with the application's login. Returns '' on success, and otherwise the beginning of an
- * error message. Any error from the engine is treated as a refusal, because the engine has no
- * separate status for a refused login.
- */
+/** Any error from the engine counts as a refusal, because a refused login has no special status. */
 async function pullWithApplicationLogin(
   { registry, username, password }: NonNullable<PullOptions['login']>,
   image: string,
   options: PullOptions,
-): Promise<string> {
+): Promise<'pulled' | { readonly error: string }> {
   const login = { username, password, serveraddress: toServerAddress(registry) };
   try {
     await options.docker.pull(image, login, options.signal, trackProgress(image, options));
-    return '';
+    return 'pulled';
   } catch (error) {
     if (!(error instanceof DockerApiError)) throw error;
-    const reason = new SecretMask({ password }).text(error.message);
-    return `with the application's login as ${username}: ${reason}. Without it: `;
+    return { error: new SecretMask({ password }).text(error.message) };
   }
 }
 

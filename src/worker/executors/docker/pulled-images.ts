@@ -50,10 +50,9 @@ interface UnusedImage {
   readonly names: readonly string[];
 }
 
-/**
- * The longest retention on a nearly full disk, and how often the engine is asked what is in use.
- */
+/** The longest retention on a nearly full disk. */
 const SHORT_RETENTION_MS = 60_000;
+const MAX_PASS_INTERVAL_MS = 60_000;
 
 /** How far the time of an image's last use may lag in the file. */
 const MAX_UNSAVED_MS = 300_000;
@@ -69,6 +68,18 @@ const isDigest = (name: string): boolean => name.includes('@');
 /** Docker lists an image without tags as `<none>:<none>`. Podman lists digests among the tags. */
 const listTags = ({ RepoTags }: ImageDetails): string[] =>
   (RepoTags ?? []).filter((name) => !name.startsWith('<') && !isDigest(name));
+
+/** The leader judges only a limited number of names at once. */
+function fitIntoOneQuestion(images: readonly UnusedImage[]): UnusedImage[] {
+  const fitting: UnusedImage[] = [];
+  let remainingNames = MAX_REPORTED_IMAGES;
+  for (const image of images) {
+    if (image.names.length > remainingNames) continue;
+    remainingNames -= image.names.length;
+    fitting.push(image);
+  }
+  return fitting;
+}
 
 export class PulledImages {
   readonly #docker: DockerClient;
@@ -215,11 +226,12 @@ export class PulledImages {
     }
 
     if (this.#byId.size !== count || [...this.#byId.values()].some(isUnsaved)) this.#save();
-    this.#nextPassAt = clock.nowMs() + shortMs;
+    this.#nextPassAt = clock.nowMs() + Math.min(imageRetentionMs, MAX_PASS_INTERVAL_MS);
   }
 
   async #removeUnusedSince(since: MonotonicTime, advisor: ImageAdvisor): Promise<void> {
-    const old = await this.#listUnusedSince(since);
+    const candidates = await this.#syncWithEngine();
+    const old = fitIntoOneQuestion(candidates.filter(({ image }) => image.usedAt < since));
     if (old.length === 0) return;
 
     const unneeded = new Set((await advisor.judge(old.flatMap(({ names }) => names))).unneeded);
@@ -239,7 +251,7 @@ export class PulledImages {
    * nothing needs, and those that only older versions of services need. Each list is oldest first.
    */
   async #listRemovable(): Promise<{ unneeded: UnusedImage[]; older: UnusedImage[] }> {
-    const unused = await this.#listUnusedSince(Number.POSITIVE_INFINITY);
+    const unused = fitIntoOneQuestion(await this.#syncWithEngine());
     if (this.#advisor === null || unused.length === 0) return { unneeded: [], older: [] };
 
     const verdict = await this.#advisor.judge(unused.flatMap(({ names }) => names));
@@ -275,10 +287,10 @@ export class PulledImages {
   }
 
   /**
-   * Lists as many unused images as fit into one question to the leader. It also forgets the images
-   * that are gone, and refreshes `usedAt` of those that a container uses.
+   * Forgets the images that are gone, and refreshes `usedAt` of those that a container uses.
+   * Returns the unused images.
    */
-  async #listUnusedSince(since: MonotonicTime): Promise<UnusedImage[]> {
+  async #syncWithEngine(): Promise<UnusedImage[]> {
     const recorded = [...this.#byId];
     const present = new Map(
       (await this.#docker.listImages()).map((details) => [details.Id, listTags(details)]),
@@ -286,7 +298,6 @@ export class PulledImages {
     const used = new Set(await this.#docker.listUsedImages());
 
     const unused: UnusedImage[] = [];
-    let remainingNames = MAX_REPORTED_IMAGES;
     for (const [id, image] of recorded) {
       const tags = present.get(id);
       if (tags === undefined) {
@@ -303,8 +314,6 @@ export class PulledImages {
       }
 
       const names = [...tags, ...image.names.filter(isDigest)];
-      if (image.usedAt >= since || names.length > remainingNames) continue;
-      remainingNames -= names.length;
       unused.push({ id, image, tags, names });
     }
     return unused;

@@ -49,7 +49,7 @@ export async function putFiles(
 }
 
 /** Puts the results, and a value file that any user can write, into a created container's root. */
-export async function copyFiles(
+export async function putJobFiles(
   docker: DockerClient,
   id: string,
   results: FileHandle | null,

@@ -112,8 +112,8 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
       (launcher) =>
         watchdog === null ? this.#begin(launcher) : this.#beginWithWatchdog(launcher, watchdog),
       (error: Error) => {
-        if (isResultPurged(error)) this.#end(errorToOutcome(error));
-        else this.#end(failure(`cannot start ${program.argv[0]}: ${error.message}`));
+        if (isResultPurged(error)) this.#finishWith(errorToOutcome(error));
+        else this.#finishWith(failure(`cannot start ${program.argv[0]}: ${error.message}`));
       },
     );
   }
@@ -194,11 +194,11 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
   onLost(reason: string): void {
     // Without a process namespace, the program may have outlived its supervisor.
     const { watchdog } = this.#context;
-    if (watchdog === null) this.#endWithoutLauncher(reason);
-    else void watchdog.kill().then(() => this.#endWithoutLauncher(reason));
+    if (watchdog === null) this.#finishWithoutLauncher(reason);
+    else void watchdog.kill().then(() => this.#finishWithoutLauncher(reason));
   }
 
-  #endWithoutLauncher(reason: string): void {
+  #finishWithoutLauncher(reason: string): void {
     this.#onGone?.();
     if (!this.#wasKilled)
       this.#log(
@@ -213,10 +213,11 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
     const processKey = launcher.pid === undefined ? '' : readProcessKey(launcher.pid);
     const error =
       processKey === '' ? 'there is no supervisor' : await watchdog.start(['program', processKey]);
-    if (error !== null) this.#end(exclusiveUnsupported(error));
-    if (this.#isFinished) watchdog.close();
-    // For an attempt that has finished, this only releases the launcher.
-    this.#begin(launcher);
+    if (error !== null) this.#finishWith(exclusiveUnsupported(error));
+    if (!this.#isFinished) return this.#begin(launcher);
+
+    watchdog.close();
+    this.#release(launcher);
   }
 
   /** Returns the launcher to the pool, or closes it if a watchdog may be about to kill it. */
@@ -277,7 +278,7 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
   /** Ends the attempt with the outcome that follows from the events so far. */
   #finish(): void {
     if (this.#isFinished) return;
-    this.#end(this.#outcome());
+    this.#finishWith(this.#outcome());
   }
 
   #outcome(): ExecutionOutcome {
@@ -302,7 +303,7 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
     return toExitOutcome(this.#context, exit, fields);
   }
 
-  #end(outcome: ExecutionOutcome): void {
+  #finishWith(outcome: ExecutionOutcome): void {
     if (this.#isFinished) return;
     this.#isFinished = true;
     this.#launcher = null;

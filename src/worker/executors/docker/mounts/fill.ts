@@ -30,7 +30,7 @@ export interface FillOptions extends ImageSource {
 }
 
 /**
- * PERF: for each volume, describes the last copy that found no files and left the volume empty.
+ * PERF: for each volume, the key of the last copy that found no files and left the volume empty.
  * Without this cache, every job that mounts the empty volume would read its image again.
  */
 const emptyCopies = new Map<string, string>();
@@ -42,16 +42,16 @@ export async function fillVolume(options: FillOptions, volume: Mount, imageId: s
   // service. The old instance still writes to the volume then, so its owner must not change.
   if (readOnly && (await hasOtherOwner(source))) return;
 
-  const describeCopy = async (): Promise<string> => {
+  const readCopyKey = async (): Promise<string> => {
     const { uid, gid, mode } = await stat(source);
     return JSON.stringify([imageId, options.user, target, shared, uid, gid, mode]);
   };
-  const hasNothingToCopy = emptyCopies.get(source) === (await describeCopy());
+  const hasNothingToCopy = emptyCopies.get(source) === (await readCopyKey());
   if (!hasNothingToCopy) {
     await fillDirectory(options, volume, posix.resolve(target), async (copy) => {
       await applyImageOwner(options, volume, copy);
       if (emptyCopies.size >= MAX_VOLUMES) emptyCopies.clear();
-      if (!copy.hasFiles) emptyCopies.set(source, await describeCopy());
+      if (!copy.hasFiles) emptyCopies.set(source, await readCopyKey());
     });
   }
 
@@ -102,7 +102,8 @@ export async function fillDirectory(
     if (wasInterrupted) return;
     // A worker without root may not be able to write to a mount.
     const written = await writeFile(marker, '', { flag: 'wx' }).catch(ignore('EACCES'));
-    if (written !== null) syncDirectorySync(markerDirectory);
+    const wasDenied = written === null;
+    if (!wasDenied) syncDirectorySync(markerDirectory);
   };
   // If the policy restricts users, an image may not put other users' files into a node's directory.
   const keepsOwners = isVolume || options.policy.users === null;

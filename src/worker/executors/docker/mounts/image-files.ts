@@ -120,6 +120,7 @@ class Repacker {
     const isTop = name === '';
     if (isTop && type === 'directory') {
       this.directory = { uid, gid, mode: mode & 0o7777 };
+      // The container's user must be able to write to the directory. Root can, whoever owns it.
       const owner = user.uid === 0 ? { uid, gid } : user;
       this.#topPermissions = { ...owner, mode };
     }

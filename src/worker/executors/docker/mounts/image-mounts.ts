@@ -84,13 +84,24 @@ export async function prepareMounts(
 
   for (const file of options.restoredFiles ?? []) await putRestoredFile(options, file);
 
-  if (lateVolumes[0] === undefined) return { added, late: null };
+  return { added, late: await mountLate(lateVolumes, innermostFirst, imageVolumes) };
+}
+
+async function mountLate(
+  lateVolumes: readonly Mount[],
+  allMounts: readonly Mount[],
+  imageVolumes: readonly string[],
+): Promise<LateMounts | null> {
+  // This volume only serves to find the directory in which the worker keeps all volumes.
+  const [anyVolume] = lateVolumes;
+  if (anyVolume === undefined) return null;
+
   // Any mount that contains a late volume must be mounted late too. Otherwise the engine would
   // create the VOLUME's mount point inside that mount.
-  const lateTargets = innermostFirst
+  const lateTargets = allMounts
     .map(({ target }) => target)
     .filter((target) => lateVolumes.some((volume) => isWithin(volume.target, target)));
-  return { added, late: await prepareLateMounts(lateVolumes[0], lateTargets, imageVolumes) };
+  return prepareLateMounts(anyVolume, lateTargets, imageVolumes);
 }
 
 const mayFill = ({ isBeforeRollout, volumes }: ImageMountOptions, mount: Mount): boolean =>

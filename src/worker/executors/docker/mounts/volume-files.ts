@@ -61,17 +61,8 @@ export async function createParents(
 ): Promise<void> {
   const missing = new Map<Mount, string[]>();
   for (const { target, volume } of files) {
-    let path = '';
-    const parentNames = relative(volume.target, target).split('/').slice(0, -1);
-    for (const name of parentNames) {
-      path = join(path, name);
-      const found = await lstat(join(volume.source, path)).then(
-        (stats) => (stats.isDirectory() ? 'directory' : 'other'),
-        ({ code }: NodeJS.ErrnoException) => code,
-      );
-      if (found === 'ENOENT') missing.set(volume, [...(missing.get(volume) ?? []), path]);
-      else if (found !== 'directory') break;
-    }
+    const paths = await listMissingParents(volume, target);
+    if (paths.length > 0) missing.set(volume, [...(missing.get(volume) ?? []), ...paths]);
   }
   if (missing.size === 0) return;
 
@@ -85,6 +76,23 @@ export async function createParents(
     archive.finalize();
     await docker.extract(id, archive, target);
   }
+}
+
+/** The paths are relative to the volume, and the outermost comes first. No link is followed. */
+async function listMissingParents(volume: Mount, target: string): Promise<string[]> {
+  const parentNames = relative(volume.target, target).split('/').slice(0, -1);
+  const missing: string[] = [];
+  let path = '';
+  for (const name of parentNames) {
+    path = join(path, name);
+    const found = await lstat(join(volume.source, path)).then(
+      (stats) => (stats.isDirectory() ? 'directory' : 'other'),
+      ({ code }: NodeJS.ErrnoException) => (code === 'ENOENT' ? 'missing' : 'other'),
+    );
+    if (found === 'other') break;
+    if (found === 'missing') missing.push(path);
+  }
+  return missing;
 }
 
 /** Removes the files of ended attempts beside a volume. Never rejects. */

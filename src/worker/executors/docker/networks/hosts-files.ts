@@ -88,14 +88,8 @@ export class HostsFiles {
     if (text === before) return path;
 
     await mkdir(directory, { recursive: true });
-    const file = await open(path, constants.O_WRONLY | constants.O_CREAT);
-    try {
-      await file.chmod(0o644);
-      await file.write(text, 0);
-      return path;
-    } finally {
-      await file.close();
-    }
+    await overwrite(path, text);
+    return path;
   }
 
   /** Deletes the files of all applications for which `isUsed` is false. */
@@ -117,6 +111,17 @@ export class HostsFiles {
   #openTemporary(): string {
     this.#temporary ??= mkdtempSync(join(tmpdir(), 'quorate-hosts-'));
     return this.#temporary;
+  }
+}
+
+/** Creates the file if necessary, and never truncates it. */
+async function overwrite(path: string, text: string): Promise<void> {
+  const file = await open(path, constants.O_WRONLY | constants.O_CREAT);
+  try {
+    await file.chmod(0o644);
+    await file.write(text, 0);
+  } finally {
+    await file.close();
   }
 }
 

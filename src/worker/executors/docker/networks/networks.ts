@@ -37,6 +37,8 @@ const NAME = /^quorate-(.+)-[0-9a-f]{8}$/;
 /** How Docker, in two generations, and Podman say that no subnet is left. */
 const POOLS_EXHAUSTED = /non-overlapping|fully subnetted|could not find free subnet/i;
 const MAX_CREATE_TRIES = 8;
+/** The limit for tries at which the engine reports no error, but no usable network appears. */
+const MAX_TRIES_WITHOUT_SUBNET = 2 * MAX_CREATE_TRIES;
 const WARNINGS = {
   addressNotKept:
     'the IP address of an instance that has ended could not be given to its successor, so clients must look its name up again: run the worker as root on the machine itself, with nsenter and ip, or set update.maxSurge to 0',
@@ -62,6 +64,17 @@ export interface NetworkMembership {
   leave(): void;
 }
 
+/** One name of an instance on this node. Both addresses are null unless the instance is healthy. */
+interface LocalHost {
+  readonly name: string;
+  readonly service: string;
+  /** The address that the engine's DNS server returns. */
+  readonly startAddress: string | null;
+  /** The address that clients should use. */
+  readonly host: string | null;
+}
+
+/** What this file knows about an attempt. The attempt itself sees only its NetworkMembership. */
 interface Member {
   readonly application: string;
   readonly network: string;
@@ -189,54 +202,65 @@ export class ApplicationNetworks {
   }
 
   #createMembership(member: Member): NetworkMembership {
-    const { network: name, application, service, addresses } = member;
-    const writeFiles = (): Promise<void> => this.#writeFiles((other) => other === application);
-    const handOver = (): Promise<void> => {
-      this.#unsettled.add(name);
-      return this.#enqueueAndLogFailure(() => this.#settle().finally(writeFiles));
-    };
-
     const membership: NetworkMembership = {
-      name,
+      name: member.network,
       aliases: member.aliases,
       address: null,
-      prepare: () =>
-        this.#enqueue(async () => {
-          const subnet = await this.#ensureNetwork(name, application);
-          // An address from an earlier `prepare` must not count as taken.
-          membership.address = null;
-          if (service !== null) {
-            const use = await this.#findUse(name, subnet);
-            membership.address = await addresses.take(service, use);
-            // Update the hosts files before the engine's DNS announces the new instance, so that
-            // other containers avoid the instance until it is healthy.
-            await writeFiles();
-          }
-          return this.#writeFile(member);
-        }),
-      onStarted: async (address) => {
-        membership.address = address;
-        if (!this.#isPodman) return;
-        // Podman's bridge and its rules exist only now that a container runs on the network.
-        const isolated = listBridges().length === 0 ? null : await this.#enqueue(amendFirewall);
-        if (isolated === null) this.#warnOnce('firewallUnknown');
-      },
-      setHealthy: (address) => {
-        if (address === member.healthyAddress) return;
-        member.healthyAddress = address;
-        if (address !== null) void handOver();
-        // A healthy instance is listed after the handover, which may give it another address. But
-        // a silent engine holds up the handover, so the files are then written at once.
-        if (address === null || this.#isEngineSilent) void this.#logFailure(writeFiles());
-      },
-      leave: () => {
-        this.#members.delete(membership);
-        if (service === null) return;
-        void this.#logFailure(writeFiles());
-        void handOver();
-      },
+      prepare: () => this.#enqueue(() => this.#prepare(membership, member)),
+      onStarted: (address) => this.#onStarted(membership, address),
+      setHealthy: (address) => this.#setHealthy(member, address),
+      leave: () => this.#leave(membership, member),
     };
     return membership;
+  }
+
+  async #prepare(membership: NetworkMembership, member: Member): Promise<string> {
+    const { network, application, service, addresses } = member;
+    const subnet = await this.#ensureNetwork(network, application);
+    // An address from an earlier `prepare` must not count as taken.
+    membership.address = null;
+    if (service !== null) {
+      const use = await this.#findUse(network, subnet);
+      membership.address = await addresses.take(service, use);
+      // Update the hosts files before the engine's DNS announces the new instance, so that other
+      // containers avoid the instance until it is healthy.
+      await this.#writeFilesOf(application);
+    }
+    return this.#writeFile(member);
+  }
+
+  async #onStarted(membership: NetworkMembership, address: string): Promise<void> {
+    membership.address = address;
+    if (!this.#isPodman) return;
+    // Podman's bridge and its rules exist only now that a container runs on the network.
+    const isolated = listBridges().length === 0 ? null : await this.#enqueue(amendFirewall);
+    if (isolated === null) this.#warnOnce('firewallUnknown');
+  }
+
+  #setHealthy(member: Member, address: string | null): void {
+    if (address === member.healthyAddress) return;
+    member.healthyAddress = address;
+
+    const isHealthy = address !== null;
+    if (isHealthy) this.#requestHandover(member);
+    // A healthy instance is listed after the handover, which may give it another address. But a
+    // silent engine holds up the handover, so the files are then written at once.
+    if (!isHealthy || this.#isEngineSilent)
+      void this.#logFailure(this.#writeFilesOf(member.application));
+  }
+
+  #leave(membership: NetworkMembership, member: Member): void {
+    this.#members.delete(membership);
+    if (member.service === null) return;
+    void this.#logFailure(this.#writeFilesOf(member.application));
+    this.#requestHandover(member);
+  }
+
+  #requestHandover({ network, application }: Member): void {
+    this.#unsettled.add(network);
+    void this.#enqueueAndLogFailure(() =>
+      this.#settle().finally(() => this.#writeFilesOf(application)),
+    );
   }
 
   /**
@@ -261,16 +285,22 @@ export class ApplicationNetworks {
    * still needs its hosts file. Never rejects.
    */
   sweep(containers: readonly ContainerSummary[]): Promise<void> {
-    const kept = containers.map(({ Labels }) => NAME.exec(Labels[NETWORK_LABEL] ?? '')?.[1]);
+    const applicationsWithContainers = containers.map(
+      ({ Labels }) => NAME.exec(Labels[NETWORK_LABEL] ?? '')?.[1],
+    );
     return this.#enqueueAndLogFailure(async () => {
       await this.#removeUnused();
       const isUsed = (application: string): boolean =>
-        kept.includes(application) ||
+        applicationsWithContainers.includes(application) ||
         [...this.#members.values()].some((member) => member.application === application);
       await this.#enqueueFileChange(() => this.#files.prune(isUsed));
       await this.#writeFiles(() => true);
       await this.#settle();
     });
+  }
+
+  #writeFilesOf(application: string): Promise<void> {
+    return this.#writeFiles((other) => other === application);
   }
 
   async #writeFiles(isWanted: (application: string) => boolean): Promise<void> {
@@ -290,20 +320,9 @@ export class ApplicationNetworks {
     );
   }
 
-  /**
-   * Returns the healthy instances that the reader's file lists. A name that is not in the file is
-   * left to the engine's DNS server, which returns the first address of every running instance, in
-   * an order that spreads the clients. The file lists a name in these cases:
-   *
-   * - The name has one instance. The name then works without any gap when Docker stops.
-   * - One of its instances is not healthy, or should be reached at another address.
-   * - The engine is silent, so that its DNS server may be gone.
-   *
-   * The reader's own names are listed only in the last case, because an instance that starts may
-   * listen on its name, or check itself by that name.
-   */
+  /** Returns the healthy instances that the reader's file lists. */
   #listLocalHosts(reader: Member): { name: string; host: string }[] {
-    const entries = [...this.#members.values()].flatMap(
+    const entries: LocalHost[] = [...this.#members.values()].flatMap(
       ({ application, service, aliases, healthyAddress: startAddress, addresses }) => {
         if (application !== reader.application || service === null) return [];
         const host = startAddress && addresses.toListed(service, startAddress);
@@ -312,13 +331,25 @@ export class ApplicationNetworks {
     );
 
     return [...groupBy(entries, ({ name }) => name)].flatMap(([name, instances]) => {
-      const isOwn = instances.some(({ service }) => service === reader.service);
-      const overridesDns =
-        instances.length === 1 ||
-        instances.some(({ startAddress, host }) => host === null || host !== startAddress);
-      if (!this.#isEngineSilent && (isOwn || !overridesDns)) return [];
+      if (!this.#shouldOverrideDns(reader, instances)) return [];
       return instances.flatMap(({ host }) => (host === null ? [] : { name, host }));
     });
+  }
+
+  /**
+   * Whether the reader's file lists the name that these instances share. Otherwise the engine's DNS
+   * server answers with every running instance, in an order that spreads the clients.
+   */
+  #shouldOverrideDns(reader: Member, instances: readonly LocalHost[]): boolean {
+    // The DNS server may be gone.
+    if (this.#isEngineSilent) return true;
+    // An instance that starts may listen on its own name, or check itself by that name.
+    if (instances.some(({ service }) => service === reader.service)) return false;
+    // There is nothing to spread, and a listed name works without any gap when Docker stops.
+    if (instances.length === 1) return true;
+
+    const isAnyUnhealthy = instances.some(({ host }) => host === null);
+    return isAnyUnhealthy || instances.some(({ host, startAddress }) => host !== startAddress);
   }
 
   async #resolveExtraHosts(member: Member) {
@@ -415,8 +446,7 @@ export class ApplicationNetworks {
     for (let tries = 1; ; tries++) {
       const subnet = await this.#findSubnet(name);
       if (subnet !== undefined) return subnet;
-      // `#create` can also return without a usable network. Such tries have this higher limit.
-      if (tries > 2 * MAX_CREATE_TRIES)
+      if (tries > MAX_TRIES_WITHOUT_SUBNET)
         throw toCreateError(application, new Error('it has no IPv4 subnet'));
 
       try {

@@ -76,9 +76,11 @@ export class ServiceAddresses {
 
     const instances = use.members.filter((member) => member.service === service).length;
     const isReused = this.#owners.has(address);
+    const maxAddresses = instances + MAX_SPARE_ADDRESSES;
+    if (!isReused && this.#listOwn(service, use.subnet).length >= maxAddresses) return null;
+
+    // The other containers may still remember the hardware address of the previous holder.
     if (isReused) await flushArpCaches(namespaces);
-    else if (this.#listOwn(service, use.subnet).length >= instances + MAX_SPARE_ADDRESSES)
-      return null;
     this.#owners.set(address, service);
     return address;
   }
@@ -112,7 +114,7 @@ export class ServiceAddresses {
     try {
       for (const service of new Set(this.#owners.values()))
         await this.#spread(service, use, namespaces, move);
-      await this.#reuseSpares(use, namespaces, move);
+      await this.#chooseListedAddresses(use, namespaces, move);
     } finally {
       if (hasChanged) await flushArpCaches(namespaces);
     }
@@ -155,7 +157,7 @@ export class ServiceAddresses {
    * Decides at which address each healthy instance is listed in the hosts files. An instance that
    * has only an address from the engine takes a spare address from another instance for that.
    */
-  async #reuseSpares(
+  async #chooseListedAddresses(
     { members, subnet }: NetworkUse,
     namespaces: readonly NetworkNamespace[],
     move: Mover,

@@ -128,6 +128,11 @@ export class Lane {
     return this.#size === 0;
   }
 
+  /** Whether a request is at the head of the queue `short`. A job without `reject` is no request. */
+  get hasHurriedCaller(): boolean {
+    return this.#byPatience.short.jobs.peekFront()?.reject != null;
+  }
+
   get isFull(): boolean {
     return this.#size >= MAX_WAITING_JOBS;
   }

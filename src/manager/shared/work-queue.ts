@@ -44,7 +44,10 @@ export const SLICE_MS = 10;
 const MAX_JOBS_PER_SLICE = 256;
 /** At most this many new connections are accepted between two slices. */
 const MAX_ACCEPTS_IN_A_ROW = 256;
-/** Accepting them may take this long. On a slow machine, waiting callers would otherwise time out. */
+/**
+ * While a caller with a short timeout is waiting, accepting those connections may take only this
+ * long. Otherwise there is no such limit, because the callers that connect have timeouts too.
+ */
 export const MAX_ACCEPTING_MS = 100;
 /** A burst of clients may open this many connections in all while slices are skipped for them. */
 const MAX_ACCEPT_CREDIT = 4096;
@@ -246,9 +249,11 @@ export class WorkQueue {
   #maySkipSlice(): boolean {
     if (this.#acceptCredit <= 0) return false;
     if (this.#skippedSlices === 0) return true;
+    if (this.#skippedSlices >= MAX_ACCEPTS_IN_A_ROW) return false;
 
-    const acceptingMs = this.#clock.nowMs() - this.#firstSkippedAt;
-    return this.#skippedSlices < MAX_ACCEPTS_IN_A_ROW && acceptingMs < MAX_ACCEPTING_MS;
+    const { request, submit } = this.#lanes;
+    const isCallerHurried = request.hasHurriedCaller || submit.hasHurriedCaller;
+    return !isCallerHurried || this.#clock.nowMs() - this.#firstSkippedAt < MAX_ACCEPTING_MS;
   }
 
   readonly #beginSlice = (): void => {

@@ -13,8 +13,10 @@
  * - `eager`: The caller's timeout is unknown, and it sends one request right after the other. Its
  *   job is also overdue after 500 ms. A flood waits here until it has ignored a rejection.
  * - `long`: The caller has announced a long timeout. Its job is overdue after 3.5 s.
+ * - `veryLong`: The caller has announced an even longer timeout, as our client does once it knows
+ *   that the cluster is busy. Its job is overdue after 6 s.
  * - `insistent`: The caller ignores Retry-After, so a rejection would only bring its next request
- *   sooner. Its job is also overdue after 3.5 s.
+ *   sooner. Its job is overdue after 3.5 s.
  *
  * A lane that has not been empty for 2 s is overloaded, and rejects overdue jobs. Measuring the
  * delay tells a burst from an overload on a machine of any speed, which a length would not do.
@@ -31,14 +33,16 @@ import Denque from 'denque';
 import type { MonotonicTime } from '../../model/time.js';
 import type { QuorateError } from '../../protocol/errors.js';
 
-export type Patience = 'short' | 'newcomer' | 'eager' | 'long' | 'insistent';
+export type Patience = 'short' | 'newcomer' | 'eager' | 'long' | 'veryLong' | 'insistent';
 
 /** A lane that was never empty for this long is overloaded, not just absorbing a burst. */
 export const BURST_MS = 2000;
 /** A job in the queues `short`, `newcomer` and `eager` is overdue after this time. */
 export const MAX_DELAY_MS = 500;
-/** A job in the other queues is overdue after this time. */
+/** A job in the queues `long` and `insistent` is overdue after this time. */
 export const MAX_LONG_DELAY_MS = 3500;
+/** A job in the queue `veryLong` is overdue after this time. */
+export const MAX_VERY_LONG_DELAY_MS = 6000;
 /**
  * Bounds the memory of a lane. The limit on connections is not enough, because a caller can
  * pipeline its requests, or hang up and leave a request behind.
@@ -94,6 +98,7 @@ export class Lane {
     newcomer: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
     eager: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
     long: { jobs: new Denque(), maxDelayMs: MAX_LONG_DELAY_MS, rejections: new TimeShare(0.1) },
+    veryLong: { jobs: new Denque(), maxDelayMs: MAX_VERY_LONG_DELAY_MS, rejections: new TimeShare(0.1) },
     insistent: {
       jobs: new Denque(),
       maxDelayMs: MAX_LONG_DELAY_MS,

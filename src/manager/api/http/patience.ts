@@ -13,13 +13,14 @@ import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type { MonotonicTime } from '../../../model/time.js';
 import { FORWARDED_HEADER, TIMEOUT_HEADER } from '../../../protocol/routes.js';
-import { MAX_DELAY_MS, MAX_LONG_DELAY_MS, type Patience } from '../../shared/work-lane.js';
+import { MAX_DELAY_MS, MAX_LONG_DELAY_MS, MAX_VERY_LONG_DELAY_MS, type Patience } from '../../shared/work-lane.js';
 
 /**
  * A caller's timeout counts as long if, after the longest wait in the queue, it still leaves a
  * second for the commit and the response.
  */
 const MIN_LONG_TIMEOUT_MS = MAX_LONG_DELAY_MS + 1000;
+const MIN_VERY_LONG_TIMEOUT_MS = MAX_VERY_LONG_DELAY_MS + 1000;
 /** A rejection asks for a pause of MAX_DELAY_MS. A caller that is back sooner has ignored that. */
 const MIN_PAUSE_MS = 0.9 * MAX_DELAY_MS;
 /** A connection stays insistent for this long after its latest rejection. */
@@ -40,13 +41,13 @@ export class PatienceTracker {
     this.#rejections.set(socket, { at: nowMs, isIgnored: false });
   }
 
-  classify({ headers, socket }: IncomingMessage, nowMs: MonotonicTime): Patience {
+  classify({ headers, socket, url = '' }: IncomingMessage, nowMs: MonotonicTime): Patience {
     // The timeout and the connection of a forwarded request are the follower's, and say nothing
     // about the original caller.
     if (headers[FORWARDED_HEADER] === '1') return 'short';
 
     const timeout = headers[TIMEOUT_HEADER];
-    if (timeout !== undefined) return Number(timeout) >= MIN_LONG_TIMEOUT_MS ? 'long' : 'short';
+    if (timeout !== undefined) return classifyByTimeout(Number(timeout), url);
 
     if (!this.#knownConnections.has(socket)) {
       this.#knownConnections.add(socket);
@@ -66,4 +67,11 @@ export class PatienceTracker {
     rejection.isIgnored ||= nowMs - rejection.at < MIN_PAUSE_MS;
     return rejection.isIgnored;
   }
+}
+
+function classifyByTimeout(timeoutMs: number, url: string): Patience {
+  // Most of a long poll's timeout is meant for the wait that begins after the queue.
+  const isLongPoll = url.includes('wait=');
+  if (timeoutMs >= MIN_VERY_LONG_TIMEOUT_MS && !isLongPoll) return 'veryLong';
+  return timeoutMs >= MIN_LONG_TIMEOUT_MS ? 'long' : 'short';
 }

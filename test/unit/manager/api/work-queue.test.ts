@@ -22,6 +22,7 @@ import {
   BURST_MS,
   MAX_DELAY_MS,
   MAX_LONG_DELAY_MS,
+  MAX_VERY_LONG_DELAY_MS,
   MAX_WAITING_JOBS,
   type Patience,
 } from '../../../../src/manager/shared/work-lane.js';
@@ -154,14 +155,14 @@ t.test('workers that rejoin go first, but reports keep their share', async (t) =
 });
 
 t.test('rejections leave most of the time to reports, however many are overdue', async (t) => {
-  for (const patience of ['short', 'newcomer', 'eager', 'long', 'insistent'] as const) {
+  for (const patience of ['short', 'newcomer', 'eager', 'long', 'veryLong', 'insistent'] as const) {
     const { work, spend, add, until, count } = setUp();
     add('worker', 1000);
 
     // A submit takes 1 ms, whether it runs or is rejected.
     const takeTime = (): void => spend(1);
     for (let index = 0; index < 2000; index += 1) work.add('submit', takeTime, takeTime, patience);
-    spend(MAX_LONG_DELAY_MS + 1);
+    spend(1 + (patience === 'veryLong' ? MAX_VERY_LONG_DELAY_MS : MAX_LONG_DELAY_MS));
 
     await until(() => count('worker') === 1000);
 
@@ -277,6 +278,7 @@ t.test('over HTTP, the timeout and the conduct of a caller decide how long it wa
   t.equal(await classify({ [TIMEOUT_HEADER]: '2000' }), 'short');
   t.equal(await classify({ [TIMEOUT_HEADER]: 'soon' }), 'short');
   t.equal(await classify({ [TIMEOUT_HEADER]: '5000' }), 'long');
+  t.equal(await classify({ [TIMEOUT_HEADER]: '8000' }), 'veryLong');
   t.equal(await classify({ [TIMEOUT_HEADER]: '5000', [FORWARDED_HEADER]: '1' }), 'short');
 });
 

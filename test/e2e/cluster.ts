@@ -20,7 +20,9 @@ export const CLI = join(packageRoot(), 'dist/bin/quorate.js');
 const HANDLERS = join(import.meta.dirname, 'handlers.js');
 /** Only catches hangs. It is long enough that a slow machine does not reach it. */
 export const WAIT_MS = 90_000;
-const POLL_MS = 25;
+/** The pause between two looks grows slowly, because looking takes CPU time from the cluster. */
+const FIRST_POLL_MS = 25;
+const MAX_POLL_MS = 100;
 
 /** The violated guarantees, each with the affected ids. A test expects {}. */
 export function faults(verdict: Verdict): Record<string, readonly string[]> {
@@ -64,12 +66,12 @@ export async function waitFor<T>(
   withinMs = WAIT_MS,
 ): Promise<T> {
   const untilMs = systemClock.nowMs() + withinMs;
-  for (;;) {
+  for (let pollMs = FIRST_POLL_MS; ; pollMs = Math.min(pollMs + 2, MAX_POLL_MS)) {
     const found = await look();
     if (found !== null && found !== false && found !== undefined) return found;
     if (systemClock.nowMs() > untilMs)
       throw new Error(`waited ${withinMs / 1000} s for ${what}; ${seen() || 'timed out'}`);
-    await sleep(systemClock, POLL_MS);
+    await sleep(systemClock, pollMs);
   }
 }
 

@@ -43,7 +43,7 @@ export class WorkerLifecycle {
     readonly resolve: () => void;
     readonly reject: (error: Error) => void;
   };
-  #fail!: (error: Error) => void;
+  #resolveFailed!: (error: Error) => void;
   /** Resolves when the worker has adopted its containers. It is false if the worker was stopped. */
   #prepared: Promise<boolean> | null = null;
   /** Set by `start`. It resolves when the preparation and the session have ended. */
@@ -69,7 +69,7 @@ export class WorkerLifecycle {
     });
     this.#registered.catch(() => {});
     this.failed = new Promise((resolve) => {
-      this.#fail = resolve;
+      this.#resolveFailed = resolve;
     });
   }
 
@@ -274,7 +274,7 @@ export class WorkerLifecycle {
     const isTakenOver = error instanceof QuorateError && error.code === 'sessionSuperseded';
     const abandoned = this.#abandon({ keepContainers: !isTakenOver });
     this.#stopping ??= abandoned;
-    void abandoned.then(() => this.#fail(error));
+    void abandoned.then(() => this.#resolveFailed(error));
   }
 
   /**

@@ -41,7 +41,7 @@ export class OfferedHandlers {
   readonly #deps: OfferedHandlersDeps;
   #capabilities: Omit<Capabilities, 'programs'> = { handlers: [] };
   /** Where the current description of the handlers is read from, or null until they are loaded. */
-  #loaded: { readonly info: HandlerInfo } | null = null;
+  #infoSource: { readonly info: HandlerInfo } | null = null;
 
   constructor(deps: OfferedHandlersDeps) {
     this.#deps = deps;
@@ -52,7 +52,7 @@ export class OfferedHandlers {
   }
 
   get isLoaded(): boolean {
-    return this.#loaded !== null;
+    return this.#infoSource !== null;
   }
 
   /**
@@ -60,31 +60,30 @@ export class OfferedHandlers {
    */
   setLoaded(info: HandlerInfo, sets: HandlerSets | undefined): void {
     this.#checkBatches(info);
-    this.#loaded = sets ?? { info };
+    this.#infoSource = sets ?? { info };
     this.#capabilities = toCapabilities(info, this.#deps.options);
   }
 
   /** Warns if the worker now has too few slots for a batch. A running worker is never refused. */
   onSlotsChanged(): void {
     const { getSlots, logger } = this.#deps;
-    if (this.#loaded !== null) warnOfShortBatches(this.#loaded.info, getSlots(), logger);
+    if (this.#infoSource !== null) warnOfShortBatches(this.#infoSource.info, getSlots(), logger);
   }
 
   /**
    * A batched handler needs a slot for each item of a batch. Throws if the slots allow only batches
-   * of one item, warns if they shorten a batch, and returns `info` unchanged.
+   * of one item, and warns if they shorten a batch.
    */
-  #checkBatches(info: HandlerInfo): HandlerInfo {
+  #checkBatches(info: HandlerInfo): void {
     const { getSlots, logger } = this.#deps;
     refuseBatchesOfOne(info, getSlots());
     warnOfShortBatches(info, getSlots(), logger);
-    return info;
   }
 
   /** Declares the handlers again, after they or their limits have changed. */
   refresh(): void {
-    if (this.#loaded === null) return;
-    this.#capabilities = toCapabilities(this.#loaded.info, this.#deps.options);
+    if (this.#infoSource === null) return;
+    this.#capabilities = toCapabilities(this.#infoSource.info, this.#deps.options);
     this.#deps.onChange();
   }
 
@@ -94,7 +93,10 @@ export class OfferedHandlers {
     const { handler, handlers, close } = createHandlers(options, clock, logger, () =>
       this.refresh(),
     );
-    const checked = handlers.then((info) => this.#checkBatches(info));
+    const checked = handlers.then((info) => {
+      this.#checkBatches(info);
+      return info;
+    });
     const info = await checked.catch((cause: Error) => {
       close();
       const message = `the handler module ${cause.message}`;

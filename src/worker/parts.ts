@@ -46,6 +46,7 @@ import { Outbox } from './task/reports.js';
 import { ResultCache } from './task/result-cache.js';
 import { prepareStdout } from './task/stdout-relay.js';
 import { TaskMeter } from './task/task-meter.js';
+import type { VolumeShare } from './volumes/volume-locks.js';
 import { Volumes } from './volumes/volumes.js';
 
 export const MAX_SLOTS = 100_000;
@@ -379,22 +380,25 @@ export class WorkerParts implements NodeFacts {
     this.options.embedded?.onControls?.({
       addHandlers: (options) => this.offered.add(sets, options),
       removeHandlers: (options) => this.offered.remove(sets, first, options),
-      shareVolumes: async (path, isGiven, share) => {
-        await this.volumes.setShare(path, share, {
-          register: () => this.updateSpec(),
-          listUsed: () => this.attempts.listVolumes(),
-        });
-        const hasDirectory = this.volumes.declared !== null;
-        if (this.#lifecycle.isStopping() || hasDirectory) return;
-
-        const opening = openVolumes(this.startup, this.volumes, path, { isGiven, mustWork: true });
-        // If the worker stops in the meantime, it must wait for this before it can release the
-        // volumes directory.
-        this.openingVolumes = opening.catch(() => {});
-        await opening;
-        if (this.volumes.declared !== null) this.session.reregister();
-      },
+      shareVolumes: (path, isGiven, share) => this.#shareVolumes(path, isGiven, share),
     });
+  }
+
+  /** Applies this worker's share of the volumes, and opens their directory if it is not open. */
+  async #shareVolumes(path: string, isGiven: boolean, share: VolumeShare): Promise<void> {
+    await this.volumes.setShare(path, share, {
+      register: () => this.updateSpec(),
+      listUsed: () => this.attempts.listVolumes(),
+    });
+    const hasDirectory = this.volumes.declared !== null;
+    if (this.#lifecycle.isStopping() || hasDirectory) return;
+
+    const opening = openVolumes(this.startup, this.volumes, path, { isGiven, mustWork: true });
+    // If the worker stops in the meantime, it must wait for this before it can release the
+    // volumes directory.
+    this.openingVolumes = opening.catch(() => {});
+    await opening;
+    if (this.volumes.declared !== null) this.session.reregister();
   }
 
   /**

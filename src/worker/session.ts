@@ -131,7 +131,7 @@ export class WorkerSession {
   /** When to warn that registrations keep failing, or null if the last registration succeeded. */
   #warnAt: number | null = null;
   /** The value of `#refusesAssignments` when the last registration was sent. */
-  #withoutCapacity = false;
+  #declaresNoCapacity = false;
   /** The callers of `updateSpec` that are waiting, split by whether their change has been sent. */
   readonly #specWaiters = { unsent: [] as (() => void)[], sent: [] as (() => void)[] };
 
@@ -220,7 +220,7 @@ export class WorkerSession {
     const connection = this.#connection;
     const outbox = this.#outbox;
     outbox.requeue();
-    const body = { ...this.#registration(), capacity: NO_CAPACITY };
+    const body = { ...this.#buildRegistration(), capacity: NO_CAPACITY };
     const announcesShutdown = body.stopping === true && body.held.length > 0;
     const hasNews = outbox.size > 0 || announcesShutdown;
     if (connection.callSync === undefined || !hasNews) return;
@@ -352,7 +352,7 @@ export class WorkerSession {
     return pause(this.#clock, jitter(this.#options.random, ms), this.#closing.signal);
   }
 
-  #registration(): BodyOf<'registerNode'> {
+  #buildRegistration(): BodyOf<'registerNode'> {
     // A finished attempt is declared like a running attempt until its report has been acknowledged.
     // Otherwise, the leader would count the attempt as lost.
     const attempts = [...this.#attempts.held(), ...this.#outbox.unacknowledged()];
@@ -363,7 +363,7 @@ export class WorkerSession {
       id: this.#options.nodeId,
       ...this.#options.getSpec(),
       ...(this.#options.usage && { usage: this.#options.usage.measure() }),
-      ...(this.#withoutCapacity ? { capacity: NO_CAPACITY } : {}),
+      ...(this.#declaresNoCapacity ? { capacity: NO_CAPACITY } : {}),
       ...(this.#refusesAssignments || this.#isShutdownAnnounced ? { stopping: true } : {}),
       ...(this.#keepsContainers ? { restarting: true } : {}),
       held: [...held.values()],
@@ -374,10 +374,10 @@ export class WorkerSession {
   /** Returns null if the registration has failed, and `run` must start over. */
   async #register(leader: string): Promise<RegisterResponse | null> {
     const { nodeId } = this.#options;
-    this.#withoutCapacity = this.#refusesAssignments;
+    this.#declaresNoCapacity = this.#refusesAssignments;
     this.#specChanged = false;
     this.#specWaiters.sent.push(...this.#specWaiters.unsent.splice(0));
-    const body = this.#registration();
+    const body = this.#buildRegistration();
 
     // Start heartbeats now: the lease begins when the registration is committed, and under load the
     // response can take longer than the lease.
@@ -490,18 +490,10 @@ export class WorkerSession {
     this.#connection.addManagers(response.managers, response.cluster);
 
     const keptEpochs = new Set(response.keep.map((attempt) => attempt.epoch));
-    let stopped = 0;
-    for (const { epoch } of held) {
-      // Keep an outcome that has not been acknowledged. The previous leader may have accepted it,
-      // and if the worker repeats the report, it learns what was decided.
-      if (keptEpochs.has(epoch) || this.#outbox.awaitsDecision(epoch)) continue;
-      stopped++;
-      this.#attempts.stop(epoch, 'superseded');
-      this.#outbox.drop(epoch);
-    }
+    const stopped = this.#stopSuperseded(held, keptEpochs);
 
     this.#reader.onRegistered();
-    const message = this.#withoutCapacity
+    const message = this.#declaresNoCapacity
       ? 'registered without capacity, to stop: no more tasks arrive'
       : 'registered';
     this.#logger.log('info', message, {
@@ -512,6 +504,23 @@ export class WorkerSession {
       stopped,
     });
     this.#options.onRegistered();
+  }
+
+  /** Stops the declared attempts that the leader has not kept, and returns their number. */
+  #stopSuperseded(
+    declared: readonly { readonly epoch: number }[],
+    keptEpochs: ReadonlySet<number>,
+  ): number {
+    let stopped = 0;
+    for (const { epoch } of declared) {
+      // Keep an outcome that has not been acknowledged. The previous leader may have accepted it,
+      // and if the worker repeats the report, it learns what was decided.
+      if (keptEpochs.has(epoch) || this.#outbox.awaitsDecision(epoch)) continue;
+      stopped++;
+      this.#attempts.stop(epoch, 'superseded');
+      this.#outbox.drop(epoch);
+    }
+    return stopped;
   }
 
   /** Reads assignments and sends reports until one of them finds that the session is over. */

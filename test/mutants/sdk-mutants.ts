@@ -15,8 +15,8 @@ export const SDK: readonly Mutant[] = [
     'retrying-after-final',
     'the worker guesses from the attempt number whether a task runs again',
     'src/worker/task/events.ts',
-    "decision === 'failed' ? 'failed'",
-    "attempt >= maxAttempts ? 'failed'",
+    "(decision === 'failed') this.#emit('failed',",
+    "(decision === 'failed' || (decision === 'pending' && hasFailed)) this.#emit(attempt >= maxAttempts ? 'failed' : 'retrying',",
     CONTRACT,
   ),
   mutant(

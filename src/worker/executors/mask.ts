@@ -31,24 +31,19 @@ const URL_PASSWORD = /:\/\/[^\s:/@]*:([^\s/@"]+)@/g;
  */
 export class SecretMask {
   /** The texts to mask, longest first. */
-  readonly #values: readonly string[];
+  readonly #maskedTexts: readonly string[];
   /** The texts that data must not contain, each with the name of its secret. */
   readonly #forbidden = new Map<string, string>();
 
   constructor(secrets: AttemptResources['secrets']) {
-    const values = new Set<string>();
+    const maskedTexts = new Set<string>();
     for (const [name, value] of Object.entries(secrets)) {
-      const lines = value
-        .split('\n')
-        .map((line) => line.trim())
-        .filter((line) => !STRUCTURE_LINE.test(line));
-      // A program may print a part of a secret by itself, such as the password in a URL.
-      const parts = [value.trim(), ...(findJsonParts(value) ?? lines), ...findUrlPasswords(value)];
-      // A secret that the cluster stores can also reach its task percent-encoded, through `.url`.
-      if (isSecretId(name)) parts.push(encodeForUrl(value.trim()));
+      const lines = listContentLines(value);
+      const parts = listConfidentialParts(name, value, lines);
 
-      for (const part of [...parts, ...lines, ...listUrlForms(value.trim())]) {
-        if (part.length >= MIN_SECRET_LENGTH) values.add(part).add(escapeJson(part));
+      // Masking too much does little harm, so more is masked than is forbidden.
+      for (const text of [...parts, ...lines, ...listUrlForms(value.trim())]) {
+        if (text.length >= MIN_SECRET_LENGTH) maskedTexts.add(text).add(escapeJson(text));
       }
 
       for (const part of parts) {
@@ -59,11 +54,11 @@ export class SecretMask {
       }
     }
 
-    this.#values = [...values].sort((a, b) => b.length - a.length);
+    this.#maskedTexts = [...maskedTexts].sort((a, b) => b.length - a.length);
   }
 
   get isEmpty(): boolean {
-    return this.#values.length === 0;
+    return this.#maskedTexts.length === 0;
   }
 
   /**
@@ -96,7 +91,7 @@ export class SecretMask {
 
   /** Returns the name of a secret in this value, or null. */
   findLeak(payload: SerializedValue): string | null {
-    return this.#forbidden.size === 0 ? null : this.#search(expand(payload));
+    return this.#forbidden.size === 0 ? null : this.#findLeakInText(expand(payload));
   }
 
   error({ error, errors }: ErrorReport): ErrorReport {
@@ -104,8 +99,8 @@ export class SecretMask {
       ...original,
       // Programs compare an error's name and code, so these are replaced only if they leak a
       // secret.
-      name: this.#findSecret(original.name) === null ? original.name : MASK,
-      code: this.#findSecret(original.code) === null ? original.code : MASK,
+      name: this.#findLeakInJson(original.name) === null ? original.name : MASK,
+      code: this.#findLeakInJson(original.code) === null ? original.code : MASK,
       message: this.text(original.message),
       ...(original.members && { members: original.members.map(mask) }),
       ...(original.frames && {
@@ -120,11 +115,11 @@ export class SecretMask {
   }
 
   /** Returns the name of a secret in this JSON value, or null. */
-  #findSecret(value: unknown): string | null {
-    return this.#search(stringifyJson(value));
+  #findLeakInJson(value: unknown): string | null {
+    return this.#findLeakInText(stringifyJson(value));
   }
 
-  #search(text: string | Buffer): string | null {
+  #findLeakInText(text: string | Buffer): string | null {
     for (const [form, name] of this.#forbidden) {
       if (text.includes(form)) return name;
     }
@@ -133,8 +128,24 @@ export class SecretMask {
 
   /** Returns a filter that masks one stream of bytes. */
   stream(): MaskedStream {
-    return new MaskedStream(this.#values.map((value) => Buffer.from(value).toString('latin1')));
+    return new MaskedStream(
+      this.#maskedTexts.map((value) => Buffer.from(value).toString('latin1')),
+    );
   }
+}
+
+const listContentLines = (secret: string): string[] =>
+  secret
+    .split('\n')
+    .map((line) => line.trim())
+    .filter((line) => !STRUCTURE_LINE.test(line));
+
+/** Lists a secret, and the parts that a program may print alone, such as the password in a URL. */
+function listConfidentialParts(name: string, secret: string, lines: readonly string[]): string[] {
+  const parts = [secret.trim(), ...(findJsonParts(secret) ?? lines), ...findUrlPasswords(secret)];
+  // A secret that the cluster stores can also reach its task percent-encoded, through `.url`.
+  if (isSecretId(name)) parts.push(encodeForUrl(secret.trim()));
+  return parts;
 }
 
 const escapeJson = (text: string): string => JSON.stringify(text).slice(1, -1);
@@ -168,11 +179,11 @@ function findJsonParts(secret: string): string[] | null {
 /** Holds back the end of a chunk while it could be the prefix of a secret. */
 export class MaskedStream {
   /** As latin1, one character per byte, longest first. */
-  readonly #values: readonly string[];
+  readonly #maskedTexts: readonly string[];
   #held = '';
 
   constructor(values: readonly string[]) {
-    this.#values = values;
+    this.#maskedTexts = values;
   }
 
   write(chunk: Uint8Array): Uint8Array {
@@ -210,7 +221,7 @@ export class MaskedStream {
     from: number,
   ): { readonly offset: number; readonly length: number } | null {
     let first: { readonly offset: number; readonly length: number } | null = null;
-    for (const value of this.#values) {
+    for (const value of this.#maskedTexts) {
       const offset = text.indexOf(value, from);
       if (offset >= 0 && (first === null || offset < first.offset))
         first = { offset, length: value.length };
@@ -221,7 +232,7 @@ export class MaskedStream {
   /** Returns the offset of a partial secret at the end of the text, or the text's length. */
   #findPartialMatch(text: string, from: number): number {
     let first = text.length;
-    for (const value of this.#values) {
+    for (const value of this.#maskedTexts) {
       const start = value.charAt(0);
       const earliest = Math.max(from, text.length - value.length + 1);
       let offset = text.indexOf(start, earliest);

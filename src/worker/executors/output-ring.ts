@@ -44,9 +44,9 @@ export class OutputRing {
   #capacity: number;
   #ring: Buffer | null = null;
   #written = 0;
-  /** The lengths of the parts, as in `OutputChunk`, from the oldest one that is kept. */
+  /** The lengths of the segments, as in `OutputChunk`, from the oldest one that is kept. */
   #segments: number[] = [0];
-  /** The number of bytes before the first part in `segments`. */
+  /** The number of bytes before the first of `#segments`. */
   #droppedBytes = 0;
   /** When the lines arrived. The offsets of these marks are positions in the whole output. */
   #marks: TimeMark[] = [];
@@ -83,6 +83,14 @@ export class OutputRing {
     if (chunk.length === 0) return;
     if (time !== null && time !== this.lastTime) this.#marks.push({ offset: this.#written, time });
 
+    this.#appendBytes(chunk);
+    this.#extendSegments(stream, chunk.length);
+
+    if (this.#segments.length > 2 * MAX_SEGMENTS) this.#dropOldestSegments();
+    if (this.#marks.length > 2 * MAX_TIME_MARKS) this.#dropOldestMarks();
+  }
+
+  #appendBytes(chunk: Uint8Array): void {
     this.#ring = this.#grow(Math.min(this.#capacity, this.#written + chunk.length));
     this.#written += chunk.length;
     const tail =
@@ -92,13 +100,12 @@ export class OutputRing {
     const bytesBeforeWrap = Math.min(tail.length, this.#capacity - offset);
     this.#ring.set(tail.subarray(0, bytesBeforeWrap), offset);
     if (bytesBeforeWrap < tail.length) this.#ring.set(tail.subarray(bytesBeforeWrap), 0);
+  }
 
+  #extendSegments(stream: OutputStream, length: number): void {
     const lastStream = this.#segments.length % 2 === 0 ? 'stderr' : 'stdout';
     if (stream !== lastStream) this.#segments.push(0);
-    (this.#segments[this.#segments.length - 1] as number) += chunk.length;
-
-    if (this.#segments.length > 2 * MAX_SEGMENTS) this.#dropOldestSegments();
-    if (this.#marks.length > 2 * MAX_TIME_MARKS) this.#dropOldestMarks();
+    (this.#segments[this.#segments.length - 1] as number) += length;
   }
 
   /** The position of the first line that arrived at `since` or later, or null if it is unknown. */

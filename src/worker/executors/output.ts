@@ -90,7 +90,7 @@ export const PAGE_BYTES = 64 << 10;
 export class AttemptOutput {
   #ring = new OutputRing(OUTPUT_BYTES);
   #assignment: Assignment | null;
-  readonly #logStore: OutputStoreFactory | null;
+  readonly #storeFactory: OutputStoreFactory | null;
   #store: OutputStore | null = null;
   #persistTimer: Timer | undefined;
   /** PERF: created with the first reader that waits. */
@@ -108,17 +108,17 @@ export class AttemptOutput {
   #isInStderrLine = false;
 
   /**
-   * Without a log store only the last part of the output is kept. Without a clock, no times are
+   * Without a store factory only the last part of the output is kept. Without a clock, no times are
    * recorded.
    */
   constructor(
     assignment: Assignment | null = null,
-    logStore: OutputStoreFactory | null = null,
+    storeFactory: OutputStoreFactory | null = null,
     clock: Clock | null = null,
   ) {
     this.#clock = clock;
     this.#assignment = assignment;
-    this.#logStore = logStore;
+    this.#storeFactory = storeFactory;
   }
 
   /** The number of bytes that were written. */
@@ -142,7 +142,7 @@ export class AttemptOutput {
    */
   async resumeStored(): Promise<StoredEnd | null> {
     if (this.#assignment === null || this.total > 0) return null;
-    const reopened = this.#logStore?.reopen(this.#assignment) ?? null;
+    const reopened = this.#storeFactory?.reopen(this.#assignment) ?? null;
     if (reopened === null) return null;
 
     const { store, writtenAt } = reopened;
@@ -232,12 +232,7 @@ export class AttemptOutput {
   #append(stream: OutputStream, chunk: Uint8Array, writtenAt?: WallTime): void {
     if (chunk.length === 0 || this.#finished) return;
 
-    if (this.#store === null) {
-      const isRetained = (this.#assignment?.logRetention ?? 0) > 0;
-      if (isRetained || !this.#ring.canHold(chunk.length)) this.#openStore();
-      else
-        this.#persistTimer ??= this.#logStore?.clock.after(PERSIST_DELAY_MS, () => this.persist());
-    }
+    if (this.#store === null) this.#openStoreNowOrLater(chunk.length);
 
     const time = this.#clock === null ? null : Math.floor(writtenAt ?? this.#clock.wallMs());
     if (time !== null) this.#copy?.write(stream, chunk, time, this.total);
@@ -258,6 +253,15 @@ export class AttemptOutput {
     this.#wakeReaders();
   }
 
+  #openStoreNowOrLater(incomingBytes: number): void {
+    const isRetained = (this.#assignment?.logRetention ?? 0) > 0;
+    if (isRetained || !this.#ring.canHold(incomingBytes)) {
+      this.#openStore();
+      return;
+    }
+    this.#persistTimer ??= this.#storeFactory?.clock.after(PERSIST_DELAY_MS, () => this.persist());
+  }
+
   #noteLineEnd(stream: OutputStream, chunk: Uint8Array): void {
     const isOpen = chunk[chunk.length - 1] !== LINE_FEED;
     if (stream === 'stdout') this.#isInStdoutLine = isOpen;
@@ -275,9 +279,12 @@ export class AttemptOutput {
   }
 
   #openStore(): void {
-    if (this.#store !== null || this.#logStore === null || this.#assignment === null) return;
+    if (this.#store !== null || this.#storeFactory === null || this.#assignment === null) return;
     const soFar = this.#ring.slice(this.#ring.begin, this.#ring.total);
-    this.#store = withOutputSoFar(this.#logStore.open(this.#assignment), soFar);
+    const store = this.#storeFactory.open(this.#assignment);
+    for (const { stream, bytes, time } of splitOutput(soFar.bytes, soFar.segments, soFar.marks))
+      store.append(stream, bytes, time);
+    this.#store = store;
   }
 
   /** The output for the result of the attempt. */
@@ -389,13 +396,6 @@ async function readEnd(store: OutputStore): Promise<StoredEnd['parts']> {
     position = chunk.from + chunk.bytes.length;
   }
   return parts;
-}
-
-/** Copies the output so far into a new store. */
-function withOutputSoFar(store: OutputStore, soFar: OutputChunk): OutputStore {
-  for (const { stream, bytes, time } of splitOutput(soFar.bytes, soFar.segments, soFar.marks))
-    store.append(stream, bytes, time);
-  return store;
 }
 
 /** `isComplete` returns whether the output is complete and ends at this position. */

@@ -56,6 +56,36 @@ export const isResultPurged = (error: unknown): boolean =>
  */
 const MAX_VARIABLE_BYTES = 65_536;
 
+/** Collects the environment variables for results, up to MAX_VARIABLE_BYTES. */
+class ResultVariables {
+  readonly values: Record<string, string> = {};
+  firstOmitted: string | undefined;
+  readonly #seenNames = new Set<string>();
+  #remainingBytes = MAX_VARIABLE_BYTES;
+
+  add(name: string, text: string): void {
+    // If two results map to the same variable, both are left out. Otherwise one member of a
+    // workflow could forge the result of another.
+    const isDuplicate = this.#seenNames.has(name);
+    if (name.length <= this.#remainingBytes) this.#seenNames.add(name);
+
+    const bytes = name.length + Buffer.byteLength(text);
+    if (isDuplicate || bytes > this.#remainingBytes || text.includes('\0')) {
+      this.#omit(name);
+      return;
+    }
+    this.values[name] = text;
+    this.#remainingBytes -= bytes;
+  }
+
+  #omit(name: string): void {
+    delete this.values[name];
+    this.firstOmitted ??= name;
+    // The name still counts towards the limit, which keeps `#seenNames` small.
+    this.#remainingBytes -= name.length;
+  }
+}
+
 /**
  * Writes a line of JSON for each result, holding only one page in memory. Returns the environment
  * variables for the results' values. If any variables are left out, a notice on the attempt's
@@ -66,42 +96,23 @@ export async function writeResults(
   { readResults, output }: Pick<ExecutorHooks, 'readResults' | 'output'>,
   descriptor: number,
 ): Promise<Record<string, string>> {
-  const variables: Record<string, string> = {};
-  /**
-   * If two results map to the same variable, the variable is left out. Otherwise one member of a
-   * workflow could forge the result of another.
-   */
-  const seen = new Set<string>();
-  let remainingBytes = MAX_VARIABLE_BYTES;
-  let firstOmitted: string | undefined;
-
+  const variables = new ResultVariables();
   const read: ResultReader | undefined =
     readResults && ((cursor) => readResults(cursor).then(requireKept));
   for await (const page of readPages(read, decodeToJson)) {
     const lines = page.map((result) => `${stringifyJson(result)}\n`);
     await promisify(appendFile)(descriptor, lines.join(''));
 
-    for (const [name, text] of page.flatMap((result) => toVariables(result, workflowId))) {
-      const bytes = name.length + Buffer.byteLength(text);
-      const fits = bytes <= remainingBytes && !text.includes('\0') && !seen.has(name);
-      // The name of an omitted variable counts towards the limit too, which keeps `seen` small.
-      if (name.length <= remainingBytes) seen.add(name);
-      remainingBytes -= fits ? bytes : name.length;
-
-      if (fits) {
-        variables[name] = text;
-      } else {
-        delete variables[name];
-        firstOmitted ??= name;
-      }
-    }
+    for (const [name, text] of page.flatMap((result) => toVariables(result, workflowId)))
+      variables.add(name, text);
   }
 
+  const { firstOmitted } = variables;
   if (firstOmitted !== undefined) {
     const notice = `quorate: ${firstOmitted.slice(0, 200)} is too large, has a NUL or is given twice: read it from $QUORATE_RESULTS_FILE\n`;
     output.write('stderr', Buffer.from(notice));
   }
-  return variables;
+  return variables.values;
 }
 
 /**

@@ -88,7 +88,7 @@ export class Watchdog {
   kill(): Promise<void> {
     this.#isKilling = true;
     if (this.#target === null) this.close();
-    this.#update();
+    this.#respawnAndRelayKill();
     return this.#done;
   }
 
@@ -119,7 +119,7 @@ export class Watchdog {
   }
 
   /** Replaces the watchdog's process if it has died, and passes on a pending request to kill. */
-  #update(): void {
+  #respawnAndRelayKill(): void {
     if (this.#isDone || this.#target === null) return;
     try {
       const { stdin } = this.#child ?? this.#spawn(this.#target);
@@ -127,7 +127,7 @@ export class Watchdog {
     } catch {
       // The system is out of processes or descriptors. Meanwhile only the worker's own timer stops
       // the attempt.
-      this.#clock.after(RESPAWN_MS, () => this.#update());
+      this.#clock.after(RESPAWN_MS, () => this.#respawnAndRelayKill());
     }
   }
 
@@ -147,7 +147,7 @@ export class Watchdog {
       this.#child = null;
       // A watchdog exits with 0 when its work is done. Any other end leaves the attempt unguarded.
       if (code === 0) this.close();
-      else if (!this.#isDone) this.#clock.after(RESPAWN_MS, () => this.#update());
+      else if (!this.#isDone) this.#clock.after(RESPAWN_MS, () => this.#respawnAndRelayKill());
     });
 
     for (const handle of [child, child.stdin, child.stdout])

@@ -66,11 +66,22 @@ interface Gpu {
 }
 
 /**
- * Parses lines like `GPU 0: A100 (UUID: GPU-...)` and, below, `MIG 1g.5gb ... (UUID: MIG-...)`.
- * Leaves out the GPUs that the environment hides, which nvidia-smi lists all the same.
+ * Returns the UUIDs in the output of nvidia-smi. Leaves out the GPUs that the environment hides,
+ * which nvidia-smi lists all the same.
  */
 export function parseGpuList(text: string, environment: NodeJS.ProcessEnv = {}): string[] {
-  let gpus = new Map<number, Gpu>();
+  const { NVIDIA_VISIBLE_DEVICES: granted = '', CUDA_VISIBLE_DEVICES: visible } = environment;
+  if (granted === 'none') return [];
+
+  const gpus = keepGranted(parseGpusByIndex(text), granted);
+  const selected = visible === undefined ? [...gpus.values()] : selectGpus(gpus, visible);
+  const uuids = selected.flatMap((gpu) => (gpu.instances.length > 0 ? gpu.instances : gpu.uuid));
+  return [...new Set(uuids)];
+}
+
+/** Parses lines like `GPU 0: A100 (UUID: GPU-...)` and, below, `MIG 1g.5gb ... (UUID: MIG-...)`. */
+function parseGpusByIndex(text: string): Map<number, Gpu> {
+  const gpus = new Map<number, Gpu>();
   let instances: string[] = [];
   for (const [, index, uuid = ''] of text.matchAll(/^(?:GPU (\d+):)?.*\(UUID: ([^)\s]+)\)/gm)) {
     // A line without an index is a MIG instance, which joins the list of the GPU above it.
@@ -81,21 +92,20 @@ export function parseGpuList(text: string, environment: NodeJS.ProcessEnv = {}):
       gpus.set(Number(index), { uuid, instances });
     }
   }
+  return gpus;
+}
 
-  const { NVIDIA_VISIBLE_DEVICES: granted = '', CUDA_VISIBLE_DEVICES: visible } = environment;
-  if (granted === 'none') return [];
-  // NVIDIA's container runtime usually hides the GPUs that were not granted, and renumbers the
-  // rest. In a privileged container it does not, so they are filtered here.
+/**
+ * NVIDIA's container runtime usually hides the GPUs that were not granted, and renumbers the rest.
+ * In a privileged container it does not, so this function does both.
+ */
+function keepGranted(gpus: Map<number, Gpu>, granted: string): Map<number, Gpu> {
   const isListOfGpus = /^(\d|GPU-|MIG-)/.test(granted);
-  if (isListOfGpus && splitList(granted).length < gpus.size) {
-    const selected = selectGpus(gpus, granted);
-    if (selected.length > 0) gpus = new Map(selected.entries());
-  }
+  const isAlreadyFiltered = splitList(granted).length >= gpus.size;
+  if (!isListOfGpus || isAlreadyFiltered) return gpus;
 
-  const selected = visible === undefined ? [...gpus.values()] : selectGpus(gpus, visible);
-  return [
-    ...new Set(selected.flatMap((gpu) => (gpu.instances.length > 0 ? gpu.instances : gpu.uuid))),
-  ];
+  const selected = selectGpus(gpus, granted);
+  return selected.length > 0 ? new Map(selected.entries()) : gpus;
 }
 
 /**
@@ -110,14 +120,16 @@ function selectGpus(gpus: ReadonlyMap<number, Gpu>, list: string): Gpu[] {
 
   const selected: Gpu[] = [];
   for (const entry of splitList(list)) {
-    const matches = all.filter(({ uuid }) => uuid.startsWith(entry));
-    const gpu = /^\d+$/.test(entry)
-      ? gpus.get(Number(entry))
-      : matches.find(({ uuid }) => matches.length === 1 || uuid === entry);
+    const gpu = /^\d+$/.test(entry) ? gpus.get(Number(entry)) : findByUuidPrefix(all, entry);
     if (gpu === undefined) break;
     selected.push(gpu);
   }
   return selected;
+}
+
+function findByUuidPrefix(gpus: readonly Gpu[], prefix: string): Gpu | undefined {
+  const matches = gpus.filter(({ uuid }) => uuid.startsWith(prefix));
+  return matches.length === 1 ? matches[0] : matches.find(({ uuid }) => uuid === prefix);
 }
 
 const splitList = (list: string): string[] => list.match(/[^,\s]+/g) ?? [];

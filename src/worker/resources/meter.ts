@@ -39,14 +39,16 @@ export function createMeter(
   );
   const readGroupTimes = () => cpu && accounting && readGroupCpu(cpu, accounting, clock);
   // The first figure of a machine is its average since it has started.
-  let last = { busyMs: 0, allMs: 0, ...readGroupTimes(), share: 0 };
+  let last: Omit<CpuTimes, 'cores'> = readGroupTimes() ?? { busyMs: 0, allMs: 0 };
+  let busyShare = 0;
 
   return () => {
     const { busyMs, allMs, cores } = readGroupTimes() ?? readMachineCpu();
     const isLongEnough = Math.abs(allMs - last.allMs) > MIN_SAMPLE_MS * cores;
     if (isLongEnough) {
       const share = (busyMs - last.busyMs) / (allMs - last.allMs);
-      last = { busyMs, allMs, share: Math.min(1, Math.max(0, share)) };
+      busyShare = Math.min(1, Math.max(0, share));
+      last = { busyMs, allMs };
     }
 
     const groupMemory = memory ? readGroupMemory(memory) : null;
@@ -56,7 +58,7 @@ export function createMeter(
     const images = directories.images && measureDisk(directories.images);
 
     return {
-      cpuMillis: Math.round(last.share * cores * 1000),
+      cpuMillis: Math.round(busyShare * cores * 1000),
       totalCpuMillis: Math.round(cores * 1000),
       memoryMiB: toMiB(usedBytes),
       totalMemoryMiB: toMiB(totalBytes),

@@ -140,11 +140,11 @@ export class ExecSession implements CommandOutput {
 
   #acceptInput({ from, data, end }: NonNullable<ExecStep['stdin']>): void {
     const bytes = Buffer.from(data, 'base64');
-    // A repeated step brings bytes that the command already has.
-    const fresh = bytes.subarray(this.#stdinBytes - from);
     if (bytes.toString('base64') !== data) throw invalid('stdin.data: expected padded base64');
     if (from > this.#stdinBytes) throw invalid(`stdin.from: expected at most ${this.#stdinBytes}`);
 
+    // A repeated step brings bytes that the command already has.
+    const fresh = bytes.subarray(this.#stdinBytes - from);
     if (fresh.length > 0) {
       if (this.#hasInputEnded) throw invalid('stdin: it is closed already');
       // The response tells the caller how much was taken, and the caller sends the rest again.
@@ -187,8 +187,17 @@ export class ExecSession implements CommandOutput {
    * unconfirmed byte, and the exit code only after all output has been confirmed.
    */
   #buildResponse(outputFrom?: number): ExecProgress {
+    return {
+      stdinBytes: this.#stdinBytes,
+      output: outputFrom === this.#confirmedBytes ? this.#encodeNextOutput() : [],
+      exitCode: this.bufferedBytes === 0 ? this.#exitCode : null,
+    };
+  }
+
+  /** Encodes the start of the unconfirmed output, and joins adjacent parts of the same stream. */
+  #encodeNextOutput(): ExecProgress['output'] {
     const runs: { readonly stream: OutputStream; readonly parts: Buffer[] }[] = [];
-    let room = outputFrom === this.#confirmedBytes ? EXEC_CHUNK_BYTES : 0;
+    let room = EXEC_CHUNK_BYTES;
     for (const { stream, bytes } of this.#output) {
       if (room <= 0 || runs.length >= MAX_OUTPUT_PARTS) break;
       if (runs.at(-1)?.stream !== stream) runs.push({ stream, parts: [] });
@@ -196,14 +205,10 @@ export class ExecSession implements CommandOutput {
       room -= bytes.length;
     }
 
-    return {
-      stdinBytes: this.#stdinBytes,
-      output: runs.map(({ stream, parts }) => ({
-        stream,
-        data: Buffer.concat(parts).toString('base64'),
-      })),
-      exitCode: this.bufferedBytes === 0 ? this.#exitCode : null,
-    };
+    return runs.map(({ stream, parts }) => ({
+      stream,
+      data: Buffer.concat(parts).toString('base64'),
+    }));
   }
 
   /** Resolves when the condition is true, or else after EXEC_WAIT_MS. */

@@ -114,45 +114,36 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
 const getMsUntilRound = (clock: Clock, intervalMs: number): number =>
   Math.ceil(intervalMs - (clock.nowMs() % (intervalMs / ROUNDS_PER_INTERVAL)));
 
+/** Lets a running check enforce its time limits. */
+interface CheckControl {
+  readonly signal: AbortSignal;
+  /** Aborts `signal`, and gives the reason why the check has failed. */
+  fail(problem: string): void;
+  /** Starts a timer that is cancelled when the check ends. */
+  after(ms: number, action: () => void): void;
+}
+
 /** Runs one check with its timeout. Returns why the check has failed, or null if it has passed. */
 async function checkInTime(
   check: Exclude<HealthCheck, { readonly type: 'none' }>,
   target: CheckTarget,
 ): Promise<string | null | typeof NO_VERDICT> {
-  const { clock } = target;
-  const ending = new AbortController();
-  const { signal } = ending;
+  const aborter = new AbortController();
+  const { signal } = aborter;
   const timers: Timer[] = [];
-  const fail = (problem: string): void => ending.abort(new Error(problem));
-  const timeOut = (): void => fail(`no response within ${check.timeout} ms`);
-
-  const send = async (): Promise<string | null> => {
-    if (check.type === 'command') {
-      const limitMs = check.timeout + ENGINE_DELAY_MS;
-      const engineProblem = `the container engine did not complete the check within ${limitMs / 1000} s`;
-      timers.push(clock.after(limitMs, () => fail(engineProblem)));
-      // The check's own timeout begins only when the command has started. If the command has ended
-      // in time, and the engine is merely slow to say so, the check does not time out.
-      const { error, output } = await target.runCommand(check.argv, signal, (isRunning) => {
-        const timeOutIfRunning = async (): Promise<void> => {
-          if (await isRunning()) timeOut();
-        };
-        timers.push(clock.after(check.timeout, () => void timeOutIfRunning()));
-      });
-      return error && [`${check.argv[0]}: ${error}`, output.trim()].filter(Boolean).join(': ');
-    }
-
-    timers.push(clock.after(check.timeout, timeOut));
-    const endpoint = target.getEndpoint(check.port);
-    if (check.type === 'http') return checkHttp(endpoint, check, signal);
-    // A named port is reached through the engine's proxy, and a numbered port directly.
-    const isProxied = target.isPublished && typeof check.port === 'string';
-    return checkTcp(endpoint, isProxied, clock, signal);
+  const control: CheckControl = {
+    signal,
+    fail: (problem) => aborter.abort(new Error(problem)),
+    after: (ms, action) => timers.push(target.clock.after(ms, action)),
   };
 
-  const abort = (): void => ending.abort();
+  const abort = (): void => aborter.abort();
   target.signal.addEventListener('abort', abort);
-  const problem = await send().catch((error: Error) =>
+  const checking =
+    check.type === 'command'
+      ? runCommandCheck(check, target, control)
+      : runNetworkCheck(check, target, control);
+  const problem = await checking.catch((error: Error) =>
     error instanceof CheckNotRunError ? NO_VERDICT : error.message,
   );
   for (const timer of timers) timer.cancel();
@@ -162,3 +153,38 @@ async function checkInTime(
   const wasAborted = typeof problem === 'string' && signal.aborted;
   return wasAborted ? (signal.reason as Error).message : problem;
 }
+
+async function runCommandCheck(
+  check: Extract<HealthCheck, { readonly type: 'command' }>,
+  target: CheckTarget,
+  { signal, fail, after }: CheckControl,
+): Promise<string | null> {
+  const limitMs = check.timeout + ENGINE_DELAY_MS;
+  const engineProblem = `the container engine did not complete the check within ${limitMs / 1000} s`;
+  after(limitMs, () => fail(engineProblem));
+
+  // The check's own timeout begins only when the command has started. If the command has ended in
+  // time, and the engine is merely slow to say so, the check does not time out.
+  const { error, output } = await target.runCommand(check.argv, signal, (isRunning) => {
+    after(check.timeout, async () => {
+      if (await isRunning()) fail(describeTimeout(check.timeout));
+    });
+  });
+  return error && [`${check.argv[0]}: ${error}`, output.trim()].filter(Boolean).join(': ');
+}
+
+async function runNetworkCheck(
+  check: Exclude<HealthCheck, { readonly type: 'none' | 'command' }>,
+  target: CheckTarget,
+  { signal, fail, after }: CheckControl,
+): Promise<string | null> {
+  after(check.timeout, () => fail(describeTimeout(check.timeout)));
+  const endpoint = target.getEndpoint(check.port);
+  if (check.type === 'http') return checkHttp(endpoint, check, signal);
+
+  // A named port is reached through the engine's proxy, and a numbered port directly.
+  const isProxied = target.isPublished && typeof check.port === 'string';
+  return checkTcp(endpoint, isProxied, target.clock, signal);
+}
+
+const describeTimeout = (timeoutMs: number): string => `no response within ${timeoutMs} ms`;

@@ -155,9 +155,8 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     host.instances.add(this);
     this.#writer = toWriter(launch.assignment);
     this.#imageDigest = launch.options.imageDigest;
-    const isAdopted = launch.resources.instance !== undefined;
-    this.#hasStarted = isAdopted;
-    this.#wasListed = isAdopted;
+    this.#hasStarted = this.#isAdopted;
+    this.#wasListed = this.#isAdopted;
 
     this.done = this.#runToEnd()
       .catch((error: Error) => failure(`the instance could not be started: ${error.message}`))
@@ -279,6 +278,10 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     return this.#leftover;
   }
 
+  get #isAdopted(): boolean {
+    return this.#launch.resources.instance !== undefined;
+  }
+
   /** An exclusive instance may run only while it holds a lease from the cluster. */
   get #isExclusive(): boolean {
     return this.#launch.assignment.leaseDuration !== undefined;
@@ -294,13 +297,13 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     const { clock } = this.#host;
     // For an adopted container, nothing is awaited here. The container must reach its executor
     // before a stop can arrive, because only the executor can stop it.
-    let resources = this.#keepResources() ?? (await this.#takeResources());
+    let resources = this.#keepAdoptedResources() ?? (await this.#takeResources());
     if (this.#stopReason !== null) return stoppedBeforeStart(this.#stopReason, 0);
 
     let backoffMs = MIN_BACKOFF_MS;
     for (;;) {
       const startedAt = clock.nowMs();
-      this.#run = this.#start(resources);
+      this.#run = this.#startRun(resources);
       const outcome = await this.#run.done;
 
       this.#runLifetime?.abort();
@@ -323,7 +326,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   }
 
   /** Returns null unless the instance is adopted. */
-  #keepResources(): AttemptResources | null {
+  #keepAdoptedResources(): AttemptResources | null {
     const { resources } = this.#launch;
     if (resources.instance === undefined) return null;
     this.#address = resources.instance.address;
@@ -364,10 +367,10 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     return { ...resources, instance: { service: options.service, stopTimeout, address, ports } };
   }
 
-  #start(resources: AttemptResources): RunningAttempt {
+  #startRun(resources: AttemptResources): RunningAttempt {
     const { assignment, options, executor, hooks } = this.#launch;
     this.#resources = resources;
-    const isAdopted = this.#hasStarted && this.#restarts === 0;
+    const isAdoptedRun = this.#isAdopted && this.#restarts === 0;
     this.#activity = new AbortController();
     const { signal } = this.#activity;
 
@@ -385,11 +388,11 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
 
       signal.addEventListener('abort', () => container?.setHealthy?.(false));
       // An adopted instance stays as it is listed until its checks have a verdict.
-      if (!isAdopted) this.#setHealth('starting', null);
+      if (!isAdoptedRun) this.#setHealth('starting', null);
 
       void watchHealth({
         ...this.#describeForChecks(resources, container),
-        ranMs: isAdopted ? this.#launch.ranMs : 0,
+        ranMs: isAdoptedRun ? this.#launch.ranMs : 0,
         signal,
         report: (health, message) => {
           if (hasExited && health !== 'unhealthy') return;

@@ -116,8 +116,7 @@ export class Attempts {
   #keepsAdoptable = false;
   /** Whether close() is still draining tasks, and is not waiting for instances yet. */
   #drainsOnlyTasks = false;
-  /** The upper limit of an instance's `shutdownDelay`. */
-  #maxDelayMs = Number.POSITIVE_INFINITY;
+  #maxShutdownDelayMs = Number.POSITIVE_INFINITY;
 
   constructor(options: AttemptsOptions) {
     this.resultCache = options.resultCache;
@@ -259,7 +258,8 @@ export class Attempts {
     }
 
     const graceMs = Math.min(assignment.stopTimeout, maxGraceMs);
-    if (run instanceof InstanceAttempt) run.unlistAndStop(reason, graceMs, this.#maxDelayMs);
+    if (run instanceof InstanceAttempt)
+      run.unlistAndStop(reason, graceMs, this.#maxShutdownDelayMs);
     else run.stop(reason, graceMs, this.#closed);
     attempt.resultRequests?.abort();
   }
@@ -335,17 +335,17 @@ export class Attempts {
     this.#drainsOnlyTasks = isLastNode;
 
     this.#beginDrain(reason);
-    if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#idle());
+    if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#waitUntilIdle());
     this.warnOfInterruption(this.#byEpoch.keys(), drainMs);
 
     this.#drainsOnlyTasks = false;
     this.#maxGraceMs = graceMs;
-    this.#maxDelayMs = isLastNode ? 0 : graceMs;
-    if (drainMs > 0 && !isLastNode) await this.#awaitReplacements(reason);
+    this.#maxShutdownDelayMs = isLastNode ? 0 : graceMs;
+    if (drainMs > 0 && !isLastNode) await this.#stopTasksAndAwaitReplacements(reason);
     for (const [epoch, attempt] of [...this.#byEpoch]) {
       if (!this.#isKept(attempt)) this.stop(epoch, reason);
     }
-    await this.#idle();
+    await this.#waitUntilIdle();
   }
 
   /** Ends the attempts that are still waiting, and tells the running handlers of the close. */
@@ -379,13 +379,13 @@ export class Attempts {
    * Stops the tasks, and waits for the instances to be replaced on other nodes. All instances keep
    * running until then, because an instance that awaits its replacement may need the others.
    */
-  async #awaitReplacements(reason: StopReason): Promise<void> {
+  async #stopTasksAndAwaitReplacements(reason: StopReason): Promise<void> {
     let hasInstance = false;
     for (const [epoch, attempt] of [...this.#byEpoch]) {
       if (attempt.assignment.instance === undefined) this.stop(epoch, reason);
       else if (!attempt.isStopping && !this.#isKept(attempt)) hasInstance = true;
     }
-    if (hasInstance) await this.#options.replacements.run(this.#idle());
+    if (hasInstance) await this.#options.replacements.run(this.#waitUntilIdle());
   }
 
   /** Lists the names of the volumes that the attempts use. */
@@ -450,7 +450,7 @@ export class Attempts {
     return true;
   }
 
-  #idle(): Promise<void> {
+  #waitUntilIdle(): Promise<void> {
     if (this.#isIdle) return Promise.resolve();
     return new Promise((resolve) => {
       this.#idleWaiters.push(resolve);

@@ -93,16 +93,17 @@ export class WorkerEmitter {
       const hasFailed = state === 'failed' || state === 'timedOut';
       const value = decodeValue(result.payload ?? 'null') as Json;
 
-      const willRetry = decision === 'pending' && hasFailed;
+      const toFailedEvent = (): FailedEvent => ({
+        ...common,
+        state: state === 'timedOut' ? 'timedOut' : 'failed',
+        error: resultToError(result),
+        exitCode: result.exitCode,
+        signal: result.signal,
+      });
+
       if (decision === 'succeeded') this.#emit('succeeded', { ...common, value });
-      else if (decision === 'failed' || willRetry)
-        this.#emit(decision === 'failed' ? 'failed' : 'retrying', {
-          ...common,
-          state: hasFailed ? state : 'failed',
-          error: resultToError(result),
-          exitCode: result.exitCode,
-          signal: result.signal,
-        });
+      else if (decision === 'failed') this.#emit('failed', toFailedEvent());
+      else if (decision === 'pending' && hasFailed) this.#emit('retrying', toFailedEvent());
     };
   }
 

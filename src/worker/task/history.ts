@@ -109,17 +109,21 @@ export class RemoteHistory implements HistoryPort {
 
   async pauseTimeout(length: number): Promise<void> {
     const hasAlreadyGrown = this.#length > length;
-    this.#resetTimeout(hasAlreadyGrown ? null : length);
+    if (hasAlreadyGrown) {
+      this.#restartTimeout();
+      return;
+    }
+    this.#pausedAtLength = length;
+    this.#options.resetTimeout(this.#assignment.epoch, false);
   }
 
   async restartTimeout(): Promise<void> {
-    this.#resetTimeout(null);
+    this.#restartTimeout();
   }
 
-  /** Pauses the timeout at this length of the history. With null, the timeout starts over. */
-  #resetTimeout(pausedAtLength: number | null): void {
-    this.#pausedAtLength = pausedAtLength;
-    this.#options.resetTimeout(this.#assignment.epoch, pausedAtLength === null);
+  #restartTimeout(): void {
+    this.#pausedAtLength = null;
+    this.#options.resetTimeout(this.#assignment.epoch, true);
   }
 
   async suspendAfterStop(): Promise<void> {
@@ -154,7 +158,7 @@ export class RemoteHistory implements HistoryPort {
   onGrown(length: number): void {
     this.#length = Math.max(this.#length, length);
     // Restart the timeout here, because the handler's thread cannot do so if it is blocked.
-    if (this.#pausedAtLength !== null && length > this.#pausedAtLength) this.#resetTimeout(null);
+    if (this.#pausedAtLength !== null && length > this.#pausedAtLength) this.#restartTimeout();
     this.#listener?.(this.#length);
   }
 

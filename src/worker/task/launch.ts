@@ -141,14 +141,14 @@ function execute(
   { outbox, volumes, instanceHost }: LaunchOptions,
 ): RunningAttempt {
   const { assignment, resources, mask } = attempt;
-  const { taskId, epoch, instance: options } = assignment;
+  const { taskId, epoch, instance } = assignment;
   if (assignment.preflight)
     return startPreflight(assignment, baseExecutor, hooks, resources, instanceHost);
 
   const executor = assignment.volumes
     ? volumes.wrap(baseExecutor, attempt.isAdopted)
     : baseExecutor;
-  if (options === undefined) return executor.start(assignment, hooks, resources);
+  if (instance === undefined) return executor.start(assignment, hooks, resources);
 
   const report = ({ message, ...status }: InstanceStatus, onAccepted?: () => void): void => {
     const masked = message && (mask?.text(message) ?? message).slice(0, MAX_HEALTH_CHARS);
@@ -156,17 +156,17 @@ function execute(
       outbox.health(taskId, epoch, { ...status, message: masked }, onAccepted);
   };
   // For the sake of older workers, `ports` leaves out the ports that have a `bind` address.
-  const ports = options.allPorts ?? options.ports;
-  const instance = {
+  const ports = instance.allPorts ?? instance.ports;
+  const instanceLaunch = {
     assignment,
-    options: { ...options, ports },
+    options: { ...instance, ports },
     executor,
     hooks,
     resources,
     ranMs: attempt.ranBeforeMs,
     report,
   };
-  return new InstanceAttempt(instance, instanceHost);
+  return new InstanceAttempt(instanceLaunch, instanceHost);
 }
 
 /**

@@ -84,6 +84,11 @@ export class TaskLogs {
     const afterSuccess = output.keptBytes < output.total ? 'truncated' : 'inResult';
     this.#logStore?.markFinished(epoch, succeeded ? afterSuccess : 'unsuccessful');
 
+    this.#keepForLateReaders(epoch, output);
+    return output;
+  }
+
+  #keepForLateReaders(epoch: number, output: AttemptOutput): void {
     this.#finished.set(epoch, { output, bytes: output.heldBytes });
     this.#finishedBytes += output.heldBytes;
     for (const [oldest, { bytes }] of this.#finished) {
@@ -91,7 +96,6 @@ export class TaskLogs {
       this.#finished.delete(oldest);
       this.#finishedBytes -= bytes;
     }
-    return output;
   }
 
   /** Returns null if this worker has no output of the attempt. Never rejects. */

@@ -11,6 +11,10 @@
  * When one attempt has waited too long, all unstarted attempts are handed back, because a later
  * attempt would otherwise overtake it.
  *
+ * The worker's connections run in a thread of their own. If a handler blocks the main thread, the
+ * connection thread hands the attempts back. So a thread must *claim* an attempt before it starts
+ * the attempt or hands it back, and only the first claim succeeds.
+ *
  * An attempt that was not prefetched never waits here. The leader assigns such an attempt only if
  * the node has a slot for it in addition to all its prefetched attempts.
  */
@@ -27,7 +31,7 @@ const COOLDOWN_MS = 1000;
 const DECAY = 0.8;
 /** Caps the recorded run time, so that a handler counts as quick again after 14 quick successes. */
 const MAX_RUN_MS = 1000;
-/** A larger result is left out of `#successes`. */
+/** A larger result is left out of `#unsentSuccesses`. */
 const MAX_KEPT_BYTES = 16 << 10;
 
 export interface PrefetchedOptions {
@@ -52,7 +56,7 @@ export class PrefetchedAttempts {
    * The successes since the last report, each with its last progress. `claim` passes them to the
    * thread that holds the connections, which reports them if the next handler blocks this thread.
    */
-  #successes: PendingReport[] = [];
+  #unsentSuccesses: PendingReport[] = [];
   /**
    * The epoch of the last attempt that has put its queue or group on hold, or has waited too long.
    * New prefetched attempts are refused until the cluster has acknowledged that attempt's outcome.
@@ -62,7 +66,7 @@ export class PrefetchedAttempts {
   /** By handler: the slowest of its recent successes, in milliseconds. */
   readonly #runMs = new Map<string, number>();
   /** The handlers that have succeeded since the last report. */
-  readonly #succeeded = new Set<string>();
+  readonly #handlersToReport = new Set<string>();
 
   constructor(options: PrefetchedOptions) {
     this.#options = options;
@@ -121,22 +125,22 @@ export class PrefetchedAttempts {
    * has expired or the connection thread has already returned it to the leader.
    */
   claim(attempt: Attempt): boolean {
-    const { clock, getConnection } = this.#options;
     // Check the deadline here too, because the timer is late if a handler has blocked the loop.
-    let mayStart = clock.nowMs() <= (this.#unstarted.get(attempt) as MonotonicTime);
-    const connection = getConnection();
-    if (mayStart && connection.claimPrefetched !== undefined) {
-      const unreported = this.#successes.splice(0);
-      mayStart = connection.claimPrefetched(attempt.assignment.epoch, unreported);
+    const isInTime = this.#options.clock.nowMs() <= (this.#unstarted.get(attempt) as MonotonicTime);
+    if (!isInTime || !this.#claimFromConnection(attempt)) {
+      this.#onWaitedTooLong(attempt);
+      return false;
     }
 
-    if (mayStart) {
-      this.#unstarted.delete(attempt);
-      if (this.#unstarted.size === 0) this.#stopTimer();
-    } else {
-      this.#retreat(attempt);
-    }
-    return mayStart;
+    this.#unstarted.delete(attempt);
+    if (this.#unstarted.size === 0) this.#stopTimer();
+    return true;
+  }
+
+  #claimFromConnection({ assignment }: Attempt): boolean {
+    const connection = this.#options.getConnection();
+    if (connection.claimPrefetched === undefined) return true;
+    return connection.claimPrefetched(assignment.epoch, this.#unsentSuccesses.splice(0));
   }
 
   /** Does nothing if the attempt has started. */
@@ -145,7 +149,7 @@ export class PrefetchedAttempts {
   }
 
   handBackAll(): void {
-    for (const attempt of this.#unstarted.keys()) this.#giveUp(attempt);
+    for (const attempt of this.#unstarted.keys()) this.#claimAndHandBack(attempt);
   }
 
   /** Called after the outcome of an attempt that has run was put into the outbox. */
@@ -157,18 +161,21 @@ export class PrefetchedAttempts {
     }
     if (item.state !== 'succeeded' || assignment.run.type !== 'handler') return;
 
-    const { name } = assignment.run;
-    const ranMs = Math.min(MAX_RUN_MS, this.#options.clock.nowMs() - startedAt);
-    this.#runMs.set(name, Math.max(ranMs, DECAY * (this.#runMs.get(name) ?? 0)));
-    this.#succeeded.add(name);
+    this.#recordRunTime(assignment.run.name, startedAt);
 
     // If the attempt has a history or volumes, only the main thread may report its success. A
     // report from the connection thread could overtake the reports of what the attempt has written.
     const mayHaveWritten = history !== null || assignment.volumes !== undefined;
     if (mayHaveWritten || bytes > MAX_KEPT_BYTES) return;
     const lastProgress = this.#options.outbox.findProgress(item.epoch);
-    if (lastProgress !== null) this.#successes.push(lastProgress);
-    this.#successes.push(item);
+    if (lastProgress !== null) this.#unsentSuccesses.push(lastProgress);
+    this.#unsentSuccesses.push(item);
+  }
+
+  #recordRunTime(handler: string, startedAt: number): void {
+    const ranMs = Math.min(MAX_RUN_MS, this.#options.clock.nowMs() - startedAt);
+    this.#runMs.set(handler, Math.max(ranMs, DECAY * (this.#runMs.get(handler) ?? 0)));
+    this.#handlersToReport.add(handler);
   }
 
   /**
@@ -177,20 +184,20 @@ export class PrefetchedAttempts {
    */
   takeRunTimes(): RunTime[] | null {
     // The outbox is sending these successes itself now.
-    this.#successes = [];
-    if (this.#succeeded.size === 0) return null;
+    this.#unsentSuccesses = [];
+    if (this.#handlersToReport.size === 0) return null;
 
     const isCoolingDown = this.#options.clock.nowMs() < this.#cooldownUntil;
-    const runTimes = Array.from(this.#succeeded, (handler) => ({
+    const runTimes = Array.from(this.#handlersToReport, (handler) => ({
       handler,
       ms: isCoolingDown ? MAX_RUN_MS : Math.ceil(this.#runMs.get(handler) as number),
     }));
-    this.#succeeded.clear();
+    this.#handlersToReport.clear();
     return runTimes;
   }
 
   /** The claim keeps the connection thread from handing the attempt back a second time. */
-  #giveUp(attempt: Attempt): void {
+  #claimAndHandBack(attempt: Attempt): void {
     this.#options.getConnection().claimPrefetched?.(attempt.assignment.epoch, []);
     this.#options.handBack(attempt);
   }
@@ -202,12 +209,12 @@ export class PrefetchedAttempts {
     const [oldest] = this.#unstarted;
     if (oldest === undefined) return;
     const [attempt, expiresAt] = oldest;
-    if (expiresAt <= nowMs) this.#retreat(attempt);
+    if (expiresAt <= nowMs) this.#onWaitedTooLong(attempt);
     else this.#timer = clock.after(Math.ceil(expiresAt - nowMs), () => this.#expire());
   }
 
   /** Hands back an attempt that has waited too long, and all attempts that could overtake it. */
-  #retreat({ assignment }: Attempt): void {
+  #onWaitedTooLong({ assignment }: Attempt): void {
     this.#cooldownUntil = this.#options.clock.nowMs() + COOLDOWN_MS;
     this.#holdingEpoch = assignment.epoch;
     this.handBackAll();

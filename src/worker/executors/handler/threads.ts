@@ -125,9 +125,10 @@ class ThreadPool implements HandlerThreads {
 
   constructor(options: ThreadOptions) {
     this.#options = options;
-    this.handlers = this.#open().handlers;
+    this.handlers = this.#addThread().handlers;
   }
 
+  /** `Executor` requires this method, but attempts are started through their reservations. */
   readonly start = () => finishedAttempt(failure('an attempt in a thread needs a reservation'));
 
   reserve({ timeout }: Assignment): Reservation {
@@ -221,10 +222,10 @@ class ThreadPool implements HandlerThreads {
       this.#threads.size < this.#options.threads &&
       this.#count('loading') < this.#waiting.size
     )
-      this.#open();
+      this.#addThread();
   }
 
-  #open(): HandlerThread {
+  #addThread(): HandlerThread {
     const { module, clock, logger } = this.#options;
     const openedAt = clock.nowMs();
     const limitMs = this.#loadLimitMs;
@@ -288,9 +289,10 @@ class HandlerThread {
   isReserved = false;
   readonly #thread: Thread;
   readonly #logger: Logger;
-  readonly #pool: ThreadListener;
+  readonly #listener: ThreadListener;
   /** Settles `handlers`. */
   #load!: { resolve(info: HandlerInfo): void; reject(error: Error): void };
+  /** Whether the phase has ever been `ready`. A thread can also end while it is loading. */
   #hasLoaded = false;
   #attempt: ThreadAttempt | null = null;
   /** Why the thread has died, if it could not report that itself, for example without memory. */
@@ -300,9 +302,9 @@ class HandlerThread {
   /** Kept apart from `#attempt`, because this hook is called after the attempt has ended. */
   #resume: ExecutorHooks['resume'];
 
-  constructor(module: URL, logger: Logger, pool: ThreadListener) {
+  constructor(module: URL, logger: Logger, listener: ThreadListener) {
     this.#logger = logger;
-    this.#pool = pool;
+    this.#listener = listener;
     this.#thread = startThread('executors/handler/handler-thread.js', {
       workerData: module.href,
       name: 'quorate-handlers',
@@ -328,7 +330,7 @@ class HandlerThread {
         this.phase = 'ready';
         this.#hasLoaded = true;
         this.#load.resolve(event.handlers);
-        this.#pool.onReady();
+        this.#listener.onReady();
         return;
       case 'progress':
         this.#attempt?.hooks.progress(...event.values);
@@ -370,7 +372,7 @@ class HandlerThread {
 
     const hasFailedToLoad = !this.#hasLoaded && !wasUnneeded;
     const loadError = broken?.error ?? `could not be loaded: ${reason}`;
-    this.#pool.onExit(hasFailedToLoad ? new Error(loadError) : null);
+    this.#listener.onExit(hasFailedToLoad ? new Error(loadError) : null);
   }
 
   run(attempt: ThreadAttempt, resources: AttemptResources): void {

@@ -6,8 +6,8 @@ export const EXCLUSIVE: readonly Mutant[] = [
     'lease-renewed-without-quorum',
     'a deposed leader renews leases',
     'src/manager/api/handlers/workers.ts',
-    "await replica.read('control');\n      const leadership = requireLeadership(replica);\n      const node = requireOwnedNode",
-    'const leadership = requireLeadership(replica);\n      const node = requireOwnedNode',
+    "await replica.read('control');\n      const leadership = requireLeadership(replica);\n      const node = requireNodeOfToken",
+    'const leadership = requireLeadership(replica);\n      const node = requireNodeOfToken',
     unit('a leader without its quorum renews no lease'),
   ),
   mutant(

@@ -19,6 +19,8 @@ const CHECKS_PER_TURN = 2;
 const RETRY_MS = 60_000;
 /** A backup of another manager may be this far in the future, because clocks differ. */
 const CLOCK_SKEW_MS = 60_000;
+/** A partial file that has not changed for this long is no longer being written. */
+const MAX_WRITE_PAUSE_MS = 60_000;
 const SUFFIX = '.backup';
 
 export interface BackupStats {
@@ -80,8 +82,10 @@ export function scheduleBackups(
 
     const isDue = stats.newestAt === null || nowMs - stats.newestAt >= plan.everyMs;
     dueChecks = isDue ? dueChecks + 1 : 0;
-    if (!isDue || !(await isOwnTurn())) return;
+    if (isDue && (await isOwnTurn())) await backUp(nowMs);
+  };
 
+  const backUp = async (nowMs: WallTime): Promise<void> => {
     const path = join(plan.directory, `${prefix}${formatTimestamp(nowMs)}${SUFFIX}`);
     const startedAt = clock.nowMs();
     const bytes = await saveBackup(
@@ -189,7 +193,7 @@ async function isBeingWritten(
   for (const { name } of await listBackupFiles(directory, prefix, PART_SUFFIX)) {
     // A file that has vanished since the listing has just been finished.
     const stats = await fsp.stat(join(directory, name)).catch(() => null);
-    if (stats === null || Math.abs(nowMs - stats.mtimeMs) < CLOCK_SKEW_MS) return true;
+    if (stats === null || Math.abs(nowMs - stats.mtimeMs) < MAX_WRITE_PAUSE_MS) return true;
   }
   return false;
 }

@@ -108,17 +108,18 @@ export async function submitMany(
   const results: SubmitResult[] = new Array(requests.length);
   const batcher = new Batcher(replica);
 
+  // First, validate the tasks and propose them in batches.
   for (let position = 0; position < requests.length; position += 1) {
     const request = requests[position] as SubmitRequest;
     const id = resolveId(deps, request);
-    const size = validateTask(deps, request, id, caller);
-    if (typeof size !== 'number') {
-      results[position] = toRejectedResult(id, size);
+    const bytesOrRejection = validateTask(deps, request, id, caller);
+    if (typeof bytesOrRejection !== 'number') {
+      results[position] = toRejectedResult(id, bytesOrRejection);
       continue;
     }
 
     const task = toTaskSpec(replica, request, id, caller);
-    const weight = weighTask(task, size);
+    const weight = weighTask(task, bytesOrRejection);
     if (!batcher.hasRoomFor(weight)) {
       const { batch, outcomes } = batcher.send();
       const hasGroups = batch.positions.some((index) => requests[index]?.group);
@@ -131,6 +132,8 @@ export async function submitMany(
   }
   if (!batcher.isEmpty) batcher.send();
 
+  // Then replace each blank result with the outcome of its command. Resolving a conflict compares
+  // two inputs, and the budget limits how much one request may decode for that.
   const budget = new ExpansionBudget();
   let failedTasks = 0;
   for (const sent of batcher.sent) {

@@ -92,14 +92,11 @@ export async function submitOne(
   caller: Caller | null,
 ): Promise<SubmitResult> {
   const id = resolveId(deps, request);
-  const bytes = validateTask(deps, request, id, caller);
-  if (typeof bytes !== 'number') throw fromProblem(bytes);
-  return submitSpec(
-    deps.replica,
-    toTaskSpec(deps.replica, request, id, caller),
-    bytes,
-    request.callerId,
-  );
+  const bytesOrRejection = validateTask(deps, request, id, caller);
+  if (typeof bytesOrRejection !== 'number') throw fromProblem(bytesOrRejection);
+
+  const task = toTaskSpec(deps.replica, request, id, caller);
+  return submitSpec(deps.replica, task, bytesOrRejection, request.callerId);
 }
 
 /**
@@ -284,26 +281,29 @@ export function validateTask(
 }
 
 /** Returns the request without its payloads, and the payloads' stored and expanded sizes. */
-function splitPayloads(request: TaskRequest) {
+function splitPayloads(request: TaskRequest): {
+  rest: object;
+  storedBytes: number;
+  plainBytes: number;
+} {
   const { run, array } = request;
-  const sizes = { rest: request as object, storedBytes: 0, plainBytes: 0 };
-  if (run.type !== 'handler') return sizes;
-  if (run.payload == null && array?.payloads === undefined) return sizes;
+  if (run.type !== 'handler' || (run.payload == null && array?.payloads === undefined))
+    return { rest: request, storedBytes: 0, plainBytes: 0 };
 
-  sizes.rest = {
+  const rest = {
     ...request,
     run: { ...run, payload: null },
     ...(array && { array: { ...array, payloads: null } }),
   };
 
-  sizes.storedBytes = receivedBytes(run.payload ?? '');
-  sizes.plainBytes = limitedBytes(run.payload ?? '');
+  let storedBytes = receivedBytes(run.payload ?? '');
+  let plainBytes = limitedBytes(run.payload ?? '');
   for (const payload of array?.payloads ?? []) {
     const overhead = isInline(payload) ? 1 : PAYLOAD_HEADER_BYTES;
-    sizes.storedBytes += overhead + receivedBytes(payload);
-    sizes.plainBytes += overhead + limitedBytes(payload);
+    storedBytes += overhead + receivedBytes(payload);
+    plainBytes += overhead + limitedBytes(payload);
   }
-  return sizes;
+  return { rest, storedBytes, plainBytes };
 }
 
 const toRejection = (

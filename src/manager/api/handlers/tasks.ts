@@ -37,6 +37,7 @@ import { listOrRetryDependents } from './workflows/cascades.js';
 const MAX_CHECKPOINT_ROWS = 1000;
 /** The `runAt` of a task that may start at once. */
 const RUN_NOW = 0;
+const NON_BASE64_CHARACTER = /[^\w+/=\r\n-]/;
 
 /** `2026-12-24 17:00:00` */
 const formatTime = (at: WallTime): string =>
@@ -221,16 +222,16 @@ function changeHandlers({ replica }: HandlersOptions) {
         ...(abortedSteps && { abortedSteps }),
       };
       const outcome = await proposeOne(replica, command, caller, taskBytes(task));
-      // `taskFinished` means that the task has succeeded. Whether that is an error is decided
-      // below.
-      if (outcome.code !== 'taskFinished') requireSuccess(outcome, { replica, command, caller });
+      const hadSucceeded = outcome.code === 'taskFinished';
+      if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });
 
       const view = getView(replica, caller, params.id);
       const dependents = await listOrRetryDependents(replica, task, retriesDependents, caller);
       // A task that has succeeded is no error if dependents were retried: an earlier retry of the
       // task may have left them out.
       const hasRetriedDependents = retriesDependents && dependents.length > 0;
-      if (!hasRetriedDependents) requireSuccess(outcome, { replica, command, caller });
+      if (hadSucceeded && !hasRetriedDependents)
+        requireSuccess(outcome, { replica, command, caller });
       return dependents.length === 0 ? view : { ...view, dependents };
     },
 
@@ -276,7 +277,7 @@ function stepHandlers({ replica, config }: HandlersOptions) {
       if (measured.code === 'invalidRequest') throw fieldError(['value'], `it ${measured.reason}`);
       if (measured.code !== 'ok')
         throw new QuorateError(measured.code, `the signal ${measured.reason}`);
-      if (typeof given.payload === 'object' && /[^\w+/=\r\n-]/.test(given.payload.data))
+      if (typeof given.payload === 'object' && NON_BASE64_CHARACTER.test(given.payload.data))
         throw fieldError(['payload', 'data'], 'it is not base64');
 
       const { payload, bytes } = measured;

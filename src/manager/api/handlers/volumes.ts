@@ -52,8 +52,9 @@ function shouldWaitForCopy(
   if (volume === undefined || node?.state !== 'ready') return false;
 
   // To undo a restore, a user swaps two directories on the volume's own node, and then asks for a
-  // move. The worker may not have noticed the swap yet.
-  if (node.readyVolumes.includes(name)) return allowOutdated;
+  // move with `allowOutdated`. Only then is there a change that the worker may not have noticed.
+  const isAlreadyThere = node.readyVolumes.includes(name);
+  if (isAlreadyThere) return allowOutdated;
 
   const copy = findCopy(state, node, name);
   if (copy === undefined) return true;
@@ -263,14 +264,13 @@ export function volumeHandlers(options: HandlersOptions) {
       deleteCopy(options, params.id, query.copy, caller),
 
     deleteVolume: async ({ params: { id } }, { caller }) => {
-      const before = replica.state.volumes.byName.get(id);
+      const volume = replica.state.volumes.byName.get(id);
       const { revision } = await proposeOrThrow(replica, { type: 'deleteVolume', id }, caller);
-      // The deletion succeeded, so the volume was created after the lookup, and its node is
-      // unknown.
-      if (before === undefined)
+      // If the volume was created between the lookup and the deletion, its node is unknown.
+      if (volume === undefined)
         return { data: 'pending', detail: 'its worker has not confirmed that yet', revision };
       return {
-        ...(await waitForRemoval(options, before, clock.nowMs() + REMOVAL_WAIT_MS)),
+        ...(await waitForRemoval(options, volume, clock.nowMs() + REMOVAL_WAIT_MS)),
         revision,
       };
     },

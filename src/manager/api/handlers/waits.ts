@@ -72,6 +72,13 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
     return { key, task: toTaskView(replica, caller, snapshot) };
   }
 
+  function chooseAction(request: WaitRequest, task: Task | null, list: 'due' | 'large') {
+    // A missing task is answered at once, with an error.
+    if (task === null) return 'answer';
+    if (!isReady(request, task)) return 'keepWaiting';
+    return list === 'due' && isLarge(task) ? 'deferAsLarge' : 'answer';
+  }
+
   /**
    * Returns the results of the ready waits in one list. On the way, it drops the waits that are not
    * ready from that list, and moves those with large results from `due` to `large`.
@@ -84,8 +91,11 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
     for (const wait of set[list]) {
       const { request } = wait;
       const task = findVisibleTask(request, context);
-      if (task !== null && !isReady(request, task)) set[list].delete(wait);
-      else if (task !== null && list === 'due' && isLarge(task)) {
+      const action = chooseAction(request, task, list);
+      if (action === 'keepWaiting') {
+        // The wait stays in the set, and becomes due again when its task changes.
+        set[list].delete(wait);
+      } else if (action === 'deferAsLarge') {
         set.due.delete(wait);
         set.large.add(wait);
       } else {

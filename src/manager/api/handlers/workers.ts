@@ -137,7 +137,7 @@ export function workerHandlers(options: HandlersOptions) {
     getRegistration: async ({ params }, { caller }) => {
       requireOwnNode(caller, params.id);
       await replica.read('worker');
-      const node = requireOwnedNode(replica, params.id, caller);
+      const node = requireNodeOfToken(replica, params.id, caller);
       const { id, session, incarnation, stopping } = node;
       const wait = stopping && { replacementWaitMs: getReplacementWait(replica.state, node) };
       return { id, session, incarnation, ...wait };
@@ -151,6 +151,7 @@ export function workerHandlers(options: HandlersOptions) {
       const node = requireSession(replica, params.id, body.session, caller);
       leadership.recordHeartbeat(node.id, node.session);
 
+      // A report without items changes only the leader's memory, and writes nothing to the log.
       const isHeartbeat = body.items.length === 0;
       if (isHeartbeat) {
         const { revision, nodes } = replica.state;
@@ -207,7 +208,7 @@ export function workerHandlers(options: HandlersOptions) {
       // Only a linearizable read proves that no lease was revoked before this request was sent.
       await replica.read('control');
       const leadership = requireLeadership(replica);
-      const node = requireOwnedNode(replica, params.id, caller);
+      const node = requireNodeOfToken(replica, params.id, caller);
 
       const renewable = body.attempts.filter((attempt) => {
         const task = node.assigned.get(toTaskId(attempt.taskId));
@@ -318,7 +319,7 @@ function requireSession(
   session: number,
   caller: Caller | null | undefined,
 ): NodeEntry {
-  const node = requireOwnedNode(replica, id, caller);
+  const node = requireNodeOfToken(replica, id, caller);
   if (node.session !== session || node.state === 'lost') throw superseded(id, session, node);
   return node;
 }
@@ -330,7 +331,7 @@ export function requireAttempt(
   query: { readonly task: string; readonly epoch: number },
   caller: Caller | null | undefined,
 ): TaskEntry {
-  const node = requireOwnedNode(replica, nodeId, caller);
+  const node = requireNodeOfToken(replica, nodeId, caller);
   const task = node.assigned.get(toTaskId(query.task));
   if (task?.status.epoch !== query.epoch)
     throw new QuorateError(
@@ -340,7 +341,8 @@ export function requireAttempt(
   return task;
 }
 
-export function requireOwnedNode(
+/** Returns the node. Throws if the caller is a worker, and another token owns the node. */
+export function requireNodeOfToken(
   replica: Replica,
   id: string,
   caller: Caller | null | undefined,

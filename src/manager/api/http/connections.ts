@@ -4,13 +4,13 @@ import { type Problem, problem } from '../../../protocol/errors.js';
 import { formatLastResponse, writeProblem } from './errors.js';
 
 /** The maximum share of unauthenticated connections, so that they cannot lock others out. */
-const UNKNOWN_SHARE = 0.1;
+const UNAUTHENTICATED_SHARE = 0.1;
 
 interface WatchOptions {
   readonly maxConnections: number;
   readonly usesTls: boolean;
   /** Tells whether a connection has authenticated. Null without authentication. */
-  readonly isKnown: ((socket: Socket) => boolean) | null;
+  readonly isAuthenticated: ((socket: Socket) => boolean) | null;
 }
 
 /** Tracks sockets, and handles what never becomes a request: garbage, late headers, CONNECT. */
@@ -23,7 +23,7 @@ export class Connections {
   /** Connections without a request yet. Node.js counts them as busy, not as idle. */
   readonly #unused = new Set<Socket>();
   /** Connections without an admitted request at their last check, oldest first. */
-  readonly #unknown = new Set<Socket>();
+  readonly #unauthenticated = new Set<Socket>();
   /** The response to the last request of each connection. */
   readonly #lastResponses = new WeakMap<Socket, ServerResponse>();
   /** The responses to pipelined requests that still wait for an earlier response to be sent. */
@@ -35,9 +35,9 @@ export class Connections {
     this.#count = count;
   }
 
-  watch(server: Server, { maxConnections, usesTls, isKnown }: WatchOptions): void {
+  watch(server: Server, { maxConnections, usesTls, isAuthenticated }: WatchOptions): void {
     server.maxConnections = maxConnections;
-    const maxUnknown = Math.ceil(maxConnections * UNKNOWN_SHARE);
+    const maxUnauthenticated = Math.ceil(maxConnections * UNAUTHENTICATED_SHARE);
 
     server.on(usesTls ? 'secureConnection' : 'connection', (socket: Socket) => {
       this.#all.add(socket);
@@ -45,12 +45,13 @@ export class Connections {
       socket.on('close', () => {
         this.#all.delete(socket);
         this.#unused.delete(socket);
-        this.#unknown.delete(socket);
+        this.#unauthenticated.delete(socket);
         this.#closeQueuedResponses(socket);
       });
-      if (isKnown === null) return;
-      this.#unknown.add(socket);
-      if (this.#unknown.size > maxUnknown) this.#dropUnknown(isKnown);
+      if (isAuthenticated === null) return;
+      this.#unauthenticated.add(socket);
+      if (this.#unauthenticated.size > maxUnauthenticated)
+        this.#dropOldestUnauthenticated(isAuthenticated);
     });
 
     server.on('drop', () => {
@@ -78,10 +79,10 @@ export class Connections {
   }
 
   /** Closes the oldest unauthenticated connection. A real client authenticates straight away. */
-  #dropUnknown(isKnown: (socket: Socket) => boolean): void {
-    for (const socket of this.#unknown) {
-      this.#unknown.delete(socket);
-      if (isKnown(socket)) continue;
+  #dropOldestUnauthenticated(isAuthenticated: (socket: Socket) => boolean): void {
+    for (const socket of this.#unauthenticated) {
+      this.#unauthenticated.delete(socket);
+      if (isAuthenticated(socket)) continue;
       this.dropped += 1;
       socket.destroy();
       return;

@@ -69,16 +69,15 @@ export class EventStreams {
     const query =
       typeof last === 'string' && last !== '' ? { ...input.query, after: last } : input.query;
 
-    let counted = false;
+    if (this.open >= MAX_READERS) {
+      const detail = `this manager has ${MAX_READERS} readers of events already: ask another one`;
+      this.#replies.failStream('events', new QuorateError('overloaded', detail, 1000), reply);
+      context.abort();
+      return;
+    }
+
+    this.open += 1;
     try {
-      if (this.open >= MAX_READERS)
-        throw new QuorateError(
-          'overloaded',
-          `this manager has ${MAX_READERS} readers of events already: ask another one`,
-          1000,
-        );
-      this.open += 1;
-      counted = true;
       const stream = await this.#handle({ ...input, query }, context);
 
       reply.hijack();
@@ -101,7 +100,7 @@ export class EventStreams {
       this.#replies.failStream('events', error, reply);
     } finally {
       context.abort();
-      if (counted) this.open -= 1;
+      this.open -= 1;
     }
   }
 

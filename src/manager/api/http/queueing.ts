@@ -75,27 +75,8 @@ export function parseInTurn(
   let isWaiting = true;
   const run = (): void => {
     isWaiting = false;
-    // The caller has given up.
-    if (response.destroyed) return;
-
-    const { body } = request;
-    if (body instanceof JsonBody && body.isLarge) {
-      body
-        .parseInParts(response, () => work.resume(workClass ?? 'worker'))
-        .then((parsed) => {
-          request.body = parsed;
-          if (!response.destroyed) done();
-        }, done);
-      return;
-    }
-
-    try {
-      if (body instanceof JsonBody) request.body = body.parse(response);
-    } catch (error) {
-      done(error as Error);
-      return;
-    }
-    done();
+    const hasCallerLeft = response.destroyed;
+    if (!hasCallerLeft) parseBody(work, workClass ?? 'worker', request, response, done);
   };
 
   const reject = (error: Error): void => {
@@ -116,6 +97,34 @@ export function parseInTurn(
     response.once('close', () => {
       if (isWaiting) request.body = undefined;
     });
+}
+
+/** Parses a small body at once. A large body takes further turns in the queue, in `workClass`. */
+function parseBody(
+  work: WorkQueue,
+  workClass: WorkClass,
+  request: { body: unknown },
+  response: OpenResponse,
+  done: (error?: Error) => void,
+): void {
+  const { body } = request;
+  if (body instanceof JsonBody && body.isLarge) {
+    body
+      .parseInParts(response, () => work.resume(workClass))
+      .then((parsed) => {
+        request.body = parsed;
+        if (!response.destroyed) done();
+      }, done);
+    return;
+  }
+
+  try {
+    if (body instanceof JsonBody) request.body = body.parse(response);
+  } catch (error) {
+    done(error as Error);
+    return;
+  }
+  done();
 }
 
 /**

@@ -101,7 +101,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   connections.watch(app.server, {
     maxConnections: limits.maxConnections,
     usesTls: tls !== null,
-    isKnown: authorizer === null ? null : (socket) => authorizer.knows(socket),
+    isAuthenticated: authorizer === null ? null : (socket) => authorizer.knows(socket),
   });
   const certificateWatcher =
     tls === null ? null : watchCertificates(app.server as unknown as TlsServer, tls, clock, logger);

@@ -55,12 +55,12 @@ export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: C
   );
 
   server.removeAllListeners('connection').on('connection', (socket: Socket) => {
-    const end = (): void => {
+    const discard = (): void => {
       timeout.cancel();
       silent.delete(socket);
       socket.destroy();
     };
-    const timeout = clock.after(HANDSHAKE_MS, end);
+    const timeout = clock.after(HANDSHAKE_MS, discard);
     silent.add(socket);
     if (silent.size > MAX_SILENT_CONNECTIONS) {
       const [oldest] = silent;
@@ -68,38 +68,39 @@ export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: C
       oldest?.destroy();
     }
 
-    const readFirst = (): void => {
-      const first = socket.read() as Buffer | null;
-      if (first === null) {
-        socket.once('readable', readFirst);
-        return;
-      }
-      // After a stall, most waiting callers have already hung up. Handshakes with them would take
-      // so long that the next callers would give up too. A hang-up is only noticed in the next pass
-      // of the event loop, so wait for that pass before starting the handshake.
-      if (first[0] === HANDSHAKE_BYTE) clock.soon(() => clock.soon(() => shakeHands(first)));
-      else {
-        silent.delete(socket);
-        socket.off('end', end).resume().end(response);
-      }
-    };
-
     const shakeHands = (first: Buffer): void => {
       if (socket.destroyed) return;
       timeout.cancel();
       silent.delete(socket);
-      socket.off('end', end).off('error', end).off('close', end);
+      socket.off('end', discard).off('error', discard).off('close', discard);
       socket.unshift(first);
       for (const listener of tlsListeners) listener.call(server, socket);
     };
 
-    socket.on('error', end).on('end', end).on('close', end);
-    readFirst();
+    socket.on('error', discard).on('end', discard).on('close', discard);
+    readFirstBytes(socket, (first) => {
+      if (first[0] !== HANDSHAKE_BYTE) {
+        silent.delete(socket);
+        socket.off('end', discard).resume().end(response);
+        return;
+      }
+
+      // After a stall, most waiting callers have already hung up. Handshakes with them would take
+      // so long that the next callers would give up too. A hang-up is only noticed in the next pass
+      // of the event loop, so wait for that pass before starting the handshake.
+      clock.soon(() => clock.soon(() => shakeHands(first)));
+    });
   });
 
   return () => {
     for (const socket of silent) socket.destroy();
   };
+}
+
+function readFirstBytes(socket: Socket, onBytes: (bytes: Buffer) => void): void {
+  const bytes = socket.read() as Buffer | null;
+  if (bytes === null) socket.once('readable', () => readFirstBytes(socket, onBytes));
+  else onBytes(bytes);
 }
 
 export interface CertificateWatcher {

@@ -111,11 +111,10 @@ interface Connection {
   /** Open streams by request id. */
   readonly streams: Map<number, AbortController>;
   /** The stream of each unacknowledged update, oldest first. */
-  readonly sent: UpdateStream[];
+  readonly unacknowledged: UpdateStream[];
   /** How many updates the worker has acknowledged so far. */
-  confirmed: number;
-  /** The number of calls in progress. */
-  calls: number;
+  acknowledgedCount: number;
+  openCalls: number;
   /** The term in which a worker registered over this connection, or null if none has. */
   registeredTerm: number | null;
   /** The node that this connection's worker serves, or null until the worker names the node. */
@@ -195,9 +194,9 @@ export class WorkerGateway {
       socket,
       peer,
       streams: new Map(),
-      sent: [],
-      confirmed: 0,
-      calls: 0,
+      unacknowledged: [],
+      acknowledgedCount: 0,
+      openCalls: 0,
       registeredTerm: null,
       node: null,
     };
@@ -250,20 +249,32 @@ export class WorkerGateway {
   /** Runs after a change of the leader, and then for as long as workers wait or are invited. */
   #notify(): void {
     this.#notifyTimer = null;
+    this.#refreshLeader();
+
+    const nowMs = this.#clock.nowMs();
+    this.#expireInvitations(nowMs);
+    this.#notifyBatch();
+    this.#reportWaitingNodes(nowMs);
+  }
+
+  /** If the leader has changed, every connection must be notified again. */
+  #refreshLeader(): void {
     const leader = this.#options.leader();
     if (!isSameLeader(leader, this.#leader)) {
       this.#leader = leader;
       this.#invited.clear();
       for (const connection of this.#connections) this.#waiting.add(connection);
     }
+  }
 
-    const nowMs = this.#clock.nowMs();
+  #expireInvitations(nowMs: number): void {
     for (const [connection, at] of this.#invited) {
       if (at > nowMs - INVITATION_TTL_MS) break;
       this.#invited.delete(connection);
     }
-    this.#notifyBatch();
+  }
 
+  #reportWaitingNodes(nowMs: number): void {
     if (!this.#leader.ready || nowMs < this.#reportWaitingAt) return;
     this.#reportWaitingAt = nowMs + WAITING_REPORT_MS;
     for (const { node } of this.#waiting) if (node !== null) this.#options.onWaiting(node);
@@ -368,7 +379,7 @@ export class WorkerGateway {
       return;
     }
 
-    if (typeof ack === 'number') confirm(connection, ack);
+    if (typeof ack === 'number') acknowledge(connection, ack);
     requireOwnNode(connection.peer.caller, heartbeat.nodeId);
     if (this.#leader.ready) {
       this.#options.onHeartbeats([heartbeat]);
@@ -414,27 +425,32 @@ export class WorkerGateway {
         context: CallContext,
       ) => Promise<unknown>;
       let response: unknown;
-      connection.calls += 1;
+      connection.openCalls += 1;
       try {
         response = await handle(input, createContext(caller));
       } finally {
-        connection.calls -= 1;
+        connection.openCalls -= 1;
       }
 
       if (isRegistration) this.#onRegistered(connection);
       connection.socket.send(JSON.stringify({ id, response }));
     } catch (error) {
-      connection.socket.send(
-        `{"id":${id},"problem":${JSON.stringify(this.#toProblem(name ?? 'a call', error))}}`,
-      );
-      if (error instanceof QuorateError && isPermanent(error.code))
-        void this.#disconnectIfRevoked(connection);
+      this.#failCall(connection, id, name ?? 'a call', error);
     } finally {
-      if (isRegistration && this.#registering.has(connection)) {
-        this.#registering.delete(connection);
-        this.#notifyBatch();
-      }
+      if (isRegistration) this.#endRegistration(connection);
     }
+  }
+
+  #failCall(connection: Connection, id: number, name: string, error: unknown): void {
+    connection.socket.send(JSON.stringify({ id, problem: this.#toProblem(name, error) }));
+    if (error instanceof QuorateError && isPermanent(error.code))
+      void this.#disconnectIfRevoked(connection);
+  }
+
+  /** Passes the connection's turn on to a waiting worker. */
+  #endRegistration(connection: Connection): void {
+    const wasRegistering = this.#registering.delete(connection);
+    if (wasRegistering) this.#notifyBatch();
   }
 
   /** Disconnects a worker with revoked credentials. It gets the reason when it reconnects. */
@@ -477,12 +493,12 @@ export class WorkerGateway {
 
       for await (const update of updates) {
         if (signal.aborted) return;
-        connection.sent.push(updates);
+        connection.unacknowledged.push(updates);
         // Back-pressure: changes made while this update is being sent are merged into the next.
         await new Promise<void>((resolve) => {
           connection.socket.send(JSON.stringify({ id, update }), resolve);
           // PERF: flush now, unless a response from the same batch can share the system call.
-          if (connection.calls === 0) connection.socket.flush?.();
+          if (connection.openCalls === 0) connection.socket.flush?.();
         });
       }
       connection.socket.send(`{"id":${id},"end":true}`);
@@ -505,11 +521,11 @@ const isSameLeader = (a: LeaderInfo, b: LeaderInfo): boolean =>
   a.term === b.term && a.address === b.address && a.ready === b.ready;
 
 /** The worker acknowledges `ack` assignment updates in total. */
-function confirm(connection: Connection, ack: number): void {
-  const more = Math.min(ack - connection.confirmed, connection.sent.length);
+function acknowledge(connection: Connection, ack: number): void {
+  const more = Math.min(ack - connection.acknowledgedCount, connection.unacknowledged.length);
   if (more <= 0) return;
-  connection.confirmed += more;
-  for (const updates of connection.sent.splice(0, more)) updates.received?.();
+  connection.acknowledgedCount += more;
+  for (const updates of connection.unacknowledged.splice(0, more)) updates.received?.();
 }
 
 /** Calls on a connection are never aborted: they are short, and their writes stay committed. */

@@ -58,7 +58,7 @@ import { type ParsedService, parseService } from './definition.js';
 import { checkDependencies, createServiceFinder } from './dependencies.js';
 import { type Change, chooseAction, diff, diffServices, keyFiles, SERVICE_SHAPE } from './diff.js';
 import { FileSecrets } from './file-secrets.js';
-import { checkFit, releaseLoad } from './fit.js';
+import { planFit, releaseLoad } from './fit.js';
 import { withHostWarnings } from './host-names.js';
 import { listVolumeChanges, planScheduleRemovals, planServiceRemovals } from './membership.js';
 import { createMountCheck } from './mount-writers.js';
@@ -499,7 +499,7 @@ function planService(
       replacesInstances,
       ...(warnings.length > 0 && { warnings }),
       ...(notes.length > 0 && { notes }),
-      fit: checkFit(state, parsed, replacesInstances, loads),
+      fit: planFit(state, parsed, replacesInstances, loads),
     },
     command,
     tasks: [definition],

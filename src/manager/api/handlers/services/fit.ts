@@ -34,7 +34,7 @@ const getLoad = (loads: Loads, node: NodeEntry): NodeLoad =>
   loads.get(node) ?? getInstanceLoad(node);
 
 /** Checks whether the service fits, and replaces its current instances in `loads` with new ones. */
-export function checkFit(
+export function planFit(
   state: ClusterState,
   service: ParsedService,
   replacesInstances: boolean,
@@ -63,7 +63,8 @@ export function checkFit(
       `only ${count} of ${desired} instances fit on the matching nodes: add a node, or ask for less`,
     );
 
-  const mayStopFirst = update.maxUnavailable !== 0 || existing > desired;
+  const hasSurplusInstances = existing > desired;
+  const mayStopFirst = update.maxUnavailable !== 0 || hasSurplusInstances;
   const needsSurge = replacesInstances && existing > 0 && !mayStopFirst;
   if (needsSurge && !canSurge)
     return misfit(

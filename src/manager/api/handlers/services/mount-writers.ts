@@ -21,24 +21,24 @@ interface Mounter {
 /** The paths of the mounts that are neither `readOnly` nor `shared`, by service or schedule. */
 type Writers = Map<string, readonly string[]>;
 
-const listPaths = ({ run: { mounts = [] } }: Mounter): string[] =>
+const listUnsharedWrites = ({ run: { mounts = [] } }: Mounter): string[] =>
   mounts.flatMap(({ source, readOnly, shared }) => (readOnly || shared ? [] : source));
 
-function listScheduledPaths(task: TaskSpec): string[] {
+function listScheduleWrites(task: TaskSpec): string[] {
   const { template, members } = workflowOf(task) ?? {};
-  return [task, ...(template ? [template] : []), ...(members ?? [])].flatMap(listPaths);
+  return [task, ...(template ? [template] : []), ...(members ?? [])].flatMap(listUnsharedWrites);
 }
 
 /**
  * Lists the paths that each service writes to. Services of other teams are left out, because
  * otherwise any team could get the jobs of all other teams rejected.
  */
-function listServices({ services }: ClusterState, scope: Scope): Writers {
+function listServiceWriters({ services }: ClusterState, scope: Scope): Writers {
   const writers: Writers = new Map();
   for (const service of services.byId.values()) {
     const isActive = !service.isRemoving && service.replicas !== 0;
     if (isActive && inScope(scope, service.queue))
-      writers.set(service.id, listPaths(getVersion(service).template.task));
+      writers.set(service.id, listUnsharedWrites(getVersion(service).template.task));
   }
   return writers;
 }
@@ -57,18 +57,20 @@ function describeOverlap(paths: readonly string[], kind: string, others: Writers
 
 /** Says why a job may not have its mounts, and what to do; or returns null. */
 export function findMountConflict(state: ClusterState, job: Mounter, scope: Scope): string | null {
-  const paths = listPaths(job);
-  return paths.length === 0 ? null : describeOverlap(paths, 'service', listServices(state, scope));
+  const paths = listUnsharedWrites(job);
+  return paths.length === 0
+    ? null
+    : describeOverlap(paths, 'service', listServiceWriters(state, scope));
 }
 
 /** The writers as they will be once all `parts` of a file are stored. */
 function listFutureWriters(state: ClusterState, parts: readonly ManifestPart[], scope: Scope) {
-  const services = listServices(state, scope);
+  const services = listServiceWriters(state, scope);
   const schedules: Writers = new Map();
   // Only services are checked against the stored schedules.
   if (parts.some(({ type }) => type === 'upsertService')) {
     for (const { id, task } of state.schedules.values()) {
-      if (canSee(scope, task)) schedules.set(id, listScheduledPaths(task));
+      if (canSee(scope, task)) schedules.set(id, listScheduleWrites(task));
     }
   }
 
@@ -78,10 +80,10 @@ function listFutureWriters(state: ClusterState, parts: readonly ManifestPart[], 
     else if (part.type === 'upsertService')
       services.set(
         part.settings.id,
-        part.settings.replicas === 0 ? [] : listPaths(part.template.task),
+        part.settings.replicas === 0 ? [] : listUnsharedWrites(part.template.task),
       );
     else if (part.type === 'upsertSchedule')
-      schedules.set(part.schedule.id, listScheduledPaths(part.schedule.task));
+      schedules.set(part.schedule.id, listScheduleWrites(part.schedule.task));
   }
 
   return { services, schedules };
@@ -103,8 +105,8 @@ export function createMountCheck(
     if (part.type === 'upsertSchedule') {
       const stored = state.schedules.get(part.schedule.id)?.task;
       const added = without(
-        listScheduledPaths(part.schedule.task),
-        stored && listScheduledPaths(stored),
+        listScheduleWrites(part.schedule.task),
+        stored && listScheduleWrites(stored),
       );
       return describeOverlap(added, 'service', services);
     }
@@ -112,8 +114,8 @@ export function createMountCheck(
     if (part.type !== 'upsertService') return null;
     const stored = state.services.byId.get(part.settings.id);
     const added = without(
-      listPaths(part.template.task),
-      stored && listPaths(getVersion(stored).template.task),
+      listUnsharedWrites(part.template.task),
+      stored && listUnsharedWrites(getVersion(stored).template.task),
     );
     return describeOverlap(added, 'schedule', schedules);
   };

@@ -18,6 +18,20 @@ const MAX_ID_CHARS = { service: 96, schedule: 96, volume: 63 };
 const NO_OWNER = '';
 
 /**
+ * What happens if a name in the file matches something that belongs to no application, such as an
+ * existing volume `data`:
+ * - adopt: the application takes that volume over.
+ * - ignore: the application gets a new volume.
+ * - conflict: the name resolves to the existing volume, and the file is then refused.
+ */
+type UnownedPolicy = 'adopt' | 'ignore' | 'conflict';
+
+function toUnownedPolicy(adopt: boolean | undefined): UnownedPolicy {
+  if (adopt === undefined) return 'conflict';
+  return adopt ? 'adopt' : 'ignore';
+}
+
+/**
  * The id of the service that an application calls `name`, whether it exists or not. A name with a
  * dot is already an id.
  */
@@ -38,20 +52,14 @@ export class FileNames {
   readonly adopts = new Set<string>();
   readonly #state: ClusterState;
   readonly #scope: Scope;
-  readonly #adopt: boolean | undefined;
+  readonly #onUnowned: UnownedPolicy;
   readonly #volumeOwners: ReadonlyMap<string, string>;
 
-  /**
-   * A name in the file may match something that belongs to no application, such as an existing
-   * volume `data`. If `adopt` is true, the application takes that volume over. If `adopt` is false,
-   * the application gets a new volume. If `adopt` is undefined, the name resolves to the existing
-   * volume, and the file is then refused.
-   */
   constructor(state: ClusterState, application: string, scope: Scope, adopt: boolean | undefined) {
     this.application = application;
     this.#state = state;
     this.#scope = scope;
-    this.#adopt = adopt;
+    this.#onUnowned = toUnownedPolicy(adopt);
     this.#volumeOwners = getVolumeOwners(state);
   }
 
@@ -67,13 +75,13 @@ export class FileNames {
     const own = [qualified, name].find((id) => this.#findOwner(kind, id) === application);
     if (own !== undefined) return own;
 
-    const usesUnowned = this.#adopt !== false && this.#findOwner(kind, name) === NO_OWNER;
+    const usesUnowned = this.#onUnowned !== 'ignore' && this.#findOwner(kind, name) === NO_OWNER;
     const id = usesUnowned ? name : qualified;
     if (id.length > MAX_ID_CHARS[kind])
       throw fieldError([], `${kind} ${id} has over ${MAX_ID_CHARS[kind]} characters: shorten it`);
 
     const isQualifiedVolume = kind === 'volume' && id === qualified;
-    if (this.#adopt || (isQualifiedVolume && this.#isPrepared(id)))
+    if (this.#onUnowned === 'adopt' || (isQualifiedVolume && this.#isPrepared(id)))
       this.adopts.add(`${kind} ${id}`);
     return id;
   }

@@ -80,23 +80,24 @@ function parseFiles(definition: ServiceDefinition): InstanceFile[] {
   let bytes = 0;
   const parsed = files.map((file, index): InstanceFile => {
     const { target, content, secret } = file;
-    const fail = (reason: string, ...field: string[]): never => {
-      throw fieldError(['files', index, ...field], reason);
-    };
+    const path = ['files', index];
 
     const targetProblem = checkTarget(definition, target, files.slice(0, index));
-    if (targetProblem !== null) fail(targetProblem, 'target');
+    if (targetProblem !== null) throw fieldError([...path, 'target'], targetProblem);
 
     const hasOneSource = (content === undefined) !== (secret === undefined);
-    if (!hasOneSource) fail('give one of content and secret or, in a file, source');
+    if (!hasOneSource)
+      throw fieldError(path, 'give one of content and secret or, in a file, source');
+
     bytes += Buffer.byteLength(content ?? '');
     if (bytes > MAX_FILES_BYTES)
-      fail(
+      throw fieldError(
+        path,
         `the files of a service may have ${MAX_FILES_BYTES} bytes in all: use an image or a mount`,
       );
 
     const source = content === undefined ? { secret: secret as string } : { content };
-    return { target, ...source, ...parsePermissions(file, image !== undefined, fail) };
+    return { target, ...source, ...parsePermissions(file, image !== undefined, path) };
   });
 
   return parsed.sort((a, b) => (a.target < b.target ? -1 : 1));
@@ -133,16 +134,19 @@ function checkTarget(
 function parsePermissions(
   { mode, owner }: FilePermissions,
   isContainer: boolean,
-  fail: (reason: string, field: string) => never,
+  path: FieldPath,
 ): FilePermissions {
   if (mode !== undefined && !MODE.test(mode))
-    fail('expected three octal digits, such as 0600 or 0755', 'mode');
+    throw fieldError([...path, 'mode'], 'expected three octal digits, such as 0600 or 0755');
   if (owner !== undefined && !isContainer)
-    fail("a program's files always belong to the user that runs it: remove the owner", 'owner');
+    throw fieldError(
+      [...path, 'owner'],
+      "a program's files always belong to the user that runs it: remove the owner",
+    );
   if (owner !== undefined && (!OWNER.test(owner) || owner.split(':').some(isIdTooLarge)))
-    fail(
+    throw fieldError(
+      [...path, 'owner'],
       `expected USER or USER:GROUP, such as postgres or 999:999, with numbers up to ${MAX_OWNER_ID}`,
-      'owner',
     );
 
   return { ...(mode && { mode: `0${mode.slice(-3)}` }), ...(owner && { owner }) };

@@ -73,23 +73,27 @@ interface ScheduleFields {
  * Every other payload is reduced to its header.
  */
 function replacePayloads(versions: readonly ScheduleFields[], budget: ExpansionBudget): void {
-  const tasks = versions.map(
-    ({ task, workflow }) => new Map(workflow ? Object.entries(workflow.tasks) : [['', task]]),
-  );
-  const ids = new Set(tasks.flatMap((byId) => [...byId.keys()]));
+  const tasksOfVersions = versions.map(getTasksByName);
+  const names = new Set(tasksOfVersions.flatMap((tasks) => [...tasks.keys()]));
 
-  for (const id of ids) {
+  for (const name of names) {
     // The `run` of this task in each version, if it has a payload. The runs are changed in place.
-    const runs = findHolders(tasks.map((byId) => byId.get(id)));
+    const runs = findHolders(tasksOfVersions.map((tasks) => tasks.get(name)));
     const showsValues = !budget.isSpent && !isSame(runs[0]?.payload, runs[1]?.payload);
     for (const run of runs) {
       // A string is a small JSON text, which is always cheap to decode.
       if (typeof run.payload === 'string' || (showsValues && !isBytes(run.payload)))
         budget.decode(run);
-      if (typeof run.payload === 'object') Object.assign(run, { payload: toHeader(run.payload) });
+
+      const undecoded = run.payload;
+      if (typeof undecoded === 'object') Object.assign(run, { payload: toHeader(undecoded) });
     }
   }
 }
+
+/** The members of the schedule's workflow, or else its only task, whose name is empty. */
+const getTasksByName = ({ task, workflow }: ScheduleFields) =>
+  new Map<string, object | undefined>(workflow ? Object.entries(workflow.tasks) : [['', task]]);
 
 /** Converts a stored task to the fields that a file has, without those that the cluster adds. */
 function toTaskFields(replica: Replica, spec: FullSpec) {

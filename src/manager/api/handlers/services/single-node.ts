@@ -38,7 +38,7 @@ export function withSingleNode(
   const { application, singleNode = false } = command;
   const wasSingle = state.services.applicationNodes.has(application);
   const fields = diff({ singleNode: wasSingle }, { singleNode });
-  const detail = singleNode ? findMisfit(state, command, wasSingle) : null;
+  const detail = singleNode ? checkSingleNode(state, command, wasSingle) : null;
 
   return changes.map((change) => {
     // Only the changes of the file's services have a `fit`.
@@ -58,7 +58,7 @@ export function withSingleNode(
  * Returns the reason why no node can hold the whole application now, or null if a node can. Throws
  * if the file must be refused.
  */
-function findMisfit(
+function checkSingleNode(
   state: ClusterState,
   command: CommandOf<'applyManifest'>,
   wasSingle: boolean,
@@ -67,33 +67,40 @@ function findMisfit(
   if (command.application === '')
     throw refuse('only an application can have it: give the file a name');
 
-  // The application's services and scheduled tasks, as they will be once the file is stored.
-  const parts = getParts(state, command.application);
-  for (const part of command.parts) {
-    if (part.type === 'upsertService') parts.services.set(part.settings.id, part);
-    else if (part.type === 'upsertSchedule') parts.tasks.set(part.schedule.id, part.schedule.task);
-    else if (part.type === 'removeService') parts.services.delete(part.id);
-    else if (part.type === 'removeSchedule') parts.tasks.delete(part.id);
-  }
-  if (parts.services.size === 0)
+  const workloads = getFutureWorkloads(state, command);
+  if (workloads.services.size === 0)
     throw refuse('it needs a service: give the schedules a constraint on node.id instead');
   checkMountWriters(command);
 
   // If the application already has data, it must run on the node with that data: its home.
-  const [home, other] = listDataNodes(state, parts);
+  const [home, other] = listDataNodes(state, workloads);
   if (other !== undefined)
     throw refuse(
       `its data is on the nodes ${home} and ${other}: first bring it to one of them (quorate volumes move)`,
     );
-  if (listFittingNodes(state, parts).some((id) => home === undefined || id === home)) return null;
+  if (listFittingNodes(state, workloads).some((id) => home === undefined || id === home))
+    return null;
 
   const misfit = describeNoSingleNode(command.application, home);
   // Refuse to turn `singleNode` on, because the existing instances could no longer be replaced.
-  const hasInstances = [...parts.services.keys()].some(
+  const hasInstances = [...workloads.services.keys()].some(
     (id) => state.services.instancesOf(id).size > 0,
   );
   if (!wasSingle && hasInstances) throw refuse(misfit);
   return misfit;
+}
+
+/** The application's services and scheduled tasks, as they will be once the file is stored. */
+function getFutureWorkloads(state: ClusterState, command: CommandOf<'applyManifest'>) {
+  const workloads = getParts(state, command.application);
+  const { services, tasks } = workloads;
+  for (const part of command.parts) {
+    if (part.type === 'upsertService') services.set(part.settings.id, part);
+    else if (part.type === 'upsertSchedule') tasks.set(part.schedule.id, part.schedule.task);
+    else if (part.type === 'removeService') services.delete(part.id);
+    else if (part.type === 'removeSchedule') tasks.delete(part.id);
+  }
+  return workloads;
 }
 
 /** Throws for a service that would wait for ever, because another one writes to its mount. */

@@ -18,6 +18,8 @@ import { proposeOrThrow, withCaller } from '../outcomes.js';
 
 const MAX_REPORTED_DEPENDENTS = 1000;
 const RETRIES_PER_BATCH = 250;
+/** Tasks are numbered in the order in which they finish. */
+const FIRST_FINISHED_SEQ = 1;
 
 /**
  * Returns the ids of the first tasks that ended for the same cause as `retried`, except for tasks
@@ -30,8 +32,7 @@ export async function listOrRetryDependents(
   shouldRetry: boolean,
   caller: Caller | null,
 ): Promise<string[]> {
-  // Tasks are numbered from 1 as they finish. Those that finish from now on are left out, so that a
-  // task which fails again is not retried twice.
+  // Tasks that finish from now on are left out, so that a task is not retried twice.
   const { finishedSeq: lastFinishedSeq } = replica.state;
   const cause = getCause(retried) ?? retried.id;
   const workflowId = getRetryingWorkflow(replica, retried.id);
@@ -44,13 +45,22 @@ export async function listOrRetryDependents(
     return !isReopened && canSee(caller?.queues, task);
   };
 
-  const ids: string[] = [];
-  for (let from: number | null = 1; from !== null && from <= lastFinishedSeq; ) {
-    const page = findEndedBy({ state: replica.state, lookup: replica.finished }, cause, from);
-    const tasks = page.tasks.filter(isDependent);
-    if (!shouldRetry) return tasks.slice(0, MAX_REPORTED_DEPENDENTS).map((task) => task.id);
+  const readPage = (from: number) =>
+    findEndedBy({ state: replica.state, lookup: replica.finished }, cause, from);
 
+  if (lastFinishedSeq < FIRST_FINISHED_SEQ) return [];
+  if (!shouldRetry) {
+    const tasks = readPage(FIRST_FINISHED_SEQ).tasks.filter(isDependent);
+    return tasks.slice(0, MAX_REPORTED_DEPENDENTS).map((task) => task.id);
+  }
+
+  const ids: string[] = [];
+  let from: number | null = FIRST_FINISHED_SEQ;
+  while (from !== null && from <= lastFinishedSeq) {
+    const page = readPage(from);
+    const tasks = page.tasks.filter(isDependent);
     from = page.next;
+
     while (tasks.length > 0) {
       const batch = tasks.splice(0, RETRIES_PER_BATCH);
       const outcomes = await replica.propose(

@@ -46,6 +46,9 @@ const NO_COUNTS: Readonly<Record<MemberState, number>> = {
   purged: 0,
 };
 
+/** For each workflow or array, how many of its members are on nodes. */
+type ActiveCounts = ReadonlyMap<TaskId, number>;
+
 export interface ComputedGraph {
   readonly graph: WorkflowGraph;
   /** For each member, the index of its stage. Empty for an array, which is one stage. */
@@ -111,10 +114,10 @@ export class WorkflowGraphs {
     const { createReader, now, yieldLoop } = this.#source;
     const at = now();
     const isArray = workflowOf(owner)?.array !== undefined;
-    const active = countActiveMembers(createReader().state);
+    const activeCounts = countActiveMembers(createReader().state);
     const members = isArray
-      ? [readMember(createReader(), owner.id, owner, active)]
-      : await this.#readMembers(owner, active);
+      ? [readMember(createReader(), owner.id, owner, activeCounts)]
+      : await this.#readMembers(owner, activeCounts);
 
     const indexes = new Map(members.map(({ id }, index) => [id, index]));
     const nodes = members.map(({ kind, dependsOn }) => ({
@@ -125,23 +128,11 @@ export class WorkflowGraphs {
     const stageIndexes = collapse(nodes);
     await yieldLoop();
 
-    const groups: Member[][] = [];
-    for (const [index, stage] of stageIndexes.entries()) {
-      groups[stage] ??= [];
-      groups[stage].push(members[index] as Member);
-    }
-
-    const find = (id: string): StagedMember | undefined => {
-      const index = indexes.get(id);
-      if (index === undefined) return undefined;
-      const stageId = groups[stageIndexes[index] as number]?.[0]?.id as string;
-      return { member: members[index] as Member, stageId };
-    };
-    const stages = groups.map((group) => toStage(group, find));
+    const stages = toStages(members, indexes, stageIndexes);
     return { graph: { stages, at }, stageIndexes: isArray ? [] : stageIndexes };
   }
 
-  async #readMembers(owner: Task, active: ReadonlyMap<TaskId, number>): Promise<Member[]> {
+  async #readMembers(owner: Task, activeCounts: ActiveCounts): Promise<Member[]> {
     const { clock, createReader, getPendingReason, yieldLoop } = this.#source;
     const size = workflowSize(workflowOf(owner) as WorkflowSpec);
     const members: Member[] = [];
@@ -150,7 +141,7 @@ export class WorkflowGraphs {
       const reader = createReader();
       const deadline = clock.nowMs() + TIME_SLICE_MS;
       for (const { id, task } of listMembers(reader, owner, members.length)) {
-        const member = readMember(reader, id, task, active);
+        const member = readMember(reader, id, task, activeCounts);
         const pendingReason = getPendingReason(task);
         if (pendingReason !== null) member.pendingReason = pendingReason;
         if (isRetrying(reader.state, id)) member.retrying = true;
@@ -166,10 +157,10 @@ function readMember(
   reader: Reader,
   id: TaskId,
   task: Task | null,
-  active: ReadonlyMap<TaskId, number>,
+  activeCounts: ActiveCounts,
 ): Member {
   const view = memberView(reader.state, id, task);
-  const state = getCountedState(reader.state, task, view, active);
+  const state = getCountedState(reader.state, task, view, activeCounts);
   const queuedAt =
     task &&
     toWallTime(reader.state.clockSegments, Math.max(task.submitted.at, task.status.retriedAt));
@@ -191,7 +182,7 @@ function readMember(
   };
   if (task === null || !view.isArray) return member;
 
-  const array = workflowView(reader.state, task, active);
+  const array = workflowView(reader.state, task, activeCounts);
   const hasFailed = array.counts.failed > 0 && array.causedBy?.startsWith(`${id}:`) === true;
   return {
     ...member,
@@ -258,6 +249,27 @@ function followDependencies(group: readonly Member[], ownId: string, find: Membe
     readyTimes.push(readyAt);
   }
   return { conditions, readyTimes };
+}
+
+/** Joins the members that have the same stage index. A stage has the id of its first member. */
+function toStages(
+  members: readonly Member[],
+  memberIndexes: ReadonlyMap<string, number>,
+  stageIndexes: readonly number[],
+): WorkflowStage[] {
+  const groups: Member[][] = [];
+  for (const [index, stage] of stageIndexes.entries()) {
+    groups[stage] ??= [];
+    groups[stage].push(members[index] as Member);
+  }
+
+  const find: MemberFinder = (id) => {
+    const index = memberIndexes.get(id);
+    if (index === undefined) return undefined;
+    const stageId = groups[stageIndexes[index] as number]?.[0]?.id as string;
+    return { member: members[index] as Member, stageId };
+  };
+  return groups.map((group) => toStage(group, find));
 }
 
 function toStage(group: readonly Member[], find: MemberFinder): WorkflowStage {

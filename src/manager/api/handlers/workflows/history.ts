@@ -49,9 +49,7 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
   for (const [position, item] of items.entries()) {
     const { state } = deps.replica;
     const { epoch } = item;
-    const found = node.assigned.get(taskId(item.taskId));
-    // Only the current attempt of a handler has a history.
-    const task = found?.status.epoch === epoch && found.run.type === 'handler' ? found : null;
+    const task = findHandlerTask(node, item);
 
     if (item.state !== 'running') {
       prepared.push(prepareOutcome(state, task, item));
@@ -73,6 +71,13 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
     else refused.push({ ...write, position, epoch, length: task?.status.history?.length ?? 0 });
   }
   return { prepared, refused };
+}
+
+/** Returns null unless the item is about the current attempt of a handler, which has a history. */
+function findHandlerTask(node: NodeEntry, item: Item): TaskEntry | null {
+  const task = node.assigned.get(taskId(item.taskId));
+  if (task === undefined || task.status.epoch !== item.epoch) return null;
+  return task.run.type === 'handler' ? task : null;
 }
 
 /** If the attempt ends with a suspension, adds the place that the task will have in its queue. */
@@ -146,33 +151,30 @@ function toStoredWrite(
   state: ClusterState,
   { seq, entries, values, segments }: Write,
 ): HistoryWrite<TaskTemplate> | null {
-  let fits = true;
+  let hasOversizedValue = false;
   const toStored = (payload: SerializedValue): SerializedValue => {
     const measured = measureValue({ payload }, MAX_HISTORY_BYTES);
-    fits &&= measured.code === 'ok';
-    return measured.code === 'ok' ? measured.payload : payload;
+    if (measured.code === 'ok') return measured.payload;
+    hasOversizedValue = true;
+    return payload;
+  };
+
+  const toStoredEntry = (given: Write['entries'][number]): EntryWrite<TaskTemplate> => {
+    const { children: _, totalDelay, isPostponed, wasAborted, payload, ...entry } = given;
+    return {
+      ...entry,
+      ...(totalDelay !== undefined && { totalDelay }),
+      ...(isPostponed === true && { isPostponed }),
+      ...(wasAborted === true && hasRule(state, 'abortedSteps') && { wasAborted }),
+      ...(payload !== undefined && { payload: toStored(payload) }),
+    };
   };
 
   const write = {
     seq,
-    entries: entries.map(
-      ({
-        children: _,
-        totalDelay,
-        isPostponed,
-        wasAborted,
-        payload,
-        ...entry
-      }): EntryWrite<TaskTemplate> => ({
-        ...entry,
-        ...(totalDelay !== undefined && { totalDelay }),
-        ...(isPostponed === true && { isPostponed }),
-        ...(wasAborted === true && hasRule(state, 'abortedSteps') && { wasAborted }),
-        ...(payload !== undefined && { payload: toStored(payload) }),
-      }),
-    ),
+    entries: entries.map(toStoredEntry),
     values: values.map(({ name, payload, seen }) => ({ name, payload: toStored(payload), seen })),
     ...(segments && { segments: segments.map(({ name, chunks }) => ({ name, chunks })) }),
   };
-  return fits ? write : null;
+  return hasOversizedValue ? null : write;
 }

@@ -46,6 +46,8 @@ const MAX_PAGE_BYTES = 1 << 20;
 /** Each task of a page may be in another record on disk. */
 const MAX_PAGE_MS = 20;
 
+type MemberFilter = (task: Task | null, view: ReturnType<typeof memberView>) => boolean;
+
 export function workflowHandlers(options: HandlersOptions) {
   const { replica, config, clock, random } = options;
   const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes };
@@ -94,6 +96,15 @@ export function workflowHandlers(options: HandlersOptions) {
       'invalidRequest',
       `workflow ${owner.id} has no stage ${stage}: take the id of a stage from its graph`,
     );
+  }
+
+  /** Returns a function that tells whether a member counts as being in the wanted state. */
+  function selectState(wanted: string | undefined): MemberFilter {
+    if (wanted === undefined) return () => true;
+
+    const { state } = replica;
+    const active = countActiveMembers(state);
+    return (task, view) => getCountedState(state, task, view, active) === wanted;
   }
 
   return implement({
@@ -174,7 +185,7 @@ export function workflowHandlers(options: HandlersOptions) {
 
       const { state } = replica;
       const { matrix } = workflowOf(owner) ?? {};
-      const active = query.state === undefined ? null : countActiveMembers(state);
+      const isInState = selectState(query.state);
       const { views, next } = takePage(
         clock,
         listMembers(createReader(), owner, from),
@@ -182,9 +193,8 @@ export function workflowHandlers(options: HandlersOptions) {
         ({ index, id, task }) => {
           if (!isInStage(index)) return null;
           const view = memberView(state, id, task);
-          // The active members were counted only if the query filters by state.
-          if (active !== null && getCountedState(state, task, view, active) !== query.state)
-            return null;
+          if (!isInState(task, view)) return null;
+
           const pendingReason = getPendingReason(task);
           return {
             ...view,

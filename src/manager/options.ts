@@ -94,6 +94,7 @@ const BACKUPS_KEPT = 24;
 /** Validates the flags and fills in defaults, without data or network. Throws ConfigError. */
 export function parseManagerOptions(options: ManagerOptions): {
   readonly settings: ManagerSettings;
+  /** The managers in --initial-cluster. Empty without that flag. */
   readonly expected: readonly InitialMember[];
 } {
   const nameFlag = (flag: string): string => nameOf(options, flag);
@@ -266,6 +267,11 @@ function parseInitialCluster(
     return { name, api: `http://${formatEndpoint(endpoint)}` };
   });
 
+  checkInitialCluster(flag, expected);
+  return expected;
+}
+
+function checkInitialCluster(flag: string, expected: readonly InitialMember[]): void {
   for (const [index, { name, api }] of expected.entries()) {
     if (expected.findIndex((member) => member.name === name) !== index)
       throw new ConfigError(`${flag} names ${name} twice`);
@@ -282,7 +288,6 @@ function parseInitialCluster(
       `${flag} names ${expected.length} managers: a cluster is bootstrapped by one, three or five (${reason})`,
     );
   }
-  return expected;
 }
 
 function parseReach(input: readonly string[]): ReadonlyMap<string, string> {
@@ -346,7 +351,10 @@ function parseApiCertificate(
   return { apiCertificate };
 }
 
-function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSettings, 'backups'> {
+function parseBackupPlan(
+  options: ManagerOptions,
+  dataDir: string,
+): Pick<ManagerSettings, 'backups'> {
   const { backupEvery, backupTo, backupKeep } = options;
   if (backupEvery === undefined && backupTo === undefined && backupKeep === undefined) return {};
   if (backupEvery === undefined || backupTo === undefined)
@@ -360,7 +368,7 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
     );
 
   const directory = resolve(backupTo);
-  if (directory === data || directory.startsWith(`${data}/`))
+  if (directory === dataDir || directory.startsWith(`${dataDir}/`))
     throw new ConfigError(
       `${nameOf(options, '--backup-to')} ${directory} is inside the data directory, so backups would be lost with it: give a directory on another disk`,
     );

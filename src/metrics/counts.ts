@@ -10,7 +10,7 @@ const OTHERS = '(others)';
  * Counts how tasks or attempts ended, by handler or by another name, such as that of their queue.
  */
 export class OutcomeCounts<Outcome extends string> {
-  readonly byHandler = new Map<string, { [Each in Outcome]: number }>();
+  readonly byName = new Map<string, { [Each in Outcome]: number }>();
   readonly #zeroCounts: Readonly<{ [Each in Outcome]: number }>;
   readonly #maxNames: number;
 
@@ -22,7 +22,7 @@ export class OutcomeCounts<Outcome extends string> {
   /** `handler` is null for a program. PERF: allocates nothing for a known handler. */
   count(outcome: Outcome, handler: string | null): void {
     const name = handler ?? PROGRAMS;
-    const counts = this.byHandler.get(name) ?? this.#add(name);
+    const counts = this.byName.get(name) ?? this.#add(name);
     counts[outcome] += 1;
   }
 
@@ -32,28 +32,28 @@ export class OutcomeCounts<Outcome extends string> {
    * that begins above zero.
    */
   declare(handlers: Iterable<string | null>): void {
-    for (const [name, counts] of this.byHandler) {
-      if (Object.values(counts).every((count) => count === 0)) this.byHandler.delete(name);
+    for (const [name, counts] of this.byName) {
+      if (Object.values(counts).every((count) => count === 0)) this.byName.delete(name);
     }
 
     for (const handler of handlers) {
-      if (!this.byHandler.has(handler ?? PROGRAMS)) this.#add(handler ?? PROGRAMS);
+      if (!this.byName.has(handler ?? PROGRAMS)) this.#add(handler ?? PROGRAMS);
       if (this.#isFull) break;
     }
     if (this.#isFull) this.#add(OTHERS);
   }
 
   get #isFull(): boolean {
-    const { size } = this.byHandler;
-    const realNames = this.byHandler.has(OTHERS) ? size - 1 : size;
+    const { size } = this.byName;
+    const realNames = this.byName.has(OTHERS) ? size - 1 : size;
     return realNames >= this.#maxNames;
   }
 
   /** Returns the counts of `name`, or those of `(others)` if there is no room for another name. */
   #add(name: string): { [Each in Outcome]: number } {
     const key = this.#isFull ? OTHERS : name;
-    const counts = this.byHandler.get(key) ?? { ...this.#zeroCounts };
-    this.byHandler.set(key, counts);
+    const counts = this.byName.get(key) ?? { ...this.#zeroCounts };
+    this.byName.set(key, counts);
     return counts;
   }
 }

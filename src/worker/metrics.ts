@@ -123,7 +123,7 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
     () => {
       // Show zeros for what has not run yet. null stands for programs and containers.
       attempts.counts.jobOutcomes.declare([null, ...listHandlers()]);
-      return [...attempts.counts.jobOutcomes.byHandler].flatMap(([handler, counts]) =>
+      return [...attempts.counts.jobOutcomes.byName].flatMap(([handler, counts]) =>
         Object.entries(counts).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
       );
     },

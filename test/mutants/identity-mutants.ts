@@ -70,8 +70,8 @@ const replacing: readonly Mutant[] = [
     'name-taken-from-a-living-holder',
     'an empty disk takes the name of a manager that is alive',
     REQUESTS,
-    'if (holder !== null && hasJoined(holder)) {',
-    'if (holder !== null && !hasJoined(holder)) {',
+    'if (namesake !== null && hasJoined(namesake)) {',
+    'if (namesake !== null && !hasJoined(namesake)) {',
     unit('a joining disk gets one new id'),
   ),
   mutant(

@@ -13,6 +13,7 @@ import { KnownVersions } from './versions.js';
 /** A committed address book as JSON, and the log index of its configuration. */
 export interface KnownBook {
   readonly index: LogIndex;
+  /** Empty while no book is known. */
   readonly text: string;
 }
 
@@ -37,7 +38,7 @@ export class Members {
   /** The addresses that managers have reported of themselves, where they differ from the book. */
   readonly #moved = new Map<ServerId, Addresses>();
   /** Moved managers whose next connection attempt uses the address in the book. */
-  readonly #useBook = new Set<ServerId>();
+  readonly #tryingBookAddress = new Set<ServerId>();
   readonly #save: (known: KnownBook) => void;
   readonly #overrides: ReadonlyMap<string, string>;
   readonly #listeners: (() => void)[] = [];
@@ -86,7 +87,7 @@ export class Members {
   /** Returns null if this manager is not known. */
   getAddresses(id: ServerId): Addresses | null {
     const entry = this.entry(id);
-    const reported = this.#useBook.has(id) ? undefined : this.#moved.get(id);
+    const reported = this.#tryingBookAddress.has(id) ? undefined : this.#moved.get(id);
     if (entry === null) return reported ?? null;
 
     const addresses = reported ?? entry;
@@ -134,7 +135,7 @@ export class Members {
   /** Takes the addresses that a manager reports of itself, which may be newer than the book. */
   learnAddresses(id: ServerId, addresses: Addresses): void {
     const entry = this.entry(id);
-    this.#useBook.delete(id);
+    this.#tryingBookAddress.delete(id);
     if (entry === null) return;
     if (areSame(entry, addresses)) this.#moved.delete(id);
     else this.#moved.set(id, addresses);
@@ -142,8 +143,8 @@ export class Members {
 
   /** After each failed dial, alternates between the reported address and the one in the book. */
   noteUnreachable(id: ServerId): void {
-    if (this.#useBook.has(id)) this.#useBook.delete(id);
-    else this.#useBook.add(id);
+    if (this.#tryingBookAddress.has(id)) this.#tryingBookAddress.delete(id);
+    else this.#tryingBookAddress.add(id);
   }
 
   /** Reported addresses that differ from the book. */

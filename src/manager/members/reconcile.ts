@@ -36,7 +36,10 @@ export function reconcile(
 
   const keptVoters = withReplacements(configuration, book, reachability);
   const voters = withNewVoters(book, keptVoters, reachability);
-  const target = toTarget(withoutReplaced(configuration, book), voters);
+  const managers = withoutReplaced(configuration, book);
+  // A new cluster accepts no writes until it has `minVoters` voters. Then that limit is cleared.
+  const minVoters = configuration.voters.length >= book.minVoters ? 0 : book.minVoters;
+  const target = toTarget({ ...book, minVoters, managers }, voters);
   return isCurrent(configuration, target) ? null : target;
 }
 
@@ -77,20 +80,19 @@ function withNewVoters(
   }
 }
 
-/** Removes replaced servers, and clears `minVoters` once the cluster has that many. */
-function withoutReplaced({ voters, next }: Configuration, book: AddressBook): AddressBook {
-  const { managers, minVoters } = book;
+/** Removes replaced servers, and turns their replacements into ordinary entries. */
+function withoutReplaced(
+  { voters, next }: Configuration,
+  { managers }: AddressBook,
+): AddressBook['managers'] {
   // `next` is the goal of a change in progress. The old server stays until that change is over.
   const isReplaced = (id: ServerId): boolean =>
     next === null && !voters.includes(id) && managers.some(({ replaces }) => replaces === id);
   const remaining = managers.filter(({ id }) => !isReplaced(id));
-  return {
-    ...book,
-    minVoters: voters.length >= minVoters ? 0 : minVoters,
-    managers: remaining.map((entry) =>
-      entry.replaces !== 0 && isReplaced(entry.replaces) ? { ...entry, replaces: 0 } : entry,
-    ),
-  };
+  // `replaces` is 0 in an entry that replaces no other disk.
+  return remaining.map((entry) =>
+    entry.replaces !== 0 && isReplaced(entry.replaces) ? { ...entry, replaces: 0 } : entry,
+  );
 }
 
 /** The membership with these voters. Other joined managers are learners. */

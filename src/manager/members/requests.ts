@@ -95,34 +95,32 @@ export const join =
     const existing = book.managers.find((entry) => hasJoined(entry) && entry.key === request.key);
     if (existing !== undefined) return { code: 'done', manager: existing };
 
-    const holder = findManagerByName(book, request.name);
-    const conflict = checkAddresses(book, request, holder);
+    const namesake = findManagerByName(book, request.name);
+    const conflict = checkAddresses(book, request, namesake);
     if (conflict !== null) return conflict;
-    if (holder === null && book.managers.length >= MAX_MANAGERS)
+    if (namesake === null && book.managers.length >= MAX_MANAGERS)
       return rejected(
         'tooManyManagers',
         `the cluster has ${book.managers.length} managers already: remove one first (quorate managers remove NAME)`,
       );
-    if (holder !== null && hasJoined(holder)) {
-      const rejection = checkReplace(configuration, book, holder, health, replaceAfterMs);
+    if (namesake !== null && hasJoined(namesake)) {
+      const rejection = checkReplace(configuration, book, namesake, health, replaceAfterMs);
       if (rejection !== null) return rejection;
     }
 
-    const { manager, newBook } = addManager(book, request, holder);
+    const { manager, newBook } = addManager(book, request, namesake);
     const { voters } = configuration.next ?? configuration;
     return { code: 'target', manager, target: toTarget(newBook, voters) };
   };
 
-/**
- * A new disk may use the addresses of `holder`, which has the same name, but of no other manager.
- */
+/** A new disk may use the addresses of the manager with the same name, but of no other manager. */
 function checkAddresses(
   { managers }: AddressBook,
   { name, peer, api }: JoinRequest,
-  holder: ManagerEntry | null,
+  namesake: ManagerEntry | null,
 ): MembershipRejection | null {
   const conflicting = managers.find(
-    (entry) => entry !== holder && (entry.peer === peer || entry.api === api),
+    (entry) => entry !== namesake && (entry.peer === peer || entry.api === api),
   );
   if (conflicting === undefined) return null;
 
@@ -134,36 +132,36 @@ function checkAddresses(
 }
 
 /**
- * `holder` is the entry that has the requested name, if any. Either the bootstrap has reserved that
+ * `namesake` is the entry with the requested name, if any. Either the bootstrap has reserved that
  * entry for this manager, or the entry belongs to an older disk, which the new disk will replace.
  */
 function addManager(
   book: AddressBook,
   request: JoinRequest,
-  holder: ManagerEntry | null,
+  namesake: ManagerEntry | null,
 ): { manager: ManagerEntry; newBook: AddressBook } {
-  const votes = holder?.votes ?? true;
-  const isReserved = holder !== null && !hasJoined(holder);
+  const votes = namesake?.votes ?? true;
+  const isReserved = namesake !== null && !hasJoined(namesake);
   if (isReserved) {
-    const manager: ManagerEntry = { id: holder.id, ...request, votes, replaces: 0 };
-    const others = book.managers.filter((entry) => entry !== holder);
+    const manager: ManagerEntry = { id: namesake.id, ...request, votes, replaces: 0 };
+    const others = book.managers.filter((entry) => entry !== namesake);
     return { manager, newBook: { ...book, managers: [...others, manager] } };
   }
 
-  const manager: ManagerEntry = { id: book.nextId, ...request, votes, replaces: holder?.id ?? 0 };
+  const manager: ManagerEntry = { id: book.nextId, ...request, votes, replaces: namesake?.id ?? 0 };
   const nextId = serverId(book.nextId + 1);
   return { manager, newBook: { ...book, nextId, managers: [...book.managers, manager] } };
 }
 
-/** Returns why a new disk may not take the place of `holder` now, or null if it may. */
+/** Returns why a new disk may not take the place of `namesake` now, or null if it may. */
 function checkReplace(
   configuration: Configuration,
   book: AddressBook,
-  holder: ManagerEntry,
+  namesake: ManagerEntry,
   health: PeerHealth,
   replaceAfterMs: number,
 ): MembershipRejection | null {
-  const { name, id, api } = holder;
+  const { name, id, api } = namesake;
   const silentMs = health.silentMs(id);
   const isConnected = silentMs === 0;
   if (isConnected)
@@ -181,11 +179,10 @@ function checkReplace(
     );
 
   if (silentMs < replaceAfterMs) {
-    // `formatSeconds` rounds down, but a time to wait must be rounded up.
-    const waitMs = replaceAfterMs - silentMs + 999;
+    const waitSeconds = Math.ceil(Math.floor(replaceAfterMs - silentMs) / 1000);
     return rejected(
       'nameConflict',
-      `the manager at ${api} has the name ${name}. It has been silent for ${formatSeconds(silentMs)}; in ${formatSeconds(waitMs)} it can be replaced`,
+      `the manager at ${api} has the name ${name}. It has been silent for ${formatSeconds(silentMs)}; in ${waitSeconds} s it can be replaced`,
       TEMPORARY,
     );
   }

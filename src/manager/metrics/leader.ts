@@ -28,7 +28,7 @@ function addTasksAndWorkflows({ counter, gauge, register }: MetricsPage, replica
     () => {
       // Begin each series at zero, so that Prometheus sees the first task as an increase.
       leaderCounts.ends.declare(listHandlers(replica.state));
-      return [...leaderCounts.ends.byHandler].flatMap(([handler, ends]) =>
+      return [...leaderCounts.ends.byName].flatMap(([handler, ends]) =>
         Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
       );
     },

@@ -30,10 +30,6 @@ export function* listHandlers({ queues, nodes }: ClusterState): Iterable<string 
 /** Adds the gauges by queue. Only the leader exports them, because they need the scheduler. */
 export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replica): void {
   const read = oncePerScrape(() => readQueues(replica));
-  const sumBy = (label: string, field: CountsField) => (): Sample[] =>
-    read().flatMap(([queue, views]) =>
-      Array.from(sumCounts(views, field), ([key, sum]): Sample => [{ queue, [label]: key }, sum]),
-    );
   const byQueue = (getValue: (views: QueueView[]) => number) => (): Sample[] =>
     read().map(([queue, views]) => [{ queue }, getValue(views)]);
 
@@ -41,13 +37,13 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
     'queue_tasks',
     'Tasks by queue and state; finished tasks count for as long as they are kept; on the leader only',
     ['queue', 'state'],
-    sumBy('state', 'counts'),
+    () => toCountSamples(read(), 'state', 'counts'),
   );
   gauge(
     'queue_pending_tasks',
     'Pending tasks by queue and reason; on the leader only',
     ['queue', 'reason'],
-    sumBy('reason', 'pendingReasons'),
+    () => toCountSamples(read(), 'reason', 'pendingReasons'),
   );
   gauge(
     'queue_retrying_tasks',
@@ -62,8 +58,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
     () => {
       const { attempts } = replica.role.counts;
       attempts.declare([...replica.state.queues.byName.keys(), ...listServedQueues(replica.state)]);
-      // These counts are kept by queue, although the shared class calls its keys handlers.
-      return [...attempts.byHandler].flatMap(([queue, counts]) =>
+      return [...attempts.byName].flatMap(([queue, counts]) =>
         Object.entries(counts).map(([outcome, count]): Sample => [{ queue, outcome }, count]),
       );
     },
@@ -93,6 +88,22 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
 }
 
 type CountsField = 'counts' | 'pendingReasons';
+
+/** A value of the label `queue`, and the queues that it stands for. Only OTHERS has several. */
+type QueueGroup = readonly [queue: string, views: QueueView[]];
+
+/** One sample for each group and each key of `field`. The key becomes the value of `label`. */
+function toCountSamples(
+  groups: readonly QueueGroup[],
+  label: string,
+  field: CountsField,
+): Sample[] {
+  const samples: Sample[] = [];
+  for (const [queue, views] of groups) {
+    for (const [key, sum] of sumCounts(views, field)) samples.push([{ queue, [label]: key }, sum]);
+  }
+  return samples;
+}
 
 /** Adds up the counts of the queues that share a label. */
 function sumCounts(views: readonly QueueView[], field: CountsField): Map<string, number> {
@@ -131,7 +142,7 @@ function listServedQueues({ nodes }: ClusterState): Set<string> {
 }
 
 /** The queues under each label. Queues with settings get a label first, then the fullest queues. */
-function readQueues({ leadership, state }: Replica): (readonly [string, QueueView[]])[] {
+function readQueues({ leadership, state }: Replica): QueueGroup[] {
   if (leadership === null) return [];
   const hasDefaults = (settings: QueueView['settings']): boolean => settings === QUEUE_SETTINGS;
   const rank = ({ settings, counts }: QueueView): number =>
@@ -143,6 +154,6 @@ function readQueues({ leadership, state }: Replica): (readonly [string, QueueVie
 
   views.sort((a, b) => rank(b) - rank(a));
   const others = views.splice(MAX_QUEUE_LABELS);
-  const labelled = views.map((view): [string, QueueView[]] => [view.name, [view]]);
+  const labelled = views.map((view): QueueGroup => [view.name, [view]]);
   return others.length === 0 ? labelled : [...labelled, [OTHERS, others]];
 }

@@ -71,17 +71,19 @@ export class Courier {
   #record(delivery: Delivery): void {
     const { clock, logger, count } = this.#context;
     const { error } = delivery;
-    count(this.#channel, error === null ? 'success' : 'failure');
     const fields = { channel: this.#channel };
-    if (error !== null && error !== this.last?.error)
-      logger.log('warn', `a notification could not be delivered: ${error}`, fields);
-    else if (error === null && this.last?.error)
-      logger.log('info', 'notifications are delivered again', fields);
+    if (error === null) {
+      count(this.#channel, 'success');
+      if (this.last?.error) logger.log('info', 'notifications are delivered again', fields);
+      this.#backoffMs = 0;
+    } else {
+      count(this.#channel, 'failure');
+      if (error !== this.last?.error)
+        logger.log('warn', `a notification could not be delivered: ${error}`, fields);
+      this.#backoffMs = Math.min(Math.max(2 * this.#backoffMs, FIRST_BACKOFF_MS), MAX_BACKOFF_MS);
+    }
 
     this.last = delivery;
-    if (error === null) this.#backoffMs = 0;
-    else if (this.#backoffMs === 0) this.#backoffMs = FIRST_BACKOFF_MS;
-    else this.#backoffMs = Math.min(2 * this.#backoffMs, MAX_BACKOFF_MS);
     this.#readyAt = clock.nowMs() + this.#backoffMs;
   }
 

@@ -127,15 +127,19 @@ function formatBody(message: Message, maxBytes: number, encode: (text: string) =
   if (Buffer.byteLength(whole) <= maxBytes) return whole;
 
   const described = takeWithin(paragraphs, maxBytes / 2);
-  const rest = changes.slice(described.length);
-  const ending = (count: number): string =>
-    count > 0 ? `… and ${count} more\nNext: quorate status` : 'Next: quorate status';
   const head = described.map((paragraph) => `${paragraph}\n\n`).join('');
-  const names = takeWithin(
-    rest.map((item) => encode(`${formatLabel(item)}: ${toLine(item.key)}\n`)),
-    maxBytes - Buffer.byteLength(head + ending(rest.length)),
-  );
-  return head + names.join('') + ending(rest.length - names.length);
+  const rest = changes.slice(described.length);
+  const names = rest.map((item) => encode(`${formatLabel(item)}: ${toLine(item.key)}\n`));
+  return head + formatNames(names, maxBytes - Buffer.byteLength(head));
+}
+
+/** Lists the names that fit into `maxBytes`, and says how many were left out. */
+function formatNames(names: readonly string[], maxBytes: number): string {
+  const formatEnding = (omitted: number): string =>
+    omitted > 0 ? `… and ${omitted} more\nNext: quorate status` : 'Next: quorate status';
+  const longestEnding = formatEnding(names.length);
+  const shown = takeWithin(names, maxBytes - Buffer.byteLength(longestEnding));
+  return shown.join('') + formatEnding(names.length - shown.length);
 }
 
 /** The first texts that fit together. Each text is counted with two bytes for a separator. */

@@ -57,7 +57,7 @@ interface Sender {
   readonly revision: Channel['revision'];
   readonly outbox: Outbox;
   /** The result of `summarize` for the problems and the delivery that were last committed. */
-  stored: string;
+  storedSummary: string;
   isStoring: boolean;
   /** When the last successful heartbeat was begun. */
   heartbeatAt: MonotonicTime;
@@ -71,7 +71,7 @@ export class LeaderNotifier {
   readonly #senders = new Map<string, Sender>();
   readonly #startedAt: ClusterTime;
   /** The alerts are not computed again before this time. */
-  #observeAt: MonotonicTime = Number.NEGATIVE_INFINITY;
+  #nextObservationAt: MonotonicTime = Number.NEGATIVE_INFINITY;
 
   constructor(context: NotifierContext, leadership: Leadership) {
     this.#context = context;
@@ -95,14 +95,14 @@ export class LeaderNotifier {
     const active = [...channels.values()].filter(hasTarget);
     const messageSenders = active
       .filter(({ format }) => format !== 'heartbeat')
-      .map((channel) => this.#getSender(channel));
+      .map((channel) => this.#ensureSender(channel));
     const hasMessageChannel = messageSenders.length > 0;
     this.leadership.isNobodyReachable =
       hasMessageChannel && messageSenders.every((sender) => this.#isUnreachable(sender));
 
     const observation = hasMessageChannel ? this.#observe() : null;
     return active.map(async (channel) => {
-      const sender = this.#getSender(channel);
+      const sender = this.#ensureSender(channel);
       const sending = this.#send(channel, sender, observation);
       // The problems are stored while the message is on its way, and again when it has arrived.
       await Promise.all([this.#store(channel.name, sender), sending]);
@@ -125,12 +125,12 @@ export class LeaderNotifier {
 
   /** Sends a test at once, even during a mute or a backoff. */
   async test(channel: Channel & { readonly target: ChannelTarget }): Promise<Delivery> {
-    const sender = this.#getSender(channel);
+    const sender = this.#ensureSender(channel);
     const item = createTestItem(channel.name, this.#context.dateMs());
     const message = { ...createMessage(this.#context, [item]), isTest: true };
     const delivery = await sender.outbox.courier.deliver(formatRequest(channel, message));
     // Store the test's delivery even if it has the same outcome as the delivery before.
-    sender.stored = NOT_STORED;
+    sender.storedSummary = NOT_STORED;
     void this.#store(channel.name, sender);
     return delivery;
   }
@@ -150,7 +150,7 @@ export class LeaderNotifier {
     this.#senders.delete(name);
   }
 
-  #getSender(channel: Channel & { readonly target: ChannelTarget }): Sender {
+  #ensureSender(channel: Channel & { readonly target: ChannelTarget }): Sender {
     const { name, revision, target, problems, lastDelivery } = channel;
     const known = this.#senders.get(name);
     if (known?.revision === revision) return known;
@@ -160,7 +160,7 @@ export class LeaderNotifier {
     const sender = {
       revision,
       outbox,
-      stored: summarize(problems, lastDelivery),
+      storedSummary: summarize(problems, lastDelivery),
       isStoring: false,
       heartbeatAt: Number.NEGATIVE_INFINITY,
       isSendingHeartbeat: false,
@@ -185,15 +185,15 @@ export class LeaderNotifier {
     const { sources, clock } = this.#context;
     const { replica } = sources;
     const startedAt = clock.nowMs();
-    if (startedAt < this.#observeAt) return null;
+    if (startedAt < this.#nextObservationAt) return null;
     const alerts = computeDetailedAlerts(sources);
     const busyMs = clock.nowMs() - startedAt;
-    this.#observeAt = startedAt + Math.min(busyMs / MAX_BUSY_SHARE, MAX_PAUSE_MS);
+    this.#nextObservationAt = startedAt + Math.min(busyMs / MAX_BUSY_SHARE, MAX_PAUSE_MS);
 
-    const keys = new Set(alerts.flatMap((alert) => [toProblemKey(alert), alert.code]));
+    const keysAndCodes = new Set(alerts.flatMap((alert) => [toProblemKey(alert), alert.code]));
     // A dead node cannot report its low disk. But if it was stopped on purpose, its problem is
     // over.
-    const lost = new Set(
+    const deadNodeKeys = new Set(
       alerts.filter(({ code, level }) => code === 'nodeLost' && level === 'bad').map(toProblemKey),
     );
     return {
@@ -201,7 +201,8 @@ export class LeaderNotifier {
       alerts,
       observingSince: this.#startedAt,
       isHidden: (problem) =>
-        lost.has(toProblemKey(problem.alert)) || isHidden(replica.state, keys, problem),
+        deadNodeKeys.has(toProblemKey(problem.alert)) ||
+        isHidden(replica.state, keysAndCodes, problem),
       storesIncidents: hasRule(replica.state, 'problemDetails'),
       isMuted: isMuted(this.#context),
     };
@@ -237,7 +238,7 @@ export class LeaderNotifier {
     const problems = selectStorableProblems(sender.outbox.problems, replica.state.version);
     const summary = summarize(problems, courier.last);
     const isCurrent = this.#senders.get(id) === sender && replica.leadership === this.leadership;
-    if (summary === sender.stored || sender.isStoring || !isCurrent) return;
+    if (summary === sender.storedSummary || sender.isStoring || !isCurrent) return;
 
     const { revision } = sender;
     const command = {
@@ -248,10 +249,12 @@ export class LeaderNotifier {
       lastDelivery: courier.last,
     } as const;
     sender.isStoring = true;
-    sender.stored = await replica.propose([command], estimateBytes(problems), 'internal').then(
-      () => summary,
-      () => NOT_STORED,
-    );
+    sender.storedSummary = await replica
+      .propose([command], estimateBytes(problems), 'internal')
+      .then(
+        () => summary,
+        () => NOT_STORED,
+      );
     sender.isStoring = false;
   }
 }
@@ -277,25 +280,25 @@ function noteRemoval(state: ClusterState, { problem }: Report, item: MessageItem
 
 /**
  * Whether the problem's alert could not appear at the moment, even if its cause were still there.
- * `current` has the keys and the codes of the current alerts.
+ * `keysAndCodes` describes the current alerts.
  */
 function isHidden(
   state: ClusterState,
-  current: ReadonlySet<string>,
+  keysAndCodes: ReadonlySet<string>,
   { key, alert }: Problem,
 ): boolean {
   const { code, subject } = alert;
   if (code === 'taskUnschedulable') {
     // Release 0.8.0 had one problem for all queues, which must not look solved after an upgrade.
     const standsForAllQueues = key === code;
-    return current.has('noNodeReady') || (standsForAllQueues && current.has(code));
+    return keysAndCodes.has('noNodeReady') || (standsForAllQueues && keysAndCodes.has(code));
   }
 
   const kind = ALERT_KINDS[code].subject;
   // A silent manager reports nothing about itself. Failing backups are a problem of the whole
   // cluster, whichever manager makes them.
   if (kind === 'manager' && code !== 'backupFailing')
-    return current.has(toProblemKey({ code: 'managerSilent', subject }));
+    return keysAndCodes.has(toProblemKey({ code: 'managerSilent', subject }));
 
   const service = kind === 'service' ? state.services.byId.get(subject ?? '') : undefined;
   if (service === undefined || service.replicas === 0) return false;

@@ -54,11 +54,7 @@ export class LeaderlessNotifier {
     const { sources, clock } = this.#context;
     const { replica, config } = sources;
     const { channels } = replica.state.notifications;
-    for (const [name, { revision, outbox }] of this.#outboxes) {
-      if (channels.get(name)?.revision === revision) continue;
-      outbox.courier.close();
-      this.#outboxes.delete(name);
-    }
+    this.#closeOutdatedOutboxes(channels);
 
     const text = `Manager ${config.name} sees no leader. Either a majority of the managers is down, or ${config.name} is cut off from the others while the cluster keeps working.`;
     const observation = {
@@ -79,6 +75,15 @@ export class LeaderlessNotifier {
       });
       this.#save(key, outbox.problems);
     });
+  }
+
+  /** Closes the outboxes of channels that have been changed or deleted. */
+  #closeOutdatedOutboxes(channels: ReadonlyMap<string, Channel>): void {
+    for (const [name, { revision, outbox }] of this.#outboxes) {
+      if (channels.get(name)?.revision === revision) continue;
+      outbox.courier.close();
+      this.#outboxes.delete(name);
+    }
   }
 
   /** A new outbox begins with the problems that were saved under `key` before a restart. */

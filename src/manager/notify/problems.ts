@@ -83,7 +83,10 @@ export interface Observation {
   /** Whether a problem cannot be seen at the moment, like the low disk of a dead manager. */
   isHidden(problem: Problem): boolean;
   readonly isMuted: boolean;
-  /** Set if the numbers of incidents can be stored. Otherwise all outages share one incident. */
+  /**
+   * An *incident* is a numbered group of outages for which a paging service calls somebody once.
+   * Set if the cluster version can store these numbers. Otherwise all outages share one incident.
+   */
   readonly storesIncidents?: boolean;
 }
 
@@ -111,11 +114,13 @@ export function updateProblems(
   // The remaining alerts belong to no known problem.
   for (const [key, alert] of alerts) updated.push(createProblem(key, alert, observation.nowMs));
 
-  return updated.map((problem) => {
-    const { down: _, ...rest } = problem;
-    const down = updateDowntime(problem, observation.nowMs);
-    return down === null ? rest : { ...rest, down };
-  });
+  return updated.map((problem) => withDowntime(problem, observation.nowMs));
+}
+
+function withDowntime(problem: Problem, nowMs: ClusterTime): Problem {
+  const { down: _, ...rest } = problem;
+  const down = updateDowntime(problem, nowMs);
+  return down === null ? rest : { ...rest, down };
 }
 
 /** Whether the alert's subject, such as a service or queue, has stopped working altogether. */
@@ -162,9 +167,9 @@ function separateDowntimes(problems: readonly Problem[], alerts: Map<string, Det
  * An announced downtime outlasts a short recovery, so that a service which flaps is announced once.
  */
 function updateDowntime({ alert, quietSince, down }: Problem, nowMs: ClusterTime): Downtime | null {
-  // Begin a downtime, or continue the known downtime with its `since` and `isAnnounced`.
-  if (quietSince === null && isDown(alert))
-    return { since: nowMs, isAnnounced: false, ...down, endedAt: null };
+  const isDownNow = quietSince === null && isDown(alert);
+  if (isDownNow)
+    return { since: down?.since ?? nowMs, isAnnounced: down?.isAnnounced ?? false, endedAt: null };
   if (down?.isAnnounced !== true) return null;
 
   const endedAt = down.endedAt ?? nowMs;
@@ -199,15 +204,25 @@ function withAlert(before: Problem, alert: DetailedAlert, observation: Observati
   const problem = { ...before, alert, badSince, warnSince, quietSince: null };
   if (before.phase !== 'pending') return { ...problem, phase: 'open' };
 
-  if (before.quietSince !== null) {
-    // After five quiet minutes, the earlier appearances no longer add to the total duration. They
-    // still count towards the rule of three appearances in ten minutes.
-    const isFresh = nowMs - before.quietSince >= QUIET_MS;
-    const lastedMs = before.quietSince - (before.appearedAt.at(-1) ?? before.since);
-    problem.appearedAt = [...before.appearedAt, nowMs].slice(-FLAPPING.appearances);
-    problem.earlierMs = isFresh ? 0 : before.earlierMs + lastedMs;
-  }
+  if (before.quietSince === null) return openIfDue(problem, nowMs);
+  return openIfDue(withReappearance(problem, before.quietSince, nowMs), nowMs);
+}
 
+/** Records that the alert of a pending problem is back, after an absence since `quietSince`. */
+function withReappearance(problem: Problem, quietSince: ClusterTime, nowMs: ClusterTime): Problem {
+  // After five quiet minutes, the earlier appearances no longer add to the total duration. They
+  // still count towards the rule of three appearances in ten minutes.
+  const wasLongQuiet = nowMs - quietSince >= QUIET_MS;
+  const lastedMs = quietSince - (problem.appearedAt.at(-1) ?? problem.since);
+  return {
+    ...problem,
+    appearedAt: [...problem.appearedAt, nowMs].slice(-FLAPPING.appearances),
+    earlierMs: wasLongQuiet ? 0 : problem.earlierMs + lastedMs,
+  };
+}
+
+/** Opens a pending problem if its alert keeps coming back, or has lasted long enough. */
+function openIfDue(problem: Problem, nowMs: ClusterTime): Problem {
   const [first = nowMs] = problem.appearedAt;
   const last = problem.appearedAt.at(-1) ?? nowMs;
   if (isFlapping(problem, nowMs)) return { ...problem, phase: 'open', since: first };
@@ -274,7 +289,7 @@ const ORDER: readonly News[] = [
 /** The contents of the next message, most important first. The list is empty if nothing is due. */
 export function listReports(problems: readonly Problem[], nowMs: ClusterTime): Report[] {
   // All reminders are sent together, so that ten open problems cause one message a day.
-  const reminds = problems.some(
+  const isReminderDue = problems.some(
     ({ quietSince, announced }) =>
       quietSince === null && announced !== null && nowMs - announced.at >= REPEAT_MS,
   );
@@ -284,14 +299,14 @@ export function listReports(problems: readonly Problem[], nowMs: ClusterTime): R
     2 * ORDER.indexOf(news) + Number(problem.alert.level === 'warn');
   const reports = problems
     .filter(({ phase }) => phase !== 'pending')
-    .map((problem) => ({ news: getNews(problem, reminds, nowMs), problem }))
+    .map((problem) => ({ news: getNews(problem, isReminderDue, nowMs), problem }))
     .sort((a, b) => rank(a) - rank(b));
 
   if (reports.every(({ news }) => news === 'unchanged')) return [];
   return reports.filter(({ news }, index) => index < MAX_CHANGES || news === 'unchanged');
 }
 
-function getNews(problem: Problem, reminds: boolean, nowMs: ClusterTime): News {
+function getNews(problem: Problem, isReminderDue: boolean, nowMs: ClusterTime): News {
   const { phase, announced, badSince, warnSince, quietSince, down } = problem;
   if (phase === 'ended') return announced === null ? 'missed' : 'ended';
   if (announced === null) return 'new';
@@ -307,7 +322,7 @@ function getNews(problem: Problem, reminds: boolean, nowMs: ClusterTime): News {
   if (announced.level === 'bad' && hasEased) return 'better';
 
   const deservesReminder = quietSince === null && nowMs - announced.at >= MIN_REMINDER_MS;
-  return reminds && deservesReminder ? 'reminder' : 'unchanged';
+  return isReminderDue && deservesReminder ? 'reminder' : 'unchanged';
 }
 
 /**

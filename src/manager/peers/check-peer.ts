@@ -11,7 +11,7 @@ export type CheckContext = Pick<
   'clusterId' | 'self' | 'members' | 'boots' | 'log' | 'onRetired'
 >;
 
-type Rejection = readonly [code: RejectionCode, text: string];
+export type Rejection = readonly [code: RejectionCode, text: string];
 
 /**
  * Decides whether a peer may connect. Returns null, or a code and a message for the rejected peer.

@@ -79,6 +79,7 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
     wallMs,
     readyIndex,
     disk,
+    // Only a manager that knows its free space can find a snapshot too large.
     ...(raw.snapshotTooLarge === true && { snapshotTooLarge: true }),
     ...optional,
   };

@@ -137,19 +137,12 @@ export class PeerLink {
   }
 
   #onClosed(reason: string, rejected = false): void {
-    const { limits, log, clock, members } = this.#context;
+    const { limits, clock, members } = this.#context;
     const wasStable = this.#isConnected && clock.nowMs() - this.connectedAt > limits.minBackoffMs;
     const mayHaveLostMessages = this.#isConnected || this.#waiting.length > 0;
-    if (this.#isConnected && !this.#closed)
-      log.log(
-        `link:${this.server}`,
-        'info',
-        `the connection to manager ${members.getName(this.server)} broke (${reason}), and will be made again`,
-        { peer: members.getName(this.server), reason },
-      );
-
-    if (this.#isConnected) this.disconnectedAt = clock.nowMs();
+    if (this.#isConnected) this.#recordDisconnect(reason);
     else members.noteUnreachable(this.server);
+
     this.#connection = null;
     this.#isConnected = false;
     this.#context.stats.messagesDropped += this.#waiting.length;
@@ -163,6 +156,16 @@ export class PeerLink {
     // Redial a stable peer at once: a refused connection then shows that its process has ended.
     const waitMs = wasStable ? 0 : this.#takeBackoffMs(rejected);
     this.#redial = clock.after(waitMs, () => this.dial());
+  }
+
+  #recordDisconnect(reason: string): void {
+    const { log, clock, members } = this.#context;
+    if (!this.#closed) {
+      const peer = members.getName(this.server);
+      const text = `the connection to manager ${peer} broke (${reason}), and will be made again`;
+      log.log(`link:${this.server}`, 'info', text, { peer, reason });
+    }
+    this.disconnectedAt = clock.nowMs();
   }
 
   /** Returns the pause before the next attempt, and doubles the pause after that. */

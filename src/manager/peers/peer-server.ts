@@ -3,8 +3,8 @@
  * steps:
  *
  * 1. `#accept` admits the socket, unless too many handshakes are in progress.
- * 2. The first frame must be a small `hello`, and must arrive in time. `#onHello` checks who the
- *    peer is, and answers with `welcome` or `rejection`.
+ * 2. The first frame must be a small `hello`, and must arrive in time. `#onFirstFrame` checks who
+ *    the peer is, and answers with `welcome` or `rejection`.
  * 3. Depending on the purpose in the hello, the further frames are either one snapshot, or Raft
  *    messages and status reports. An invalid frame closes the connection.
  *
@@ -17,7 +17,7 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { Timer } from '../../shared/clock.js';
 import type { Endpoint } from '../shared/config.js';
-import { checkPeer, recordBoots } from './check-peer.js';
+import { checkPeer, type Rejection, recordBoots } from './check-peer.js';
 import { PeerConnection } from './connection.js';
 import { FrameProgress } from './frame-progress.js';
 import type { FrameFault, FrameType } from './frames.js';
@@ -60,8 +60,8 @@ export class PeerServer {
   readonly #server: Server;
   readonly #handshaking = new Set<PeerConnection>();
   /** The newest connection of each kind by peer. A reconnect closes the older one. */
-  readonly #messages = new Map<ServerId, PeerConnection>();
-  readonly #snapshots = new Map<ServerId, PeerConnection>();
+  readonly #messageConnections = new Map<ServerId, PeerConnection>();
+  readonly #snapshotConnections = new Map<ServerId, PeerConnection>();
   #closing = false;
 
   /** `onPeer` is called when a peer has connected, and so can probably be reached. */
@@ -78,7 +78,7 @@ export class PeerServer {
     const { limits } = this.#context;
     const options = {
       requestCert: true,
-      // `#onHello` checks the certificate, so that the peer can be told why it is rejected.
+      // `#checkHello` checks the certificate, so that the peer can be told why it is rejected.
       rejectUnauthorized: false,
       minVersion: MIN_TLS_VERSION,
       handshakeTimeout: limits.handshakeMs,
@@ -146,13 +146,13 @@ export class PeerServer {
 
   /** Disconnects a peer. It receives the reason when it reconnects. */
   drop(from: ServerId, reason: RejectionCode): void {
-    this.#messages.get(from)?.close(reason);
-    this.#snapshots.get(from)?.close(reason);
+    this.#messageConnections.get(from)?.close(reason);
+    this.#snapshotConnections.get(from)?.close(reason);
   }
 
   /** The number of peers that have a connection for messages to this manager. */
   get connected(): number {
-    return this.#messages.size;
+    return this.#messageConnections.size;
   }
 
   #accept(socket: Socket): void {
@@ -203,8 +203,17 @@ export class PeerServer {
 
   #onFirstFrame(incoming: Incoming, type: FrameType, payload: Uint8Array): void {
     const { connection, socket, handshakeTimer } = incoming;
-    const hello = this.#onHello(connection, socket, type, payload);
-    if (hello === null) return;
+    const hello = type === 'hello' ? decodeHello(payload) : null;
+    if (hello === null) {
+      this.#reject(connection, 'badHello', 'the handshake is invalid');
+      return;
+    }
+    const rejection = this.#checkHello(socket, hello);
+    if (rejection !== null) {
+      this.#reject(connection, ...rejection);
+      return;
+    }
+    this.#welcome(connection, hello);
 
     const { serverId, purpose } = hello;
     handshakeTimer.cancel();
@@ -268,50 +277,44 @@ export class PeerServer {
       this.#recordRejection('noHandshake', connection.remote, 'it closed before the handshake');
 
     if (peer === null) return;
-    const newest = this.#getNewest(peer.hello);
-    if (newest.get(peer.hello.serverId) === connection) newest.delete(peer.hello.serverId);
+    const connections = this.#getConnections(peer.hello);
+    if (connections.get(peer.hello.serverId) === connection)
+      connections.delete(peer.hello.serverId);
   }
 
-  #getNewest({ purpose }: Hello): Map<ServerId, PeerConnection> {
-    return purpose === 'messages' ? this.#messages : this.#snapshots;
+  #getConnections({ purpose }: Hello): Map<ServerId, PeerConnection> {
+    return purpose === 'messages' ? this.#messageConnections : this.#snapshotConnections;
   }
 
-  /** Checks the first frame. Returns null if the peer was rejected. */
-  #onHello(
-    connection: PeerConnection,
-    socket: Socket,
-    type: FrameType,
-    payload: Uint8Array,
-  ): Hello | null {
+  /** Returns null if the peer may connect. Also takes over the addresses of a proven member. */
+  #checkHello(socket: Socket, hello: Hello): Rejection | null {
     const { self, keys, clusterId, clock } = this.#context;
-    const hello = type === 'hello' ? decodeHello(payload) : null;
-    if (hello === null) return this.#reject(connection, 'badHello', 'the handshake is invalid');
-    if (this.#closing)
-      return this.#reject(connection, 'shuttingDown', `${this.#describe(self)} is shutting down`);
+    if (this.#closing) return ['shuttingDown', `${this.#describe(self)} is shutting down`];
 
     const certificateError =
       keys === null
         ? null
         : checkCertificate(socket as TLSSocket, clusterId, hello.serverId, clock);
     const rejection = certificateError ?? checkPeer(this.#context, hello);
-    if (rejection !== null) return this.#reject(connection, ...rejection);
+    if (rejection !== null) return rejection;
 
     // Only for incoming connections: a dialed manager is at the address that was dialed.
     this.#context.members.learnAddresses(hello.serverId, hello.addresses);
     if (hello.to !== self)
-      return this.#reject(
-        connection,
+      return [
         'wrongServer',
         `this is ${this.#describe(self)}, not the expected disk of ${this.#describe(hello.to)}`,
-      );
+      ];
+    return null;
+  }
 
+  #welcome(connection: PeerConnection, hello: Hello): void {
     this.#handshaking.delete(connection);
-    const newest = this.#getNewest(hello);
-    newest.get(hello.serverId)?.close('replaced');
-    newest.set(hello.serverId, connection);
+    const connections = this.#getConnections(hello);
+    connections.get(hello.serverId)?.close('replaced');
+    connections.set(hello.serverId, connection);
     connection.allowLargeFrames();
     connection.write('welcome', [encodeJson(this.#context.handshake())]);
-    return hello;
   }
 
   #onMessage(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
@@ -379,11 +382,10 @@ export class PeerServer {
   }
 
   /** Tells the peer why it is rejected, and closes the connection. */
-  #reject(connection: PeerConnection, code: RejectionCode, text: string): null {
+  #reject(connection: PeerConnection, code: RejectionCode, text: string): void {
     this.#recordRejection(code, connection.remote, text);
     connection.write('rejection', [encodeJson({ code, text })]);
     connection.finish(code);
-    return null;
   }
 
   /** Closes the connection without telling the peer why. */

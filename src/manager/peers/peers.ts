@@ -148,13 +148,13 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       });
     },
 
-    silentMs(server: ServerId): number {
-      const link = links.get(server);
+    silentMs(peer: ServerId): number {
+      const link = links.get(peer);
       return link?.connected === true ? 0 : clock.nowMs() - (link?.disconnectedAt ?? startedAt);
     },
 
-    connectedMs(server: ServerId): number {
-      const link = links.get(server);
+    connectedMs(peer: ServerId): number {
+      const link = links.get(peer);
       return link?.connected === true ? clock.nowMs() - link.connectedAt : 0;
     },
 

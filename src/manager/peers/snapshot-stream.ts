@@ -150,7 +150,8 @@ class SnapshotSender {
       if (this.#isClosed || this.#hasResult) return false;
       break;
     }
-    if (this.#sentChunks === 0) return true;
+    const isSnapshotEmpty = this.#sentChunks === 0;
+    if (isSnapshotEmpty) return true;
 
     for await (const chunk of reader.chunks(this.#resumeIndex)) {
       await this.#sendChunk(chunk, this.#context.limits.snapshotWindow);

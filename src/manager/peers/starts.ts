@@ -42,13 +42,13 @@ export function nextBoot(
   if (previous === null) return { number: 1, nonce };
 
   const all = listHistory(previous);
-  const known = all.filter(([number]) => number <= (confirmed?.number ?? 0));
-  const later = all.slice(known.length);
+  const confirmedBoots = all.filter(([number]) => number <= (confirmed?.number ?? 0));
+  const unconfirmedBoots = all.slice(confirmedBoots.length);
   // The last two slices may overlap. `Object.fromEntries` removes the duplicates.
   const kept = [
-    ...known.slice(-MAX_CONFIRMED_BOOTS),
-    ...later.slice(0, MAX_UNCONFIRMED_BOOTS),
-    ...later.slice(-MAX_UNCONFIRMED_BOOTS),
+    ...confirmedBoots.slice(-MAX_CONFIRMED_BOOTS),
+    ...unconfirmedBoots.slice(0, MAX_UNCONFIRMED_BOOTS),
+    ...unconfirmedBoots.slice(-MAX_UNCONFIRMED_BOOTS),
   ];
   return { number: previous.number + 1, nonce, earlier: Object.fromEntries(kept) };
 }

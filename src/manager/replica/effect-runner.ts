@@ -85,9 +85,10 @@ export class EffectRunner {
     groupCommit.startWrite();
 
     for (const { to, term } of effects.snapshots) snapshots.send(to, term);
-    for (const { index, term } of effects.rejected) proposals.rejected(index, term);
+    for (const { index, term } of effects.rejected) proposals.abandonEntry(index, term);
     for (const entry of effects.apply) machine.queued.push(entry);
-    for (const { context, granted, index } of effects.reads) reads.granted(context, granted, index);
+    for (const { context, granted, index } of effects.reads)
+      reads.onResponse(context, granted, index);
     reads.applied(machine.index);
 
     for (const { id, from, to, maxBytes } of effects.fetch) {
@@ -143,10 +144,11 @@ export class EffectRunner {
   }
 
   /**
-   * Applies committed entries until `deadline`, and at least one. Returns whether it did any work.
+   * Applies committed entries until `deadline`, and at least one unless the disk is behind. Returns
+   * whether it did any work.
    */
   applyQueued(raft: Raft, deadline: MonotonicTime): boolean {
-    const { machine, waiters, reads, role, clock, disk } = this.#options;
+    const { machine, waiters, reads, role, clock } = this.#options;
     if (machine.replacing !== null) return false;
 
     const { writer } = machine;
@@ -162,23 +164,28 @@ export class EffectRunner {
     const isPaced = role.leadership === null;
     const indexBefore = machine.index;
 
-    do {
-      if (machine.state.payloads.unflushedBytes > MAX_UNFLUSHED_BYTES) break;
-      // The inputs, labels and headers of tasks also take memory until they are written.
-      if (hasTooManyTexts(machine.state)) break;
-      if (isPaced && !this.#pacer.isOpen(clock.nowMs(), safeWriteRate(disk()))) break;
-
+    while (!this.#mustWaitForDisk(isPaced)) {
       // Tasks that leave the backlog are written again, so the pacer counts their bytes.
       const backlog = backlogBytes(machine.state);
       this.#applyEntry(raft, machine.queued.shift() as Entry);
       if (isPaced) this.#pacer.add(backlog - backlogBytes(machine.state));
-    } while (!machine.queued.isEmpty() && !writer.needsCheckpoint && clock.nowMs() < deadline);
+
+      if (machine.queued.isEmpty() || writer.needsCheckpoint || clock.nowMs() >= deadline) break;
+    }
     if (machine.index === indexBefore) return false;
 
     raft.step({ type: 'applied', index: machine.index });
     reads.applied(machine.index);
     waiters.events.wake();
     return true;
+  }
+
+  #mustWaitForDisk(isPaced: boolean): boolean {
+    const { machine, clock, disk } = this.#options;
+    if (machine.state.payloads.unflushedBytes > MAX_UNFLUSHED_BYTES) return true;
+    // The inputs, labels and headers of tasks also take memory until they are written.
+    if (hasTooManyTexts(machine.state)) return true;
+    return isPaced && !this.#pacer.isOpen(clock.nowMs(), safeWriteRate(disk()));
   }
 
   #applyEntry(raft: Raft, entry: Entry): void {

@@ -31,7 +31,7 @@ export class HeartbeatDelay {
   /** The grace period as it was at `#peakAt`. It has been decaying since. */
   #peakTicks = 0;
   #peakAt = 0;
-  #transferAt = Number.NEGATIVE_INFINITY;
+  #longMessageAt = Number.NEGATIVE_INFINITY;
   #longAppendAt = Number.NEGATIVE_INFINITY;
 
   constructor(timing: Timing) {
@@ -72,9 +72,9 @@ export class HeartbeatDelay {
    * explains why the next heartbeat is late, so that delay is not counted as lag, and the election
    * timeout returns to normal soon after the message has arrived.
    */
-  recordTransfer(peer: ServerId, nowMs: number): void {
+  recordLongMessage(peer: ServerId, nowMs: number): void {
     this.#receivedAt.delete(peer);
-    this.#transferAt = nowMs;
+    this.#longMessageAt = nowMs;
   }
 
   /**
@@ -87,13 +87,13 @@ export class HeartbeatDelay {
   }
 
   /** Whether heartbeats may be waiting behind a long message. */
-  isTransferring(nowMs: number): boolean {
-    return this.#isRecent(this.#transferAt, nowMs);
+  isLongMessageInTransit(nowMs: number): boolean {
+    return this.#isRecent(this.#longMessageAt, nowMs);
   }
 
   getGraceTicks(nowMs: number): number {
     // A saturated link drops packets, and TCP delivers nothing until it has sent them again.
-    return this.isTransferring(nowMs) || this.#isRecent(this.#longAppendAt, nowMs)
+    return this.isLongMessageInTransit(nowMs) || this.#isRecent(this.#longAppendAt, nowMs)
       ? MAX_GRACE_TIMEOUTS * this.#timing.electionTicks
       : this.#getLagTicks(nowMs);
   }

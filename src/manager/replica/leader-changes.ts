@@ -75,7 +75,7 @@ export class LeaderChanges {
   /** The leader after the previous event, or NO_SERVER if none was known then. */
   #leader: ServerId = NO_SERVER;
   /** Like `#leader`, but keeps its value while no leader is known. */
-  #lastLeader: ServerId = NO_SERVER;
+  #lastKnownLeader: ServerId = NO_SERVER;
   /** Whether a campaign has been counted since the last leader became known. */
   #hasCampaigned = false;
   #isHandingOver = false;
@@ -106,21 +106,22 @@ export class LeaderChanges {
   #observeLeader(raft: Raft, event: RaftEvent): void {
     const { self } = this.#options;
     const { leader } = raft;
-    const hasChanged = leader !== this.#leader;
-    const hasWon = hasChanged && leader === self;
-
-    if (hasChanged) {
-      if (this.#leader === self)
-        this.#recordStepDown(raft, this.#explainStepDown(raft, event), event);
-      else if (this.#leader !== NO_SERVER) this.campaignReason = this.#explainLoss(event);
+    if (leader === this.#leader) {
+      if (raft.isCampaigning) this.#recordCampaignOnce(raft);
+      return;
     }
 
-    // A single voter wins within one event, and is never seen campaigning.
-    if (!this.#hasCampaigned && (raft.isCampaigning || hasWon)) this.#recordCampaign(raft);
+    if (this.#leader === self)
+      this.#recordStepDown(raft, this.#explainStepDown(raft, event), event);
+    else if (this.#leader !== NO_SERVER) this.campaignReason = this.#explainLoss(event);
 
-    if (hasChanged && leader !== NO_SERVER) {
-      if (hasWon) this.counts.electionsWon[this.campaignReason] += 1;
-      this.#lastLeader = leader;
+    const hasWon = leader === self;
+    // A single voter wins within one event, and is never seen campaigning.
+    if (raft.isCampaigning || hasWon) this.#recordCampaignOnce(raft);
+    if (hasWon) this.counts.electionsWon[this.campaignReason] += 1;
+
+    if (leader !== NO_SERVER) {
+      this.#lastKnownLeader = leader;
       this.#hasCampaigned = false;
     }
     this.#leader = leader;
@@ -161,7 +162,8 @@ export class LeaderChanges {
     return isDisconnected ? 'connectionLost' : 'electionTimeout';
   }
 
-  #recordCampaign({ term }: Raft): void {
+  #recordCampaignOnce({ term }: Raft): void {
+    if (this.#hasCampaigned) return;
     const { logger, members } = this.#options;
     const reason = this.campaignReason;
     this.#hasCampaigned = true;
@@ -171,8 +173,8 @@ export class LeaderChanges {
     logger.log(isPlanned ? 'info' : 'warn', 'this manager campaigns to become the leader', {
       reason,
       term,
-      lastLeader: members.entry(this.#lastLeader)?.name ?? null,
-      leaderSilentMs: this.#getSilentMs(this.#lastLeader),
+      lastLeader: members.entry(this.#lastKnownLeader)?.name ?? null,
+      leaderSilentMs: this.#getSilentMs(this.#lastKnownLeader),
       ...this.#getStalls(),
     });
   }

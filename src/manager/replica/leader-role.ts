@@ -87,7 +87,7 @@ export class LeaderRole {
   readonly #options: LeaderRoleOptions;
   readonly #host: LeadershipHost;
   /** Whether this manager has tried to hand leadership over since it was last healthy. */
-  #steppedDown = false;
+  #hasTriedToStepDown = false;
   #tickLateMs = 0;
 
   constructor(options: LeaderRoleOptions) {
@@ -153,24 +153,26 @@ export class LeaderRole {
 
   /** Appends queued commands to the log, if this manager leads. Returns whether it did. */
   proposeQueued(raft: Raft): boolean {
-    const { proposals, transfer } = this.#options;
+    const { proposals } = this.#options;
     const { leadership } = this;
     if (leadership === null) return false;
 
     return proposals.pack(
-      // These callbacks date a batch, encode it, append it, and add the leader's own command.
       () => leadership.time.nowMs(),
       encodeBatch,
-      (data): AppendResult => {
-        const outcome = raft.step({ type: 'propose', commands: [data] });
-        if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
-        // During a transfer of leadership, commands stay queued. They will be proposed if the
-        // transfer fails, and rejected if the transfer succeeds.
-        const isTransferring = outcome.code === 'transferring' || transfer.successor !== NO_SERVER;
-        return outcome.code === 'busy' || isTransferring ? 'busy' : 'rejected';
-      },
+      (data) => this.#appendToLog(raft, data),
       (batch, maxBytes) => leadership.completeBatch(batch, maxBytes),
     );
+  }
+
+  #appendToLog(raft: Raft, data: Uint8Array): AppendResult {
+    const { transfer } = this.#options;
+    const outcome = raft.step({ type: 'propose', commands: [data] });
+    if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
+    // During a transfer of leadership, commands stay queued. They will be proposed if the transfer
+    // fails, and rejected if the transfer succeeds.
+    const isTransferring = outcome.code === 'transferring' || transfer.successor !== NO_SERVER;
+    return outcome.code === 'busy' || isTransferring ? 'busy' : 'rejected';
   }
 
   /**
@@ -232,7 +234,7 @@ export class LeaderRole {
   }
 
   tick(nowMs: MonotonicTime): void {
-    if (this.#options.monitor.isHealthy) this.#steppedDown = false;
+    if (this.#options.monitor.isHealthy) this.#hasTriedToStepDown = false;
     this.leadership?.tick(nowMs);
   }
 
@@ -298,8 +300,8 @@ export class LeaderRole {
    */
   #stepDown(reason: keyof typeof UNFIT_TO_LEAD): void {
     const { voters, logger } = this.#options;
-    if (this.#steppedDown || voters().length === 1) return;
-    this.#steppedDown = true;
+    if (this.#hasTriedToStepDown || voters().length === 1) return;
+    this.#hasTriedToStepDown = true;
     logger.log('warn', `this manager hands leadership over: ${UNFIT_TO_LEAD[reason]}`);
     void this.handOver(reason);
   }

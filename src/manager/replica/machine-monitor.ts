@@ -58,8 +58,7 @@ export class MachineMonitor {
   readonly #options: MachineMonitorOptions;
   #nextBroadcastAt: MonotonicTime = 0;
   #firstTickAt: MonotonicTime | null = null;
-  /** Whether every possible quorum includes a manager with a full disk. */
-  #needsFullDisks = false;
+  #everyQuorumHasFullDisk = false;
 
   constructor(options: MachineMonitorOptions) {
     this.#options = options;
@@ -85,7 +84,7 @@ export class MachineMonitor {
 
     this.#firstTickAt ??= nowMs;
     // Wait for the first reports: right after a start, the other managers only seem to be down.
-    this.#needsFullDisks = level === 'full' && nowMs - this.#firstTickAt > REPORT_TTL_MS;
+    this.#everyQuorumHasFullDisk = level === 'full' && nowMs - this.#firstTickAt > REPORT_TTL_MS;
   }
 
   #measure(nowMs: MonotonicTime): MachineStatus {
@@ -146,7 +145,7 @@ export class MachineMonitor {
    * commit.
    */
   get dropsEntries(): boolean {
-    return !this.#needsFullDisks && this.isDiskAt('full');
+    return !this.#everyQuorumHasFullDisk && this.isDiskAt('full');
   }
 
   /** Unix time in milliseconds by the majority's clocks, as the local one may be wrong. */
@@ -163,10 +162,9 @@ export class MachineMonitor {
     return Math.abs(this.clockOffsetMs ?? 0) > MAX_CLOCK_SKEW_MS;
   }
 
-  /** `date` is the time on which a majority agrees, if any. `wallMs` is this machine's time. */
-  #compareClock(date: WallTime | null, wallMs: WallTime): void {
+  #compareClock(majorityMs: WallTime | null, ownMs: WallTime): void {
     const wasWrong = this.#clockIsWrong;
-    this.clockOffsetMs = date === null ? null : wallMs - date;
+    this.clockOffsetMs = majorityMs === null ? null : ownMs - majorityMs;
     if (this.#clockIsWrong && !wasWrong)
       this.#options.logger.log(
         'warn',

@@ -76,6 +76,7 @@ const MAX_BATCH_COMMANDS = 4096;
  */
 export const MAX_ENTRY_BYTES = 32 << 20;
 const RETRY_AFTER_MS = 250;
+/** Only the command that a `BatchCompleter` adds has no deadline, because it has no caller. */
 const NO_DEADLINE = Number.POSITIVE_INFINITY;
 
 /** A proposed batch's position in the log, `busy` to retry later, or `rejected`. */
@@ -212,15 +213,8 @@ export class Proposals {
     }
   }
 
-  /**
-   * Takes as many proposals from the queue as fit into a batch. Returns null if none is waiting.
-   */
-  #nextBatch(
-    now: () => ClusterTime,
-    encode: BatchEncoder,
-    complete: BatchCompleter,
-  ): PackedBatch | null {
-    const proposals: Proposal[] = [];
+  /** Moves as many queued proposals as fit into the empty `proposals`, and returns their bytes. */
+  #fillFromQueue(proposals: Proposal[]): number {
     let bytes = 0;
     let count = 0;
     for (let head = this.#queue.peekFront(); head !== undefined; head = this.#queue.peekFront()) {
@@ -237,15 +231,26 @@ export class Proposals {
       bytes += head.bytes;
       count += head.commands.length;
     }
+    return bytes;
+  }
+
+  /** Builds and encodes the next batch. Returns null if no proposal is waiting. */
+  #nextBatch(
+    now: () => ClusterTime,
+    encode: BatchEncoder,
+    complete: BatchCompleter,
+  ): PackedBatch | null {
+    const proposals: Proposal[] = [];
+    const bytes = this.#fillFromQueue(proposals);
     if (proposals.length === 0) return null;
 
     const commands: Command[] = [];
     appendCommands(commands, proposals);
     const batch: CommandBatch = { at: now(), commands };
-    const last = complete(batch, MAX_BATCH_BYTES - bytes);
-    if (last !== null) {
-      commands.push(last);
-      proposals.push(this.#leaderProposal(last));
+    const leaderCommand = complete(batch, MAX_BATCH_BYTES - bytes);
+    if (leaderCommand !== null) {
+      commands.push(leaderCommand);
+      proposals.push(this.#leaderProposal(leaderCommand));
     }
 
     const data = encodeEntry(batch, encode);
@@ -339,7 +344,7 @@ export class Proposals {
    * Called when the core will not report the outcome of an entry. The entry's callers are told that
    * the outcome is unknown.
    */
-  rejected(index: LogIndex, term: Term): void {
+  abandonEntry(index: LogIndex, term: Term): void {
     for (let i = 0; i < this.#inFlight.length; i += 1) {
       const candidate = this.#inFlight.peekAt(i) as InFlightBatch;
       if (candidate.index > index) break;
@@ -396,20 +401,20 @@ export class Proposals {
     if (this.#deferred !== null) this.#expireIn(this.#deferred.proposals, nowMs);
     for (let i = 0; i < this.#inFlight.length; i += 1) {
       const { proposals } = this.#inFlight.peekAt(i) as InFlightBatch;
-      const hasAnyExpired = this.#expireIn(proposals, nowMs);
-      if (!hasAnyExpired) break;
+      const oldest = proposals[0];
+      if (oldest !== undefined && oldest.deadline > nowMs) break;
+      this.#expireIn(proposals, nowMs);
     }
   }
 
-  /** Rejects expired proposals. Returns false if even the first one has not expired yet. */
-  #expireIn(proposals: readonly Proposal[], nowMs: MonotonicTime): boolean {
+  /** Tells the callers of a batch's expired proposals that the outcome is unknown. */
+  #expireIn(proposals: readonly Proposal[], nowMs: MonotonicTime): void {
     for (const proposal of proposals) {
-      if (proposal.deadline > nowMs) return proposal !== proposals[0];
+      if (proposal.deadline > nowMs) return;
       if (proposal.settled) continue;
       this.stats.timedOut += 1;
       this.#rejectUnknown(proposal);
     }
-    return true;
   }
 
   /** A new batch was written at `index`, so older batches from there on were truncated. */

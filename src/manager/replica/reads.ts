@@ -74,7 +74,7 @@ export class Reads {
   }
 
   /** Handles the leader's response to a round, which either grants a read index or refuses. */
-  granted(context: number, granted: boolean, index: LogIndex): void {
+  onResponse(context: number, granted: boolean, index: LogIndex): void {
     const i = this.#openRounds.findIndex((round) => round.context === context);
     if (i < 0) return;
     const round = this.#openRounds[i] as Round;
@@ -102,6 +102,11 @@ export class Reads {
 
   /** Rejects expired readers, and requeues the readers of lost rounds. */
   expire(nowMs: MonotonicTime): void {
+    this.#requeueOverdueRounds(nowMs);
+    this.#rejectExpiredReaders(nowMs);
+  }
+
+  #requeueOverdueRounds(nowMs: MonotonicTime): void {
     for (let i = 0; i < this.#openRounds.length; ) {
       const round = this.#openRounds[i] as Round;
       const hasExpiredReader = (round.readers[0] as Reader).deadline <= nowMs;
@@ -113,7 +118,9 @@ export class Reads {
       this.#openRounds.splice(i, 1);
       this.#waiting = [...round.readers, ...this.#waiting];
     }
+  }
 
+  #rejectExpiredReaders(nowMs: MonotonicTime): void {
     let kept = 0;
     for (const reader of this.#waiting) {
       if (reader.deadline <= nowMs) reader.reject(noLeader());

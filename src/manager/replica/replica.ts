@@ -252,10 +252,11 @@ export class Replica {
    */
   get leadershipConfirmed(): boolean {
     const { tickMs, electionTicks, heartbeatTicks } = this.config.timing;
-    return (
-      this.role.leadership !== null &&
-      this.#clock.nowMs() - this.#parts.ticker.dueAt < tickMs * (electionTicks - heartbeatTicks)
-    );
+    if (this.role.leadership === null) return false;
+
+    const stalledMs = this.#clock.nowMs() - this.#parts.ticker.dueAt;
+    // When the stall began, the last heartbeat may already have been one interval old.
+    return stalledMs < tickMs * (electionTicks - heartbeatTicks);
   }
 
   /** Whether this manager has stopped following the leader for lack of disk space. */
@@ -513,16 +514,16 @@ export class Replica {
     if (!this.#alive || this.#raft === null) return;
 
     this.#iterating = true;
-    let more = false;
+    let hasMoreWork = false;
     try {
-      more = this.#runIteration(this.#raft);
+      hasMoreWork = this.#runIteration(this.#raft);
     } catch (error) {
       this.#fail(error);
     } finally {
       this.#iterating = false;
     }
 
-    if (more) this.#wake();
+    if (hasMoreWork) this.#wake();
     this.work.wake();
     if (isBusy(this.#parts)) this.#parts.ticker.wake();
     this.#announceLeader();
@@ -541,10 +542,11 @@ export class Replica {
     );
 
     const { idleTicks } = this.#core;
+    const ticks = Math.min(Math.floor(idleMs / tickMs), idleTicks);
     // While a timeout is running, Raft must not miss a tick. So never sleep for more ticks than the
     // ticker can deliver at once.
-    const limit = Number.isFinite(idleTicks) ? MAX_CATCH_UP_TICKS - 1 : idleTicks;
-    return Math.min(Math.floor(idleMs / tickMs), idleTicks, limit);
+    const isTimeoutRunning = Number.isFinite(idleTicks);
+    return isTimeoutRunning ? Math.min(ticks, MAX_CATCH_UP_TICKS - 1) : ticks;
   }
 
   #announceLeader(): void {
@@ -565,8 +567,8 @@ export class Replica {
     counters.iterations += 1;
     reads.begin(startedAt, (context) => raft.step({ type: 'read', context }).code === 'ok');
 
-    let more = true;
-    while (more) {
+    let hasMoreWork = true;
+    while (hasMoreWork) {
       const packed = role.proposeQueued(raft);
       // The core hands out further committed entries only once the previous ones are applied.
       const drained = raft.drain(this.#effects, this.#machine.queued.isEmpty());
@@ -576,14 +578,14 @@ export class Replica {
       if (applied) role.leadership?.iterate();
 
       const canPropose = role.leadership !== null && proposals.ready;
-      more = packed || drained || applied || canPropose;
-      if (more && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
+      hasMoreWork = packed || drained || applied || canPropose;
+      if (hasMoreWork && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
     }
 
     const hasUnsentAssignments = role.leadership?.sendAssignments() ?? false;
     groupCommit.startWrite();
     const encoded = this.#machine.encodeSlice();
-    return more || hasUnsentAssignments || encoded;
+    return hasMoreWork || hasUnsentAssignments || encoded;
   }
 
   /**
@@ -649,7 +651,8 @@ export class Replica {
 
     // Do not let proposals time out while a large entry is still being sent. The caller would
     // submit its commands again, and the second copy would queue up behind the first.
-    if (!this.#parts.heartbeatDelay.isTransferring(nowMs)) this.#parts.proposals.expire(nowMs);
+    if (!this.#parts.heartbeatDelay.isLongMessageInTransit(nowMs))
+      this.#parts.proposals.expire(nowMs);
     this.#parts.reads.expire(nowMs);
     // Iterate now, so that heartbeats do not have to wait for another pass over the sockets.
     this.#iterate();

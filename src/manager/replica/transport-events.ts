@@ -42,7 +42,7 @@ export function createTransportEvents(
   // just as long, the follower must not help to elect another manager, whose own packets from the
   // leader may have been dropped.
   const awaitsLongMessage = (): boolean =>
-    heartbeatDelay.isTransferring(clock.nowMs()) &&
+    heartbeatDelay.isLongMessageInTransit(clock.nowMs()) &&
     isAlive() &&
     !core().isLeader &&
     core().leader !== NO_SERVER;
@@ -61,7 +61,7 @@ export function createTransportEvents(
       ticker.catchUp();
       // A response without a round means that the follower is still receiving a long message.
       if (message.type === 'heartbeatResponse' && message.round === NO_ROUND)
-        heartbeatDelay.recordTransfer(message.from, clock.nowMs());
+        heartbeatDelay.recordLongMessage(message.from, clock.nowMs());
       else if (message.type === 'heartbeat' || message.type === 'heartbeatResponse')
         heartbeatDelay.record(message, clock.nowMs());
 
@@ -70,7 +70,7 @@ export function createTransportEvents(
     receiving: (server) => {
       ticker.catchUp();
       if (step({ type: 'receiving', server }).code === 'ok')
-        heartbeatDelay.recordTransfer(server, clock.nowMs());
+        heartbeatDelay.recordLongMessage(server, clock.nowMs());
     },
     unreachable: (server) => {
       step({ type: 'unreachable', server });

@@ -48,11 +48,11 @@ t.test(
     );
 
     t.same(
-      [...leader.replica.role.counts.ends.byHandler.values()],
+      [...leader.replica.role.counts.ends.byName.values()],
       [{ succeeded: 1, failed: 0, cancelled: 0 }],
     );
     t.ok(read(leader.replica.role.counts.runSeconds, 'sum') >= 5, 'the run time');
-    for (const { replica } of others) t.equal(replica.role.counts.ends.byHandler.size, 0);
+    for (const { replica } of others) t.equal(replica.role.counts.ends.byName.size, 0);
 
     await sim.until(
       () => leader.replica.state.counts.pending === 0,
@@ -87,9 +87,9 @@ t.test('the number of handler labels is limited, and further handlers share one'
 
   t.same(counts.workflows, { succeeded: 0, failed: 1, cancelled: 0 });
   // Fifty handlers, and `(others)`.
-  t.equal(counts.ends.byHandler.size, 51);
-  t.same(counts.ends.byHandler.get('h0'), { succeeded: 1, failed: 1, cancelled: 0 });
-  t.same(counts.ends.byHandler.get('(others)'), { succeeded: 0, failed: 950, cancelled: 0 });
+  t.equal(counts.ends.byName.size, 51);
+  t.same(counts.ends.byName.get('h0'), { succeeded: 1, failed: 1, cancelled: 0 });
+  t.same(counts.ends.byName.get('(others)'), { succeeded: 0, failed: 950, cancelled: 0 });
 });
 
 t.test('known handlers begin at zero, within the limit, and idle ones make room', async (t) => {
@@ -97,16 +97,13 @@ t.test('known handlers begin at zero, within the limit, and idle ones make room'
   const names = Array.from({ length: 1000 }, (_, index) => `h${index}`);
 
   ends.declare(names);
-  t.same([...ends.byHandler.keys()], [...names.slice(0, 50), '(others)']);
+  t.same([...ends.byName.keys()], [...names.slice(0, 50), '(others)']);
 
   // h49 has a count, so it keeps its label. Null stands for programs. That leaves 47 of 50 labels.
   ends.count('failed', 'h49');
   ends.declare(['h999', null, ...names]);
-  t.same(
-    [...ends.byHandler.keys()],
-    ['h49', 'h999', '(programs)', ...names.slice(0, 47), '(others)'],
-  );
-  t.same(ends.byHandler.get('h49'), { succeeded: 0, failed: 1, cancelled: 0 });
+  t.same([...ends.byName.keys()], ['h49', 'h999', '(programs)', ...names.slice(0, 47), '(others)']);
+  t.same(ends.byName.get('h49'), { succeeded: 0, failed: 1, cancelled: 0 });
 });
 
 t.test("a manager's lag is the age of its data, not of the last write", async (t) => {

@@ -40,7 +40,7 @@ t.test('the election timeout is longer during a transfer, and as before after it
   const heartbeat = { from: serverId(1), term: term(1) };
 
   delay.record(heartbeat, 0);
-  delay.recordTransfer(heartbeat.from, 1450);
+  delay.recordLongMessage(heartbeat.from, 1450);
   delay.record(heartbeat, 1500);
 
   // The grace ends 2,000 ms after the last sign of the transfer.

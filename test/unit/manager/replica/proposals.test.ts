@@ -209,12 +209,12 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   const queued = propose(null);
 
   proposals.rejectQueued(errorWithCode('noLeader'));
-  proposals.rejected(logIndex(7), term(2));
+  proposals.abandonEntry(logIndex(7), term(2));
   await tick();
   t.equal(queued.text, 'noLeader', 'it never reached the log, so it is rejected');
   t.equal(third.text, 'waiting', 'an entry of another term is a different entry');
 
-  proposals.rejected(logIndex(7), term(1));
+  proposals.abandonEntry(logIndex(7), term(1));
   t.equal(
     proposals.take(logIndex(5), term(1)) === null,
     false,
@@ -290,7 +290,7 @@ t.test(
     // Round 2 begins for c. Round 1 is granted at index 10, so a and b will resolve, without a
     // value.
     reads.begin(1, sendRequest);
-    reads.granted(1, true, logIndex(10));
+    reads.onResponse(1, true, logIndex(10));
     reads.applied(logIndex(9));
     await tick();
     t.equal(a.text, 'waiting', 'not before its index is applied');
@@ -305,13 +305,13 @@ t.test(
     reads.begin(1002, sendRequest);
     t.same(requested, [1, 2, 3], 'retried with a new number');
 
-    reads.granted(2, true, logIndex(1));
+    reads.onResponse(2, true, logIndex(1));
     reads.applied(logIndex(100));
     await tick();
     t.equal(c.text, 'waiting', 'a response to the previous round is ignored (trap A45)');
 
     // A read fails if the leader refuses (c), if it times out (d), or if no leader is known (e).
-    reads.granted(3, false, logIndex(0));
+    reads.onResponse(3, false, logIndex(0));
     await tick();
     t.equal(c.text, 'noLeader');
 

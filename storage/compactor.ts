@@ -25,6 +25,7 @@ interface KeyRange {
  * How many bytes at the start of a key name the kind of its record, such as finished tasks.
  */
 const KIND_BYTES = 7;
+const ALL_KINDS = '';
 const TABLES_PER_SLICE = 8;
 /** LevelDB compacts level 1 until it is below this size. */
 const LEVEL_1_BYTES = 10 << 20;
@@ -59,11 +60,12 @@ export class Compactor {
   constructor(database: Compactable, isNew: boolean) {
     this.#database = database;
     // It is unknown what an earlier process has deleted, so the whole key range is marked.
-    if (!isNew) this.#deleted.set('', { first: Buffer.from(HEAD_KEY), last: Buffer.from(END_KEY) });
+    if (!isNew)
+      this.#deleted.set(ALL_KINDS, { first: Buffer.from(HEAD_KEY), last: Buffer.from(END_KEY) });
   }
 
   /** Records a written deletion for the next compaction. The caller must not reuse `key`. */
-  deleted(key: Buffer): void {
+  recordDeletion(key: Buffer): void {
     // All log entries are one kind, which is named by the first byte alone.
     const kind = key.toString('latin1', 0, key[0] === LOG ? 1 : KIND_BYTES);
     const range = this.#deleted.get(kind);

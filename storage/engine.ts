@@ -16,7 +16,7 @@
 
 import type { Entry, SnapshotMeta } from '../raft/entry.js';
 import type { LogIndex } from '../raft/ids.js';
-import { type Device, toRange } from './device.js';
+import { type Device, type DeviceBatch, toRange } from './device.js';
 import { decodeHead, type Head, serializeHead } from './head.js';
 import { describeKey, generationEnd, HEAD_KEY, logKey, parseStateKey, stateKey } from './keys.js';
 import { Overlay } from './overlay.js';
@@ -81,7 +81,7 @@ class Engine implements Storage {
    * The position in the newest slot, or null before begin(). Its `reach` limits which later
    * positions may be written as notes.
    */
-  #slot: Position | null = null;
+  #newestSlot: Position | null = null;
   #nextGeneration: number;
   readonly #stages = new Set<Stage>();
   #pendingWrite: Promise<void> | null = null;
@@ -156,24 +156,10 @@ class Engine implements Storage {
   #commit(batch: StorageBatch, plan: WritePlan, stage: Stage | null): Promise<void> {
     const encoder = this.#encoder;
     const before = this.#head;
-    const records = this.#device.batch();
+    const deviceBatch = this.#device.batch();
 
-    for (let index = plan.deleteFrom; index < plan.deleteTo; index += 1)
-      records.delete(logKey(index));
-    let hash = plan.hashBeforeNew;
-    for (const entry of plan.entries) {
-      const key = logKey(entry.index);
-      records.put(key, encoder.encodeEntry(key, entry, hash));
-      hash = encoder.checksum;
-    }
-
-    if (plan.includeState) {
-      for (const change of batch.state) {
-        const key = stateKey(before.generation, change.key);
-        if (change.value === null) records.delete(key);
-        else records.put(key, encoder.encode(key, change.value));
-      }
-    }
+    const lastHash = this.#addLogChanges(deviceBatch, plan);
+    if (plan.includeState) this.#addStateChanges(deviceBatch, batch);
 
     const head: Head = {
       sequence: before.sequence + 1,
@@ -183,13 +169,13 @@ class Engine implements Storage {
       baseHash: plan.baseHash,
       lastIndex: plan.lastIndex,
       lastTerm: plan.lastTerm,
-      lastHash: hash,
+      lastHash,
       applied: plan.applied,
       generation: stage?.generation ?? before.generation,
       // The description of damage is kept only until its repair is complete.
       damage: plan.hardState.repair == null ? null : (before.damage ?? null),
     };
-    records.put(HEAD_KEY, encoder.encodeText(HEAD_KEY, serializeHead(head)));
+    deviceBatch.put(HEAD_KEY, encoder.encodeText(HEAD_KEY, serializeHead(head)));
     const headHash = encoder.checksum;
 
     // A crash may keep the position without its batch, so the position names the previous head too.
@@ -202,7 +188,7 @@ class Engine implements Storage {
     // The two writes run in parallel. A batch is acknowledged only when both have succeeded.
     // An async function also turns a synchronous throw of the device into a rejection.
     const write = async (): Promise<unknown> =>
-      Promise.all([records.write(true), this.#writePosition(position)]);
+      Promise.all([deviceBatch.write(true), this.#writePosition(position)]);
     return write().then(
       () => this.#onCommitted(head, headHash, plan, stage),
       (error: unknown) => {
@@ -210,6 +196,28 @@ class Engine implements Storage {
         throw this.#recordFailure('Writing to the data directory failed', error);
       },
     );
+  }
+
+  /** Returns the checksum of the log's last record. */
+  #addLogChanges(deviceBatch: DeviceBatch, plan: WritePlan): number {
+    for (let index = plan.deleteFrom; index < plan.deleteTo; index += 1)
+      deviceBatch.delete(logKey(index));
+
+    let checksum = plan.hashBeforeNew;
+    for (const entry of plan.entries) {
+      const key = logKey(entry.index);
+      deviceBatch.put(key, this.#encoder.encodeEntry(key, entry, checksum));
+      checksum = this.#encoder.checksum;
+    }
+    return checksum;
+  }
+
+  #addStateChanges(deviceBatch: DeviceBatch, { state }: StorageBatch): void {
+    for (const change of state) {
+      const key = stateKey(this.#head.generation, change.key);
+      if (change.value === null) deviceBatch.delete(key);
+      else deviceBatch.put(key, this.#encoder.encode(key, change.value));
+    }
   }
 
   #onCommitted(head: Head, headHash: number, plan: WritePlan, stage: Stage | null): void {
@@ -231,7 +239,7 @@ class Engine implements Storage {
    * writing a synced slot for each batch would double the number of syncs (README.md).
    */
   #writePosition(position: Position): Promise<void> {
-    const slot = this.#slot;
+    const slot = this.#newestSlot;
     if (slot === null || !noteSuffices(slot, position)) return this.#writeSlot(withReach(position));
     this.#slotSequence += 1;
     return this.#device.writeNote(
@@ -243,7 +251,7 @@ class Engine implements Storage {
     const slotIndex = this.#nextSlot;
     this.#slotSequence += 1;
     this.#nextSlot = slotIndex === 0 ? 1 : 0;
-    this.#slot = position;
+    this.#newestSlot = position;
     return this.#device.writeSlot(slotIndex, encodePosition(position));
   }
 

@@ -87,9 +87,15 @@ export async function openLevelStorage(options: LevelStorageOptions): Promise<Le
     return Object.assign(storage, { compactor: device.compactor, droppedTail: device.droppedTail });
   } catch (error) {
     await device.close().catch(() => undefined);
-    throw error instanceof StorageError ? error : openFailed(directory.path, error);
+    throw toOpenError(directory, error);
   }
 }
+
+const isDamageError = (error: unknown): error is StorageError =>
+  error instanceof StorageError && error.code === 'storageDamaged';
+
+const toOpenError = ({ path }: DataDirectory, error: unknown): StorageError =>
+  error instanceof StorageError ? error : openFailed(path, error);
 
 const lockedError = (path: string, options?: ErrorOptions): StorageError =>
   new StorageError(
@@ -145,7 +151,7 @@ async function withLock<Result>(
       });
     return await work();
   } catch (error) {
-    throw error instanceof StorageError ? error : openFailed(directory.path, error);
+    throw toOpenError(directory, error);
   } finally {
     await lock?.close();
     await dropLock(directory);
@@ -179,23 +185,25 @@ async function openLevelDevice(
   const onSynced = options.onSynced ?? null;
   if (directory.isNew) {
     const database = await createDatabase(directory, options);
-    return new LevelDevice({ directory, database, position: null, onSynced });
+    return new LevelDevice({ directory, database, positionFile: null, onSynced });
   }
 
-  const position = await PositionFile.open(directory).catch((error: unknown) => {
-    throw error instanceof StorageError ? error : openFailed(directory.path, error);
+  const positionFile = await PositionFile.open(directory).catch((error: unknown) => {
+    throw toOpenError(directory, error);
   });
   try {
     // The identity is checked first, because LevelDB changes its files as soon as it is opened.
-    verifyIdentity(position.identityBytes, options);
-    const opened = await openChecked(directory, position, options).catch(async (error: unknown) => {
-      if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
-      const database = await replaceDatabase(directory, position, options, error);
-      return { database, damage: describeDamage(error) };
-    });
-    return new LevelDevice({ directory, position, onSynced, ...opened });
+    verifyIdentity(positionFile.identityBytes, options);
+    const opened = await openChecked(directory, positionFile, options).catch(
+      async (error: unknown) => {
+        if (!isDamageError(error)) throw error;
+        const database = await replaceDatabase(directory, positionFile, options, error);
+        return { database, damage: describeDamage(error) };
+      },
+    );
+    return new LevelDevice({ directory, positionFile, onSynced, ...opened });
   } catch (error) {
-    position.close();
+    positionFile.close();
     throw error;
   }
 }
@@ -203,14 +211,15 @@ async function openLevelDevice(
 /** Opens the database after checking its files. Rejects with `storageDamaged`. */
 async function openChecked(
   directory: DataDirectory,
-  position: PositionFile,
+  positionFile: PositionFile,
   owner: Owner,
 ): Promise<{ readonly database: Database; readonly droppedTail: DroppedTail | null }> {
   if (directory.damage !== null) throw damaged(directory.damage);
 
-  const newest = newestPosition(position);
-  const slots = { slots: position.slots, note: position.note, boot: readBootId() };
-  const isComplete = (head: Head) => newest !== null && hasAllEntries(head, newest, slots);
+  const newest = newestPosition(positionFile);
+  const slots = { slots: positionFile.slots, note: positionFile.note, boot: readBootId() };
+  const hasAcknowledgedEntries = (head: Head) =>
+    newest !== null && hasAllEntries(head, newest, slots);
   // Without a readable position, any batch may have been acknowledged.
   const acknowledged = newest?.acknowledged.sequence ?? Number.POSITIVE_INFINITY;
   const findTails = () => findTornTails(directory, acknowledged);
@@ -219,14 +228,14 @@ async function openChecked(
   // may be a write that another process is making.
   const repairTails = async () => {
     const uncorrected = await correctTails(directory, await findTails());
-    return dropTails(directory, uncorrected, isComplete);
+    return dropTails(directory, uncorrected, hasAcknowledgedEntries);
   };
 
   // Even without tails, `dropTails` reports what an earlier, interrupted start has dropped.
   const hasTails = (await findTails()).length > 0;
   const droppedTail = hasTails
     ? await withLock(directory, repairTails)
-    : await dropTails(directory, [], isComplete);
+    : await dropTails(directory, [], hasAcknowledgedEntries);
   return {
     database: await openDatabase(directory, owner, { createIfMissing: false }),
     droppedTail,
@@ -239,11 +248,11 @@ async function openChecked(
  */
 async function replaceDatabase(
   directory: DataDirectory,
-  position: PositionFile,
+  positionFile: PositionFile,
   options: LevelStorageOptions,
   cause: StorageError,
 ): Promise<Database> {
-  const failure = checkCanRebuild(position, cause, options);
+  const failure = checkCanRebuild(positionFile, cause, options);
   if (failure !== null) throw failure;
 
   return withLock(directory, async () => {
@@ -261,7 +270,7 @@ async function createDatabase(directory: DataDirectory, owner: Owner): Promise<D
   try {
     return await openDatabase(directory, owner, { createIfMissing: true });
   } catch (error) {
-    if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
+    if (!isDamageError(error)) throw error;
     await fsp.rm(directory.databasePath, { recursive: true, force: true });
     return openDatabase(directory, owner, { createIfMissing: true });
   }
@@ -307,7 +316,7 @@ async function findTornTails(directory: DataDirectory, acknowledged: number): Pr
     const found = await inspectFiles(directory.databasePath, acknowledged).catch(
       (error: NodeJS.ErrnoException) => {
         if (error.code === 'ENOENT') return `${error.path ?? 'a file'} is missing`;
-        throw error instanceof StorageError ? error : openFailed(directory.path, error);
+        throw toOpenError(directory, error);
       },
     );
     // A string describes damage.
@@ -341,7 +350,7 @@ interface LevelDeviceParts {
   readonly directory: DataDirectory;
   readonly database: Database;
   /** This is null at first boot, when `initialize` creates the file. */
-  readonly position: PositionFile | null;
+  readonly positionFile: PositionFile | null;
   readonly onSynced: (() => void) | null;
   readonly damage?: string | null;
   readonly droppedTail?: DroppedTail | null;
@@ -355,32 +364,39 @@ class LevelDevice implements Device {
   readonly damage: string | null;
   readonly droppedTail: DroppedTail | null;
   readonly boot = readBootId();
-  #position: PositionFile | null;
+  #positionFile: PositionFile | null;
   readonly compactor: Compactor;
 
   constructor(parts: LevelDeviceParts) {
-    const { directory, database, position, onSynced, damage = null, droppedTail = null } = parts;
+    const {
+      directory,
+      database,
+      positionFile,
+      onSynced,
+      damage = null,
+      droppedTail = null,
+    } = parts;
     this.droppedTail = droppedTail;
     this.#directory = directory;
     this.#database = database;
     this.compactor = new Compactor(database as Database & Compactable, directory.isNew);
-    this.#position = position;
+    this.#positionFile = positionFile;
     this.#onSynced = onSynced;
     this.damage = damage;
   }
 
   get identityBytes(): Uint8Array | null {
-    return this.#position?.identityBytes ?? null;
+    return this.#positionFile?.identityBytes ?? null;
   }
   get slots(): readonly [Uint8Array | null, Uint8Array | null] {
-    return this.#position?.slots ?? [null, null];
+    return this.#positionFile?.slots ?? [null, null];
   }
   get note(): Uint8Array | null {
-    return this.#position?.note ?? null;
+    return this.#positionFile?.note ?? null;
   }
 
   async initialize(identityBytes: Uint8Array): Promise<void> {
-    this.#position = await PositionFile.create(this.#directory, identityBytes);
+    this.#positionFile = await PositionFile.create(this.#directory, identityBytes);
   }
 
   initialized(): Promise<void> {
@@ -398,21 +414,21 @@ class LevelDevice implements Device {
     const deleted = operations.filter(({ type }) => type === 'del');
     if (deleted.length > 0)
       written = written.then(() => {
-        for (const { key } of deleted) this.compactor.deleted(key);
+        for (const { key } of deleted) this.compactor.recordDeletion(key);
       });
     return sync && this.#onSynced !== null ? written.then(this.#onSynced) : written;
   });
 
   writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void> {
-    if (this.#position === null)
+    if (this.#positionFile === null)
       throw new Error('storage: initialize comes before the first slot or note');
-    return this.#position.writeSlot(slotIndex, bytes);
+    return this.#positionFile.writeSlot(slotIndex, bytes);
   }
 
   writeNote(bytes: Uint8Array): Promise<void> {
-    if (this.#position === null)
+    if (this.#positionFile === null)
       throw new Error('storage: initialize comes before the first slot or note');
-    return this.#position.writeNote(bytes);
+    return this.#positionFile.writeNote(bytes);
   }
 
   get(key: Uint8Array, view: ReadView | null): Uint8Array | undefined {
@@ -446,7 +462,7 @@ class LevelDevice implements Device {
     try {
       await this.#database.close();
     } finally {
-      this.#position?.close();
+      this.#positionFile?.close();
     }
   }
 }

@@ -68,9 +68,12 @@ export async function inspectFiles(
   if (tableDamage !== null) return tableDamage;
 
   const logFiles = selectLogs(names, manifest.logNumber);
-  const found = await inspectLogs(path, logFiles, manifest, acknowledged);
-  if (typeof found === 'string' || tail === null) return found;
-  return [...found, { file, offset: tail.offset, isInDoubt: false, head: null, corrections: [] }];
+  const damageOrTails = await inspectLogs(path, logFiles, manifest, acknowledged);
+  if (typeof damageOrTails === 'string' || tail === null) return damageOrTails;
+  return [
+    ...damageOrTails,
+    { file, offset: tail.offset, isInDoubt: false, head: null, corrections: [] },
+  ];
 }
 
 async function findTableDamage(
@@ -186,16 +189,21 @@ function judgeTail(
   const hasGap = nextHeads.some(({ sequence }) => sequence !== head.sequence + 1);
   if (hasGap) return 'damaged';
 
-  // LevelDB does not sync a file when it begins the next file. If the chain of heads continues in
-  // the next file, then the tail held either deletions or a part of a snapshot.
-  // The tail is needed if that snapshot became live, which changes the head's generation.
-  const hasInstalledSnapshot = laterHeads.some(({ generation }) => generation !== head.generation);
-  const isNeeded = laterHeads.length > 0 ? hasInstalledSnapshot : head.sequence < acknowledged;
-  if (!isNeeded) return 'torn';
+  if (!isTailNeeded(head, laterHeads, acknowledged)) return 'torn';
 
   // A file that merely ends early amounts to an older database, which recover.ts detects and
   // repairs at a lower cost.
   return fault === 'short' && following.length === 0 ? 'olderDatabase' : 'damaged';
+}
+
+/** Whether the tail after `head` held an acknowledged batch, or data that a later head needs. */
+function isTailNeeded(head: Head, laterHeads: readonly Head[], acknowledged: number): boolean {
+  if (laterHeads.length === 0) return head.sequence < acknowledged;
+
+  // LevelDB does not sync a file when it begins the next file. The chain of heads continues there,
+  // so the tail held either deletions or a part of a snapshot. It is needed if that snapshot became
+  // live, which changes the head's generation.
+  return laterHeads.some(({ generation }) => generation !== head.generation);
 }
 
 /**

@@ -134,7 +134,7 @@ async function openIntact(device: Device, options: EngineOptions): Promise<OpenR
   // again.
   if (device.identityBytes === null) return initializeDevice(device, options);
 
-  const identity = checkIdentity(identityBytes, device.identityBytes, options);
+  const identity = verifyBothIdentities(identityBytes, device.identityBytes, options);
   const { head, hash, slotSequence } = checkHead(device);
   const log = await checkLog(device, head, options.maxTailBytes);
   await verifyState(device, head, options.visitState?.());
@@ -263,7 +263,7 @@ export function verifyIdentity(
   return identity;
 }
 
-function checkIdentity(
+function verifyBothIdentities(
   identityBytes: Uint8Array,
   fileIdentityBytes: Uint8Array,
   options: EngineOptions,
@@ -330,10 +330,7 @@ async function checkLog(
   const logSizes: LogSize[] = [];
   let dataBytes = 0;
   const configurations: IndexedConfiguration[] = [];
-  const tail: LogRecord[] = [];
-  // The records before this index no longer fit into the tail. They are removed after each page.
-  let tailFrom = 0;
-  let tailBytes = 0;
+  const tail = new NewestRecords(maxTailBytes);
   let last: ChainEnd = { index: head.base.index, term: head.base.term, hash: head.baseHash };
 
   const all = toRange(logKey(head.base.index + 1), LOG_END);
@@ -352,16 +349,9 @@ async function checkLog(
       if (index === head.applied.index || (index < head.applied.index && hasGrown))
         logSizes.push({ index: index as LogIndex, term: term as Term, dataBytes });
 
-      tail.push(record);
-      tailBytes += record.dataBytes;
-      while (tailBytes > maxTailBytes && tailFrom < tail.length - 1) {
-        tailBytes -= (tail[tailFrom] as LogRecord).dataBytes;
-        tailFrom += 1;
-      }
+      tail.add(record);
     }
-
-    tail.splice(0, tailFrom);
-    tailFrom = 0;
+    tail.trim();
   }
 
   const { index, hash, term } = last;
@@ -370,7 +360,32 @@ async function checkLog(
       `The log ends at entry ${index}; the head record says ${head.lastIndex}, term ${head.lastTerm}`,
     );
   }
-  return { tail: tail.map(toEntry), configurations, logSizes };
+  return { tail: tail.records.map(toEntry), configurations, logSizes };
+}
+
+class NewestRecords {
+  readonly records: LogRecord[] = [];
+  readonly #maxBytes: number;
+  #bytes = 0;
+
+  constructor(maxBytes: number) {
+    this.#maxBytes = maxBytes;
+  }
+
+  add(record: LogRecord): void {
+    this.records.push(record);
+    this.#bytes += record.dataBytes;
+  }
+
+  /** Drops the oldest records until the rest fit into `maxBytes`, but always keeps the last. */
+  trim(): void {
+    let dropped = 0;
+    while (this.#bytes > this.#maxBytes && dropped < this.records.length - 1) {
+      this.#bytes -= (this.records[dropped] as LogRecord).dataBytes;
+      dropped += 1;
+    }
+    this.records.splice(0, dropped);
+  }
 }
 
 /** Throws `storageDamaged` unless the record is the next link of the log's hash chain. */

@@ -101,18 +101,13 @@ export async function repairDevice(
   const old = found?.head;
   const acknowledged = findAcknowledged(device, found, newest, cause);
 
-  let kept: KeptData | null = null;
-  let hasLostNothing = false;
-  if (old !== undefined && (await isStateIntact(device, old))) {
-    const log = await findIntactLog(device, old);
-    const hasSameEnd = log.lastIndex === old.lastIndex && log.lastHash === old.lastHash;
-    kept = { log, applied: old.applied, generation: old.generation };
-    hasLostNothing = acknowledged.source === 'head' && hasSameEnd;
-  }
+  const hasState = old !== undefined && (await isStateIntact(device, old));
+  const intact = hasState ? keepState(old, await findIntactLog(device, old)) : null;
+  const hasLostNothing = acknowledged.source === 'head' && intact?.hasSameLogEnd === true;
 
   const configuration = old?.applied.configuration ?? options.bootstrap;
   if (!hasLostNothing && isOnlyVoter(configuration, options)) throw noPeers(cause);
-  if (kept === null) kept = createEmptyData(configuration, (await newestGeneration(device)) + 1);
+  const kept = intact ?? createEmptyData(configuration, (await newestGeneration(device)) + 1);
 
   // An earlier repair may still be unfinished.
   const earlierMark = acknowledged.hardState.repair ?? null;
@@ -161,6 +156,11 @@ function findAcknowledged(
     lastHead: newest.next,
     ...repairBoundsFromPosition(newest, device),
   };
+}
+
+function keepState(old: Head, log: LogBounds): KeptData & { readonly hasSameLogEnd: boolean } {
+  const hasSameLogEnd = log.lastIndex === old.lastIndex && log.lastHash === old.lastHash;
+  return { log, applied: old.applied, generation: old.generation, hasSameLogEnd };
 }
 
 /** The keys of state records begin with a generation, so an unused generation is an empty state. */

@@ -78,25 +78,25 @@ interface TableRecord {
 export function readRemains(directory: string): Remains {
   const database = new DamagedDatabase(join(directory, DATABASE));
   const { findings, lostRanges } = database;
-  const { tables, written } = readVersions(database);
+  const { tables, laterBatches } = readVersions(database);
 
-  const tableHead = tables.get(toText(HEAD_KEY))?.read?.();
-  const head = tableHead === undefined ? null : decodeHead(tableHead);
-  const lastHead = written.flatMap((batch) => findHead(batch) ?? []).at(-1) ?? head;
+  const encodedHead = tables.get(toText(HEAD_KEY))?.read?.();
+  const tableHead = encodedHead === undefined ? null : decodeHead(encodedHead);
+  const lastHead = laterBatches.flatMap((batch) => findHead(batch) ?? []).at(-1) ?? tableHead;
   const generation = lastHead?.generation ?? findGeneration(tables);
   const contents = new Contents(generation);
   contents.addTables(tables);
-  contents.addBatches(written);
+  contents.addBatches(laterBatches);
   const { records, batches, entries, highestIndex } = contents;
 
   // The position file beside the database records the last batch a second time (position.ts).
   const positionPath = join(directory, POSITION);
-  const position = parsePositionFile(
+  const positionFile = parsePositionFile(
     existsSync(positionPath) ? readFileSync(positionPath) : Buffer.of(),
   );
-  const identityBytes = contents.identityBytes ?? position.identityBytes;
-  const newest = newestPosition(position);
-  if (newest === null || position.identityBytes === null)
+  const identityBytes = contents.identityBytes ?? positionFile.identityBytes;
+  const newest = newestPosition(positionFile);
+  if (newest === null || positionFile.identityBytes === null)
     findings.push('the position file is unreadable');
   const isHeadCurrent = lastHead !== null && lastHead.sequence >= (newest?.next.sequence ?? 0);
   // Only a clean stop leaves a position that no batch can follow.
@@ -107,7 +107,7 @@ export function readRemains(directory: string): Remains {
   return {
     identity: identityBytes && decodeIdentity(identityBytes),
     records,
-    head,
+    head: tableHead,
     batches,
     entries,
     lastIndex: isHeadCurrent ? lastHead.lastIndex : (newest?.lastIndex ?? highestIndex),
@@ -143,8 +143,8 @@ function readVersions(database: DamagedDatabase) {
       tables.set(toText(key), { sequence, read: value === null ? null : reread });
   });
 
-  const written = Array.from(database.readBatches(), (batch) => batch.filter(isUsable));
-  return { tables, written };
+  const laterBatches = Array.from(database.readBatches(), (batch) => batch.filter(isUsable));
+  return { tables, laterBatches };
 }
 
 /** Sorts the database's keys into the live state, the log and the identity. */

@@ -56,7 +56,7 @@ interface Checkpoint {
   readonly key: Uint8Array;
   readonly recordCount: number;
   /** The running CRC-32 of the bodies. */
-  readonly total: number;
+  readonly totalChecksum: number;
 }
 
 /**
@@ -93,7 +93,7 @@ export class ChunkSource {
     this.#pages = pages;
     this.#mapValue = mapValue;
     this.#end = range.lt;
-    this.#checkpoints = [{ key: range.gte, recordCount: 0, total: 0 }];
+    this.#checkpoints = [{ key: range.gte, recordCount: 0, totalChecksum: 0 }];
   }
 
   /** Yields the chunks from number `from` on, reading from the nearest earlier checkpoint. */
@@ -102,18 +102,17 @@ export class ChunkSource {
 
     let number = Math.min(Math.max(from, 1), this.#checkpoints.length);
     const checkpoint = this.#checkpoints[number - 1] as Checkpoint;
-    let { recordCount, total } = checkpoint;
+    let { recordCount, totalChecksum } = checkpoint;
     let parts: Uint8Array[] = [];
     let bytes = 0;
 
-    // Completes the current chunk, and advances `number`. So `number > from` afterwards means that
-    // the caller wants the completed chunk. Earlier chunks are built only for their totals.
+    // Completes the current chunk. The chunks before `from` are built only for their totals.
     const flush = (next: Uint8Array): Uint8Array => {
       const full = encodeChunk(this.#streamId, number, KIND.records, parts, bytes);
-      total = crc32(full.subarray(HEADER_BYTES, HEADER_BYTES + bytes), total);
+      totalChecksum = crc32(full.subarray(HEADER_BYTES, HEADER_BYTES + bytes), totalChecksum);
       number += 1;
       if (this.#checkpoints.length < number)
-        this.#checkpoints.push({ key: next, recordCount, total });
+        this.#checkpoints.push({ key: next, recordCount, totalChecksum });
       parts = [];
       bytes = 0;
       return full;
@@ -126,8 +125,9 @@ export class ChunkSource {
         const value = this.#mapValue(name, decodeRecord(deviceKey, encoded));
         const recordBytes = RECORD_HEADER_BYTES + key.byteLength + value.byteLength;
         if (bytes > 0 && bytes + recordBytes > CHUNK_BYTES) {
+          const isWanted = number >= from;
           const full = flush(deviceKey);
-          if (number > from) yield full;
+          if (isWanted) yield full;
         }
 
         const lengths = Buffer.allocUnsafe(RECORD_HEADER_BYTES);
@@ -140,14 +140,15 @@ export class ChunkSource {
     }
 
     if (bytes > 0) {
+      const isWanted = number >= from;
       const full = flush(this.#end);
-      if (number > from) yield full;
+      if (isWanted) yield full;
     }
     if (number < from) return;
 
     const last = Buffer.allocUnsafe(LAST_BODY_BYTES);
     writeUint53(last, recordCount, 0);
-    last.writeUInt32BE(total, 8);
+    last.writeUInt32BE(totalChecksum, 8);
     yield encodeChunk(this.#streamId, number, KIND.last, [last], last.byteLength);
   }
 }
@@ -177,6 +178,8 @@ function encodeChunk(
   return bytes;
 }
 
+type NamedRecord = readonly [key: string, value: Uint8Array];
+
 /** Verifies a stream chunk by chunk. */
 export class ChunkReader {
   readonly #clusterId: string;
@@ -204,9 +207,25 @@ export class ChunkReader {
    * Verifies the next chunk and returns views of its records. If the chunk is damaged, this throws
    * `snapshotDamaged`, and the reader stays at the same chunk number.
    */
-  read(bytes: Uint8Array): (readonly [key: string, value: Uint8Array])[] {
-    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  read(bytes: Uint8Array): NamedRecord[] {
     const label = `Snapshot chunk ${this.#number}`;
+    const { kind, body } = this.#unwrap(bytes, label);
+
+    let records: NamedRecord[] = [];
+    if (kind === KIND.first) this.#begin(body);
+    else if (kind === KIND.records) records = this.#readRecords(body, label);
+    else if (kind === KIND.last) this.#end(body);
+    else throw invalidSnapshot(`${label} has an unknown kind, ${kind}`);
+    this.#number += 1;
+
+    const { filter, mapValue } = this.#source;
+    const kept = filter ? records.filter(([key, value]) => filter(key, value)) : records;
+    return mapValue ? kept.map(([key, value]) => [key, mapValue(key, value)]) : kept;
+  }
+
+  /** Throws unless the chunk is intact, and is the next chunk of this snapshot. */
+  #unwrap(bytes: Uint8Array, label: string): { kind: number; body: Uint8Array } {
+    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     if (this.complete) throw invalidSnapshot(`${label} follows the last one`);
     if (bytes.byteLength < HEADER_BYTES + CHECKSUM_BYTES || view.getUint32(0) !== MAGIC)
       throw invalidSnapshot(`${label} is not a snapshot chunk`);
@@ -223,26 +242,19 @@ export class ChunkReader {
         `${label} was expected, but number ${view.getUint32(OFFSET.number)} was received`,
       );
     const kind = view.getUint8(OFFSET.kind);
-    const body = bytes.subarray(HEADER_BYTES, end);
-    if ((kind === KIND.first) !== (this.#number === 0))
+    const mustBeFirst = this.#number === 0;
+    if ((kind === KIND.first) !== mustBeFirst)
       throw invalidSnapshot(`${label} has the wrong kind, ${kind}`);
-    if (kind === KIND.first) this.#begin(body);
-    else if (view.getUint32(OFFSET.stream) !== this.#streamId)
+    if (!mustBeFirst && view.getUint32(OFFSET.stream) !== this.#streamId)
       throw invalidSnapshot(`${label} belongs to another snapshot`);
+    return { kind, body: bytes.subarray(HEADER_BYTES, end) };
+  }
 
-    const records: (readonly [string, Uint8Array])[] = [];
-    if (kind === KIND.records) {
-      parseRecords(body, label, records);
-      this.#totalChecksum = crc32(body, this.#totalChecksum);
-      this.#recordCount += records.length;
-    } else if (kind === KIND.last) {
-      this.#end(body);
-    } else if (kind !== KIND.first) throw invalidSnapshot(`${label} has an unknown kind, ${kind}`);
-    this.#number += 1;
-
-    const { filter, mapValue } = this.#source;
-    const kept = filter ? records.filter(([key, value]) => filter(key, value)) : records;
-    return mapValue ? kept.map(([key, value]) => [key, mapValue(key, value)]) : kept;
+  #readRecords(body: Uint8Array, label: string): NamedRecord[] {
+    const records = parseRecords(body, label);
+    this.#totalChecksum = crc32(body, this.#totalChecksum);
+    this.#recordCount += records.length;
+    return records;
   }
 
   #begin(body: Uint8Array): void {
@@ -284,11 +296,8 @@ export class ChunkReader {
   }
 }
 
-function parseRecords(
-  body: Uint8Array,
-  description: string,
-  into: (readonly [string, Uint8Array])[],
-): void {
+function parseRecords(body: Uint8Array, description: string): NamedRecord[] {
+  const records: NamedRecord[] = [];
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
   let offset = 0;
   while (offset < body.byteLength) {
@@ -301,10 +310,11 @@ function parseRecords(
     const end = keyEnd + valueBytes;
     if (end > body.byteLength) throw invalidSnapshot(`${description} ends within a record`);
 
-    into.push([
+    records.push([
       Buffer.from(body.buffer, body.byteOffset + keyStart, keyBytes).toString(),
       body.subarray(keyEnd, end),
     ]);
     offset = end;
   }
+  return records;
 }

@@ -139,34 +139,26 @@ export class DamagedDatabase {
     let from = info?.smallest.key ?? ALL_KEYS.from;
     const lastKey = info?.largest.key ?? ALL_KEYS.to;
 
-    const index = orNull(() =>
-      decodeBlock(file, readFooter(file).index).map(([key, value]) => ({
-        to: parseInternalKey(key).key,
-        handle: toHandle(value),
-      })),
-    );
-
-    // Without the index, the blocks are found one after the other, up to the first damaged one.
-    for (let offset = 0, count = 0; index === null || count < index.length; count++) {
-      const indexEntry = index?.[count];
-      const handle = indexEntry?.handle ?? findBlock(file, offset);
-      const versions = handle && orNull(() => toVersions(file, handle));
-      const last = versions?.at(-1);
-      if (handle === null || versions === null || last === undefined) {
-        this.lostRanges.push({ from, to: indexEntry?.to ?? lastKey });
-        if (index === null) break;
-        this.#rescueRecords(file, handle as Handle);
+    for (const block of readBlocks(file)) {
+      if (block.kind === 'unreadableRest') {
+        this.lostRanges.push({ from, to: lastKey });
+        break;
+      }
+      if (block.kind === 'damaged') {
+        this.lostRanges.push({ from, to: block.maxKey });
+        this.#rescueRecords(file, block.handle);
         continue;
       }
 
-      yield [handle, versions];
+      // `decodeBlock` rejects a block without versions.
+      const last = block.versions.at(-1) as KeyVersion;
+      yield [block.handle, block.versions];
       const isLastBlock = last.sequence === info?.largest.sequence && last.key.equals(lastKey);
       if (isLastBlock) break;
 
       // The versions of the last key that come later in the table are older, so losing them does no
       // harm.
       from = Buffer.concat([last.key, Buffer.of(0)]);
-      offset = handle.offset + handle.size + TRAILER_BYTES;
     }
 
     const isWhole = this.lostRanges.length === lostBefore;
@@ -222,6 +214,46 @@ export class DamagedDatabase {
       fs.closeSync(file);
     }
   }
+}
+
+type Block =
+  | { readonly kind: 'readable'; readonly handle: Handle; readonly versions: KeyVersion[] }
+  | { readonly kind: 'damaged'; readonly handle: Handle; readonly maxKey: Buffer }
+  | { readonly kind: 'unreadableRest' };
+
+/** Yields the data blocks of a table in key order. */
+function* readBlocks(file: Buffer): Generator<Block> {
+  const index = orNull(() =>
+    decodeBlock(file, readFooter(file).index).map(([key, value]) => ({
+      maxKey: parseInternalKey(key).key,
+      handle: toHandle(value),
+    })),
+  );
+  if (index === null) {
+    yield* readBlocksWithoutIndex(file);
+    return;
+  }
+
+  for (const { handle, maxKey } of index) {
+    const versions = orNull(() => toVersions(file, handle));
+    if (versions === null) yield { kind: 'damaged', handle, maxKey };
+    else yield { kind: 'readable', handle, versions };
+  }
+}
+
+/** Each block begins where the previous block ends, so nothing is found after a damaged block. */
+function* readBlocksWithoutIndex(file: Buffer): Generator<Block> {
+  let offset = 0;
+  for (;;) {
+    const handle = findBlock(file, offset);
+    if (handle === null) break;
+    const versions = orNull(() => toVersions(file, handle));
+    if (versions === null) break;
+
+    yield { kind: 'readable', handle, versions };
+    offset = handle.offset + handle.size + TRAILER_BYTES;
+  }
+  yield { kind: 'unreadableRest' };
 }
 
 /**

@@ -44,11 +44,7 @@ export interface LogTail {
 
 /** Reads all whole records. With `corrects`, a fragment with one flipped bit counts as intact. */
 export function readLog(file: Buffer, { corrects = false } = {}): LogFile {
-  const records: Buffer[] = [];
-  let tail = null as LogTail | null;
-  // The fragments of the record that has begun, and the offset after the last whole record.
-  let parts: Buffer[] = [];
-  let intactBytes = 0;
+  const assembler = new RecordAssembler(file);
   const corrections: Correction[] = [];
   // After an unreadable fragment, the next fragment is searched for byte by byte.
   let isSearching = false;
@@ -66,39 +62,68 @@ export function readLog(file: Buffer, { corrects = false } = {}): LogFile {
       if (fragment !== null) corrections.push({ offset, bytes: withHeader(fragment) });
     }
 
-    const type = fragment?.[0];
-    const begins = type === TYPE.full || type === TYPE.first;
-    const isWithinRecord = parts.length > 0;
-    const isOutOfOrder = begins ? isWithinRecord : !isWithinRecord;
-    if (fragment === null || isOutOfOrder) {
-      tail ??= { offset: intactBytes, fault: classifyFault(file, offset), records: [] };
-      parts = [];
-    }
-
     isSearching = fragment === null;
     if (fragment === null) {
+      assembler.addFault(offset);
       offset++;
-      continue;
+    } else {
+      const data = fragment.subarray(1);
+      assembler.addFragment(offset, fragment[0], data);
+      offset += HEADER_BYTES + data.length;
     }
-
-    const data = fragment.subarray(1);
-    offset += HEADER_BYTES + data.length;
-    const hasLostBeginning = !begins && !isWithinRecord;
-    if (hasLostBeginning) continue;
-
-    parts.push(data);
-    const ends = type === TYPE.full || type === TYPE.last;
-    if (!ends) continue;
-
-    const record = begins ? data : Buffer.concat(parts);
-    if (tail === null) records.push(record);
-    else tail.records.push(record);
-    parts = [];
-    intactBytes = offset;
   }
 
-  if (parts.length > 0) tail ??= { offset: intactBytes, fault: 'short', records: [] };
-  return { records, tail, corrections };
+  return { ...assembler.finish(), corrections };
+}
+
+/** Joins fragments into records. From the first fault on, the records belong to the tail. */
+class RecordAssembler {
+  readonly #file: Buffer;
+  readonly #records: Buffer[] = [];
+  #tail: LogTail | null = null;
+  /** The data of the record that has begun. */
+  #parts: Buffer[] = [];
+  #lastRecordEnd = 0;
+
+  constructor(file: Buffer) {
+    this.#file = file;
+  }
+
+  addFragment(offset: number, type: number | undefined, data: Buffer): void {
+    const begins = type === TYPE.full || type === TYPE.first;
+    const hasLostBeginning = !begins && this.#parts.length === 0;
+    if (hasLostBeginning) {
+      this.addFault(offset);
+      return;
+    }
+    const interruptsRecord = begins && this.#parts.length > 0;
+    if (interruptsRecord) this.addFault(offset);
+
+    this.#parts.push(data);
+    const ends = type === TYPE.full || type === TYPE.last;
+    if (!ends) return;
+
+    const record = begins ? data : Buffer.concat(this.#parts);
+    if (this.#tail === null) this.#records.push(record);
+    else this.#tail.records.push(record);
+    this.#parts = [];
+    this.#lastRecordEnd = offset + HEADER_BYTES + data.length;
+  }
+
+  /** A fault loses the record that has begun. */
+  addFault(offset: number): void {
+    this.#tail ??= this.#createTail(classifyFault(this.#file, offset));
+    this.#parts = [];
+  }
+
+  finish(): Pick<LogFile, 'records' | 'tail'> {
+    if (this.#parts.length > 0) this.#tail ??= this.#createTail('short');
+    return { records: this.#records, tail: this.#tail };
+  }
+
+  #createTail(fault: LogTail['fault']): LogTail {
+    return { offset: this.#lastRecordEnd, fault, records: [] };
+  }
 }
 
 /**

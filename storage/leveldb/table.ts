@@ -7,6 +7,8 @@ import { Cursor, crc32c, type Handle, type KeyVersion, parseInternalKey, unmask 
 
 /** A block is followed by its type of compression (1 byte) and its checksum (4 bytes). */
 export const TRAILER_BYTES = 5;
+const UNCOMPRESSED = 0;
+const SNAPPY = 1;
 const FOOTER_BYTES = 48;
 const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex');
 
@@ -16,8 +18,8 @@ const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex');
  * type(1), and a masked CRC-32C of both(4).
  */
 export function findBlockDamage(file: Buffer): string | null {
-  const footer = file.byteLength - FOOTER_BYTES;
-  if (footer < 0 || !file.subarray(-TABLE_MAGIC.length).equals(TABLE_MAGIC))
+  const footerOffset = file.byteLength - FOOTER_BYTES;
+  if (footerOffset < 0 || !file.subarray(-TABLE_MAGIC.length).equals(TABLE_MAGIC))
     return 'it has no valid footer';
 
   try {
@@ -44,7 +46,7 @@ export function findBlockDamage(file: Buffer): string | null {
       if (block.offset !== end) return `no block covers byte ${end}`;
       end = block.offset + block.size + TRAILER_BYTES;
     }
-    return end === footer ? null : `no block covers byte ${end}`;
+    return end === footerOffset ? null : `no block covers byte ${end}`;
   } catch (error) {
     if (error instanceof RangeError) return error.message;
     throw error;
@@ -79,8 +81,6 @@ function isBlockIntact(file: Buffer, { offset, size }: Handle): boolean {
   return end + 4 <= file.byteLength && unmask(file.readUInt32LE(end)) === crc32c(file, offset, end);
 }
 
-const UNCOMPRESSED = 0;
-const SNAPPY = 1;
 /**
  * Snappy needs three bytes to repeat 64 bytes, which limits how much it can compress. If a block
  * claims a larger length, the block is damaged, and no memory is allocated for it.

@@ -2,22 +2,15 @@ import { type Mutant, mutant, sim, unit } from './mutant.js';
 
 /** Bugs outside the core: storage, state machine, manager, worker. */
 
-const STATE_WRITES = `    if (plan.includeState) {
-      for (const change of batch.state) {
-        const key = stateKey(before.generation, change.key);
-        if (change.value === null) records.delete(key);
-        else records.put(key, encoder.encode(key, change.value));
-      }
-    }
-`;
+const STATE_WRITES = '    if (plan.includeState) this.#addStateChanges(deviceBatch, batch);\n';
 
 const storage: readonly Mutant[] = [
   mutant(
     'unsynced-write',
     'A9: a batch is acknowledged when LevelDB has it, not when the disk does',
     'storage/engine.ts',
-    'Promise.all([records.write(true), this.#writePosition(position)])',
-    'Promise.all([records.write(false), this.#writePosition(position)])',
+    'Promise.all([deviceBatch.write(true), this.#writePosition(position)])',
+    'Promise.all([deviceBatch.write(false), this.#writePosition(position)])',
     unit('every write is one synced batch'),
     unit('a crash at any point keeps all acknowledged writes'),
   ),

@@ -45,6 +45,7 @@ const RETRY_MS = 100;
 const MAX_FAILURES = 5;
 /** The results that were reported in place of rejected ones. They are not replaced again. */
 const substitutes = new WeakSet<object>();
+const isSubstitute = (result?: object | null): boolean => result != null && substitutes.has(result);
 
 /** Sends what is in the outbox to the leader, one report at a time. */
 export class ReportSender {
@@ -83,11 +84,7 @@ export class ReportSender {
       const items = outbox.take(this.#maxItems, MAX_REPORT_BYTES);
       this.#sentAt = clock.nowMs();
       const { nodeId, connection } = this.#options;
-      const { generations } = this.#options.volumes;
-      // A report also carries the new write counters of volumes, and the run times of handlers.
-      const volumes = generations.listUnreported();
-      const runTimes = this.#options.attempts.prefetched.takeRunTimes();
-      const body = { session, items, ...(volumes && { volumes }), ...(runTimes && { runTimes }) };
+      const body = this.#createBody(session, items);
       const input = { params: { id: nodeId }, query: {}, body };
 
       const result = await connection.call(leader, 'reportNode', input, {
@@ -95,7 +92,7 @@ export class ReportSender {
         signal,
       });
       if (result.kind === 'ok' && result.response.verdicts.length === items.length) {
-        if (volumes !== undefined) generations.acknowledge(volumes);
+        if (body.volumes !== undefined) this.#options.volumes.generations.acknowledge(body.volumes);
         this.#onResponse(items, result.response);
         failures = 0;
         continue;
@@ -120,6 +117,13 @@ export class ReportSender {
       await pause(clock, retryAfterMs + jitter(random, retryAfterMs), signal);
     }
     return 'lost';
+  }
+
+  /** A report also carries the new write counters of volumes, and the run times of handlers. */
+  #createBody(session: RegisterResponse['session'], items: PendingReport[]) {
+    const volumes = this.#options.volumes.generations.listUnreported();
+    const runTimes = this.#options.attempts.prefetched.takeRunTimes();
+    return { session, items, ...(volumes && { volumes }), ...(runTimes && { runTimes }) };
   }
 
   #onResponse(items: readonly PendingReport[], response: ReportsResponse): void {
@@ -189,18 +193,20 @@ export class ReportSender {
 
   /**
    * Keeps an item that the managers always reject from blocking the other items. Reports are halved
-   * until the item is sent alone. A rejected outcome is then replaced by a plain failure, which is
-   * dropped if it is rejected too. Any other item is dropped at once.
+   * until the item is sent alone.
    */
   #isolateRejected(items: readonly PendingReport[], detail: string): void {
-    const { outbox, logger } = this.#options;
-    if (items.length > 1) {
-      this.#maxItems = Math.max(1, items.length >> 1);
-      return;
-    }
+    const [first] = items;
+    if (items.length > 1) this.#maxItems = Math.max(1, items.length >> 1);
+    else if (first !== undefined) this.#replaceOrDrop(first, detail);
+  }
 
-    const item = items[0];
-    if (item === undefined) return;
+  /**
+   * Replaces a rejected outcome by a plain failure, which is dropped if it is rejected too. Any
+   * other rejected item is dropped at once.
+   */
+  #replaceOrDrop(item: PendingReport, detail: string): void {
+    const { outbox, logger } = this.#options;
     const { taskId, epoch } = item;
     logger.log('error', 'a manager rejected the report of an attempt', { taskId, epoch, detail });
 
@@ -219,12 +225,15 @@ export class ReportSender {
       return;
     }
 
+    if (item.state === 'running' || isSubstitute(item.result)) {
+      outbox.drop(epoch);
+      return;
+    }
+
     const failed = createOutcome('failed', { error });
     const result = toReportedResult(failed.result);
     substitutes.add(result);
-    const isOriginalOutcome = item.state !== 'running' && !substitutes.has(item.result ?? {});
-    if (isOriginalOutcome) outbox.end({ taskId, epoch, state: failed.state, result }, failed.bytes);
-    else outbox.drop(epoch);
+    outbox.end({ taskId, epoch, state: failed.state, result }, failed.bytes);
   }
 
   /** Resolves when it is time to send a report, or when the session is over. */

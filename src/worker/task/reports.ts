@@ -147,11 +147,12 @@ export class Outbox {
   drop(epoch: number, result: WriteResult = { verdict: 'superseded' }): void {
     // PERF: a worker without writes needs no scan.
     const hasEverWritten = this.#lastWriteKey !== 0;
-    const candidates = hasEverWritten ? [...this.#pending] : [];
-    for (const [key, { item, write }] of candidates) {
-      if (item.epoch !== epoch) continue;
-      write?.resolve(result);
-      this.#pending.delete(key);
+    if (hasEverWritten) {
+      for (const [key, { item, write }] of [...this.#pending]) {
+        if (item.epoch !== epoch) continue;
+        write?.resolve(result);
+        this.#pending.delete(key);
+      }
     }
 
     this.#pending.delete(epoch);
@@ -177,9 +178,12 @@ export class Outbox {
 
   /** The items in flight were acknowledged. Whatever the verdicts, they are not sent again. */
   acknowledge({ verdicts, decisions = [], writes }: Omit<ReportsResponse, 'revision'>): void {
-    const written = writes && new Map(writes.map((result) => [result.epoch, result]));
+    const resultsByEpoch = writes && new Map(writes.map((result) => [result.epoch, result]));
     this.#inFlight.forEach(({ item, onDecided, write }, index) => {
-      write?.resolve({ ...written?.get(item.epoch), verdict: verdicts[index] as ReportVerdict });
+      write?.resolve({
+        ...resultsByEpoch?.get(item.epoch),
+        verdict: verdicts[index] as ReportVerdict,
+      });
       if (isOutcome(item)) this.#outcomes.delete(item.epoch);
       if (onDecided && verdicts[index] === 'accepted') {
         // The response lists no decision for a task that has succeeded.

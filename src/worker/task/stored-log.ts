@@ -15,7 +15,7 @@ import type { OutputChunk } from '../executors/output-ring.js';
 
 /** The most switches between the streams in one chunk that is read. */
 const MAX_SWITCHES = 4096;
-const POSITION_BYTES = 8;
+const SWITCH_BYTES = 8;
 const MARK_BYTES = 16;
 /** The unit in which common file systems give space to a file. */
 const BLOCK_BYTES = 4096;
@@ -23,12 +23,12 @@ const BLOCK_BYTES = 4096;
 /** The output as it was written, so that people can read the file. */
 const dataPath = (path: string): string => `${path}.log`;
 /** The offsets (8 bytes, big-endian) at which the output switches streams, starting from stdout. */
-const segmentsPath = (path: string): string => `${path}.segments`;
+const switchesPath = (path: string): string => `${path}.segments`;
 /**
  * When its lines arrived: an offset and a time for each mark, as big-endian doubles. A log that a
  * worker of 0.6.0 has written lacks this file.
  */
-const timesPath = (path: string): string => `${path}.times`;
+const marksPath = (path: string): string => `${path}.times`;
 
 /** A stretch of a log, in three files. */
 interface LogPart {
@@ -62,7 +62,7 @@ export class StoredLog implements OutputStore {
   /** Oldest first. */
   readonly #parts: LogPart[] = [];
   /** The files of the last part. If null, the next write begins a new part. */
-  #files: { readonly data: number; readonly segments: number; readonly times: number } | null =
+  #files: { readonly data: number; readonly switches: number; readonly marks: number } | null =
     null;
   /** The stream of the last write to the last part. */
   #stream: OutputStream = 'stdout';
@@ -78,7 +78,7 @@ export class StoredLog implements OutputStore {
   /** Adds a part whose files exist, after the parts before it. Returns its disk space. */
   addPart(from: number, length: number): number {
     let bytes = length;
-    for (const toPath of [segmentsPath, timesPath])
+    for (const toPath of [switchesPath, marksPath])
       bytes += statSync(toPath(this.#pathOf({ from })), { throwIfNoEntry: false })?.size ?? 0;
     this.#parts.push({ from, length, bytes });
     this.total = from + length;
@@ -101,7 +101,7 @@ export class StoredLog implements OutputStore {
     if ((this.#parts.at(-1)?.length ?? 0) >= this.#space.maxPartBytes) this.end();
     // Reserve room for a switch, needed or not. A chunk without room leaves a gap between two
     // parts.
-    const bytes = chunk.length + POSITION_BYTES + (time === this.#time ? 0 : MARK_BYTES);
+    const bytes = chunk.length + SWITCH_BYTES + (time === this.#time ? 0 : MARK_BYTES);
     if (this.#space.reserve(bytes)) this.#write(stream, chunk, time, bytes);
     else this.end();
     this.total += chunk.length;
@@ -120,21 +120,21 @@ export class StoredLog implements OutputStore {
       // Only the user of the worker may read the output of programs.
       this.#files ??= {
         data: openSync(dataPath(this.#pathOf(part)), 'w', 0o600),
-        segments: openSync(segmentsPath(this.#pathOf(part)), 'w', 0o600),
-        times: openSync(timesPath(this.#pathOf(part)), 'w', 0o600),
+        switches: openSync(switchesPath(this.#pathOf(part)), 'w', 0o600),
+        marks: openSync(marksPath(this.#pathOf(part)), 'w', 0o600),
       };
 
       if (time !== null && time !== this.#time) {
         const mark = Buffer.allocUnsafe(MARK_BYTES);
         mark.writeDoubleBE(part.length, 0);
         mark.writeDoubleBE(time, MARK_BYTES / 2);
-        writeAll(this.#files.times, mark);
+        writeAll(this.#files.marks, mark);
         this.#time = time;
       }
       if (stream !== this.#stream) {
-        const position = Buffer.alloc(POSITION_BYTES);
+        const position = Buffer.alloc(SWITCH_BYTES);
         position.writeBigUInt64BE(BigInt(part.length));
-        writeAll(this.#files.segments, position);
+        writeAll(this.#files.switches, position);
         this.#stream = stream;
       }
 
@@ -156,7 +156,7 @@ export class StoredLog implements OutputStore {
     // Delete the data file last. If this process crashes in between, the next process needs that
     // file in order to find the part.
     try {
-      for (const toPath of [timesPath, segmentsPath, dataPath])
+      for (const toPath of [marksPath, switchesPath, dataPath])
         rmSync(toPath(this.#pathOf(part)), { force: true });
     } catch (error) {
       this.#space.onError('deleted', error as Error);
@@ -227,9 +227,9 @@ function writeAll(file: number, bytes: Uint8Array): void {
 async function readPart(path: string, begin: number, length: number): Promise<OutputChunk> {
   const data = await open(dataPath(path));
   try {
-    const segments = await open(segmentsPath(path));
+    const switchesFile = await open(switchesPath(path));
     try {
-      const switches = await readSwitches(segments, begin);
+      const switches = await readSwitches(switchesFile, begin);
       const marks =
         (await withMarks(path, async (file) => {
           const before = await countMarks(file, ({ offset }) => offset <= begin);
@@ -250,7 +250,7 @@ async function readPart(path: string, begin: number, length: number): Promise<Ou
         marks: sliceMarks(marks, begin, begin + bytesRead),
       };
     } finally {
-      await segments.close();
+      await switchesFile.close();
     }
   } finally {
     await data.close();
@@ -263,7 +263,7 @@ async function withMarks<Value>(
   use: (file: FileHandle) => Promise<Value>,
 ): Promise<Value | null> {
   try {
-    const file = await open(timesPath(path));
+    const file = await open(marksPath(path));
     return await use(file).finally(() => file.close());
   } catch {
     return null;
@@ -271,15 +271,24 @@ async function withMarks<Value>(
 }
 
 /** The number of marks at the beginning of the file for which `isBefore` is true. */
-async function countMarks(
+function countMarks(file: FileHandle, isBefore: (mark: TimeMark) => boolean): Promise<number> {
+  return countLeadingEntries(file, MARK_BYTES, async (index) => {
+    const [mark] = await readMarks(file, index, 1);
+    return mark !== undefined && isBefore(mark);
+  });
+}
+
+/** Finds by binary search how many entries at the beginning of a sorted file match. */
+async function countLeadingEntries(
   file: FileHandle,
-  isBefore: (mark: TimeMark) => boolean,
+  entryBytes: number,
+  matches: (index: number) => Promise<boolean>,
 ): Promise<number> {
-  let [low, high] = [0, Math.floor((await file.stat()).size / MARK_BYTES)];
+  let low = 0;
+  let high = Math.floor((await file.stat()).size / entryBytes);
   while (low < high) {
     const middle = (low + high) >> 1;
-    const [mark] = await readMarks(file, middle, 1);
-    if (mark !== undefined && isBefore(mark)) low = middle + 1;
+    if (await matches(middle)) low = middle + 1;
     else high = middle;
   }
   return low;
@@ -302,21 +311,18 @@ interface Switches {
 }
 
 async function readSwitches(file: FileHandle, position: number): Promise<Switches> {
-  let [low, high] = [0, Math.floor((await file.stat()).size / POSITION_BYTES)];
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    const [offset = 0] = await readPositions(file, middle, 1);
-    if (offset <= position) low = middle + 1;
-    else high = middle;
-  }
-  return { before: low, next: await readPositions(file, low, MAX_SWITCHES) };
+  const before = await countLeadingEntries(file, SWITCH_BYTES, async (index) => {
+    const [offset = 0] = await readPositions(file, index, 1);
+    return offset <= position;
+  });
+  return { before, next: await readPositions(file, before, MAX_SWITCHES) };
 }
 
 async function readPositions(file: FileHandle, index: number, count: number): Promise<number[]> {
-  const buffer = Buffer.alloc(count * POSITION_BYTES);
-  const { bytesRead } = await file.read(buffer, 0, buffer.length, index * POSITION_BYTES);
-  return Array.from({ length: Math.floor(bytesRead / POSITION_BYTES) }, (_, offset) =>
-    Number(buffer.readBigUInt64BE(offset * POSITION_BYTES)),
+  const buffer = Buffer.alloc(count * SWITCH_BYTES);
+  const { bytesRead } = await file.read(buffer, 0, buffer.length, index * SWITCH_BYTES);
+  return Array.from({ length: Math.floor(bytesRead / SWITCH_BYTES) }, (_, offset) =>
+    Number(buffer.readBigUInt64BE(offset * SWITCH_BYTES)),
   );
 }
 

@@ -92,16 +92,20 @@ export class TaskMeter {
   async #read(attempt: Measured): Promise<void> {
     const sample = await attempt.run?.measure?.()?.catch(() => null);
     this.#pending.delete(attempt);
-    if (sample === undefined) return void this.#readings.delete(attempt);
+    if (sample === undefined) {
+      this.#readings.delete(attempt);
+      return;
+    }
 
     const at = this.#clock.nowMs();
     const before = this.#readings.get(attempt)?.counter ?? { cpuMs: 0, at: attempt.startedAt };
-    this.#readings.set(
-      attempt,
-      sample === null
-        ? { at, counter: before, used: undefined }
-        : { at, counter: { cpuMs: sample.cpuMs, at }, used: toUsed(sample, before, at) },
-    );
+    if (sample === null) {
+      this.#readings.set(attempt, { at, counter: before, used: undefined });
+      return;
+    }
+
+    const counter = { cpuMs: sample.cpuMs, at };
+    this.#readings.set(attempt, { at, counter, used: toUsed(sample, before, at) });
   }
 }
 

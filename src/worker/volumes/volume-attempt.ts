@@ -63,19 +63,19 @@ export function startWithVolumes(
 ): RunningAttempt {
   const { writers, execUser } = host;
   // A health check is not a separate writer, because its instance already holds the volumes.
-  const written = (assignment.volumes ?? []).filter((use) => !use.readOnly && !resources.isCheck);
+  const writable = (assignment.volumes ?? []).filter((use) => !use.readOnly && !resources.isCheck);
   // The locks were made for directories. Here `ids` is what they compare, and `path` is only the
   // text for their messages.
   const writer = {
     name: assignment.taskId,
-    writes: written.map(({ name, shared }) => ({
+    writes: writable.map(({ name, shared }) => ({
       path: `volume ${name}`,
       isShared: shared,
       ids: [name],
     })),
   };
 
-  const waiting = new AbortController();
+  const startController = new AbortController();
   /** Null until the executor has been started. */
   let run: RunningAttempt | null = null;
   /** Set if processes have outlived the run. Resolves when those processes have ended too. */
@@ -83,13 +83,13 @@ export function startWithVolumes(
   let generationClosers: (() => void)[] = [];
 
   const runToEnd = async (): Promise<ExecutionOutcome> => {
-    const { signal } = waiting;
+    const { signal } = startController;
     if (isRunning) {
       writers.keep(writer);
     } else {
       const onWaiting = hooks.onWaiting ?? ((reason) => hooks.progress(null, reason));
       await writers.acquire(writer, signal, onWaiting);
-      await host.waitForOrphans(written, signal, onWaiting);
+      await host.waitForOrphans(writable, signal, onWaiting);
     }
 
     const located = host.locate(assignment);
@@ -100,7 +100,7 @@ export function startWithVolumes(
     }
     if (located.kind === 'missing') return codedFailure('volumeMissing', located.reason);
 
-    generationClosers = written.map((volume) => host.openGeneration(volume, assignment.epoch));
+    generationClosers = writable.map((volume) => host.openGeneration(volume, assignment.epoch));
     run = executor.start(assignment, hooks, { ...resources, volumes: located.volumes, execUser });
     const outcome = await run.done;
     leftover = run.leftover?.() ?? null;
@@ -121,10 +121,11 @@ export function startWithVolumes(
 
   return {
     done,
-    stop: (reason, ...rest) => (run === null ? waiting.abort(reason) : run.stop(reason, ...rest)),
+    stop: (reason, ...rest) =>
+      run === null ? startController.abort(reason) : run.stop(reason, ...rest),
     leftover: () => leftover,
     measure: () => run?.measure?.(),
-    detach: () => (run === null ? waiting.abort('shutdown') : run.detach?.()),
+    detach: () => (run === null ? startController.abort('shutdown') : run.detach?.()),
     get startCommand() {
       return run?.startCommand?.bind(run);
     },

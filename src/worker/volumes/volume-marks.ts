@@ -93,23 +93,36 @@ export function readGeneration(directory: string): number {
  */
 export function* checkListing(directory: string): Generator<void, void> {
   const { text, generation, listing, isUncheckedCopy } = readGenerationFile(directory);
-  const mustStore = !isUncheckedCopy && listing === PENDING;
-  const mustCompare = isUncheckedCopy && listing !== PENDING;
-  if (!mustStore && !mustCompare) return;
-
-  let found = ANY;
-  try {
-    found = yield* digestListing(join(directory, 'data'));
-  } catch (error) {
-    // A worker without root may not enter the directories of a container's user.
-    const isDenied = (error as NodeJS.ErrnoException).code === 'EACCES';
-    if (mustCompare && !isDenied) return;
-  }
-
-  const isMatch = found === ANY || found === listing;
-  if (mustCompare && !isMatch) return;
+  const data = join(directory, 'data');
+  const found = isUncheckedCopy
+    ? yield* verifyCopy(data, listing)
+    : yield* completeListing(data, listing);
+  if (found === null) return;
 
   // The volume may have been replaced or written to while its files were listed.
   const isUnchanged = readGenerationFile(directory).text === text;
   if (isUnchanged) writeGeneration(directory, generation, found);
+}
+
+/** Returns the listing to store, or null if no listing is pending. */
+function* completeListing(data: string, stored: string): Generator<void, string | null> {
+  if (stored !== PENDING) return null;
+  try {
+    return yield* digestListing(data);
+  } catch {
+    return ANY;
+  }
+}
+
+/** Returns the listing to store if the copy counts as complete, and otherwise null. */
+function* verifyCopy(data: string, stored: string): Generator<void, string | null> {
+  if (stored === PENDING) return null;
+  try {
+    const found = yield* digestListing(data);
+    return found === stored ? found : null;
+  } catch (error) {
+    // A worker without root may not enter the directories of a container's user.
+    const isDenied = (error as NodeJS.ErrnoException).code === 'EACCES';
+    return isDenied ? ANY : null;
+  }
 }

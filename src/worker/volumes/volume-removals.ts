@@ -22,11 +22,16 @@ export interface VolumeRemovalsOptions {
   readonly removeAsEngine?: (path: string) => Promise<void> | undefined;
 }
 
+/** A retry keeps the earlier error, because that is still what the user needs to know. */
+type Removal =
+  | { readonly phase: 'firstTry'; readonly error: null }
+  | { readonly phase: 'failed'; readonly error: string; readonly failedAt: number }
+  | { readonly phase: 'retrying'; readonly error: string };
+
 /** Removes the directories of deleted volumes, and knows which of them are still on the disk. */
 export class VolumeRemovals {
   readonly #options: VolumeRemovalsOptions;
-  /** By path. The failure is null while the removal is under way. */
-  readonly #failures = new Map<string, { error: string; at: number } | null>();
+  readonly #removalsByPath = new Map<string, Removal>();
 
   constructor(options: VolumeRemovalsOptions) {
     this.#options = options;
@@ -34,40 +39,41 @@ export class VolumeRemovals {
 
   /** The latest directories that are still on the disk. */
   list(): VolumeLeftover[] {
-    return [...this.#failures]
+    return [...this.#removalsByPath]
       .slice(-MAX_LEFTOVERS)
-      .map(([path, failure]) => ({ path, error: failure?.error ?? null }));
+      .map(([path, { error }]) => ({ path, error }));
   }
 
   /** Begins to remove the directory at an absolute path. */
   begin(path: string): void {
     if (!existsSync(path)) return;
     const { clock, logger, onChange } = this.#options;
-    // During a retry, the earlier failure is still what the user needs to know. Its time is set to
-    // infinity, so that `review` does not begin a second retry.
-    const earlier = this.#failures.get(path);
-    this.#failures.set(path, earlier ? { ...earlier, at: Number.POSITIVE_INFINITY } : null);
+    const earlierError = this.#removalsByPath.get(path)?.error ?? null;
+    if (earlierError === null) this.#removalsByPath.set(path, { phase: 'firstTry', error: null });
+    else this.#removalsByPath.set(path, { phase: 'retrying', error: earlierError });
 
     const onFailure = ({ message }: Error): void => {
       const error = message.slice(0, MAX_LEFTOVER_ERROR_CHARS);
-      this.#failures.set(path, { error, at: clock.nowMs() });
-      if (!earlier)
+      this.#removalsByPath.set(path, { phase: 'failed', error, failedAt: clock.nowMs() });
+      if (earlierError === null)
         logger.log('warn', `${path} could not be removed: remove it by hand`, { message });
     };
     void this.#remove(path)
-      .then(() => this.#failures.delete(path), onFailure)
+      .then(() => this.#removalsByPath.delete(path), onFailure)
       .then(onChange);
   }
 
   /** Forgets the directories that somebody has removed by hand, and retries the others when due. */
   review(): void {
     const { clock, onChange } = this.#options;
-    for (const [path, failure] of this.#failures) {
-      if (failure === null) continue;
+    for (const [path, removal] of this.#removalsByPath) {
+      if (removal.phase === 'firstTry') continue;
       if (!existsSync(path)) {
-        this.#failures.delete(path);
+        this.#removalsByPath.delete(path);
         onChange();
-      } else if (clock.nowMs() - failure.at > RETRY_MS) this.begin(path);
+      } else if (removal.phase === 'failed' && clock.nowMs() - removal.failedAt > RETRY_MS) {
+        this.begin(path);
+      }
     }
   }
 

@@ -127,6 +127,7 @@ export class Volumes {
    * the programs of this machine have supervisors.
    */
   async open(source: string | VolumeStore, isSupervised: boolean): Promise<void> {
+    // A ready-made store, such as a simulated one, has no directory to lock.
     if (typeof source !== 'string') {
       this.#store = source;
       this.#scan();
@@ -169,39 +170,51 @@ export class Volumes {
    */
   async setShare(path: string, share: VolumeShare, worker: SharingWorker): Promise<void> {
     const isMoving = this.#path !== null && toRealPath(this.#path) !== toRealPath(path);
-    if (isMoving) {
-      const keepsNothing = new Map(this.#volumeLocks?.names.map((name) => [name, false]));
-      this.#share = { ...share, keeps: keepsNothing, isOwner: false };
-    } else {
-      this.#share = { ...share };
-    }
-    const { keeps } = this.#share;
-    if (!isMoving && existsSync(path)) await this.#openDeferred?.();
+    if (isMoving) await this.#leaveDirectory(path, share, worker);
+    else await this.#adoptShare(path, share, worker);
+  }
 
+  async #adoptShare(path: string, share: VolumeShare, worker: SharingWorker): Promise<void> {
+    this.#share = { ...share };
+    if (existsSync(path)) await this.#openDeferred?.();
+    if (this.#volumeLocks !== null) await this.#applyShare(path, share, worker);
+  }
+
+  /** Frees the idle volumes of the open directory, and closes it if no volume remains. */
+  async #leaveDirectory(path: string, share: VolumeShare, worker: SharingWorker): Promise<void> {
+    const locks = this.#volumeLocks;
+    const keepsNothing = new Map(locks?.names.map((name) => [name, false]));
+    this.#share = { ...share, keeps: keepsNothing, isOwner: false };
+
+    if (locks !== null) {
+      await this.#applyShare(path, this.#share, worker);
+      if (locks.names.length > 0) return;
+    }
+    await this.close();
+    this.#share = share;
+  }
+
+  /** Deletes the share's deleted volumes, and frees the idle volumes that it does not keep. */
+  async #applyShare(path: string, share: VolumeShare, worker: SharingWorker): Promise<void> {
     const locks = this.#volumeLocks;
     const store = this.#store;
-    if (locks !== null && store instanceof VolumeDirectory) {
-      if (this.#share.isOwner) await this.#queueLocking(() => this.#lockDirectory(path));
-      this.change({ create: [], delete: share.deleted });
+    if (locks === null || !(store instanceof VolumeDirectory)) return;
 
-      const isIdle = (name: string) =>
-        !worker.listUsed().includes(name) && !this.generations.hasWriter(name);
-      const mustFree = (name: string) => keeps.get(name) === false;
-      const leaving = locks.names.filter(mustFree).filter(isIdle);
-      // Register before unlocking. Until the cluster knows that these volumes are leaving, it may
-      // assign further tasks that use them.
-      if (leaving.length > 0) await worker.register();
-      // Check again, because such a task may have arrived during the registration.
-      for (const name of leaving.filter(isIdle)) {
-        store.endListing(name);
-        await locks.release(name);
-      }
-    }
+    if (this.#share.isOwner) await this.#queueLocking(() => this.#lockDirectory(path));
+    // The scan at the end of `change` takes the volumes that the share has gained.
+    this.change({ create: [], delete: share.deleted });
 
-    const hasFreedAll = locks === null || locks.names.length === 0;
-    if (isMoving && hasFreedAll) {
-      await this.close();
-      this.#share = share;
+    const isIdle = (name: string) =>
+      !worker.listUsed().includes(name) && !this.generations.hasWriter(name);
+    const mustFree = (name: string) => share.keeps.get(name) === false;
+    const leaving = locks.names.filter(mustFree).filter(isIdle);
+    // Register before unlocking. Until the cluster knows that these volumes are leaving, it may
+    // assign further tasks that use them.
+    if (leaving.length > 0) await worker.register();
+    // Check again, because such a task may have arrived during the registration.
+    for (const name of leaving.filter(isIdle)) {
+      store.endListing(name);
+      await locks.release(name);
     }
   }
 
@@ -211,6 +224,7 @@ export class Volumes {
   #list() {
     const { keeps, isOwner } = this.#share;
     const namesToLock: string[] = [];
+    // Filter inside the store, because it may write to the marks of each volume that it lists.
     const declared = this.#store?.list((name) => {
       const mustFree = keeps.get(name) === false;
       if (this.#holdsLock(name)) return !mustFree;
@@ -350,8 +364,8 @@ export class Volumes {
     if (action === 'setAside' && this.generations.hasWriter(volume.name)) return 'failed';
 
     try {
-      const shouldExist = action === 'create';
-      if (this.has(volume) !== shouldExist) store[action](this.#withCluster(volume));
+      const isAlreadyDone = action === 'create' ? this.has(volume) : !this.has(volume);
+      if (!isAlreadyDone) store[action](this.#withCluster(volume));
 
       const isNameFree = store.read(volume.name) === null;
       if (isNameFree) void this.#volumeLocks?.release(volume.name);

@@ -6,7 +6,7 @@
  *   peers      the addresses and last known starts of the other managers (peer-book.ts)
  *   start      the history of this disk's starts (peer-book.ts)
  *   joining    how this disk joins a cluster; exists until it has joined (src/manager/bootstrap/)
- *   reserve    space that is freed when the disk is full (src/manager/shared/disk-watch.ts)
+ *   reserve    space that is freed when the disk is full (src/manager/shared/reserve-file.ts)
  *   keys/      private keys
  *   agent/     the token and the worker of an agent (src/agent/files.ts)
  *   volumes/   an agent's volumes, if they cannot be kept beside the data directory

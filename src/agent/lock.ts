@@ -12,7 +12,7 @@ import { readIdentity } from '../../storage/peek.js';
 import { StorageError } from '../../storage/storage.js';
 import { connectToHolder, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';
-import { releaseReserveForStartup } from '../manager/shared/disk-watch.js';
+import { releaseReserveForStartup } from '../manager/shared/reserve-file.js';
 import { LineSplitter } from '../protocol/ndjson.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { ignoreInGit } from '../shared/git-ignore.js';

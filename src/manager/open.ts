@@ -11,7 +11,7 @@ import { type RunningManager, startManager } from './manager.js';
 import { hasJoined, parseAddressBook } from './members/address-book.js';
 import { type ManagerOptions, parseManagerOptions } from './options.js';
 import type { ManagerSettings } from './shared/config.js';
-import { releaseReserveForStartup } from './shared/disk-watch.js';
+import { releaseReserveForStartup } from './shared/reserve-file.js';
 
 export interface OpenOptions {
   /** Creates a logger for the manager with this name. */

@@ -14,6 +14,9 @@ import type { Replica } from './replica/replica.js';
 import type { Endpoint } from './shared/config.js';
 import { listenError } from './shared/listen-error.js';
 
+/** Creates the server of the API or, with `proxyPort`, the server for proxies that end TLS. */
+type HttpLoader = (proxyPort?: Endpoint) => Promise<HttpServer>;
+
 /** An agent without a port loads this code only when a command connects to its socket. */
 export const importHttp = () =>
   Promise.all([import('./api/http/server.js'), import('./api/workers/websocket.js')]);
@@ -45,13 +48,7 @@ export async function serveApi(
     }
 
     const { listenProxy } = config;
-    if (listenProxy !== undefined) {
-      const server = await loadHttp(listenProxy);
-      lifecycle.onStop(() => server.close());
-      await server.listen().catch((error: unknown) => {
-        throw listenError(error, 'the port for proxies', listenProxy, '--listen-proxy');
-      });
-    }
+    if (listenProxy !== undefined) await serveProxyPort(listenProxy, loadHttp, lifecycle);
   } finally {
     // Cleanups run in reverse order. These are registered last, even after an error, so that they
     // close before the server, which waits for the connections of workers.
@@ -65,12 +62,23 @@ export async function serveApi(
   return apiAddress;
 }
 
-/** Returns a function that creates the server of the API, or that of the port for proxies. */
+async function serveProxyPort(
+  listenProxy: Endpoint,
+  loadHttp: HttpLoader,
+  lifecycle: Lifecycle,
+): Promise<void> {
+  const server = await loadHttp(listenProxy);
+  lifecycle.onStop(() => server.close());
+  await server.listen().catch((error: unknown) => {
+    throw listenError(error, 'the port for proxies', listenProxy, '--listen-proxy');
+  });
+}
+
 function createHttpLoader(
   { config, keyring, lifecycle, logger, clock, version }: ManagerContext,
   replica: Replica,
   { shared, gateway, metrics, servers }: Api,
-): (proxyPort?: Endpoint) => Promise<HttpServer> {
+): HttpLoader {
   const { authorizer, work } = shared;
   const health = createHealth(new Readiness(replica, clock), lifecycle);
 
@@ -81,6 +89,7 @@ function createHttpLoader(
     // web page cannot exploit that, because it has no token.
     const access = isForProxies
       ? {
+          // The setting `listenProxy` needs tokens, so there is an authorizer.
           authorizer: restrictToProxyPort(authorizer as Authorizer),
           hostCheck: { check: () => null },
         }
@@ -131,6 +140,7 @@ function publishConsoleKey(
   keyring?.onChange(write);
 }
 
+/** Each check returns what is wrong, or null if all is well. */
 function createHealth(readiness: Readiness, lifecycle: Lifecycle): Health {
   return {
     alive: () => {

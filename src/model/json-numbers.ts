@@ -58,13 +58,13 @@ const MAX_DEPTH = 256;
  * mistake a part of a string for a number, as in "[1234567890123456]".
  */
 const hasLongNumber = (text: string): boolean =>
-  matchesValue(MANY_DIGITS, text) || matchesValue(LONG_EXPONENT, text);
+  matchesAtNumberPosition(MANY_DIGITS, text) || matchesAtNumberPosition(LONG_EXPONENT, text);
 
 /**
  * Whether `pattern` matches in a place where JSON could have a number. PERF: hashes and ids in
  * strings often contain 16 digits, and would otherwise start the slow search for long numbers.
  */
-function matchesValue(pattern: RegExp, text: string): boolean {
+function matchesAtNumberPosition(pattern: RegExp, text: string): boolean {
   pattern.lastIndex = 0;
   for (let match = pattern.exec(text); match !== null; match = pattern.exec(text)) {
     const start = skip(text, match.index, -1, NUMBER_CHARACTERS);
@@ -126,22 +126,33 @@ function parse(
   });
   if (quoted === text) return rounded;
 
-  // Parsing `quoted` gives a twin of `rounded`, in which each affected number is a string with the
-  // original digits. Walk through both values together, and take those digits from the twin.
-  const merge = (value: unknown, twin: unknown, isExact: boolean, depth: number): unknown => {
+  return restoreDigits(rounded, JSON.parse(quoted), parseNumber, content);
+}
+
+/**
+ * `quoted` is a twin of `rounded`, in which each long number is a string with the original digits.
+ * Walks through both values together, and puts those digits into the payloads of `rounded`.
+ */
+function restoreDigits(
+  rounded: unknown,
+  quoted: unknown,
+  parseNumber: NumberParser,
+  content: 'payload' | 'document',
+): unknown {
+  const merge = (value: unknown, twin: unknown, isInPayload: boolean, depth: number): unknown => {
     if (typeof value === 'number')
-      return isExact && typeof twin === 'string' ? parseNumber(twin) : value;
+      return isInPayload && typeof twin === 'string' ? parseNumber(twin) : value;
     if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return value;
 
     const fields = value as Record<string, unknown>;
     for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
-      const isFieldExact = isExact || isPayloadField(fields, key);
-      fields[key] = merge(fields[key], (twin as typeof fields)[key], isFieldExact, depth + 1);
+      const isFieldInPayload = isInPayload || isPayloadField(fields, key);
+      fields[key] = merge(fields[key], (twin as typeof fields)[key], isFieldInPayload, depth + 1);
     }
     return value;
   };
 
-  return merge(rounded, JSON.parse(quoted), content === 'payload', 0);
+  return merge(rounded, quoted, content === 'payload', 0);
 }
 
 /**

@@ -239,7 +239,7 @@ export interface TaskLinks extends LinkState {
   readonly workflow?: WorkflowSpec;
   /** The queues that the task's dependencies must be in. Set only in a submit or a schedule. */
   readonly scope?: readonly string[];
-  /** The task and its input have been deleted, so the task cannot run again. */
+  /** The task has been deleted, and only a hash of its input remains, so it cannot run again. */
   readonly isDigest?: true;
 }
 
@@ -277,6 +277,7 @@ export const STORED_OPTIONS = {
 };
 export type StoredOptions = Readonly<typeof STORED_OPTIONS>;
 
+// A task keeps its stored options in two objects: OWN_OPTIONS and SHARED_OPTIONS.
 const { group, runAt, startDeadline, deadline, delay, unique, labels, headers, links, ...shared } =
   STORED_OPTIONS;
 /**
@@ -635,7 +636,7 @@ export const placeOf = ({ status, queuedSeq }: Pick<Task, 'status' | 'queuedSeq'
 export const groupSeqOf = ({ status, queuedSeq }: Pick<Task, 'status' | 'queuedSeq'>): number =>
   status.groupSeq || queuedSeq;
 
-/** The initial place of a task that has begun its steps, which is ahead of all other tasks. */
+/** The initial place of a task that has begun its steps: ahead of place 1, as 0 means unset. */
 export const FIRST_PLACE = 0.5;
 
 /** A unique key that stays taken after its task has finished. */

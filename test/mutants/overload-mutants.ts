@@ -5,7 +5,7 @@ export const OVERLOAD: readonly Mutant[] = [
     'endless-slice',
     'a burst of requests runs in one iteration of the event loop',
     'src/manager/shared/work-queue.ts',
-    'if (!this.#hasTime(nowMs)) return;',
+    'if (nowMs >= sliceEndsAt) return;',
     '',
     unit('a burst runs in slices'),
   ),

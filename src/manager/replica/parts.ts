@@ -239,7 +239,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     logger,
     self: config.serverId,
     getName: (server) => members.getName(server),
-    now: () => ({
+    status: () => ({
       alive: isAlive(),
       term: core().term,
       commit: core().commit,

@@ -67,7 +67,7 @@ export const hasTooManyTexts = (state: ClusterState): boolean =>
   state.tasks.dirtyTextBytes > 2 * MAX_DIRTY_TEXT_BYTES;
 
 /** A random factor between 2/3 and 1. */
-const randomShare = (random: Random): number => (2 + fraction(random)) / 3;
+const drawLimitFactor = (random: Random): number => (2 + fraction(random)) / 3;
 
 interface Waiter {
   readonly index: LogIndex;
@@ -81,7 +81,7 @@ interface Waiter {
  * task that starts and finishes between two writes is written only once.
  *
  * All managers apply the same entries at the same time, so each manager scales its limits by a
- * random share. Otherwise all managers would block at the same moment to encode their changes, and
+ * random factor. Otherwise all managers would block at the same moment to encode their changes, and
  * no quorum would be left to commit new entries.
  */
 export class StateWriter {
@@ -95,7 +95,7 @@ export class StateWriter {
   readonly #random: Random;
   readonly #flushIntervalMs: number;
   /** The random factor that scales the interval and the size limits until the next write. */
-  #share: number;
+  #limitFactor: number;
   readonly #logCompaction: LogCompaction;
   /** When the first unwritten change was applied; null if all are written. */
   #firstUnwrittenAt: number | null = null;
@@ -124,7 +124,7 @@ export class StateWriter {
   ) {
     this.#clock = clock;
     this.#random = random;
-    this.#share = randomShare(random);
+    this.#limitFactor = drawLimitFactor(random);
     this.#flushIntervalMs = flushIntervalMs;
     this.#logCompaction = new LogCompaction(logRetentionBytes);
     this.durable = applied;
@@ -158,10 +158,17 @@ export class StateWriter {
 
     const due =
       this.#urgent ||
-      this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushIntervalMs * this.#share ||
+      this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushIntervalMs * this.#limitFactor ||
       this.#overBudget(state);
-    if (this.#packsToEncode === null && !due) return null;
+    const isEncoding = this.#packsToEncode !== null;
+    if (!isEncoding && !due) return null;
 
+    const remainingPacks = this.#ensureEncoding(state);
+    return remainingPacks > 0 ? null : this.#takeChanges(state, index, term);
+  }
+
+  /** Begins to encode a due write, unless that has begun. Returns how many packs remain. */
+  #ensureEncoding(state: ClusterState): number {
     // If many more texts have become dirty during the slices, count the packs again. That cannot
     // postpone the write for ever, because `hasTooManyTexts` will eventually pause `apply`.
     const lateBytes = state.tasks.dirtyTextBytes - this.#countedTextBytes;
@@ -171,7 +178,7 @@ export class StateWriter {
       this.encodeSlice(state);
     }
 
-    return this.#packsToEncode > 0 ? null : this.#takeChanges(state, index, term);
+    return this.#packsToEncode;
   }
 
   /** Asks for a write of the state exactly as it is now. Apply must wait for `takeCheckpoint`. */
@@ -201,7 +208,7 @@ export class StateWriter {
 
     this.#firstUnwrittenAt = null;
     this.#urgent = false;
-    this.#share = randomShare(this.#random);
+    this.#limitFactor = drawLimitFactor(this.#random);
     return {
       changes,
       applied: { index, term, configuration: this.#configuration },
@@ -237,22 +244,22 @@ export class StateWriter {
   #overBudget(state: ClusterState): boolean {
     const { unfinished, finished } = dirtyCount(state);
     const textBytes = hasLargeBacklog(state) ? state.tasks.texts.heldBytes : 0;
-    const bytes = state.payloads.unflushedBytes + state.finished.addedBytes + textBytes;
+    const writeBytes = state.payloads.unflushedBytes + state.finished.addedBytes + textBytes;
 
-    const share = this.#share;
+    const factor = this.#limitFactor;
 
     const hasManyTexts =
-      textBytes > (getTextBudget(state) / 2) * share ||
-      state.tasks.dirtyTextBytes > MAX_DIRTY_TEXT_BYTES * share;
+      textBytes > (getTextBudget(state) / 2) * factor ||
+      state.tasks.dirtyTextBytes > MAX_DIRTY_TEXT_BYTES * factor;
     const hasManyPayloads =
-      state.payloads.unflushedBytes > MAX_UNWRITTEN_BYTES * share ||
-      state.payloads.dirtyCount > MAX_UNWRITTEN_RECORDS * share;
+      state.payloads.unflushedBytes > MAX_UNWRITTEN_BYTES * factor ||
+      state.payloads.dirtyCount > MAX_UNWRITTEN_RECORDS * factor;
     const hasManyTasks =
-      state.finished.addedBytes > MAX_FINISHED_BYTES * share ||
-      unfinished + finished > MAX_DIRTY * share;
-    const isBacklogGrowing = unfinished > MAX_BACKLOG * share && finished * 2 < unfinished;
+      state.finished.addedBytes > MAX_FINISHED_BYTES * factor ||
+      unfinished + finished > MAX_DIRTY * factor;
+    const isBacklogGrowing = unfinished > MAX_BACKLOG * factor && finished * 2 < unfinished;
     const isLargeLoneWrite =
-      this.#configuration.voters.length === 1 && bytes > MAX_LONE_WRITE_BYTES;
+      this.#configuration.voters.length === 1 && writeBytes > MAX_LONE_WRITE_BYTES;
 
     return hasManyTexts || hasManyPayloads || hasManyTasks || isBacklogGrowing || isLargeLoneWrite;
   }
@@ -305,12 +312,11 @@ export class StateWriter {
   }
 
   #resolveWaiters(): void {
-    let kept = 0;
-    for (const waiter of this.#waiters) {
+    for (const waiter of this.#waiters.splice(0)) {
       if (waiter.index <= this.durable.index) waiter.resolve();
-      else this.#waiters[kept++] = waiter;
+      else this.#waiters.push(waiter);
     }
-    this.#waiters.length = kept;
-    if (kept > 0) this.#urgent = true;
+    // The remaining callers wait for changes that came after this write was taken.
+    if (this.#waiters.length > 0) this.#urgent = true;
   }
 }

@@ -42,9 +42,11 @@ import { judgeDigests, type Verdict } from './verdict.js';
 const MAX_ROUNDS = 16;
 /**
  * The maximum number of snapshots that wait to be hashed. If there are more, the oldest waiting
- * snapshot is skipped. A manager also reports this many of its own digests.
+ * snapshot is skipped.
  */
-const MAX_WAITING = 4;
+const MAX_WAITING_SCANS = 4;
+/** A manager reports this many of its own digests. */
+const MAX_REPORTED_DIGESTS = MAX_WAITING_SCANS;
 
 export interface VerifierHost {
   readonly config: ManagerConfig;
@@ -82,30 +84,30 @@ export class Verifier {
   /** How long the last digest took, with its pauses. */
   durationMs = 0;
   readonly #host: VerifierHost;
-  /** The digests of all managers, by revision. */
+  /** A *round* has the digests of all managers at one revision, which is its key. */
   readonly #rounds = new Map<number, Map<ServerId, StateDigest>>();
   /** This manager's newest digests. */
-  #own: readonly StateDigest[] = [];
+  #ownDigests: readonly StateDigest[] = [];
   /** The snapshots to hash. The first snapshot in the list is being hashed now. */
   readonly #scans: Scan[] = [];
   readonly #abort = new AbortController();
   /** Resolves when `#scans` has been worked off. */
   #running: Promise<void> = Promise.resolve();
   /** When the current interval between two periodic verifications began. */
-  #begunAt: MonotonicTime;
+  #intervalBeganAt: MonotonicTime;
   /** The newest revision that has at least two digests, and whether any of its digests differ. */
   #compared = { revision: 0, differs: false };
 
   constructor(host: VerifierHost, divergence: Divergence | null) {
     this.#host = host;
     this.divergence = divergence;
-    this.#begunAt = host.clock.nowMs();
+    this.#intervalBeganAt = host.clock.nowMs();
   }
 
   get report(): DigestReport {
     const hashing = this.#scans[0]?.revision ?? Number.POSITIVE_INFINITY;
     return {
-      digests: this.#own,
+      digests: this.#ownDigests,
       doneIndex: Math.min(this.#host.durableIndex(), hashing - 1),
       hasDiverged: this.divergence !== null,
     };
@@ -122,9 +124,9 @@ export class Verifier {
   /** Whether a leader should propose the periodic `verify` now. True once for each interval. */
   takeDue(nowMs: MonotonicTime): boolean {
     const { verifyIntervalMs } = this.#host.config.timing;
-    if (verifyIntervalMs === 0 || nowMs - this.#begunAt < verifyIntervalMs) return false;
+    if (verifyIntervalMs === 0 || nowMs - this.#intervalBeganAt < verifyIntervalMs) return false;
     if (this.#scans.length > 0) return false;
-    this.#begunAt = nowMs;
+    this.#intervalBeganAt = nowMs;
     // A single manager has nobody to compare its state with.
     return this.#managers.length > 1;
   }
@@ -134,7 +136,7 @@ export class Verifier {
    * continues after a failover.
    */
   begin(revision: number): void {
-    this.#begunAt = this.#host.clock.nowMs();
+    this.#intervalBeganAt = this.#host.clock.nowMs();
     this.#getOrCreateRound(revision);
   }
 
@@ -150,7 +152,7 @@ export class Verifier {
 
     const waitingCount = this.#scans.length - 1;
     if (waitingCount === 0) this.#running = this.#runScans();
-    else if (waitingCount > MAX_WAITING) {
+    else if (waitingCount > MAX_WAITING_SCANS) {
       const [oldestWaiting] = this.#scans.splice(1, 1);
       void closeScan(oldestWaiting as Scan);
     }
@@ -243,7 +245,7 @@ export class Verifier {
       this.#scans.shift();
       if (digest === null || this.#abort.signal.aborted) continue;
 
-      this.#own = [...this.#own, digest].slice(-MAX_WAITING);
+      this.#ownDigests = [...this.#ownDigests, digest].slice(-MAX_REPORTED_DIGESTS);
       this.receive(config.serverId, [digest]);
       broadcast();
     }
@@ -269,7 +271,7 @@ export class Verifier {
     }
   }
 
-  /** Compares the digests of a revision, ignoring managers that are no longer members. */
+  /** Compares the digests of the current members. `agreed` is the majority's digest, if any. */
   #judge(revision: number): Verdict & { readonly digests: ReadonlyMap<ServerId, StateDigest> } {
     const { members, configuration } = this.#host;
     const digests = new Map(
@@ -280,12 +282,13 @@ export class Verifier {
 
   /** Acts on the digests of a revision: confirms this manager's state, or declares it diverged. */
   #compare(revision: number): void {
-    const { config, clock, logger, members, diverged } = this.#host;
-    const { digests, agreed, differingKinds } = this.#judge(revision);
+    const { logger, members } = this.#host;
+    const verdict = this.#judge(revision);
+    const { digests, differingKinds } = verdict;
     if (this.divergence !== null || digests.size < 2) return;
 
-    const own = digests.get(config.serverId);
-    if (differingKinds.length > 0)
+    const differs = differingKinds.length > 0;
+    if (differs)
       logger.log('error', 'the states of the managers differ', {
         revision,
         kinds: differingKinds,
@@ -294,14 +297,22 @@ export class Verifier {
         ),
       });
 
-    if (revision >= this.#compared.revision)
-      this.#compared = { revision, differs: differingKinds.length > 0 };
+    if (revision >= this.#compared.revision) this.#compared = { revision, differs };
 
-    if (own === undefined) return;
-    if (agreed !== null && agreed.hash !== own.hash) {
+    const own = digests.get(this.#host.config.serverId);
+    if (own !== undefined) this.#confirmOrDiverge(own, verdict);
+  }
+
+  #confirmOrDiverge({ revision, hash }: StateDigest, { agreed, differingKinds }: Verdict): void {
+    const { clock, diverged } = this.#host;
+    const isDisputed = agreed === null && differingKinds.length > 0;
+    if (isDisputed) return;
+
+    const isOutvoted = agreed !== null && agreed.hash !== hash;
+    if (isOutvoted) {
       this.divergence = { revision, kinds: differingKinds };
       diverged(this.divergence);
-    } else if (agreed !== null || differingKinds.length === 0) this.confirmedAt = clock.wallMs();
+    } else this.confirmedAt = clock.wallMs();
   }
 }
 

@@ -32,8 +32,7 @@ export class TaskWaiters {
 
   /**
    * Like `wait`, but resolves when all tasks have been woken, or at the latest `lingerMs` after the
-   * first task was woken. PERF: a call creates its signal on demand, which is slow. So the signal
-   * is not read, and an abort is not noticed, during the first `lingerMs`.
+   * first task was woken. An abort may be noticed up to `lingerMs` late.
    */
   waitForAll(
     taskIds: readonly TaskId[],
@@ -74,15 +73,16 @@ export class TaskWaiters {
       }
       this.#count += remaining.size;
 
-      // This runs `lingerMs` after the start, and waits for the rest of `ms` or for an abort.
+      // PERF: a call creates its signal on demand, which is slow, so a short wait never reads it.
+      const signalDelayMs = lingerMs;
       const watchTimeoutAndAbort = (): void => {
-        timer = this.#clock.after(ms - lingerMs, done);
+        timer = this.#clock.after(ms - signalDelayMs, done);
         signal = call.signal;
         signal.addEventListener('abort', done);
         if (signal.aborted) done();
       };
-      if (lingerMs === 0) watchTimeoutAndAbort();
-      else if (ms > lingerMs) timer = this.#clock.after(lingerMs, watchTimeoutAndAbort);
+      if (signalDelayMs === 0) watchTimeoutAndAbort();
+      else if (ms > signalDelayMs) timer = this.#clock.after(signalDelayMs, watchTimeoutAndAbort);
       else timer = this.#clock.after(ms, done);
     });
   }

@@ -26,6 +26,8 @@ const RETRY_AFTER_MS = 1000;
  */
 const CATCH_UP_FACTOR = 1.5;
 
+type Propose = () => Promise<Outcome[]>;
+
 /** Rejects or delays writes that the managers' disks have too little free space for. */
 export class WriteAdmission {
   readonly #pacer: WritePacer;
@@ -50,24 +52,32 @@ export class WriteAdmission {
     commands: readonly Command[],
     bytes: number,
     kind: ProposalClass,
-    propose: () => Promise<Outcome[]>,
+    propose: Propose,
   ): Promise<Outcome[]> {
-    // A command *grows* if it needs more disk space, as a submit does. Its *expansion* is the size
-    // of the tasks that it will create, such as the elements of an array.
+    // A command *grows* if it needs more disk space, as a submit does.
     const grows = kind === 'client' && commands.some((command) => getRule(command).grows);
-    const expansion = grows ? getExpansionBytes(this.#machine.state, commands) : 0;
-    const send = (): Promise<Outcome[]> => {
-      // The disks are checked here too, because they may have filled up during a delay.
-      const error = grows ? this.#checkDisks(expansion) : null;
-      return error === null ? propose() : Promise.reject(error);
-    };
+    if (grows) return this.#admitGrowth(commands, bytes, propose);
+    // A cancel is paced, because it writes its task again.
+    if (commands[0]?.type === 'cancel') return this.#pace(bytes, propose);
+    return propose();
+  }
 
-    // A write that will be rejected need not wait. A cancel is paced, as it writes its task again.
-    const isPaced = grows ? this.#checkDisks(expansion) === null : commands[0]?.type === 'cancel';
-    if (!isPaced) return send();
+  #admitGrowth(commands: readonly Command[], bytes: number, propose: Propose): Promise<Outcome[]> {
+    // The *expansion* is the tasks that the commands will create, such as the elements of an array.
+    const expansionBytes = getExpansionBytes(this.#machine.state, commands);
+    const error = this.#checkDisks(expansionBytes);
+    if (error !== null) return Promise.reject(error);
 
-    const delay = this.#pacer.admit(Math.max(bytes, expansion), this.#monitor.writeRate);
-    return delay === null ? send() : delay.then(send);
+    return this.#pace(Math.max(bytes, expansionBytes), () => {
+      // The disks may have filled up during a delay.
+      const lateError = this.#checkDisks(expansionBytes);
+      return lateError === null ? propose() : Promise.reject(lateError);
+    });
+  }
+
+  #pace(bytes: number, propose: Propose): Promise<Outcome[]> {
+    const delay = this.#pacer.admit(bytes, this.#monitor.writeRate);
+    return delay === null ? propose() : delay.then(propose);
   }
 
   /**
@@ -162,7 +172,7 @@ export class ApplyPacer {
     this.#bytes = Math.max(0, this.#bytes + bytes);
   }
 
-  /** Whether the next entry may be applied. */
+  /** Lets the bucket leak until `nowMs`, and returns whether the next entry may be applied. */
   isOpen(nowMs: MonotonicTime, bytesPerSecond: number): boolean {
     const bytesPerMs = (CATCH_UP_FACTOR * bytesPerSecond) / 1000;
     const leakedBytes = (nowMs - this.#updatedAt) * bytesPerMs;

@@ -1,9 +1,7 @@
-import { execFile } from 'node:child_process';
-import { readdir, stat, statfs, truncate, unlink } from 'node:fs/promises';
+import { readdir, statfs } from 'node:fs/promises';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
 import type { Compactor } from '../../../storage/compactor.js';
-import { DATABASE, RESERVE, VOLUMES } from '../../../storage/directory.js';
+import { RESERVE, VOLUMES } from '../../../storage/directory.js';
 import { atNextPeriod, type Clock, type Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import {
@@ -12,8 +10,8 @@ import {
   getDiskLevel,
   getDiskThresholds,
   isAtLeast,
-  reserveBytes,
 } from './disk-space.js';
+import { getFileBytes, ReserveFile } from './reserve-file.js';
 
 const CHECK_INTERVAL_MS = 1000;
 /** The interval between checks if the disk would take several such intervals to fill up. */
@@ -26,8 +24,6 @@ const MAX_BYTES_PER_MS = 1 << 20;
 const MIN_CHECK_INTERVAL_MS = 20;
 /** Compactions make the level swing, so an improvement is logged only after this long. */
 const LEVEL_HOLD_MS = 5000;
-/** The reserve file is created after this delay, so that short-lived managers never write one. */
-const RESERVE_AFTER_MS = 10_000;
 /** Space is reclaimed below this share of free disk, before the alert fires. */
 const RECLAIM_BELOW = 0.2;
 /** Space is also reclaimed when the database takes more than this share of the disk. */
@@ -45,41 +41,21 @@ export interface WatchedData {
   readonly compactor: Pick<Compactor, 'run' | 'pendingBytes' | 'totalBytes'>;
 }
 
-/** Deletes the reserve file if the disk is out of space, because opening the database writes. */
-export async function releaseReserveForStartup(directory: string): Promise<void> {
-  try {
-    const { bavail, blocks, bsize } = await statfs(directory);
-    if (bavail * bsize < getDiskThresholds(blocks * bsize).full)
-      await unlink(join(directory, RESERVE));
-  } catch {
-    // There is no reserve, or opening the directory will report the problem.
-  }
-}
-
 /**
- * Watches the free space of the data directory's disk, and keeps a reserve file there. When space
- * runs out, half of the reserve is released, so that the database can still write and compact. The
- * other half lets the manager start again after a failed write.
+ * Watches the free space of the data directory's disk. After each measurement, it adjusts the
+ * reserve file, and compacts the database if that is due.
  */
 export class DiskWatch {
   /** Null if the free space could not be read. */
   space: DiskSpace | null = null;
   readonly #directory: string;
-  readonly #reservePath: string;
-  readonly #maxReserveBytes: number;
+  readonly #reserve: ReserveFile;
   readonly #clock: Clock;
   readonly #logger: Logger;
   #timer: Timer | null = null;
   #closed = false;
-  /** The worst recent level, and when it was last seen. */
-  #level: DiskLevel = 'ample';
-  #levelAt = 0;
-  /** The released part of the reserve. Not counted as free space, as it is taken back later. */
-  #releasedBytes = 0;
-  /** The largest size that the reserve file has had. It does not shrink with the data. */
-  #reservedBytes = 0;
-  /** The reserve file does not grow before this time. */
-  #growAt: number;
+  #worstRecentLevel: DiskLevel = 'ample';
+  #worstLevelSeenAt = 0;
   readonly #data: WatchedData;
   #reclaiming = false;
   /** While space is ample, no compaction starts before this time. */
@@ -96,11 +72,9 @@ export class DiskWatch {
   ) {
     this.#data = data;
     this.#directory = directory;
-    this.#reservePath = join(directory, RESERVE);
-    this.#maxReserveBytes = maxReserveBytes;
     this.#clock = clock;
     this.#logger = logger;
-    this.#growAt = clock.nowMs() + RESERVE_AFTER_MS;
+    this.#reserve = new ReserveFile(directory, maxReserveBytes, clock, logger, data.compactor);
   }
 
   async start(): Promise<void> {
@@ -121,7 +95,7 @@ export class DiskWatch {
     try {
       const { bavail, blocks, bsize } = await statfs(this.#directory);
       const availableBytes = bavail * bsize;
-      const releasedBytes = Math.min(availableBytes, this.#releasedBytes);
+      const releasedBytes = Math.min(availableBytes, this.#reserve.releasedBytes);
       this.space = {
         freeBytes: availableBytes - releasedBytes,
         releasedBytes,
@@ -133,7 +107,7 @@ export class DiskWatch {
 
       const level = getDiskLevel(this.space);
       this.#recordLevel(level, this.space);
-      await this.#adjustReserve(level, this.space);
+      await this.#reserve.adjust(level, this.space);
 
       // Compact only with some space left, because running out during a compaction ends the
       // process.
@@ -164,7 +138,8 @@ export class DiskWatch {
     const worthwhile =
       freeBytes < RECLAIM_BELOW * sizeBytes ||
       this.#data.compactor.totalBytes() > RECLAIM_ABOVE * sizeBytes;
-    const due = this.#level !== 'ample' || (worthwhile && startedAt >= this.#reclaimPausedUntil);
+    const due =
+      this.#worstRecentLevel !== 'ample' || (worthwhile && startedAt >= this.#reclaimPausedUntil);
     if (!due || this.#reclaiming || this.#closed) return;
     if (startedAt < this.#lastReclaimAt + CHECK_INTERVAL_MS) return;
 
@@ -185,77 +160,17 @@ export class DiskWatch {
   }
 
   #recordLevel(level: DiskLevel, space: DiskSpace): void {
-    const hasImproved = !isAtLeast(level, this.#level);
-    if (hasImproved && this.#clock.nowMs() <= this.#levelAt + LEVEL_HOLD_MS) return;
+    const hasImproved = !isAtLeast(level, this.#worstRecentLevel);
+    if (hasImproved && this.#clock.nowMs() <= this.#worstLevelSeenAt + LEVEL_HOLD_MS) return;
 
-    if (level !== this.#level)
+    if (level !== this.#worstRecentLevel)
       this.#logger.log(
         level === 'ample' ? 'info' : 'warn',
         `the disk of ${this.#directory} has ${LEVEL_TEXT[level]}`,
         { ...space },
       );
-    this.#level = level;
-    this.#levelAt = this.#clock.nowMs();
-  }
-
-  async #adjustReserve(level: DiskLevel, space: DiskSpace): Promise<void> {
-    const size = await getSize(this.#reservePath);
-    this.#reservedBytes = Math.max(this.#reservedBytes, size);
-    const keptBytes = Math.floor(this.#reservedBytes / 2);
-    if (isAtLeast(level, 'out') && size > keptBytes) await this.#releaseReserve(size, keptBytes);
-    else if (this.#clock.nowMs() >= this.#growAt) await this.#growReserve(space, size);
-  }
-
-  async #releaseReserve(size: number, keptBytes: number): Promise<void> {
-    await truncate(this.#reservePath, keptBytes);
-    this.#releasedBytes = size - keptBytes;
-    this.#logger.log(
-      'warn',
-      `${this.#releasedBytes} bytes of the reserve file were released, so that the database can still write: free space on this disk`,
-      { file: this.#reservePath },
-    );
-  }
-
-  /** `fallocate` reserves the blocks without writing them. */
-  async #growReserve({ freeBytes, sizeBytes }: DiskSpace, size: number): Promise<void> {
-    const { low } = getDiskThresholds(sizeBytes);
-    // Nothing may delay the next check of a disk that is filling up.
-    if (freeBytes < low) return;
-
-    const dataBytes = this.#data.compactor.totalBytes() + (await this.#getLogBytes());
-    const neededBytes = reserveBytes(dataBytes, sizeBytes, this.#maxReserveBytes);
-    const bytes = Math.max(neededBytes, this.#reservedBytes);
-    // The reserve may take at most half of the free space above the level `low`.
-    if (size >= bytes || freeBytes < 2 * bytes + low) return;
-
-    try {
-      await promisify(execFile)('fallocate', ['--length', String(bytes), this.#reservePath]);
-      this.#releasedBytes = 0;
-    } catch (error) {
-      if (size > 0) {
-        // The file system supports a reserve file, since there is one, so try again later.
-        this.#growAt = this.#clock.nowMs() + RESERVE_AFTER_MS;
-        await truncate(this.#reservePath, size).catch(() => {});
-      } else {
-        // Even the first allocation has failed, so give up on a reserve file.
-        this.#growAt = Number.POSITIVE_INFINITY;
-        await unlink(this.#reservePath).catch(() => {});
-      }
-      this.#logger.log(
-        'info',
-        `no reserve file of ${bytes} bytes can be kept on the disk of ${this.#directory}: ${(error as Error).message.trim()}`,
-      );
-    }
-  }
-
-  /** The size of LevelDB's log, which has the writes that are in no table yet. */
-  async #getLogBytes(): Promise<number> {
-    const folder = join(this.#directory, DATABASE);
-    let sum = 0;
-    for (const name of await readdir(folder).catch(() => [])) {
-      if (name.endsWith('.log')) sum += await getSize(join(folder, name));
-    }
-    return sum;
+    this.#worstRecentLevel = level;
+    this.#worstLevelSeenAt = this.#clock.nowMs();
   }
 }
 
@@ -266,17 +181,10 @@ async function getTreeSize(directory: string, excluded: readonly string[] = []):
     if (excluded.includes(entry.name)) continue;
     const path = join(directory, entry.name);
     if (entry.isDirectory()) sum += await getTreeSize(path);
-    else if (entry.isFile()) sum += await getSize(path);
+    else if (entry.isFile()) sum += await getFileBytes(path);
   }
   return sum;
 }
-
-/** 0 for a missing file: LevelDB may have deleted it meanwhile. */
-const getSize = (path: string): Promise<number> =>
-  stat(path).then(
-    ({ size }) => size,
-    () => 0,
-  );
 
 const LEVEL_TEXT: Record<DiskLevel, string> = {
   ample: 'enough free space again',

@@ -50,7 +50,7 @@ export class FailureTrend {
   #hasFailedLast = false;
   #lastFailedAt: ClusterTime = 0;
   /** The share of failures in the news, as a moving average. */
-  #share = 0;
+  #failureShare = 0;
   /** The group of the last success, or null if none was seen. */
   #succeededGroup: string | null = null;
   /**
@@ -68,17 +68,18 @@ export class FailureTrend {
 
   #addSuccess(group: string): void {
     this.#succeededGroup = group;
-    this.#share = this.#share < HEALTHY_SHARE ? 0 : this.#share * (1 - NEWS_WEIGHT);
+    this.#failureShare =
+      this.#failureShare < HEALTHY_SHARE ? 0 : this.#failureShare * (1 - NEWS_WEIGHT);
     // While the share is high, only this field says that the failures are those of one receiver.
-    if (this.#share < BROAD_SHARE) this.#failedGroup = null;
-    if (this.#share === 0) this.#failures = 0;
+    if (this.#failureShare < BROAD_SHARE) this.#failedGroup = null;
+    if (this.#failureShare === 0) this.#failures = 0;
   }
 
   #addFailure(outcome: TryOutcome, group: string, nowMs: ClusterTime): void {
     const isNewIncident = !this.#hasFailedLast && nowMs - this.#lastFailedAt > NEW_INCIDENT_MS;
     if (isNewIncident) {
       this.#failures = 0;
-      this.#share = 0;
+      this.#failureShare = 0;
       this.#failedGroup = null;
     }
 
@@ -88,7 +89,7 @@ export class FailureTrend {
     // A repeated failure of the same task or step is not news.
     if (outcome === 'failedAgain') return;
 
-    this.#share += (1 - this.#share) * NEWS_WEIGHT;
+    this.#failureShare += (1 - this.#failureShare) * NEWS_WEIGHT;
     const isOnlyGroup = this.#failedGroup === null || this.#failedGroup === group;
     this.#failedGroup = isOnlyGroup ? group : NO_SINGLE_GROUP;
   }
@@ -106,10 +107,13 @@ export class FailureTrend {
 
   #isBroad(retrying: number): boolean {
     if (this.#succeededGroup === null)
-      return this.#share >= BROAD_SHARE || retrying >= MIN_RETRYING_WITHOUT_NEWS;
-    // The tasks of a receiver that hangs fail last, so they fill the news although the others work.
-    const hasFailedGroup = this.#failedGroup !== null && this.#failedGroup !== NO_SINGLE_GROUP;
-    const isOneGroup = hasFailedGroup && this.#failedGroup !== this.#succeededGroup;
-    return this.#share >= BROAD_SHARE && !isOneGroup;
+      return this.#failureShare >= BROAD_SHARE || retrying >= MIN_RETRYING_WITHOUT_NEWS;
+    return this.#failureShare >= BROAD_SHARE && !this.#isOnlyOneGroupFailing();
+  }
+
+  /** The tasks of a receiver that hangs fail last, so they fill the news although others work. */
+  #isOnlyOneGroupFailing(): boolean {
+    if (this.#failedGroup === null || this.#failedGroup === NO_SINGLE_GROUP) return false;
+    return this.#failedGroup !== this.#succeededGroup;
   }
 }

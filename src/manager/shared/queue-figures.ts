@@ -83,9 +83,8 @@ export class Bucket {
     const merged = new Bucket();
     for (const bucket of [this, other]) {
       if (bucket.#others !== null) addFigures(merged.#getOthers(), bucket.#others);
-      const second = bucket === this ? other : this;
       for (const [name, figures] of bucket.#byQueue) {
-        const isKnown = second.#others === null || second.#byQueue.has(name);
+        const isKnown = this.find(name) !== null && other.find(name) !== null;
         addFigures(isKnown ? merged.getOrCreate(name) : merged.#getOthers(), figures);
       }
     }

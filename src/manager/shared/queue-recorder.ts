@@ -18,6 +18,9 @@ import { addFigures, Bucket, createFigures, type Figures } from './queue-figures
 /** How often the backlog is sampled. The interval of each range is a multiple of it. */
 const SAMPLE_MS = 10_000;
 
+/** The key is the interval's number, which is its start time divided by its length. */
+type BucketsByInterval = Map<number, Bucket>;
+
 interface Range {
   readonly intervalMs: number;
   readonly intervals: number;
@@ -57,7 +60,7 @@ export class QueueRecorder {
    * The closed periods, first by the length of the interval and then by the interval's number,
    * oldest first. These buckets never change, so several intervals can share a bucket.
    */
-  readonly #closed = new Map<number, Map<number, Bucket>>(
+  readonly #closed = new Map<number, BucketsByInterval>(
     Object.values(RANGES).map(({ intervalMs }) => [intervalMs, new Map()]),
   );
 
@@ -73,8 +76,8 @@ export class QueueRecorder {
    */
   advance(state: ClusterState, nowMs: ClusterTime): void {
     this.#nowMs = nowMs;
-    const closedAt = this.#openedAt + SAMPLE_MS;
-    if (nowMs < closedAt) return;
+    const oldPeriodEndAt = this.#openedAt + SAMPLE_MS;
+    if (nowMs < oldPeriodEndAt) return;
 
     this.#openedAt = Math.floor(nowMs / SAMPLE_MS) * SAMPLE_MS;
     if (this.#beganAt === null) {
@@ -83,10 +86,11 @@ export class QueueRecorder {
       return;
     }
 
-    this.#store(sampleBacklogs(state, this.#open), closedAt - SAMPLE_MS, closedAt);
+    this.#store(sampleBacklogs(state, this.#open), oldPeriodEndAt - SAMPLE_MS, oldPeriodEndAt);
     this.#open = new Bucket();
-    const hasIdlePeriods = closedAt < this.#openedAt;
-    if (hasIdlePeriods) this.#store(sampleBacklogs(state, new Bucket()), closedAt, this.#openedAt);
+    const hasIdlePeriods = oldPeriodEndAt < this.#openedAt;
+    if (hasIdlePeriods)
+      this.#store(sampleBacklogs(state, new Bucket()), oldPeriodEndAt, this.#openedAt);
   }
 
   /**
@@ -143,7 +147,7 @@ export class QueueRecorder {
     const retrying = state.queues.byName.get(name)?.retrying.size ?? 0;
     const readWindow = (): Figures => {
       const sum = createFigures();
-      for (const { buckets } of this.#select(FAILING, nowMs).intervals)
+      for (const { buckets } of this.#listIntervals(FAILING, nowMs).intervals)
         addQueue(sum, buckets, name);
       return sum;
     };
@@ -172,7 +176,7 @@ export class QueueRecorder {
   /** What a queue did in the last five minutes, or since the last gap in its record. */
   summarize(name: string, nowMs: ClusterTime): QueueActivityView {
     let sum = createFigures();
-    const { startAt, intervals } = this.#select(RECENT, nowMs);
+    const { startAt, intervals } = this.#listIntervals(RECENT, nowMs);
     let since = Math.max(startAt, this.#beganAt ?? nowMs);
     for (const { endAt, buckets } of intervals) {
       const isComplete = addQueue(sum, buckets, name);
@@ -210,16 +214,17 @@ export class QueueRecorder {
     range: ThroughputRange,
     nowMs: ClusterTime,
   ): Throughput {
-    const { startAt, intervals } = this.#select(RANGES[range], nowMs);
+    const { startAt, intervals } = this.#listIntervals(RANGES[range], nowMs);
     let since = this.#hasAllOutcomes ? startAt : Math.max(startAt, this.#beganAt ?? nowMs);
-    const sums = intervals.map(({ endAt, buckets }) => {
+    const sums: Figures[] = [];
+    for (const { endAt, buckets } of intervals) {
       const sum = createFigures();
       for (const bucket of buckets) {
         const isComplete = bucket.addScopeTo(sum, scope);
         if (!isComplete) since = endAt;
       }
-      return sum;
-    });
+      sums.push(sum);
+    }
 
     // Adding `aheadMs` converts a cluster time into a Unix time.
     const { aheadMs } = lastClockSegment(clockSegments);
@@ -253,7 +258,7 @@ export class QueueRecorder {
     // A restart replays older entries, but the time in which all managers were off must be a gap.
     const { startAt: clusterStartedAt, aheadMs } = lastClockSegment(state.clockSegments);
     const since = Math.max(this.#beganAt ?? nowMs, clusterStartedAt);
-    const { startAt, intervals } = this.#select(RANGES[range], nowMs);
+    const { startAt, intervals } = this.#listIntervals(RANGES[range], nowMs);
     const sums = intervals.map(({ endAt, buckets }) => {
       if (endAt <= since) return null;
 
@@ -277,8 +282,7 @@ export class QueueRecorder {
   /**
    * The intervals of a range that ends now, oldest first, each with the buckets that fall in it.
    */
-  #select({ intervalMs, intervals: count }: Range, nowMs: ClusterTime) {
-    // An interval's number is its start time divided by its length.
+  #listIntervals({ intervalMs, intervals: count }: Range, nowMs: ClusterTime) {
     const open = Math.floor(this.#openedAt / intervalMs);
     const first = Math.max(open, Math.floor(nowMs / intervalMs)) - count + 1;
     const intervals: { endAt: number; buckets: Bucket[] }[] = [];
@@ -297,12 +301,14 @@ export class QueueRecorder {
    */
   #store(added: Bucket, fromMs: number, untilMs: number): void {
     for (const { intervalMs, intervals } of Object.values(RANGES)) {
-      const closed = this.#closed.get(intervalMs) as Map<number, Bucket>;
+      const closed = this.#closed.get(intervalMs) as BucketsByInterval;
       const end = Math.ceil(untilMs / intervalMs);
-      const first = end - intervals;
-      for (let number = Math.max(Math.floor(fromMs / intervalMs), first); number < end; number++)
+      const oldestKept = end - intervals;
+      const start = Math.max(Math.floor(fromMs / intervalMs), oldestKept);
+      for (let number = start; number < end; number++)
         closed.set(number, closed.get(number)?.merge(added) ?? added);
-      for (const number of closed.keys()) if (number < first) closed.delete(number);
+
+      dropIntervalsBefore(closed, oldestKept);
       limitMemory(closed);
     }
   }
@@ -315,8 +321,14 @@ function sampleBacklogs({ queues }: ClusterState, bucket: Bucket): Bucket {
   return bucket;
 }
 
+function dropIntervalsBefore(closed: BucketsByInterval, oldestKept: number): void {
+  for (const number of closed.keys()) {
+    if (number < oldestKept) closed.delete(number);
+  }
+}
+
 /** Trims the buckets of a range for which the spare room does not suffice. */
-function limitMemory(closed: Map<number, Bucket>): void {
+function limitMemory(closed: BucketsByInterval): void {
   let spare = SPARE_QUEUES_PER_RANGE;
   // The intervals of an idle time share one bucket, which is counted and trimmed only once.
   const kept = new Map<Bucket, Bucket>();

@@ -25,7 +25,7 @@
  * A slice is a series of callbacks in one iteration of the event loop: `#beginSlice`, one
  * `#runNextJob` for each job, and `#endSlice`. Node.js accepts only one connection per iteration,
  * so after a new connection the slice is *skipped*: it gets no time, and the next connection is
- * accepted sooner. `#maySkipSlice` limits how long that can go on.
+ * accepted sooner. skip-budget.ts limits how long that can go on.
  *
  * Reasons: docs/decisions/failover.md#overload.
  */
@@ -33,6 +33,7 @@
 import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { Clock, Timer } from '../../shared/clock.js';
+import { SkipBudget } from './skip-budget.js';
 import { type Job, Lane, MAX_DELAY_MS, type Patience, type TimeShare } from './work-lane.js';
 
 /** The most important class comes first. */
@@ -42,20 +43,6 @@ export type WorkClass = (typeof WORK_CLASSES)[number];
 /** The length of a slice: within one event loop iteration, no job starts after this time. */
 export const SLICE_MS = 10;
 const MAX_JOBS_PER_SLICE = 256;
-/** At most this many new connections are accepted between two slices. */
-const MAX_ACCEPTS_IN_A_ROW = 256;
-/**
- * While a caller with a short timeout is waiting, accepting those connections may take only this
- * long. Otherwise there is no such limit, because the callers that connect have timeouts too.
- */
-export const MAX_ACCEPTING_MS = 100;
-/** A burst of clients may open this many connections in all while slices are skipped for them. */
-const MAX_ACCEPT_CREDIT = 4096;
-/**
- * Each slice that runs earns credit for this many more connections. This keeps an endless stream of
- * new connections from starving the jobs.
- */
-const ACCEPTS_PER_SLICE = 32;
 /**
  * Reports are guaranteed turns instead of time, because nearly all of a report's cost arises after
  * its job.
@@ -103,19 +90,14 @@ export class WorkQueue {
   #isScheduled = false;
   /** Wakes the queue while only held submits are waiting. */
   #shareTimer: Timer | null = null;
-  /** The share that pays for the job that began at `#chargedAt`. */
-  #charged: TimeShare | null = null;
-  #chargedAt: MonotonicTime = 0;
+  /** The share that pays for the job that began at `#jobStartedAt`. */
+  #payer: TimeShare | null = null;
+  #jobStartedAt: MonotonicTime = 0;
   /** Whether a connection has arrived since the last slice ended. */
   #hasNewConnection = false;
   /** Whether the latest slice was skipped because of a new connection. */
   #isSkipping = false;
-  /** How many slices in a row were skipped. */
-  #skippedSlices = 0;
-  /** When the first of those slices was skipped. */
-  #firstSkippedAt: MonotonicTime = 0;
-  /** How many more slices may be skipped. Slices that run earn this credit back. */
-  #acceptCredit = MAX_ACCEPT_CREDIT;
+  readonly #skipBudget: SkipBudget;
   /** The number of jobs for which the scheduled slice has callbacks. */
   #turns = 0;
   #controlJobsInARow = 0;
@@ -128,6 +110,7 @@ export class WorkQueue {
   ) {
     this.#clock = clock;
     this.#host = host;
+    this.#skipBudget = new SkipBudget(clock);
   }
 
   /**
@@ -144,8 +127,9 @@ export class WorkQueue {
     const lane = this.#lanes[workClass];
     const nowMs = this.#clock.nowMs();
 
-    if (lane.isEmpty && !this.#isOutranked(lane) && this.#hasTime(nowMs)) {
-      // Nothing is queued, but `#endSlice` must end the slice that `#hasTime` may have begun.
+    const isNext = lane.isEmpty && !this.#isOutranked(lane);
+    if (isNext && nowMs < this.#ensureSlice(nowMs)) {
+      // Nothing is queued, but `#endSlice` must still end the slice.
       this.#schedule();
       run();
     } else if (lane.isFull && reject !== null) {
@@ -213,10 +197,10 @@ export class WorkQueue {
     this.#schedule();
   }
 
-  /** Whether the slice lasts beyond `nowMs`. If no slice has begun, this begins one. */
-  #hasTime(nowMs: MonotonicTime): boolean {
+  /** Begins a slice unless one has begun, and returns when the slice ends. */
+  #ensureSlice(nowMs: MonotonicTime): MonotonicTime {
     this.#sliceEndsAt ??= nowMs + SLICE_MS;
-    return nowMs < this.#sliceEndsAt;
+    return this.#sliceEndsAt;
   }
 
   /** Whether more important work is waiting, either in another lane or in the host. */
@@ -247,37 +231,30 @@ export class WorkQueue {
   }
 
   #maySkipSlice(): boolean {
-    if (this.#acceptCredit <= 0) return false;
-    if (this.#skippedSlices === 0) return true;
-    if (this.#skippedSlices >= MAX_ACCEPTS_IN_A_ROW) return false;
-
     const { request, submit } = this.#lanes;
-    const isCallerHurried = request.hasHurriedCaller || submit.hasHurriedCaller;
-    return !isCallerHurried || this.#clock.nowMs() - this.#firstSkippedAt < MAX_ACCEPTING_MS;
+    return this.#skipBudget.allowsSkip(request.hasHurriedCaller || submit.hasHurriedCaller);
   }
 
   readonly #beginSlice = (): void => {
     const nowMs = this.#clock.nowMs();
     this.#isSkipping = this.#hasNewConnection && this.#maySkipSlice();
-    const sliceMs = this.#isFleetRejoining() ? REJOIN_SLICE_MS : SLICE_MS;
-    this.#sliceEndsAt = this.#isSkipping ? nowMs : nowMs + sliceMs;
-
     if (this.#isSkipping) {
-      if (this.#skippedSlices === 0) this.#firstSkippedAt = nowMs;
-      this.#skippedSlices += 1;
-      this.#acceptCredit -= 1;
-    } else if (this.#turns > 0) {
-      this.#skippedSlices = 0;
-      this.#acceptCredit = Math.min(MAX_ACCEPT_CREDIT, this.#acceptCredit + ACCEPTS_PER_SLICE);
+      this.#sliceEndsAt = nowMs;
+      this.#skipBudget.onSliceSkipped(nowMs);
+      return;
     }
+
+    this.#sliceEndsAt = nowMs + (this.#isFleetRejoining() ? REJOIN_SLICE_MS : SLICE_MS);
+    if (this.#turns > 0) this.#skipBudget.onSliceRun();
   };
 
   readonly #runNextJob = (): void => {
     const nowMs = this.#clock.nowMs();
-    this.#charge(nowMs);
-    if (!this.#hasTime(nowMs)) return;
+    this.#chargePreviousJob(nowMs);
+    const sliceEndsAt = this.#ensureSlice(nowMs);
+    if (nowMs >= sliceEndsAt) return;
 
-    const mayReject = this.#hasTime(nowMs + SLICE_MS / 2);
+    const mayReject = nowMs + SLICE_MS / 2 < sliceEndsAt;
     if (mayReject && this.#rejectOverdue(nowMs)) return;
 
     const lane = this.#nextLane(nowMs);
@@ -308,13 +285,13 @@ export class WorkQueue {
   #beginJob(payer: TimeShare | null, nowMs: MonotonicTime): void {
     this.#size -= 1;
     this.serveConsensus();
-    this.#charged = payer;
-    this.#chargedAt = nowMs;
+    this.#payer = payer;
+    this.#jobStartedAt = nowMs;
   }
 
   readonly #endSlice = (): void => {
     const nowMs = this.#clock.nowMs();
-    this.#charge(nowMs);
+    this.#chargePreviousJob(nowMs);
     this.#isScheduled = false;
     this.#hasNewConnection = false;
     this.#sliceEndsAt = null;
@@ -353,10 +330,10 @@ export class WorkQueue {
   }
 
   /** Charges the time since the previous job began to the share that pays for that job, if any. */
-  #charge(nowMs: MonotonicTime): void {
+  #chargePreviousJob(nowMs: MonotonicTime): void {
     const weight = this.#isFleetRejoining() ? REJOIN_SHARE_DIVISOR : 1;
-    this.#charged?.charge(this.#chargedAt, nowMs, weight);
-    this.#charged = null;
+    this.#payer?.charge(this.#jobStartedAt, nowMs, weight);
+    this.#payer = null;
   }
 }
 

@@ -24,7 +24,15 @@ const LATE_MS = 30_000;
  */
 export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0): QueueSummary {
   const { state, leadership } = replica;
-  const { queues, paused } = state;
+  const { pending, delayed, retrying } = countPendingTasks(state, scope);
+  const { first, total, late } = rankQueues(replica, scope, MAX_LISTED_QUEUES, maxTroubled);
+  const listed = first.map(
+    (name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name),
+  );
+  return { total, late, pending, delayed, retrying, listed };
+}
+
+function countPendingTasks({ queues, paused }: ClusterState, scope: Scope) {
   const pending = { backlog: 0, paused: 0, delayed: 0, blocked: 0 };
   const delayedByReason = { scheduled: 0, backoff: 0, suspended: 0 };
   const retrying = { total: 0, backoff: 0 };
@@ -42,11 +50,7 @@ export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0)
     pending.blocked += queue.counts.pending - delayed - queue.due.size;
   }
 
-  const { first, total, late } = rankQueues(replica, scope, MAX_LISTED_QUEUES, maxTroubled);
-  const listed = first.map(
-    (name) => leadership?.describeQueue(name) ?? describeOnFollower(replica, name),
-  );
-  return { total, late, pending, delayed: delayedByReason, retrying, listed };
+  return { pending, delayed: delayedByReason, retrying };
 }
 
 /** The names of the `limit` most urgent queues of a scope, in order. PERF: O(queues). */
@@ -66,7 +70,9 @@ export function rankQueues(replica: Replica, scope: Scope, limit: number, maxTro
   }
 
   const total = heap.items.length;
-  const length = Math.max(Math.min(limit, total), Math.min(maxTroubled, troubled));
+  // Troubled queues come first, so a longer list is enough to include them.
+  const listedTroubled = Math.min(maxTroubled, troubled);
+  const length = Math.max(Math.min(limit, total), listedTroubled);
   const first = Array.from({ length }, () => (heap.remove() as Ranked).name);
   return { first, total, late };
 }

@@ -31,7 +31,7 @@ export function getServiceStatus(
   scope?: Scope,
   instances = observeAll(replica.state, service.id),
 ): ServiceStatus {
-  const { id, version, rollout } = service;
+  const { id, version } = service;
   const healthy = instances.filter(({ state }) => state === 'healthy');
   const nowMs = replica.clusterMs();
   // These instances have not been healthy for long enough to count as available.
@@ -44,29 +44,15 @@ export function getServiceStatus(
     total: instances.filter(({ state }) => state !== 'failed' && state !== 'unknown').length,
   };
 
-  // An instance in a crash loop can be healthy for a moment.
-  const restarted = unproven.filter(({ instance }) => instance.restarts > 0).length;
-  // Without `replicas`, a service runs on each matching node, and is degraded if no node matches.
-  const wanted = service.replicas === null ? Math.max(1, counts.desired) : counts.desired;
-  const isDegraded = counts.healthy - restarted < wanted || rollout.state === 'failed';
-
-  // `hold` is set while a new version waits to start its first instance. Even a service without
-  // instances has work to do then, if its `beforeRollout` task must run.
-  const { hold, template } = getVersion(service);
-  const hasWork = counts.desired + counts.total > 0 || Boolean(hold && template.beforeRollout);
+  const hasWork = counts.desired + counts.total > 0 || awaitsBeforeRollout(service);
   const isUpdating = isRollingOut(service) && hasWork;
-  // A preflight checks that the version could start on a node. If a preflight is being repeated
-  // after a failure, it does not count here.
-  const awaitsPreflight = service.preflights?.some(
-    (preflight) =>
-      preflight.state === 'unfinished' && preflight.restarts === 0 && preflight.version === version,
-  );
-  const isHeld = (hold && isUpdating) || awaitsPreflight;
+  // A version is *held* while it waits to start its first instance.
+  const isHeld = (isUpdating && getVersion(service).hold) || awaitsPreflight(service);
 
   let state: ServiceStatus['state'] = 'ready';
   if (service.isRemoving) state = 'removing';
   else if (isUpdating) state = 'updating';
-  else if (isDegraded) state = 'degraded';
+  else if (isDegraded(service, counts, unproven)) state = 'degraded';
 
   return {
     id,
@@ -79,6 +65,35 @@ export function getServiceStatus(
     rollout: describeRollout(replica, service, hasWork),
     ...(isHeld && { held: true }),
   };
+}
+
+function isDegraded(
+  service: Service,
+  counts: ServiceStatus['counts'],
+  unproven: ReturnType<typeof observeAll>,
+): boolean {
+  // An instance in a crash loop can be healthy for a moment.
+  const restarted = unproven.filter(({ instance }) => instance.restarts > 0).length;
+  // Without `replicas`, a service runs on each matching node, and is degraded if no node matches.
+  const wanted = service.replicas === null ? Math.max(1, counts.desired) : counts.desired;
+  return counts.healthy - restarted < wanted || service.rollout.state === 'failed';
+}
+
+/** The `beforeRollout` task must run even for a service without instances. */
+function awaitsBeforeRollout(service: Service): boolean {
+  const { hold, template } = getVersion(service);
+  return Boolean(hold && template.beforeRollout);
+}
+
+/**
+ * A preflight checks that the version could start on a node. A preflight that is being repeated
+ * after a failure does not count.
+ */
+function awaitsPreflight(service: Service): boolean {
+  return (service.preflights ?? []).some(
+    ({ state, restarts, version }) =>
+      state === 'unfinished' && restarts === 0 && version === service.version,
+  );
 }
 
 function describeRollout(

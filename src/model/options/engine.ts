@@ -41,8 +41,11 @@ const listOf = (pattern: string, expected: string, normalize = (value: string) =
 };
 
 /** A value that is stored as text, but that YAML may have parsed as a number or a boolean. */
-const textOr = <Other>(schema: object, ...others: object[]): ValueType<string | Other, string> => ({
-  schema: { anyOf: [{ type: 'string', ...schema }, ...others] },
+const textOr = <Other>(
+  textBounds: object,
+  ...otherSchemas: object[]
+): ValueType<string | Other, string> => ({
+  schema: { anyOf: [{ type: 'string', ...textBounds }, ...otherSchemas] },
   viewSchema: { type: 'string' },
   toStored: String,
   format: String,
@@ -55,6 +58,17 @@ const normalizeExtraHost = (entry: string): string => entry.replace('=', ':').re
 const withoutTrailingSlash = (entry: string): string => entry.replace(/\/(?=:|$)/, '');
 const normalizeCapability = (name: string): string => name.toUpperCase().replace(/^CAP_/, '');
 const CAPABILITIES = listOf(CAPABILITY, 'a capability, such as NET_ADMIN', normalizeCapability);
+const TMPFS_MOUNTS = listOf(
+  `${TMPFS_PATH}(:${TMPFS_FLAG}(,${TMPFS_FLAG})*)?`,
+  'a path, or one with options as in /run:size=64m,mode=1777. The others are uid, gid, exec, noexec and ro',
+  withoutTrailingSlash,
+);
+const DEVICE_PATHS = listOf(
+  `${DEVICE}(:/[^:\\s]+)?(:(rw?m?|wm?|m))?`,
+  'a path in /dev, or SOURCE:TARGET, and then perhaps permissions such as :r',
+);
+const SYSCTL_VALUE = textOr<number>({ maxLength: 256 }, WHOLE_NUMBER);
+const GROUP_NAME_OR_ID = textOr<number>({ pattern: `^${GROUP}$` }, { ...WHOLE_NUMBER, minimum: 0 });
 
 const LABEL_VALUE = textOr<number | boolean>({ maxLength: 4096 }, WHOLE_NUMBER, boolean.schema);
 const LABELS: ValueType<MapOf<string | number | boolean>, MapOf<string>> = {
@@ -76,19 +90,12 @@ export const ENGINE_ROWS = {
     default: [],
     description: 'Entries for /etc/hosts: NAME:IP, or NAME:host-gateway for the node itself',
   }),
-  tmpfs: option(
-    listOf(
-      `${TMPFS_PATH}(:${TMPFS_FLAG}(,${TMPFS_FLAG})*)?`,
-      'a path, or one with options as in /run:size=64m,mode=1777. The others are uid, gid, exec, noexec and ro',
-      withoutTrailingSlash,
-    ),
-    {
-      ...WITHOUT_FLAG,
-      default: [],
-      description:
-        'Directories that are kept in memory. Write PATH, or PATH:OPTIONS as in /run:size=64m,mode=1777',
-    },
-  ),
+  tmpfs: option(TMPFS_MOUNTS, {
+    ...WITHOUT_FLAG,
+    default: [],
+    description:
+      'Directories that are kept in memory. Write PATH, or PATH:OPTIONS as in /run:size=64m,mode=1777',
+  }),
   capDrop: option(CAPABILITIES, {
     ...WITHOUT_FLAG,
     default: [],
@@ -100,36 +107,24 @@ export const ENGINE_ROWS = {
     description:
       'Linux capabilities to add to the container. The worker needs --grant cap=NAME for each capability',
   }),
-  devicePaths: option(
-    listOf(
-      `${DEVICE}(:/[^:\\s]+)?(:(rw?m?|wm?|m))?`,
-      'a path in /dev, or SOURCE:TARGET, and then perhaps permissions such as :r',
-    ),
-    {
-      ...WITHOUT_FLAG,
-      default: [],
-      description:
-        'Device files of the node, as SOURCE[:TARGET][:rwm]. The worker needs --grant device=SOURCE for each device',
-    },
-  ),
-  sysctls: option(
-    adjust(map(`^${SYSCTL}$`, textOr<number>({ maxLength: 256 }, WHOLE_NUMBER), 64), sortedKeys),
-    {
-      ...WITHOUT_FLAG,
-      default: {},
-      description:
-        'Kernel parameters by name. The worker needs --grant sysctl=NAME for each parameter',
-    },
-  ),
-  groupAdd: option(
-    list(textOr<number>({ pattern: `^${GROUP}$` }, { ...WHOLE_NUMBER, minimum: 0 }), 64),
-    {
-      ...WITHOUT_FLAG,
-      default: [],
-      description:
-        "Additional groups for the container's user, by name or id. The worker needs --grant group=GROUP for each group",
-    },
-  ),
+  devicePaths: option(DEVICE_PATHS, {
+    ...WITHOUT_FLAG,
+    default: [],
+    description:
+      'Device files of the node, as SOURCE[:TARGET][:rwm]. The worker needs --grant device=SOURCE for each device',
+  }),
+  sysctls: option(adjust(map(`^${SYSCTL}$`, SYSCTL_VALUE, 64), sortedKeys), {
+    ...WITHOUT_FLAG,
+    default: {},
+    description:
+      'Kernel parameters by name. The worker needs --grant sysctl=NAME for each parameter',
+  }),
+  groupAdd: option(list(GROUP_NAME_OR_ID, 64), {
+    ...WITHOUT_FLAG,
+    default: [],
+    description:
+      "Additional groups for the container's user, by name or id. The worker needs --grant group=GROUP for each group",
+  }),
   containerLabels: option(LABELS, {
     ...WITHOUT_FLAG,
     default: {},

@@ -9,6 +9,7 @@ import {
   type Row,
   type Rows,
   storeOptions,
+  type TimeFormatter,
   type Values,
   type ValueType,
 } from './option.js';
@@ -31,7 +32,7 @@ export type Patch<Table extends Rows> = {
 };
 
 /** The same rows, which also accept null. */
-const orNull = (rows: Rows): Rows => mapRows(rows, (row) => ({ ...row, ...nullable(row) }));
+const toNullableRows = (rows: Rows): Rows => mapRows(rows, (row) => ({ ...row, ...nullable(row) }));
 
 /**
  * A group of settings that a request can change field by field. Only the given fields are
@@ -43,7 +44,7 @@ function section<Fields extends Rows, Stored extends object>(
   unset: Stored,
   details: Pick<Row, 'description' | 'flag' | 'syntax'>,
 ): Row<Patch<Fields>, Stored, Stored, never> {
-  const changes = orNull(fields);
+  const changes = toNullableRows(fields);
   return {
     ...(object(changes) as Pick<Row, 'schema' | 'check' | 'format'>),
     viewSchema: {
@@ -97,16 +98,21 @@ const GROUP_ROWS = limits('each group');
 export const MAX_GROUP_LIMITS = 256;
 
 type GroupLimits = Values<typeof GROUP_ROWS>;
+
+function formatGroupLimits(groups: MapOf<GroupLimits>, formatTime: TimeFormatter): string {
+  const { format } = object(GROUP_ROWS);
+  return Object.entries(groups)
+    .map(([name, groupLimits]) => `${JSON.stringify(name)}: ${format(groupLimits, formatTime)}`)
+    .join('; ');
+}
+
+const GROUP_NAME_PATTERN = '^[\\s\\S]{1,128}$';
+const GROUP_PATCH = object(toNullableRows(GROUP_ROWS));
 /** The limits of particular groups. Setting a group's entry to null removes that entry. */
 const GROUP_LIMITS = {
-  ...map('^[\\s\\S]{1,128}$', nullable(object(orNull(GROUP_ROWS))), MAX_GROUP_LIMITS),
+  ...map(GROUP_NAME_PATTERN, nullable(GROUP_PATCH), MAX_GROUP_LIMITS),
   syntax: 'json',
-  format: (groups: MapOf<GroupLimits>, formatTime) =>
-    Object.entries(groups)
-      .map(
-        ([name, own]) => `${JSON.stringify(name)}: ${object(GROUP_ROWS).format(own, formatTime)}`,
-      )
-      .join('; '),
+  format: formatGroupLimits,
 } as ValueType<MapOf<Patch<typeof GROUP_ROWS> | null>, MapOf<GroupLimits>>;
 
 const retention = (outcome: string) =>
@@ -167,4 +173,4 @@ export const QUEUE_PATCH = section(QUEUE_ROWS, defaultsOf(QUEUE_ROWS), {
   description: 'The settings of a queue',
 });
 /** The rows of all settings, each of which also accepts null to restore its default. */
-export const QUEUE_CHANGES = orNull(QUEUE_ROWS);
+export const QUEUE_CHANGES = toNullableRows(QUEUE_ROWS);

@@ -18,6 +18,7 @@ import { Client } from 'undici';
 import { createHttpTransport } from '../../../../src/client/http-call.js';
 import { PART_BYTES } from '../../../../src/manager/api/http/bodies.js';
 import { parseInTurn } from '../../../../src/manager/api/http/queueing.js';
+import { MAX_ACCEPTING_MS } from '../../../../src/manager/shared/skip-budget.js';
 import {
   BURST_MS,
   MAX_DELAY_MS,
@@ -27,7 +28,6 @@ import {
   type Patience,
 } from '../../../../src/manager/shared/work-lane.js';
 import {
-  MAX_ACCEPTING_MS,
   REJOIN_SLICE_MS,
   SLICE_MS,
   type WorkClass,
@@ -325,26 +325,29 @@ t.test('the client announces its timeout, and learns that the manager is busy', 
   );
 });
 
-t.test('on a slow machine, only a hurried caller interrupts the accepting of a crowd', async (t) => {
-  const countSlices = async (patience: Patience): Promise<number> => {
-    const { work, ran, add, spend } = setUp();
-    const respond = (): void => {};
-    add('worker', 100);
-    work.add('submit', respond, respond, patience);
-    const ranBefore = ran.length;
+t.test(
+  'on a slow machine, only a hurried caller interrupts the accepting of a crowd',
+  async (t) => {
+    const countSlices = async (patience: Patience): Promise<number> => {
+      const { work, ran, add, spend } = setUp();
+      const respond = (): void => {};
+      add('worker', 100);
+      work.add('submit', respond, respond, patience);
+      const ranBefore = ran.length;
 
-    // Accepting this crowd takes one and a half times the limit.
-    for (let connection = 0; connection < 15; connection += 1) {
-      spend(MAX_ACCEPTING_MS / 10);
-      work.onConnection();
-      await nextIteration();
-    }
-    return (ran.length - ranBefore) / SLICE_MS;
-  };
+      // Accepting this crowd takes one and a half times the limit.
+      for (let connection = 0; connection < 15; connection += 1) {
+        spend(MAX_ACCEPTING_MS / 10);
+        work.onConnection();
+        await nextIteration();
+      }
+      return (ran.length - ranBefore) / SLICE_MS;
+    };
 
-  t.equal(await countSlices('short'), 1);
-  t.equal(await countSlices('long'), 0);
-});
+    t.equal(await countSlices('short'), 1);
+    t.equal(await countSlices('long'), 0);
+  },
+);
 
 t.test('waiting connections are accepted between slices, but cannot starve jobs', async (t) => {
   const { work, ran, add } = setUp();

@@ -47,7 +47,7 @@ class Side {
       logger: { log: () => {}, child: () => ({}) as never },
       self: serverId(id),
       getName: (server) => `m${server}`,
-      now: () => ({
+      status: () => ({
         alive: true,
         term: this.term,
         commit: this.commit as LogIndex,

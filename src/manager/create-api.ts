@@ -60,12 +60,13 @@ export function createApi(
 
   const { backups, storeBackups } = startBackups(context, replica);
   const workerRequests = new WorkerRequests(clock);
+  const lastWriteAlert = reportLastWrite(context, replica);
   const alertSources = {
     replica,
     config,
     backups,
     storeBackups,
-    ...reportLastWrite(context, replica),
+    ...(lastWriteAlert !== null && { lastWriteAlert }),
   };
   const notifier = startNotifier(context, alertSources);
 
@@ -223,7 +224,7 @@ function reportLastWrite({ config, logger, clock }: ManagerContext, replica: Rep
   if (damage === null) return null;
 
   logger.log(damage.level === 'bad' ? 'error' : 'warn', damage.text);
-  return { lastWriteAlert };
+  return lastWriteAlert;
 }
 
 function loadMetricsOnDemand(

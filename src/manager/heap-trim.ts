@@ -78,14 +78,12 @@ export function trimHeap(user: HeapUser, clock: Clock, heap = ownHeap): () => vo
   let leastSizeBytes = 0;
   let isTrimming = false;
 
-  /**
-   * Starts the next period if this one is over. Returns whether a period of rest has just ended.
-   */
-  const closePeriod = (): boolean => {
-    if (clock.nowMs() - period.startedAt < PERIOD_MS) return false;
+  /** If the period is over, starts the next period, and says how the manager spent the old one. */
+  const advancePeriod = (): 'unfinished' | 'rested' | 'busy' => {
+    if (clock.nowMs() - period.startedAt < PERIOD_MS) return 'unfinished';
     const before = period.applied;
     period = { startedAt: clock.nowMs(), applied: user.commandsApplied() };
-    return period.applied - before <= MAX_COMMANDS_AT_REST;
+    return period.applied - before <= MAX_COMMANDS_AT_REST ? 'rested' : 'busy';
   };
 
   const trim = async (): Promise<void> => {
@@ -96,7 +94,7 @@ export function trimHeap(user: HeapUser, clock: Clock, heap = ownHeap): () => vo
     leastSizeBytes = Math.min(leastSizeBytes, sizeBytes);
 
     const liveBytes = user.liveBytes();
-    const hasRested = closePeriod();
+    const hasRested = advancePeriod() === 'rested';
     const hasGrown = sizeBytes > leastSizeBytes + Math.max(MIN_GROWTH_BYTES, liveBytes / 3);
     const hasMuchGarbage = oldBytes > leastOldBytes + MAX_GARBAGE_BYTES;
 

@@ -63,7 +63,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'verdict-given-once',
     'a node whose loss could not be written is never declared lost',
     'src/manager/leadership/liveness.ts',
-    'declaration.retryAt = nowMs - this.#stalledMs + RETRY_MS;',
+    'declaration.retryAt = this.#toLeaseTime(nowMs) + RETRY_MS;',
     'declaration.retryAt = Number.POSITIVE_INFINITY;',
     unit('a decision that cannot be written is retried for as long as the leader leads'),
   ),

@@ -107,7 +107,7 @@ export class StoreBackups {
 
   /** Looks at the state now, instead of at the next periodic check. */
   wake(): void {
-    const { replica, clock } = this.#options;
+    const { replica } = this.#options;
     this.#timer?.cancel();
     if (this.#isStopping) return;
 
@@ -121,10 +121,19 @@ export class StoreBackups {
     if (this.#attempt !== null && !isSameAccess(this.#attempt.store, store))
       this.#attempt.controller.abort();
 
-    const mayBegin = store !== undefined && !store.isReadOnly && this.#attempt === null;
-    const waitMs = mayBegin ? this.#getWaitMs(store) : CHECK_MS;
-    if (mayBegin && waitMs <= 0) this.#begin(store);
+    if (store === undefined || store.isReadOnly || this.#attempt !== null) {
+      this.#scheduleWake(CHECK_MS);
+      return;
+    }
 
+    const waitMs = this.#getWaitMs(store);
+    if (waitMs <= 0) this.#begin(store);
+    this.#scheduleWake(waitMs);
+  }
+
+  /** Wakes at the next periodic check, unless a backup becomes due within one period. */
+  #scheduleWake(waitMs: number): void {
+    const { clock } = this.#options;
     const wake = () => this.wake();
     const isDueSoon = waitMs > 0 && waitMs < CHECK_MS;
     this.#timer = isDueSoon ? clock.after(waitMs, wake) : atNextPeriod(clock, CHECK_MS, wake);

@@ -20,7 +20,7 @@ import { createAddressBook, type JoinRequest } from '../members/requests.js';
 import { NO_INPUT } from '../shared/calls.js';
 import type { ManagerSettings } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
-import { decideBootstrap, type PeerState } from './decide.js';
+import { decideBootstrap, type LocalState, type PeerState } from './decide.js';
 
 /** The cluster that a new data directory will bootstrap or join. Stored in `joining`. */
 export interface BootstrapIntent {
@@ -162,17 +162,7 @@ export class Bootstrapper {
       others.map(({ name }, index) => [name, toPeerState(name, identities[index] ?? null)]),
     );
 
-    const initialCluster = expected.map(({ name }) => name);
-    const decision = decideBootstrap(
-      {
-        name: settings.name,
-        initialCluster,
-        bootstrapper: this.#intent.bootstrapper,
-        requestedCluster: this.#requestedCluster,
-      },
-      responses,
-    );
-
+    const decision = decideBootstrap(this.#localState, responses);
     switch (decision.action) {
       case 'join': {
         // Ask the known member first. `#joinCluster` skips the repetition of its address.
@@ -196,6 +186,16 @@ export class Bootstrapper {
         this.#reportWait(decision.text);
         return null;
     }
+  }
+
+  get #localState(): LocalState {
+    const { settings, expected } = this.#options;
+    return {
+      name: settings.name,
+      initialCluster: expected.map(({ name }) => name),
+      bootstrapper: this.#intent.bootstrapper,
+      requestedCluster: this.#requestedCluster,
+    };
   }
 
   #createCluster(clusterId: string, others: readonly ManagerIdentity[]): ClusterIdentity {
@@ -294,13 +294,13 @@ export class Bootstrapper {
     return result.kind === 'ok' ? result.response : null;
   }
 
-  /** `rejection` is the error code if waiting does not help and a person must act, else null. */
-  #reportWait(text: string, rejection: string | null = null): void {
+  /** `errorCode` is given if waiting does not help, and a person must act. */
+  #reportWait(text: string, errorCode: string | null = null): void {
     this.#waitsFor = text;
-    const level = rejection === null ? 'info' : 'warn';
-    const fields = rejection === null ? {} : { code: rejection };
+    const level = errorCode === null ? 'info' : 'warn';
+    const fields = errorCode === null ? {} : { code: errorCode };
     this.#log.log(
-      `bootstrap:${rejection}`,
+      `bootstrap:${errorCode}`,
       level,
       `this manager belongs to no cluster yet: ${text}`,
       fields,

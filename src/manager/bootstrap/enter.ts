@@ -53,32 +53,39 @@ interface EnterOptions extends DiskOptions, Pick<BootstrapperOptions, 'version' 
   readonly onWait?: () => void;
 }
 
+/** A data directory that has its identity. */
+interface MemberDisk {
+  readonly kind: 'member';
+  readonly config: ManagerConfig;
+}
+
 /** A data directory that has no identity yet. */
 interface BlankDisk {
-  readonly config: null;
+  readonly kind: 'blank';
   readonly intent: BootstrapIntent | null;
   /** The token with which the manager joins. */
   readonly token: string | undefined;
 }
 
 /**
- * Checks whether the data directory has its cluster identity. If so, `config` is complete.
- * Otherwise `intent` says which cluster the directory is meant for. Changes nothing and uses no
- * network. Rejects with ConfigError, StorageError or ClusterExistsError if the manager would be
- * unable to start.
+ * Checks whether the data directory has its identity. Changes nothing and uses no network. Rejects
+ * with ConfigError, StorageError or ClusterExistsError if the manager would be unable to start.
  */
 export async function inspectDirectory(
   settings: ManagerSettings,
-  { expected, token }: DiskOptions,
-): Promise<{ readonly config: ManagerConfig } | BlankDisk> {
+  options: DiskOptions,
+): Promise<MemberDisk | BlankDisk> {
   const { directory, tls } = settings;
   const identity = await readIdentity(directory);
-  if (identity !== null) {
-    const config = toCheckedConfig(settings, { ...identity, known: new PeerStore(directory).book });
-    if (tls === true) requireKeyring(directory, () => token() ?? readJoinToken(directory));
-    return { config };
-  }
+  if (identity === null) return inspectBlankDisk(settings, options);
 
+  const config = toCheckedConfig(settings, { ...identity, known: new PeerStore(directory).book });
+  if (tls === true) requireKeyring(directory, () => options.token() ?? readJoinToken(directory));
+  return { kind: 'member', config };
+}
+
+function inspectBlankDisk(settings: ManagerSettings, { expected, token }: DiskOptions): BlankDisk {
+  const { directory, tls } = settings;
   const intent = readIntent(directory);
   if (intent?.existing !== undefined) throw new ClusterExistsError(directory, intent.existing);
   requireNoTlsDowngrade(settings, intent?.joinTarget?.addresses[0]);
@@ -93,7 +100,7 @@ export async function inspectDirectory(
     requireKeyring(directory, () => joinToken);
   }
 
-  return { config: null, intent, token: joinToken };
+  return { kind: 'blank', intent, token: joinToken };
 }
 
 const namesNoCluster = (intent: BootstrapIntent | null): boolean =>
@@ -110,7 +117,7 @@ export async function enterCluster(
   options: EnterOptions,
 ): Promise<EnterResult | null> {
   const inspected = await inspectDirectory(settings, options);
-  if (inspected.config === null) return enterWithBlankDisk(settings, inspected, options);
+  if (inspected.kind === 'blank') return enterWithBlankDisk(settings, inspected, options);
 
   const { config } = inspected;
   ignoreInGit(settings.directory);
@@ -145,7 +152,7 @@ async function enterWithBlankDisk(
   });
   // With TLS, blank managers cannot authenticate each other, so they can only join a cluster.
   if (namesNoCluster(intent) && settings.tls === true) {
-    intent = await findCluster(transport, settings, options);
+    intent = await acquireJoinIntent(transport, settings, options);
     if (intent === null) return null;
   }
 
@@ -247,8 +254,11 @@ function toCheckedConfig(
   };
 }
 
-/** Polls the initial managers until one reports its cluster. Resolves with null if stopped. */
-async function findCluster(
+/**
+ * Polls the initial managers until one reports its cluster, and stores the intent to join that
+ * cluster. Resolves with null if stopped.
+ */
+async function acquireJoinIntent(
   transport: Transport,
   { name, directory }: ManagerSettings,
   { expected, logger, stop }: EnterOptions,

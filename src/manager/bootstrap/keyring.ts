@@ -161,15 +161,9 @@ async function requestCertificate(
   { token, joinSecret, addresses, clock, logger }: KeyringSource,
   isStopped: () => boolean,
 ) {
-  const isRenewal = keyring.hasCertificate;
-  const joinToken = isRenewal ? undefined : token();
-  const secret = isRenewal ? undefined : joinSecret();
-  const body = secret === undefined ? request : { ...request, joinSecret: secret };
-  const transport = createHttpTransport({
-    clock,
-    trust: isRenewal ? keyring.trust : createTrust(joinToken),
-    ...(joinToken !== undefined && { token: joinToken }),
-  });
+  const { transport, body } = keyring.hasCertificate
+    ? { transport: createHttpTransport({ clock, trust: keyring.trust }), body: request }
+    : prepareFirstRequest(request, { token, joinSecret, clock });
 
   try {
     for (;;) {
@@ -184,6 +178,20 @@ async function requestCertificate(
   } finally {
     await transport.close();
   }
+}
+
+function prepareFirstRequest(
+  request: SigningRequest,
+  source: Pick<KeyringSource, 'token' | 'joinSecret' | 'clock'>,
+) {
+  const token = source.token();
+  const joinSecret = source.joinSecret();
+  const transport = createHttpTransport({
+    clock: source.clock,
+    trust: createTrust(token),
+    ...(token !== undefined && { token }),
+  });
+  return { transport, body: joinSecret === undefined ? request : { ...request, joinSecret } };
 }
 
 /**

@@ -66,21 +66,18 @@ export async function findExistingMember(
   managers: readonly { readonly name: string; readonly api: string }[],
 ): Promise<ExistingMember | null> {
   // The existing cluster may run without TLS, although this manager was configured with it.
-  const members = await Promise.all(
-    managers.flatMap(({ name, api }) =>
-      [api, api.replace(/^https:/, 'http:')].map(async (address) => {
-        const found = await probe(address, QUORUM_TIMEOUT_MS);
-        return (
-          found && {
-            name,
-            api: address,
-            clusterId: found.clusterId.slice(0, MAX_CLUSTER_ID_LENGTH),
-          }
-        );
-      }),
-    ),
-  );
+  const probes = managers.flatMap(({ name, api }) => [
+    probeMember(name, api),
+    probeMember(name, api.replace(/^https:/, 'http:')),
+  ]);
+  const members = await Promise.all(probes);
   return members.find((member) => member !== null) ?? null;
+}
+
+async function probeMember(name: string, api: string): Promise<ExistingMember | null> {
+  const found = await probe(api, QUORUM_TIMEOUT_MS);
+  if (found === null) return null;
+  return { name, api, clusterId: found.clusterId.slice(0, MAX_CLUSTER_ID_LENGTH) };
 }
 
 /** Rejects with ClusterRunningError if a manager knows a leader, or a quorum responds. */
@@ -154,25 +151,31 @@ export async function isolateFromOrigin(
     return address.replace(withoutScheme(address), formatEndpoint(listen));
   };
 
-  let isolated: ManagerSettings = {
-    ...settings,
-    at: {
-      api: await chooseAdvertised('api', '--advertise'),
-      peer: await chooseAdvertised('peer', '--advertise-peer'),
-    },
+  const at = {
+    api: await chooseAdvertised('api', '--advertise'),
+    peer: await chooseAdvertised('peer', '--advertise-peer'),
   };
+  return {
+    settings: await isolateBackups({ ...settings, at }, origin, logger),
+    hints: hints.filter((address) => !isLive(address)),
+  };
+}
 
+async function isolateBackups(
+  settings: ManagerSettings,
+  origin: RestoreOrigin,
+  logger: Logger,
+): Promise<ManagerSettings> {
   const { backups } = settings;
-  if (backups !== undefined && (await holdsBackupsOf(backups.directory, origin.clusterId))) {
-    const directory = join(backups.directory, origin.restoredClusterId);
-    logger.log(
-      'warn',
-      `${backups.directory} holds the backups of cluster ${origin.clusterId}: this manager writes to ${directory} instead`,
-    );
-    isolated = { ...isolated, backups: { ...backups, directory } };
-  }
+  if (backups === undefined) return settings;
+  if (!(await holdsBackupsOf(backups.directory, origin.clusterId))) return settings;
 
-  return { settings: isolated, hints: hints.filter((address) => !isLive(address)) };
+  const directory = join(backups.directory, origin.restoredClusterId);
+  logger.log(
+    'warn',
+    `${backups.directory} holds the backups of cluster ${origin.clusterId}: this manager writes to ${directory} instead`,
+  );
+  return { ...settings, backups: { ...backups, directory } };
 }
 
 async function holdsBackupsOf(directory: string, clusterId: string): Promise<boolean> {

@@ -139,14 +139,7 @@ export async function restore(
 ): Promise<RestoreFindings & { directory: string; clusterId: string; timeline: string }> {
   const { directory: path, takeOver, onReplaced, random, wallMs } = options;
   const { clusterId: originId, meta } = backup.header;
-  const { version, recordVersion, clusterVersion } = backup.header;
-  if (recordVersion !== RECORD_VERSION || clusterVersion > getNewestVersion(VERSIONS))
-    throw new BackupError(
-      'backupFormat',
-      `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
-    );
-  if (clusterVersion < OLDEST_VERSION.number)
-    throw new DataTooOldError('restore the backup with Quorate 0.8.0, start that manager');
+  requireReadable(backup.header);
 
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
@@ -156,16 +149,10 @@ export async function restore(
   const directory = await ensureEmptyDirectory(path);
 
   const clusterId = isIndependent ? randomString(random, 20) : originId;
+  const origin = describeOrigin(backup.header, clusterId);
+  writeOrigin(directory, isIndependent ? origin : null);
+
   const cas = takeOver?.cas ?? null;
-  // An independent copy remembers the original's addresses, so that it never advertises them.
-  const addresses = parseAddressBook(meta.configuration).managers.flatMap(({ api, peer }) => [
-    api,
-    peer,
-  ]);
-  writeOrigin(
-    directory,
-    isIndependent ? { clusterId: originId, restoredClusterId: clusterId, addresses } : null,
-  );
   if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
   else writeKeyring(directory, { cas, own: null });
 
@@ -183,6 +170,23 @@ export async function restore(
   );
 
   return { directory, clusterId, timeline, ...findings };
+}
+
+function requireReadable({ version, recordVersion, clusterVersion }: BackupHeader): void {
+  if (recordVersion !== RECORD_VERSION || clusterVersion > getNewestVersion(VERSIONS))
+    throw new BackupError(
+      'backupFormat',
+      `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
+    );
+  if (clusterVersion < OLDEST_VERSION.number)
+    throw new DataTooOldError('restore the backup with Quorate 0.8.0, start that manager');
+}
+
+/** An independent copy remembers the original's addresses, so that it never advertises them. */
+function describeOrigin({ clusterId, meta }: BackupHeader, restoredClusterId: string) {
+  const { managers } = parseAddressBook(meta.configuration);
+  const addresses = managers.flatMap(({ api, peer }) => [api, peer]);
+  return { clusterId, restoredClusterId, addresses };
 }
 
 type TimelineOptions = Omit<RestoreOptions, 'directory' | 'onReplaced'>;
@@ -265,28 +269,17 @@ function createRecordEditor({ takeOver, secrets, wallMs }: TimelineOptions) {
     previousCa = ca.certificate;
   }
 
-  const filter = (key: string, value: Uint8Array): boolean => {
+  const collect = (key: string, value: Uint8Array): void => {
     // Unfinished tasks are stored in *packs* of many tasks, whose keys all have this prefix.
     if (key.startsWith(UNFINISHED_RANGE.gte)) countAtMostOnce(atMostOnce, value);
+    if (findEntityKind(key) === NODES) commands.push(...createNodeCommands(value, isIndependent));
+  };
 
-    const kind = findEntityKind(key);
+  const filter = (key: string, value: Uint8Array): boolean => {
+    collect(key, value);
     // An independent copy must not accept the tokens and workers of the original cluster.
-    if (key === ACCESS_KEY || kind === NODE_OWNERS) return !isIndependent;
-    if (kind !== NODES) return true;
-
-    const { id, session, state } = NODES.decode(value);
-    // Mark the node as lost, because its attempts belong to the old timeline. Its worker can
-    // rejoin.
-    if (state !== 'lost')
-      commands.push({
-        type: 'loseNode',
-        nodeId: id,
-        session,
-        reason: LOST_REASON,
-        endsInstances: true,
-      });
-    if (isIndependent) commands.push({ type: 'removeNode', nodeId: id });
-    return true;
+    const grantsAccess = key === ACCESS_KEY || findEntityKind(key) === NODE_OWNERS;
+    return !(isIndependent && grantsAccess);
   };
 
   const missingSecrets: string[] = [];
@@ -313,6 +306,14 @@ function createRecordEditor({ takeOver, secrets, wallMs }: TimelineOptions) {
   };
 
   return { filter, mapValue, commands, findings: { missingSecrets, offChannels, atMostOnce } };
+}
+
+/** Every node is lost, because its attempts belong to the old timeline. Its worker can rejoin. */
+function* createNodeCommands(record: Uint8Array, isIndependent: boolean): Iterable<Command> {
+  const { id: nodeId, session, state } = NODES.decode(record);
+  if (state !== 'lost')
+    yield { type: 'loseNode', nodeId, session, reason: LOST_REASON, endsInstances: true };
+  if (isIndependent) yield { type: 'removeNode', nodeId };
 }
 
 function countAtMostOnce(counts: AtMostOnceCounts, pack: Uint8Array): void {

@@ -91,9 +91,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   if (remains.hasUnknownEnd) lostCommands.push(`log entries after ${lastIndex} may be lost`);
 
   const hasRevokedTokens = !merged.hasExactAccess || lostCommands.length > 0;
-  const access = records.get(ACCESS_KEY);
-  if (hasRevokedTokens && access !== undefined)
-    records.set(ACCESS_KEY, encodeAccess({ ...decodeAccess(access), tokens: [] }));
+  if (hasRevokedTokens) revokeTokens(records);
 
   // A worker that owns a node's name is admitted by its certificate, even without a token. So the
   // records of these owners are deleted too, unless they can be trusted.
@@ -121,6 +119,12 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   };
 }
 
+function revokeTokens(records: Records): void {
+  const access = records.get(ACCESS_KEY);
+  if (access !== undefined)
+    records.set(ACCESS_KEY, encodeAccess({ ...decodeAccess(access), tokens: [] }));
+}
+
 /**
  * A new cluster begins at version 1, and one of its first log entries sets the real version.
  * Returns whether that entry may be in the log's first gap.
@@ -140,7 +144,6 @@ function mayHaveLostInitialVersion(
  */
 async function mergeBatches(remains: Remains): Promise<Merged> {
   const { batches } = remains;
-  const findings: string[] = [];
   const needsReconciling = hasMissingBatch(remains) || remains.hasLostRecords();
   if (needsReconciling && canRebuildFromLog(remains))
     return {
@@ -149,9 +152,10 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
       needsReconciling: false,
       isExact: true,
       hasExactAccess: true,
-      findings,
+      findings: [],
     };
 
+  const lostWrites: Gap[] = [];
   const records = new Records(remains.records);
   let appliedIndex = findAppliedIndex(remains, records);
   let sequence = remains.head?.sequence ?? 0;
@@ -162,8 +166,7 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
     const followsMissingBatch = head.sequence !== sequence + 1;
     if (followsMissingBatch && index > appliedIndex) {
       const reached = await redoWrites(remains, records, appliedIndex, index);
-      if (reached < index)
-        findings.push(`changes by log entries ${reached + 1} to ${index} may be lost`);
+      if (reached < index) lostWrites.push({ from: reached + 1, to: index });
     }
     records.write(changes);
     if (changes.some(({ key }) => key === ACCESS_KEY)) hasExactAccess = true;
@@ -171,14 +174,16 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
     appliedIndex = index;
   }
 
-  const hasAllWrites = findings.length === 0;
+  const hasAllWrites = lostWrites.length === 0;
   return {
     records,
     appliedIndex,
     needsReconciling,
     isExact: hasAllWrites && !remains.hasLostRecords(),
     hasExactAccess: hasAllWrites && hasExactAccess,
-    findings,
+    findings: lostWrites.map(
+      ({ from, to }) => `changes by log entries ${from} to ${to} may be lost`,
+    ),
   };
 }
 

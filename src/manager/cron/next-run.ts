@@ -9,8 +9,8 @@ import { Temporal } from 'temporal-polyfill';
 
 /** The span between two clock changes of a zone, in ms since 1970. Local time adds `offsetMs`. */
 interface Period {
-  /** The clock change that began this period and the offset before it, if any. */
-  readonly since: { readonly at: number; readonly offsetMs: number } | null;
+  /** The clock change that began this period, if any. */
+  readonly since: { readonly at: number; readonly previousOffsetMs: number } | null;
   /** Infinity if the clock will not be changed again. */
   readonly until: number;
   readonly offsetMs: number;
@@ -76,7 +76,7 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
   let from = afterMs + current.offsetMs;
   // Times that come a second time, because the clock was set back, have already run.
   if (hasFixedTime && current.since !== null)
-    from = Math.max(from, current.since.at + current.since.offsetMs - 1);
+    from = Math.max(from, current.since.at + current.since.previousOffsetMs - 1);
 
   for (;;) {
     const wall = wallClock.nextRun(new Date(from))?.getTime();
@@ -200,7 +200,7 @@ function readPeriod(timeZone: string, at: number): Period {
         ? null
         : {
             at: since.epochMilliseconds,
-            offsetMs: offsetAt(since.subtract({ milliseconds: 1 })),
+            previousOffsetMs: offsetAt(since.subtract({ milliseconds: 1 })),
           },
     until: until?.epochMilliseconds ?? Number.POSITIVE_INFINITY,
     offsetMs: offsetAt(current),

@@ -54,36 +54,47 @@ export function getDueOccurrences(
   // The only run of a `once` trigger is never skipped, however late it is.
   if (trigger.type === 'once') return { runs: [trigger.at], missedRuns: 0, nextDueAt: null };
 
-  // List the oldest due times. Those of a cron pattern can be counted only by listing them, so
-  // their limit is different.
+  if (catchUp === 'all' && !paused) {
+    // Nothing is skipped, because the runs beyond the limit stay due.
+    const { oldest, nextDueAt } = listOldest(trigger, dueAt, at, MAX_CATCH_UP_RUNS);
+    return { runs: oldest, missedRuns: 0, nextDueAt };
+  }
+
+  const { oldest, latest, count, nextDueAt } = summarizeDueTimes(trigger, dueAt, at);
+  const skipAllBut = (runs: number[]) => ({ runs, missedRuns: count - runs.length, nextDueAt });
+  if (catchUp === 'all' && paused) return skipAllBut(oldest.slice(0, MAX_CATCH_UP_RUNS));
+
+  const isRecent = !startWithin || at - latest <= startWithin;
+  return skipAllBut(isRecent ? [latest] : []);
+}
+
+/** The first `max` due times from `dueAt` up to `at`, and the due time that follows them. */
+function listOldest(trigger: Trigger, dueAt: number, at: number, max: number) {
   const oldest: number[] = [];
-  const runsAll = catchUp === 'all' && !paused;
-  const max = runsAll || trigger.type === 'every' ? MAX_CATCH_UP_RUNS : MAX_COUNTED_RUNS;
   let nextDueAt: number | null = dueAt;
   while (nextDueAt !== null && nextDueAt <= at && oldest.length < max) {
     oldest.push(nextDueAt);
     nextDueAt = nextOccurrence(trigger, nextDueAt, dueAt);
   }
+  return { oldest, nextDueAt };
+}
 
-  // Further missed runs stay due.
-  if (runsAll) return { runs: oldest, missedRuns: 0, nextDueAt };
+/** Describes the due times from `dueAt` up to `at`. However many, `nextDueAt` lies after `at`. */
+function summarizeDueTimes(trigger: Trigger, dueAt: number, at: number) {
+  // The due times of a cron pattern can be counted only by listing them.
+  const max = trigger.type === 'every' ? MAX_CATCH_UP_RUNS : MAX_COUNTED_RUNS;
+  const { oldest, nextDueAt: firstUnlisted } = listOldest(trigger, dueAt, at, max);
 
-  // Otherwise the schedule moves past `at` in one step, even if the list has been cut off.
   let latest = oldest.at(-1) as number;
-  if (nextDueAt !== null && nextDueAt <= at) {
-    latest = findLatest(trigger, nextDueAt, at);
+  let nextDueAt = firstUnlisted;
+  if (firstUnlisted !== null && firstUnlisted <= at) {
+    latest = findLatest(trigger, firstUnlisted, at);
     nextDueAt = nextOccurrence(trigger, latest, dueAt);
   }
 
   const count =
     trigger.type === 'every' ? Math.round((latest - dueAt) / trigger.everyMs) + 1 : oldest.length;
-  const isRecent = !startWithin || at - latest <= startWithin;
-
-  // With `catchUp: 'all'`, only a paused schedule gets here.
-  let runs: number[] = [];
-  if (catchUp === 'all') runs = oldest.slice(0, MAX_CATCH_UP_RUNS);
-  else if (isRecent) runs = [latest];
-  return { runs, missedRuns: count - runs.length, nextDueAt };
+  return { oldest, latest, count, nextDueAt };
 }
 
 /** The last due time from `dueAt` up to `at`, by bisection. */

@@ -161,7 +161,7 @@ export class Keyring {
   }
 
   async #renew(): Promise<void> {
-    const { random, holder, hosts, clock, requestCertificate, logger } = this.#options;
+    const { requestCertificate, logger } = this.#options;
     const pair = generateKeyPairSync('ec', {
       namedCurve: 'P-256',
       publicKeyEncoding: { type: 'spki', format: 'pem' },
@@ -170,21 +170,7 @@ export class Keyring {
 
     const ca = this.#signingCa;
     if (ca !== null) {
-      const certificate = issueCertificate(random, ca, {
-        holder,
-        publicKey: pair.publicKey,
-        hosts,
-        nowMs: clock.wallMs(),
-      });
-      const unaudited = [
-        ...(this.#stored.unaudited ?? []),
-        new X509Certificate(certificate).serialNumber,
-      ];
-      this.#save({
-        ...this.#stored,
-        unaudited,
-        own: { key: pair.privateKey, certificate, chain: buildChain(this.#stored.cas) },
-      });
+      this.#issueOwnCertificate(ca, pair);
     } else {
       const { certificate, chain, cas } = await requestCertificate(this, pair.publicKey);
       this.#save({
@@ -195,6 +181,21 @@ export class Keyring {
 
     logger.log('info', 'the certificate of this manager was renewed', {
       until: new X509Certificate(this.#stored.own?.certificate ?? '').validTo,
+    });
+  }
+
+  #issueOwnCertificate(
+    ca: CertificateAuthority,
+    { publicKey, privateKey }: { readonly publicKey: string; readonly privateKey: string },
+  ): void {
+    const { random, holder, hosts, clock } = this.#options;
+    const nowMs = clock.wallMs();
+    const certificate = issueCertificate(random, ca, { holder, publicKey, hosts, nowMs });
+    const { serialNumber } = new X509Certificate(certificate);
+    this.#save({
+      ...this.#stored,
+      unaudited: [...(this.#stored.unaudited ?? []), serialNumber],
+      own: { key: privateKey, certificate, chain: buildChain(this.#stored.cas) },
     });
   }
 

@@ -42,8 +42,10 @@ function getRunConfig(
     // the service itself is resolved again, because its value can depend on the instance's node.
     const stored = version.references?.[reference.name]?.text;
     const refersToOwnService = reference.service === version.settings.id;
-    const mustResolve = stored === undefined || refersToOwnService;
-    const resolved = mustResolve ? resolveReference(state, version, reference, ownNodeId) : null;
+    if (stored !== undefined && !refersToOwnService) return [reference.name, stored];
+
+    // Nothing is resolved if the service is gone, or has no address at the moment.
+    const resolved = resolveReference(state, version, reference, ownNodeId);
     return [reference.name, resolved || stored || ''];
   });
 
@@ -69,22 +71,8 @@ export function withInstance(
   const service = services.byId.get(instance.serviceId) as Service;
   const version = getVersion(service, instance.version);
   const { template, secrets } = version;
-  const { task, ports, healthCheck, shutdownDelay } = template;
-
-  // A worker that chooses a port must avoid the static ports of all services.
-  const hasDynamicPort = ports.some((port) => !port.static);
-  const staticPorts = hasDynamicPort ? services.listStaticPorts() : [];
-  const stopsFirst = template.isInApplication && service.update.maxUnavailable > 0;
-  const options = {
-    // Ports with a `bind` address appear only in `allPorts`, which older workers do not read.
-    ports: ports.filter(({ bind }) => !bind),
-    ...(ports.some(({ bind }) => bind) && { allPorts: ports }),
-    healthCheck,
-    shutdownDelay,
-    ...(staticPorts.length > 0 && { staticPorts }),
-    ...(stopsFirst && { stopsFirst }),
-    ...(service.dependsOn?.length ? { dependsOn: service.dependsOn } : null),
-  };
+  const { task, shutdownDelay } = template;
+  const options = getInstanceOptions(service, template, services);
 
   // An image that comes from no registry has no digest, and is pinned on each node instead.
   const imageDigest = instance.imageDigest ?? findLocalImage(version, status.nodeId);
@@ -104,6 +92,24 @@ export function withInstance(
       healthyDeadline,
       imageDigest,
     },
+  };
+}
+
+function getInstanceOptions(service: Service, template: InstanceTemplate, services: Services) {
+  const { ports, healthCheck, shutdownDelay } = template;
+  // A worker that chooses a port must avoid the static ports of all services.
+  const hasDynamicPort = ports.some((port) => !port.static);
+  const staticPorts = hasDynamicPort ? services.listStaticPorts() : [];
+  const stopsFirst = template.isInApplication && service.update.maxUnavailable > 0;
+  return {
+    // Ports with a `bind` address appear only in `allPorts`, which older workers do not read.
+    ports: ports.filter(({ bind }) => !bind),
+    ...(ports.some(({ bind }) => bind) && { allPorts: ports }),
+    healthCheck,
+    shutdownDelay,
+    ...(staticPorts.length > 0 && { staticPorts }),
+    ...(stopsFirst && { stopsFirst }),
+    ...(service.dependsOn?.length ? { dependsOn: service.dependsOn } : null),
   };
 }
 

@@ -37,11 +37,8 @@ import { withVolumes } from './assigned-volumes.js';
  * Adds the parts of an assignment that depend on more than the task itself: the date of the submit,
  * the rate limits, and the task's workflow or service. May modify `given`.
  */
-export function withContext(
-  given: Assignment,
-  spec: FullTask,
-  { state, lookup }: Reader,
-): Assignment {
+export function withContext(given: Assignment, spec: FullTask, reader: Reader): Assignment {
+  const { state } = reader;
   const application = getApplication(state, spec);
   if (application !== '') Object.assign(given, { application });
   addPrefetch(given, spec, state);
@@ -52,16 +49,20 @@ export function withContext(
   if (spec.options.kind === 'backup')
     return { ...assignment, volumeTask: spec.options.pinnedNodeId === null ? 'backup' : 'restore' };
   if (spec.options.serviceId !== null) return withRollout(assignment, spec, state);
+  return withJob(assignment, spec, reader);
+}
 
-  const limited = withRateLimits(withSubmit(assignment, spec, state), spec, state);
-  if (spec.run.type === 'handler') addHistory(limited, spec, { state, lookup });
+function withJob(given: Assignment, spec: FullTask, { state, lookup }: Reader): Assignment {
+  addSubmit(given, spec, state);
+  const assignment = withRateLimits(given, spec, state);
+  if (spec.run.type === 'handler') addHistory(assignment, spec, { state, lookup });
   // Only a task with dependencies, or in a workflow or array, has links.
-  if (spec.own.links === null) return withSecrets(limited, spec, state);
+  if (spec.own.links === null) return withSecrets(assignment, spec, state);
 
   const dependencyTraces = getDependencyTraces({ state, lookup }, spec);
   return {
     // Parameters are filled in first: they can be part of the image name, which selects the login.
-    ...withSecrets(withParents(limited, spec, state), spec, state),
+    ...withSecrets(withParents(assignment, spec, state), spec, state),
     ...(hasResults(state, spec) ? { hasResults: true } : null),
     ...(dependencyTraces && { dependencyTraces }),
   };
@@ -118,14 +119,16 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
  * PERF: leaves out empty fields, and modifies the assignment in place, because V8 gives each spread
  * copy with a new field a hidden class of its own.
  */
-function withSubmit(
+function addSubmit(
   assignment: Assignment,
   { run, options: { queue }, own: { group, labels }, submitted }: FullTask,
   { clockSegments }: ClusterState,
-): Assignment {
-  if (run.type !== 'handler')
-    return queue === '' ? assignment : Object.assign(assignment, { queue });
-  return Object.assign(assignment, {
+): void {
+  if (run.type !== 'handler') {
+    if (queue !== '') Object.assign(assignment, { queue });
+    return;
+  }
+  Object.assign(assignment, {
     submittedAt: toWallTime(clockSegments, submitted.at),
     ...(queue !== '' && { queue }),
     ...(group !== '' && { group }),

@@ -195,6 +195,15 @@ export class Leadership implements ControllerContext {
     );
     this.#isPlacing = enabled.includes('placement');
     if (!this.#isPlacing) this.placement.scheduler.detach();
+    this.#controllers = this.#createControllers(enabled);
+    this.#listeners = this.#controllers.filter(
+      ({ controller }) => controller.onEvent !== undefined,
+    );
+    // This must come last, because the runner runs some controllers at once.
+    this.#runner = new ControllerRunner(this, this.#controllers);
+  }
+
+  #createControllers(enabled: readonly ControllerName[]): NamedController[] {
     const controllers = enabled.map((name) => ({
       name,
       controller: callController(name, () => CONTROLLERS[name](this)),
@@ -202,12 +211,7 @@ export class Leadership implements ControllerContext {
     // Even without upgrades, a new cluster must get a version at which it can run tasks.
     if (!enabled.includes('version'))
       controllers.unshift({ name: 'version', controller: oldestVersionController(this) });
-    this.#controllers = controllers;
-    this.#listeners = this.#controllers.filter(
-      ({ controller }) => controller.onEvent !== undefined,
-    );
-    // This must come last, because the runner runs some controllers at once.
-    this.#runner = new ControllerRunner(this, this.#controllers);
+    return controllers;
   }
 
   /** Handles an event of a batch that was just applied. */
@@ -420,18 +424,22 @@ export class Leadership implements ControllerContext {
   recordHeartbeats(heartbeats: readonly WorkerHeartbeat[]): void {
     const nowMs = this.host.clock.nowMs();
     for (const heartbeat of heartbeats) {
-      const { incarnation, blockedMs } = heartbeat;
       const nodeId = heartbeat.nodeId as NodeId;
-      // A worker that is still registering does not know its session, and sends its incarnation.
-      const node = incarnation === undefined ? undefined : this.host.state.nodes.get(nodeId);
-      const isRegistering = node !== undefined && node.incarnation === incarnation;
-      const session = isRegistering ? node.session : (heartbeat.session as Session);
-      const hasSession = session !== 0;
-      if (!hasSession) continue;
+      const session = this.#findSession(heartbeat);
+      if (session === null) continue;
 
       this.liveness.recordHeartbeat(nodeId, session, nowMs);
-      this.busy.recordHeartbeat(nodeId, session, blockedMs, nowMs);
+      this.busy.recordHeartbeat(nodeId, session, heartbeat.blockedMs, nowMs);
     }
+  }
+
+  /** A worker that is still registering does not know its session, and sends its incarnation. */
+  #findSession({ nodeId, session, incarnation }: WorkerHeartbeat): Session | null {
+    if (incarnation !== undefined) {
+      const node = this.host.state.nodes.get(nodeId as NodeId);
+      if (node !== undefined && node.incarnation === incarnation) return node.session;
+    }
+    return session === 0 ? null : (session as Session);
   }
 
   /** The node's worker is connected, and waits for its turn to register. */

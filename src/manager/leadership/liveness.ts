@@ -141,7 +141,7 @@ export class Liveness {
     this.#leases.delete(nodeId);
     this.#leases.set(nodeId, {
       session,
-      lastSeenAt: nowMs - this.#stalledMs,
+      lastSeenAt: this.#toLeaseTime(nowMs),
       seenByLeader: true,
       wasSilent: false,
     });
@@ -163,7 +163,7 @@ export class Liveness {
     }
 
     if (lease.session !== session) return;
-    lease.lastSeenAt = nowMs - this.#stalledMs;
+    lease.lastSeenAt = this.#toLeaseTime(nowMs);
     lease.seenByLeader = true;
     this.#leases.delete(nodeId);
     this.#leases.set(nodeId, lease);
@@ -177,7 +177,7 @@ export class Liveness {
   deferLease(nodeId: NodeId, nowMs: MonotonicTime): void {
     const lease = this.#leases.get(nodeId);
     if (lease === undefined || lease.seenByLeader) return;
-    lease.lastSeenAt = nowMs - this.#stalledMs;
+    lease.lastSeenAt = this.#toLeaseTime(nowMs);
     this.#leases.delete(nodeId);
     this.#leases.set(nodeId, lease);
   }
@@ -188,7 +188,7 @@ export class Liveness {
     this.#stalledMs += ms;
     // Heartbeats that were read after the stall, but before it was noticed, would otherwise lie in
     // the future.
-    const leaseTime = nowMs - this.#stalledMs;
+    const leaseTime = this.#toLeaseTime(nowMs);
     for (const lease of this.#leases.values()) {
       if (lease.lastSeenAt > leaseTime) lease.lastSeenAt = leaseTime;
     }
@@ -199,7 +199,8 @@ export class Liveness {
    * or `admit` is called for it.
    */
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
-    const leaseTime = nowMs - this.#stalledMs;
+    const leaseTime = this.#toLeaseTime(nowMs);
+    this.#trackOutage(leaseTime);
     const lost = this.#checkLeases(leaseTime);
     for (const [nodeId, declaration] of this.#declared) {
       if (declaration.retryAt <= leaseTime && lost.length < MAX_LOSSES_AT_ONCE)
@@ -217,27 +218,25 @@ export class Liveness {
     return lost;
   }
 
-  /** Returns the nodes whose leases have expired. Also updates `#outage` and `#inOutageGrace`. */
-  #checkLeases(leaseTime: number): { nodeId: NodeId; session: Session }[] {
-    const { leaseMs, outageGraceMs } = this.#options;
-    const cutoff = leaseTime - leaseMs * OUTAGE_SILENCE;
-    this.#inOutageGrace = false;
-
-    const oldest = oldestLease(this.#leases);
-    if (oldest === null || oldest.lastSeenAt > cutoff) {
-      this.#outage = null;
-      return [];
-    }
-
-    // An outage must be noticed before the first lease expires. By that time most nodes may be
-    // back, while the others are still reconnecting.
-    const silentCount = this.#countSilent(cutoff);
-    if (this.#isMassOutage(silentCount))
+  /**
+   * An outage must be noticed before the first lease expires. By that time most nodes may be back,
+   * while the others are still reconnecting.
+   */
+  #trackOutage(leaseTime: number): void {
+    const silentCount = this.#countSilent(leaseTime - this.#options.leaseMs * OUTAGE_SILENCE);
+    if (silentCount === 0) this.#outage = null;
+    else if (this.#isMassOutage(silentCount))
       this.#outage = {
         lastedUntil: leaseTime,
         silentCount: Math.max(silentCount, this.#outage?.silentCount ?? 0),
         nodeCount: this.#outage?.nodeCount ?? this.#leases.size,
       };
+  }
+
+  /** Returns the nodes whose leases have expired, and notes whether an outage spares any others. */
+  #checkLeases(leaseTime: number): { nodeId: NodeId; session: Session }[] {
+    const { leaseMs, outageGraceMs } = this.#options;
+    this.#inOutageGrace = false;
 
     const lost: { nodeId: NodeId; session: Session }[] = [];
     for (const [nodeId, lease] of this.#leases) {
@@ -256,7 +255,7 @@ export class Liveness {
     const declaration = this.#declared.get(nodeId);
     if (declaration?.session !== session) return;
     if (declaration.seenSince) this.admit(nodeId, session, nowMs);
-    else declaration.retryAt = nowMs - this.#stalledMs + RETRY_MS;
+    else declaration.retryAt = this.#toLeaseTime(nowMs) + RETRY_MS;
   }
 
   /**
@@ -265,7 +264,7 @@ export class Liveness {
    * full lease. PERF: iterates over silent nodes only.
    */
   silent(nowMs: MonotonicTime): Session[] {
-    const leaseTime = nowMs - this.#stalledMs;
+    const leaseTime = this.#toLeaseTime(nowMs);
     const cutoff = leaseTime - this.#options.leaseMs * HANDOFF_SILENCE;
     if (this.#isMassOutage(this.#countSilent(cutoff))) return [];
 
@@ -286,7 +285,7 @@ export class Liveness {
   untilSilentMs(nowMs: MonotonicTime): number {
     if (this.#declared.size > 0) return 0;
     const lastSeenAt = oldestLease(this.#leases)?.lastSeenAt ?? Number.POSITIVE_INFINITY;
-    return lastSeenAt + this.#options.leaseMs * HANDOFF_SILENCE - (nowMs - this.#stalledMs);
+    return lastSeenAt + this.#options.leaseMs * HANDOFF_SILENCE - this.#toLeaseTime(nowMs);
   }
 
   /** Whether a node whose lease has expired is being spared because of an outage. */
@@ -298,6 +297,10 @@ export class Liveness {
   warning(): string | null {
     if (this.#outage === null || !this.#inOutageGrace) return null;
     return `${this.#outage.silentCount} of ${this.#outage.nodeCount} nodes fell silent at once, probably because of a network problem near this manager, so none of these nodes will be declared lost for up to ${this.#options.outageGraceMs} ms`;
+  }
+
+  #toLeaseTime(nowMs: MonotonicTime): number {
+    return nowMs - this.#stalledMs;
   }
 
   #countSilent(cutoff: number): number {

@@ -41,7 +41,10 @@ export class NeededImages {
     if (this.#names === null || this.#host.clock.nowMs() >= this.#expiresAt)
       this.#names = this.#search();
     const names = await this.#names;
-    const older = addDefinitions(names, this.#host.state);
+    const { state } = this.#host;
+    const { needed, older } = classifyServiceImages(state);
+    for (const { task } of state.schedules.values()) names.add(task.run, workflowOf(task));
+    for (const run of needed) names.add(run);
 
     const isOfOlderVersion = (image: string) => older.has(normalizeImageName(image));
     const getCreatedAt = (image: string) => older.get(normalizeImageName(image)) as ClusterTime;
@@ -70,12 +73,11 @@ export class NeededImages {
 }
 
 /**
- * Adds the images of schedules, and of the versions that must be able to start without a registry.
- * Returns the images of the other versions, each with the time of the latest version that has it.
+ * `needed` has the containers of the versions that must be able to start without a registry.
+ * `older` has the images of the other versions, each with the time of its latest version.
  */
-function addDefinitions(names: ImageNames, state: ClusterState): Map<string, ClusterTime> {
-  for (const { task } of state.schedules.values()) names.add(task.run, workflowOf(task));
-
+function classifyServiceImages(state: ClusterState) {
+  const needed: StoredRun[] = [];
   const older = new Map<string, ClusterTime>();
   for (const service of state.services.byId.values()) {
     const inUse = listVersionsInUse(state, service);
@@ -83,12 +85,12 @@ function addDefinitions(names: ImageNames, state: ClusterState): Map<string, Clu
       for (const run of listImageRuns(version)) {
         const name = normalizeImageName(run.image);
         // A version that may not pull could never get its image back.
-        if (inUse.has(version.number) || run.pull === 'never') names.add(run);
+        if (inUse.has(version.number) || run.pull === 'never') needed.push(run);
         else older.set(name, Math.max(older.get(name) ?? 0, version.createdAt));
       }
     }
   }
-  return older;
+  return { needed, older };
 }
 
 /** The versions that run or are about to run, and those to which the next rollback would return. */

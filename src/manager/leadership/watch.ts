@@ -232,9 +232,11 @@ export class Watch
 
   #take(): AssignmentUpdate | null {
     const update = this.#build();
-    if (update === null) return null;
+    if (update !== null) this.#recordSent(getAssignments(update));
+    return update;
+  }
 
-    const assignments = getAssignments(update);
+  #recordSent(assignments: readonly Assignment[]): void {
     this.#sent.push(assignments.map(({ epoch }) => epoch));
     // A worker starts an attempt before confirming it. So an attempt of a task that may run at most
     // once counts as received as soon as it is sent.
@@ -242,8 +244,6 @@ export class Watch
       const task = maxAttempts === 1 ? this.#source.state.tasks.get(taskId as TaskId) : undefined;
       if (task !== undefined && isAtMostOnce(task)) this.#onConfirmed(this, [epoch]);
     }
-
-    return update;
   }
 
   #build(): AssignmentUpdate | null {
@@ -266,9 +266,9 @@ export class Watch
 
     const node = state.nodes.get(this.nodeId);
     const volumes = this.#takeVolumeChanges();
-    const attempts = this.#listAttempts(node);
+    const attempts = this.#fillSet(node);
     const histories = this.#listHistories(node?.assigned.keys() ?? []);
-    // This must follow `#listAttempts`, which notes the names that the attempts need.
+    // This must follow `#fillSet`, which notes the names that the attempts need.
     const hosts = this.hosts.take(state);
 
     return {
@@ -358,8 +358,8 @@ export class Watch
     return withManagers(withContext(assignment, task, this.#source), task, this.#source);
   }
 
-  /** Assignments that do not fit into this update follow in the next ones. */
-  #listAttempts(node: NodeEntry | undefined): {
+  /** Fills a set with the node's attempts, and queues the starts that do not fit for later. */
+  #fillSet(node: NodeEntry | undefined): {
     assignments: Assignment[];
     stop: StopRequest[];
     later?: number[];

@@ -8,7 +8,7 @@ import { anyPlaceable } from '../../../cluster/state/queue.js';
 import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import type { AssignedPair, Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
-import type { MonotonicTime } from '../../../model/time.js';
+import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import { isBeforeOldest } from '../../../model/versions.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import { isAtLeast } from '../../shared/disk-space.js';
@@ -22,6 +22,12 @@ const REPLAN_MS = 1000;
 /** Each sweep offers this many nodes to the waiting tasks again. */
 const SWEPT_NODES = 256;
 
+interface Pass {
+  readonly pairs: ReturnType<Scheduler['plan']>;
+  /** Whether the pass has placed every task that could start. */
+  readonly isComplete: boolean;
+}
+
 export class PlacementController implements Controller {
   readonly trigger = 'iteration';
   readonly scheduler: Scheduler;
@@ -31,8 +37,6 @@ export class PlacementController implements Controller {
   #isWoken = true;
   /** The number of calls of `holdDuring` in progress. */
   #holds = 0;
-  /** Whether the last pass has placed every task that could start. */
-  #isPassComplete = false;
   #sweepAt: MonotonicTime = Number.NEGATIVE_INFINITY;
   /** Where the next sweep continues among the nodes. Null if it begins with the first node. */
   #unswept: Iterator<NodeEntry> | null = null;
@@ -78,7 +82,7 @@ export class PlacementController implements Controller {
     if (!this.#isWoken) return;
 
     this.#isWoken = false;
-    const pairs = this.#plan(MAX_PAIRS, now.cluster);
+    const { pairs } = this.#runPass(MAX_PAIRS, now.cluster);
     if (pairs.length === 0) return;
 
     yield {
@@ -110,13 +114,13 @@ export class PlacementController implements Controller {
     if (!mayPlace || isAtLeast(diskLevel, 'out')) return null;
 
     const maxPairs = Math.min(MAX_PAIRS, Math.floor(maxBytes / PAIR_BYTES));
-    const pairs = this.#plan(maxPairs, at);
+    const { pairs, isComplete } = this.#runPass(maxPairs, at);
     const { inFlight, prefetcher } = this.scheduler;
     inFlight.addAssignments(state, pairs);
 
     // Prefetching sends tasks to workers that have no free slot yet. It needs a complete pass,
     // because until then a remaining task may still find a free slot elsewhere.
-    const prefetched = this.#isPassComplete
+    const prefetched = isComplete
       ? prefetcher.plan(commands, pairs, maxPairs - pairs.length, at)
       : [];
     this.#cutToBudget(prefetched, pairs);
@@ -138,24 +142,23 @@ export class PlacementController implements Controller {
     if (this.scheduler.exclusionEndsAt <= this.scheduler.state.nowMs) this.wake();
   }
 
-  /** Runs a pass, and sets `#isPassComplete`. If work is left, asks for another pass soon. */
-  #plan(...args: Parameters<Scheduler['plan']>): ReturnType<Scheduler['plan']> {
-    this.#isPassComplete = false;
-    if (this.#holds > 0) return [];
-    // Every manager would take an assignment before the first raise of the version for the data of
-    // an old release, and stop (replica/old-data.ts).
-    if (isBeforeOldest(this.#context.host.state.version)) return [];
+  /** If work is left, asks for another pass soon. */
+  #runPass(maxPairs: number, nowMs: ClusterTime): Pass {
+    if (this.#holds > 0) return { pairs: [], isComplete: false };
+    // A new cluster must first raise its version. An earlier assignment would look like the data of
+    // an old release, and stop every manager (replica/old-data.ts).
+    if (isBeforeOldest(this.#context.host.state.version)) return { pairs: [], isComplete: false };
 
-    const pairs = this.scheduler.plan(...args);
+    const pairs = this.scheduler.plan(maxPairs, nowMs);
     const isCut = this.#cutToBudget(pairs, []);
     this.#context.stats.planned += pairs.length;
-    this.#isPassComplete = !isCut && !this.scheduler.hasMore;
+    const isComplete = !isCut && !this.scheduler.hasMore;
 
-    if (!this.#isPassComplete) {
+    if (!isComplete) {
       this.wake();
       this.#iterateSoon();
     }
-    return pairs;
+    return { pairs, isComplete };
   }
 
   /**

@@ -67,7 +67,8 @@ class TaskRetention implements Controller {
   }
 
   *reconcile(state: ClusterState, now: Now): Iterable<Decision> {
-    if (this.#isAtStart || this.#isFreeingHeap) this.#isFreeingHeap = isIndexFull(state);
+    const mayFreeHeap = this.#isAtStart || this.#isFreeingHeap;
+    this.#isFreeingHeap = mayFreeHeap && isIndexFull(state);
     if (now.monotonic < this.#nextPassAt && !this.#isFreeingHeap) return;
     if (this.#awaitsFlags(now.monotonic) && this.#isAtStart) return;
 
@@ -75,7 +76,7 @@ class TaskRetention implements Controller {
     this.#updateExcess(state, limits.maxFinishedTasks);
 
     const isDue = (slot: SlotGroup): boolean => this.#isDue(state, slot, limits, now.cluster);
-    const take = (slot: SlotGroup): boolean => {
+    const countAndAccept = (slot: SlotGroup): boolean => {
       this.#reduceExcess(slot);
       return true;
     };
@@ -86,7 +87,7 @@ class TaskRetention implements Controller {
       this.#lookup,
       this.#nextSeq,
       isDue,
-      take,
+      countAndAccept,
     );
 
     this.#purgedInPass += slots;

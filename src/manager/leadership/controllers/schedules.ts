@@ -96,12 +96,32 @@ class BatchCost {
 const submitsTasks = ({ paused, dueAt, waitingRuns }: Schedule): boolean =>
   !paused && (dueAt !== null || waitingRuns.length > 0);
 
+/** How many runs a due schedule may submit, and the size of each. A blocked schedule stays due. */
+function findRunAllowance(
+  state: ClusterState,
+  schedule: Schedule,
+  freeDiskBytes: number,
+): { readonly maxRuns: number; readonly runBytes: number } | 'blocked' {
+  if (!submitsTasks(schedule)) return { maxRuns: Number.POSITIVE_INFINITY, runBytes: 0 };
+
+  // The pause after a restore counts as downtime, so `catchUp` decides what runs at the resume.
+  const isPausedByRestore = state.paused.has(ALL_SERVICES);
+  if (isPausedByRestore) return 'blocked';
+
+  const runBytes = storedBytes(schedule.task);
+  const maxRuns = Math.floor(freeDiskBytes / runBytes);
+  if (maxRuns < 1) return 'blocked';
+
+  const fitsIntoState = checkRunSpace(state, schedule) === null;
+  return fitsIntoState ? { maxRuns, runBytes } : 'blocked';
+}
+
 /** Finds due schedules. Due times are replicated, so a new leader resumes where the last ended. */
 export class DueSchedules {
   readonly #clock: Clock;
   readonly #logger: Logger;
   /** Schedules whose trigger this manager cannot evaluate, and when each is tried again. */
-  readonly #stuck = new Map<ScheduleId, number>();
+  readonly #retryAt = new Map<ScheduleId, number>();
   /** Schedules in a proposal. Each change of a schedule creates a new object. */
   readonly #inFlight = new Set<Schedule>();
 
@@ -117,19 +137,10 @@ export class DueSchedules {
     const { commands } = batch;
     const cost = new BatchCost();
     let blockedCount = 0;
-    // The pause after a restore counts as downtime, so `catchUp` decides what runs at the resume.
-    const isPausedByRestore = state.paused.has(ALL_SERVICES);
 
     for (const schedule of schedules.due(at, toWallTime(clockSegments, at))) {
-      const submits = submitsTasks(schedule);
-      const runBytes = submits ? storedBytes(schedule.task) : 0;
-      // The runs must fit on the disks (`maxRuns`) and into the state (`checkRunSpace`).
-      const maxRuns = submits
-        ? Math.floor((diskBytes - batch.storedBytes) / runBytes)
-        : Number.POSITIVE_INFINITY;
-      const staysDue =
-        submits && (isPausedByRestore || maxRuns < 1 || checkRunSpace(state, schedule) !== null);
-      if (staysDue) {
+      const allowance = findRunAllowance(state, schedule, diskBytes - batch.storedBytes);
+      if (allowance === 'blocked') {
         // Bound the work of one call, even if no schedule can run.
         blockedCount += 1;
         if (blockedCount >= MAX_TASKS) break;
@@ -137,6 +148,7 @@ export class DueSchedules {
       }
 
       if (this.#inFlight.has(schedule)) continue;
+      const { maxRuns, runBytes } = allowance;
       // Intervals follow the cluster's time, and other triggers follow the date.
       const triggerTime = toTriggerTime(schedule.trigger, clockSegments, at);
       const command = this.#createCommand(schedule, triggerTime, maxRuns);
@@ -171,8 +183,8 @@ export class DueSchedules {
     if (exhaustedAt !== null) return { type: 'removeSchedule', id, revision };
 
     const nowMs = this.#clock.nowMs();
-    if ((this.#stuck.get(id) ?? 0) > nowMs) return null;
-    this.#stuck.delete(id);
+    if ((this.#retryAt.get(id) ?? 0) > nowMs) return null;
+    this.#retryAt.delete(id);
 
     try {
       const { runs, missedRuns, nextDueAt } = getDueOccurrences(schedule, at);
@@ -189,7 +201,7 @@ export class DueSchedules {
       if (!(error instanceof TriggerError)) throw error;
       // The schedule's due time stays in the state, so another leader can continue from there. So
       // can this manager, once it has newer time zone data.
-      this.#stuck.set(id, nowMs + RETRY_MS);
+      this.#retryAt.set(id, nowMs + RETRY_MS);
       this.#logger.log(
         'warn',
         'a schedule cannot run, because this manager cannot evaluate its trigger: update the time zone data of Node.js',

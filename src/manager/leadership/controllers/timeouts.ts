@@ -46,6 +46,9 @@ export function timeoutController({ host }: ControllerContext): Controller {
     }
   };
 
+  const retryAfterMargin = (taskId: TaskId, epoch: Epoch): void =>
+    timeouts.add(taskId, epoch, AT_ONCE_MS, NO_TIME_TO_STOP, host.clock.nowMs(), host.state);
+
   for (const node of host.state.nodes.values()) {
     for (const task of node.assigned.values()) track(task, startedAt);
   }
@@ -55,15 +58,10 @@ export function timeoutController({ host }: ControllerContext): Controller {
     onEvent(event, nowMs) {
       if (event.type === 'stop') track(host.state.tasks.get(event.taskId), nowMs);
       else if (event.type === 'appended') timeouts.onAppended(host.state.tasks.get(event.taskId));
-      else if (event.type === 'started')
-        timeouts.add(
-          event.taskId,
-          event.epoch,
-          event.timeout,
-          event.stopTimeout,
-          nowMs,
-          host.state,
-        );
+      else if (event.type === 'started') {
+        const { taskId, epoch, timeout, stopTimeout } = event;
+        timeouts.add(taskId, epoch, timeout, stopTimeout, nowMs, host.state);
+      }
     },
     idleMs: (_, now) => timeouts.nextAt - now.monotonic,
     onStall: (ms) => timeouts.onStall(ms),
@@ -73,17 +71,8 @@ export function timeoutController({ host }: ControllerContext): Controller {
       yield {
         commands: due.map((attempt) => ({ type: 'timeoutAttempt', ...attempt })),
         settled(outcomes) {
-          if (outcomes !== null) return;
-          // The proposal has failed, so it is repeated after MARGIN_MS.
-          for (const { taskId, epoch } of due)
-            timeouts.add(
-              taskId,
-              epoch,
-              AT_ONCE_MS,
-              NO_TIME_TO_STOP,
-              host.clock.nowMs(),
-              host.state,
-            );
+          const hasFailed = outcomes === null;
+          if (hasFailed) for (const { taskId, epoch } of due) retryAfterMargin(taskId, epoch);
         },
       };
     },
@@ -153,19 +142,19 @@ export class AttemptTimeouts {
 
   /** Postpones all deadlines after a leader stall, because timely reports may still be unread. */
   onStall(ms: number): void {
-    for (const due of this.#heap.items) due.at += ms;
+    for (const entry of this.#heap.items) entry.at += ms;
   }
 
   /** Removes and returns at most `max` attempts that are still running after their deadline. */
   due(nowMs: MonotonicTime, max: number, state: ClusterState): { taskId: TaskId; epoch: Epoch }[] {
     const found: { taskId: TaskId; epoch: Epoch }[] = [];
     while (found.length < max) {
-      const due = this.#heap.first;
-      if (due === undefined || due.at > nowMs) break;
+      const entry = this.#heap.first;
+      if (entry === undefined || entry.at > nowMs) break;
       this.#heap.remove();
-      if (!needsDeadline(due, state)) continue;
+      if (!needsDeadline(entry, state)) continue;
 
-      const { taskId, epoch } = due;
+      const { taskId, epoch } = entry;
       const task = state.tasks.get(taskId) as Task;
       const { timeout, stopTimeout } = task.options;
       const getsMoreTime = this.#takeExtension(task, state);
@@ -185,7 +174,7 @@ export class AttemptTimeouts {
   #sweep(state: ClusterState): void {
     const { items } = this.#heap;
     this.#heap = new Heap(soonerFirst);
-    for (const due of items) if (needsDeadline(due, state)) this.#heap.push(due);
+    for (const entry of items) if (needsDeadline(entry, state)) this.#heap.push(entry);
     this.#sweepThreshold = Math.max(MIN_SWEEP_SIZE, this.size * 2);
   }
 }
@@ -197,11 +186,11 @@ const mayAwaitRetry = ({ id }: Task, { histories, nowMs }: ClusterState): boolea
     .some(({ isPaced, until }) => isPaced && until <= nowMs + MAX_WAIT_IN_SLOT_MS);
 
 /** Whether the entry's attempt is still on its node, and has not been marked as stuck. */
-function needsDeadline(due: TimeoutEntry, state: ClusterState): boolean {
-  const task = state.tasks.get(due.taskId);
+function needsDeadline(entry: TimeoutEntry, state: ClusterState): boolean {
+  const task = state.tasks.get(entry.taskId);
   return (
     task !== undefined &&
-    task.status.epoch === due.epoch &&
+    task.status.epoch === entry.epoch &&
     task.status.state !== 'pending' &&
     task.status.stuckAt === 0
   );

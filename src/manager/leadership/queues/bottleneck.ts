@@ -49,7 +49,19 @@ export function findBottleneck(
   if (blockingLimit === 'concurrency')
     return { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` };
 
-  // Otherwise the reason with the most waiting tasks decides.
+  const opensAt = rateOpensAt(queue.bucket, rateLimit);
+  return findCommonestReason(pendingReasons, settings, {
+    isClosed: blockingLimit === 'rateLimit',
+    wasClosedLately: opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS,
+  });
+}
+
+/** The reason for which the most tasks are waiting. `rate` describes the queue's rate limit. */
+function findCommonestReason(
+  pendingReasons: QueueView['pendingReasons'],
+  settings: QueueView['settings'],
+  rate: { readonly isClosed: boolean; readonly wasClosedLately: boolean },
+): Bottleneck {
   const { limit: heldByLimit, nodeSlowed, noSuchNode } = pendingReasons;
   const lackingRoom = pendingReasons.capacity + nodeSlowed;
   if (noSuchNode > Math.max(heldByLimit, lackingRoom))
@@ -57,11 +69,9 @@ export function findBottleneck(
 
   // A busy queue's rate limit opens and closes all the time. While it is briefly open, the tasks
   // are counted as lacking room, although the limit is what holds them back.
-  const opensAt = rateOpensAt(queue.bucket, rateLimit);
-  const wasRateClosedLately = opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS;
-  const isThrottled = wasRateClosedLately && lackingRoom >= heldByLimit;
-  if (blockingLimit === 'rateLimit' || isThrottled)
-    return { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
+  const isThrottled = rate.wasClosedLately && lackingRoom >= heldByLimit;
+  if (rate.isClosed || isThrottled)
+    return { code: 'rateLimit', detail: `rate limit: ${formatRate(settings.rateLimit)}` };
 
   if (lackingRoom > heldByLimit && nodeSlowed >= pendingReasons.capacity)
     return {

@@ -81,6 +81,9 @@ export function findStalls(
 const pickOlder = (a: TaskEntry, b: TaskEntry): TaskEntry =>
   a.status.epoch < b.status.epoch ? a : b;
 
+/** The hung jobs that keep a task off a node, or `mayFit` if the node has room or may get room. */
+type NodeBlockers = TaskEntry[] | 'mayFit';
+
 /**
  * Each method named `list…` returns the blockers of a waiting task if all of those blockers are
  * hung. Otherwise it returns an empty list.
@@ -149,7 +152,7 @@ class BlockerSearch {
       if (!canEverRun(this.#state, node, waiting)) continue;
 
       const onNode = this.#findOnNode(node, waiting);
-      if (onNode === null) return [];
+      if (onNode === 'mayFit') return [];
       for (const task of onNode) blockers.push(task);
     }
     return blockers;
@@ -157,10 +160,9 @@ class BlockerSearch {
 
   /**
    * Looks for a resource, such as slots or GPUs, that the node lacks and that only hung jobs use,
-   * and returns those jobs. Returns null if the node has room, or may get room. If only services
-   * use the lacking resource, the list is empty.
+   * and returns those jobs. If only services use the lacking resource, the list is empty.
    */
-  #findOnNode(node: NodeEntry, waiting: SchedulingClass): TaskEntry[] | null {
+  #findOnNode(node: NodeEntry, waiting: SchedulingClass): NodeBlockers {
     for (const [key, amount] of this.#getAmounts(waiting)) {
       // `getKeptFrom` is the room that the node keeps free for services.
       const free =
@@ -170,20 +172,20 @@ class BlockerSearch {
       const users = this.#findIfAllHung(node, (job) =>
         this.#getAmounts(job.schedulingClass).has(key),
       );
-      if (users !== null) return users;
+      if (users !== 'mayFit') return users;
     }
 
     // A worker can also limit how many tasks of one handler it runs at a time.
-    if (waiting.run.type !== 'handler' || !isHandlerBusy(node, waiting, node)) return null;
+    if (waiting.run.type !== 'handler' || !isHandlerBusy(node, waiting, node)) return 'mayFit';
     const { name } = waiting.run;
     return this.#findIfAllHung(node, ({ run }) => run.type === 'handler' && run.name === name);
   }
 
-  #findIfAllHung(node: NodeEntry, isInTheWay: (job: TaskEntry) => boolean): TaskEntry[] | null {
+  #findIfAllHung(node: NodeEntry, isInTheWay: (job: TaskEntry) => boolean): NodeBlockers {
     const jobs: TaskEntry[] = [];
     for (const task of node.assigned.values()) {
       if (!usesRoom(task) || !isInTheWay(task)) continue;
-      if (!this.#hung.has(task)) return null;
+      if (!this.#hung.has(task)) return 'mayFit';
       jobs.push(task);
     }
     return jobs;

@@ -73,12 +73,19 @@ export async function waitForRollout(
     if (clock.nowMs() >= deadlineAt) throw toTimeoutError(service);
 
     await sleep(clock, POLL_MS);
-    const lastSeen = service;
-    service = await getService().catch((error: unknown) => {
-      if (error instanceof QuorateError && TRANSIENT_CODES.includes(error.code)) return lastSeen;
-      throw error;
-    });
+    service = await refresh(getService, service);
   }
+}
+
+/** Reads the service again. Returns `lastSeen` while the cluster cannot respond. */
+function refresh(
+  getService: () => Promise<ServiceView>,
+  lastSeen: ServiceView,
+): Promise<ServiceView> {
+  return getService().catch((error: unknown) => {
+    if (error instanceof QuorateError && TRANSIENT_CODES.includes(error.code)) return lastSeen;
+    throw error;
+  });
 }
 
 type RolloutFailure = NonNullable<ServiceView['rollout']['failure']>;
@@ -115,7 +122,8 @@ function isStuck({ blocked, instances, version }: ServiceView): boolean {
 function describeOutcome(service: ServiceView, failure: RolloutFailure): string {
   const { state } = service.rollout;
   if (state === 'rolledBack') return `it was rolled back to version ${service.version}`;
-  if (state !== 'failed') return `it is being rolled back to version ${service.version}`;
+  const hasRollback = state !== 'failed';
+  if (hasRollback) return `it is being rolled back to version ${service.version}`;
 
   if (hasFailedBeforeInstances(service, failure))
     return 'you can retry the rollout by applying the service again';

@@ -131,8 +131,7 @@ export class BatchSender {
 
     const backoff = results.every(isTransient) ? this.#getNextBackoff(request) : undefined;
     const leftMs = startedAt + request.timeoutMs - this.#clock.nowMs() - (backoff?.pauseMs ?? 0);
-    const hasTime = leftMs > 0;
-    const unsettled = settleFinal(batch, results, ambiguous, hasTime);
+    const unsettled = settleFinal(batch, results, { ambiguous, hasTimeToRetry: leftMs > 0 });
     if (unsettled.length === 0) return [];
 
     let { ambiguousSince } = request;
@@ -221,15 +220,17 @@ const isTransient = ({ error }: SubmitResult): boolean =>
 function settleFinal(
   batch: readonly Submission[],
   results: readonly SubmitResult[],
-  ambiguous: boolean,
-  hasTime: boolean,
+  { ambiguous, hasTimeToRetry }: { readonly ambiguous: boolean; readonly hasTimeToRetry: boolean },
 ): Submission[] {
   const unsettled: Submission[] = [];
   batch.forEach((submission, index) => {
     const result = results[index] as SubmitResult;
-    if (!hasTime || !isTransient(result)) submission.settle(resolveAmbiguity(result, ambiguous));
-    else if (ambiguous || isOutcomeUnknown(result)) unsettled.push(asAmbiguous(submission));
-    else unsettled.push(submission);
+    if (hasTimeToRetry && isTransient(result)) {
+      const mayBeCommitted = ambiguous || isOutcomeUnknown(result);
+      unsettled.push(mayBeCommitted ? asAmbiguous(submission) : submission);
+    } else {
+      submission.settle(ambiguous ? resolveAmbiguity(result) : result);
+    }
   });
   return unsettled;
 }
@@ -237,7 +238,7 @@ function settleFinal(
 /** Marks a task as ambiguous. If sending it again fails, its caller gets `outcomeUnknown`. */
 const asAmbiguous = (submission: Submission): Submission => ({
   ...submission,
-  settle: (result) => submission.settle(resolveAmbiguity(result, true)),
+  settle: (result) => submission.settle(resolveAmbiguity(result)),
   fail: (error) =>
     submission.fail(
       new QuorateError(
@@ -252,8 +253,8 @@ const asAmbiguous = (submission: Submission): Submission => ({
  * `taskFinished` is then a success, because the task has finished since that attempt. An error such
  * as `overloaded` would promise that nothing has happened, so it becomes `outcomeUnknown`.
  */
-function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResult {
-  if (!ambiguous || result.error === null || isOutcomeUnknown(result)) return result;
+function resolveAmbiguity(result: SubmitResult): SubmitResult {
+  if (result.error === null || isOutcomeUnknown(result)) return result;
 
   const { code, detail } = result.error;
   if (code === 'taskFinished') return { ...result, existing: true, error: null };

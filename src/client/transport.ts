@@ -180,15 +180,15 @@ export class HttpTransport implements Transport {
   }
 
   /**
-   * Resolves with the first of: the response, an error, the timeout, an abort. `stream` takes over
-   * a successful response; if it is null, the body is parsed as JSON.
+   * Resolves with the first of: the response, an error, the timeout, an abort. `openStream` takes
+   * over a successful response; if it is null, the body is parsed as JSON.
    */
   #request<Name extends RouteName, Result>(
     address: string,
     name: Name,
     input: RequestInput<Name>,
     options: RequestOptions,
-    stream: ((response: IncomingMessage) => Result) | null,
+    openStream: ((response: IncomingMessage) => Result) | null,
   ): Promise<Result | Failure> {
     const outgoing = encodeRequest(name, input);
     if (outgoing.kind === 'rejected') return Promise.resolve(outgoing);
@@ -199,13 +199,13 @@ export class HttpTransport implements Transport {
     try {
       pool = this.#getOrCreatePool(
         address,
-        stream !== null ? 'stream' : getPoolKind(name, input.query),
+        openStream !== null ? 'stream' : getPoolKind(name, input.query),
       );
     } catch (error) {
       return Promise.resolve(toUnreachable(false, error, address));
     }
 
-    return this.#exchange(address, pool, outgoing, options, stream);
+    return this.#exchange(address, pool, outgoing, options, openStream);
   }
 
   /** Waits for a connection of the pool, sends the request, and receives the response. */
@@ -214,7 +214,7 @@ export class HttpTransport implements Transport {
     pool: ConnectionPool,
     outgoing: EncodedRequest,
     options: RequestOptions,
-    stream: ((response: IncomingMessage) => Result) | null,
+    openStream: ((response: IncomingMessage) => Result) | null,
   ): Promise<Result | Failure> {
     const { clock, onDate } = this.#options;
     const { signal, timeoutMs } = options;
@@ -234,7 +234,7 @@ export class HttpTransport implements Transport {
         cleanUp();
         pool.cancel(start);
 
-        const mayReuseConnection = cause === 'timeout' && stream === null;
+        const mayReuseConnection = cause === 'timeout' && openStream === null;
         if (mayReuseConnection && request !== null) pool.giveUp(request);
         else request?.destroy();
       };
@@ -246,9 +246,9 @@ export class HttpTransport implements Transport {
         onDate?.(response.headers.date);
         response.on('error', fail).on('close', cleanUp);
 
-        if (stream !== null && isSuccess) {
+        if (openStream !== null && isSuccess) {
           timer.cancel();
-          resolve(stream(response));
+          resolve(openStream(response));
         } else {
           this.#readBody(address, outgoing, response, resolve as (result: unknown) => void);
         }

@@ -168,7 +168,7 @@ export class WaitSet<Result = TaskView> {
   /** Never rejects. */
   async #send(kind: RequestKind): Promise<void> {
     const remote = this.#remote;
-    const firstLaterKey = this.#nextKey;
+    const nextKeyAtSend = this.#nextKey;
     const query = kind === 'poll' ? { wait: POLL_MS } : {};
     const willBeCopied =
       kind === 'poll' && remote.id !== null && this.#context.managers.mayBeBalanced;
@@ -194,12 +194,7 @@ export class WaitSet<Result = TaskView> {
       }
     } catch (error) {
       if (remote !== this.#remote) return;
-      // Reject only the waits that began before this request. Later waits have not used up their
-      // time.
-      for (const [key, wait] of this.#waits) {
-        if (key < firstLaterKey) wait.reject(error);
-      }
-      this.#replaceRemote();
+      this.#onFailed(error, nextKeyAtSend);
     }
 
     remote.open.delete(kind);
@@ -214,6 +209,14 @@ export class WaitSet<Result = TaskView> {
     else if (error === undefined) wait.resolve(stream ?? task);
     else if (error.code === 'overloaded') wait.resolve('refused');
     else wait.reject(fromProblem({ ...error, code: toErrorCode(error) }));
+  }
+
+  /** Rejects the waits that began before the failed request. Later waits still have time left. */
+  #onFailed(error: unknown, nextKeyAtSend: number): void {
+    for (const [key, wait] of this.#waits) {
+      if (key < nextKeyAtSend) wait.reject(error);
+    }
+    this.#replaceRemote();
   }
 
   #onRejected(problem: Problem): void {

@@ -146,7 +146,8 @@ export class TaskWaiter {
     const isShared = isWorthSharing && typeof poll.id === 'string' && isId(poll.id);
 
     try {
-      const outcome = isShared ? await this.#pollShared(poll) : 'refused';
+      if (!isShared) return await this.#pollAlone(poll);
+      const outcome = await this.#pollShared(poll);
       return outcome === 'refused' ? await this.#pollAlone(poll) : outcome;
     } catch (error) {
       if (!(error instanceof QuorateError) || error === poll.signal?.reason) throw error;

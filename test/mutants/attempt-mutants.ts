@@ -29,8 +29,8 @@ export const ATTEMPTS: readonly Mutant[] = [
     'slowed-without-end',
     'a node stays slowed although no peer does the work',
     'src/cluster/commands/health.ts',
-    'nowMs + REVIEW_MS : 0',
-    'nowMs + REVIEW_MS : nowMs + REVIEW_MS',
+    'nowMs + REVIEW_MS : NOT_SLOWED',
+    'nowMs + REVIEW_MS : state.nowMs + REVIEW_MS',
     unit('a good task behind bad inputs starts within a minute'),
   ),
   mutant(

@@ -258,8 +258,8 @@ const cluster: readonly Mutant[] = [
     'backoff-from-the-second-attempt',
     'the first retry does not wait',
     'src/cluster/commands/next-attempt.ts',
-    'Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay))',
-    'attempt === 1 ? 0 : Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay))',
+    'Math.min(delay * 2 ** (failures - 1), Math.max(delay, maxDelay))',
+    'failures === 1 ? 0 : Math.min(delay * 2 ** (failures - 1), Math.max(delay, maxDelay))',
     unit('the backoff after attempt n is min(backoff x 2^(n-1)'),
   ),
   mutant(

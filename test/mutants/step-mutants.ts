@@ -45,7 +45,7 @@ export const STEPS: readonly Mutant[] = [
     'parent-not-resumed',
     'a parent stays suspended after its children have succeeded',
     `${HISTORY}/waits.ts`,
-    '    endWait(context, task, wait, {});\n',
+    '    endWait(context, task, wait, SUCCEEDED);\n',
     '',
     REFERENCE,
   ),

@@ -179,7 +179,7 @@ export class EventReader {
 
   #readVarint(): number {
     const found = readVarint(this.#bytes, this.#offset);
-    this.#offset = found.end;
+    this.#offset = found.nextOffset;
     return found.value;
   }
 }
@@ -200,8 +200,9 @@ export interface EventPackHeader {
 export function readEventPackHeader(bytes: Uint8Array): EventPackHeader {
   const { end, offset } = readPreamble(bytes);
   if (bytes[offset] !== POSITION) throw damaged(bytes);
-  const first = readVarint(bytes, offset + 1);
-  return { end, revision: first.value, at: readVarint(bytes, first.end).value };
+  const firstRevision = readVarint(bytes, offset + 1);
+  const firstTime = readVarint(bytes, firstRevision.nextOffset);
+  return { end, revision: firstRevision.value, at: firstTime.value };
 }
 
 /** Reads the version and the previous pack's end. `offset` is that of the first operation. */
@@ -212,22 +213,23 @@ function readPreamble(bytes: Uint8Array): { end: EventPosition; offset: number }
       `A pack of events has version ${bytes[0]}, this build reads version ${EVENTS_VERSION}: run the build that wrote it`,
     );
 
-  const before = readVarint(bytes, 1);
-  const index = readVarint(bytes, before.end);
-  return { end: { revision: before.value, index: index.value }, offset: index.end };
+  const endRevision = readVarint(bytes, 1);
+  const endIndex = readVarint(bytes, endRevision.nextOffset);
+  const end = { revision: endRevision.value, index: endIndex.value };
+  return { end, offset: endIndex.nextOffset };
 }
 
 /** Reads a LEB128 number: seven bits a byte, lowest first. The top bit says that more follow. */
 function readVarint(
   bytes: Uint8Array,
   from: number,
-): { readonly value: number; readonly end: number } {
+): { readonly value: number; readonly nextOffset: number } {
   let value = 0;
   let scale = 1;
   for (let offset = from; offset < bytes.length; offset++) {
     const byte = bytes[offset] as number;
     value += (byte & 0x7f) * scale;
-    if (byte < 0x80) return { value, end: offset + 1 };
+    if (byte < 0x80) return { value, nextOffset: offset + 1 };
     scale *= 0x80;
   }
   throw damaged(bytes);

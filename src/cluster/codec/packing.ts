@@ -44,7 +44,7 @@ export const TAB = 9;
 /** Reads the texts after the JSON of a batch or record, each between two tabs. */
 export class TabbedTexts {
   /** The offset at which the JSON ends and the texts begin. */
-  readonly from: number;
+  readonly jsonEnd: number;
   readonly #bytes: Buffer;
   /** The offset of the tab before the next text. */
   #offset: number;
@@ -52,8 +52,8 @@ export class TabbedTexts {
   constructor(bytes: Uint8Array) {
     this.#bytes = asBuffer(bytes);
     const tab = this.#bytes.indexOf(TAB, 1);
-    this.from = tab < 0 ? bytes.length : tab;
-    this.#offset = this.from;
+    this.jsonEnd = tab < 0 ? bytes.length : tab;
+    this.#offset = this.jsonEnd;
   }
 
   get hasMore(): boolean {
@@ -190,12 +190,10 @@ const NO_ENV = 0;
 function unpackRun(packed: PackedRun): StoredRun {
   if (packed.length === 0) return WORKFLOW_RUN;
   if (typeof packed[0] === 'string') return { type: 'handler', name: packed[0] };
-  if (packed[0] === CONTAINER_TAG)
-    return {
-      type: 'container',
-      image: packed[1] as string,
-      ...(packed[2] === 0 ? null : (packed[2] as object)),
-    };
+  if (packed[0] === CONTAINER_TAG) {
+    const [, image, options] = packed as PackedContainer;
+    return { type: 'container', image, ...(options === 0 ? null : (options as object)) };
+  }
 
   const [argv, env, cwd, options] = packed as PackedProgram;
   return {

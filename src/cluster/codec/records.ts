@@ -191,7 +191,7 @@ type PackedHeader = [
 ];
 
 export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
-  const [first, ids, letters, since, offsets, hashes, queues, heldUntil, kinds, members] =
+  const [first, ids, letters, since, times, hashes, queues, heldUntil, kinds, members] =
     parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of finished tasks') as PackedHeader;
   for (let offset = 1; offset < queues.length; offset++) {
     if (queues[offset] === 0) queues[offset] = queues[offset - 1] as string;
@@ -203,7 +203,7 @@ export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
     states: ids.map((_, offset) => SLOT_STATES[letters.charAt(offset)] as SlotState),
     kinds: kinds === 0 ? ids.map(() => 'job') : kinds,
     queues: queues as string[],
-    finishedAt: offsets.map((timeMs) => timeMs + since),
+    finishedAt: times.map((timeMs) => timeMs + since),
     heldUntil: heldUntil === 0 ? ids.map(() => 0) : heldUntil,
     members,
     hashes,

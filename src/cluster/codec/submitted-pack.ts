@@ -107,4 +107,4 @@ export function idsInUntouchedPack(value: Uint8Array, version: number): TaskId[]
 }
 
 const parseSeries = (value: Uint8Array, texts: TabbedTexts, version: number): readonly Series[] =>
-  parseVersioned(value.subarray(0, texts.from), version, 'pack of tasks') as readonly Series[];
+  parseVersioned(value.subarray(0, texts.jsonEnd), version, 'pack of tasks') as readonly Series[];

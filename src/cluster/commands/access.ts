@@ -10,11 +10,11 @@ import {
 import type { CommandOf, Outcome } from '../../model/command.js';
 import { toWallTime } from '../../model/dates.js';
 import type { WallTime } from '../../model/time.js';
-import type { ApplyContext } from '../state/state.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
 import { releaseName, revocableTokens } from './node-owners.js';
 
-/** Adds a token, unless it exists already. Also deletes expired tokens that no schedule uses. */
-export function putToken({ state, index }: ApplyContext, token: Token): Outcome {
+/** Deletes the expired tokens that no schedule uses. Returns the ids of all expired tokens. */
+function pruneExpiredTokens(state: ClusterState): Set<string> {
   const { tokens } = state.access;
   const date = toWallTime(state.clockSegments, state.nowMs);
 
@@ -26,6 +26,13 @@ export function putToken({ state, index }: ApplyContext, token: Token): Outcome 
     Array.from(state.schedules.values(), ({ task }) => task.options.tokenId),
   );
   for (const id of expired) if (!usedBySchedules.has(id)) tokens.delete(id);
+  return expired;
+}
+
+/** Adds a token, unless it exists already. The name of an expired token may be used again. */
+export function putToken({ state, index }: ApplyContext, token: Token): Outcome {
+  const { tokens } = state.access;
+  const expired = pruneExpiredTokens(state);
   // Marked before the checks, because expired tokens stay deleted even if the new one is rejected.
   state.dirty.access = true;
 

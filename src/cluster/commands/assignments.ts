@@ -92,7 +92,30 @@ function assignOne(
   recordStart(context, task, node);
   const waitedMs = state.nowMs - Math.max(waitsSinceMs(task), state.graph.getReadyAt(task));
   dequeue(state.queues, task);
+  openAttempt(context, task, node, isPrefetched);
+  occupyNode(context, task, node);
 
+  context.events.push({
+    type: 'assigned',
+    kind: task.options.kind,
+    nodeId: node.id,
+    taskId: task.id,
+    epoch: state.epoch,
+    queue: task.schedulingClass.queue,
+    waitedMs,
+  });
+  if (isPrefetched) context.events.push({ type: 'prefetched' });
+  return state.epoch;
+}
+
+/** Gives the task a new attempt, under the cluster's next epoch. */
+function openAttempt(
+  context: ApplyContext,
+  task: TaskEntry,
+  node: NodeEntry,
+  isPrefetched: boolean,
+): void {
+  const { state } = context;
   state.epoch = epoch(state.epoch + 1);
   const { attempts } = task.status;
   const attempt: Attempt = {
@@ -116,7 +139,11 @@ function assignOne(
   });
   // A task with stored steps continues its earlier work, and so goes before new tasks.
   if (hasHistory(task)) markInProgress(context, task);
+}
 
+/** Counts the task towards its node's capacity, and the limits of its queue and group. */
+function occupyNode(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  const { state } = context;
   // PERF: a new Map lets old tasks be collected sooner (see state/transient-map.ts).
   if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.id, task);
@@ -132,16 +159,4 @@ function assignOne(
     state.queues.observer?.exclusionsChanged();
     context.placeable = true;
   }
-
-  context.events.push({
-    type: 'assigned',
-    kind: task.options.kind,
-    nodeId: node.id,
-    taskId: task.id,
-    epoch: state.epoch,
-    queue: task.schedulingClass.queue,
-    waitedMs,
-  });
-  if (isPrefetched) context.events.push({ type: 'prefetched' });
-  return state.epoch;
 }

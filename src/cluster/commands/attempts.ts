@@ -31,6 +31,10 @@ import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { checkSpace, mayOverdraw } from '../state/usage.js';
 import { countAttempt } from './tries.js';
 
+const hasSpaceFor = (state: ClusterState, bytes: number): boolean =>
+  checkSpace(state, bytes) === null;
+const isStateFull = (state: ClusterState): boolean => !hasSpaceFor(state, 1);
+
 export function lastAttempt(task: TaskEntry): Attempt {
   const attempt = task.status.attempts[task.status.attempts.length - 1];
   invariant(
@@ -125,8 +129,7 @@ export function markStuck(
   output: AttemptResult | null,
 ): void {
   const { state } = context;
-  // The output is dropped if the state is full, that is, if not even one more byte fits.
-  const keepsOutput = output !== null && checkSpace(state, 1) === null;
+  const keepsOutput = output !== null && !isStateFull(state);
   const kept = keepsOutput ? output : task.status.result;
   requestStop(context, task, { stuckAt: task.status.stuckAt || state.nowMs, result: kept });
 }
@@ -139,24 +142,12 @@ export function closeAttempt(
   reason: string | null,
   reported: AttemptResult | null,
 ): Attempt {
-  const open = lastAttempt(task);
-  const endsLate = endsUndoAfterDeadline(task, outcome);
-  const isTooLate = endsLate || (task.status.deadlineMissed && outcome === 'succeeded');
   const isExcused = outcome === 'lost' && task.status.prefetch === 'waiting';
-  if (outcome === 'released' && reason === HANDED_BACK) context.events.push({ type: 'handedBack' });
-
-  // If the cluster has stopped the attempt, its reason says more than the error that followed.
-  const undoReason = endsLate || outcome === 'cancelled' ? task.status.undoReason : null;
   const givenReason = isExcused
     ? `${reason}. The task was prefetched, so this loss does not count`
     : reason;
-  const attempt: Attempt = {
-    ...open,
-    finishedAt: context.state.nowMs,
-    outcome: isTooLate ? 'timedOut' : outcome,
-    reason: open.reason ?? undoReason ?? givenReason,
-    errors: open.reason === null && reported !== null ? reported.errors : open.errors,
-  };
+  const attempt = toClosedAttempt(task, outcome, givenReason, reported, context.state.nowMs);
+  if (outcome === 'released' && reason === HANDED_BACK) context.events.push({ type: 'handedBack' });
 
   // If the worker has survived the attempt, the task leaves quarantine.
   const hasSurvived = outcome !== 'lost' && outcome !== 'released' && outcome !== 'rejected';
@@ -186,6 +177,28 @@ export function closeAttempt(
   return attempt;
 }
 
+/** If the cluster has stopped the attempt, its reason says more than the error that followed. */
+function toClosedAttempt(
+  task: TaskEntry,
+  outcome: AttemptOutcome,
+  givenReason: string | null,
+  reported: AttemptResult | null,
+  finishedAt: number,
+): Attempt {
+  const open = lastAttempt(task);
+  const endsUndo = endsUndoAfterDeadline(task, outcome);
+  const isTooLate = endsUndo || (task.status.deadlineMissed && outcome === 'succeeded');
+  const undoReason = endsUndo || outcome === 'cancelled' ? task.status.undoReason : null;
+
+  return {
+    ...open,
+    finishedAt,
+    outcome: isTooLate ? 'timedOut' : outcome,
+    reason: open.reason ?? undoReason ?? givenReason,
+    errors: open.reason === null && reported !== null ? reported.errors : open.errors,
+  };
+}
+
 /**
  * Whether the handler has now finished undoing its work after a missed deadline. That is the only
  * cause of an undo without a cancel.
@@ -213,8 +226,7 @@ export function keepLog(
   if (outcome === 'succeeded' || result?.output === '' || !mayOverdraw(state, 0, LOG_OVERDRAFT))
     return;
 
-  // `checkSpace` returns null if the bytes fit.
-  const hasText = result !== null && checkSpace(state, output.length) === null;
+  const hasText = result !== null && hasSpaceFor(state, output.length);
   const times = result?.outputTimes && { outputTimes: result.outputTimes };
   const tail = hasText ? { output, outputOffset, outputSegments, outputBase64, ...times } : null;
   const index = (state.attemptLogs.get(id).at(-1)?.index ?? -1) + 1;

@@ -59,7 +59,7 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
   for (const command of commands) {
     if (command.type === 'submit') inputs += tabbedInput(command.task);
   }
-  const records = listPayloads(commands).map(({ data }) => {
+  const payloads = listPayloads(commands).map(({ data }) => {
     if (data === undefined) throw new CodecError('unwritable', 'A payload lacks its data');
     return toBytes(data);
   });
@@ -68,9 +68,9 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
     BATCH_VERSION,
     jsonWithTexts([batch.at, commands.map(packCommand)], inputs),
   );
-  return records.length === 0
+  return payloads.length === 0
     ? text
-    : Buffer.concat([text, Uint8Array.of(END_OF_TEXT), ...records]);
+    : Buffer.concat([text, Uint8Array.of(END_OF_TEXT), ...payloads]);
 }
 
 /** Throws CodecError: unknownVersion, unknownCommand (a newer manager wrote it), damaged. */
@@ -78,7 +78,7 @@ export function decodeBatch(bytes: Uint8Array): CommandBatch {
   const end = asBuffer(bytes).indexOf(END_OF_TEXT, 1);
   const hasPayloads = end >= 0;
   const inputs = new TabbedTexts(hasPayloads ? bytes.subarray(0, end) : bytes);
-  const value = parseVersioned(bytes.subarray(0, inputs.from), BATCH_VERSION, 'batch');
+  const value = parseVersioned(bytes.subarray(0, inputs.jsonEnd), BATCH_VERSION, 'batch');
   if (!Array.isArray(value) || typeof value[0] !== 'number' || !Array.isArray(value[1])) {
     throw new CodecError(
       'damaged',
@@ -180,7 +180,7 @@ const WRITE_TAG = '+';
 
 /**
  * Packs an item as `[taskId, epoch, state, result, progress or hints, instance]`, without the
- * unused fields at the end. `unpackItem` tells the forms apart by their state and length.
+ * unused fields at the end. `unpackItem` tells the forms apart by which fields they have.
  */
 function packItem(item: ReportItem): unknown[] {
   const { taskId, epoch } = item;
@@ -215,15 +215,20 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
     };
 
   const state = stateFromLetter(packed[2]) as ReportItem['state'];
+  const result = packed[3];
   if (state !== 'running') {
-    const item = { taskId, epoch, state, result: unpackResult(packed[3]) };
-    return packed.length === 4 ? item : { ...item, ...(packed[4] as RetryHints) };
+    const hints = packed[4] as RetryHints | undefined;
+    const item = { taskId, epoch, state, result: unpackResult(result) };
+    return hints === undefined ? item : { ...item, ...hints };
   }
-  if (packed.length === 6)
-    return { taskId, epoch, state, progress: null, instance: packed[5] as InstanceStatus };
-  if (packed.length === 4)
-    return { taskId, epoch, state, progress: null, stuck: unpackResult(packed[3]) };
-  return { taskId, epoch, state, progress: (packed[4] ?? null) as Progress | null };
+
+  const progress = packed[4] as Progress | null | undefined;
+  const instance = packed[5] as InstanceStatus | undefined;
+  if (instance !== undefined) return { taskId, epoch, state, progress: null, instance };
+  if (progress !== undefined) return { taskId, epoch, state, progress };
+  if (result !== undefined)
+    return { taskId, epoch, state, progress: null, stuck: unpackResult(result) };
+  return { taskId, epoch, state, progress: null };
 }
 
 /** `prefetched` has the positions of the prefetched pairs. */

@@ -34,17 +34,27 @@ export function putVolume({ state }: ApplyContext, volume: Volume): void {
 
 /** Compares the volumes that a worker has declared in its registration with those of the state. */
 export function applyDeclaredVolumes(context: ApplyContext, node: NodeEntry): void {
-  const { volumes, nowMs } = context.state;
-  // Complete the creations and deletions that the worker has carried out. `node.volumes` is null if
-  // the worker cannot keep volumes, which proves nothing about its disk.
-  for (const volume of node.volumes === null ? [] : volumes.listOn(node.id)) {
-    const isThere = node.volumes?.some((declared) => isSameVolume(declared, volume));
+  confirmCreationsAndDeletions(context, node);
+  adoptUnknownVolumes(context, node);
+  for (const declared of node.volumes ?? []) raiseGeneration(context, node, declared);
+  context.state.volumes.updateNode(node);
+}
+
+function confirmCreationsAndDeletions(context: ApplyContext, node: NodeEntry): void {
+  // A worker that cannot keep volumes declares null, which proves nothing about its disk.
+  if (node.volumes === null) return;
+
+  const { volumes } = context.state;
+  for (const volume of volumes.listOn(node.id)) {
+    const isThere = node.volumes.some((declared) => isSameVolume(declared, volume));
     if (volume.state === 'creating' && isThere) putVolume(context, { ...volume, state: 'created' });
     if (volume.state === 'deleting' && !isThere) volumes.remove(volume);
   }
+}
 
-  // Adopt unknown volumes. This is how a restored cluster learns of the volumes that were created
-  // after its backup.
+/** This is how a restored cluster learns of the volumes that were created after its backup. */
+function adoptUnknownVolumes(context: ApplyContext, node: NodeEntry): void {
+  const { volumes, nowMs } = context.state;
   for (const { name, id } of node.volumes ?? []) {
     const isKnown = volumes.byName.has(name) || volumes.get({ name, id }) !== undefined;
     // A directory that belongs to another cluster is declared with FOREIGN_ID.
@@ -53,9 +63,6 @@ export function applyDeclaredVolumes(context: ApplyContext, node: NodeEntry): vo
     const found = { name, id, nodeId: node.id, isPinned: false, createdAt: nowMs };
     putVolume(context, { ...found, state: 'created' });
   }
-
-  for (const declared of node.volumes ?? []) raiseGeneration(context, node, declared);
-  volumes.updateNode(node);
 }
 
 /** Stores the generations that a worker has written to its volumes since it registered. */

@@ -65,14 +65,8 @@ export function informPeers(
   for (const { node, rate } of health.sample(work, task.status.epoch)) {
     if (node === peer || !isOfWork(node, rate, task)) continue;
 
-    // Update the moving averages of how often the peers fail, and of how often they start a task.
-    rate.peerSuccesses++;
-    const weight = 1 / Math.min(WINDOW_PEERS, rate.peerSuccesses);
     const ranMs = nowMs - assignedAt(task);
-    const running = peer.assigned.size;
-    const share = expectedShare(findRate(peer, work), running - 1, ranMs);
-    rate.peerShare += weight * (share - rate.peerShare);
-    rate.peerIntervalMs += weight * (ranMs / running - rate.peerIntervalMs);
+    addToPeerAverages(rate, peer, work, ranMs);
     // This counts the peers' successes since the failing node last started such a task.
     rate.passedOver++;
 
@@ -87,6 +81,16 @@ export function informPeers(
     }
     saveRate(context, node, rate);
   }
+}
+
+/** Adds a success to the moving averages of how often the peers fail, and how often they start. */
+function addToPeerAverages(rate: FailureRate, peer: NodeEntry, work: string, ranMs: number): void {
+  rate.peerSuccesses++;
+  const weight = 1 / Math.min(WINDOW_PEERS, rate.peerSuccesses);
+  const running = peer.assigned.size;
+  const share = expectedShare(findRate(peer, work), running - 1, ranMs);
+  rate.peerShare += weight * (share - rate.peerShare);
+  rate.peerIntervalMs += weight * (ranMs / running - rate.peerIntervalMs);
 }
 
 /**
@@ -107,7 +111,7 @@ export function hasComparison(state: ClusterState, task: TaskEntry, rate: Failur
  * a peer with few failures. If bad inputs were the cause, such attempts would have failed too.
  */
 export function doPeersProgress(state: ClusterState, rate: FailureRate): boolean {
-  const isEvidence = ({ status, schedulingClass }: TaskEntry): boolean => {
+  const isNewAttemptWithBacklog = ({ status, schedulingClass }: TaskEntry): boolean => {
     const { counts } = rate.work === MIXED_WORK ? state : schedulingClass.queueEntry;
     const hasBacklog = counts.pending > 0;
     return hasBacklog && status.epoch > rate.firstEpoch;
@@ -116,11 +120,14 @@ export function doPeersProgress(state: ClusterState, rate: FailureRate): boolean
   const hasPeerSucceeded = isProven(rate);
   if (hasPeerSucceeded) {
     const recentMs = rate.isDegraded ? DEGRADED_REVIEW_MS : REVIEW_MS;
-    return state.nowMs - rate.peerSucceededAt < recentMs || doPeersRun(state, rate, isEvidence);
+    return (
+      state.nowMs - rate.peerSucceededAt < recentMs ||
+      doPeersRun(state, rate, isNewAttemptWithBacklog)
+    );
   }
 
   const outlastsFailures = (task: TaskEntry, peer: NodeEntry): boolean =>
-    isEvidence(task) &&
+    isNewAttemptWithBacklog(task) &&
     assignedAt(task) <= rate.slowedAt &&
     failedShare(findRate(peer, rate.work)) < failedShare(rate) / MIN_PEER_ADVANTAGE;
   return doPeersRun(state, rate, outlastsFailures, MIN_PEER_ATTEMPTS);

@@ -11,7 +11,7 @@
  * 1. Outlier: The node fails clearly more often than its peers. It becomes the last choice for that
  *    work.
  * 2. Slowed: An outlier fails while a better node exists, and its peers have recently started or
- *    completed that work. The node now pauses between starts.
+ *    completed that work. The node now pauses between starts, which are then called *paced*.
  * 3. Degraded: The node still fails after its peers have completed newer tasks, and at least eight
  *    tasks in all, which rules out a general outage. If a task that was started between those
  *    pauses fails, the failure does not cost the task an attempt.
@@ -88,6 +88,10 @@ const MIN_LIKELIHOOD = 0.002;
 const OUTAGE_SHARE = 0.75;
 const MAX_RATES_PER_NODE = 128;
 const MAX_RECOVERIES_PER_NODE = 8;
+/** A value of `reviewAt`. A node is slowed for exactly as long as a review is scheduled. */
+const NOT_SLOWED = 0;
+/** A value of `pausedUntil`. */
+const NOT_PAUSED = 0;
 
 /** Called before a task is assigned. It changes no verdict, so the rest of a plan stays valid. */
 export function recordStart(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
@@ -166,20 +170,33 @@ export function recordFailure(context: ApplyContext, task: TaskEntry, node: Node
   const { state } = context;
   if (!isJob(task.options) || !hasOtherNode(state, task, node)) return false;
 
-  const before = findOutlier(node, task);
+  const outlierBefore = findOutlier(node, task);
   const wasPaced = isPaced(state, task, node);
-  for (const work of [describeWork(task), MIXED_WORK]) {
-    const rate = findRate(node, work) ?? addRate(context, task, node, work);
-    if (rate === null) break;
-    countFailure(context, task, node, rate);
-    // Work that is an outlier by itself is left out of the mixed rate. But if the mixed verdict
-    // covered this attempt, its failure must count there too, or the start would look like a
-    // success.
-    if (rate.isOutlier && before?.work !== MIXED_WORK) break;
-  }
+  countFailureInRates(context, task, node, outlierBefore);
 
-  if (findOutlier(node, task) !== before) rankAgain(context, node);
-  return wasPaced && isDegraded(before);
+  if (findOutlier(node, task) !== outlierBefore) rankAgain(context, node);
+  return wasPaced && isDegraded(outlierBefore);
+}
+
+/** Counts a failure in the rate of its own work, and usually in the mixed rate too. */
+function countFailureInRates(
+  context: ApplyContext,
+  task: TaskEntry,
+  node: NodeEntry,
+  outlierBefore: FailureRate | undefined,
+): void {
+  const work = describeWork(task);
+  const ownRate = findRate(node, work) ?? addRate(context, task, node, work);
+  if (ownRate === null) return;
+  countFailure(context, task, node, ownRate);
+
+  // Work that is an outlier by itself is left out of the mixed rate. But if the mixed verdict
+  // covered this attempt, its failure must count there too, or the start would look like a success.
+  const wasCoveredByMixed = outlierBefore?.work === MIXED_WORK;
+  if (ownRate.isOutlier && !wasCoveredByMixed) return;
+
+  const mixedRate = findRate(node, MIXED_WORK) ?? addRate(context, task, node, MIXED_WORK);
+  if (mixedRate !== null) countFailure(context, task, node, mixedRate);
 }
 
 /** Ends the pauses, makes the reviews and removes the rates that are due. */
@@ -189,24 +206,25 @@ export function advanceRates(context: ApplyContext, node: NodeEntry): void {
   for (const rate of node.failureRates) {
     if (rateDueAt(rate) > nowMs) continue;
 
-    const { pausedUntil } = rate;
-    // A `reviewAt` of 0 means that the node is not slowed, and a `pausedUntil` of 0 that it has no
-    // pause.
-    if (isSlowed(rate) && rate.reviewAt <= nowMs) {
-      const staysSlowed = doPeersProgress(state, rate) || isSlowedForMixed(state, node);
-      rate.reviewAt = staysSlowed ? nowMs + REVIEW_MS : 0;
-    }
-    if (!isSlowed(rate) || rate.pausedUntil <= nowMs) rate.pausedUntil = 0;
+    const pausedUntilBefore = rate.pausedUntil;
+    if (isSlowed(rate) && rate.reviewAt <= nowMs) reviewSlowing(context, node, rate);
+    if (!isSlowed(rate) || rate.pausedUntil <= nowMs) rate.pausedUntil = NOT_PAUSED;
     // The review and the pause are dealt with, so a rate that is still due has expired.
     if (rateDueAt(rate) <= nowMs) removeRates(context, node, [rate]);
 
     // PERF: a notification makes the scheduler look again at all tasks that this node has refused,
     // so notify only after a change. Being degradable counts as a change: a failure on such a node
     // costs no attempt, so tasks on their last attempt may now go there.
-    const isSame = isSlowed(rate) && rate.pausedUntil === pausedUntil && !isDegradable(rate);
-    if (isSame) state.dirty.nodes.set(node.id, node);
-    else notifyScheduler(context, node);
+    const mayTakeMoreTasks =
+      !isSlowed(rate) || rate.pausedUntil !== pausedUntilBefore || isDegradable(rate);
+    if (mayTakeMoreTasks) notifyScheduler(context, node);
+    else state.dirty.nodes.set(node.id, node);
   }
+}
+
+function reviewSlowing({ state }: ApplyContext, node: NodeEntry, rate: FailureRate): void {
+  const staysSlowed = doPeersProgress(state, rate) || isSlowedForMixed(state, node);
+  rate.reviewAt = staysSlowed ? state.nowMs + REVIEW_MS : NOT_SLOWED;
 }
 
 export function removeRates(

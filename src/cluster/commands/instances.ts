@@ -42,8 +42,9 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   const { health, message, host, ports, restarts = 0, imageDigest = null } = status;
   const hasRestarted = restarts > (last?.restarts ?? 0);
   // An instance that is stopping or restarting keeps `since`, which tells how long it was healthy.
-  const isUnchanged = !hasRestarted && [last?.health, 'stopping', 'restarting'].includes(health);
-  const since = last !== null && isUnchanged ? last.since : nowMs;
+  const isGoingDown = health === 'stopping' || health === 'restarting';
+  const keepsSince = !hasRestarted && (health === last?.health || isGoingDown);
+  const since = last !== null && keepsSince ? last.since : nowMs;
   const wasHealthy = health === 'healthy' || last?.wasHealthy === true;
 
   services.putInstance({
@@ -187,8 +188,7 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
   // The record is put back below, with `failedAt`, if its replacement must wait for a backoff.
   services.removeInstance(instance);
 
-  const attempt = task.status.attempts.at(-1);
-  const nodeId = attempt?.nodeId ?? null;
+  const nodeId = task.status.attempts.at(-1)?.nodeId ?? null;
   const before = services.byId.get(instance.serviceId) as Service;
   const isCurrent = instance.version === before.version;
   let service = hasNeverRun(task) ? before : withRun(before, instance, nodeId as NodeId);
@@ -207,9 +207,21 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
     return;
   }
 
+  onInstanceFailed(context, service, instance, task);
+}
+
+function onInstanceFailed(
+  context: ApplyContext,
+  before: Service,
+  instance: Instance,
+  task: Task,
+): void {
+  const { services, nowMs } = context.state;
+  const attempt = task.status.attempts.at(-1);
+  const nodeId = attempt?.nodeId ?? null;
   const reason = instance.failure ?? attempt?.reason ?? 'it ended with exit code 0';
   const failure = toFailure(instance, nodeId, nowMs, reason);
-  service = withFailure(service, failure);
+  const service = withFailure(before, failure);
   services.put(service);
 
   // A lost node says nothing about the version, so the instance is replaced without a backoff.
@@ -217,16 +229,27 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const restarts = wasStable(instance, nowMs) ? 0 : instance.restarts;
   services.putInstance({ ...instance, nodeId, restarts, failedAt: nowMs });
 
-  const { rollout, update, isRemoving } = service;
+  const { rollout, isRemoving } = service;
+  const isCurrent = instance.version === service.version;
   if (rollout.state !== 'progressing' || !isCurrent || isRemoving) return;
   // A global service's rollout ignores nodes that were broken before it, or have joined since.
-  if (isExempt(state, service, nodeId)) return;
+  if (isExempt(context.state, service, nodeId)) return;
 
-  service = { ...service, rollout: { ...rollout, failures: rollout.failures + 1 } };
   const output = (task.status.result?.output ?? '').slice(-MAX_OUTPUT_CHARS);
-  // `rollout` still has the count from before this failure.
-  if (rollout.failures < update.maxFailures) services.put(service);
-  else failRollout(context, service, { ...failure, output });
+  countRolloutFailure(context, service, failure, output);
+}
+
+/** Stores the service with one more failure of its rollout. Too many failures end the rollout. */
+function countRolloutFailure(
+  context: ApplyContext,
+  before: Service,
+  failure: InstanceFailure,
+  output: string,
+): void {
+  const failures = before.rollout.failures + 1;
+  const service = { ...before, rollout: { ...before.rollout, failures } };
+  if (failures > service.update.maxFailures) failRollout(context, service, { ...failure, output });
+  else context.state.services.put(service);
 }
 
 /**
@@ -262,7 +285,7 @@ export function onBeforeRolloutFinished(
 export function onPreflightFinished(context: ApplyContext, { id, options, status }: Task): void {
   const { services, nowMs } = context.state;
   let service = services.byId.get(options.serviceId as string) as Service;
-  const { preflights = [], rollout, update } = service;
+  const { preflights = [], rollout } = service;
   const own = preflights.find(({ taskId }) => taskId === id) as Preflight;
   const others = preflights.filter((preflight) => preflight !== own);
 
@@ -289,13 +312,10 @@ export function onPreflightFinished(context: ApplyContext, { id, options, status
 
   const reason = `${status.result?.error ?? attempt?.reason}`;
   const failure = toFailure({ ...own, id }, own.nodeId, nowMs, reason);
-  const countsForRollout = rollout.state === 'progressing';
   service = {
     ...withFailure(service, failure),
-    rollout: { ...rollout, failures: rollout.failures + Number(countsForRollout) },
     preflights: [...others, { ...own, state: 'failed', finishedAt: nowMs }],
   };
-  if (countsForRollout && rollout.failures >= update.maxFailures)
-    failRollout(context, service, { ...failure, output: '' });
+  if (rollout.state === 'progressing') countRolloutFailure(context, service, failure, '');
   else services.put(service);
 }

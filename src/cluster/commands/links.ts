@@ -79,16 +79,8 @@ export function planLinkedTasks(
     members.push(spec);
   }
 
-  // The members become tasks of their own, so the stored workflow keeps only their names.
-  if (links.workflow?.members !== undefined) {
-    const { members: _, ...workflow } = links.workflow;
-    const names = members.map((member) => member.id.slice(id.length + 1));
-    links.workflow = {
-      ...workflow,
-      names,
-      ...(members.some(toleratesFailure) && { rerunsSuccesses: true }),
-    };
-  }
+  if (links.workflow?.members !== undefined)
+    links.workflow = toStoredWorkflow(id, links.workflow, members);
 
   const specs = [withOptions(requested, { links }), ...members].map((spec) =>
     withElementDefaults(context, spec),
@@ -99,6 +91,17 @@ export function planLinkedTasks(
     checkElements(context, specs, checkTask) ??
     specs
   );
+}
+
+/** The members become tasks of their own, so the stored workflow keeps only their names. */
+function toStoredWorkflow(
+  id: TaskId,
+  requested: WorkflowSpec,
+  members: readonly FullSpec[],
+): WorkflowSpec {
+  const { members: _, ...workflow } = requested;
+  const names = members.map((member) => member.id.slice(id.length + 1));
+  return { ...workflow, names, ...(members.some(toleratesFailure) && { rerunsSuccesses: true }) };
 }
 
 /**

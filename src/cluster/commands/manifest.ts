@@ -34,6 +34,8 @@ type Upsert = CommandOf<'upsertQueue' | 'upsertService' | 'upsertSchedule'>;
 /** `checkPermission` of table.ts, which imports this file. */
 type Permit = (context: CheckContext, part: ManifestPart) => Rejection | null;
 
+const ANY_NODE = undefined;
+
 /** Stores all parts of a file, or none. */
 export function applyManifest(context: ApplyContext, command: Manifest, permit: Permit): Outcome {
   const { state, index } = context;
@@ -64,8 +66,7 @@ export function applyManifest(context: ApplyContext, command: Manifest, permit: 
     context,
     parts.flatMap((part) => (part.type === 'upsertService' ? part.settings.id : [])),
   );
-  // Without `singleNode` this passes undefined, which lets the services run on any node.
-  setApplicationNode(context, application, command.singleNode && nodeId);
+  setApplicationNode(context, application, command.singleNode ? nodeId : ANY_NODE);
   return { code: 'ok', revision: index };
 }
 
@@ -114,6 +115,7 @@ function checkChange(context: CheckContext, command: Manifest, part: Upsert): Ou
   if (part.type === 'upsertSchedule') return checkScheduleUpsert(context, part);
 
   const existing = context.state.services.byId.get(part.settings.id);
+  // Files without a name own nothing, so two of them could share a service's data by accident.
   const isGuarded = existing !== undefined && !existing.application && !command.replace;
   if (isGuarded && mayBeFromAnotherFile(existing, part)) {
     const file = existing.origin?.path ?? 'a file without a known path';

@@ -1,6 +1,7 @@
 /*
- * The unique keys of workflow members (unique-keys.ts explains holders and rivals). A member looks
- * at its key only when its dependencies are met.
+ * The unique keys of workflow members. A member looks at its key only when its dependencies are
+ * met. The *holder* is the task that has the key. The *rival* is the task with which the member
+ * conflicts: the holder, or a task that waits to follow the holder (unique-keys.ts).
  *
  * Suppose that two workflows both have a member that builds the same image, with `onConflict:
  * ignore`. The second member cannot simply be dropped, because other members depend on it. Instead
@@ -61,15 +62,19 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   if (rival !== null && refusal?.code === 'uniqueConflict') refuse(context, task, rival.taskId, '');
   else if (newerTaskId) replace(context, task, newerTaskId);
   else if (rival?.task != null) return waitForRival(context, task, rival);
-  else {
-    // The key is free, or a finished task has kept the key for its `ttl`.
-    const holder = rival && refusal && findEnded(context, rival.taskId);
-    const isShared =
-      holder != null && holder.submitted.revision === rival?.revision && canShare(task, holder);
-    if (isShared) changeLinks(context, task, { joined: holder.id });
-    else setKeyClaim(context, task, { isClaimed: true });
-  }
+  else if (rival !== null && refusal?.code === 'existing')
+    joinFinishedOrClaim(context, task, rival);
+  else setKeyClaim(context, task, { isClaimed: true });
   return 0;
+}
+
+/** The rival has finished, and keeps the key for its `ttl`. The task joins it if it can. */
+function joinFinishedOrClaim(context: ApplyContext, task: TaskEntry, rival: Rival): void {
+  const holder = findEnded(context, rival.taskId);
+  // Compare revisions, because a later task may have reused the rival's id.
+  const isStillStored = holder !== null && holder.submitted.revision === rival.revision;
+  if (isStillStored && canShare(task, holder)) changeLinks(context, task, { joined: holder.id });
+  else setKeyClaim(context, task, { isClaimed: true });
 }
 
 /** Joins or replaces an unfinished task. Returns the cost in work units. */
@@ -81,7 +86,8 @@ function waitForRival(context: ApplyContext, task: TaskEntry, rival: Rival): num
     task.options.kind === 'workflow' ||
     listOpenChildren(context.state, context.state.tasks.get(rival.holderId) as Task).length > 0;
   const isKept = onConflict === 'ignore' || (onConflict === 'coalesce' && hasMembers);
-  const awaited = findAwaited(context.state, isKept ? [rival.holderId, rival.taskId] : []);
+  const blockerIds = isKept ? [rival.holderId, rival.taskId] : [];
+  const awaited = findAwaited(context.state, blockerIds);
 
   // `awaited` has everything that the holder waits for, and is null if that is too much to search.
   const mayDeadlock = awaited === null || awaited.ends.has(task.id) || awaited.parents.has(task.id);

@@ -80,9 +80,9 @@ export function wasLostBefore(task: TaskEntry): boolean {
 }
 
 /** The delay in milliseconds before the next attempt. */
-function computeBackoff({ id, options, status }: TaskEntry, attempt: number): number {
+function computeBackoff({ id, options, status }: TaskEntry, failures: number): number {
   const { delay, maxDelay, jitter } = options.backoff;
-  const delayMs = Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay));
+  const delayMs = Math.min(delay * 2 ** (failures - 1), Math.max(delay, maxDelay));
   if (jitter === 0) return delayMs;
   return Math.round(delayMs * (1 - jitter * seededRandom(hashString(id), status.epoch)));
 }
@@ -118,9 +118,15 @@ export function applyDelay(
   { schedulingClass, lane }: TaskEntry,
   { delay, queue, group }: Postponement,
 ): number {
-  if (queue) holdQueue(queues, schedulingClass.queueEntry, nowMs + delay);
-  else if (group && lane !== null && lane.group.name !== '')
+  if (queue) {
+    holdQueue(queues, schedulingClass.queueEntry, nowMs + delay);
+    return 0;
+  }
+
+  const isInGroup = lane !== null && lane.group.name !== '';
+  if (group && isInGroup) {
     holdGroup(queues, lane.group, Math.max(lane.group.heldUntil, nowMs + delay));
-  else return delay;
-  return 0;
+    return 0;
+  }
+  return delay;
 }

@@ -51,17 +51,10 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
     !isFromLostTimeline(state, existing, command.session);
   if (isSuperseded) return { code: 'sessionSuperseded', nodeId: command.nodeId };
 
-  const spec: NodeSpec & Pick<Node, 'queues'> = normalizeSpec(command);
+  const declared = normalizeSpec(command);
   const existingBytes = existing === undefined ? 0 : nodeBytes(existing);
-  // The join token limits the node's queues, and its labels override those that the worker
-  // declares.
-  const applyToken = (): void => {
-    const token = state.access.nodeOwners.get(command.nodeId)?.token;
-    spec.labels = sortedStrings(token?.labels ?? command.labels);
-    spec.queues = token?.queues;
-  };
-  applyToken();
-  const spaceError = checkNodeSpace(state, nodeBytes(spec) - existingBytes);
+  const expectedBytes = nodeBytes(withOwnerToken(state, command, declared));
+  const spaceError = checkNodeSpace(state, expectedBytes - existingBytes);
   if (spaceError !== null) return spaceError;
 
   const rejection =
@@ -71,7 +64,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   if (rejection !== null) return rejection;
 
   // Apply the token again, because `admitWorker` may have changed the owner of the name.
-  applyToken();
+  const spec = withOwnerToken(state, command, declared);
   state.usage.nodeBytes += nodeBytes(spec) - existingBytes;
   state.session = session(state.session + 1);
   const keep = existing === undefined ? [] : endMissingAttempts(context, existing, command);
@@ -91,6 +84,17 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   markChanged(context, node);
   context.placeable = true;
   return { code: 'registered', session: node.session, keep, revision: index };
+}
+
+/** The join token limits the node's queues, and its labels override those of the worker. */
+function withOwnerToken(
+  state: ClusterState,
+  command: RegisterCommand,
+  declared: NodeSpec,
+): NodeSpec & Pick<Node, 'queues'> {
+  const token = state.access.nodeOwners.get(command.nodeId)?.token;
+  const labels = sortedStrings(token?.labels ?? command.labels);
+  return { ...declared, labels, queues: token?.queues };
 }
 
 /** If a registration would change nothing, returns its outcome with the old session; else null. */
@@ -113,10 +117,10 @@ export function resumeSession(
   const keep = held.filter(
     ({ taskId, epoch }) => node.assigned.get(taskId)?.status.epoch === epoch,
   );
-  const kept = new Set(keep.map(({ taskId }) => taskId));
+  const keptIds = new Set(keep.map(({ taskId }) => taskId));
   for (const task of node.assigned.values()) {
     // The worker has lost a running attempt, which only a real registration can record.
-    if (task.status.state !== 'assigned' && !kept.has(task.id)) return null;
+    if (task.status.state !== 'assigned' && !keptIds.has(task.id)) return null;
   }
 
   return { code: 'registered', session: node.session, keep, revision: state.revision };
@@ -159,18 +163,18 @@ function endMissingAttempts(
   { incarnation, held, outageAt }: RegisterCommand,
 ): LocalAttempt[] {
   const keep: LocalAttempt[] = [];
-  const kept = new Set<string>();
+  const keptIds = new Set<string>();
   for (const { taskId, epoch } of held) {
     const task = node.assigned.get(taskId);
-    if (task === undefined || task.status.epoch !== epoch || kept.has(taskId)) continue;
+    if (task === undefined || task.status.epoch !== epoch || keptIds.has(taskId)) continue;
     keep.push({ taskId, epoch });
-    kept.add(taskId);
+    keptIds.add(taskId);
   }
 
   const isSameProcess = node.incarnation === incarnation;
   const mayBeOnItsWay = (task: TaskEntry) => isSameProcess && task.status.state === 'assigned';
   const lost = [...node.assigned.values()].filter(
-    (task) => !kept.has(task.id) && !mayBeOnItsWay(task),
+    (task) => !keptIds.has(task.id) && !mayBeOnItsWay(task),
   );
 
   if (!isSameProcess) {

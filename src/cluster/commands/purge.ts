@@ -111,41 +111,52 @@ function clearSlots(
   retryWindowMs: number,
   needs: Needs,
 ): void {
-  const { counts, graph, nowMs } = state;
+  const { nowMs } = state;
   const tombstones: [Slot, Tombstone][] = [];
   for (const slot of slots) {
     const tombstone = holdsTask(slot.state)
-      ? (needs.keep(slot, retryWindowMs) ?? rememberSubmit(slot, retryWindowMs, nowMs))
+      ? (needs.toNeededTombstone(slot, retryWindowMs) ??
+        toUnneededTombstone(slot, retryWindowMs, nowMs))
       : reviseTombstone(slot, needs, nowMs);
     if (tombstone !== null) tombstones.push([slot, tombstone]);
   }
 
-  for (const [slot, { task }] of tombstones) {
-    // The payloads and the history of a retried task now belong to its next run.
-    if (slot.state === 'retried') continue;
-    if (holdsTask(slot.state) && isJob(slot)) counts[slot.state]--;
-    // Once a task's outcome is forgotten, no new task can depend on it, so its early end can go.
-    // An *early end* records that a task has finished before its own dependencies.
-    if (graph.earlyEnds.size > 0 && !task?.status.finishedSeq) graph.removeEarlyEnd(slot.id);
-
-    // Large inputs and results (payloads) and histories have records of their own. Delete those
-    // that the tombstone does not keep.
-    if (!slot.mayHavePayloads) continue;
-    const kept = task === null ? [] : payloadsOf(task).map(({ id }) => id);
-    const purged = slot.getTask();
-    for (const { id } of payloadsOf(purged)) if (!kept.includes(id)) deletePayload(state, id);
-    const { history } = purged.status;
-    if (history !== null && !task?.status.history) state.histories.drop(history);
-  }
-
+  for (const [slot, tombstone] of tombstones) releaseSlot(state, slot, tombstone);
   Slot.replace(state.finished, tombstones);
+}
+
+/** Removes from the rest of the state what the slot has and its new tombstone does not keep. */
+function releaseSlot(state: ClusterState, slot: Slot, { task }: Tombstone): void {
+  // The payloads and the history of a retried task now belong to its next run.
+  if (slot.state === 'retried') return;
+  const { counts, graph } = state;
+  if (holdsTask(slot.state) && isJob(slot)) counts[slot.state]--;
+
+  // An *early end* records that a task has finished before its own dependencies. Only dependents
+  // need that, and no new task can depend on a task whose outcome is forgotten.
+  const keepsOutcome = Boolean(task?.status.finishedSeq);
+  if (graph.earlyEnds.size > 0 && !keepsOutcome) graph.removeEarlyEnd(slot.id);
+  if (slot.mayHavePayloads) deleteUnkeptRecords(state, slot.getTask(), task);
+}
+
+/** Large inputs and results (payloads) and histories have records of their own. */
+function deleteUnkeptRecords(
+  state: ClusterState,
+  purged: FullTask,
+  remains: Tombstone['task'],
+): void {
+  const kept = remains === null ? [] : payloadsOf(remains).map(({ id }) => id);
+  for (const { id } of payloadsOf(purged)) if (!kept.includes(id)) deletePayload(state, id);
+
+  const { history } = purged.status;
+  if (history !== null && !remains?.status.history) state.histories.drop(history);
 }
 
 /**
  * The tombstone of a task that nothing needs any more. Within the retry window, the tombstone keeps
  * a digest of the task, so that a repeated submit is recognized.
  */
-function rememberSubmit(slot: Slot, retryWindowMs: number, nowMs: ClusterTime): Tombstone {
+function toUnneededTombstone(slot: Slot, retryWindowMs: number, nowMs: ClusterTime): Tombstone {
   // PERF: old tasks need no decoding.
   if (slot.finishedAt + retryWindowMs <= nowMs) return EMPTY;
   const purged = slot.getTask();
@@ -158,7 +169,7 @@ function rememberSubmit(slot: Slot, retryWindowMs: number, nowMs: ClusterTime): 
  * Reviews a slot that already has a tombstone. Returns the new tombstone, or null for no change.
  */
 function reviseTombstone(slot: Slot, needs: Needs, nowMs: ClusterTime): Tombstone | null {
-  if (slot.heldUntil <= nowMs) return needs.keep(slot, 0) ?? EMPTY;
+  if (slot.heldUntil <= nowMs) return needs.toNeededTombstone(slot, 0) ?? EMPTY;
   if (!needs.hasUnusedPayload(slot)) return null;
 
   const kept = slot.getTask();
@@ -185,7 +196,7 @@ type NeededWorkflow = { readonly since: number; readonly rerunsSuccesses: boolea
 export class Needs {
   readonly #context: Reader;
   readonly #keepsInputs: boolean;
-  /** Caches `#findNeeded`. Null means that the workflow no longer needs its members. */
+  /** Caches `#findNeededWorkflow`. Null means that the workflow no longer needs its members. */
   readonly #workflows = new Map<TaskId, NeededWorkflow | null>();
 
   /** With `keepsInputs`, members keep their input if a retry of their workflow could run them. */
@@ -195,7 +206,7 @@ export class Needs {
   }
 
   /** The tombstone that keeps the task's outcome and result, or null if nothing needs them. */
-  keep(slot: Slot, retryWindowMs: number): Tombstone | null {
+  toNeededTombstone(slot: Slot, retryWindowMs: number): Tombstone | null {
     const { nowMs } = this.#context.state;
     const isDependency = this.isDependency(slot.id);
     // PERF: other tasks need no decoding.
@@ -203,12 +214,12 @@ export class Needs {
 
     const task = slot.getTask();
     const workflow = this.#findNeededParent(task);
-    const isPart = workflow !== null || this.#isNeededByOwner(task);
-    const isNeeded = isDependency || isPart;
+    const isPartOfNeededWork = workflow !== null || this.#isNeededByOwner(task);
+    const isNeeded = isDependency || isPartOfNeededWork;
     if (task.status.finishedAt === null || !isNeeded) return null;
 
     const mayRerun = task.status.state !== 'succeeded' || workflow?.rerunsSuccesses === true;
-    const staysAsItIs = slot.isDeleted || (isPart && this.#keepsInputs && mayRerun);
+    const staysAsItIs = slot.isDeleted || (isPartOfNeededWork && this.#keepsInputs && mayRerun);
     const holdMs = Math.min(Math.max(nowMs - task.status.finishedAt, MIN_HOLD_MS), MAX_HOLD_MS);
     return {
       state: 'deleted',
@@ -249,14 +260,14 @@ export class Needs {
   #findNeededParent(task: Task): NeededWorkflow | null {
     const id = task.own.links?.parent;
     if (id === undefined) return null;
-    if (!this.#workflows.has(id)) this.#workflows.set(id, this.#findNeeded(id));
+    if (!this.#workflows.has(id)) this.#workflows.set(id, this.#findNeededWorkflow(id));
     // Compare revisions, because a later workflow may have reused the id of this task's parent.
     const workflow = this.#workflows.get(id) ?? null;
     return workflow !== null && task.submitted.revision >= workflow.since ? workflow : null;
   }
 
   /** A workflow needs its members while it is unfinished, can be retried, or is needed itself. */
-  #findNeeded(id: TaskId): NeededWorkflow | null {
+  #findNeededWorkflow(id: TaskId): NeededWorkflow | null {
     const { state, lookup } = this.#context;
     const slot = findSlot(state.finished, id, lookup);
     const task = state.tasks.get(id) ?? slot?.getTask();

@@ -91,7 +91,12 @@ export function storePolicies(
     if (hasNewDump && hasRule(state, 'changedDumpRunsAtOnce')) replaceBackup(context, name);
   }
 
-  // Forget the names that were declared once, but never became volumes.
+  forgetUnusedRecords(state);
+}
+
+/** Forgets the names that were declared once, but never became volumes. */
+function forgetUnusedRecords(state: ClusterState): void {
+  const { volumes } = state;
   const claims = getVolumeClaims(state);
   for (const { name, taskId, test } of [...volumes.backups.values()]) {
     const isBusy = taskId !== null || test !== undefined;
@@ -295,13 +300,17 @@ export function advanceRestore(
     if (volume !== undefined) updateNode(context, volume.nodeId);
   }
 
-  // A service replaces a cancelled instance, and an evicted job runs again. Both then wait for the
-  // volume.
-  for (const user of users) {
-    if (user.options.kind === 'instance') cancel(context, user.id, STOP_REASON);
-    else if (user.status.revocation === null) requestStop(context, user, { evicted: true });
-  }
+  for (const user of users) stopVolumeUser(context, user);
   return { code: 'ok', revision: index };
+}
+
+/**
+ * Stops a task that mounts a volume which is being restored. A service replaces a cancelled
+ * instance, and an evicted job runs again. Both then wait for the volume.
+ */
+function stopVolumeUser(context: ApplyContext, user: TaskEntry): void {
+  if (user.options.kind === 'instance') cancel(context, user.id, STOP_REASON);
+  else if (user.status.revocation === null) requestStop(context, user, { evicted: true });
 }
 
 function replaceVolume(context: ApplyContext, name: string, task: TaskEntry): void {

@@ -134,8 +134,7 @@ export function findMissingChoice(context: ApplyContext, task: Task): RetryRefus
 
 /**
  * Withdraws the errors on which the handler has not acted, and opens the waits of a retried task
- * again. A sleep keeps its date, the timeout of a signal begins anew, and a backoff is over.
- * Returns the number of entries that it has visited.
+ * again. Returns the number of entries that it has visited.
  */
 export function reopenHistory(
   context: ApplyContext,
@@ -144,7 +143,6 @@ export function reopenHistory(
 ): number {
   const header = task.status.history;
   if (header === null) return 0;
-  const { nowMs } = context.state;
 
   const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, header);
   changeHeader(context, task, { lastError, isCancelled, lostBefore: 0 });
@@ -160,16 +158,26 @@ export function reopenHistory(
   const parked = findRow(context, header, 'parked', '') ?? [];
   if (parked.length > 0) putRow(context, task, 'parked', '', []);
   const waits = [...parked, ...withdrawn.flatMap(({ ref }) => ref ?? [])].sort((a, b) => a - b);
-  for (const index of waits) {
-    const { end: _, ...record } = readEntry(context, header, index);
-    const { kind } = record.entry;
-    if (kind === 'backoff') record.until = nowMs;
-    if (kind === 'wait' && record.delay !== undefined) record.until = nowMs + record.delay;
-    if (kind === 'children') changeHeader(context, task, { retriesChildren: true });
-    putEntry(context, header, index, record);
-    openWait(context, task, index, record);
-  }
+  for (const index of waits) reopenWait(context, task, header, index);
   return withdrawn.length + repeated.length + waits.length;
+}
+
+/** A sleep keeps its date, the timeout of a signal begins anew, and a backoff is over. */
+function reopenWait(
+  context: ApplyContext,
+  task: TaskEntry,
+  header: HistoryHeader,
+  index: number,
+): void {
+  const { nowMs } = context.state;
+  const { end: _, ...record } = readEntry(context, header, index);
+  const { kind } = record.entry;
+  if (kind === 'backoff') record.until = nowMs;
+  if (kind === 'wait' && record.delay !== undefined) record.until = nowMs + record.delay;
+  if (kind === 'children') changeHeader(context, task, { retriesChildren: true });
+
+  putEntry(context, header, index, record);
+  openWait(context, task, index, record);
 }
 
 /**

@@ -22,8 +22,8 @@ export function signal(context: ApplyContext, command: CommandOf<'signal'>): Out
   if (found === null) return { code: 'taskNotFound', taskId };
 
   const { history, closing } = found.status;
-  const request = requestId && `${requestId} ${name}`;
-  const isRepeat = request && findRow(context, history, 'request', request);
+  const requestKey = requestId && `${requestId} ${name}`;
+  const isRepeat = requestKey && findRow(context, history, 'request', requestKey);
   if (isRepeat) return { code: 'ok', revision };
 
   if (found.run.type !== 'handler') return { code: 'signalRejected', taskId, reason: 'noHandler' };
@@ -32,15 +32,15 @@ export function signal(context: ApplyContext, command: CommandOf<'signal'>): Out
   if (task === undefined || closing !== null)
     return { code: 'taskFinished', taskId, state: (closing ?? found.status).state };
 
-  const reason = accept(context, task, command);
+  const reason = deliverOrKeep(context, task, command);
   if (reason !== null) return { code: 'signalRejected', taskId, reason };
-  if (request) putRow(context, task, 'request', request, true);
+  if (requestKey) putRow(context, task, 'request', requestKey, true);
   state.recorder.recordTask(task);
   return { code: 'ok', revision };
 }
 
-/** Delivers or keeps the signal. Returns null on success, and otherwise why it was refused. */
-function accept(
+/** Returns null on success, and otherwise why the signal was refused. */
+function deliverOrKeep(
   context: ApplyContext,
   task: TaskEntry,
   { name, payload }: CommandOf<'signal'>,

@@ -43,6 +43,7 @@ import { admitRetry, findClosedLimit } from './retry-limits.js';
 
 type End = Pick<HistoryEntry, 'payload' | 'code' | 'error'>;
 
+const SUCCEEDED: End = {};
 const TIMED_OUT: End = { code: 'signalTimeout', error: 'it did not come in time' };
 const CANCELLED: End = { code: 'cancelled', error: 'the task was cancelled' };
 /** Limits the work of one batch. If more waits are due, the leader proposes another `tick`. */
@@ -125,8 +126,10 @@ export function openWait(
   else if (wait.kind === 'wait') {
     const payload = takeSignal(context, task, wait.name);
     if (payload !== undefined) endWait(context, task, wait, { payload });
-  } else if (wait.isPaced && task.status.nodeId && findClosedLimit(context.state, task)?.isLong)
-    noteHeld(context, task, wait);
+  } else if (wait.isPaced && task.status.nodeId) {
+    const blockingLimit = findClosedLimit(context.state, task);
+    if (blockingLimit?.isLong) noteHeld(context, task, wait);
+  }
   return wait;
 }
 
@@ -141,7 +144,7 @@ function noteHeld(context: ApplyContext, task: TaskEntry, { index }: OpenWait): 
 /** Ends the backoff of a step now, or as soon as rate limits and holds allow its next try. */
 export function endStepBackoff(context: ApplyContext, task: TaskEntry, wait: OpenWait): void {
   const verdict = admitRetry(context.state, task, wait);
-  if (verdict === 'admitted') endWait(context, task, wait, {});
+  if (verdict === 'admitted') endWait(context, task, wait, SUCCEEDED);
   else if (verdict === 'held') noteHeld(context, task, wait);
 }
 
@@ -185,7 +188,7 @@ export function endDueWaits(context: ApplyContext): void {
     const wait = histories.next as OpenWait;
     const task = tasks.get(wait.taskId) as TaskEntry;
     if (wait.kind === 'backoff') endStepBackoff(context, task, wait);
-    else endWait(context, task, wait, wait.kind === 'wait' ? TIMED_OUT : {});
+    else endWait(context, task, wait, wait.kind === 'wait' ? TIMED_OUT : SUCCEEDED);
     return 1;
   });
 }
@@ -206,7 +209,7 @@ export function endChildren(
   const task = tasks.get(wait.taskId) as TaskEntry;
   if (workflow?.status.state === 'succeeded') {
     putRow(context, task, 'children', wait.name, { workflowId, finishedSeq });
-    endWait(context, task, wait, {});
+    endWait(context, task, wait, SUCCEEDED);
   } else if (isCancelled(task, wait)) endWait(context, task, wait, CANCELLED);
   else
     endWait(context, task, wait, { code: 'childFailed', error: describeCause(context, workflow) });

@@ -82,10 +82,12 @@ export function writeHistory(
     : ({ verdict: 'stateFull' } as const);
   if (refusal?.verdict === 'childRefused') return refusal;
 
+  // Any other refusal means that the waits or children have found no room. The rest is still
+  // stored, so that no finished step runs again.
+  const acceptedEntries = refusal ? entries.filter(({ kind }) => !isWait(kind)) : entries;
   if (task.options.preemptible) recordSavedWork(context, task, write);
   changeHeader(context, task, { epoch, seq });
-  // If the waits find no room, the rest is still stored, so that no finished step runs again.
-  storeEntries(context, task, refusal ? entries.filter(({ kind }) => !isWait(kind)) : entries);
+  storeEntries(context, task, acceptedEntries);
   for (const value of write.values) storeValue(context, task, value);
   if (write.segments !== undefined) storeSegments(context, task, write.segments);
   return refusal ? postpone(context, task) : null;
@@ -175,9 +177,10 @@ function storeEntry(
     ...entry
   } = write;
   const at = context.state.nowMs;
-  const { kind, name, seen = 0 } = entry;
+  const { kind, name, seen: seenEntries = 0 } = entry;
   const { actedOn, steps, length } = headerOf(task);
 
+  // A *postponed* try is repeated later, without using up one of the step's tries.
   const isPostponed =
     kind === 'backoff' && (isDeclaredPostponed === true || isPostponement(context, task, entry));
   if (!isPostponed) countStepTry(context, task, entry);
@@ -193,17 +196,16 @@ function storeEntry(
 
   // By beginning new work, the handler acts on all errors that it has seen (reopen.ts).
   if (kind === 'begin' || kind === 'children')
-    changeHeader(context, task, { actedOn: Math.max(actedOn, Math.min(seen, length)) });
+    changeHeader(context, task, { actedOn: Math.max(actedOn, Math.min(seenEntries, length)) });
   else if (kind === 'step' || kind === 'failure') {
     // A finished step is progress, so the attempts lost so far no longer count against the task.
     const lostBefore = task.status.lostAttempts;
     changeHeader(context, task, { steps: steps + 1, lastStep: name, lostBefore });
-  } else if (heldScope !== undefined && delay !== undefined)
-    applyDelay(context, task, {
-      delay,
-      queue: heldScope === 'queue',
-      group: heldScope === 'group',
-    });
+  } else if (heldScope !== undefined && delay !== undefined) {
+    // The step has asked that its whole queue or group waits as long as the step does.
+    const hold = { delay, queue: heldScope === 'queue', group: heldScope === 'group' };
+    applyDelay(context, task, hold);
+  }
   return record;
 }
 

@@ -32,8 +32,8 @@ export async function complete(line: string): Promise<string> {
 }
 
 function findCandidates(top: Command, words: readonly string[], current: string): Candidate[] {
-  const { command, position, awaited, acceptsOptions } = walk(top, words);
-  if (takesValue(awaited, current)) return valuesOf(awaited, current);
+  const { command, position, openOption, acceptsOptions } = walk(top, words);
+  if (takesValue(openOption, current)) return valuesOf(openOption, current);
 
   const help = command.createHelp();
   if (acceptsOptions && current.startsWith('-')) {
@@ -47,7 +47,7 @@ function findCandidates(top: Command, words: readonly string[], current: string)
 
   const children = position === 0 ? help.visibleCommands(command) : [];
   const subcommands = children.flatMap((child) => {
-    const word = [child.name(), ...child.aliases()].find((name) => name.startsWith(current));
+    const word = namesOf(child).find((name) => name.startsWith(current));
     return word === undefined ? [] : [{ word, description: child.description() }];
   });
   return [...subcommands, ...valuesOf(argumentAt(command, position), current)];
@@ -58,35 +58,39 @@ interface Cursor {
   /** The number of arguments of `command` before the cursor. */
   position: number;
   /** The option whose value comes next. */
-  awaited: Option | undefined;
+  openOption: Option | undefined;
   acceptsOptions: boolean;
 }
 
 /** Follows the words before the cursor, to find out what may come next. */
 function walk(top: Command, words: readonly string[]): Cursor {
-  const cursor: Cursor = { command: top, position: 0, awaited: undefined, acceptsOptions: true };
-  for (const word of words) {
-    const { command, position, awaited, acceptsOptions } = cursor;
-    const child = command.commands.find((subcommand) =>
-      [subcommand.name(), ...subcommand.aliases()].includes(word),
-    );
-    cursor.awaited = undefined;
-    if (takesValue(awaited, word)) continue;
-
-    if (acceptsOptions && word === '--') cursor.acceptsOptions = false;
-    else if (acceptsOptions && word.startsWith('-')) {
-      const option = findOption(command, word);
-      if (option?.required === true || option?.argChoices !== undefined) cursor.awaited = option;
-    } else if (position === 0 && child !== undefined) cursor.command = child;
-    else {
-      // Flags that follow the first word of a task's command belong to that command, and not to
-      // quorate.
-      if (argumentAt(command, position)?.name() === 'command') cursor.acceptsOptions = false;
-      cursor.position += 1;
-    }
-  }
+  let cursor: Cursor = { command: top, position: 0, openOption: undefined, acceptsOptions: true };
+  for (const word of words) cursor = advance(cursor, word);
   return cursor;
 }
+
+function advance(cursor: Cursor, word: string): Cursor {
+  const { command, position, openOption, acceptsOptions } = cursor;
+  const next: Cursor = { ...cursor, openOption: undefined };
+  if (takesValue(openOption, word)) return next;
+
+  if (acceptsOptions && word === '--') return { ...next, acceptsOptions: false };
+  if (acceptsOptions && word.startsWith('-')) {
+    const option = findOption(command, word);
+    // In commander, `required` means that the option needs a value.
+    const hasValue = option?.required === true || option?.argChoices !== undefined;
+    return hasValue ? { ...next, openOption: option } : next;
+  }
+
+  const subcommand = command.commands.find((child) => namesOf(child).includes(word));
+  if (position === 0 && subcommand !== undefined) return { ...next, command: subcommand };
+
+  // Flags after the first word of a task's command belong to that command, and not to quorate.
+  const isTaskCommand = argumentAt(command, position)?.name() === 'command';
+  return { ...next, position: position + 1, acceptsOptions: acceptsOptions && !isTaskCommand };
+}
+
+const namesOf = (command: Command): string[] => [command.name(), ...command.aliases()];
 
 /** An option whose value is optional, such as `--groups`, does not take a flag as its value. */
 const takesValue = (option: Option | undefined, word: string): boolean =>

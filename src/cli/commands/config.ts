@@ -12,18 +12,18 @@ import {
 import { column, formatItems } from '../lib/table.js';
 
 /** The module of a process that has a configuration. */
-interface ServiceModule {
+interface ProcessModule {
   command(): Command;
   /** Returns a summary, or throws if the process would not start with these flags. */
   check(flags: object): Promise<string>;
 }
-const SERVICES = {
-  manager: (): Promise<ServiceModule> => import('./manager.js'),
-  worker: (): Promise<ServiceModule> => import('./worker.js'),
-  agent: (): Promise<ServiceModule> => import('./agent.js'),
+const PROCESSES = {
+  manager: (): Promise<ProcessModule> => import('./manager.js'),
+  worker: (): Promise<ProcessModule> => import('./worker.js'),
+  agent: (): Promise<ProcessModule> => import('./agent.js'),
 };
-type Kind = keyof typeof SERVICES;
-const KINDS = Object.keys(SERVICES) as Kind[];
+type Kind = keyof typeof PROCESSES;
+const KINDS = Object.keys(PROCESSES) as Kind[];
 
 interface Flags {
   readonly for?: Kind;
@@ -58,13 +58,13 @@ export const command = (): Command =>
 
 async function check(file: string | undefined, { for: requested, json }: Flags): Promise<void> {
   const kind = requested ?? (await detectKind(file));
-  const service = await SERVICES[kind]();
-  const serviceCommand = service.command();
-  const configuration = await loadConfiguration<object>(serviceCommand, { file });
+  const processModule = await PROCESSES[kind]();
+  const processCommand = processModule.command();
+  const configuration = await loadConfiguration<object>(processCommand, { file });
 
   // Print the settings before the check, which fails if the directory is not prepared yet.
-  show(listSettings(serviceCommand), configuration, json === true);
-  const summary = await service.check(configuration.flags);
+  printRows(toRows(listSettings(processCommand), configuration), json === true);
+  const summary = await processModule.check(configuration.flags);
   if (json !== true)
     print(`\n${configuration.file === null ? 'There is no configuration file. ' : ''}${summary}`);
   await warnAboutUnknownVariables();
@@ -75,23 +75,20 @@ async function detectKind(file: string | undefined): Promise<Kind> {
   // An agent's file may have only settings that a manager knows too.
   if (/(^|\/)agent\.yaml$/.test(file ?? '')) return 'agent';
   for (const kind of KINDS) {
-    const serviceCommand = (await SERVICES[kind]()).command();
-    // Loading fails for an unknown setting. Without `file`, the process must find a default file.
-    const known = await loadConfiguration(serviceCommand, { file }).then(
-      (found) => file !== undefined || found.file !== null,
-      () => false,
-    );
-    if (known) return kind;
+    const processCommand = (await PROCESSES[kind]()).command();
+    // Loading fails if the file has a setting that this kind of process does not know.
+    const loaded = await loadConfiguration(processCommand, { file }).catch(() => null);
+    if (loaded === null) continue;
+
+    // If the user has named no file, the default file of this kind must exist.
+    if (file !== undefined || loaded.file !== null) return kind;
   }
   return 'manager';
 }
 
-function show(
-  settings: readonly Setting[],
-  { flags, origins }: ResolvedConfig<object>,
-  json: boolean,
-): void {
-  const rows = settings.flatMap(({ key, flag, option }) => {
+/** A row for each setting that has a value or a default. */
+function toRows(settings: readonly Setting[], { flags, origins }: ResolvedConfig<object>) {
+  return settings.flatMap(({ key, flag, option }) => {
     const origin = origins.get(flag);
     const value = (flags as Record<string, unknown>)[key];
     // Some defaults are computed later, so they are taken from the description of the flag. A
@@ -111,7 +108,9 @@ function show(
       },
     ];
   });
+}
 
+function printRows(rows: ReturnType<typeof toRows>, json: boolean): void {
   printList({ json }, rows, () =>
     formatItems(rows, [
       column('SETTING', ({ name }) => name),
@@ -125,7 +124,9 @@ function show(
 async function warnAboutUnknownVariables(): Promise<void> {
   const known = ['QUORATE_TOKEN', 'QUORATE_CONFIG'];
   for (const kind of KINDS)
-    known.push(...listSettings((await SERVICES[kind]()).command()).map(({ variable }) => variable));
+    known.push(
+      ...listSettings((await PROCESSES[kind]()).command()).map(({ variable }) => variable),
+    );
 
   for (const name of Object.keys(process.env)) {
     if (!name.startsWith('QUORATE_') || known.includes(name)) continue;

@@ -60,9 +60,8 @@ interface Flags {
 
 const MANAGER_COUNTS: readonly string[] = ['1', '3', '5'];
 const POLL_MS = 500;
-/** Task counts are printed at most this often. */
-const TASKS_MS = 3000;
-const READY_MS = 30_000;
+const TASK_COUNTS_INTERVAL_MS = 3000;
+const LEADER_TIMEOUT_MS = 30_000;
 /** A user of npx may have no command `quorate`. */
 const PROGRAM = isUnderNpm() ? 'npx quorate' : 'quorate';
 
@@ -112,38 +111,39 @@ export const command = (): Command =>
     )
     .option('--logs', 'print the logs of the processes')
     .addOption(new Option('--json', 'events as JSON lines'))
-    .action(async (flags: Flags) => {
-      const stopped = untilStopped();
-      // With `own`, a failure to write to stdout does not change the exit code.
-      continueOnOutputError('the cluster keeps running', 'own');
-      const workers = parseInteger(flags.workers, '--workers', 0, 100);
-      const port = parseInteger(flags.port, '--port', 1024, 64_000);
+    .action(runUntilStopped);
 
-      const data = await openDataDirectory(flags, Number(flags.managers));
-      // The directory is removed in an exit handler, because a second signal ends the process at
-      // once, without running the code below.
-      if (data.temporary)
-        process.once('exit', () =>
-          rmSync(data.path, { recursive: true, force: true, maxRetries: 3 }),
-        );
+async function runUntilStopped(flags: Flags): Promise<void> {
+  const stopped = untilStopped();
+  // With `own`, a failure to write to stdout does not change the exit code.
+  continueOnOutputError('the cluster keeps running', 'own');
+  const workers = parseInteger(flags.workers, '--workers', 0, 100);
+  const port = parseInteger(flags.port, '--port', 1024, 64_000);
 
-      const dev = new DevCluster(flags, data.path);
-      let code: number = EXIT.ok;
-      try {
-        // Waits for a signal, which may arrive during the start. Rejects if the start fails.
-        const started = dev.run(Number(flags.managers), workers, port);
-        const reason = await Promise.race([started.then(() => stopped), stopped]);
-        dev.report('stopping', `stopping (${reason})`, { reason });
-      } catch (error) {
-        code = EXIT.failed;
-        const { message } = error as Error;
-        printStderr(formatErrorMessage('devFailed', message));
-        if (flags.json === true) dev.report('failed', '', { error: message });
-      }
+  const data = await openDataDirectory(flags, Number(flags.managers));
+  // The directory is removed in an exit handler, because a second signal ends the process at
+  // once, without running the code below.
+  if (data.temporary)
+    process.once('exit', () => rmSync(data.path, { recursive: true, force: true, maxRetries: 3 }));
 
-      if (!(await dev.end())) code = EXIT.failed;
-      throw new ExitError(code);
-    });
+  const dev = new DevCluster(flags, data.path);
+  let code: number = EXIT.ok;
+  try {
+    // Waits for a signal, which may arrive during the start. Rejects if the start fails.
+    const started = dev.start(Number(flags.managers), workers, port);
+    const reason = await Promise.race([started.then(() => stopped), stopped]);
+    dev.report('stopping', `stopping (${reason})`, { reason });
+  } catch (error) {
+    code = EXIT.failed;
+    const { message } = error as Error;
+    printStderr(formatErrorMessage('devFailed', message));
+    if (flags.json === true) dev.report('failed', '', { error: message });
+  }
+
+  const hasEndedCleanly = await dev.end();
+  if (!hasEndedCleanly) code = EXIT.failed;
+  throw new ExitError(code);
+}
 
 /**
  * Creates or opens the data directory. Throws StorageError storageOpenFailed if that fails, or a
@@ -160,14 +160,14 @@ async function openDataDirectory(
 
     await createDirectory(path);
     const file = join(path, 'dev.json');
-    const before = existsSync(file) ? parseManagerCount(readFileSync(file, 'utf8')) : managers;
-    if (before === null)
+    const storedCount = existsSync(file) ? parseManagerCount(readFileSync(file, 'utf8')) : managers;
+    if (storedCount === null)
       throw invalidConfig(
         `--data-dir ${path}: ${file} does not have the number of managers; write {"managers":3} into it (the number of directories manager-N), or use another directory`,
       );
-    if (before !== managers)
+    if (storedCount !== managers)
       throw new UsageError(
-        `--managers ${managers}: the data in ${path} belongs to ${before} managers; use --managers ${before}, or another directory`,
+        `--managers ${managers}: the data in ${path} belongs to ${storedCount} managers; use --managers ${storedCount}, or another directory`,
       );
 
     if (!existsSync(file)) replaceFileSync(file, `${JSON.stringify({ managers })}\n`);
@@ -217,7 +217,7 @@ class DevCluster {
   }
 
   /** Starts the cluster. Resolves when it works, and prints its changes from then on. */
-  async run(managers: number, workers: number, port: number): Promise<void> {
+  async start(managers: number, workers: number, port: number): Promise<void> {
     const members = await allocateManagers(managers, this.#directory, {
       api: port,
       peer: port + 100,
@@ -249,7 +249,7 @@ class DevCluster {
   async #startManagers(members: readonly LocalManager[]): Promise<void> {
     for (const member of members)
       this.#managers.push(
-        this.#start(`manager ${member.serverId}`, [
+        this.#spawn(`manager ${member.serverId}`, [
           ...managerArgs(members, member.serverId),
           '--development',
           ...(this.#flags.demo === true ? DEMO_MANAGER_ARGS : []),
@@ -270,7 +270,7 @@ class DevCluster {
   async #startWorkers(count: number, addresses: readonly string[]): Promise<void> {
     for (const [node, args] of this.#workerFlags(count)) {
       this.#workers.push(
-        this.#start(`worker ${node}`, [
+        this.#spawn(`worker ${node}`, [
           'worker',
           '--node',
           node,
@@ -307,7 +307,7 @@ class DevCluster {
     );
   }
 
-  #start(name: string, args: readonly string[]): Child {
+  #spawn(name: string, args: readonly string[]): Child {
     const onLog = (line: string): void => {
       if (this.#flags.logs === true) this.report('log', `${name}  ${line}`, { name, line });
     };
@@ -333,13 +333,13 @@ class DevCluster {
 
   /** Returns null if the cluster is stopped first. */
   async #waitForLeader(client: QuorateClient): Promise<ClusterView | null> {
-    const until = systemClock.nowMs() + READY_MS;
+    const until = systemClock.nowMs() + LEADER_TIMEOUT_MS;
     while (!this.#ending) {
       const view = await client.cluster.get().catch(() => null);
       if (view?.role === 'leader') return view;
       if (systemClock.nowMs() > until)
         throw new Error(
-          `no leader after ${READY_MS / 1000} s${this.#managers.map((child) => child.lastLines(2)).join('')}`,
+          `no leader after ${LEADER_TIMEOUT_MS / 1000} s${this.#managers.map((child) => child.lastLines(2)).join('')}`,
         );
       await sleep(systemClock, 50);
     }
@@ -455,7 +455,7 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
     const text = JSON.stringify(tasks);
     const idle = pending + assigned + running === 0;
     if (text === this.#printedTasks) return;
-    if (!idle && systemClock.nowMs() - this.#printedAt < TASKS_MS) return;
+    if (!idle && systemClock.nowMs() - this.#printedAt < TASK_COUNTS_INTERVAL_MS) return;
 
     this.#printedTasks = text;
     this.#printedAt = systemClock.nowMs();
@@ -475,30 +475,29 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
     this.#demo.abort();
     await this.#client?.close();
 
-    let clean = true;
-    // The processes get SIGINT, because after SIGTERM a worker leaves the containers of services
-    // running.
-    for (const group of [this.#workers, this.#managers]) {
-      const ended = await Promise.all(
-        group.map(async (child) => ({
-          child,
-          diedBefore: !child.alive,
-          ...(await child.stop(undefined, 'SIGINT')),
-        })),
-      );
-      for (const { child, diedBefore, exit, clean: isClean } of ended) {
-        if (diedBefore || isClean) continue;
-        clean = false;
-        this.report('uncleanEnd', `${child.name}: ${formatExit(exit)}${child.lastLines()}`, {
-          name: child.name,
-          ...exit,
-        });
-      }
-    }
+    const areWorkersClean = await this.#stopAll(this.#workers);
+    const areManagersClean = await this.#stopAll(this.#managers);
+    const clean = areWorkersClean && areManagersClean;
 
     const count = this.#workers.length + this.#managers.length;
     const note = clean ? '' : ', not all of them cleanly';
     this.report('ended', `all ${pluralize(count, 'process', 'processes')} ended${note}`, { clean });
     return clean;
+  }
+
+  /** Stops the children that are still running. Returns true if all of those exited cleanly. */
+  async #stopAll(children: readonly Child[]): Promise<boolean> {
+    const running = children.filter((child) => child.alive);
+    // After SIGTERM, a worker would leave the containers of services running.
+    const results = await Promise.all(
+      running.map(async (child) => ({ child, ...(await child.stop(undefined, 'SIGINT')) })),
+    );
+
+    const unclean = results.filter(({ clean }) => !clean);
+    for (const { child, exit } of unclean) {
+      const line = `${child.name}: ${formatExit(exit)}${child.lastLines()}`;
+      this.report('uncleanEnd', line, { name: child.name, ...exit });
+    }
+    return unclean.length === 0;
   }
 }

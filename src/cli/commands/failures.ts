@@ -94,19 +94,19 @@ type State = (typeof STATES)[number];
 /** Fetches the groups of the state in --state, or else of both states. */
 async function fetchGroups(client: Client, filter: FailureFilter, flags: Flags) {
   const maxTasks = parseLimit(flags.scan, '--scan');
+  const fetchFailed = () => client.getErrorGroups(filter, { maxTasks });
+  const fetchRetrying = () => client.getErrorGroups({ ...filter, state: 'retrying' }, { maxTasks });
 
   const found = new Map<State, ErrorGroupList>();
-  if (flags.state !== 'retrying')
-    found.set('failed', await client.getErrorGroups(filter, { maxTasks }));
+  if (flags.state === 'failed') return found.set('failed', await fetchFailed());
+  if (flags.state === 'retrying') return found.set('retrying', await fetchRetrying());
+
+  found.set('failed', await fetchFailed());
   try {
-    if (flags.state !== 'failed')
-      found.set(
-        'retrying',
-        await client.getErrorGroups({ ...filter, state: 'retrying' }, { maxTasks }),
-      );
+    found.set('retrying', await fetchRetrying());
   } catch (error) {
-    // Managers before 0.7.0 do not know `state`. They have just accepted the rest of the filter.
-    if (flags.state !== undefined || toErrorCode(error) !== 'invalidRequest') throw error;
+    // Managers before 0.7.0 reject `state` in a filter. Their failed tasks are still worth showing.
+    if (toErrorCode(error) !== 'invalidRequest') throw error;
   }
   return found;
 }
@@ -136,7 +136,7 @@ async function list(client: Client, filter: FailureFilter, flags: Flags): Promis
 
 type ShownGroup = ErrorGroup & { readonly state: State };
 
-const formatPlace = (counts: readonly FailureCount[], noun: string): string =>
+const formatNameOrCount = (counts: readonly FailureCount[], noun: string): string =>
   counts.length > 1 ? pluralize(counts.length, noun) : (counts[0]?.name ?? '-');
 
 /** The state has no column, because scripts read the columns by their position. */
@@ -149,8 +149,8 @@ const formatGroups = (groups: readonly ShownGroup[]): string =>
     numberColumn('TASKS', (group) => formatCount(group.count)),
     numberColumn('LAST', (group) => formatDuration(clusterNowMs() - group.lastSeenAt)),
     column('RUNS', (group) => sanitize(group.what), { maxWidth: 24 }),
-    column('QUEUE', (group) => formatPlace(group.queues, 'queue'), { maxWidth: 24 }),
-    column('NODE', (group) => formatPlace(group.nodes, 'node')),
+    column('QUEUE', (group) => formatNameOrCount(group.queues, 'queue'), { maxWidth: 24 }),
+    column('NODE', (group) => formatNameOrCount(group.nodes, 'node')),
     column('ERROR', formatError, { shrinks: true, maxWidth: 200 }),
   ]);
 

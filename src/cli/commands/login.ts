@@ -5,7 +5,12 @@ import { Client } from '../../client/client.js';
 import { createHttpTransport } from '../../client/http-call.js';
 import { pluralize } from '../../model/counts.js';
 import { parseToken, withSystemCa } from '../../protocol/token.js';
-import { type Contexts, readContexts, writeContexts } from '../../terminal/contexts.js';
+import {
+  type Contexts,
+  readContexts,
+  type Tunnel,
+  writeContexts,
+} from '../../terminal/contexts.js';
 import { UsageError } from '../../terminal/exit.js';
 import { print, printList, printResult } from '../../terminal/output.js';
 import {
@@ -84,6 +89,30 @@ function findEarlierTunnel({ contexts }: Contexts, addresses: readonly string[],
   return undefined;
 }
 
+async function openTunnel(tunnel: Tunnel, addresses: string[], timeoutMs: number) {
+  const { SshTunnel } = await import('../../terminal/ssh-tunnel.js');
+  const ssh = new SshTunnel(tunnel);
+  await ssh.open(timeoutMs, addresses);
+  return ssh;
+}
+
+/**
+ * Adds the other managers to the addresses that the user has provided, because any manager can be
+ * down later. An alias is a provided address that no manager advertises, such as that of a proxy.
+ */
+async function discoverManagers(client: Client, provided: string[], token: string | undefined) {
+  const members = await client.managers.list();
+  const advertised = members.map(({ api }) => new URL(api).origin);
+  const others = await findOtherManagers(client, provided, token, advertised);
+  return {
+    managers: [...new Set([...provided, ...others])],
+    aliases: provided.filter((address) => !advertised.includes(address)),
+  };
+}
+
+const toDefaultName = (address: string): string =>
+  new URL(address).host.replace(/[^A-Za-z0-9._:-]/g, '');
+
 async function addContext(
   before: Contexts,
   addresses: string,
@@ -93,15 +122,11 @@ async function addContext(
   const credentials: { token?: string } = {};
   if (token !== undefined) credentials.token = systemCa ? withSystemCa(token) : token;
   const provided = parseManagerAddresses(addresses, 'ADDRESSES', baseUrlFor(credentials));
-  const name = parseId(
-    context ?? new URL(provided[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''),
-    'context',
-  );
+  const name = parseId(context ?? toDefaultName(provided[0] as string), 'context');
   const timeoutMs = parseDurationFlag(requestTimeout, '--request-timeout');
 
   const tunnel = findEarlierTunnel(before, provided, token);
-  const ssh = tunnel && new (await import('../../terminal/ssh-tunnel.js')).SshTunnel(tunnel);
-  await ssh?.open(timeoutMs, provided);
+  const ssh = tunnel && (await openTunnel(tunnel, provided, timeoutMs));
 
   const transport = createHttpTransport({ ...credentials, redirect: ssh?.redirect });
   const client = new Client({
@@ -112,14 +137,8 @@ async function addContext(
 
   try {
     const caller = await client.tokens.whoAmI();
-    // All managers are stored, because any of them can be down later. If the token lacks the right
-    // to read, this call fails before the stored token is replaced.
-    const found = await client.managers.list();
-    const listed = found.map(({ api }) => new URL(api).origin);
-    const others = await findOtherManagers(client, provided, credentials.token, listed);
-    const managers = [...new Set([...provided, ...others])];
-    // An alias is an address that no manager advertises, such as the address of a proxy.
-    const aliases = provided.filter((address) => !listed.includes(address));
+    // If the token lacks the right to read, this call fails before the stored token is replaced.
+    const { managers, aliases } = await discoverManagers(client, provided, credentials.token);
 
     const stored = {
       managers,

@@ -180,6 +180,8 @@ export const MAX_LINES = 1_000_000;
 /** The first and the largest amount of output in which `tail` looks for its lines. */
 const MIN_TAIL_BYTES = 64 << 10;
 const MAX_TAIL_BYTES = 256 << 20;
+/** A response is this much shorter at most, if it would begin inside a UTF-8 character. */
+const MAX_SPLIT_CHARACTER_BYTES = 3;
 const NEWLINE = 0x0a;
 
 /** Returns the offset at which the last `lines` lines begin, or 0 if there are no earlier lines. */
@@ -196,9 +198,25 @@ function findStartOfLastLines(bytes: Buffer, lines: number): number {
 }
 
 /**
- * Returns the last lines of the current output, and with `follow` everything after them. The API
- * counts bytes instead of lines, so this asks for more and more bytes until they hold enough lines.
+ * Reads the end of the output. The API counts bytes instead of lines, so this asks for more and
+ * more bytes until they hold enough lines. `excessBytes` of the chunks come before those lines.
  */
+async function readEnd(client: Client, task: string, lines: number, times: TimeOptions) {
+  let chunks: LogChunk[] = [];
+  for (let wantedBytes = MIN_TAIL_BYTES; wantedBytes <= MAX_TAIL_BYTES; wantedBytes *= 8) {
+    chunks = [];
+    for await (const chunk of client.logs(task, { last: wantedBytes, ...times }))
+      chunks.push(chunk);
+
+    const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
+    const excessBytes = findStartOfLastLines(bytes, lines);
+    const isWholeOutput = bytes.length < wantedBytes - MAX_SPLIT_CHARACTER_BYTES;
+    if (excessBytes > 0 || isWholeOutput) return { chunks, excessBytes };
+  }
+  return { chunks, excessBytes: 0 };
+}
+
+/** Yields the last lines of the current output, and with `follow` everything after them. */
 export async function* tail(
   client: Client,
   task: string,
@@ -206,36 +224,25 @@ export async function* tail(
   follow: boolean,
   times: TimeOptions = {},
 ): AsyncGenerator<LogChunk> {
-  let chunks: LogChunk[] = [];
-  // How many bytes of `chunks` come before the wanted lines.
-  let skip = 0;
-  for (let last = MIN_TAIL_BYTES; last <= MAX_TAIL_BYTES; last *= 8) {
-    chunks = [];
-    for await (const chunk of client.logs(task, { last, ...times })) chunks.push(chunk);
-    const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
-    skip = findStartOfLastLines(bytes, lines);
+  const { chunks, excessBytes } = await readEnd(client, task, lines, times);
+  const lastChunk = chunks.at(-1);
 
-    // Stop if the lines were found, or if this is the whole output. The latter is the case if fewer
-    // bytes arrived than were requested, not counting up to three bytes of a split UTF-8 character.
-    if (skip > 0 || bytes.length < last - 3) break;
-  }
-
+  let bytesToSkip = excessBytes;
   for (const chunk of chunks) {
     // A chunk without wanted lines is left out, unless the chunk reports a gap. The last chunk
     // always stays, because the last chunk says where the log continues.
-    const isBeforeLines = skip > 0 && skip >= chunk.bytes.length;
+    const isBeforeLines = bytesToSkip > 0 && bytesToSkip >= chunk.bytes.length;
     const reportsGap = chunk.missing !== null || chunk.skipped !== 0;
-    if (!isBeforeLines || reportsGap || chunk === chunks.at(-1))
-      yield { ...chunk, bytes: chunk.bytes.subarray(skip) };
-    skip = Math.max(0, skip - chunk.bytes.length);
+    if (!isBeforeLines || reportsGap || chunk === lastChunk)
+      yield { ...chunk, bytes: chunk.bytes.subarray(bytesToSkip) };
+    bytesToSkip = Math.max(0, bytesToSkip - chunk.bytes.length);
   }
 
-  const last = chunks.at(-1);
   if (follow)
     yield* client.logs(task, {
       follow,
       ...times,
-      ...(last === undefined ? {} : { after: last.next }),
+      ...(lastChunk && { after: lastChunk.next }),
     });
 }
 
@@ -249,19 +256,19 @@ export async function printLog(
   to: LogChunk['stream'] | null = null,
 ): Promise<boolean> {
   const report = (text: string): void => printNotice(`${task}: ${text}`);
-  let last: LogChunk | null = null;
+  let previous: LogChunk | null = null;
   // Whether each stream has an unfinished line, whose rest must not get a second timestamp.
-  const isInLine = { stdout: false, stderr: false };
+  const hasOpenLine = { stdout: false, stderr: false };
   const endOpenLines = (): void => {
     for (const stream of ['stdout', 'stderr'] as const) {
-      if (isInLine[stream]) process[to ?? stream].write('\n');
-      isInLine[stream] = false;
+      if (hasOpenLine[stream]) process[to ?? stream].write('\n');
+      hasOpenLine[stream] = false;
     }
   };
 
   for await (const chunk of chunks) {
     const { stream, bytes, missing } = chunk;
-    for (const text of describeGaps(chunk, last)) report(text);
+    for (const text of describeGaps(chunk, previous)) report(text);
     if (missing !== null) report(missing);
 
     // Node.js writes to files, pipes and terminals synchronously, so stdout and stderr keep their
@@ -271,21 +278,21 @@ export async function printLog(
       if (bytes.length > 0) target.write(bytes);
     } else {
       // After a gap, and in a new attempt, a line begins even if the one before was not finished.
-      if (chunk.epoch !== last?.epoch || chunk.skipped > 0) endOpenLines();
+      if (chunk.epoch !== previous?.epoch || chunk.skipped > 0) endOpenLines();
       if (bytes.length > 0) {
-        target.write(prefixLines(bytes, formatLineTime(chunk.time), isInLine[stream]));
-        isInLine[stream] = bytes.at(-1) !== NEWLINE;
+        target.write(prefixLines(bytes, formatLineTime(chunk.time), hasOpenLine[stream]));
+        hasOpenLine[stream] = bytes.at(-1) !== NEWLINE;
       }
     }
-    last = chunk;
+    previous = chunk;
   }
 
-  return last !== null;
+  return previous !== null;
 }
 
 /** Latin-1 has one character for each byte, so output that is not UTF-8 stays as it is. */
-const prefixLines = (bytes: Buffer, prefix: string, isInLine: boolean): Buffer =>
+const prefixLines = (bytes: Buffer, prefix: string, hasOpenLine: boolean): Buffer =>
   Buffer.from(
-    (isInLine ? '' : prefix) + bytes.toString('latin1').replace(/\n(?!$)/g, `\n${prefix}`),
+    (hasOpenLine ? '' : prefix) + bytes.toString('latin1').replace(/\n(?!$)/g, `\n${prefix}`),
     'latin1',
   );

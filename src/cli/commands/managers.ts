@@ -47,91 +47,45 @@ export function command(): Command {
     });
   });
 
-  managers.addCommand(add());
-  managers.addCommand(
-    createManagerCommand(
-      'remove',
-      'Remove a manager from the cluster for good. Its data stays on its disk.',
-      async (client, name) => {
-        await client.managers.delete(name);
-        return { name, removed: true };
-      },
-      async (client, name) => {
-        const left = (response: ManagersResponse): boolean =>
-          response.managers.every((manager) => manager.name !== name);
-        await waitForMembership(client, left);
-        return `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/operations/stolen-disk.md`;
-      },
-    ),
-  );
-  managers.addCommand(
-    createManagerCommand(
-      'promote',
-      'Turn a learner into a follower as soon as it has caught up with the log. Unlike a learner, a follower votes.',
-      (client, name) => client.managers.promote(name),
-      async (client, name) => {
-        await waitForMembership(client, ({ managers: all }) =>
-          all.some(
-            (manager) => manager.name === name && ['follower', 'leader'].includes(manager.role),
-          ),
-        );
-        return `${name} votes`;
-      },
-    ),
-  );
-  managers.addCommand(
-    createManagerCommand(
-      'demote',
-      'Turn a manager into a learner. A learner still receives all log entries, but does not vote.',
-      (client, name) => client.managers.demote(name),
-      async (client, name) => {
-        await waitForMembership(client, ({ managers: all }) =>
-          all.some((manager) => manager.name === name && manager.role === 'learner'),
-        );
-        return `${name} is a learner`;
-      },
-    ),
-  );
-  managers.addCommand(
-    createManagerCommand(
-      'transfer',
-      'Hand leadership to this manager.',
-      (client, name) => client.managers.transferLeadership(name),
-      async (_client, name) => `${name} leads`,
-    ),
-  );
-  managers.addCommand(address());
-  managers.addCommand(okToStop());
-  return managers;
+  return managers
+    .addCommand(add())
+    .addCommand(remove())
+    .addCommand(promote())
+    .addCommand(demote())
+    .addCommand(transfer())
+    .addCommand(address())
+    .addCommand(okToStop());
 }
 
-/**
- * Creates a subcommand that changes one manager. `act` requests the change. `done` waits until the
- * change has taken effect, and returns the text for the user.
- */
+interface ManagerChange {
+  readonly description: string;
+  /** Asks the cluster for the change, and returns what --json prints. */
+  request(client: Client, name: string): Promise<object>;
+  /** Waits until the change has taken effect, and returns the text for the user. */
+  awaitEffect(client: Client, name: string): Promise<string>;
+}
+
 function createManagerCommand(
   commandName: string,
-  description: string,
-  act: (client: Client, name: string) => Promise<object>,
-  done: (client: Client, name: string) => Promise<string>,
+  { description, request, awaitEffect }: ManagerChange,
 ): Command {
   return createClusterCommand(commandName, description)
     .argument('<name>', 'the manager')
     .action(async (name: string, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
-        const view = await act(client, parseId(name, 'manager'));
-        printResult(flags, view, await done(client, name));
+        const view = await request(client, parseId(name, 'manager'));
+        printResult(flags, view, await awaitEffect(client, name));
       });
     });
 }
 
-/** Waits until `done` returns true, or the client times out. The change continues in any case. */
+/** Waits until `isDone` returns true, or the client times out. The change continues in any case. */
 async function waitForMembership(
   client: Client,
-  done: (response: ManagersResponse) => boolean,
+  isDone: (response: ManagersResponse) => boolean,
 ): Promise<void> {
   const deadlineAt = systemClock.nowMs() + client.timeoutMs;
-  while (!done(await client.managers.getMembership())) {
+  while (!isDone(await client.managers.getMembership())) {
     if (systemClock.nowMs() > deadlineAt) {
       printStderr(
         formatErrorMessage(
@@ -144,6 +98,56 @@ async function waitForMembership(
     await sleep(systemClock, POLL_MS);
   }
 }
+
+const remove = (): Command =>
+  createManagerCommand('remove', {
+    description: 'Remove a manager from the cluster for good. Its data stays on its disk.',
+    request: async (client, name) => {
+      await client.managers.delete(name);
+      return { name, removed: true };
+    },
+    awaitEffect: async (client, name) => {
+      const isGone = (response: ManagersResponse): boolean =>
+        response.managers.every((manager) => manager.name !== name);
+      await waitForMembership(client, isGone);
+      return `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/operations/stolen-disk.md`;
+    },
+  });
+
+const promote = (): Command =>
+  createManagerCommand('promote', {
+    description:
+      'Turn a learner into a follower as soon as it has caught up with the log. Unlike a learner, a follower votes.',
+    request: (client, name) => client.managers.promote(name),
+    awaitEffect: async (client, name) => {
+      await waitForMembership(client, ({ managers: all }) =>
+        all.some(
+          (manager) => manager.name === name && ['follower', 'leader'].includes(manager.role),
+        ),
+      );
+      return `${name} votes`;
+    },
+  });
+
+const demote = (): Command =>
+  createManagerCommand('demote', {
+    description:
+      'Turn a manager into a learner. A learner still receives all log entries, but does not vote.',
+    request: (client, name) => client.managers.demote(name),
+    awaitEffect: async (client, name) => {
+      await waitForMembership(client, ({ managers: all }) =>
+        all.some((manager) => manager.name === name && manager.role === 'learner'),
+      );
+      return `${name} is a learner`;
+    },
+  });
+
+const transfer = (): Command =>
+  createManagerCommand('transfer', {
+    description: 'Hand leadership to this manager.',
+    request: (client, name) => client.managers.transferLeadership(name),
+    awaitEffect: async (_client, name) => `${name} leads`,
+  });
 
 /** Only prints commands, because a new manager joins by itself when it starts. */
 const add = (): Command =>

@@ -64,14 +64,6 @@ export function command(): Command {
   );
   addFlags(set, listFlags(QUEUE_ROWS), AS_PATCH);
 
-  const toggle = (action: 'pause' | 'resume', description: string): Command =>
-    subcommand(action, description, async (client, name, { after }) => {
-      const warning = action === 'pause' ? await findTypoWarning(client, name) : null;
-      await client.queues[action](name, typeof after === 'string' ? { after } : {});
-      if (warning !== null) printStderr(warning);
-      return client.queues.get(name);
-    });
-
   return createListCommand('queues', 'Name a queue to see its details.')
     .argument(
       '[name]',
@@ -118,16 +110,31 @@ export function command(): Command {
         (client, name) => client.queues.reset(name),
       ),
     )
-    .addCommand(toggle('pause', 'Stop starting the tasks of a queue. Running tasks continue.'))
     .addCommand(
-      toggle(
+      subcommand('pause', 'Stop starting the tasks of a queue. Running tasks continue.', pause),
+    )
+    .addCommand(
+      subcommand(
         'resume',
         'Start the tasks of a paused or postponed queue again. Postponed groups of the queue continue too.',
+        resume,
       ).option(
         '--after <task>',
         'only let the group that this failed task has halted continue, skipping this task and the failed tasks before it',
       ),
     );
+}
+
+async function pause(client: Client, name: string): Promise<QueueView> {
+  const warning = await findTypoWarning(client, name);
+  await client.queues.pause(name);
+  if (warning !== null) printStderr(warning);
+  return client.queues.get(name);
+}
+
+async function resume(client: Client, name: string, { after }: FlagValues): Promise<QueueView> {
+  await client.queues.resume(name, typeof after === 'string' ? { after } : {});
+  return client.queues.get(name);
 }
 
 /**
@@ -143,7 +150,7 @@ async function findTypoWarning(client: Client, name: string): Promise<string | n
   const others = queues.map((queue) => queue.name).filter((other) => other !== name);
   const { nearest } = await import('../../protocol/nearest.js');
   const meant = nearest(name, others);
-  const isListed = others.length < queues.length;
+  const isListed = queues.some((queue) => queue.name === name);
   // The queue exists and resembles no other queue, so it is probably just empty.
   if (meant === null && isListed) return null;
 
@@ -167,14 +174,16 @@ const subcommand = (
       ),
     );
 
-/** `a 1, b 2`, without the fields that have the value `omitted`. */
-const formatEach = (
-  fields: Record<string, number | null>,
-  format = formatCount,
-  omitted: 0 | null = 0,
-): string =>
-  Object.entries(fields)
-    .flatMap(([name, value]) => (value === omitted ? [] : [`${name} ${format(value as number)}`]))
+/** For example `pending 1, running 2`. */
+const formatCounts = (counts: Record<string, number>): string =>
+  Object.entries(counts)
+    .filter(([, count]) => count !== 0)
+    .map(([name, count]) => `${name} ${formatCount(count)}`)
+    .join(', ') || '-';
+
+const formatRetention = (retention: Record<string, number | null>): string =>
+  Object.entries(retention)
+    .flatMap(([state, ms]) => (ms === null ? [] : [`${state} ${formatExactDuration(ms)}`]))
     .join(', ') || '-';
 
 const formatLimits = ({
@@ -212,28 +221,36 @@ const MAX_LISTED_GROUPS = 100;
 const FIRST_GROUPS = 5;
 
 async function showQueue(client: Client, name: string, flags: Flags): Promise<void> {
-  const { group, groups: order, json } = flags;
+  const { group, groups: order } = flags;
   if (group !== undefined)
     return printResult(flags, await client.queues.getGroup(name, group), formatGroup);
+  if (order !== undefined) return listGroups(client, name, order, flags);
+  return showDetails(client, name, flags);
+}
 
-  if (order !== undefined) {
-    const { groups, total } = await client.queues.getGroups(name, {
-      order,
-      limit: MAX_LISTED_GROUPS,
-    });
-    printList(flags, groups, formatGroups, `no group of queue ${name} has unfinished tasks`);
-    if (total > groups.length)
-      printStderr(`the first ${groups.length} of ${formatCount(total)} groups`);
-    return;
-  }
+async function listGroups(
+  client: Client,
+  name: string,
+  order: GroupOrder,
+  flags: Flags,
+): Promise<void> {
+  const { groups, total } = await client.queues.getGroups(name, {
+    order,
+    limit: MAX_LISTED_GROUPS,
+  });
+  printList(flags, groups, formatGroups, `no group of queue ${name} has unfinished tasks`);
+  if (total > groups.length)
+    printStderr(`the first ${groups.length} of ${formatCount(total)} groups`);
+}
 
+async function showDetails(client: Client, name: string, flags: Flags): Promise<void> {
   const queue = await client.queues.get(name);
   printResult(flags, queue, formatQueue);
 
   // Managers before 0.7.0 have neither `retrying` nor a list of groups.
   const canListGroups = queue.retrying !== undefined;
   const hasWaitingGroups = queue.groups !== 0 && queue.backlog !== 0;
-  if (json === true || !canListGroups || !hasWaitingGroups) return;
+  if (flags.json === true || !canListGroups || !hasWaitingGroups) return;
 
   const { groups } = await client.queues.getGroups(name, { limit: FIRST_GROUPS });
   if (groups.length > 0) print(`\n${formatGroups(groups)}`);
@@ -286,8 +303,8 @@ function formatQueue(queue: QueueView): string {
   return formatFields([
     ['queue', queue.name],
     ['state', formatState(queue)],
-    ['tasks', formatEach(queue.counts)],
-    ['pending', formatEach(queue.pendingReasons)],
+    ['tasks', formatCounts(queue.counts)],
+    ['pending', formatCounts(queue.pendingReasons)],
     ['retrying', formatCount(queue.retrying ?? 0)],
     ...formatFailing(queue),
     ['oldest due', formatOldest(queue)],
@@ -304,7 +321,7 @@ function formatQueue(queue: QueueView): string {
     ['ordered', ordered ? 'yes' : 'no'],
     ['max pending', String(maxPending ?? '-')],
     ['weight', String(weight)],
-    ['retention', formatEach(retention, formatExactDuration, null)],
+    ['retention', formatRetention(retention)],
     ['defaults', JSON.stringify(defaults)],
     ...formatOptions(QUEUE_ROWS, others, formatTime),
   ]);

@@ -112,53 +112,63 @@ function add(): Command {
     .argument('[command...]', 'the command and its arguments, after --')
     .option('--file <path>', 'start this workflow (YAML or JSON) instead of a task');
   addTaskOptions(addFlags(subcommand, listFlags(SCHEDULE_ROWS)));
-  const trailingArgCount = countTrailingArgs(subcommand);
+  const countArgsAfterDashes = watchForDashes(subcommand);
   for (const option of subcommand.options) {
     if (SINGLE_TASK_FLAGS.some(({ name }) => name === option.long)) option.hideHelp();
   }
 
-  return subcommand.action(
-    async (scheduleId: string, argv: string[], flags: AddFlags, self: Command) => {
-      const argsBeforeDashes = self.args.length - trailingArgCount();
-      if (argsBeforeDashes === 0)
-        throw new UsageError(
-          `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
-        );
-      const options = parseFlags(SCHEDULE_ROWS, flags);
-      // Without a trigger flag, the parent command has consumed the arguments and the `--`, so
-      // their position is unknown. The manager then reports what is missing.
-      const trigger = options.cron ?? options.every ?? options.at;
-      if (argsBeforeDashes > 1 && trigger !== undefined)
-        throw new UsageError(
-          `${JSON.stringify(argv[0])} comes before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
-        );
-      rejectFlags(SINGLE_TASK_FLAGS, flags, 'is for one task, and a schedule has many');
+  return subcommand.action((scheduleId: string, argv: string[], flags: AddFlags, self: Command) => {
+    const argsBeforeDashes = self.args.length - countArgsAfterDashes();
+    return upsertSchedule(scheduleId, argv, flags, argsBeforeDashes);
+  });
+}
 
-      const read =
-        flags.file === undefined ? null : await readWorkflowFile(flags.file, flags, argv);
-      // The id is dropped, because the schedule gives each run an id of its own.
-      const { id: _id, ...work } = read?.workflow ?? buildTaskRequest(flags, argv, () => '');
+/** In a correct command line, the id is the only argument before `--`. */
+async function upsertSchedule(
+  scheduleId: string,
+  argv: string[],
+  flags: AddFlags,
+  argsBeforeDashes: number,
+): Promise<void> {
+  if (argsBeforeDashes === 0)
+    throw new UsageError(
+      `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
+    );
 
-      await withClient(flags, async (client) => {
-        const schedule = await client.schedules
-          .upsert(parseId(scheduleId, 'schedule'), {
-            ...options,
-            ...('tasks' in work ? { workflow: work } : { task: work }),
-          })
-          .catch((error: unknown) => {
-            throw read?.file.locate(error, 'workflow') ?? error;
-          });
-        printResult(flags, schedule, formatSchedule);
+  const options = parseFlags(SCHEDULE_ROWS, flags);
+  // Without --cron, --every or --at, the parent command has consumed the arguments and the `--`,
+  // so their position is unknown. The manager then reports what is missing.
+  const trigger = options.cron ?? options.every ?? options.at;
+  if (argsBeforeDashes > 1 && trigger !== undefined)
+    throw new UsageError(
+      `${JSON.stringify(argv[0])} comes before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
+    );
+  rejectFlags(SINGLE_TASK_FLAGS, flags, 'is for one task, and a schedule has many');
+
+  const fromFile =
+    flags.file === undefined ? null : await readWorkflowFile(flags.file, flags, argv);
+  // The id is dropped, because the schedule gives each run an id of its own.
+  const { id: _id, ...work } = fromFile?.workflow ?? buildTaskRequest(flags, argv, () => '');
+
+  await withClient(flags, async (client) => {
+    const schedule = await client.schedules
+      .upsert(parseId(scheduleId, 'schedule'), {
+        ...options,
+        ...('tasks' in work ? { workflow: work } : { task: work }),
+      })
+      .catch((error: unknown) => {
+        throw fromFile?.file.locate(error, 'workflow') ?? error;
       });
-    },
-  );
+    printResult(flags, schedule, formatSchedule);
+  });
 }
 
 /**
- * Returns a function that says how many arguments came after `--`. Commander removes the `--`, so
- * if the id is missing, the first word of the command would otherwise be taken for the id.
+ * Commander removes the `--`, so if the id is missing, the first word of the command is taken for
+ * the id. This wraps commander's parser to see the raw arguments. The returned function says how
+ * many of them came after `--`.
  */
-function countTrailingArgs(subcommand: Command): () => number {
+function watchForDashes(subcommand: Command): () => number {
   let trailing = 0;
   const parse = subcommand.parseOptions.bind(subcommand);
   subcommand.parseOptions = (args) => {

@@ -76,29 +76,35 @@ const createChange = (name: string, description: string): Command =>
  * The error messages never quote an argument, because a misplaced argument may be the secret's
  * value.
  */
-async function set(
+function checkArguments(
   application: string,
   name: string | undefined,
-  flags: ClusterFlags & { readonly from?: string },
-  { args }: Command,
-): Promise<void> {
+  envFile: string | undefined,
+  args: readonly string[],
+): void {
   if (args.length > 2 || args.some((arg) => arg.includes('=')))
     throw new UsageError(
       'other users can see the arguments of a command: give the value on stdin or at the prompt',
     );
   if (!new RegExp(APPLICATION_PATTERN).test(application))
     throw new UsageError('name the application first: quorate secrets set APPLICATION NAME');
-  const hasBothOrNeither = (name === undefined) === (flags.from === undefined);
+  const hasBothOrNeither = (name === undefined) === (envFile === undefined);
   if (hasBothOrNeither) throw new UsageError('give either the name of a secret, or --from FILE');
   if (name !== undefined && !new RegExp(APPLICATION_SECRET_PATTERN).test(name))
     throw new UsageError(
       'a name has up to 90 letters, digits, _ . and -, and does not end in .url',
     );
+}
 
-  const expanded = new Set<string>();
-  const values = name
-    ? { [name]: await readSecret(name) }
-    : readEnvFile(flags.from as string, expanded);
+async function set(
+  application: string,
+  name: string | undefined,
+  flags: ClusterFlags & { readonly from?: string },
+  { args }: Command,
+): Promise<void> {
+  checkArguments(application, name, flags.from, args);
+
+  const { values, expanded } = name ? await readOneValue(name) : readEnvFile(flags.from as string);
 
   await withClient(flags, async (client) => {
     const { secrets, changed, warnings } = await client.secrets.set(application, values);
@@ -122,16 +128,27 @@ async function set(
   });
 }
 
-/** Adds the names of the values in which a `$` was replaced to `expanded`. */
-function readEnvFile(path: string, expanded: Set<string>): Record<string, string> {
+interface NewSecrets {
+  readonly values: Record<string, string>;
+  /** The names of the secrets in whose values a `$` was expanded. */
+  readonly expanded: ReadonlySet<string>;
+}
+
+async function readOneValue(name: string): Promise<NewSecrets> {
+  return { values: { [name]: await readSecret(name) }, expanded: new Set() };
+}
+
+function readEnvFile(path: string): NewSecrets {
   try {
     const bytes = readFileSync(path === '-' ? 0 : path);
     // Decoding would replace invalid bytes, and nobody would notice, because a secret is never
     // shown.
     if (!isUtf8(bytes)) throw new Error('it is not UTF-8: convert it');
+
+    const expanded = new Set<string>();
     const values = parseEnvFile(bytes.toString(), process.env, (name) => expanded.add(name));
     if (Object.keys(values).length === 0) throw new Error('it has no line with NAME=VALUE');
-    return values;
+    return { values, expanded };
   } catch (error) {
     throw new UsageError(`--from ${path}: ${(error as Error).message}`);
   }

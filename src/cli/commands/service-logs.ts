@@ -24,6 +24,7 @@ interface Flags extends ClusterFlags, TimeFlags {
 }
 
 const DEFAULT_LINES = 20;
+const ALL_LINES = null;
 
 export const createLogsCommand = (): Command =>
   addTimeOptions(
@@ -43,7 +44,7 @@ export const createLogsCommand = (): Command =>
     )
     .action((name: string, flags: Flags) => {
       const { since } = parseTimeFlags(flags);
-      const defaultLines = since === undefined ? DEFAULT_LINES : null;
+      const defaultLines = since === undefined ? DEFAULT_LINES : ALL_LINES;
       const lines = parseOptional(parseInteger, flags.tail, '--tail', 0, MAX_LINES) ?? defaultLines;
       const options = { lines, follow: flags.follow === true, json: flags.json === true };
 
@@ -71,32 +72,39 @@ const POLL_MS = 1000;
  */
 async function printLogs(client: Client, id: string, options: LogOptions): Promise<void> {
   const seen = new Set<string>();
-  let { lines } = options;
-  const { since } = options.times;
-  let ended = since === undefined ? [] : await listEndedInstances(client, id, Number(since));
-
-  for (;;) {
-    const { instances, beforeRolloutTaskId } = await client.services.get(id);
-    const started = instances
-      .filter(({ state }) => state !== 'pending')
-      .map((instance) => instance.id);
-    for (const instance of [beforeRolloutTaskId, ...ended, ...started]) {
-      if (instance === undefined || seen.has(instance)) continue;
-      seen.add(instance);
+  const printUnseen = async (ended: readonly string[], lines: number | null): Promise<void> => {
+    for (const taskId of await listTasksWithOutput(client, id, ended)) {
+      if (seen.has(taskId)) continue;
+      seen.add(taskId);
 
       // The logs of running instances are followed side by side. All others are printed in turn.
-      const printing = printInstanceLog(client, instance, { ...options, lines });
-      if (options.follow && !ended.includes(instance))
-        printing.catch((error: Error) => printStderr(`${instance}: ${sanitize(error.message)}`));
+      const printing = printInstanceLog(client, taskId, { ...options, lines });
+      if (options.follow && !ended.includes(taskId))
+        printing.catch((error: Error) => printStderr(`${taskId}: ${sanitize(error.message)}`));
       else await printing;
     }
+  };
 
-    if (!options.follow) return;
-    // An instance that starts from now on is printed from its first line.
-    lines = null;
-    ended = [];
+  const { since } = options.times;
+  const ended = since === undefined ? [] : await listEndedInstances(client, id, Number(since));
+  await printUnseen(ended, options.lines);
+
+  while (options.follow) {
     await sleep(systemClock, POLL_MS);
+    await printUnseen([], ALL_LINES);
   }
+}
+
+/** The beforeRollout task, the `ended` instances, and the current instances that have started. */
+async function listTasksWithOutput(
+  client: Client,
+  serviceId: string,
+  ended: readonly string[],
+): Promise<string[]> {
+  const { instances, beforeRolloutTaskId } = await client.services.get(serviceId);
+  const beforeRollout = beforeRolloutTaskId === undefined ? [] : [beforeRolloutTaskId];
+  const started = instances.filter(({ state }) => state !== 'pending').map(({ id }) => id);
+  return [...beforeRollout, ...ended, ...started];
 }
 
 /** The instances that have crashed or were replaced since then, oldest first. */

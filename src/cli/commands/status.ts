@@ -80,23 +80,27 @@ async function showStatus(client: Client, flags: Flags): Promise<void> {
     print(formatStatus(best, statuses, alerts, forwarded?.members ?? []));
   }
 
-  if (best === null) {
-    // An error such as an invalid token explains more than "no manager responded".
-    const rejected = statuses.find(({ cause }) => isPermanent(toErrorCode(cause)));
-    if (rejected !== undefined) throw rejected.cause;
-
-    const addresses = statuses.map(({ address }) => address).join(', ');
-    const reason = statuses[0]?.error ?? 'no address';
-    const hint = await getUnreachableHint(target);
-    failWithoutLeader(`no manager responded at ${addresses} (${reason}). ${hint}`);
-  }
-
+  if (best === null) return failWithoutAnswer(statuses, target);
   if (!statuses.some(({ view }) => view?.role === 'leader'))
     failWithoutLeader(
       'no manager leads now: a majority of the managers must run and reach each other. Nothing is lost meanwhile',
     );
   if (flags.check === true && alerts.some(({ level }) => level === 'bad'))
     throw new ExitError(EXIT.failed);
+}
+
+async function failWithoutAnswer(
+  statuses: readonly StatusResult[],
+  target: ReturnType<typeof resolveTarget>,
+): Promise<never> {
+  // An error such as an invalid token explains more than "no manager responded".
+  const rejected = statuses.find(({ cause }) => isPermanent(toErrorCode(cause)));
+  if (rejected !== undefined) throw rejected.cause;
+
+  const addresses = statuses.map(({ address }) => address).join(', ');
+  const reason = statuses[0]?.error ?? 'no address';
+  const hint = await getUnreachableHint(target);
+  failWithoutLeader(`no manager responded at ${addresses} (${reason}). ${hint}`);
 }
 
 function failWithoutLeader(message: string): never {
@@ -110,30 +114,23 @@ async function queryManagers(
   known: readonly string[],
   token: string | undefined,
 ): Promise<StatusResult[]> {
-  const requests = new Map<string, Promise<StatusResult>>();
-  const query = (address: string): Promise<StatusResult> => {
-    const request = Promise.all([
-      client.cluster.getAt(address),
-      client.cluster.getAlerts(address),
-    ]).then(
-      ([view, alerts]): StatusResult => ({ address, view, alerts, error: null, cause: null }),
-      (error: unknown): StatusResult => ({
-        address,
-        view: null,
-        alerts: [],
-        error: describeError(error),
-        cause: error,
-      }),
-    );
-    requests.set(address, request);
-    return request;
-  };
+  const query = (address: string) => queryManager(client, address);
+  const ofKnown = await Promise.all(known.map(query));
 
-  const first = await Promise.all(known.map(query));
-  const listed = first.flatMap(({ view }) => view?.managers.map(({ address }) => address) ?? []);
+  const listed = ofKnown.flatMap(({ view }) => view?.managers.map(({ address }) => address) ?? []);
   const others = await findOtherManagers(client, known, token, listed);
-  await Promise.all(others.map(query));
-  return Promise.all(requests.values());
+  const ofOthers = await Promise.all(others.map(query));
+  return oncePerAddress([...ofKnown, ...ofOthers]);
+}
+
+async function queryManager(client: Client, address: string): Promise<StatusResult> {
+  const requests = Promise.all([client.cluster.getAt(address), client.cluster.getAlerts(address)]);
+  try {
+    const [view, alerts] = await requests;
+    return { address, view, alerts, error: null, cause: null };
+  } catch (cause) {
+    return { address, view: null, alerts: [], error: describeError(cause), cause };
+  }
 }
 
 /**
@@ -161,12 +158,16 @@ async function queryLeader(client: Client, statuses: readonly StatusResult[]) {
   }
 }
 
+/** Keeps the last status of each address. */
+function oncePerAddress(statuses: readonly StatusResult[]): StatusResult[] {
+  const byAddress = new Map(statuses.map((status) => [status.address, status]));
+  return [...byAddress.values()];
+}
+
 /** A manager can have two addresses (localhost, 127.0.0.1), but must appear once. */
 function oncePerManager(statuses: readonly StatusResult[]): StatusResult[] {
-  // In both maps, a later status replaces an earlier one.
-  const byAddress = new Map(statuses.map((status) => [status.address, status]));
   const byServer = new Map<number | string, StatusResult>();
-  for (const status of byAddress.values())
+  for (const status of oncePerAddress(statuses))
     byServer.set(status.view?.serverId ?? status.address, status);
 
   const rankAfterAllOthers = 99;

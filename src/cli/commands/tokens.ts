@@ -61,6 +61,7 @@ function formatTokens(tokens: readonly TokenView[]): string {
     column('EXPIRES', formatExpiry),
     column('LABELS', ({ labels = {} }) => formatLabels(labels)),
     column('QUEUES', ({ queues }) => queues?.join(',') ?? 'all'),
+    // Only a token that is limited to some queues is also limited to some hosts.
     column('HOSTS', ({ queues, hosts = [] }) => (queues ? hosts.join(',') || 'none' : 'all')),
   ]);
 }
@@ -179,21 +180,7 @@ const reset = (): Command =>
       });
 
       try {
-        // The client would go on to the leader, so the transport asks this manager directly.
-        const own = await transport.call(
-          key.address,
-          'getManager',
-          { params: {}, query: {}, body: null },
-          { timeoutMs: client.timeoutMs },
-        );
-        const { leader } = await client.cluster.getLeader();
-        const hasOtherLeader =
-          own.kind === 'ok' && leader !== null && own.response.serverId !== leader.serverId;
-        if (hasOtherLeader)
-          throw new UsageError(
-            `the manager of ${dataDir} does not lead: run this on the machine of ${leader.address}`,
-          );
-
+        await requireLeadership(client, transport, key.address, dataDir);
         const name = `admin-${randomString(systemRandom, 4)}`;
         await deliverToken(flags, () =>
           client.tokens.create({ name, role: 'admin', expiresAt: null }),
@@ -204,16 +191,39 @@ const reset = (): Command =>
       }
     });
 
+/** Only the leader can create a token, and it would not accept another manager's console key. */
+async function requireLeadership(
+  client: Client,
+  transport: ReturnType<typeof createHttpTransport>,
+  address: string,
+  dataDir: string,
+): Promise<void> {
+  // The client would go on to the leader, so the transport asks this manager directly.
+  const own = await transport.call(
+    address,
+    'getManager',
+    { params: {}, query: {}, body: null },
+    { timeoutMs: client.timeoutMs },
+  );
+  const { leader } = await client.cluster.getLeader();
+  const hasOtherLeader =
+    own.kind === 'ok' && leader !== null && own.response.serverId !== leader.serverId;
+  if (hasOtherLeader)
+    throw new UsageError(
+      `the manager of ${dataDir} does not lead: run this on the machine of ${leader.address}`,
+    );
+}
+
 /**
  * Creates a token, and prints it or writes it to --out. A token is shown only once, so the file is
  * opened first: if that fails, no token is created and then lost.
  */
 async function deliverToken(
   { json, out }: Pick<CreateFlags, 'json' | 'out'>,
-  create: () => Promise<CreatedToken>,
+  requestToken: () => Promise<CreatedToken>,
 ): Promise<void> {
   const file = out === undefined ? null : createTokenFile(out);
-  const created = await create().catch((error: unknown) => {
+  const created = await requestToken().catch((error: unknown) => {
     file?.drop();
     throw error;
   });

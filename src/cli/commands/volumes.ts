@@ -30,13 +30,8 @@ export const command = (): Command =>
         name === undefined ? listVolumes(client, flags) : showVolume(client, name, flags),
       ),
     )
-    .addCommand(placementCommand('create', 'Create an empty volume on a node of your choice.'))
-    .addCommand(
-      placementCommand('move', 'Switch a volume to the copy that you have put on a node.').option(
-        '--allow-outdated',
-        'accept a copy that may lack the latest data',
-      ),
-    )
+    .addCommand(createCommand())
+    .addCommand(moveCommand())
     .addCommand(backupCommand())
     .addCommand(backupsCommand())
     .addCommand(restoreCommand())
@@ -59,16 +54,18 @@ async function showVolume(client: Client, name: string, flags: ClusterFlags): Pr
 const deleteCommand = (): Command =>
   createClusterCommand('delete', 'Delete volumes with their data, unless they are in use.')
     .argument('<name...>', 'the volumes. NAME@ID means only a copy that was set aside')
-    .action((words: string[], flags: ClusterFlags) => {
-      const names = words.map(parseVolumeOrCopy);
+    .action((names: string[], flags: ClusterFlags) => {
+      for (const name of names) checkVolumeName(name);
       return withClient(flags, (client) =>
         forEachId(names, (name) => deleteVolumeOrCopy(client, name, flags)),
       );
     });
 
 /** Accepts `NAME` or `NAME@ID`, and checks only the name. */
-const parseVolumeOrCopy = (word: string): string =>
-  word.replace(/^[^@]*/, (name) => parseId(name, 'volume'));
+function checkVolumeName(word: string): void {
+  const [name = ''] = word.split('@');
+  parseId(name, 'volume');
+}
 
 async function deleteVolumeOrCopy(
   client: Client,
@@ -93,18 +90,30 @@ async function deleteVolumeOrCopy(
   if (data === 'left') throw new ExitError(EXIT.failed);
 }
 
-/** Both `create` and `move` take a volume and the node on which it will be. */
-const placementCommand = (verb: 'create' | 'move', description: string): Command =>
-  createClusterCommand(verb, description)
+const createCommand = (): Command =>
+  createClusterCommand('create', 'Create an empty volume on a node of your choice.')
     .argument('<name>', 'the volume')
     .argument('<node>', 'the node')
+    .action((name: string, node: string, flags: ClusterFlags) => {
+      const id = parseId(name, 'volume');
+      const nodeId = parseId(node, 'node');
+      return withClient(flags, async (client) => {
+        printResult(flags, await client.volumes.create(id, nodeId), formatVolume);
+      });
+    });
+
+const moveCommand = (): Command =>
+  createClusterCommand('move', 'Switch a volume to the copy that you have put on a node.')
+    .argument('<name>', 'the volume')
+    .argument('<node>', 'the node')
+    .option('--allow-outdated', 'accept a copy that may lack the latest data')
     .action((name: string, node: string, flags: ClusterFlags & { allowOutdated?: true }) => {
       const { allowOutdated = false } = flags;
       const given = parseId(name, 'volume');
       const nodeId = parseId(node, 'node');
       return withClient(flags, async (client) => {
-        const id = verb === 'move' ? await resolveId(client, 'volume', given) : given;
-        printResult(flags, await client.volumes[verb](id, nodeId, { allowOutdated }), formatVolume);
+        const id = await resolveId(client, 'volume', given);
+        printResult(flags, await client.volumes.move(id, nodeId, { allowOutdated }), formatVolume);
       });
     });
 

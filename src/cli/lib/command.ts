@@ -99,17 +99,16 @@ function addClusterOptions(command: Command): Command {
  * Unless the user has named a cluster, a command uses the running agent whose data directory is in
  * the current folder.
  */
-function preferLocalAgent(self: Command, acting: Command): void {
-  // `self` has the hook. `acting` is the command that will run, which may be a subcommand of
-  // `self`.
-  const hasNamedManagers = [self, acting].some(
+function preferLocalAgent(hooked: Command, acting: Command): void {
+  // `acting` is the command that will run, which may be a subcommand of `hooked`.
+  const hasNamedManagers = [hooked, acting].some(
     (command) => command.getOptionValueSource('managers') !== 'default',
   );
   if (hasNamedManagers || currentContext() !== null) return;
 
-  self.setOptionValue('isDefaultCluster', true);
+  hooked.setOptionValue('isDefaultCluster', true);
   const dataDir = chooseLocalAgent();
-  if (dataDir !== undefined) self.setOptionValueWithSource('managers', dataDir, 'default');
+  if (dataDir !== undefined) hooked.setOptionValueWithSource('managers', dataDir, 'default');
 }
 
 /** The common flags of a subcommand can come before or after its name. */
@@ -185,6 +184,7 @@ export const createChangeCommand = <Response>(
     .action(async (ids: string[], flags: ClusterFlags) => {
       continueOnOutputError(CHANGES_STAY);
       const requested = ids.map((id) => parseId(id, noun));
+      // `nightly` can be short for the schedule `shop.nightly`, which is too risky for a removal.
       const requiresFullId = name === 'remove';
       await withClient(flags, (client) =>
         forEachId(requested, async (given) => {
@@ -224,7 +224,7 @@ function loadTunnel(machines: Tunnel): Promise<SshTunnel> {
  * for the login's managers, even if a flag or a variable has named them or has given another token.
  */
 export function resolveTarget(flags: ClusterFlags): Target {
-  const { managers, credentials } = resolveCredentials(flags);
+  const { managers, credentials } = resolveDirectTarget(flags);
   const login = currentContext();
   if (login?.tunnel === undefined) return { managers, credentials };
 
@@ -277,23 +277,16 @@ function getDirectHint(managers: readonly string[]): string {
  * uses the one that `quorate login` has stored, or that of an agent of this user, but only for the
  * managers that this token belongs to.
  */
-function resolveCredentials({ managers, tokenFile }: ClusterFlags): Target {
+function resolveDirectTarget({ managers, tokenFile }: ClusterFlags): Target {
   const toTarget = (credentials: Credentials) => ({
     managers: parseManagerAddresses(managers, '--managers', baseUrlFor(credentials)),
     credentials,
   });
 
   const provided = readCredentials(tokenFile);
-  if (isDataDirectory(managers)) {
-    const { address, token } = requireAccess(managers);
-    const checkServer = guardAgentPort(managers, address);
-    return {
-      managers: [address],
-      credentials: { ...(token && { token }), ...provided, checkServer },
-    };
-  }
-
+  if (isDataDirectory(managers)) return resolveAgentTarget(managers, provided);
   if (provided.token !== undefined) return toTarget(provided);
+
   for (const directory of findRunningAgents()) {
     const { address = '', token } = readAccess(directory) ?? {};
     if (token === undefined) continue;
@@ -308,6 +301,16 @@ function resolveCredentials({ managers, tokenFile }: ClusterFlags): Target {
   }
 
   return toTarget({});
+}
+
+/** A token that the user has provided replaces the token in the agent's data directory. */
+function resolveAgentTarget(dataDir: string, provided: Credentials): Target {
+  const { address, token } = requireAccess(dataDir);
+  const checkServer = guardAgentPort(dataDir, address);
+  return {
+    managers: [address],
+    credentials: { ...(token && { token }), ...provided, checkServer },
+  };
 }
 
 /**

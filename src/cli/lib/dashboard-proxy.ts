@@ -23,9 +23,20 @@ const KEY_LENGTH = 32;
 const MAX_BODY_BYTES = 1 << 20;
 /** The longest wait for the headers of a response. Then another manager is asked. */
 const HEADERS_MS = 5000;
-/** The request headers that are forwarded, and the response headers that are dropped. */
-const FORWARDED = ['accept', 'accept-encoding', 'content-type', 'if-none-match', 'last-event-id'];
-const DROPPED = new Set(['connection', 'keep-alive', 'transfer-encoding', 'set-cookie', 'date']);
+const FORWARDED_REQUEST_HEADERS = [
+  'accept',
+  'accept-encoding',
+  'content-type',
+  'if-none-match',
+  'last-event-id',
+];
+const DROPPED_RESPONSE_HEADERS = new Set([
+  'connection',
+  'keep-alive',
+  'transfer-encoding',
+  'set-cookie',
+  'date',
+]);
 
 /** Why a manager has not responded. */
 interface Failure {
@@ -122,6 +133,16 @@ export class DashboardProxy {
     if (body === null)
       return sendError(reply, 'bodyTooLarge', `the body is larger than ${MAX_BODY_BYTES} bytes`);
 
+    return this.#forwardToAnyManager(request, authorization, body, reply);
+  }
+
+  /** Tries each manager once, but never repeats a change that a manager may have received. */
+  async #forwardToAnyManager(
+    request: IncomingMessage,
+    authorization: string | null,
+    body: Buffer,
+    reply: ServerResponse,
+  ): Promise<void> {
     let reason = '';
     for (let tries = 0; tries < this.#managers.length; tries++) {
       const manager = this.#managers[this.#managerIndex % this.#managers.length] as string;
@@ -130,7 +151,7 @@ export class DashboardProxy {
 
       reason = `${manager}: ${failed.reason}`;
       this.#managerIndex++;
-      if (failed.mayHaveArrived && method !== 'GET')
+      if (failed.mayHaveArrived && request.method !== 'GET')
         return sendError(
           reply,
           'outcomeUnknown',
@@ -174,7 +195,7 @@ export class DashboardProxy {
     const target = new URL(socketPath === null ? manager : 'http://localhost');
     const secure = target.protocol === 'https:';
 
-    const names = FORWARDED.filter((name) => request.headers[name] !== undefined);
+    const names = FORWARDED_REQUEST_HEADERS.filter((name) => request.headers[name] !== undefined);
     const headers = Object.fromEntries(names.map((name) => [name, request.headers[name]]));
     if (authorization !== null) headers['authorization'] = authorization;
     if (body.length > 0) headers['content-length'] = String(body.length);
@@ -230,7 +251,9 @@ export class DashboardProxy {
 
       upstream.on('response', (response) => {
         timer.cancel();
-        const headers = Object.entries(response.headers).filter(([name]) => !DROPPED.has(name));
+        const headers = Object.entries(response.headers).filter(
+          ([name]) => !DROPPED_RESPONSE_HEADERS.has(name),
+        );
         reply.writeHead(response.statusCode ?? 502, Object.fromEntries(headers));
         response.on('error', () => reply.destroy());
         response.pipe(reply);

@@ -153,9 +153,9 @@ async function restoreCopy(prepared: PreparedRestore, flags: Flags): Promise<voi
 
   // A user may give the key to a drill only to check it. The copy gets the secrets only on
   // request, because it could use them to reach the databases of production.
-  const secrets = flags.withSecrets ? prepared.secrets : null;
-  const hasKeyWorked = prepared.cas !== null || prepared.secrets !== null;
-  if (hasKeyWorked && !flags.withSecrets)
+  const secretValues = flags.withSecrets ? prepared.secrets : null;
+  const keyOpensBackup = prepared.cas !== null || prepared.secrets !== null;
+  if (keyOpensBackup && !flags.withSecrets)
     printStderr(
       'The recovery key opens this backup. It is used only with --take-over or --with-secrets.',
     );
@@ -163,8 +163,9 @@ async function restoreCopy(prepared: PreparedRestore, flags: Flags): Promise<voi
   // The copy's new recovery key is printed, because --recovery-key-file names the old key.
   const newKeyFile = undefined;
   const restored = await withFirstCredentials(flags.out, newKeyFile, () =>
-    fillDataDir(prepared, flags, { secrets }),
+    fillDataDir(prepared, flags, { secrets: secretValues }),
   );
+  // The `secrets` of the result are the copy's new admin token and recovery key.
   const { clusterId, directory, secrets: credentials, lines: credentialLines } = restored;
 
   const lines = [
@@ -173,7 +174,7 @@ async function restoreCopy(prepared: PreparedRestore, flags: Flags): Promise<voi
     ...formatChecklist(backup.header, restored),
     ...credentialLines,
   ];
-  const event = { ...toEvent(prepared, flags, restored), ...credentials };
+  const event = { ...toJson(prepared, flags, restored), ...credentials };
   announce(flags.json === true, event, lines.join('\n'));
 }
 
@@ -193,7 +194,7 @@ async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise
     ...formatChecklist(backup.header, restored),
     'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
   ];
-  announce(flags.json === true, toEvent(prepared, flags, restored), lines.join('\n'));
+  announce(flags.json === true, toJson(prepared, flags, restored), lines.join('\n'));
 }
 
 /**
@@ -237,8 +238,7 @@ function fillDataDir(
   });
 }
 
-/** What --json prints. */
-const toEvent = (
+const toJson = (
   { backup, managerName }: PreparedRestore,
   flags: Flags,
   restored: Awaited<ReturnType<typeof restore>>,

@@ -21,6 +21,7 @@ import { readBackup, readEncrypted } from '../../../backups/download.js';
 import { findKey } from '../../../backups/keys.js';
 import type { ObjectStore } from '../../../backups/object-store.js';
 import { openStore } from '../../../backups/store.js';
+import type { Client } from '../../../client/client.js';
 import { saveBackup } from '../../../manager/backups/file.js';
 import {
   type BackupRef,
@@ -73,12 +74,12 @@ export const createSourceCommand = (name: string, description: string): Command 
   );
 
 /** The flags take precedence over the variables. An empty `--endpoint` means AWS. */
-export function resolveAddress(to: string, { endpoint, region }: StoreFlags): StoreAddress {
+export function resolveAddress(storeUrl: string, { endpoint, region }: StoreFlags): StoreAddress {
   const { AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, AWS_REGION, AWS_DEFAULT_REGION } = process.env;
-  const url = endpoint ?? (AWS_ENDPOINT_URL_S3 || AWS_ENDPOINT_URL);
+  const endpointUrl = endpoint ?? (AWS_ENDPOINT_URL_S3 || AWS_ENDPOINT_URL);
   return {
-    to,
-    endpoint: url || null,
+    to: storeUrl,
+    endpoint: endpointUrl || null,
     region: region ?? (AWS_REGION || AWS_DEFAULT_REGION || DEFAULT_REGION),
   };
 }
@@ -114,50 +115,54 @@ export function withCatalog(
   work: (catalog: Catalog) => Promise<void>,
 ): Promise<void> {
   if (flags.from !== undefined)
-    return withStore(flags.from, flags, async (store) =>
-      work({
-        refs: await listBackups(store),
-        ownClusterId: undefined,
-        describe: (refs) => describeBackups(store, refs),
-        listDeclaredVolumes: async (state) => (await readManifest(store, state))?.volumeNames ?? [],
-        readEncrypted: (backup) => readEncrypted(store, backup),
-        delete: (backup) => deleteBackup(store, backup),
-      }),
-    );
+    return withStore(flags.from, flags, async (store) => work(await readStoreCatalog(store)));
 
   if (flags.endpoint !== undefined || flags.region !== undefined)
     throw new UsageError(
       '--endpoint and --region belong to --from s3://BUCKET/PREFIX: add that flag',
     );
-  return withClient(flags, async (client) => {
-    const all = await client.backups.list();
-    const { clusterId, backupStore } = await client.cluster.get();
-    await work({
-      refs: all,
-      ownClusterId: backupStore?.isReadOnly === true ? undefined : clusterId,
-      // The cluster's list already includes what the manifests say.
-      describe: async (refs) => all.filter((backup) => refs.includes(backup)),
-      async listDeclaredVolumes({ source }) {
-        if (source.clusterId !== clusterId) return [];
-        const volumes = await client.volumes.list();
-        return volumes
-          .filter(({ backup }) => backup && backup.state !== 'off')
-          .map(({ name }) => name);
-      },
-      async *readEncrypted({ id }) {
-        yield* await downloadBackup(flags, { id });
-      },
-      delete: ({ id }) => client.backups.delete(id),
-    });
-  });
+  return withClient(flags, async (client) => work(await readClusterCatalog(client, flags)));
+}
+
+async function readStoreCatalog(store: ObjectStore): Promise<Catalog> {
+  return {
+    refs: await listBackups(store),
+    ownClusterId: undefined,
+    describe: (refs) => describeBackups(store, refs),
+    listDeclaredVolumes: async (state) => (await readManifest(store, state))?.volumeNames ?? [],
+    readEncrypted: (backup) => readEncrypted(store, backup),
+    delete: (backup) => deleteBackup(store, backup),
+  };
+}
+
+async function readClusterCatalog(client: Client, flags: ClusterFlags): Promise<Catalog> {
+  const all = await client.backups.list();
+  const { clusterId, backupStore } = await client.cluster.get();
+  return {
+    refs: all,
+    ownClusterId: backupStore?.isReadOnly === true ? undefined : clusterId,
+    // The cluster's list already includes what the manifests say.
+    describe: async (refs) => all.filter((backup) => refs.includes(backup)),
+    async listDeclaredVolumes({ source }) {
+      if (source.clusterId !== clusterId) return [];
+      const volumes = await client.volumes.list();
+      return volumes
+        .filter(({ backup }) => backup && backup.state !== 'off')
+        .map(({ name }) => name);
+    },
+    async *readEncrypted({ id }) {
+      yield* await downloadBackup(flags, { id });
+    },
+    delete: ({ id }) => client.backups.delete(id),
+  };
 }
 
 async function withStore(
-  to: string,
+  storeUrl: string,
   flags: StoreFlags,
   work: (store: ObjectStore) => Promise<void>,
 ): Promise<void> {
-  const store = await openStore(resolveAddress(to, flags), readStoreCredentials());
+  const store = await openStore(resolveAddress(storeUrl, flags), readStoreCredentials());
   try {
     await work(store);
   } finally {
@@ -167,7 +172,7 @@ async function withStore(
 
 /** Decrypts a backup of the state into a private temporary file, which exists while `work` runs. */
 export async function withDownloadedBackup(
-  to: string,
+  storeUrl: string,
   keys: readonly string[],
   flags: StoreFlags & ChoiceFlags,
   work: (file: string) => Promise<void>,
@@ -183,7 +188,7 @@ export async function withDownloadedBackup(
     process.once(signal, () => process.exit(128 + constants.signals[signal]));
 
   const file = join(directory, 'backup');
-  await withStore(to, flags, async (store) => {
+  await withStore(storeUrl, flags, async (store) => {
     const ref = chooseAndWarn(await listBackups(store), {
       id: flags.backup,
       clusterId: flags.cluster,

@@ -95,12 +95,9 @@ async function set(to: string | undefined, flags: SetFlags): Promise<void> {
     if (url === undefined)
       throw new UsageError('the cluster has no store yet: name the store as s3://BUCKET/PREFIX');
 
-    // The variables of this shell count only for a first store, because they may belong to another
-    // account.
-    const storedAddress = store && { endpoint: store.endpoint ?? '', region: store.region };
     const needsCredentials = flags.updateCredentials === true || store?.hasCredentials !== true;
     const result = await backups.setStore({
-      ...resolveAddress(url, { ...storedAddress, ...flags }),
+      ...chooseAddress(url, store, flags),
       keep: { ...store?.keep, ...keep },
       ...omitUndefined({
         every: every ?? store?.everyMs,
@@ -111,6 +108,20 @@ async function set(to: string | undefined, flags: SetFlags): Promise<void> {
 
     printResult(flags, result, formatResponse);
     for (const warning of result.warnings) printStderr(`warning: ${sanitize(warning)}`);
+  });
+}
+
+/**
+ * A flag that is omitted keeps its stored value. The AWS_* variables of this shell count only for a
+ * first store, because they may belong to another account.
+ */
+function chooseAddress(url: string, stored: BackupStoreView | null, flags: StoreFlags) {
+  if (stored === null) return resolveAddress(url, flags);
+
+  const endpointOfAws = '';
+  return resolveAddress(url, {
+    endpoint: flags.endpoint ?? stored.endpoint ?? endpointOfAws,
+    region: flags.region ?? stored.region,
   });
 }
 
@@ -128,7 +139,7 @@ function findOrCreateKey(file: string | undefined, recipient: string | null): st
   }
 
   const keys = readRecoveryKeys([file]);
-  // If no key matches, the first key is sent. It is either the cluster's first key, or is rejected.
+  // If no key matches, any key is sent. A cluster without a key adopts it, and others reject it.
   return keys.find((key) => toRecipient(toPublicKey(key)) === recipient) ?? keys[0];
 }
 

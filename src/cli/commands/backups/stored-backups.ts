@@ -91,19 +91,28 @@ export const verifyCommand = (): Command =>
     .action((flags: ReadFlags) => {
       const keys = readRecoveryKeys(flags.recoveryKeyFile);
       return withCatalog(flags, async (catalog) => {
-        const ids = flags.backup === undefined ? listNewest(catalog, flags) : [flags.backup];
-        await forEachId(ids, async (id) => {
-          const backup = await choose(catalog, { backup: id });
-          await withProgress('checking', async (onBytes) => {
-            for await (const _chunk of countBytes(readChecked(catalog, backup, keys), onBytes)) {
-              // Reading the backup to its end is the check.
-            }
-          });
-          printResult(flags, backup, `${formatSummary(backup)} is complete, and the key opens it`);
-        });
-        if (flags.backup === undefined) await requireVolumeBackups(catalog, flags);
+        const verify = (id: string) => verifyBackup(catalog, id, keys, flags);
+        if (flags.backup !== undefined) return forEachId([flags.backup], verify);
+
+        await forEachId(listNewest(catalog, flags), verify);
+        await requireVolumeBackups(catalog, flags);
       });
     });
+
+async function verifyBackup(
+  catalog: Catalog,
+  id: string,
+  keys: readonly string[],
+  flags: ClusterFlags,
+): Promise<void> {
+  const backup = await choose(catalog, { backup: id });
+  await withProgress('checking', async (onBytes) => {
+    for await (const _chunk of countBytes(readChecked(catalog, backup, keys), onBytes)) {
+      // Reading the backup to its end is the check.
+    }
+  });
+  printResult(flags, backup, `${formatSummary(backup)} is complete, and the key opens it`);
+}
 
 export const downloadCommand = (): Command =>
   addChoiceOptions(createSourceCommand('download', 'Save a backup from the store as a file.'))
@@ -168,25 +177,31 @@ async function choose(
   return backup as StoredBackup;
 }
 
+/** A store can hold several clusters. Returns the backups of the cluster that the user means. */
+function selectCluster({ refs, ownClusterId }: Catalog, { cluster }: ChoiceFlags) {
+  const newestState = chooseBackup(refs, { clusterId: cluster ?? ownClusterId });
+  const backups = refs.filter(({ source }) => source.clusterId === newestState.source.clusterId);
+  return { newestState, backups };
+}
+
 /** The ids of the newest backup of a cluster's state, and of each of that cluster's volumes. */
-function listNewest({ refs, ownClusterId }: Catalog, { cluster }: ChoiceFlags): string[] {
-  const { clusterId } = chooseBackup(refs, { clusterId: cluster ?? ownClusterId }).source;
-  const own = refs.filter(({ source }) => source.clusterId === clusterId);
+function listNewest(catalog: Catalog, flags: ChoiceFlags): string[] {
+  const { backups } = selectCluster(catalog, flags);
   // In this set, `undefined` stands for the cluster's state.
-  const volumes = new Set(own.map(({ source }) => source.volume?.name));
-  return Array.from(volumes, (volume) => chooseAndWarn(own, { volume }).id);
+  const volumes = new Set(backups.map(({ source }) => source.volume?.name));
+  return Array.from(volumes, (volume) => chooseAndWarn(backups, { volume }).id);
 }
 
 /**
  * Fails, as a damaged backup does, if the store has no backup of a volume whose file declares
  * backups.
  */
-async function requireVolumeBackups(catalog: Catalog, { cluster }: ChoiceFlags): Promise<void> {
-  const state = chooseBackup(catalog.refs, { clusterId: cluster ?? catalog.ownClusterId });
-  const own = catalog.refs.filter(({ source }) => source.clusterId === state.source.clusterId);
-  const saved = new Set(own.map(({ source }) => source.volume?.name));
+async function requireVolumeBackups(catalog: Catalog, flags: ChoiceFlags): Promise<void> {
+  const { newestState, backups } = selectCluster(catalog, flags);
+  const saved = new Set(backups.map(({ source }) => source.volume?.name));
 
-  const missing = (await catalog.listDeclaredVolumes(state)).filter((name) => !saved.has(name));
+  const declared = await catalog.listDeclaredVolumes(newestState);
+  const missing = declared.filter((name) => !saved.has(name));
   if (missing.length === 0) return;
   printStderr(
     `error: the store has no backup of these volumes, although their files declare backups: ${sanitize(missing.join(', '))}. To make a backup now, or to see why that fails, run quorate volumes backup NAME`,

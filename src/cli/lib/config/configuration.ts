@@ -97,7 +97,9 @@ export function configurable<Flags extends ServiceFlags>(
     .action(async () => {
       const file = command.opts<{ readonly config?: string }>().config;
       const { flags } = await loadConfiguration<Flags>(command, { file });
-      await runService(flags.withParent === true, (...rest) => serve(flags, ...rest));
+      await runService(flags.withParent === true, (stopped, onStarted) =>
+        serve(flags, stopped, onStarted),
+      );
     });
 }
 
@@ -110,17 +112,17 @@ interface Sources {
 /** Reads the settings of `command`, which must have parsed its flags. */
 export async function loadConfiguration<Flags>(
   command: Command,
-  { file: named, environment = process.env }: Sources,
+  { file: givenFile, environment = process.env }: Sources,
 ): Promise<ResolvedConfig<Flags>> {
   const settings = listSettings(command);
   // The machine's file is not meant for a process that runs as the instance of a service.
   const isInstance = 'QUORATE_SERVICE' in environment;
-  const path = named ?? (isInstance ? devNull : defaultFile(command));
+  const path = givenFile ?? (isInstance ? devNull : defaultFile(command));
   const entries = await readSettings(
     path,
     settings.map(({ key }) => key),
   );
-  if (entries === null && named !== undefined)
+  if (entries === null && givenFile !== undefined)
     throw invalidConfig(`--config ${path}: there is no such file`);
 
   const origins = new Map<string, SettingOrigin>();
@@ -141,8 +143,9 @@ export async function loadConfiguration<Flags>(
 
     origins.set(flag, provided.origin);
     const { name, location } = provided.origin;
-    flagNames[flag] = location === null ? name : `${location}: ${name}`;
-    flags[key] = parseValue(setting.option, flagNames[flag], provided.texts);
+    const writtenName = location === null ? name : `${location}: ${name}`;
+    flagNames[flag] = writtenName;
+    flags[key] = parseValue(setting.option, writtenName, provided.texts);
   }
 
   // The environment takes precedence, so QUORATE_TOKEN replaces a tokenFile in the file.
@@ -165,10 +168,11 @@ function readFromEnvironment(
 ): RawValue | null {
   if (text === undefined) return null;
 
+  const isRepeatable = option.parseArg === collect;
   // A value of --device has commas of its own, so `gpu=0,1,fpga=a` is split only before `fpga=`.
   const separator = option.long === '--device' ? /,(?=[^,=]*=)/ : ',';
   return {
-    texts: option.parseArg === collect ? text.split(separator) : [text],
+    texts: isRepeatable ? text.split(separator) : [text],
     origin: { kind: 'environment', name: variable, location: null },
   };
 }

@@ -31,11 +31,27 @@ const VARIABLE = /\$\{[\w.:+?/@=,-]+\}/g;
 const PARAMETER = /\$\{(\w+)\}/g;
 const COMMAND_EXAMPLE = '[program, argument, ...]';
 
+const suggestShell = (line: string): string => `write [sh, -c, ${JSON.stringify(line)}]`;
+
 /** As in Compose, a field that begins with `x-` is ignored, so that it can hold YAML anchors. */
 const omitExtensions = (value: unknown): unknown =>
   isFields(value)
     ? Object.fromEntries(Object.entries(value).filter(([key]) => !key.startsWith('x-')))
     : value;
+
+/** Matches a schedule's `task`, and an item of a workflow's `tasks`. */
+function isTaskPath(path: FieldPath): boolean {
+  // A service has no tasks, but its id may be `task`.
+  if (path[0] === 'services') return false;
+  return path.at(-1) === 'task' || path.at(-2) === 'tasks';
+}
+
+/** Whether the field is a text that may look like a number, as in `user: 1000` or `mode: 0640`. */
+function takesText(parent: FieldPath, key: string): boolean {
+  if (key === 'user' || key === 'username') return true;
+  const [_section, _id, fieldOfDefinition] = parent;
+  return fieldOfDefinition === 'files' && ['content', 'mode', 'owner'].includes(key);
+}
 
 /** A manifest is the file of `quorate apply`. It has variables, where a workflow has parameters. */
 type FileKind = 'manifest' | 'workflow';
@@ -62,13 +78,13 @@ export class ShortForms {
   #convert(value: unknown, path: FieldPath): unknown {
     if (Array.isArray(value))
       return value.map((item, index) => this.#convert(item, [...path, index]));
-    if (isFields(value) && 'run' in value && RUN_AS_COMMAND.test(path.join('/')))
+    if (!isFields(value)) return value;
+
+    if ('run' in value && RUN_AS_COMMAND.test(path.join('/')))
       return this.#renameRunToCommand(value, path);
 
     // A task has no `command`. The error shows the `run` that the user has meant.
-    const isTask = path.at(-1) === 'task' || path.at(-2) === 'tasks';
-    const hasCommand = isFields(value) && 'command' in value;
-    if (isTask && hasCommand && path[0] !== 'services') {
+    if ('command' in value && isTaskPath(path)) {
       const words = this.#toWords(value['command'], [...path, 'command']);
       throw this.#source.errorAt([...path, 'command'], `write run: ${JSON.stringify(words)}`);
     }
@@ -90,38 +106,49 @@ export class ShortForms {
     return this.#convert({ ...rest, command: run }, path);
   }
 
+  /** Each key has at most one rule, so the order of the rules does not matter. */
   #convertField(field: unknown, parent: FieldPath, key: string): unknown {
     const path = [...parent, key];
-    if (DATA_FIELDS.includes(key)) return field;
-
-    if (key === 'parameters')
-      return mapFields(field, (text, name) =>
-        text === null ? null : this.#toText(text, [...path, name]),
-      );
-    if (key === 'matrix')
-      return mapFields(field, (values, name) => this.#toTexts(values, [...path, name]));
-    if (key === 'inputs') {
-      // The path is `TASK.array.inputs`. A handler takes any JSON, but a program takes only texts.
-      const taskPath = parent.slice(0, -1);
-      const { node } = this.#source.find([...taskPath, 'run', 'type']);
-      const isHandler = isScalar(node) && node.value === 'handler';
-      return isHandler ? field : this.#toTexts(field, path);
-    }
-
-    const [section, , fieldOfDefinition] = parent;
-    const isTextOfFile =
-      fieldOfDefinition === 'files' && ['content', 'mode', 'owner'].includes(key);
-    if (isTextOfFile || key === 'user' || key === 'username') return this.#toText(field, path);
-    if (section === 'volumes' && BACKUP_COMMANDS.includes(key)) return this.#toTexts(field, path);
+    const [section] = parent;
     if (section === 'services' && key === 'env_file')
       throw this.#source.errorAt(path, 'write envFile');
-    if (TEXT_MAPS.includes(key))
-      return mapFields(field, (text, name) => this.#toText(text, [...path, name]));
 
-    const isLineOrWords = COMMAND_FIELDS.includes(key) && !isFields(field);
-    if (!isLineOrWords) return this.#convert(field, path);
-    const words = this.#toWords(field, path);
-    return key === 'run' ? { type: 'exec', argv: words } : words;
+    if (DATA_FIELDS.includes(key)) return field;
+    if (takesText(parent, key)) return this.#toText(field, path);
+    if (TEXT_MAPS.includes(key)) return this.#toTextMap(field, path);
+    if (section === 'volumes' && BACKUP_COMMANDS.includes(key)) return this.#toTexts(field, path);
+    if (COMMAND_FIELDS.includes(key)) return this.#convertCommand(field, path);
+    if (key === 'parameters') return this.#convertParameters(field, path);
+    if (key === 'matrix') return this.#convertMatrix(field, path);
+    if (key === 'inputs') return this.#convertInputs(field, path);
+    return this.#convert(field, path);
+  }
+
+  /** A command is a line, a list of words, or a map that already has the form of the API. */
+  #convertCommand(command: unknown, path: FieldPath): unknown {
+    if (isFields(command)) return this.#convert(command, path);
+    const words = this.#toWords(command, path);
+    return path.at(-1) === 'run' ? { type: 'exec', argv: words } : words;
+  }
+
+  /** Each parameter of a workflow is a text, or null if the file gives it no value. */
+  #convertParameters(parameters: unknown, path: FieldPath): unknown {
+    return mapFields(parameters, (value, name) =>
+      value === null ? null : this.#toText(value, [...path, name]),
+    );
+  }
+
+  /** The matrix of an array has a list of texts for each name, as in `node: [22, 24]`. */
+  #convertMatrix(matrix: unknown, path: FieldPath): unknown {
+    return mapFields(matrix, (values, name) => this.#toTexts(values, [...path, name]));
+  }
+
+  /** Converts `TASK.array.inputs`. A handler takes any JSON, but a program takes only texts. */
+  #convertInputs(inputs: unknown, path: FieldPath): unknown {
+    const taskPath = path.slice(0, -2);
+    const { node } = this.#source.find([...taskPath, 'run', 'type']);
+    const isHandler = isScalar(node) && node.value === 'handler';
+    return isHandler ? inputs : this.#toTexts(inputs, path);
   }
 
   #toWords(command: unknown, path: FieldPath): unknown[] {
@@ -132,29 +159,35 @@ export class ShortForms {
       throw this.#source.errorAt(path, `it has no command: write ${COMMAND_EXAMPLE}`);
 
     this.#checkNeedsNoShell(line, path);
+    if (this.#kind === 'workflow') this.#checkParameters(line, path);
     return line.split(/\s+/);
   }
 
   /** Rejects a line with quotes, pipes or anything else that only a shell would understand. */
   #checkNeedsNoShell(line: string, path: FieldPath): void {
     const placeholder = this.#kind === 'manifest' ? VARIABLE : PARAMETER;
-    const inShell = `write [sh, -c, ${JSON.stringify(line)}]`;
     if (!PLAIN_WORDS.test(line.replace(placeholder, '_')))
       throw this.#source.errorAt(
         path,
-        `no shell reads this line: ${inShell}, or its words as ${COMMAND_EXAMPLE}`,
+        `no shell reads this line: ${suggestShell(line)}, or its words as ${COMMAND_EXAMPLE}`,
       );
-    if (this.#kind === 'manifest') return;
+  }
 
+  /** Rejects a line with a `${NAME}` that the workflow does not declare. */
+  #checkParameters(line: string, path: FieldPath): void {
     // `findDeferred` expects the workflow inside a larger file, as in a schedule, so it is wrapped.
     const isParameter = findDeferred({ workflow: this.#source.written }, ['workflow', ...path]);
     for (const [, name = ''] of line.matchAll(PARAMETER)) {
       if (!isParameter(name))
         throw this.#source.errorAt(
           path,
-          `${name} is not a parameter: add it to parameters and give --param ${name}=VALUE, or ${inShell} to read it from the task's environment`,
+          `${name} is not a parameter: add it to parameters and give --param ${name}=VALUE, or ${suggestShell(line)} to read it from the task's environment`,
         );
     }
+  }
+
+  #toTextMap(map: unknown, path: FieldPath): unknown {
+    return mapFields(map, (value, name) => this.#toText(value, [...path, name]));
   }
 
   #toTexts(list: unknown, path: FieldPath): unknown {

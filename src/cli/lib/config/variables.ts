@@ -54,29 +54,33 @@ function matchAt(pattern: RegExp, text: string, index: number): RegExpExecArray 
 export function fillVariables(text: string, scope: Scope, depth = 0): string {
   if (depth > MAX_NESTING) scope.fail(`its variables nest deeper than ${MAX_NESTING} levels`);
   let result = '';
-  let done = 0;
-  for (let at = text.indexOf('$'); at >= 0; at = text.indexOf('$', done)) {
-    const [value, end] = readExpression(text, at, scope, depth);
-    result += text.slice(done, at) + value;
-    done = end;
+  let readUpTo = 0;
+  for (let at = text.indexOf('$'); at >= 0; at = text.indexOf('$', readUpTo)) {
+    const { value, end } = readExpression(text, at, scope, depth);
+    result += text.slice(readUpTo, at) + value;
+    readUpTo = end;
   }
-  return result + text.slice(done);
+  return result + text.slice(readUpTo);
 }
 
-/**
- * Evaluates the expression whose `$` is at the index `at`. Returns its value, and the index after
- * its end.
- */
-function readExpression(text: string, at: number, scope: Scope, depth: number): [string, number] {
+interface Replacement {
+  readonly value: string;
+  /** The index after the text that `value` replaces. */
+  readonly end: number;
+}
+
+/** Evaluates the expression whose `$` is at the index `at`. */
+function readExpression(text: string, at: number, scope: Scope, depth: number): Replacement {
   const [plain = '', plainName] = matchAt(PLAIN, text, at) ?? [];
-  if (plainName !== undefined && scope.isDeferred(plainName)) return [plain, at + plain.length];
+  if (plainName !== undefined && scope.isDeferred(plainName))
+    return { value: plain, end: at + plain.length };
   if (plain === MANAGERS_VARIABLE && scope.getManagers !== undefined)
-    return [scope.getManagers(), at + MANAGERS_VARIABLE.length];
+    return { value: scope.getManagers(), end: at + MANAGERS_VARIABLE.length };
 
   const bare = matchAt(BARE, text, at);
-  if (bare !== null) return [scope.fillBare(bare[1] as string), at + bare[0].length];
-  if (text[at + 1] === '$') return ['$', at + 2];
-  if (text[at + 1] !== '{') return ['$', at + 1];
+  if (bare !== null) return { value: scope.fillBare(bare[1] as string), end: at + bare[0].length };
+  if (text[at + 1] === '$') return { value: '$', end: at + 2 };
+  if (text[at + 1] !== '{') return { value: '$', end: at + 1 };
 
   if (plainName !== undefined && isSecret(plainName))
     scope.fail(
@@ -84,14 +88,15 @@ function readExpression(text: string, at: number, scope: Scope, depth: number): 
     );
 
   const expression = parseBraces(text, at);
-  if (expression !== null) return [evaluate(expression, scope, depth), expression.end];
+  if (expression !== null)
+    return { value: evaluate(expression, scope, depth), end: expression.end };
 
   if (plainName !== undefined && isReference(plainName))
     scope.fail(`${plain} works only in the commands, env and files of a service`);
   return scope.fail('expected ${NAME} or ${NAME:-default}: write $${ for a ${ that must stay');
 }
 
-/** The parts of `${NAME:-operand}`. For `${NAME}`, the operator is `}` and the operand is empty. */
+/** The parts of `${NAME:-operand}`. For `${NAME}`, the operator and the operand are empty. */
 interface Expression {
   readonly name: string;
   readonly operator: string;
@@ -106,7 +111,7 @@ function parseBraces(text: string, at: number): Expression | null {
 
   const [opening, name = '', operator = ''] = match;
   const start = at + opening.length;
-  if (operator === '}') return { name, operator, operand: '', end: start };
+  if (operator === '}') return { name, operator: '', operand: '', end: start };
 
   const end = findEnd(text, start);
   return end === null ? null : { name, operator, operand: text.slice(start, end - 1), end };
@@ -165,15 +170,20 @@ const SERVICE_TEXTS =
 const TASK_TEXTS = /^(task|workflow\.tasks\.\d+)\.run\.(argv|command|entrypoint|env)\./;
 
 /** Whether the leader can fill `${cluster.managers}` into the field at `path` of a file. */
-export const takesManagersLater = ([section, , ...field]: FieldPath): boolean =>
-  section === 'services'
-    ? SERVICE_TEXTS.test(field.join('.'))
-    : section === 'schedules' && TASK_TEXTS.test(field.join('.'));
+export function takesManagersLater(path: FieldPath): boolean {
+  const { section, field } = splitPath(path);
+  if (section === 'services') return SERVICE_TEXTS.test(field);
+  return section === 'schedules' && TASK_TEXTS.test(field);
+}
+
+/** The path `services.web.env.PORT` has the section `services` and the field `env.PORT`. */
+function splitPath([section, _id, ...keys]: FieldPath) {
+  return { section, field: keys.join('.') };
+}
 
 /** Returns the test for the names that the cluster fills into the field at `path` of `content`. */
 export function findDeferred(content: object, path: FieldPath): Scope['isDeferred'] {
-  const [section, , ...keys] = path;
-  const field = keys.join('.');
+  const { section, field } = splitPath(path);
 
   // A secret is deferred even in a command, so that the manager can refuse it there and say why.
   const hasSecrets = Boolean((content as { secrets?: unknown[] }).secrets?.length);

@@ -98,7 +98,11 @@ export class Lane {
     newcomer: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
     eager: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
     long: { jobs: new Denque(), maxDelayMs: MAX_LONG_DELAY_MS, rejections: new TimeShare(0.1) },
-    veryLong: { jobs: new Denque(), maxDelayMs: MAX_VERY_LONG_DELAY_MS, rejections: new TimeShare(0.1) },
+    veryLong: {
+      jobs: new Denque(),
+      maxDelayMs: MAX_VERY_LONG_DELAY_MS,
+      rejections: new TimeShare(0.1),
+    },
     insistent: {
       jobs: new Denque(),
       maxDelayMs: MAX_LONG_DELAY_MS,

@@ -124,7 +124,7 @@ function selectWriters({ waiting }: FirstWriters, writers: readonly Writer[], pa
  * Creates the volumes of the jobs that have had their turn, and forgets jobs that no longer wait.
  */
 function createForServedJobs(context: Context, allWriters: readonly Writer[]): VolumeCommand[] {
-  const { state, firstWriters } = context;
+  const { firstWriters } = context;
   const commands: VolumeCommand[] = [];
 
   for (const jobClass of firstWriters.waiting.keys()) {

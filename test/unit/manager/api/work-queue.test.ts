@@ -325,26 +325,29 @@ t.test('the client announces its timeout, and learns that the manager is busy', 
   );
 });
 
-t.test('on a slow machine, only a hurried caller interrupts the accepting of a crowd', async (t) => {
-  const countSlices = async (patience: Patience): Promise<number> => {
-    const { work, ran, add, spend } = setUp();
-    const respond = (): void => {};
-    add('worker', 100);
-    work.add('submit', respond, respond, patience);
-    const ranBefore = ran.length;
+t.test(
+  'on a slow machine, only a hurried caller interrupts the accepting of a crowd',
+  async (t) => {
+    const countSlices = async (patience: Patience): Promise<number> => {
+      const { work, ran, add, spend } = setUp();
+      const respond = (): void => {};
+      add('worker', 100);
+      work.add('submit', respond, respond, patience);
+      const ranBefore = ran.length;
 
-    // Accepting this crowd takes one and a half times the limit.
-    for (let connection = 0; connection < 15; connection += 1) {
-      spend(MAX_ACCEPTING_MS / 10);
-      work.onConnection();
-      await nextIteration();
-    }
-    return (ran.length - ranBefore) / SLICE_MS;
-  };
+      // Accepting this crowd takes one and a half times the limit.
+      for (let connection = 0; connection < 15; connection += 1) {
+        spend(MAX_ACCEPTING_MS / 10);
+        work.onConnection();
+        await nextIteration();
+      }
+      return (ran.length - ranBefore) / SLICE_MS;
+    };
 
-  t.equal(await countSlices('short'), 1);
-  t.equal(await countSlices('long'), 0);
-});
+    t.equal(await countSlices('short'), 1);
+    t.equal(await countSlices('long'), 0);
+  },
+);
 
 t.test('waiting connections are accepted between slices, but cannot starve jobs', async (t) => {
   const { work, ran, add } = setUp();

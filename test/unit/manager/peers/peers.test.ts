@@ -339,7 +339,7 @@ t.test('connections that send no handshake are closed, and their number is limit
   await transport.close();
 });
 
-t.test('a silent incoming link is closed, even if TCP reports no error', async (t) => {
+t.test('a silent incoming link is closed, even if TCP reports no error', async () => {
   const { transport } = await startServer({ limits: { keepaliveMs: 20 } });
   const raw = new RawPeer(transport.address, greeting());
   await until(() => raw.keepalives > 1, 'we hear keepalives');

@@ -72,8 +72,8 @@ t.test('a follower with a slow disk holds no more texts than the limit counts', 
 
   // The texts take the most memory just before some are dropped.
   let mostBytes = 0;
-  const drop = texts.drop.bind(texts);
-  texts.drop = (maxBytes) => {
+  const drop = texts.dropAndSetBudget.bind(texts);
+  texts.dropAndSetBudget = (maxBytes) => {
     mostBytes = Math.max(mostBytes, texts.heldBytes);
     drop(maxBytes);
   };

@@ -26,7 +26,6 @@ const GATE = 'until [ -e go ]; do sleep 0.1; done';
  * a file with its own name when it is ready, and exits with 0 once `go` exists.
  */
 const SCRIPTS = {
-  // After the signal it looks as if it had always ignored it.
   // After the signal, this job ignores SIGTERM too, so its signal mask is like the other job's.
   handles: `trap 'trap "" TERM; touch told; ${GATE}; exit 0' TERM; touch handles; sleep 999 & wait`,
   ignores: `trap '' TERM; touch ignores; ${GATE}`,

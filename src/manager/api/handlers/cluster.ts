@@ -77,21 +77,7 @@ export function clusterHandlers(options: HandlersOptions) {
     },
 
     finishUpgrade: async (_input, { caller }) => {
-      // The newest cluster version that each manager supports. All managers must agree on it.
-      const known = replica.role.versionsKnown;
-      const newest = Math.max(...known.map(({ version }) => version ?? 0));
-      for (const { name, version, isConnected } of known) {
-        if (version !== null && isConnected && version >= newest) continue;
-        const reason =
-          isConnected && version !== null
-            ? `runs a release that knows version ${version}, and others know ${newest}: upgrade it`
-            : 'cannot be reached: start it';
-        throw new QuorateError(
-          'upgradeUnfinished',
-          `manager ${name} ${reason}, or remove it, then ask again. Nothing was changed`,
-        );
-      }
-
+      const newest = requireAgreedVersion(replica);
       const { number } = replica.state.version;
       // Without a newer version, only audit the request.
       const note: Command = {
@@ -108,6 +94,27 @@ export function clusterHandlers(options: HandlersOptions) {
       return versionView(replica.state);
     },
   });
+}
+
+/** The newest cluster version that any manager supports. Throws unless all managers support it. */
+function requireAgreedVersion(replica: Replica): number {
+  const managers = replica.role.versionsKnown;
+  const newest = Math.max(...managers.map(({ version }) => version ?? 0));
+  const refuse = (name: string, reason: string) =>
+    new QuorateError(
+      'upgradeUnfinished',
+      `manager ${name} ${reason}, or remove it, then ask again. Nothing was changed`,
+    );
+
+  for (const { name, version, isConnected } of managers) {
+    if (!isConnected || version === null) throw refuse(name, 'cannot be reached: start it');
+    if (version < newest)
+      throw refuse(
+        name,
+        `runs a release that knows version ${version}, and others know ${newest}: upgrade it`,
+      );
+  }
+  return newest;
 }
 
 function requireVerification({ verifier }: Replica, id: string): Verification {

@@ -16,11 +16,11 @@ const BATCH_SIZE = 500;
 /** A silent stream gets a heartbeat this often. */
 const HEARTBEAT_MS = 5000;
 
+const toCursor = (replica: Replica, position: EventPosition): string =>
+  formatCursor(replica, formatPosition(position)) as string;
+
 /** Streams the event log. Each reader has its own pace, as unread events stay in the log. */
 export function eventHandlers({ replica, clock }: HandlersOptions) {
-  const cursor = (position: EventPosition): string =>
-    formatCursor(replica, formatPosition(position)) as string;
-
   /** PERF: readers at the end of the log get the same events, so the lines are shared. */
   const views = new WeakMap<Event, EventView>();
   const toView = (event: Event, caller: Caller | null): EventView => {
@@ -29,7 +29,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
 
     const view = {
       ...toEventView(replica.state, event, caller),
-      cursor: cursor({ revision: event.revision, index: event.index + 1 }),
+      cursor: toCursor(replica, { revision: event.revision, index: event.index + 1 }),
     };
     // Do not cache a view that depends on the reader: not every reader may see the arguments of a
     // command, or the work of other queues.
@@ -41,7 +41,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
    * Yields batches of events from `from` on, with heartbeats, and a last line that says why it
    * ends.
    */
-  async function* lines(
+  async function* streamLines(
     from: EventPosition,
     filter: EventLogFilter,
     query: QueryOf<'watchEvents'>,
@@ -51,11 +51,11 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
     const { follow = 'yes' } = query;
     const sinceMs = toClusterTime(replica.state.clockSegments, query.since ?? 0);
     const end = (reason: EventsEnd, position: EventPosition): EventLine[] => [
-      { type: 'end', reason, cursor: cursor(position) },
+      { type: 'end', reason, cursor: toCursor(replica, position) },
     ];
 
     let tail = new EventTail(replica.state.recorder.all, from, filter, replica.finished);
-    yield [{ type: 'heartbeat', cursor: cursor(from) }];
+    yield [{ type: 'heartbeat', cursor: toCursor(replica, from) }];
     let heartbeatAt = clock.nowMs() + HEARTBEAT_MS;
 
     while (!signal.aborted) {
@@ -88,7 +88,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
       }
 
       if (clock.nowMs() >= heartbeatAt) {
-        yield [{ type: 'heartbeat', cursor: cursor(tail.position) }];
+        yield [{ type: 'heartbeat', cursor: toCursor(replica, tail.position) }];
         heartbeatAt = clock.nowMs() + HEARTBEAT_MS;
       }
       await replica.waiters.events.wait(Math.max(0, heartbeatAt - clock.nowMs()), signal);
@@ -99,17 +99,13 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
     watchEvents: async ({ query }, { caller = null, signal }) => {
       // After this, the stream has every event that was committed before the request.
       await replica.read();
-      return lines(findStart(replica, query, cursor), toEventFilter(query), query, caller, signal);
+      return streamLines(findStart(replica, query), toEventFilter(query), query, caller, signal);
     },
   });
 }
 
 /** Where a stream begins. Throws a CompactedError if it cannot continue at the reader's cursor. */
-function findStart(
-  replica: Replica,
-  { after, since }: QueryOf<'watchEvents'>,
-  cursor: (position: EventPosition) => string,
-): EventPosition {
+function findStart(replica: Replica, { after, since }: QueryOf<'watchEvents'>): EventPosition {
   const { revision, recorder, clockSegments } = replica.state;
   const { begin } = recorder.all;
   // Without a cursor (`after`) or a time (`since`), the reader gets only future events.
@@ -121,7 +117,7 @@ function findStart(
   const createExpiredError = (oldTimeline: string, currentTimeline: string, position: string) => {
     const seen = parsePosition(position);
     const timelineStart = { revision: recorder.timelineStart, index: 0 };
-    const next = cursor(isBefore(seen, timelineStart) ? seen : timelineStart);
+    const next = toCursor(replica, isBefore(seen, timelineStart) ? seen : timelineStart);
     return new CompactedError(
       `the cursor belongs to timeline ${oldTimeline}, and this is timeline ${currentTimeline}: the cluster continued from an older state, so some events that this reader has seen may be undone. Continue after ${next}`,
       next,
@@ -131,7 +127,7 @@ function findStart(
   const from = parsePosition(parseCursor(replica, after, createExpiredError) as string);
   if (!isBefore(from, begin)) return from;
   throw new CompactedError(
-    `these events were deleted; the oldest ones begin after ${cursor(begin)}`,
-    cursor(begin),
+    `these events were deleted; the oldest ones begin after ${toCursor(replica, begin)}`,
+    toCursor(replica, begin),
   );
 }

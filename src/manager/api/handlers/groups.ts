@@ -67,28 +67,30 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
     const nowMs = replica.clusterMs();
     // The heap's first item has the lowest rank, and is dropped when a better group is found.
     const best = new Heap<{ name: string; rank: Rank }>((a, b) => compareRanks(a.rank, b.rank) < 0);
+    const keepIfAmongBest = (name: string, rank: Rank): void => {
+      if (best.items.length < limit || compareRanks(rank, best.first?.rank as Rank) > 0)
+        best.push({ name, rank });
+      if (best.items.length > limit) best.remove();
+    };
 
     // Groups can be added between slices. New groups come last, and must not prolong the search.
-    let left = queue.groups.size;
-    const maxTasks = Math.min(MAX_SEARCHED_TASKS, Math.max(2, Math.floor(MAX_RANKED_TASKS / left)));
+    let groupsLeft = queue.groups.size;
+    const maxTasksPerGroup = Math.min(
+      MAX_SEARCHED_TASKS,
+      Math.max(2, Math.floor(MAX_RANKED_TASKS / groupsLeft)),
+    );
     let work = 0;
 
     for (const group of queue.groups.values()) {
       const { name, due, active } = group;
       const runningOrRetrying = active + (queue.retryingByGroup.get(name) ?? 0);
-      const rank = toRank(
-        order,
-        findLongestWait(state, group, nowMs, maxTasks),
-        due,
-        runningOrRetrying,
-      );
-      if (best.items.length < limit || compareRanks(rank, best.first?.rank as Rank) > 0)
-        best.push({ name, rank });
-      if (best.items.length > limit) best.remove();
-      left--;
-      if (left === 0) break;
+      const waitMs = findLongestWait(state, group, nowMs, maxTasksPerGroup);
+      keepIfAmongBest(name, toRank(order, waitMs, due, runningOrRetrying));
 
-      work += 1 + Math.min(due, maxTasks);
+      groupsLeft--;
+      if (groupsLeft === 0) break;
+
+      work += 1 + Math.min(due, maxTasksPerGroup);
       if (work < WORK_PER_SLICE) continue;
       work = 0;
       await yieldLoop();
@@ -180,9 +182,11 @@ function findGroupBottleneck(
   if (own !== null) return own;
 
   const blocker = findQueueBlocker(state, queue, nowMs);
-  if (blocker === null && lacksNode(state, group))
-    return { code: 'noSuchNode', detail: 'no node can run its tasks' };
-  if (blocker === null) return { code: 'turn', detail: 'waiting for its turn on a node' };
+  if (blocker === null) {
+    return lacksNode(state, group)
+      ? { code: 'noSuchNode', detail: 'no node can run its tasks' }
+      : { code: 'turn', detail: 'waiting for its turn on a node' };
+  }
   if (blocker.reason === 'paused') return { code: 'queue', detail: 'the queue is paused' };
   if (blocker.limit === 'postponed') return { code: 'queue', detail: 'the queue is postponed' };
   const limit = blocker.limit === 'concurrency' ? 'concurrency' : 'rate';

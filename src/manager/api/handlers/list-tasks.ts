@@ -3,7 +3,8 @@
  *
  * 1. The unfinished tasks, ordered by `queuedSeq`, a number that a task gets when it is submitted
  *    or retried. Their order comes from an index in memory if one suits the filter, and otherwise
- *    from the records on disk. Their content always comes from the current state.
+ *    from the records on disk. Their content always comes from the current state. On disk, a
+ *    fixed range of numbers forms a record group, which is unrelated to a task's option `group`.
  * 2. The finished tasks, ordered by `finishedSeq`, a number that a task gets when it finishes. They
  *    are stored in packs of consecutive numbers. A summary of each pack (its head) is in memory, so
  *    a pack that cannot match is skipped without being read.
@@ -153,11 +154,11 @@ export async function readViewPage<View extends AnyView>(
   if (queue !== null && !inScope(scope, queue))
     return { tasks: [], next: null, lastScannedAt: null };
 
-  // A page that reaches the end of the unfinished tasks continues with the finished tasks.
   const position = parseListCursor(cursor, queuedSeq);
   let next: ListCursor | null = position;
   if (position.part === 'unfinished') {
     next = includesUnfinished(options) ? await scanUnfinished(source, page, position) : null;
+    // A null means that no unfinished task is left, so the page continues with the finished tasks.
     next ??= {
       part: 'finished',
       seq: START_SEQ,
@@ -243,14 +244,10 @@ class Page<View extends AnyView = AnyView> {
     this.checked += 1;
     this.lastScannedAt = getTaskTime(task);
 
-    const { filter, accepts, fingerprint, visit } = this.options;
+    const { visit } = this.options;
     const { readPayload, readTexts } = this.#source;
     const read = (): FullTask => readTexts(task, scanned);
-    if (!matches(filter, task, read) || accepts?.(task, read) === false) return;
-    const needsRootFailure = fingerprint !== undefined && !filter.isRetrying;
-    if (needsRootFailure && !isRootFailure(task)) return;
-    if (filter.text !== null && !this.#containsText(task, read(), filter.text)) return;
-    if (fingerprint !== undefined && this.#getFingerprint(task, read()) !== fingerprint) return;
+    if (!this.#matches(task, read)) return;
 
     if (visit !== undefined) {
       visit(task);
@@ -267,6 +264,18 @@ class Page<View extends AnyView = AnyView> {
   addOnce(task: Task): void {
     this.#shown ??= new Set(this.tasks.map(({ id }) => id));
     if (!this.#shown.has(task.id)) this.add(task);
+  }
+
+  /** The cheap conditions come first, because a text or fingerprint needs the task's payloads. */
+  #matches(task: Task, read: () => FullTask): boolean {
+    const { filter, accepts, fingerprint } = this.options;
+    if (!matches(filter, task, read) || accepts?.(task, read) === false) return false;
+    const needsRootFailure = fingerprint !== undefined && !filter.isRetrying;
+    if (needsRootFailure && !isRootFailure(task)) return false;
+    if (filter.text !== null && !this.#containsText(task, read(), filter.text)) return false;
+    if (fingerprint !== undefined && this.#getFingerprint(task, read()) !== fingerprint)
+      return false;
+    return true;
   }
 
   /** Searches for the text as it was given, and then as compact JSON. */
@@ -323,7 +332,8 @@ async function scanUnfinished(
 
     const firstSeq = groupStart(parsePackKey(key));
     if (group !== null && group.firstSeq !== firstSeq) {
-      scan.addGroup(group);
+      scan.addRecordGroup(group);
+      // A full page ends at once, without an `await`.
       if (page.full || (await page.shouldEndOrYield())) return getCursor();
       group = null;
     }
@@ -331,7 +341,7 @@ async function scanUnfinished(
     group.records.set(key, value);
   }
 
-  if (group !== null) scan.addGroup(group);
+  if (group !== null) scan.addRecordGroup(group);
   return page.full ? getCursor() : null;
 }
 
@@ -378,7 +388,7 @@ class UnfinishedScan {
     return true;
   }
 
-  addGroup({ firstSeq, records }: RecordGroup): void {
+  addRecordGroup({ firstSeq, records }: RecordGroup): void {
     const ids = [...records.values()].flatMap(decodeTaskIds);
     const tasks: Task[] = [];
     for (const id of ids) {

@@ -83,19 +83,15 @@ export async function readChunk(
   const from = tail !== null && position < 0 ? Math.max(0, endOf(tail) + position) : position;
 
   if (since !== undefined) {
-    const recent = tail && readTailSince(tail, from, since);
-    if (recent !== null) return recent;
-    // The node of an attempt that ended before `since` is not needed, and may be gone by now.
-    const hasTimes = tail?.outputTimes !== undefined;
-    if (!hasTimes && endedBefore(options, task, attempt, since)) return END_OF_OUTPUT;
+    const chunk = readSinceFromState(options, task, attempt, tail, from, since);
+    if (chunk !== null) return chunk;
   }
 
   const droppedNote = from === 0 ? describeDroppedRuns(options, task, attempt) : null;
   if (tail !== null && from >= tail.outputOffset) return readStoredTail(tail, from, droppedNote);
 
-  const empty = emptyChunk(Math.max(0, from));
   // The worker may not know the attempt yet.
-  if (!hasEnded && attempt.startedAt === null) return empty;
+  if (!hasEnded && attempt.startedAt === null) return emptyChunk(Math.max(0, from));
 
   const response = await fetchOutput(
     options,
@@ -113,6 +109,18 @@ export async function readChunk(
 
   // The worker has responded, but has no output from this offset on.
   if (tail !== null) return readStoredTail(tail, from, null);
+  return toEmptyChunk(task, attempt, from, response, hasEnded);
+}
+
+/** Nobody has output at this offset. Decides whether more may come, and whether any is missing. */
+function toEmptyChunk(
+  task: Task,
+  attempt: LoggedAttempt,
+  from: number,
+  response: LogResponse,
+  hasEnded: boolean,
+): Chunk {
+  const empty = emptyChunk(Math.max(0, from));
   if (!hasEnded) return response?.finished ? { ...empty, to: null } : empty;
 
   // A handler that has written nothing has no log, so nothing is missing in that case.
@@ -122,6 +130,23 @@ export async function readChunk(
     ? `node ${attempt.nodeId} has no output of attempt ${attempt.attempt} any more`
     : null;
   return { ...empty, to: null, missing };
+}
+
+/** Returns null unless the state alone shows what the attempt has written from `since` on. */
+function readSinceFromState(
+  options: HandlersOptions,
+  task: Task,
+  attempt: LoggedAttempt,
+  tail: OutputTail | null,
+  from: number,
+  since: number,
+): Chunk | null {
+  const recent = tail && readTailSince(tail, from, since);
+  if (recent !== null) return recent;
+  // The node of an attempt that ended before `since` is not needed, and may be gone by now.
+  const hasTimes = tail?.outputTimes !== undefined;
+  if (!hasTimes && endedBefore(options, task, attempt, since)) return END_OF_OUTPUT;
+  return null;
 }
 
 /** Returns null if the tail's times do not show where the lines from `since` on begin. */

@@ -60,17 +60,18 @@ export function logHandlers(options: HandlersOptions) {
         await untilConsistent(replica, query.consistency);
 
         const { since, from = 0 } = query;
-        const searchesAllAttempts = since !== undefined && from === 0;
-        const epoch = query.epoch ?? (searchesAllAttempts ? FIRST_EPOCH : undefined);
         const { forwarded, signal, caller = null } = context;
         const reader = { forwarded, signal, caller, since };
         const waitMs = requireDuration('wait', query.wait);
-        if (epoch !== undefined)
-          return await readPage(options, id, { epoch, from }, waitMs, reader);
+        const readFrom = (start: LogOffset) => readPage(options, id, start, waitMs, reader);
+
+        if (query.epoch !== undefined) return await readFrom({ epoch: query.epoch, from });
+        const searchesAllAttempts = since !== undefined && from === 0;
+        if (searchesAllAttempts) return await readFrom({ epoch: FIRST_EPOCH, from });
 
         const task = await loadTask(options, id, { epoch: FIRST_EPOCH, from: 0 }, context);
         const start = await findStart(options, task, from, context);
-        return await readPage(options, id, start, waitMs, reader);
+        return await readFrom(start);
       } finally {
         readers -= 1;
       }

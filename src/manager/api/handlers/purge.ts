@@ -35,6 +35,34 @@ function selectPayloads({ state, finished: lookup }: Replica, from: number): Pur
   return selectPurge(state, lookup, from, isDeleted, (slot) => needs.hasUnusedPayload(slot));
 }
 
+/** Selects each slice only when it is needed, from the state at that moment. */
+function* walkFinished(
+  replica: Replica,
+  select: (from: number) => PurgeSlice,
+): Iterable<PurgeSlice> {
+  let from: number | null = FIRST_FINISHED_SEQ;
+  while (from !== null) {
+    requireLeadership(replica);
+    const slice: PurgeSlice = select(from);
+    from = slice.next;
+    yield slice;
+  }
+}
+
+/** Yields the slices of due tasks, and then the slices of payloads that are no longer needed. */
+function* listSlices(
+  replica: Replica,
+  isDue: (slot: SlotGroup) => boolean,
+  includesPayloads: boolean,
+): Iterable<{ slice: PurgeSlice; taskCount: number }> {
+  const selectTasks = (from: number) => selectPurge(replica.state, replica.finished, from, isDue);
+  for (const slice of walkFinished(replica, selectTasks)) yield { slice, taskCount: slice.slots };
+
+  if (!includesPayloads) return;
+  for (const slice of walkFinished(replica, (from) => selectPayloads(replica, from)))
+    yield { slice, taskCount: 0 };
+}
+
 export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
   const { retryWindowMs } = config.limits;
   return implement({
@@ -53,35 +81,26 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
         (body.state === undefined || state === body.state) &&
         (body.queue === undefined || queue === body.queue) &&
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
-      const selectTasks = (from: number): PurgeSlice =>
-        selectPurge(replica.state, replica.finished, from, isDue);
 
       // A deleted task has no queue to check a scope against, so a scoped caller purges no
       // payloads.
-      const passes = caller?.queues ? ['tasks'] : ['tasks', 'payloads'];
+      const includesPayloads = !caller?.queues;
       let purged = 0;
       let hasProposed = false;
 
-      for (const pass of passes) {
-        let from: number | null = FIRST_FINISHED_SEQ;
-        while (from !== null) {
-          requireLeadership(replica);
-          const slice: PurgeSlice =
-            pass === 'tasks' ? selectTasks(from) : selectPayloads(replica, from);
-          // The slice has all numbers up to `upTo`, plus those in `seqs`. `slots` is their count.
-          const { upTo, seqs, slots } = slice;
-          from = slice.next;
-          if (slots === 0) {
-            await replica.work.yield('request');
-            continue;
-          }
-
-          // Each call deletes at least one slice, because the next call begins at the start again.
-          if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
-          await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
-          hasProposed = true;
-          if (pass === 'tasks') purged += slots;
+      for (const { slice, taskCount } of listSlices(replica, isDue, includesPayloads)) {
+        // The slice has all numbers up to `upTo`, plus those in `seqs`. `slots` is their count.
+        const { upTo, seqs, slots } = slice;
+        if (slots === 0) {
+          await replica.work.yield('request');
+          continue;
         }
+
+        // Each call deletes at least one slice, because the next call begins at the start again.
+        if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
+        await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
+        hasProposed = true;
+        purged += taskCount;
       }
 
       return { purged, more: false };

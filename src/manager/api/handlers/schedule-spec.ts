@@ -145,6 +145,9 @@ function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | 
 /** A placeholder for the longest suffix of a run's task id: `:manual-` and a `runId`. */
 const LONGEST_RUN_SUFFIX = ':'.padEnd(32, '*');
 
+const needsTaskOrWorkflow = (): QuorateError =>
+  invalidField(['task'], 'give either a task or a workflow');
+
 /** The template of the runs of a schedule, and its size. */
 async function toScheduledTask(
   deps: Parameters<typeof validateTask>[0],
@@ -155,25 +158,18 @@ async function toScheduledTask(
   // Validate with the longest id that a run can have. The stored template has an empty id, because
   // each run gets its own.
   const runId = (id + LONGEST_RUN_SUFFIX) as TaskId;
-  if (task !== undefined && workflow === undefined) {
+
+  if (task !== undefined) {
+    if (workflow !== undefined) throw needsTaskOrWorkflow();
     const request = withScheduleOptions(body, task);
-    const bytes = validateTask(deps, request, task.array ? runId : (id as TaskId), caller);
-    if (typeof bytes !== 'number') throw nestError(['task'], fromProblem(bytes));
+    const bytesOrProblem = validateTask(deps, request, task.array ? runId : (id as TaskId), caller);
+    if (typeof bytesOrProblem !== 'number') throw nestError(['task'], fromProblem(bytesOrProblem));
     const spec = toTaskSpec(deps.replica, request, '' as TaskId, caller);
-    return { task: { ...spec, input: toTemplateInput(spec.input) }, bytes };
+    return { task: { ...spec, input: toTemplateInput(spec.input) }, bytes: bytesOrProblem };
   }
 
-  if (task !== undefined || workflow === undefined)
-    throw invalidField(['task'], 'give either a task or a workflow');
-  for (const [index, member] of workflow.tasks.entries()) {
-    for (const name of TIME_OPTION_NAMES) {
-      if (member[name] !== undefined)
-        throw invalidField(
-          ['workflow', 'tasks', index, name],
-          `task ${member.id} has ${name}, which would be the same time in every run: remove it, or use delay or timeout`,
-        );
-    }
-  }
+  if (workflow === undefined) throw needsTaskOrWorkflow();
+  refuseFixedTimes(workflow);
 
   const definition = withScheduleOptions(body, workflow);
   const options = { id: runId, maxBytes: deps.maxTaskBytes };
@@ -183,6 +179,18 @@ async function toScheduledTask(
     },
   );
   return { task: { ...spec, id: '' as TaskId }, bytes };
+}
+
+function refuseFixedTimes(workflow: NonNullable<ScheduleBody['workflow']>): void {
+  for (const [index, member] of workflow.tasks.entries()) {
+    for (const name of TIME_OPTION_NAMES) {
+      if (member[name] !== undefined)
+        throw invalidField(
+          ['workflow', 'tasks', index, name],
+          `task ${member.id} has ${name}, which would be the same time in every run: remove it, or use delay or timeout`,
+        );
+    }
+  }
 }
 
 type RunOptions = Pick<TaskRequest, 'labels' | 'unique'>;

@@ -1,7 +1,7 @@
 /** The routes that show and change schedules. schedule-spec.ts validates their definitions. */
 
 import { scheduledTaskView } from '../../../cluster/queries/views.js';
-import type { Rejection } from '../../../model/command.js';
+import type { CommandOf, ManifestPart, Rejection } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import { scheduleId, type TaskId } from '../../../model/ids.js';
 import { findDenial } from '../../../model/permissions.js';
@@ -9,7 +9,7 @@ import { isFailing, RUN_ID_LENGTH, type Schedule } from '../../../model/schedule
 import { canSee } from '../../../model/scope.js';
 import { workflowOf } from '../../../model/workflow.js';
 import { fieldError } from '../../../protocol/errors.js';
-import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
+import type { ScheduleBody, ScheduleView } from '../../../protocol/schemas/schedules.js';
 import { randomString } from '../../../shared/random.js';
 import { upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
@@ -74,18 +74,7 @@ export function scheduleHandlers(options: HandlersOptions) {
       for (let tries = 1; ; tries++) {
         // The command depends on the current state.
         const command = toUpsertCommand(replica, schedule);
-        // The runs must not write to a volume or mount that a service writes to. The empty lists
-        // mean that nothing else is being changed along with this schedule.
-        const conflict =
-          createWriterCheck(replica.state, [], caller?.queues)(command) ??
-          createMountCheck(replica.state, [], caller?.queues)(command);
-        if (conflict !== null)
-          throw fieldError(
-            [body.workflow ? 'workflow' : 'task'],
-            conflict,
-            'schedule',
-            'volumeConflict',
-          );
+        checkWriters(replica, command, body, caller);
 
         const outcome = await proposeOne(replica, command, caller, bytes + COMMAND_BYTES);
         if (outcome.code === 'stale' && tries < MAX_TRIES) continue;
@@ -124,6 +113,21 @@ export function scheduleHandlers(options: HandlersOptions) {
       return { taskId: outcome.code === 'existing' ? outcome.taskId : taskId };
     },
   });
+}
+
+/** Throws if the runs would write to a volume or mount that a service writes to. */
+function checkWriters(
+  replica: Replica,
+  command: CommandOf<'upsertSchedule'>,
+  body: ScheduleBody,
+  caller: Caller | null,
+): void {
+  const otherChanges: ManifestPart[] = [];
+  const conflict =
+    createWriterCheck(replica.state, otherChanges, caller?.queues)(command) ??
+    createMountCheck(replica.state, otherChanges, caller?.queues)(command);
+  if (conflict !== null)
+    throw fieldError([body.workflow ? 'workflow' : 'task'], conflict, 'schedule', 'volumeConflict');
 }
 
 function toView(

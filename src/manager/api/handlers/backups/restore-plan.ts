@@ -79,7 +79,7 @@ export async function planRestore(
   for (const service of stoppedServices) checkServiceFits(node, service);
 
   // Choose the backups, and check that the node has room to load them.
-  const request = { replica, store, refs, name, nodeId: node.id, backupIds, scope };
+  const request = { replica, store, refs, mainVolume: name, nodeId: node.id, backupIds, scope };
   const volumes = await Promise.all(names.map((volume) => planVolume(request, volume)));
   const temporary = planTemporaryInstances(state, node, volumes, isTest);
   checkFreeSpace(replica, node, volumes);

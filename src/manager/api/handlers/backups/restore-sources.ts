@@ -36,8 +36,8 @@ export interface SourceRequest {
   readonly store: ObjectStore | null;
   /** All backups in the store, including those of other clusters, newest first. */
   readonly refs: readonly BackupRef[];
-  /** The volume that the user has asked for. */
-  readonly name: string;
+  /** The volume that the user has asked for. Its companions must be restored together with it. */
+  readonly mainVolume: string;
   readonly nodeId: NodeId;
   /** The ids of the backups that the user has named, by volume. */
   readonly backupIds: ReadonlyMap<string, string>;
@@ -111,7 +111,7 @@ export async function planVolume(request: SourceRequest, name: string): Promise<
   const policy = state.volumes.backups.get(name)?.policy;
   const mayStartEmpty = hasOptedOut(policy) && !request.backupIds.has(name);
   const isLost = volume !== undefined && findVolumeProblem(state, volume) !== null;
-  const isCompanion = name !== request.name;
+  const isCompanion = name !== request.mainVolume;
   if (mayStartEmpty && (isCompanion || isLost))
     return { name, replaces, source: null, warnings: describeUnusedBackup(request, name) };
 
@@ -130,16 +130,16 @@ function chooseRef(request: SourceRequest, name: string): BackupRef {
   const named = findNamed(request, name);
   if (named !== null) return named;
 
-  const mainBackup = findNamed(request, request.name);
+  const mainBackup = findNamed(request, request.mainVolume);
   const ref =
     mainBackup === null
       ? selectOwnBackups(request, name)[0]
       : findNearest(request, name, mainBackup);
   if (ref !== undefined) return ref;
 
-  if (name !== request.name)
+  if (name !== request.mainVolume)
     throw cannotRestore(
-      `volume ${name} must be restored together with ${request.name}, but has no backup. If it may start empty, declare backup: false for it`,
+      `volume ${name} must be restored together with ${request.mainVolume}, but has no backup. If it may start empty, declare backup: false for it`,
     );
   if (request.store === null) throw storeNotSet();
 

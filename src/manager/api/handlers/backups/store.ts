@@ -81,12 +81,7 @@ async function setStore(
   caller: Caller | null | undefined,
 ) {
   const { replica, storeBackups } = options;
-  const address = {
-    to: body.to.replace(/\/$/, ''),
-    endpoint: body.endpoint?.replace(/\/+$/, '') ?? null,
-    region: body.region ?? DEFAULT_REGION,
-  };
-  checkAddress(address);
+  const address = parseAddress(body);
 
   await replica.read();
   requireRule(replica.state, 'backupStore', 'a store for backups');
@@ -96,7 +91,7 @@ async function setStore(
   const target = { ...address, credentials };
   const wanted = { ...target, everyMs, keep };
   const isUnchanged = before !== undefined && isDeepStrictEqual({ ...before, ...wanted }, before);
-  const isReadOnly = isUnchanged ? before.isReadOnly : await holdsOrigin(options, target);
+  const isReadOnly = isUnchanged ? before.isReadOnly : await hasBackupsOfOriginal(options, target);
 
   // A copy has its own recovery key, but in a drill the user presents the key of the original
   // cluster. A read-only store needs no key, so the presented key is ignored.
@@ -104,22 +99,29 @@ async function setStore(
   if (publicKey !== null) checkRecoveryKey(replica.state, publicKey);
   if (isUnchanged) return { ...toResponse(options), changed: false, warnings: [] };
 
-  let warnings: string[];
-  if (isReadOnly) {
-    warnings = [
-      `this cluster is an independent copy of the cluster whose backups are in ${formatStore(address)}, so it will only read that store, and will make no backups`,
-    ];
-  } else {
-    const isNewDestination = !isSamePlace(address, before) || before?.isReadOnly === true;
-    if (isNewDestination && publicKey === null) throw keyNotShown(replica.state);
-    warnings = await probeFromAllManagers(options, target);
-  }
+  const alreadyWritesThere = isSamePlace(address, before) && before?.isReadOnly !== true;
+  const needsKey = !isReadOnly && !alreadyWritesThere;
+  if (needsKey && publicKey === null) throw keyNotShown(replica.state);
+
+  const warnings = isReadOnly
+    ? [describeReadOnly(formatStore(address))]
+    : await probeFromAllManagers(options, target);
 
   const settings: StoreSettings = { ...wanted, isReadOnly };
   const command = { type: 'setBackupStore', settings, publicKey } as const;
   await proposeOrThrow(replica, command, caller, COMMAND_BYTES);
   storeBackups?.wake();
   return { ...toResponse(options), changed: true, warnings };
+}
+
+function parseAddress(body: BodyOf<'setBackupStore'>) {
+  const address = {
+    to: body.to.replace(/\/$/, ''),
+    endpoint: body.endpoint?.replace(/\/+$/, '') ?? null,
+    region: body.region ?? DEFAULT_REGION,
+  };
+  checkAddress(address);
+  return address;
 }
 
 /**
@@ -167,6 +169,9 @@ function toResponse(options: HandlersOptions): BackupStoreResponse {
   return { store: toStoreView(options), recipient: recoveryKey && toRecipient(recoveryKey) };
 }
 
+const describeReadOnly = (storeName: string): string =>
+  `this cluster is an independent copy of the cluster whose backups are in ${storeName}, so it will only read that store, and will make no backups`;
+
 function keyNotShown({ access: { recoveryKey } }: ClusterState): QuorateError {
   const advice =
     recoveryKey === null
@@ -189,7 +194,7 @@ function checkRecoveryKey({ access: { recoveryKey } }: ClusterState, shown: stri
 }
 
 /** Whether the store holds any object of a cluster that this cluster was copied from. */
-async function holdsOrigin(options: HandlersOptions, target: Target): Promise<boolean> {
+async function hasBackupsOfOriginal(options: HandlersOptions, target: Target): Promise<boolean> {
   const origins = listOrigins(options.replica.state);
   if (origins.length === 0) return false;
   return withProbeLimits(options, target, async (store) => {

@@ -77,69 +77,110 @@ export function volumeTaskHandlers(options: HandlersOptions) {
       const isCurrentTask = record?.taskId === task.id || record?.test?.taskId === task.id;
       if (record === undefined || !isCurrentTask)
         throw conflict(`task ${task.id} no longer backs up or restores a volume`);
-      return new VolumeStepHandler(options, task, record).take(body.step);
+      return takeStep(new VolumeAttempt(options, task, record), body.step);
     },
   });
 }
 
-/** Answers one step of an attempt. */
-class VolumeStepHandler {
-  readonly #options: HandlersOptions;
-  readonly #task: TaskEntry;
+async function takeStep(attempt: VolumeAttempt, step: VolumeStep): Promise<object> {
+  if (attempt.test !== null) {
+    // A worker of 0.8.0 would take a test for a real restore.
+    attempt.requireFeature('checkedRestores');
+    if (step.type !== 'beginRestore' && step.type !== 'signDownload')
+      throw conflict(`task ${attempt.task.id} is only a test, and may change nothing`);
+  }
+
+  const backup = new BackupSteps(attempt);
+  const restore = new RestoreSteps(attempt);
+  switch (step.type) {
+    case 'beginBackup':
+      return backup.beginBackup();
+    case 'signPart':
+      return backup.signPart(step);
+    case 'abortBackup':
+      return backup.abortBackup();
+    case 'finishBackup':
+      return backup.finishBackup(step);
+    case 'beginRestore':
+      return restore.beginRestore();
+    case 'signDownload':
+      return restore.signDownload(step);
+    case 'stopUsers':
+      return restore.stopUsers();
+    case 'finishRestore':
+      return restore.advance('done');
+    default:
+      return unreachable(step);
+  }
+}
+
+/** The attempt that is taking a step, with what both backups and restores need. */
+class VolumeAttempt {
+  readonly options: HandlersOptions;
+  readonly task: TaskEntry;
   /**
    * Identifies the attempt. It is copied, because the task may get another attempt during a step.
    */
-  readonly #epoch: TaskEntry['status']['epoch'];
+  readonly epoch: TaskEntry['status']['epoch'];
   /** The record of the volume after which the task is named. */
-  readonly #record: VolumeBackups;
+  readonly record: VolumeBackups;
 
   constructor(options: HandlersOptions, task: TaskEntry, record: VolumeBackups) {
-    this.#options = options;
-    this.#task = task;
-    this.#epoch = task.status.epoch;
-    this.#record = record;
+    this.options = options;
+    this.task = task;
+    this.epoch = task.status.epoch;
+    this.record = record;
   }
 
-  async take(step: VolumeStep): Promise<object> {
-    if (this.#test !== null) {
-      // A worker of 0.8.0 would take a test for a real restore.
-      this.#requireFeature('checkedRestores');
-      if (step.type !== 'beginRestore' && step.type !== 'signDownload')
-        throw conflict(`task ${this.#task.id} is only a test, and may change nothing`);
-    }
+  /** Null unless the task is the test of a restore. */
+  get test(): NonNullable<VolumeBackups['test']> | null {
+    const { test } = this.record;
+    return test?.taskId === this.task.id ? test : null;
+  }
 
-    switch (step.type) {
-      case 'beginBackup':
-        return this.#beginBackup();
-      case 'signPart':
-        return this.#signPart(step);
-      case 'abortBackup':
-        return this.#abortBackup();
-      case 'finishBackup':
-        return this.#finishBackup(step);
-      case 'beginRestore':
-        return this.#beginRestore();
-      case 'signDownload':
-        return this.#signDownload(step);
-      case 'stopUsers':
-        return this.#stopUsers();
-      case 'finishRestore':
-        return this.#advance('done');
-      default:
-        return unreachable(step);
-    }
+  /**
+   * A worker can be replaced by an older release at any time, so a step checks what it relies on.
+   */
+  requireFeature(feature: Feature): void {
+    const { nodeId } = this.task.status;
+    const node = nodeId && this.options.replica.state.nodes.get(nodeId);
+    if (node?.capabilities?.features?.includes(feature)) return;
+    const { subject, release } = FEATURES[feature];
+    throw conflict(`${subject} need a worker of ${release} or later: upgrade node ${nodeId}`);
+  }
+
+  async propose(command: Command): Promise<void> {
+    const { replica } = this.options;
+    const [outcome] = await replica.propose([command], 2 * COMMAND_BYTES, 'worker');
+    requireSuccess(outcome, { replica, command, caller: null });
+  }
+
+  async withStore<Result>(work: (store: ObjectStore) => Promise<Result>): Promise<Result> {
+    const store = await openClusterStore(this.options.replica.state, {}, this.options.openStore);
+    return work(store).finally(() => store.close());
+  }
+}
+
+class BackupSteps {
+  readonly #attempt: VolumeAttempt;
+
+  constructor(attempt: VolumeAttempt) {
+    this.#attempt = attempt;
   }
 
   /** The backup's name is derived from the attempt, so a worker cannot choose what it writes to. */
   #getBackup(): { readonly name: BackupName; readonly policy: BackupPolicy } {
-    const { replica } = this.#options;
+    const { replica } = this.#attempt.options;
     const { state, config, members } = replica;
-    const { policy, restore } = this.#record;
-    const volume = state.volumes.byName.get(this.#record.name);
+    const { policy, restore } = this.#attempt.record;
+    const volume = state.volumes.byName.get(this.#attempt.record.name);
     if (!policy || restore !== null || volume === undefined)
-      throw conflict(`volume ${this.#record.name} is not to be backed up any more`);
+      throw conflict(`volume ${this.#attempt.record.name} is not to be backed up any more`);
 
-    const { assignedAt } = must(this.#task.status.attempts.at(-1), 'a running task has an attempt');
+    const { assignedAt } = must(
+      this.#attempt.task.status.attempts.at(-1),
+      'a running task has an attempt',
+    );
     const timeline = formatTimeline(members.book.timeline);
     const source = {
       clusterId: config.clusterId,
@@ -150,18 +191,18 @@ class VolumeStepHandler {
     const createdAt = toWallTime(state.clockSegments, assignedAt);
     const name = createBackupName(
       source,
-      this.#task.submitted.revision,
+      this.#attempt.task.submitted.revision,
       createdAt,
-      this.#epoch.toString(36),
+      this.#attempt.epoch.toString(36),
     );
     return { name, policy };
   }
 
-  #beginBackup(): StepResults['beginBackup'] {
-    const { state } = this.#options.replica;
+  beginBackup(): StepResults['beginBackup'] {
+    const { state } = this.#attempt.options.replica;
     const { name, policy } = this.#getBackup();
     const { isLive, commands, idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy;
-    const volume = this.#record.name;
+    const volume = this.#attempt.record.name;
 
     // Another file may have added a writer after the backup was declared.
     const toleratesWriters = isLive || commands !== null;
@@ -170,7 +211,7 @@ class VolumeStepHandler {
         `a service writes to volume ${volume}, so its backup must name a dump or say live: true`,
       );
     if (commands !== null && listVolumeReferences(commands.dump).length > 0)
-      this.#requireFeature('volumeReferences');
+      this.#attempt.requireFeature('volumeReferences');
 
     requireStore(state);
     const { recoveryKey } = state.access;
@@ -189,23 +230,19 @@ class VolumeStepHandler {
     };
   }
 
-  #signPart({
-    uploadId: given,
-    number,
-    md5,
-  }: StepOf<'signPart'>): Promise<StepResults['signPart']> {
+  signPart({ uploadId: given, number, md5 }: StepOf<'signPart'>): Promise<StepResults['signPart']> {
     const { name } = this.#getBackup();
-    if (this.#record.last?.id === name.id)
+    if (this.#attempt.record.last?.id === name.id)
       throw conflict(`the backup ${name.id} is complete already`);
-    return this.#withStore(async (store) => {
+    return this.#attempt.withStore(async (store) => {
       const uploadId = given ?? (await beginUpload(store, name));
       return { uploadId, url: await store.signPart(toKey(name, 'age'), uploadId, number, md5) };
     });
   }
 
-  async #abortBackup(): Promise<object> {
+  async abortBackup(): Promise<object> {
     const { name } = this.#getBackup();
-    await this.#withStore(async (store) => {
+    await this.#attempt.withStore(async (store) => {
       await store.abortUploads(toKey(name, 'age'));
       await store.delete(toKey(name, 'upload'));
     });
@@ -226,13 +263,13 @@ class VolumeStepHandler {
       bytes,
       plainBytes,
       ...(commands && { fingerprints: toFingerprints(commands) }),
-      createdBy: this.#task.status.nodeId ?? '',
-      version: this.#options.version,
+      createdBy: this.#attempt.task.status.nodeId ?? '',
+      version: this.#attempt.options.version,
     };
   }
 
   #toLastBackup(manifest: BackupManifest, store: string): LastBackup {
-    const { state } = this.#options.replica;
+    const { state } = this.#attempt.options.replica;
     const { id, createdAt, bytes, source, recipient } = manifest;
     const hasCurrentKey = recipient === toRecipient(state.access.recoveryKey ?? '');
     const collapse = hasRule(state, 'backupSafeguards') && findLastingCollapse(manifest);
@@ -248,15 +285,15 @@ class VolumeStepHandler {
     };
   }
 
-  async #finishBackup(step: StepOf<'finishBackup'>): Promise<object> {
-    const { replica, logger } = this.#options;
+  async finishBackup(step: StepOf<'finishBackup'>): Promise<object> {
+    const { replica, logger } = this.#attempt.options;
     const { name, policy } = this.#getBackup();
     // The worker is repeating a step that has already succeeded.
-    if (this.#record.last?.id === name.id) return {};
+    if (this.#attempt.record.last?.id === name.id) return {};
     const settings = requireStore(replica.state);
 
     const draft = this.#toManifest(name, policy, step);
-    const manifest = await this.#withStore(async (store) => {
+    const manifest = await this.#attempt.withStore(async (store) => {
       await store.completeUpload(toKey(name, 'age'), step.uploadId, step.etags, step.bytes);
       // A collapse names an earlier backup with over ten times as much data. Data may have been
       // lost since, so that backup is kept for longer.
@@ -266,53 +303,56 @@ class VolumeStepHandler {
       return complete;
     });
 
-    await this.#propose({
+    await this.#attempt.propose({
       type: 'recordVolumeBackup',
-      id: this.#record.name,
-      epoch: this.#epoch,
+      id: this.#attempt.record.name,
+      epoch: this.#attempt.epoch,
       last: this.#toLastBackup(manifest, formatStore(settings)),
     });
 
     // The backup has succeeded whatever happens here, and the next backup will try again.
-    this.#withStore((store) => prune(store, manifest, { ...settings.keep, ...policy.keep })).catch(
-      (error: Error) =>
+    this.#attempt
+      .withStore((store) => prune(store, manifest, { ...settings.keep, ...policy.keep }))
+      .catch((error: Error) =>
         logger.log(
           'warn',
-          `the expired backups of volume ${this.#record.name} were not deleted: ${error.message}`,
+          `the expired backups of volume ${this.#attempt.record.name} were not deleted: ${error.message}`,
         ),
-    );
+      );
     return {};
   }
+}
 
-  /** Null unless the task is the test of a restore. */
-  get #test(): NonNullable<VolumeBackups['test']> | null {
-    const { test } = this.#record;
-    return test?.taskId === this.#task.id ? test : null;
+class RestoreSteps {
+  readonly #attempt: VolumeAttempt;
+
+  constructor(attempt: VolumeAttempt) {
+    this.#attempt = attempt;
   }
 
-  #listRestores(): (RestorePart & Pick<VolumeBackups, 'policy'>)[] {
-    const { state } = this.#options.replica;
-    if (this.#test !== null)
-      return this.#test.parts.map((part) => ({
+  #listRestoredVolumes(): (RestorePart & Pick<VolumeBackups, 'policy'>)[] {
+    const { state } = this.#attempt.options.replica;
+    if (this.#attempt.test !== null)
+      return this.#attempt.test.parts.map((part) => ({
         ...part,
         policy: state.volumes.backups.get(part.name)?.policy ?? null,
       }));
 
-    const records = listTaskRecords(state, this.#task.id);
+    const records = listTaskRecords(state, this.#attempt.task.id);
     return records.map(({ restore, policy }) => {
-      if (restore === null) throw conflict(`task ${this.#task.id} is not a restore`);
+      if (restore === null) throw conflict(`task ${this.#attempt.task.id} is not a restore`);
       return { ...restore, policy };
     });
   }
 
-  #beginRestore(): StepResults['beginRestore'] {
-    const { state } = this.#options.replica;
-    const isTest = this.#test !== null;
-    const isDone = !isTest && this.#record.restore?.phase === 'done';
-    const volumes = this.#listRestores().map(({ name, source }) => ({
+  beginRestore(): StepResults['beginRestore'] {
+    const { state } = this.#attempt.options.replica;
+    const isTest = this.#attempt.test !== null;
+    const isDone = !isTest && this.#attempt.record.restore?.phase === 'done';
+    const volumes = this.#listRestoredVolumes().map(({ name, source }) => ({
       name,
       // A restored volume gets a new id, which the state has only once the restore is done.
-      id: isDone ? (state.volumes.byName.get(name)?.id ?? '') : toRestoredId(this.#task),
+      id: isDone ? (state.volumes.byName.get(name)?.id ?? '') : toRestoredId(this.#attempt.task),
       source: source && {
         backup: source.backup,
         content: source.content,
@@ -326,20 +366,22 @@ class VolumeStepHandler {
     return { isDone, isTest, volumes, loaders: isDone ? [] : this.#listLoaders() };
   }
 
-  async #signDownload({ name }: StepOf<'signDownload'>): Promise<StepResults['signDownload']> {
-    const backup = this.#listRestores().find((part) => part.name === name)?.source?.backup;
+  async signDownload({ name }: StepOf<'signDownload'>): Promise<StepResults['signDownload']> {
+    const backup = this.#listRestoredVolumes().find((part) => part.name === name)?.source?.backup;
     if (backup === undefined)
-      throw conflict(`task ${this.#task.id} does not restore volume ${name}`);
-    return { url: await this.#withStore((store) => store.signDownload(toKey(backup, 'age'))) };
+      throw conflict(`task ${this.#attempt.task.id} does not restore volume ${name}`);
+    return {
+      url: await this.#attempt.withStore((store) => store.signDownload(toKey(backup, 'age'))),
+    };
   }
 
   /** Stops the tasks and services that use the old volumes, and counts those that still run. */
-  async #stopUsers(): Promise<StepResults['stopUsers']> {
-    const { replica } = this.#options;
-    const names = this.#listRestores().map(({ name }) => name);
+  async stopUsers(): Promise<StepResults['stopUsers']> {
+    const { replica } = this.#attempt.options;
+    const names = this.#listRestoredVolumes().map(({ name }) => name);
     // If a dump cannot be loaded any more, this throws before anything is stopped.
     const loaders = this.#listLoaders();
-    if (this.#record.restore?.phase === 'checking') await this.#advance('loading');
+    if (this.#attempt.record.restore?.phase === 'checking') await this.advance('loading');
     return { running: listAttemptsOn(replica.state, names).length, loaders };
   }
 
@@ -347,9 +389,9 @@ class VolumeStepHandler {
    * A loader is the temporary instance of a service, with all the dumps that the instance loads.
    */
   #listLoaders(): Loader[] {
-    const { replica } = this.#options;
+    const { replica } = this.#attempt.options;
     const loaders = new Map<string, Loader>();
-    for (const { name, source, policy, check: mode } of this.#listRestores()) {
+    for (const { name, source, policy, check: mode } of this.#listRestoredVolumes()) {
       if (source?.content !== 'dump.gz') continue;
       const commands = getDumpCommands(policy);
       const service = commands && replica.state.services.byId.get(commands.service);
@@ -359,9 +401,7 @@ class VolumeStepHandler {
         );
 
       const { dump, restore, ready } = commands;
-      if ('file' in restore) this.#requireFeature('checkedRestores');
-      else if (listVolumeReferences([...restore, ...(ready ?? [])]).length > 0)
-        this.#requireFeature('volumeReferences');
+      this.#requireLoadFeatures(commands);
 
       const { idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy || {};
       // The worker checks the loaded data by dumping it again, unless the user has said `skip`. The
@@ -371,7 +411,7 @@ class VolumeStepHandler {
 
       const existing = loaders.get(service.id);
       loaders.set(service.id, {
-        assignment: toTemporaryInstance(replica, this.#task, service),
+        assignment: toTemporaryInstance(replica, this.#attempt.task, service),
         ready: existing?.ready ?? ready,
         dumps: [...(existing?.dumps ?? []), loadedDump],
       });
@@ -379,35 +419,19 @@ class VolumeStepHandler {
     return [...loaders.values()];
   }
 
-  /**
-   * A worker can be replaced by an older release at any time, so a step checks what it relies on.
-   */
-  #requireFeature(feature: Feature): void {
-    const { nodeId } = this.#task.status;
-    const node = nodeId && this.#options.replica.state.nodes.get(nodeId);
-    if (node?.capabilities?.features?.includes(feature)) return;
-    const { subject, release } = FEATURES[feature];
-    throw conflict(`${subject} need a worker of ${release} or later: upgrade node ${nodeId}`);
+  #requireLoadFeatures({ restore, ready }: NonNullable<BackupPolicy['commands']>): void {
+    if ('file' in restore) this.#attempt.requireFeature('checkedRestores');
+    else if (listVolumeReferences([...restore, ...(ready ?? [])]).length > 0)
+      this.#attempt.requireFeature('volumeReferences');
   }
 
-  async #advance(phase: 'loading' | 'done'): Promise<object> {
-    await this.#propose({
+  async advance(phase: 'loading' | 'done'): Promise<object> {
+    await this.#attempt.propose({
       type: 'advanceRestore',
-      id: this.#record.name,
-      epoch: this.#epoch,
+      id: this.#attempt.record.name,
+      epoch: this.#attempt.epoch,
       phase,
     });
     return {};
-  }
-
-  async #propose(command: Command): Promise<void> {
-    const { replica } = this.#options;
-    const [outcome] = await replica.propose([command], 2 * COMMAND_BYTES, 'worker');
-    requireSuccess(outcome, { replica, command, caller: null });
-  }
-
-  async #withStore<Result>(work: (store: ObjectStore) => Promise<Result>): Promise<Result> {
-    const store = await openClusterStore(this.#options.replica.state, {}, this.#options.openStore);
-    return work(store).finally(() => store.close());
   }
 }

@@ -95,7 +95,7 @@ export class BulkChange implements OpenChange {
   readonly #caller: Caller | null;
   readonly #clock: Clock;
   /** The progress that earlier calls had made before this object was created. */
-  readonly #initialPosition: Position;
+  readonly #earlierProgress: Position;
   readonly #search: Search<Plan>;
   /** The number of targets for each state of a job, and for each other kind of task. */
   readonly #foundCounts: Record<string, number> = {};
@@ -120,7 +120,7 @@ export class BulkChange implements OpenChange {
     this.#selection = selection;
     this.#caller = caller;
     this.#clock = clock;
-    this.#initialPosition = from;
+    this.#earlierProgress = from;
     this.#changed = from.changed;
     this.#total = from.total;
 
@@ -176,7 +176,7 @@ export class BulkChange implements OpenChange {
   /** Stores the plan, and works out how many tasks were changed before this search. */
   #finishSearch(plan: Plan): void {
     const { missing } = this.#selection;
-    const { total, changed } = this.#initialPosition;
+    const { total, changed } = this.#earlierProgress;
     const remaining = this.size + missing.size;
 
     this.#plan = plan;
@@ -224,14 +224,23 @@ export class BulkChange implements OpenChange {
     this.#slice = [];
     this.#settled += decided.length;
 
-    let next = 0;
+    // There is one outcome for each command, in the same order.
+    const remainingOutcomes = [...outcomes];
     for (const { target, decision } of decided) {
-      const verdict = isCommand(decision) ? this.#judge(decision, outcomes[next++]) : decision;
-      if (verdict === 'changed') this.#changed++;
-      else if (verdict !== 'skipped') {
-        this.#reject(target.id, verdict);
-        target.onRejected?.(verdict);
+      if (isCommand(decision)) {
+        const outcome = remainingOutcomes.shift();
+        this.#recordVerdict(target, this.#judge(decision, outcome));
+      } else {
+        this.#recordVerdict(target, decision);
       }
+    }
+  }
+
+  #recordVerdict(target: Target, verdict: Verdict): void {
+    if (verdict === 'changed') this.#changed++;
+    else if (verdict !== 'skipped') {
+      this.#reject(target.id, verdict);
+      target.onRejected?.(verdict);
     }
   }
 

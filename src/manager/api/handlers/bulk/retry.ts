@@ -93,6 +93,21 @@ function* listTargets(selection: Selection, sorted: readonly Found[]): Generator
   }
 }
 
+interface Cause {
+  readonly id: TaskId;
+  /** The workflow that a retry of the cause reopens, if any. */
+  readonly workflowId: TaskId | null;
+  /** Whether this bulk change will retry the cause, or has already done so. */
+  readonly isSelected: boolean;
+}
+
+function findOutermostWorkflow(selection: Selection, task: Task): TaskId | null {
+  const parent = task.own.links?.parent;
+  if (!parent) return null;
+  // An element of an array within a workflow has two parents above it.
+  return selection.find(parent)?.own.links?.parent ?? parent;
+}
+
 /** Visits the jobs that ended because of `causes`, except those that their workflow will reopen. */
 async function* visitDependents(
   selection: Selection,
@@ -111,26 +126,26 @@ async function* visitDependents(
     cause.submitted.revision <= start.revision &&
     matches(queryAfterRetry, cause, selection.replica.readTexts);
 
-  /** Whether the cause is selected, and the outermost workflow that its retry reopens. */
-  const inspect = (id: TaskId) => {
-    const cause = causes.has(id) || isResumed ? selection.find(id) : null;
-    const parent = cause?.own.links?.parent;
-    // An element of an array within a workflow has two parents above it.
-    const workflowId = parent && (selection.find(parent)?.own.links?.parent ?? parent);
-    const isSelected = causes.has(id) || (cause !== null && wasRetried(cause));
-    return { id, workflowId, isSelected };
+  const readCause = (id: TaskId): Cause => {
+    const isFound = causes.has(id);
+    if (!isFound && !isResumed) return { id, workflowId: null, isSelected: false };
+
+    const task = selection.find(id);
+    if (task === null) return { id, workflowId: null, isSelected: isFound };
+    const workflowId = findOutermostWorkflow(selection, task);
+    return { id, workflowId, isSelected: isFound || wasRetried(task) };
   };
 
   // PERF: tasks with the same cause finished one after another, so caching one cause is enough.
-  let last: ReturnType<typeof inspect> | null = null;
+  let cause: Cause | null = null;
   for (const finishedState of STATES) {
     yield* selection.visitJobs(finishedState, (task) => {
       const id = getCause(task);
       if (id == null) return;
-      if (last?.id !== id) last = inspect(id);
+      if (cause?.id !== id) cause = readCause(id);
       // The id of a workflow's member has the form `WORKFLOW:MEMBER`.
-      const isReopened = last.workflowId && task.id.startsWith(`${last.workflowId}:`);
-      if (last.isSelected && !isReopened) visit(task);
+      const isReopened = cause.workflowId && task.id.startsWith(`${cause.workflowId}:`);
+      if (cause.isSelected && !isReopened) visit(task);
     });
   }
 }

@@ -40,6 +40,7 @@ export interface Start {
 export type Search<Result = void> = AsyncGenerator<void, Result>;
 
 type Filter = BodyOf<'cancelTasks'>['filter'];
+type Accepts = (task: Task, read: () => FullTask) => boolean;
 type Visit = (task: Task) => void;
 
 const PAGE_SIZE = 1000;
@@ -99,37 +100,41 @@ export class Selection {
    * are either all unfinished states (for a cancel), or only finished states (for a retry).
    */
   async *visitMatches(states: readonly TaskState[], visit: Visit): Search {
-    const { ids, state, fingerprint } = this.#filter;
+    const { ids, fingerprint } = this.#filter;
     if (ids !== undefined) return yield* this.#visitIds(ids, states, visit);
     const { query, replica } = this;
     if (query.state !== null && !states.includes(query.state)) return;
 
     const matchesWaitFilter = createWaitTest(replica, this.#filter);
-    const accepts = (task: Task, read: () => FullTask): boolean =>
+    const accepts: Accepts = (task, read) =>
       this.#matchesSchedule(read) && (matchesWaitFilter === null || matchesWaitFilter(task));
-    const acceptsPendingOrPrefetched: typeof accepts = (task, read) => {
-      if (task.status.prefetch === 'waiting')
-        return this.#matchesSchedule(read) && this.#wouldMatchWaitFilter(task as TaskEntry);
-      return task.status.state === 'pending' && accepts(task, read);
-    };
-    const options = { accepts, fingerprint, visit };
+    const options = { filter: query, accepts, fingerprint, visit };
 
-    // One scan finds all unfinished tasks, so that none is missed while it changes its state.
-    if (this.includesPrefetched && states.includes('assigned')) {
-      const filter = { ...query, state: null };
-      yield* this.#scan({
-        ...options,
-        filter,
-        accepts: acceptsPendingOrPrefetched,
-        onlyUnfinished: true,
-      });
-    } else if (states.includes('pending')) {
-      yield* this.#scan({ ...options, filter: query, onlyUnfinished: true });
-    } else if (state !== 'unfinished') {
-      const finishedStates = query.state === null ? states : [query.state];
-      for (const finishedState of finishedStates)
-        yield* this.#scan({ ...options, filter: { ...query, state: finishedState } });
+    const wantsUnfinished = states.includes('pending');
+    if (wantsUnfinished) {
+      // One scan finds all unfinished tasks, so that none is missed while it changes its state.
+      const widened = this.includesPrefetched ? this.#widenToPrefetched(accepts) : null;
+      yield* this.#scan({ ...options, ...widened, onlyUnfinished: true });
+      return;
     }
+
+    // A query has at most one state, so only the user's filter can say `unfinished`.
+    if (this.#filter.state === 'unfinished') return;
+    const finishedStates = query.state === null ? states : [query.state];
+    for (const state of finishedStates)
+      yield* this.#scan({ ...options, filter: { ...query, state } });
+  }
+
+  /** The options with which a scan for pending tasks also finds the prefetched tasks. */
+  #widenToPrefetched(acceptsPending: Accepts): { filter: TaskQuery; accepts: Accepts } {
+    return {
+      filter: { ...this.query, state: null },
+      accepts: (task, read) => {
+        if (task.status.prefetch === 'waiting')
+          return this.#matchesSchedule(read) && this.#wouldMatchWaitFilter(task as TaskEntry);
+        return task.status.state === 'pending' && acceptsPending(task, read);
+      },
+    };
   }
 
   /** Visits the tasks that were cancelled since the start, and may have matched before. */

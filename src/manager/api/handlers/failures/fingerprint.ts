@@ -79,20 +79,30 @@ export function describeFailure(task: FailedTask): Failure {
   const last = attempts.at(-1);
   // The last attempt explains the failure only if the task ended together with that attempt.
   const outcome = last?.finishedAt === finishedAt ? last.outcome : null;
-  const wasStopped = outcome === 'lost' || outcome === 'timedOut';
 
-  // Ignore `task.result` after a lost or timed-out attempt: it may be from an earlier attempt.
-  const result = wasStopped
-    ? { ...NO_RESULT, error: last?.reason ?? outcome, errors: last?.errors ?? [] }
-    : (task.result ?? NO_RESULT);
-  const { errors } = result;
-  const error = result.error ?? 'failed';
+  if (outcome === 'lost' || outcome === 'timedOut') {
+    // Ignore `task.result`, which may be from an earlier attempt.
+    const message = last?.reason ?? outcome;
+    return toFailure(run, message, last?.errors ?? [], [{ name: outcome, message, code: null }]);
+  }
 
-  const hasThrownErrors = !wasStopped && errors.length > 0;
-  const name = wasStopped ? outcome : '';
-  const failure: Failure = {
+  const result = task.result ?? NO_RESULT;
+  const message = result.error ?? 'failed';
+  const chain = result.errors.length > 0 ? result.errors : [{ name: '', message, code: null }];
+  const failure = toFailure(run, message, result.errors, chain);
+  return run.type === 'handler' ? failure : withProgramOutput(failure, result);
+}
+
+/** `errors` are what the worker has reported, and `chain` is what identifies the failure. */
+function toFailure(
+  run: FailedTask['run'],
+  error: string,
+  errors: Failure['errors'],
+  chain: readonly SerializedError[],
+): Failure {
+  return {
     what: getSubject(run),
-    chain: hasThrownErrors ? errors.map(toLink) : [toLink({ name, message: error, code: null })],
+    chain: chain.map(toLink),
     members: errors.flatMap(({ members = [] }) => members.map(toLink)),
     frame: findUserFrame(errors.flatMap(({ frames = [] }) => frames)),
     errors,
@@ -100,9 +110,6 @@ export function describeFailure(task: FailedTask): Failure {
     summary: summarizeError(error),
     output: '',
   };
-
-  if (wasStopped) return failure;
-  return run.type === 'handler' ? failure : withProgramOutput(failure, result);
 }
 
 /** Names what the task runs. An image's tag and digest change with each release, so are omitted. */
@@ -152,15 +159,16 @@ const KILLED_EXIT_CODES = [134, 137, 139, 143];
  */
 export function getFingerprint(task: FailedTask, failure = describeFailure(task)): string {
   const { what, chain, members, frame } = failure;
-  const values = getValues(task);
+  const values = listDataStrings(task);
 
   const identify = (link: Link, causes: readonly Link[]): string => {
     const { name, message, code, status } = link;
+    // If a stack frame tells the errors apart, less of the message is needed.
     const ignoresMessage = frame !== null && [link, ...causes].some(isSpecific);
     // With an error code, use only the first line: the rest is an excerpt of the data, or a diff.
     const text = typeof code === 'string' ? (message.split('\n', 1)[0] as string) : message;
-    const hasNames = frame !== null;
-    const words = ignoresMessage ? '' : normalizeMessage(text, values, hasNames);
+    const blanksNames = frame !== null;
+    const words = ignoresMessage ? '' : normalizeMessage(text, values, blanksNames);
     const withoutPlurals = words.replace(/s\b/g, '');
     return JSON.stringify([name, code, status, findPort(message), withoutPlurals]);
   };
@@ -224,7 +232,7 @@ const MAX_VISITED_VALUES = 100;
  * Strings in the task's data to blank out of error messages, longest first. Lower-case phrases are
  * left out, because they may be the text of the error itself.
  */
-function getValues({ id, run, labels, group, nodeId }: FailedTask): string[] {
+function listDataStrings({ id, run, labels, group, nodeId }: FailedTask): string[] {
   if (run.type === 'workflow') return [];
 
   const found: unknown[] = [id, group, nodeId, getRunData(run), labels];

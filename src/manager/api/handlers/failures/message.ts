@@ -80,13 +80,13 @@ const BLANKS = /[(<[]?…[)>\]]?(?:(?:[\s,;:]| and )*[(<[]?…[)>\]]?)*/g;
 
 /**
  * Replaces the parts of a message that differ between occurrences of one error. `values` holds the
- * task's own data, such as the strings in its input. With `hasNames`, capitalized words inside a
+ * task's own data, such as the strings in its input. With `blanksNames`, capitalized words inside a
  * sentence are treated as names, and are replaced too.
  */
 export function normalizeMessage(
   message: string,
   values: readonly string[] = [],
-  hasNames = false,
+  blanksNames = false,
 ): string {
   const text = blankValues(message.slice(0, MAX_CHARS).trim(), values)
     .replace(DOCUMENT, ` ${BLANK}`)
@@ -102,7 +102,7 @@ export function normalizeMessage(
 
   // In a title such as `Access Denied`, capitals mean nothing.
   const isSentence = /(?:^| )\p{Ll}/u.test(text);
-  const withoutNames = hasNames && isSentence ? text.replace(NAMES, BLANK) : text;
+  const withoutNames = blanksNames && isSentence ? text.replace(NAMES, BLANK) : text;
   const words = withoutNames.replace(BLANKS, BLANK).trim().split(' ', MAX_WORDS);
   return words.join(' ');
 }

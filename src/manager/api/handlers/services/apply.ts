@@ -96,12 +96,13 @@ export async function applyManifest(
   const { replica } = options;
   await replica.read();
 
+  // 1. Plan. What has left the file but is kept needs no command, and is only shown.
   const names = createNames(replica.state, manifest, query, caller);
   const { application } = names;
   const secrets = new FileSecrets(replica.state, manifest);
   const registries = planRegistries(replica.state, manifest, query.prune === 'true', caller);
-  const allItems = await planItems(options, manifest, query, names, secrets, caller);
-  const items = allItems.filter(({ change }) => change.action !== 'keep');
+  const shownItems = await planItems(options, manifest, query, names, secrets, caller);
+  const items = shownItems.filter(({ change }) => change.action !== 'keep');
   const policies = new VolumePolicies(
     replica.state,
     manifest,
@@ -110,6 +111,7 @@ export async function applyManifest(
     caller,
   );
 
+  // 2. Check.
   const command: CommandOf<'applyManifest'> = {
     type: 'applyManifest',
     application,
@@ -138,10 +140,12 @@ export async function applyManifest(
   checkWriters(replica.state, items, caller);
   const bytes = requireManifestSize(command);
 
-  const itemChanges = listChanges(replica, manifest, command, allItems, caller);
+  // 3. Describe.
+  const itemChanges = listChanges(replica, manifest, command, shownItems, caller);
   const changes = policies.describe([...registries.changes, ...itemChanges]);
   if (query.dryRun === 'true') return { changes, revision: replica.state.revision };
 
+  // 4. Store.
   if (mustStore(replica.state, command.parts, changes)) {
     const [outcome] = await replica.propose([command], bytes);
     if (outcome?.code === 'manifestRejected') throw locate(outcome.position, outcome.rejection);
@@ -264,20 +268,20 @@ async function planItems(
     planQueue(options, id, settings, caller),
   );
 
-  const { file, removals } = indexServices(replica.state, manifest, names, prunes);
-  if (file.pruned.size > 0) requireRole(caller, 'execute');
-  const find = createServiceFinder(replica.state, file, caller);
+  const { index, removals } = indexServices(replica.state, manifest, names, prunes);
+  if (index.pruned.size > 0) requireRole(caller, 'execute');
+  const find = createServiceFinder(replica.state, index, caller);
   const loads = new Map<NodeEntry, NodeLoad>();
-  for (const id of file.pruned) releaseLoad(replica.state, id, loads);
+  for (const id of index.pruned) releaseLoad(replica.state, id, loads);
 
   const services = await planSection(replica, 'service', manifest.services, (name, given) => {
-    const id = file.ids.get(name) as string;
+    const id = index.ids.get(name) as string;
     const origin = { path: query.source ?? null };
     const context = { loads, find, application, origin, secrets };
     const definition = manifest.singleNode ? withSingleNodeDefaults(given) : given;
     const item = planService(options, id, names.withVolumeIds(definition), caller, context);
 
-    const knownNames = [...file.ids.keys(), ...replica.state.services.byId.keys()];
+    const knownNames = [...index.ids.keys(), ...replica.state.services.byId.keys()];
     checkDependencies(find(name) as FoundService, find, knownNames);
     return item;
   });
@@ -337,7 +341,7 @@ function indexServices(state: ClusterState, manifest: Manifest, names: FileNames
 
   const removals = planServiceRemovals(state, names.application, new Set(byId.keys()));
   const pruned = new Set(prunes ? removals.map(({ id }) => id) : []);
-  return { file: { application: manifest.name, ids, byId, pruned }, removals };
+  return { index: { application: manifest.name, ids, byId, pruned }, removals };
 }
 
 /** Returns the volumes that the new and changed items write to. */
@@ -452,6 +456,19 @@ interface FileContext {
   readonly secrets: FileSecrets;
 }
 
+type BoundService = ParsedService & Pick<ServiceVersion, 'managers'>;
+
+/** Replaces the names of secrets with their ids, and fills in the managers' addresses. */
+function bindTemplate(
+  { state, members }: Replica,
+  unbound: ParsedService['template'],
+  secrets: FileSecrets,
+): Omit<BoundService, 'settings'> {
+  const template = secrets.bindService(unbound);
+  if (!hasRule(state, 'managersFilledAtStart')) return { template };
+  return bindManagers(template, formatManagers(members.managers));
+}
+
 function planService(
   { replica }: HandlersOptions,
   id: string,
@@ -464,13 +481,7 @@ function planService(
   const { state } = replica;
   secrets.check(definition);
   const { settings, template } = parseService(replica, id, definition, caller, find, application);
-  // Binding replaces the names of secrets with their ids, and fills in the managers' addresses.
-  const bound = { template: secrets.bindService(template) };
-  const addresses = formatManagers(replica.members.managers);
-  const parsed: ParsedService & Pick<ServiceVersion, 'managers'> = {
-    settings,
-    ...(hasRule(state, 'managersFilledAtStart') ? bindManagers(bound.template, addresses) : bound),
-  };
+  const parsed: BoundService = { settings, ...bindTemplate(replica, template, secrets) };
 
   checkNewServiceId(state, id, caller);
   const tokenId = caller?.token ?? '';
@@ -519,14 +530,14 @@ const diffNewService = (
 function diffStoredService(
   state: ClusterState,
   service: Service,
-  parsed: ParsedService & Pick<ServiceVersion, 'managers'>,
+  parsed: BoundService,
   replacesInstances: boolean,
 ): Change['fields'] {
   const current = getVersion(service);
-  const rollouts = replacesInstances ? [] : describeRolloutChange(service);
+  const rolloutChange = replacesInstances ? {} : describeRolloutChange(service);
   const fields = [
     ...diff({ application: service.application }, { application: parsed.settings.application }),
-    ...diffServices([current, parsed], ...rollouts),
+    ...diffServices(current, parsed, rolloutChange),
     ...diffPins(current.secrets, pinSecrets(state, parsed.template).secrets),
   ];
 
@@ -545,10 +556,13 @@ function diffStoredService(
  * Applying the current version again accepts a rollback, or retries a failed rollout. Returns the
  * state of the rollout before and after, or nothing if that state stays the same.
  */
-function describeRolloutChange({ rollout: { state } }: Service): object[] {
-  if (state === 'rolledBack') return [{ rollout: state }, { rollout: 'complete' }];
-  if (state === 'failed') return [{ rollout: state }, { rollout: 'progressing' }];
-  return [];
+function describeRolloutChange({ rollout: { state } }: Service): {
+  before?: object;
+  after?: object;
+} {
+  if (state === 'rolledBack') return { before: { rollout: state }, after: { rollout: 'complete' } };
+  if (state === 'failed') return { before: { rollout: state }, after: { rollout: 'progressing' } };
+  return {};
 }
 
 const describeManagersUse = ({ managers }: Pick<ServiceVersion, 'managers'>): string =>

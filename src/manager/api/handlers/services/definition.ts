@@ -170,7 +170,7 @@ export function findDerived(service: ParsedService): Record<string, boolean> {
 /** Returns null for a global service. Without `replicas`, a service keeps its current number. */
 function parseReplicas(definition: ServiceDefinition, existing?: Service) {
   const { mode, replicas, exclusive, volumes = [] } = definition;
-  const written = volumes.find(({ readOnly, shared }) => !readOnly && !shared);
+  const unsharedVolume = volumes.find(({ readOnly, shared }) => !readOnly && !shared);
   if (mode === 'global') {
     if (volumes.length > 0)
       throw fieldError(
@@ -186,32 +186,32 @@ function parseReplicas(definition: ServiceDefinition, existing?: Service) {
 
   if (exclusive && (replicas ?? 1) > 1)
     throw fieldError(['replicas'], 'an exclusive service has one replica: remove it');
-  if (written && (replicas ?? 1) > 1)
+  if (unsharedVolume && (replicas ?? 1) > 1)
     throw fieldError(
       ['replicas'],
-      `volume ${written.name} has one writer: remove replicas, or give the volume readOnly: true or shared: true`,
+      `volume ${unsharedVolume.name} has one writer: remove replicas, or give the volume readOnly: true or shared: true`,
     );
 
   if (replicas !== undefined) return replicas;
   const current = existing?.replicas ?? 1;
-  return exclusive || written ? Math.min(current, 1) : current;
+  return exclusive || unsharedVolume ? Math.min(current, 1) : current;
 }
 
 /**
  * Decides how many extra instances (`maxSurge`) and missing instances (`maxUnavailable`) an update
  * may have. `update` is what the user wrote, and `parsed` is the same with the general defaults.
- * `written` names the volume or mount that only one instance may write to, if there is any.
+ * `singleWriterData` names the volume or mount that only one instance may write to, if any.
  */
 function parseUpdate(
   { update = {}, exclusive, ports }: ServiceDefinition,
   parsed = SERVICE_ROWS.update.default,
-  written?: string,
+  singleWriterData?: string,
 ): ServiceSettings['update'] {
   const asksForOverlap = Boolean(update.maxSurge) || update.maxUnavailable === 0;
-  if (written !== undefined && asksForOverlap)
+  if (singleWriterData !== undefined && asksForOverlap)
     throw fieldError(
       ['update', update.maxSurge ? 'maxSurge' : 'maxUnavailable'],
-      `an instance stops before its replacement starts, because both would write to ${written}: remove it, or give the mount readOnly: true or shared: true`,
+      `an instance stops before its replacement starts, because both would write to ${singleWriterData}: remove it, or give the mount readOnly: true or shared: true`,
     );
   if (exclusive && update.maxSurge)
     throw fieldError(
@@ -221,7 +221,7 @@ function parseUpdate(
 
   // A replacement needs the static ports of its predecessor, unless another node is free.
   const isStatic = ports?.some((port) => typeof port !== 'string' && port.static !== undefined);
-  const stopsFirst = exclusive || written || (isStatic && update.maxUnavailable !== 0);
+  const stopsFirst = exclusive || singleWriterData || (isStatic && update.maxUnavailable !== 0);
   const maxSurge = update.maxSurge ?? (stopsFirst ? 0 : parsed.maxSurge);
   const maxUnavailable = update.maxUnavailable ?? (maxSurge === 0 ? 1 : parsed.maxUnavailable);
   if (maxSurge + maxUnavailable === 0)
@@ -249,33 +249,37 @@ function parsePorts({ ports = [], image, network }: ServiceDefinition): Port[] {
 
   const usesNodeNetwork = image === undefined || network === 'host';
   for (const [index, port] of parsed.entries()) {
-    const earlier = parsed.slice(0, index);
-    if (earlier.some(({ name }) => name === port.name))
-      throw fieldError(['ports', index], `two ports are named ${port.name}: rename one`);
-
-    if (port.containerPort !== null && usesNodeNetwork)
-      throw fieldError(
-        ['ports', index, 'containerPort'],
-        'only a container with a network of its own has one: remove it',
-      );
-    if (port.bind && usesNodeNetwork)
-      throw fieldError(
-        ['ports', index, 'bind'],
-        "a program, or a container on the node's network, chooses itself where it listens: remove it",
-      );
-
-    for (const field of ['containerPort', 'static'] as const) {
-      const isTaken = earlier.some(
-        (other) => other[field] === port[field] && other.protocol === port.protocol,
-      );
-      if (port[field] && isTaken)
-        throw fieldError(
-          ['ports', index, field],
-          `two ports have the number ${port[field]}: remove one`,
-        );
-    }
+    checkPort(port, parsed.slice(0, index), usesNodeNetwork);
   }
   return parsed;
+}
+
+function checkPort(port: Port, earlier: readonly Port[], usesNodeNetwork: boolean): void {
+  const index = earlier.length;
+  if (earlier.some(({ name }) => name === port.name))
+    throw fieldError(['ports', index], `two ports are named ${port.name}: rename one`);
+
+  if (port.containerPort !== null && usesNodeNetwork)
+    throw fieldError(
+      ['ports', index, 'containerPort'],
+      'only a container with a network of its own has one: remove it',
+    );
+  if (port.bind && usesNodeNetwork)
+    throw fieldError(
+      ['ports', index, 'bind'],
+      "a program, or a container on the node's network, chooses itself where it listens: remove it",
+    );
+
+  for (const field of ['containerPort', 'static'] as const) {
+    const isTaken = earlier.some(
+      (other) => other[field] === port[field] && other.protocol === port.protocol,
+    );
+    if (port[field] && isTaken)
+      throw fieldError(
+        ['ports', index, field],
+        `two ports have the number ${port[field]}: remove one`,
+      );
+  }
 }
 
 /** Returns the name of a TCP port, by default the first. */
@@ -339,18 +343,19 @@ const pick = (from: object, names: readonly string[]): object =>
 function parseRun(definition: ServiceDefinition): TaskRequest['run'] {
   const { image } = definition;
   const options: Omit<ServiceDefinition, 'env'> = pick(definition, RUN_FIELDS);
-  const [rows, advice] =
-    image === undefined
-      ? [INSTANCE_PROGRAM_ROWS, 'it is for containers: add an image, or remove it']
-      : [CONTAINER_ROWS, 'it is for programs: remove it, or the image'];
+  const refuseFieldsOutside = (rows: object, advice: string): void => {
+    const stray = Object.keys(options).find((name) => name !== 'command' && !(name in rows));
+    if (stray !== undefined) throw fieldError([stray], advice);
+  };
 
-  const other = Object.keys(options).find((name) => name !== 'command' && !(name in rows));
-  if (image === undefined && options.command === undefined)
-    throw fieldError(['command'], 'give a command, an image, or both');
-  if (other !== undefined) throw fieldError([other], advice);
+  if (image !== undefined) {
+    refuseFieldsOutside(CONTAINER_ROWS, 'it is for programs: remove it, or the image');
+    return { ...options, type: 'container', image };
+  }
 
-  if (image !== undefined) return { ...options, type: 'container', image };
-  const { command: argv = [], ...rest } = options;
+  const { command: argv, ...rest } = options;
+  if (argv === undefined) throw fieldError(['command'], 'give a command, an image, or both');
+  refuseFieldsOutside(INSTANCE_PROGRAM_ROWS, 'it is for containers: add an image, or remove it');
   return { ...rest, type: 'exec', argv };
 }
 
@@ -380,15 +385,15 @@ function parseTask(
   // A secret may have the same name as a variable of `env`, if the secret goes into a file or into
   // another variable. Leave such secrets out, so that they are not taken for a clash.
   const secrets = definition.secrets?.filter((name) => definition.env?.[name] === undefined) ?? [];
-  const size = validateTask(deps, { ...request, queue, secrets }, id as TaskId, caller);
-  if (typeof size !== 'number') {
-    const { code, path = [], reason = size.detail } = size;
+  const bytesOrProblem = validateTask(deps, { ...request, queue, secrets }, id as TaskId, caller);
+  if (typeof bytesOrProblem !== 'number') {
+    const { code, path = [], reason = bytesOrProblem.detail } = bytesOrProblem;
     throw fieldError(toServicePath(path), reason, 'body', code);
   }
-  if (size > MAX_TEMPLATE_BYTES)
+  if (bytesOrProblem > MAX_TEMPLATE_BYTES)
     throw new QuorateError(
       'bodyTooLarge',
-      `it has about ${size} bytes, and at most ${MAX_TEMPLATE_BYTES} are allowed: move the data to files`,
+      `it has about ${bytesOrProblem} bytes, and at most ${MAX_TEMPLATE_BYTES} are allowed: move the data to files`,
     );
 
   // A template has no id and no submitter.

@@ -65,7 +65,7 @@ export function diff(
   const show = (value: unknown): unknown => {
     if (value == null) return null;
     const isDuration = shape.syntax === 'duration' && typeof value === 'number';
-    return isDuration && value > 0 ? formatExactDuration(value) : hideEnv(value, path);
+    return isDuration && value > 0 ? formatExactDuration(value) : hideEnvAndFiles(value, path);
   };
   return [{ field, before: show(before), after: show(after) }];
 }
@@ -112,17 +112,20 @@ export const keyFiles = ({ files = [], ...definition }: ServiceDefinition): obje
 });
 
 /**
- * Compares the old and the new version of a service. `extras` has further fields for each version.
+ * Compares the old and the new version of a service. The extras are further fields to compare.
  * A field is left out if, in both versions, it merely has the default that follows from others.
  */
-export function diffServices(versions: readonly ParsedService[], ...extras: object[]): Field[] {
-  const [before, after] = versions.map((version, index) => ({
-    ...keyFiles(toDefinition(version)),
-    ...extras[index],
-  }));
-  const derived = versions.map(findDerived);
-  return diff(before, after, SERVICE_SHAPE).filter(
-    ({ field }) => !derived.every((isDerived) => isDerived[field]),
+export function diffServices(
+  before: ParsedService,
+  after: ParsedService,
+  extras: { readonly before?: object; readonly after?: object },
+): Field[] {
+  const oldFields = { ...keyFiles(toDefinition(before)), ...extras.before };
+  const newFields = { ...keyFiles(toDefinition(after)), ...extras.after };
+  const wasDerived = findDerived(before);
+  const isDerived = findDerived(after);
+  return diff(oldFields, newFields, SERVICE_SHAPE).filter(
+    ({ field }) => !(wasDerived[field] && isDerived[field]),
   );
 }
 
@@ -159,11 +162,11 @@ export const SCHEDULE_SHAPE: Shape = {
  * Hides the values of `env` and the contents of files. The diff shows an array as a whole, so an
  * `env` can lie deep within one field, as in the tasks of a workflow.
  */
-function hideEnv(value: unknown, path: readonly string[]): unknown {
+function hideEnvAndFiles(value: unknown, path: readonly string[]): unknown {
   if (path.at(-2) === 'env' || (path[0] === 'files' && path[2] === 'content')) return HIDDEN;
-  if (Array.isArray(value)) return value.map((item) => hideEnv(item, []));
+  if (Array.isArray(value)) return value.map((item) => hideEnvAndFiles(item, []));
   if (!isSection(value)) return value;
   return Object.fromEntries(
-    Object.entries(value).map(([name, field]) => [name, hideEnv(field, [...path, name])]),
+    Object.entries(value).map(([name, field]) => [name, hideEnvAndFiles(field, [...path, name])]),
   );
 }

@@ -21,6 +21,7 @@ import { stoppingError } from '../../../replica/errors.js';
 import type { Replica } from '../../../replica/replica.js';
 import { type Caller, outOfScope } from '../../access/roles.js';
 import { implement } from '../../api.js';
+import type { NoResponse } from '../../workers/requests.js';
 import { forward } from '../forward.js';
 import type { HandlersOptions } from '../options.js';
 import { COMMAND_BYTES, getActor } from '../outcomes.js';
@@ -34,12 +35,14 @@ const TOKEN_CHECK_MS = 1000;
 const RETRY_MS = 100;
 const RELAY_MS = EXEC_WAIT_MS + 2000;
 
+const isUnanswered = (response: ExecResponse | NoResponse): response is NoResponse =>
+  typeof response === 'string';
+
 /** The functions with which the routes reach the worker of a command. */
 function createWorkerLink({ replica, workerRequests, call, clock }: HandlersOptions) {
   /** For each command whose token is being watched, the time of its last call on this manager. */
   const lastCallAt = new Map<string, number>();
 
-  /** Resolves with the worker's response, or else with the string `unconnected` or `silent`. */
   const askDirectly = (nodeId: NodeId, request: ExecRequest) =>
     workerRequests.exec(nodeId, request, replica.state.access.nodeOwners.get(nodeId)?.token.id);
 
@@ -64,7 +67,7 @@ function createWorkerLink({ replica, workerRequests, call, clock }: HandlersOpti
     return Promise.any(relayed).catch(() => ({ id: request.id, response }));
   };
 
-  const ask = async (nodeId: NodeId, request: ExecRequest) =>
+  const sendStep = async (nodeId: NodeId, request: ExecRequest) =>
     (await askDirectlyOrRelay(nodeId, () => request)).response;
 
   const isTokenValid = (tokenId: string): boolean => {
@@ -82,18 +85,18 @@ function createWorkerLink({ replica, workerRequests, call, clock }: HandlersOpti
     while (!replica.isStopping && hasLease()) {
       await sleep(clock, TOKEN_CHECK_MS);
       if (replica.isReplacing || isTokenValid(tokenId)) continue;
-      await ask(nodeId, { id, tokenId, step: { close: true } });
+      await sendStep(nodeId, { id, tokenId, step: { close: true } });
       break;
     }
     lastCallAt.delete(id);
   };
 
-  return { askDirectly, askDirectlyOrRelay, ask, isTokenValid, watchToken };
+  return { askDirectly, askDirectlyOrRelay, sendStep, isTokenValid, watchToken };
 }
 
 export function execHandlers(options: HandlersOptions) {
   const { replica, random } = options;
-  const { askDirectly, askDirectlyOrRelay, ask, isTokenValid, watchToken } =
+  const { askDirectly, askDirectlyOrRelay, sendStep, isTokenValid, watchToken } =
     createWorkerLink(options);
 
   return implement({
@@ -107,7 +110,7 @@ export function execHandlers(options: HandlersOptions) {
         );
 
       const response = await askDirectly(params.id as NodeId, body);
-      if (typeof response !== 'string') return response;
+      if (!isUnanswered(response)) return response;
       throw new QuorateError(
         'execUnavailable',
         `node ${params.id} does not respond to this manager`,
@@ -135,7 +138,7 @@ export function execHandlers(options: HandlersOptions) {
         tokenId,
         create,
       }));
-      if (typeof response === 'string')
+      if (isUnanswered(response))
         throw new QuorateError(
           'execUnavailable',
           `node ${nodeId} of instance ${task.id} does not respond to the leader: try again, or choose another instance`,
@@ -174,7 +177,7 @@ export function execHandlers(options: HandlersOptions) {
 
       // The token may be revoked while the worker holds the call, so check it before and after.
       const hasToken = isTokenValid(tokenId);
-      const response = await ask(nodeId, { id, tokenId, step });
+      const response = await sendStep(nodeId, { id, tokenId, step });
       const hasLostToken = hasToken && !replica.isReplacing && !isTokenValid(tokenId);
       if (hasLostToken)
         throw new QuorateError(
@@ -182,7 +185,7 @@ export function execHandlers(options: HandlersOptions) {
           `token ${tokenId} was revoked or has expired, so the command is killed`,
         );
 
-      if (typeof response !== 'string') {
+      if (!isUnanswered(response)) {
         const progress = requireProgress(response);
         if (hasToken) void watchToken(nodeId, id, tokenId);
         return progress;

@@ -47,7 +47,7 @@ function mapTexts<Value>(
 }
 
 /** Whether the worker fills secrets into the text at this path. */
-const isFilled = (path: FieldPath): boolean =>
+const mayHaveSecrets = (path: FieldPath): boolean =>
   path.at(-2) === 'env' || (path[0] === 'files' && path[2] === 'content');
 const isCommand = (path: FieldPath): boolean =>
   COMMAND_FIELDS.some((field) => field === path.at(-2));
@@ -71,9 +71,22 @@ function listReferences(value: object): { readonly name: string; readonly path: 
 function withoutEscapes<Value>(value: Value, secrets: readonly string[]): Value {
   const usesApplicationSecrets = secrets.some(isSecretId);
   return mapTexts(value, (text, path) => {
-    const mustUnescape = isCommand(path) || (isFilled(path) && !usesApplicationSecrets);
+    const mustUnescape = isCommand(path) || (mayHaveSecrets(path) && !usesApplicationSecrets);
     return mustUnescape ? text.replace(SECRET_REFERENCE, (escaped) => escaped.slice(1)) : text;
   });
+}
+
+function requireValues(state: ClusterState, application: string, secrets: readonly string[]): void {
+  if (application === '')
+    throw fieldError(['secrets'], 'secrets belong to an application: give the file a name');
+
+  const [unset, ...others] = secrets.filter(
+    (secret) => !state.secrets.available.has(toSecretId(application, secret)),
+  );
+  if (unset === undefined) return;
+  const more = others.length > 0 ? `. The same holds for ${others.join(', ')}` : '';
+  const reason = describeUnset(toSecretId(application, unset)) + more;
+  throw fieldError(['secrets', secrets.indexOf(unset)], reason, 'body', 'secretUnset');
 }
 
 export class FileSecrets {
@@ -90,18 +103,7 @@ export class FileSecrets {
 
     for (const [registry, { password }] of Object.entries(registries))
       this.#requireDeclared(password.secret, ['registries', registry, 'password']);
-    if (secrets.length === 0) return;
-
-    if (name === '')
-      throw fieldError(['secrets'], 'secrets belong to an application: give the file a name');
-
-    const [unset, ...others] = secrets.filter(
-      (secret) => !state.secrets.available.has(toSecretId(name, secret)),
-    );
-    if (unset === undefined) return;
-    const more = others.length > 0 ? `. The same holds for ${others.join(', ')}` : '';
-    const reason = describeUnset(toSecretId(name, unset)) + more;
-    throw fieldError(['secrets', secrets.indexOf(unset)], reason, 'body', 'secretUnset');
+    if (secrets.length > 0) requireValues(state, name, secrets);
   }
 
   get ids(): string[] {
@@ -117,7 +119,7 @@ export class FileSecrets {
           path,
           `every user of a node can see a command, so it cannot have a secret: put \${secrets.${name}} into a variable of env, and let the program or a shell read that`,
         );
-      if (!isFilled(path)) throw fieldError(path, 'only env and files can have a secret');
+      if (!mayHaveSecrets(path)) throw fieldError(path, 'only env and files can have a secret');
       this.#requireDeclared(name, path);
     }
   }
@@ -129,7 +131,7 @@ export class FileSecrets {
   }
 
   /** Returns the id for a declared name. Any other name refers to a file on the workers. */
-  readonly #toEntry = (name: string): string => {
+  readonly #requireEntry = (name: string): string => {
     if (this.#passwords.includes(name))
       throw fieldError(
         [],
@@ -141,7 +143,7 @@ export class FileSecrets {
   /** The option `secrets` of a task, with the secrets to which `texts` refer. */
   #listEntries({ secrets = [] }: TaskTemplate, texts: object): string[] {
     const names = new Set([...secrets, ...listReferences(texts).map(({ name }) => name)]);
-    return Array.from(names, this.#toEntry).sort();
+    return Array.from(names, this.#requireEntry).sort();
   }
 
   /** Replaces the declared names in a service's template with the ids of their secrets. */
@@ -159,11 +161,11 @@ export class FileSecrets {
     return {
       ...template,
       task: { ...task, secrets },
-      secretEnv: mapTexts(variables, this.#toEntry),
+      secretEnv: mapTexts(variables, this.#requireEntry),
       ...(beforeRollout && { beforeRollout: { ...beforeRollout, secrets } }),
       ...(files && {
         files: files.map((file) =>
-          file.secret === undefined ? file : { ...file, secret: this.#toEntry(file.secret) },
+          file.secret === undefined ? file : { ...file, secret: this.#requireEntry(file.secret) },
         ),
       }),
     };

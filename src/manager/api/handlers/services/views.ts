@@ -73,7 +73,10 @@ const describeRun = ({ template: { task } }: ServiceVersion): string =>
 
 /** How two stored versions differ, apart from their numbers of replicas. */
 function diffVersions(before: ServiceVersion, after: ServiceVersion) {
-  const fields = diffServices([before, after], { replicas: null }, { replicas: null });
+  const fields = diffServices(before, after, {
+    before: { replicas: null },
+    after: { replicas: null },
+  });
   fields.push(...diffPins(before.secrets, after.secrets));
   if (before.imageDigest !== null && after.imageDigest !== null)
     fields.push(...diff({ imageDigest: before.imageDigest }, { imageDigest: after.imageDigest }));

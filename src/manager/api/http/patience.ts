@@ -3,6 +3,7 @@
  * the caller, so each request is given one of these kinds of patience:
  *
  * - long: the caller has announced a timeout that allows a long wait.
+ * - veryLong: the timeout allows an even longer wait, and the request is not a long poll.
  * - newcomer: this is the first request of its connection, and it announces no timeout.
  * - insistent: the caller came back after a rejection without the pause that it was asked for.
  * - eager: the caller has sent this request soon after a delayed response.
@@ -75,8 +76,9 @@ export class PatienceTracker {
 }
 
 function classifyByTimeout(timeoutMs: number, url: string): Patience {
-  // Most of a long poll's timeout is meant for the wait that begins after the queue.
-  const isLongPoll = url.includes('wait=');
+  // Most of a long poll's timeout is meant for the wait that begins after the queue. The
+  // calls of `quorate exec` wait for output too, although they have no parameter `wait`.
+  const isLongPoll = url.includes('wait=') || url.includes('/exec');
   if (timeoutMs >= MIN_VERY_LONG_TIMEOUT_MS && !isLongPoll) return 'veryLong';
   return timeoutMs >= MIN_LONG_TIMEOUT_MS ? 'long' : 'short';
 }

@@ -81,10 +81,9 @@ export function sliceMarks(marks: readonly TimeMark[], from: number, to: number)
  * Returns null if none of these lines is older, so that output before them may be wanted as well.
  */
 export function findSince(marks: readonly TimeMark[], since: WallTime, end: number): number | null {
-  const index = marks.findIndex(({ time }) => time >= since);
-  const hasOlderLine = marks.length > 0 && index !== 0;
-  if (!hasOlderLine) return null;
-  return marks[index]?.offset ?? end;
+  const [first] = marks;
+  if (first === undefined || first.time >= since) return null;
+  return marks.find(({ time }) => time >= since)?.offset ?? end;
 }
 
 /** Some bytes that were written to one stream at one time. `time` is null if none was recorded. */
@@ -112,7 +111,7 @@ export function splitOutput<Bytes extends Uint8Array>(
     const stream = index % 2 === 0 ? 'stdout' : 'stderr';
     const end = from + length;
     while (from < end) {
-      while (nextMark < marks.length && (marks[nextMark] as TimeMark).offset <= from) nextMark++;
+      nextMark = indexOfMarkAfter(marks, from, nextMark);
       const to = Math.min(end, marks[nextMark]?.offset ?? end);
       const time = marks[nextMark - 1]?.time ?? null;
       pieces.push({ stream, bytes: bytes.subarray(from, to) as Bytes, time });
@@ -120,4 +119,11 @@ export function splitOutput<Bytes extends Uint8Array>(
     }
   }
   return pieces;
+}
+
+/** Searches from `startIndex` on. Returns `marks.length` if no mark lies after the offset. */
+function indexOfMarkAfter(marks: readonly TimeMark[], offset: number, startIndex: number): number {
+  let index = startIndex;
+  while (index < marks.length && (marks[index] as TimeMark).offset <= offset) index++;
+  return index;
 }

@@ -147,16 +147,35 @@ export function countAllowed(
   const byConcurrency = (concurrency ?? Number.POSITIVE_INFINITY) - active;
   if (rateLimit === null) return byConcurrency;
 
-  const stored = used?.bucket ?? null;
-  let charged = stored;
-  for (const at of unapplied.starts) charged = chargeStart(charged, rateLimit, at);
-  const pace = paceOf(rateLimit, charged?.isCounted);
-  const byPacing = burstOf(pace) - Math.ceil(countUndrained(charged, pace, nowMs));
-  if (!stored?.starts) return Math.min(byConcurrency, byPacing);
-
-  const recentStarts = countStarts(withoutExpired(stored.starts, rateLimit, nowMs));
-  const byWindow = rateLimit.max - recentStarts - unapplied.starts.length;
+  const bucket = used?.bucket ?? null;
+  const byPacing = countAllowedByPacing(bucket, rateLimit, unapplied.starts, nowMs);
+  const byWindow = countAllowedByWindow(bucket, rateLimit, unapplied.starts, nowMs);
   return Math.min(byConcurrency, byPacing, byWindow);
+}
+
+function countAllowedByPacing(
+  bucket: RateBucket | null,
+  limit: RateLimit,
+  unappliedStarts: readonly ClusterTime[],
+  nowMs: ClusterTime,
+): number {
+  let charged = bucket;
+  for (const at of unappliedStarts) charged = chargeStart(charged, limit, at);
+
+  const pace = paceOf(limit, charged?.isCounted);
+  return burstOf(pace) - Math.ceil(countUndrained(charged, pace, nowMs));
+}
+
+function countAllowedByWindow(
+  bucket: RateBucket | null,
+  limit: RateLimit,
+  unappliedStarts: readonly ClusterTime[],
+  nowMs: ClusterTime,
+): number {
+  if (!bucket?.starts) return Number.POSITIVE_INFINITY;
+
+  const recentStarts = countStarts(withoutExpired(bucket.starts, limit, nowMs));
+  return limit.max - recentStarts - unappliedStarts.length;
 }
 
 // Changing a bucket. Each function returns a new bucket.

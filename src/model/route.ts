@@ -156,19 +156,32 @@ const NOT_IN_NAME = /[^\x20-\x7e\p{L}\p{M}\p{N}]/u;
  * list (ids, hosts, path prefixes and addresses) are limited by the patterns of their schemas.
  */
 export function findInvalidText(route: ServiceRoute) {
-  const { rule = '', entryPoints = [], middlewares = [], tls } = route;
-  const texts: [path: (string | number)[], text: string, invalid: RegExp][] = [
-    [['rule'], rule, UNPRINTABLE],
-    [['tls', 'certResolver'], tls?.certResolver ?? '', NOT_IN_NAME],
-  ];
-  for (const [field, names] of Object.entries({ entryPoints, middlewares })) {
-    for (const [index, name] of names.entries()) texts.push([[field, index], name, NOT_IN_NAME]);
-  }
-
-  for (const [path, text, invalid] of texts) {
-    const code = invalid.exec(text)?.[0].codePointAt(0);
-    if (code !== undefined)
-      return { path, character: `U+${code.toString(16).toUpperCase().padStart(4, '0')}` };
+  for (const { path, text, forbidden } of listFreeTexts(route)) {
+    const codePoint = forbidden.exec(text)?.[0].codePointAt(0);
+    if (codePoint !== undefined) return { path, character: formatCodePoint(codePoint) };
   }
   return null;
 }
+
+/** A text of a route whose characters no schema limits. */
+interface FreeText {
+  readonly path: (string | number)[];
+  readonly text: string;
+  readonly forbidden: RegExp;
+}
+
+function listFreeTexts(route: ServiceRoute): FreeText[] {
+  const { rule = '', entryPoints = [], middlewares = [], tls } = route;
+  const listNames = (field: string, names: readonly string[]): FreeText[] =>
+    names.map((text, index) => ({ path: [field, index], text, forbidden: NOT_IN_NAME }));
+
+  return [
+    { path: ['rule'], text: rule, forbidden: UNPRINTABLE },
+    { path: ['tls', 'certResolver'], text: tls?.certResolver ?? '', forbidden: NOT_IN_NAME },
+    ...listNames('entryPoints', entryPoints),
+    ...listNames('middlewares', middlewares),
+  ];
+}
+
+const formatCodePoint = (codePoint: number): string =>
+  `U+${codePoint.toString(16).toUpperCase().padStart(4, '0')}`;

@@ -128,18 +128,23 @@ export const getWaitingRun = (schedule: Schedule): number | undefined =>
   schedule.activeTaskId === null && !schedule.paused ? schedule.waitingRuns[0] : undefined;
 
 /** Whether this due time was missed, and has yet to enter `waitingRuns`. */
-export const isBacklog = ({ missedUntil }: Pick<Schedule, 'missedUntil'>, dueAt: number): boolean =>
-  missedUntil != null && dueAt <= missedUntil;
+export const isInMissedPeriod = (
+  { missedUntil }: Pick<Schedule, 'missedUntil'>,
+  dueAt: number,
+): boolean => missedUntil != null && dueAt <= missedUntil;
 
 /** Whether the next due time is kept for later: until a resume, or until `waitingRuns` is empty. */
 export function isDeferred(schedule: Schedule): boolean {
   const { trigger, paused, dueAt, waitingRuns } = schedule;
   if (dueAt === null) return false;
   if (trigger.type === 'once') return paused;
-  return isBacklog(schedule, dueAt) && (paused || waitingRuns.length > 0);
+  return isInMissedPeriod(schedule, dueAt) && (paused || waitingRuns.length > 0);
 }
 
-/** Whether the schedule's `dueAt` and `retryAt` are cluster times. Otherwise they are dates. */
+/**
+ * Whether the schedule's `dueAt` and `retryAt` are cluster times. Otherwise they are dates. An
+ * exhausted schedule has no date left to wait for, but only delays, as for a retry or its deletion.
+ */
 export const usesClusterTime = ({ trigger, exhaustedAt }: Schedule): boolean =>
   trigger.type === 'every' || exhaustedAt !== null;
 

@@ -68,9 +68,11 @@ export const FIRST_UNPRIVILEGED_PORT = 1024;
  * that device, such as `tcp/80`, is not a valid name for a real device, so the two cannot collide.
  */
 export const toPortKind = (port: number, protocol = 'tcp'): string => `${protocol}/${port}`;
+/** The length of both `tcp` and `udp`. */
+const PROTOCOL_CHARS = 3;
 /** The port in a kind such as `tcp/80` or `udp/53`, or null for the kind of a real device. */
 export const parsePortKind = (kind: string): number | null =>
-  kind[3] === '/' ? Number(kind.slice(4)) : null;
+  kind[PROTOCOL_CHARS] === '/' ? Number(kind.slice(PROTOCOL_CHARS + 1)) : null;
 
 export const listPortKinds = ({ ports }: InstanceTemplate): string[] =>
   ports.flatMap((port) => (port.static ? toPortKind(port.static, port.protocol) : []));
@@ -565,10 +567,12 @@ export const isSingleWriter = ({ template }: ServiceVersion): boolean =>
 
 type Definition = Pick<ServiceVersion, 'template' | 'settings'>;
 
+const mustRunAlone = ({ template: { task } }: Definition): boolean =>
+  Boolean(task.exclusive || findSingleWriterData(task));
+
 /** Whether an update from `old` to `next` may stop an instance before its replacement serves. */
 export const stopsFirst = (next: Definition, old: Definition): boolean =>
-  next.settings.update.maxUnavailable > 0 ||
-  [next, old].some(({ template: { task } }) => task.exclusive || findSingleWriterData(task));
+  next.settings.update.maxUnavailable > 0 || mustRunAlone(next) || mustRunAlone(old);
 
 /** Whether the instances must stay on `dataNodeIds`. A global service's instances never move. */
 export const isBoundToData = (version: ServiceVersion): boolean =>
@@ -594,11 +598,15 @@ export function findFallback(service: Service): ServiceVersion | null {
 
   const fallback = getVersion(service, number);
   const desired = getVersion(service);
-  const hasOtherImage = desired.imageDigest != null && desired.imageDigest !== fallback.imageDigest;
-  const isSameProgram = desired.rotationOf === number && !hasOtherImage;
   const hasData = isSingleWriter(fallback) || isSingleWriter(desired);
-  const mayHaveNewerData = hasData && service.hasUnstableRun && !isSameProgram;
-  return mayHaveNewerData ? null : fallback;
+  const isUnsafe = hasData && service.hasUnstableRun && !differsOnlyInSecrets(desired, fallback);
+  return isUnsafe ? null : fallback;
+}
+
+function differsOnlyInSecrets(next: ServiceVersion, old: ServiceVersion): boolean {
+  // A tag can move, so even the same template may have pulled another image.
+  const hasOtherImage = next.imageDigest != null && next.imageDigest !== old.imageDigest;
+  return next.rotationOf === old.number && !hasOtherImage;
 }
 
 export type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;
@@ -624,10 +632,11 @@ export function toInstanceSpec(
   if (nodeId === null && zone && spreadBy !== null)
     constraints.push({ label: spreadBy, operator: 'in', values: [zone] });
   // The instance asks for each static port as one device (see `toPortKind`).
-  const ports = listPortKinds(template).map((kind) => [kind, 1]);
+  const portKinds = listPortKinds(template);
+  const portDevices = Object.fromEntries(portKinds.map((kind) => [kind, 1]));
 
   return withOptions(spec, {
-    ...(ports.length > 0 && { devices: { ...spec.options.devices, ...Object.fromEntries(ports) } }),
+    ...(portKinds.length > 0 && { devices: { ...spec.options.devices, ...portDevices } }),
     kind: 'instance',
     application,
     serviceId,

@@ -6,6 +6,10 @@
  * - Each entry has a record on disk, which is found by its index.
  * - Checkpoints, signals and similar data are rows of *tables* on disk, which are found by name.
  * - The waits that have not ended are also kept in memory.
+ *
+ * When a user retries a finished task, the retry *withdraws* the history's last errors, so that the
+ * handler does not replay them. A step is *aborted* if it returned after a cancel had aborted its
+ * signal, so that its value may be incomplete.
  */
 
 import type { AbortedStepsChoice, CheckpointValue, HistoryEntry, WaitKind } from './history.js';
@@ -40,7 +44,10 @@ export const NEW_HISTORY = {
   lastStep: '',
   /** The task's `lostAttempts` when its last step finished. Those losses no longer count. */
   lostBefore: 0,
-  /** The handler has begun a step or children after it saw the entries below this index. */
+  /**
+   * How many entries the handler had seen when it last began a step or children. That work may be a
+   * reaction to an error among those entries, so a retry cannot withdraw such an error.
+   */
   actedOn: 0,
   /** The index of the last failure, failed wait or cancel that was not withdrawn, or -1. */
   lastError: -1,

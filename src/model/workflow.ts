@@ -100,11 +100,13 @@ export function getMemberState(member: {
   return member.state === 'assigned' ? 'running' : (member.state ?? 'purged');
 }
 
+const MAX_SMALL_GRAPH_SIZE = 500;
+
 /**
  * How many milliseconds a manager may reuse the graph of a workflow with `size` members. A small
  * graph is always built afresh, and a large graph is kept for one millisecond per member.
  */
-export const getGraphMaxAge = (size: number): number => (size <= 500 ? 0 : size);
+export const getGraphMaxAge = (size: number): number => (size <= MAX_SMALL_GRAPH_SIZE ? 0 : size);
 
 export interface Ending {
   readonly outcome: EndOutcome;
@@ -130,22 +132,26 @@ export const needsFailure = (on: Condition): boolean => on === 'failed' || on ==
 
 /** Whether a dependency that has ended in this way satisfies the condition `on`. */
 export function isMet(on: Condition, { outcome, hasRun, isAllowed }: Ending): boolean {
+  if (on === 'finished' || on === 'always') return true;
   if (on === 'failed') return outcome === 'failed';
   if (on === 'ranAndFailed') return outcome === 'failed' && hasRun;
-  if (outcome === 'skipped') return on !== 'succeeded';
-  return !needsSuccess(on) || outcome === 'succeeded' || isAllowed;
+
+  if (outcome === 'skipped') return on === 'succeededOrSkipped';
+  return outcome === 'succeeded' || isAllowed;
 }
 
 /** The task that caused this task to end, or null. */
 export const getCause = (task: Task): TaskId | null => task.own.links?.causedBy ?? null;
 
 /**
- * Whether a finished task ended by itself, and not through a dependency or its workflow's stop. An
- * outcome from its members or from the holder of its unique key counts as its own. In those cases
- * `hasRunElsewhere` is set, to true or false.
+ * Whether the task got its outcome from its members, or from the holder of its unique key. Only
+ * these two cases set `hasRunElsewhere`, to true or false.
  */
+const hasDelegatedWork = (task: Task): boolean => task.own.links?.hasRunElsewhere !== undefined;
+
+/** Whether a task ended by its own work, and not through a dependency or its workflow's stop. */
 export const hasOwnEnding = (task: Task): boolean =>
-  getCause(task) === null || task.own.links?.hasRunElsewhere !== undefined;
+  getCause(task) === null || hasDelegatedWork(task);
 
 /** How a finished task has ended, as its dependents and its workflow see it. */
 export function getEnding(task: Task): Ending {

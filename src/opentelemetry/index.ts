@@ -82,16 +82,7 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
 function traceSteps({ step, runChildren }: HandlerContext): object {
   const traced: Pick<HandlerContext, 'step' | 'runChildren'> = {
     step: (name, body, options) =>
-      step(
-        name,
-        (stepContext) =>
-          trace
-            .getTracer('quorate')
-            .startActiveSpan(`step ${name}`, (span) =>
-              runInSpan(span, async () => body(stepContext)),
-            ),
-        options,
-      ) as never,
+      step(name, (stepContext) => traceTry(name, async () => body(stepContext)), options) as never,
     runChildren(name, children) {
       const headers = {};
       propagation.inject(context.active(), headers);
@@ -102,6 +93,11 @@ function traceSteps({ step, runChildren }: HandlerContext): object {
     },
   };
   return traced;
+}
+
+function traceTry<Result>(stepName: string, run: () => Promise<Result>): Promise<Result> {
+  const tracer = trace.getTracer('quorate');
+  return tracer.startActiveSpan(`step ${stepName}`, (span) => runInSpan(span, run));
 }
 
 function toLink(traceparent: string): Link[] {

@@ -402,20 +402,20 @@ shareAcrossCopies(InvalidInputError, 'InvalidInputError');
 /**
  * Parses the input with the schema, and calls `next` with the result. Returns a promise if the
  * schema is asynchronous. If the input is invalid, this throws or rejects with an
- * InvalidInputError. That error is added to `thrown`, so that the caller can tell it from an error
- * of the same class that `next` throws.
+ * InvalidInputError. That error is added to `schemaErrors`, so that the caller can tell it from an
+ * error of the same class that `next` throws.
  */
 export function withInput(
   name: string,
   schema: AnySchema,
   input: unknown,
   next: (checked: unknown) => unknown,
-  thrown?: WeakSet<object>,
+  schemaErrors?: WeakSet<object>,
 ): unknown {
   const result = schema['~standard'].validate(input);
   return 'then' in result
-    ? result.then((resolved) => next(unwrapResult(name, resolved, thrown)))
-    : next(unwrapResult(name, result, thrown));
+    ? result.then((resolved) => next(unwrapResult(name, resolved, schemaErrors)))
+    : next(unwrapResult(name, result, schemaErrors));
 }
 
 const MAX_SHOWN_ISSUES = 5;
@@ -423,7 +423,7 @@ const MAX_SHOWN_ISSUES = 5;
 function unwrapResult(
   name: string,
   result: StandardResult<unknown>,
-  thrown?: WeakSet<object>,
+  schemaErrors?: WeakSet<object>,
 ): unknown {
   if (result.issues === undefined) return result.value;
 
@@ -438,7 +438,7 @@ function unwrapResult(
   const error = new InvalidInputError(
     `the input of '${name}' is not valid: ${shown.join('; ')}${more}`,
   );
-  thrown?.add(error);
+  schemaErrors?.add(error);
   throw error;
 }
 

@@ -42,7 +42,7 @@ export interface Contract {
   readonly response: TSchema | null;
 }
 
-const none = Closed({});
+const NoParameters = Closed({});
 const byId = Closed({ id: Id });
 const PositiveInteger = Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER });
 /** A session is the number of one registration of a node. */
@@ -59,16 +59,15 @@ const Fingerprint = Type.String({
 const Cursor = Type.Optional(Type.String({ maxLength: 512 }));
 /** The query parameters that all paginated lists share. */
 const PageFields = { limit: Limit, cursor: Cursor, consistency: Consistency };
-const viewpoint = Query({
+const ViewpointQuery = Query({
   view: Type.Enum(['own', 'leader'], {
     description:
       "With `leader`, a follower asks the leader and returns the leader's response, if the leader can be reached",
   }),
 });
-/** The query of a read that has no other parameter. */
-const read = Query({ consistency: Consistency });
+const ConsistencyQuery = Query({ consistency: Consistency });
 
-const When = Type.Union([Type.Integer({ minimum: 0 }), Type.String({ maxLength: 64 })]);
+const TimeBound = Type.Union([Type.Integer({ minimum: 0 }), Type.String({ maxLength: 64 })]);
 const TaskFilterFields = {
   kind: tasks.KindFilterSchema,
   serviceId: Type.String({
@@ -101,8 +100,8 @@ const TaskFilterFields = {
       'With `true`, selects the jobs that run at most once, because they have `maxAttempts: 1` and allow no lost attempts. With `false`, selects the other tasks',
   }),
   /** Compared with the time at which a task finished, or was submitted if it is not finished. */
-  since: When,
-  until: When,
+  since: TimeBound,
+  until: TimeBound,
   text: Type.String({
     minLength: 1,
     maxLength: 256,
@@ -281,7 +280,7 @@ const ROWS = {
     }),
     response: workflows.WorkflowViewSchema,
   },
-  getWorkflowGraph: { query: read, response: workflows.WorkflowGraphSchema },
+  getWorkflowGraph: { query: ConsistencyQuery, response: workflows.WorkflowGraphSchema },
   listWorkflowTasks: {
     query: Query({
       state: workflows.MemberStateSchema,
@@ -341,7 +340,7 @@ const ROWS = {
     }),
     response: schedules.SchedulesResponseSchema,
   },
-  getSchedule: { query: read, response: schedules.ScheduleViewSchema },
+  getSchedule: { query: ConsistencyQuery, response: schedules.ScheduleViewSchema },
   upsertSchedule: { body: schedules.ScheduleBodySchema, response: schedules.ScheduleViewSchema },
   removeSchedule: { response: RevisionSchema },
   pauseSchedule: { response: schedules.ScheduleViewSchema },
@@ -377,7 +376,7 @@ const ROWS = {
     body: services.ManifestSchema,
     response: services.ApplyResultSchema,
   },
-  listServices: { query: read, response: services.ServicesResponseSchema },
+  listServices: { query: ConsistencyQuery, response: services.ServicesResponseSchema },
   getService: {
     query: Query({
       maxInstances: Type.Integer({
@@ -411,8 +410,8 @@ const ROWS = {
   removeChannel: { response: RevisionSchema },
   testChannel: { response: channels.DeliveryViewSchema },
   muteChannels: { body: channels.MuteBodySchema, response: channels.MuteResponseSchema },
-  listVolumes: { query: read, response: volumes.VolumesResponseSchema },
-  getVolume: { query: read, response: volumes.VolumeViewSchema },
+  listVolumes: { query: ConsistencyQuery, response: volumes.VolumesResponseSchema },
+  getVolume: { query: ConsistencyQuery, response: volumes.VolumeViewSchema },
   createVolume: { body: volumes.VolumeNodeBodySchema, response: volumes.VolumeViewSchema },
   moveVolume: { body: volumes.MoveVolumeBodySchema, response: volumes.VolumeViewSchema },
   deleteVolume: { response: volumes.DeleteVolumeResponseSchema },
@@ -457,7 +456,7 @@ const ROWS = {
       revision: Type.Integer(),
     }),
   },
-  getNode: { query: read, response: nodes.NodeViewSchema },
+  getNode: { query: ConsistencyQuery, response: nodes.NodeViewSchema },
   registerNode: { body: workers.RegisterBodySchema, response: workers.RegisterResponseSchema },
   getRegistration: { response: workers.RegistrationSchema },
   drainNode: {
@@ -517,9 +516,9 @@ const ROWS = {
   getSettings: { response: cluster.SettingsViewSchema },
   updateSettings: { body: cluster.SettingsBodySchema, response: cluster.SettingsViewSchema },
   finishUpgrade: { response: cluster.ClusterVersionSchema },
-  getCluster: { query: viewpoint, response: cluster.ClusterViewSchema },
-  getAlerts: { query: viewpoint, response: alerts.AlertsResponseSchema },
-  getOverview: { query: read, response: overview.OverviewSchema },
+  getCluster: { query: ViewpointQuery, response: cluster.ClusterViewSchema },
+  getAlerts: { query: ViewpointQuery, response: alerts.AlertsResponseSchema },
+  getOverview: { query: ConsistencyQuery, response: overview.OverviewSchema },
   getThroughput: {
     query: Query({
       queue: Id,
@@ -540,8 +539,8 @@ const ROWS = {
       nodeId: Id,
       handler: Id,
       fingerprint: Fingerprint,
-      since: When,
-      until: When,
+      since: TimeBound,
+      until: TimeBound,
       cursor: Cursor,
       consistency: Consistency,
     }),
@@ -642,10 +641,10 @@ type Contracts = {
   readonly [Name in RouteName]: {
     readonly params: (typeof routes)[Name]['path'] extends `${string}:id${string}`
       ? typeof byId
-      : typeof none;
+      : typeof NoParameters;
     readonly query: Rows[Name] extends { readonly query: infer Given extends TSchema }
       ? Given
-      : typeof none;
+      : typeof NoParameters;
     readonly body: Rows[Name] extends { readonly body: infer Body } ? Body : null;
     readonly response: Rows[Name]['response'];
   };
@@ -656,8 +655,8 @@ export const contracts = Object.fromEntries(
   Object.entries(routes).map(([name, { path }]) => [
     name,
     {
-      params: path.includes(':id') ? byId : none,
-      query: none,
+      params: path.includes(':id') ? byId : NoParameters,
+      query: NoParameters,
       body: null,
       ...ROWS[name as RouteName],
     },

@@ -166,51 +166,58 @@ export function createOpenApi(version: string) {
 
 function toOperation(name: RouteName, components: Components) {
   const { role, summary }: Route = routes[name];
-  const contract: Contract = contracts[name];
-
-  const content = (part: 'body' | 'response') => {
-    const json = contract[part];
-    const line = part === 'response' ? LINES[name] : undefined;
-    const title = capitalize(name) + capitalize(part);
-    return {
-      ...(json && {
-        'application/json': {
-          schema: components.convert(json, title),
-          example: EXAMPLES[name]?.[part],
-        },
-      }),
-      ...(line && { 'application/x-ndjson': { schema: components.convert(line) } }),
-      ...(name === 'getBackup' && { 'application/gzip': {}, 'application/octet-stream': {} }),
-    };
-  };
-
-  const parameters = (schema: TSchema, location: string) => {
-    const { properties, required = [] } = schema as { properties: object; required?: string[] };
-    return Object.entries(properties).map(([name, field]) => ({
-      name,
-      in: location,
-      required: required.includes(name),
-      schema: components.convert(field),
-    }));
-  };
-
+  const { params, query, body }: Contract = contracts[name];
   const failure = { $ref: '#/components/responses/Problem' };
-  const { body } = contract;
+
   return {
     operationId: name,
     tags: Object.entries(RESOURCES).flatMap(([tag, { routes }]) => (name in routes ? [tag] : [])),
     summary,
     security: toSecurity(role),
-    parameters: [...parameters(contract.params, 'path'), ...parameters(contract.query, 'query')],
+    parameters: [
+      ...toParameters(params, 'path', components),
+      ...toParameters(query, 'query', components),
+    ],
     ...(body && {
-      // A body may be left out unless it is a union, or has a required field.
-      requestBody: { required: 'anyOf' in body || 'required' in body, content: content('body') },
+      requestBody: {
+        required: isBodyRequired(body),
+        content: toJsonContent(name, 'body', components),
+      },
     }),
     responses: {
-      200: { description: 'Success', content: content('response') },
+      200: { description: 'Success', content: toResponseContent(name, components) },
       '4XX': failure,
       '5XX': failure,
     },
+  };
+}
+
+function toParameters(schema: TSchema, location: string, components: Components) {
+  const { properties, required = [] } = schema as { properties: object; required?: string[] };
+  return Object.entries(properties).map(([name, field]) => ({
+    name,
+    in: location,
+    required: required.includes(name),
+    schema: components.convert(field),
+  }));
+}
+
+/** A body may be left out unless it is a union, or has a required field. */
+const isBodyRequired = (body: TSchema): boolean => 'anyOf' in body || 'required' in body;
+
+function toJsonContent(name: RouteName, part: 'body' | 'response', components: Components) {
+  const contract: Contract = contracts[name];
+  const schema = components.convert(contract[part], capitalize(name) + capitalize(part));
+  return { 'application/json': { schema, example: EXAMPLES[name]?.[part] } };
+}
+
+function toResponseContent(name: RouteName, components: Components) {
+  const { response }: Contract = contracts[name];
+  const line = LINES[name];
+  return {
+    ...(response && toJsonContent(name, 'response', components)),
+    ...(line && { 'application/x-ndjson': { schema: components.convert(line) } }),
+    ...(name === 'getBackup' && { 'application/gzip': {}, 'application/octet-stream': {} }),
   };
 }
 
@@ -244,13 +251,19 @@ class Components {
    */
   convert(schema: unknown, defaultName?: string): JsonObject {
     const name = this.#names.get(JSON.stringify(schema)) ?? defaultName;
-    if (name === undefined) return this.#expand(schema as JsonObject);
-    this.named[name] ??= this.#expand(schema as JsonObject);
+    if (name === undefined) return this.#convertKeywords(schema as JsonObject);
+    this.named[name] ??= this.#convertKeywords(schema as JsonObject);
     return { $ref: `#/components/schemas/${name}` };
   }
 
   /** Converts the nested schemas, and prefers the keywords that code generators understand. */
-  #expand({ anyOf, items, properties, patternProperties = {}, ...result }: JsonObject): JsonObject {
+  #convertKeywords({
+    anyOf,
+    items,
+    properties,
+    patternProperties = {},
+    ...result
+  }: JsonObject): JsonObject {
     if (Array.isArray(result['enum'])) result['type'] = typeof result['enum'][0];
     if (Array.isArray(anyOf)) result['anyOf'] = anyOf.map((branch) => this.convert(branch));
     if (items) result['items'] = this.convert(items);

@@ -18,7 +18,7 @@ export const WORKFLOWS: readonly Mutant[] = [
     'any-end-is-success',
     'a dependency on success is met by any end',
     'src/model/workflow.ts',
-    "return !needsSuccess(on) || outcome === 'succeeded' || isAllowed;",
+    "return outcome === 'succeeded' || isAllowed;",
     'return true;',
     sim('storm', 20, 'nothing starts early', 'nothing is left waiting'),
   ),

@@ -22,7 +22,7 @@ import { type ScheduleId, type TaskId, taskId } from '../../model/ids.js';
 import type { FullSpec, Task, TaskSpec } from '../../model/model.js';
 import {
   getWaitingRun,
-  isBacklog,
+  isInMissedPeriod,
   isRunOf,
   MAX_CATCH_UP_RUNS,
   type Schedule,
@@ -152,7 +152,7 @@ function prepareRun(
   if (paused) return 'paused';
 
   const hasBacklog = missedUntil != null;
-  if (hasBacklog) return isBacklog(schedule, run.dueAt) ? 'wait' : 'overlap';
+  if (hasBacklog) return isInMissedPeriod(schedule, run.dueAt) ? 'wait' : 'overlap';
   if (isSerial) return 'wait';
   if (waitingRuns.length > 0 && overlap !== 'allow') return 'overlap';
 

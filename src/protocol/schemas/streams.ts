@@ -9,7 +9,6 @@ import { TaskViewFields } from './tasks.js';
 import { VolumeRefSchema } from './volumes.js';
 import { type Assignment, HistoryPageSchema } from './workers.js';
 
-const task = TaskViewFields;
 const [program, container, handler] = RunSchema.anyOf;
 
 /** Like the `run` of a request, but open for new fields. */
@@ -55,8 +54,8 @@ const OptionalFields = {
         'The rate limits that apply to the task. The cluster has already enforced them, but a worker that was blocked for a while can check them again',
     },
   ),
-  devices: task.devices,
-  secrets: task.secrets,
+  devices: TaskViewFields.devices,
+  secrets: TaskViewFields.secrets,
   secretValues: Type.Record(Type.String(), Type.String(), {
     description:
       'The value of each APPLICATION:NAME in `secrets`. A worker must not store or log these values',
@@ -72,7 +71,7 @@ const OptionalFields = {
   }),
   group: Type.String(),
   labels: Type.Record(Type.String(), Type.String()),
-  headers: task.headers,
+  headers: TaskViewFields.headers,
   leaseDuration: Type.Integer({
     description:
       'Set if the task is exclusive. The attempt may then run only while the worker holds a lease, which lasts this many milliseconds',
@@ -96,7 +95,7 @@ const OptionalFields = {
     description:
       "How many chunks and resets the task's stream has had. Only set for handlers, and only if the cluster can store streams",
   }),
-  backoff: task.backoff,
+  backoff: TaskViewFields.backoff,
   hasResults: Type.Boolean({
     description:
       "Set if the worker can read the results of the task's dependencies from /v1/nodes/{id}/results",
@@ -183,7 +182,7 @@ export const StopRequestSchema = Type.Object({
   ),
 });
 
-const version = { term: Type.Integer(), revision: Type.Integer() };
+const termAndRevision = { term: Type.Integer(), revision: Type.Integer() };
 const assignments = Type.Array(AssignmentSchema);
 const stop = Type.Array(StopRequestSchema);
 const histories = Type.Optional(
@@ -200,7 +199,7 @@ const histories = Type.Optional(
 export const AssignmentUpdateSchema = Type.Union([
   Type.Object({
     type: Type.Literal('set'),
-    ...version,
+    ...termAndRevision,
     assignments,
     stop,
     histories,
@@ -210,8 +209,14 @@ export const AssignmentUpdateSchema = Type.Union([
       Type.Object({ create: Type.Array(VolumeRefSchema), delete: Type.Array(VolumeRefSchema) }),
     ),
   }),
-  Type.Object({ type: Type.Literal('change'), ...version, start: assignments, stop, histories }),
-  Type.Object({ type: Type.Literal('heartbeat'), ...version }),
+  Type.Object({
+    type: Type.Literal('change'),
+    ...termAndRevision,
+    start: assignments,
+    stop,
+    histories,
+  }),
+  Type.Object({ type: Type.Literal('heartbeat'), ...termAndRevision }),
   Type.Object({
     type: Type.Literal('end'),
     reason: Type.Enum(['leadershipMoved', 'sessionSuperseded', 'nodeRemoved', 'shuttingDown']),

@@ -118,10 +118,14 @@ export const RegisterBodySchema = Type.Object({
   /** HOST:PORT of its metrics. */
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
   /**
-   * KEY.START: the key stays the same over restarts of the worker, and the second part is new each
-   * time. The registration is rejected (nodeConflict) if a connected worker with another key serves
-   * the node. An incarnation without a dot always takes the node over. An optional third part
-   * identifies the boot of the machine, so that tasks are not blamed for a reboot.
+   * Identifies the worker's process, as KEY.START or KEY.START.BOOT:
+   *
+   * - KEY stays the same over restarts of the worker. The registration is rejected (nodeConflict)
+   *   if a connected worker with another key serves the node.
+   * - START is new each time that the worker starts.
+   * - BOOT identifies the boot of the machine, so that tasks are not blamed for a reboot.
+   *
+   * An incarnation without a dot always takes the node over.
    */
   incarnation: Id,
   /**
@@ -241,50 +245,51 @@ export const HistoryPageSchema = Type.Unsafe<HistoryPage>(
   }),
 );
 
-export const ReportItemSchema = Type.Union([
-  Type.Object({
-    ...HeldAttemptSchema.properties,
-    state: Type.Literal('running'),
-    progress: Nullable(ProgressSchema),
-    /** Set if the code runs beyond its stop timeout: the output so far. */
-    stuck: Type.Optional(ReportedResultSchema),
-    /** For an instance of a service, whenever it changes. It replaces `progress`. */
-    instance: Type.Optional(InstanceStatusSchema),
-    /** What a handler adds to its history. It replaces `progress`. */
-    write: Type.Optional(HistoryWriteSchema),
-  }),
-  Type.Object({
-    ...HeldAttemptSchema.properties,
-    /**
-     * `released` means that the worker gave up the attempt. If `maxAttempts` is 1, such an attempt
-     * counts as lost, unless `rejected` is set.
-     */
-    state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
-    result: Type.Optional(ReportedResultSchema),
-    /** With `failed` or `released`: the task's code never ran, and another node may accept it. */
-    rejected: Type.Optional(Type.Boolean()),
-    /**
-     * Only for an exclusive attempt. `expired` means that the attempt was stopped because it had no
-     * lease. `held` means that the attempt's code may still be running.
-     */
-    lease: Type.Optional(Type.Enum(['expired', 'held'])),
-    /**
-     * With `released`: a handler's task is suspended until its history is longer than `length`. For
-     * `continueAsNew`, `nextInputIndex` is the entry with which the new history begins.
-     */
-    suspend: Type.Optional(
-      Type.Object({ length: HistoryIndex, nextInputIndex: Type.Optional(HistoryIndex) }),
-    ),
-    /** With `released` or `failed`: the task, its queue or its group waits `delay` milliseconds. */
-    postpone: Type.Optional(
-      Type.Object({
-        delay: Type.Integer({ minimum: 0, maximum: MAX_POSTPONE_MS }),
-        queue: Type.Boolean(),
-        group: Type.Optional(Type.Boolean()),
-      }),
-    ),
-  }),
-]);
+const RunningReport = Type.Object({
+  ...HeldAttemptSchema.properties,
+  state: Type.Literal('running'),
+  progress: Nullable(ProgressSchema),
+  /** Set if the code runs beyond its stop timeout: the output so far. */
+  stuck: Type.Optional(ReportedResultSchema),
+  /** For an instance of a service, whenever it changes. It replaces `progress`. */
+  instance: Type.Optional(InstanceStatusSchema),
+  /** What a handler adds to its history. It replaces `progress`. */
+  write: Type.Optional(HistoryWriteSchema),
+});
+
+const EndReport = Type.Object({
+  ...HeldAttemptSchema.properties,
+  /**
+   * `released` means that the worker gave up the attempt. If `maxAttempts` is 1, such an attempt
+   * counts as lost, unless `rejected` is set.
+   */
+  state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
+  result: Type.Optional(ReportedResultSchema),
+  /** With `failed` or `released`: the task's code never ran, and another node may accept it. */
+  rejected: Type.Optional(Type.Boolean()),
+  /**
+   * Only for an exclusive attempt. `expired` means that the attempt was stopped because it had no
+   * lease. `held` means that the attempt's code may still be running.
+   */
+  lease: Type.Optional(Type.Enum(['expired', 'held'])),
+  /**
+   * With `released`: a handler's task is suspended until its history is longer than `length`. For
+   * `continueAsNew`, `nextInputIndex` is the entry with which the new history begins.
+   */
+  suspend: Type.Optional(
+    Type.Object({ length: HistoryIndex, nextInputIndex: Type.Optional(HistoryIndex) }),
+  ),
+  /** With `released` or `failed`: the task, its queue or its group waits `delay` milliseconds. */
+  postpone: Type.Optional(
+    Type.Object({
+      delay: Type.Integer({ minimum: 0, maximum: MAX_POSTPONE_MS }),
+      queue: Type.Boolean(),
+      group: Type.Optional(Type.Boolean()),
+    }),
+  ),
+});
+
+export const ReportItemSchema = Type.Union([RunningReport, EndReport]);
 export const ReportsBodySchema = Type.Object({
   session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
   items: Type.Array(ReportItemSchema, { maxItems: 10_000 }),

@@ -209,7 +209,7 @@ const cluster: readonly Mutant[] = [
     'epochs are counted for each task, so two attempts share one',
     'src/cluster/commands/assignments.ts',
     'state.epoch = epoch(state.epoch + 1);',
-    'state.epoch = epoch(task.attempt + 1);',
+    'state.epoch = epoch(task.status.attempt + 1);',
     unit('random histories keep every guarantee'),
     sim('quiet', 5, 'invariants', 'epochs only grow'),
   ),

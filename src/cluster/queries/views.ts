@@ -50,7 +50,7 @@ import { dependencyView } from './workflows.js';
 
 /**
  * The unfinished or finished task with this id, or null. The caller may keep the result: an
- * unfinished task is marked as retained, so that its status is not freed when it finishes.
+ * unfinished task is added to `readByRequests`, so that its status is not freed when it finishes.
  */
 export function findTask(state: ClusterState, id: TaskId, lookup: RecordLookup): Task | null {
   const task = state.tasks.get(id);

@@ -170,9 +170,7 @@ function takeSignal(
   return payload;
 }
 
-/**
- * Appends the `end` entry, and links the wait's first entry to it. `{}` is a plain, successful end.
- */
+/** Appends the `end` entry, and links the wait's first entry to it. */
 export function endWait(context: ApplyContext, task: TaskEntry, wait: OpenWait, how: End): void {
   const { index } = wait;
   context.state.histories.removeWait(wait);

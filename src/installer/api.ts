@@ -40,22 +40,25 @@ interface Access {
 
 interface ManagerAnswer {
   readonly view: ClusterView;
-  /** The first access has the console key. An agent has a second access, with its own token. */
-  readonly accesses: Access[];
+  readonly consoleAccess: Access;
+  /** Only an agent has such an access. It has the agent's token, which every manager accepts. */
+  readonly agentAccesses: readonly Access[];
 }
+
+const isAccess = (found: Access | ClusterFacts): found is Access => 'url' in found;
 
 /** The accesses that may reach the leader. `newest` is the answer with the highest term. */
 function listCandidates(answers: readonly ManagerAnswer[], newest: ManagerAnswer): Access[] {
   const leader = answers.find(
     ({ view }) => view.role === 'leader' && view.term === newest.view.term,
   );
-  if (leader !== undefined) return leader.accesses;
+  if (leader !== undefined) return [leader.consoleAccess, ...leader.agentAccesses];
   if (newest.view.leader === null) return [];
 
   // The leader's machine is out of reach, so a follower must forward the calls. The leader rejects
   // a follower's console key, so this needs an agent's token or one of the user's saved logins.
-  const agentAccesses = answers.flatMap(({ accesses }) => accesses.slice(1));
-  const [follower] = newest.accesses as [Access];
+  const agentAccesses = answers.flatMap((answer) => answer.agentAccesses);
+  const follower = newest.consoleAccess;
   const cluster = parseToken(follower.token)?.cluster;
   const logins = Object.values(readContexts().contexts)
     .map(({ token }) => ({ url: follower.url, token: token ?? '' }))
@@ -114,16 +117,18 @@ export class ClusterApi {
 
   /** The cluster as this machine's manager sees it, or null if that manager does not answer. */
   async askManager(host: Host): Promise<ManagerAnswer | null> {
-    const tokens = await host.readTokens().catch(() => []);
-    if (tokens.length === 0) return null;
+    const [consoleKey, ...agentTokens] = await host.readTokens().catch((): string[] => []);
+    if (consoleKey === undefined) return null;
 
     const relay = this.#relays.get(host) ?? openRelay(host, formatConnection(host));
     this.#relays.set(host, relay);
     const { port } = (await relay).address() as AddressInfo;
-    const accesses = tokens.map((token) => ({ url: `https://127.0.0.1:${port}`, token }));
+    const url = `https://127.0.0.1:${port}`;
+    const consoleAccess = { url, token: consoleKey };
+    const agentAccesses = agentTokens.map((token) => ({ url, token }));
 
-    const result = await this.#send(accesses[0] as Access, 'getCluster', {});
-    return result.kind === 'ok' ? { view: result.response, accesses } : null;
+    const result = await this.#send(consoleAccess, 'getCluster', {});
+    return result.kind === 'ok' ? { view: result.response, consoleAccess, agentAccesses } : null;
   }
 
   /**
@@ -148,11 +153,10 @@ export class ClusterApi {
       }
     }
 
-    // `closed` means that the cluster has a leader, but on a machine that this run has not reached.
     const { managers, leader } = newest.view;
     const name = managers.find(({ serverId }) => serverId === leader)?.name;
     if (name !== undefined && !this.#managerHosts.some(({ machine }) => machine.name === name))
-      return { kind: 'closed', leader: name };
+      return { kind: 'leaderUnreached', leader: name };
     const voters = managers.filter(({ role }) => !['learner', 'expected'].includes(role));
     return { kind: 'leaderless', voters: [...new Set(voters.map((voter) => voter.name))] };
   }
@@ -173,8 +177,9 @@ export class ClusterApi {
     const deadlineAt = systemClock.nowMs() + patienceMs;
     for (;;) {
       const access = await this.#findLeader();
-      const result: RequestResult<Name> | null =
-        'url' in access ? await this.#send(access, name, input) : null;
+      const result: RequestResult<Name> | null = isAccess(access)
+        ? await this.#send(access, name, input)
+        : null;
       if (result?.kind === 'ok') return result.response;
 
       if (result?.kind === 'rejected' && !RETRIED_STATUSES.includes(result.problem.status))
@@ -193,7 +198,7 @@ export class ClusterApi {
   /** Whether the cluster accepts this token as that of an admin. */
   async isAdmin(token: string): Promise<boolean> {
     const access = await this.#findLeader();
-    if (!('url' in access)) return false;
+    if (!isAccess(access)) return false;
     const result = await this.#send({ ...access, token }, 'listTokens', {});
     return result.kind === 'ok';
   }
@@ -201,7 +206,7 @@ export class ClusterApi {
   async readFacts(): Promise<ClusterFacts> {
     this.#access = null;
     const access = await this.#findLeader();
-    if (!('url' in access)) return access;
+    if (!isAccess(access)) return access;
 
     const { clusterId, clusterVersion } = await this.call('getCluster');
     const { managers } = await this.call('listManagers');

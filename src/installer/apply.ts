@@ -134,37 +134,54 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
     if (!options.dryRun) await lock.acquire([...hosts.values()]);
 
     const given = { prepare: prepareChecksum, version: release.version, create: options.create };
-    // Set once a partial plan has started the stopped managers, which may then elect a leader.
-    let hasStarted = false;
-    for (;;) {
-      const { reached, cluster } = await gatherFacts(context, hasStarted);
-      const machines = setAsideDiskless(reached, unreached, options);
-      const situation = { ...given, ...machines, cluster, hasStarted };
-
-      const restorePlan = await restore?.makePlan(situation, [...hosts.values()], tempDir);
-      const plan = restorePlan ?? makePlan(situation);
-      refuseIfAny(plan.refusals);
-      requireNewKeyFile(plan, options.recoveryKeyFiles[0]);
-      const isDrill = findRestore(situation, plan)?.isDrill === true;
-      const storeStep = plan.isPartial ? null : await checkStore(store, cluster, isDrill);
-
-      await printPlan(plan, storeStep, api);
-      if (options.dryRun) return await finishDryRun(context, situation, plan, storeStep);
-
-      await restore?.confirm();
-      await noteEmptyMachines(context, situation);
-      const runner = new StepRunner(context, situation);
-      await runner.run(plan);
-
-      if (runner.hasRebooted) print('A reboot can change a machine, so the plan is made again.');
-      else if (plan.isPartial) hasStarted = true;
-      else return await finish(context, store, situation, plan, runner);
-    }
+    await planAndRun(context, store, options, { given, unreached, tempDir });
   } finally {
     await api.close();
     await lock.release();
     for (const { shell } of hosts.values()) shell.close();
     rmSync(tempDir, { recursive: true, force: true });
+  }
+}
+
+/** What stays the same for all plans of one run. */
+interface PlanInputs {
+  readonly given: Pick<Situation, 'prepare' | 'version' | 'create'>;
+  readonly unreached: Unreached[];
+  readonly tempDir: string;
+}
+
+/** Gathers facts, makes a plan and carries it out, until a plan has been complete. */
+async function planAndRun(
+  context: RunContext,
+  store: StoreContext,
+  options: ApplyOptions,
+  { given, unreached, tempDir }: PlanInputs,
+): Promise<void> {
+  const { api, hosts, restore } = context;
+  let hasStartedManagers = false;
+  for (;;) {
+    const { reached, cluster } = await gatherFacts(context, hasStartedManagers);
+    const machines = setAsideDiskless(reached, unreached, options);
+    const situation = { ...given, ...machines, cluster, hasStartedManagers };
+
+    const restorePlan = await restore?.makePlan(situation, [...hosts.values()], tempDir);
+    const plan = restorePlan ?? makePlan(situation);
+    refuseIfAny(plan.refusals);
+    requireNewKeyFile(plan, options.recoveryKeyFiles[0]);
+    const isDrill = findRestore(situation, plan)?.isDrill === true;
+    const storeStep = plan.isPartial ? null : await checkStore(store, cluster, isDrill);
+
+    await printPlan(plan, storeStep, api);
+    if (options.dryRun) return finishDryRun(context, situation, plan, storeStep);
+
+    await restore?.confirm();
+    await noteEmptyMachines(context, situation);
+    const runner = new StepRunner(context, situation);
+    await runner.run(plan);
+
+    if (runner.hasRebooted) print('A reboot can change a machine, so the plan is made again.');
+    else if (plan.isPartial) hasStartedManagers = true;
+    else return finish(context, store, situation, plan, runner);
   }
 }
 
@@ -238,18 +255,18 @@ const readMachines = ({ hosts, file, release }: RunContext): Promise<Reached[]> 
   );
 
 /** Reads the facts, and reads them again while they are about to change by themselves. */
-async function gatherFacts(context: RunContext, hasStarted: boolean) {
+async function gatherFacts(context: RunContext, hasStartedManagers: boolean) {
   const startedAt = systemClock.nowMs();
   for (let isFirst = true; ; isFirst = false) {
     const cluster = await context.api.readFacts();
     const reached = await readMachines(context);
     const waitedMs = systemClock.nowMs() - startedAt;
 
-    const unsettled = reached.filter((machine) =>
-      machine.facts.unit.state === 'stopping'
-        ? waitedMs < context.timeoutMs
-        : waitedMs < SETTLE_MS && isUnsettled(machine, reached, cluster, hasStarted),
-    );
+    const unsettled = reached.filter((machine) => {
+      // A stopping process may be draining its tasks, so it gets the whole timeout.
+      if (machine.facts.unit.state === 'stopping') return waitedMs < context.timeoutMs;
+      return waitedMs < SETTLE_MS && isUnsettled(machine, reached, cluster, hasStartedManagers);
+    });
     if (unsettled.length === 0) return { reached, cluster };
 
     if (isFirst)
@@ -263,7 +280,7 @@ function isUnsettled(
   machine: Reached,
   all: readonly Reached[],
   cluster: ClusterFacts,
-  hasStarted: boolean,
+  hasStartedManagers: boolean,
 ): boolean {
   const { unit, hasData, isDiskMissing } = machine.facts;
   const isUp = unit.state === 'running' || unit.state === 'starting';
@@ -277,7 +294,7 @@ function isUnsettled(
   // Without the managers that are stopped, there may never be an election to wait for.
   const canStart = (other: Reached): boolean =>
     runsManager(other) && other.facts.hasData && other.facts.unit.state === 'stopped';
-  return runsManager(machine) && (hasStarted || !all.some(canStart));
+  return runsManager(machine) && (hasStartedManagers || !all.some(canStart));
 }
 
 /** The restore that the plan begins or continues, if there is one. */

@@ -171,7 +171,7 @@ export type ClusterFacts =
   /** `voters` are those that a running manager knows, or null if no manager has answered. */
   | { readonly kind: 'leaderless'; readonly voters: readonly string[] | null }
   /** The cluster has a leader, but this run has no token that the leader accepts. */
-  | { readonly kind: 'closed'; readonly leader: string };
+  | { readonly kind: 'leaderUnreached'; readonly leader: string };
 
 export const isVoter = ({ role }: Pick<ManagerView, 'role'>): boolean =>
   role === 'leader' || role === 'follower';

@@ -91,19 +91,7 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
 
   const toPath = (field: Field): string => resolve(dirname(path), field.text());
   const source = root.require('package', 'the file of a release, such as ./quorate-0.9.0.tgz');
-  const shared = root.get('settings');
-  // An agent is both a manager and a worker, so it knows every setting.
-  shared?.allowKeys(known.agent);
-
-  const list = root.require('machines', 'a map from the name of each machine to its address');
-  const machines = list.fields().map((field) => parseMachine(field, shared, known));
-  if (machines.every(({ role }) => role === 'worker'))
-    list.fail('a cluster needs at least one machine with the role agent or manager');
-  for (const [index, { name, address }] of machines.entries()) {
-    const other = machines.slice(0, index).find((machine) => machine.address === address);
-    if (other !== undefined)
-      list.get(name)?.fail(`${other.name} and ${name} have the same address, ${address}`);
-  }
+  const machines = parseMachines(root, known);
 
   const node = root.get('node');
   if (node?.isMap) node.allowKeys(ARCHITECTURES);
@@ -185,6 +173,24 @@ function parseKeptCount(field: Field): number {
   const isValid = /^\d+$/.test(field.text()) && count >= min && count <= MAX_KEPT;
   if (!isValid) field.fail(`${field.name} must be a number of backups from ${min} to ${MAX_KEPT}`);
   return count;
+}
+
+function parseMachines(root: Field, known: KnownSettings): Machine[] {
+  const shared = root.get('settings');
+  // An agent is both a manager and a worker, so it knows every setting.
+  shared?.allowKeys(known.agent);
+
+  const list = root.require('machines', 'a map from the name of each machine to its address');
+  const machines = list.fields().map((field) => parseMachine(field, shared, known));
+  if (machines.every(({ role }) => role === 'worker'))
+    list.fail('a cluster needs at least one machine with the role agent or manager');
+
+  for (const [index, { name, address }] of machines.entries()) {
+    const other = machines.slice(0, index).find((machine) => machine.address === address);
+    if (other !== undefined)
+      list.get(name)?.fail(`${other.name} and ${name} have the same address, ${address}`);
+  }
+  return machines;
 }
 
 function parseMachine(field: Field, shared: Field | null, known: KnownSettings): Machine {

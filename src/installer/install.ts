@@ -124,18 +124,20 @@ async function installAndStart(
   }
 
   refuseIfAny(await probePorts(planProbes([machine]), () => host));
-  const running = facts.hasData
+  const joinableManagers = facts.hasData
     ? []
     : await checkOtherManagers(host, otherManagers, options.create);
   if (!facts.releases.includes(wanted.release)) await upload(host, machine, release);
   await host.checkSettings(wanted);
 
-  let { cluster } = facts;
-  if (!facts.hasData) {
-    await joinOrCreate(host, machine, running, options);
-    cluster = parseToken(options.token ?? '')?.cluster ?? null;
+  if (facts.hasData) {
+    await beginChange(change);
+  } else {
+    await joinOrCreate(host, machine, joinableManagers, options);
+    // An empty machine learns its cluster from the join token.
+    const cluster = parseToken(options.token ?? '')?.cluster ?? null;
+    await beginChange({ ...change, cluster });
   }
-  await beginChange({ ...change, cluster });
   await finishChange(change);
 }
 

@@ -29,7 +29,7 @@ import {
   describeManagerCount,
   describeUnreached,
   listNames,
-  NOTHING,
+  EMPTY_PLAN,
   type Plan,
   planPreparation,
   refuse,
@@ -66,7 +66,7 @@ export function makePlan(situation: Situation): Plan {
       return planChanges(situation, cluster);
     case 'leaderless':
       return planRevival(situation, cluster.voters);
-    case 'closed':
+    case 'leaderUnreached':
       return refuse(
         `The leader, ${cluster.leader}, is not among the machines that this run has reached, and no other machine has a token for it. Log in to the cluster with quorate login, and run the command again.`,
       );
@@ -112,7 +112,7 @@ function planCreation(situation: Situation): Plan {
   const joining = [...managers, ...workers].filter((machine) => machine !== founder);
 
   return {
-    ...NOTHING,
+    ...EMPTY_PLAN,
     steps: [
       ...planPreparation(situation, reached),
       { kind: 'create', machine: founder },

@@ -31,7 +31,7 @@ import {
   describeSkipped,
   hasRebooted,
   listNames,
-  NOTHING,
+  EMPTY_PLAN,
   needsPrepare,
   type Plan,
   planPreparation,
@@ -85,7 +85,7 @@ export function planChanges(situation: Situation, cluster: LedCluster): Plan {
   if (postponement !== null) skipped.push(postponement.message);
 
   return {
-    ...NOTHING,
+    ...EMPTY_PLAN,
     steps: listSteps(situation, cluster, needs, postponement?.machines ?? []),
     skipped,
     notes: [...describeOmitted(situation, cluster), ...describeManagerCount(situation)],
@@ -258,7 +258,7 @@ function listSteps(
 
 /** A partial plan, which only starts the managers that are down. */
 const planRepair = (situation: Situation, downManagers: readonly Reached[]): Plan => ({
-  ...NOTHING,
+  ...EMPTY_PLAN,
   steps: [
     ...planPreparation({ ...situation, reached: downManagers }, downManagers),
     ...planBackup(downManagers),
@@ -329,10 +329,15 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
     yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Upgrade through 0.8.0 first: see docs/operations/upgrade.md#skipping-releases.`;
 
   const voters = cluster.managers.filter(isVoter);
-  const unlocked = voters.filter(({ name }) => !isReached(situation, name));
-  if (voters.length - unlocked.length < majority(voters.length))
-    yield `These managers of the cluster are missing from the file, or cannot be reached: ${listNames(unlocked)}. A run needs a majority of the managers' machines, so that two runs cannot change the cluster at once.`;
+  const unreachedVoters = voters.filter(({ name }) => !isReached(situation, name));
+  if (voters.length - unreachedVoters.length < majority(voters.length))
+    yield `These managers of the cluster are missing from the file, or cannot be reached: ${listNames(unreachedVoters)}. A run needs a majority of the managers' machines, so that two runs cannot change the cluster at once.`;
 
+  yield* checkIdentities(reached, cluster);
+}
+
+/** Yields a sentence for each name, role or address that conflicts with a member of the cluster. */
+function* checkIdentities(reached: readonly Reached[], cluster: LedCluster): Iterable<string> {
   for (const machine of reached) {
     const { name, facts } = machine;
     const manager = findManager(cluster, name);

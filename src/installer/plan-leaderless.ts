@@ -11,7 +11,7 @@ import { runsManager } from './layout.js';
 import {
   describeUnreached,
   listNames,
-  NOTHING,
+  EMPTY_PLAN,
   type Plan,
   planPreparation,
   refuse,
@@ -34,19 +34,19 @@ function canMoveManagers({ reached, unreached }: Situation): boolean {
 
 /** `voters` has the names of the voting managers, or is null if no manager has answered. */
 export function planRevival(situation: Situation, voters: readonly string[] | null): Plan {
-  const { reached, hasStarted } = situation;
+  const { reached, hasStartedManagers } = situation;
   // A manager whose old address has vanished keeps running, but nobody can reach it.
   const isDown = (machine: Reached): boolean =>
     machine.facts.unit.state !== 'running' || (isMoving(machine) && canMoveManagers(situation));
   const managers = reached.filter((machine) => runsManager(machine) && machine.facts.hasData);
-  const stopped = managers.filter(isDown);
-  // `hasStarted` means that this run has started the managers before, and that has not helped.
-  if (hasStarted || stopped.length === 0) return refuse(...explainNoLeader(situation, voters));
+  const down = managers.filter(isDown);
 
-  const starts = stopped.map((machine) => ({ machine, installation: chooseInstallation(machine) }));
+  if (hasStartedManagers || down.length === 0) return refuse(...explainNoLeader(situation, voters));
+
+  const starts = down.map((machine) => ({ machine, installation: chooseInstallation(machine) }));
   const changing = starts.filter(isChange).map(({ machine }) => machine);
   return {
-    ...NOTHING,
+    ...EMPTY_PLAN,
     steps: [
       ...planPreparation({ ...situation, reached: changing }, changing),
       { kind: 'start', starts },

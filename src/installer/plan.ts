@@ -20,7 +20,7 @@ export interface Situation {
   /** Whether the user has given --create. */
   readonly create: boolean;
   /** Whether this run has already started the stopped members of a cluster without a leader. */
-  readonly hasStarted: boolean;
+  readonly hasStartedManagers: boolean;
 }
 
 export interface Start {
@@ -71,8 +71,14 @@ export interface Plan {
   readonly isPartial: boolean;
 }
 
-export const NOTHING: Plan = { refusals: [], steps: [], skipped: [], notes: [], isPartial: false };
-export const refuse = (...refusals: string[]): Plan => ({ ...NOTHING, refusals });
+export const EMPTY_PLAN: Plan = {
+  refusals: [],
+  steps: [],
+  skipped: [],
+  notes: [],
+  isPartial: false,
+};
+export const refuse = (...refusals: string[]): Plan => ({ ...EMPTY_PLAN, refusals });
 
 export const listNames = (machines: readonly { readonly name: string }[]): string =>
   machines.map(({ name }) => name).join(', ');

@@ -197,15 +197,15 @@ export function placeDependencies(root: string): Map<string, string> {
   const queue = [{ folder: realpathSync(root), scopes: ['node_modules'] }];
   for (const { folder, scopes } of queue) {
     for (const name of Object.keys(readManifest(folder).dependencies ?? {})) {
-      const found = findPackage(folder, name);
-      const visible = scopes.map((scope) => placed.get(`${scope}/${name}`)).find(Boolean);
-      if (visible === found) continue;
+      const needed = findPackage(folder, name);
+      const nearestPlaced = scopes.map((scope) => placed.get(`${scope}/${name}`)).find(Boolean);
+      if (nearestPlaced === needed) continue;
 
       // If another version is in the way, nest this version inside the package that needs it.
-      const outer = visible === undefined ? ['node_modules'] : scopes;
-      const target = `${outer[0]}/${name}`;
-      placed.set(target, found);
-      queue.push({ folder: found, scopes: [`${target}/node_modules`, ...outer] });
+      const parentScopes = nearestPlaced === undefined ? ['node_modules'] : scopes;
+      const target = `${parentScopes[0]}/${name}`;
+      placed.set(target, needed);
+      queue.push({ folder: needed, scopes: [`${target}/node_modules`, ...parentScopes] });
     }
   }
   return placed;

@@ -26,6 +26,7 @@ import {
   findProblem,
   isConnected,
   isVoter,
+  type Members,
   type Reached,
   type RestoreRecord,
   type Rollback,
@@ -107,12 +108,18 @@ export class StepRunner {
     );
     refuseIfAny(await probePorts(planProbes(probed), (machine) => this.#host(machine)));
 
-    const queue = steps.filter((step) => step.kind !== 'prepare');
+    await this.#runLeaderLast(steps.filter((step) => step.kind !== 'prepare'));
+  }
+
+  /**
+   * Runs the steps in order. But the leader may have changed since the plan was made, so a manager
+   * that leads when its restart is due swaps places with the next manager.
+   */
+  async #runLeaderLast(steps: readonly Exclude<Step, { kind: 'prepare' }>[]): Promise<void> {
+    const queue = [...steps];
     for (let step = queue.shift(); step !== undefined; step = queue.shift()) {
       const [next] = queue;
       if (isManagerRestart(step) && isManagerRestart(next) && (await this.#leads(step.machine))) {
-        // The leader has changed since the plan was made. The leader restarts last, so it swaps
-        // places with the next manager.
         queue[0] = step;
         step = next;
       }
@@ -218,27 +225,28 @@ export class StepRunner {
       await this.#forEach(managers, (manager) =>
         this.#host(manager).notePreparing({ name, checksum }),
       );
-
-      const services = await this.#countHealthyInstances(machine);
-      const session = await this.#readNodeSession(machine);
-
-      const hasRebooted = await this.#runPrepare(machine, checksum);
-      const problem = await this.#waitForHealth(
-        machine,
-        services,
-        hasRebooted ? session : undefined,
-      );
-      if (problem !== null)
-        throw new InstallError(
-          'machineFailed',
-          `${name} is not healthy after the prepare script: ${problem}. Correct the script before you run the command again.`,
-        );
-
-      await this.#host(machine).markPrepared(checksum);
+      await this.#prepareServing(machine, checksum);
     }
 
     if (serving.length > 0)
       await this.#forEach(managers, (manager) => this.#host(manager).notePreparing(null));
+  }
+
+  /** On a serving machine, the script has succeeded only if the machine is healthy afterwards. */
+  async #prepareServing(machine: Reached, checksum: string): Promise<void> {
+    const services = await this.#countHealthyInstances(machine);
+    const session = await this.#readNodeSession(machine);
+
+    const hasRebooted = await this.#runPrepare(machine, checksum);
+    const oldSession = hasRebooted ? session : undefined;
+    const problem = await this.#waitForHealth(machine, services, oldSession);
+    if (problem !== null)
+      throw new InstallError(
+        'machineFailed',
+        `${machine.name} is not healthy after the prepare script: ${problem}. Correct the script before you run the command again.`,
+      );
+
+    await this.#host(machine).markPrepared(checksum);
   }
 
   /** Resolves with true if the script has rebooted the machine, once the machine answers again. */
@@ -296,24 +304,24 @@ export class StepRunner {
       if (members === null) return NO_LEADER;
       if (oldSession !== undefined && findNode(members, machine.name)?.session === oldSession)
         return 'its worker is not registered';
-      return findProblem(machine, unit, members) ?? this.#findWeakService(services);
+      return findProblem(machine, unit, members) ?? this.#findDegradedService(services);
     });
   }
 
   /**
    * Describes a service that has fewer healthy instances than before the change, if there is any.
    */
-  async #findWeakService(before: Rollback['services']): Promise<string | null> {
+  async #findDegradedService(before: Rollback['services']): Promise<string | null> {
     if (Object.keys(before).length === 0) return null;
     const { services } = await this.#context.api.call('listServices');
-    const weak = services.find(
+    const degraded = services.find(
       ({ id, counts }) =>
         Object.hasOwn(before, id) &&
         counts.healthy < Math.min(before[id] as number, counts.desired),
     );
-    return weak === undefined
+    return degraded === undefined
       ? null
-      : `the service ${weak.id} has ${weak.counts.healthy} of ${weak.counts.desired} healthy instances`;
+      : `the service ${degraded.id} has ${degraded.counts.healthy} of ${degraded.counts.desired} healthy instances`;
   }
 
   /** The services that have an instance on this machine, each with its healthy instances. */
@@ -346,7 +354,7 @@ export class StepRunner {
 
   async #restore(machine: Reached, record: RestoreRecord): Promise<void> {
     const restore = this.#context.restore as Restore;
-    await restore.fill(machine, record, this.#situation.reached, (other) => this.#host(other));
+    await restore.putBackup(machine, record, this.#situation.reached, (other) => this.#host(other));
     const change = this.#toChange(machine, null);
     await change.host.restart();
     await finishChange(change);
@@ -373,13 +381,13 @@ export class StepRunner {
     if (machine.facts.isDiskMissing) await host.stopIfEmpty();
     await host.install(machine.wanted, machine.facts.record?.cluster ?? null);
     // A process that an interrupted run has started may have joined since the plan was made.
-    const isEmpty = await host.stopIfEmpty();
-    if (isEmpty && runsWorker(machine)) await this.#freeNodeName(machine);
+    const isStillEmpty = await host.stopIfEmpty();
+    if (isStillEmpty && runsWorker(machine)) await this.#freeNodeName(machine);
 
     const { id, token } = await this.#createJoinToken(machine);
     const { managers } = await api.call('listManagers');
     const leader = managers.find(({ role }) => role === 'leader')?.api as string;
-    if (isEmpty) await host.join(leader, token);
+    if (isStillEmpty) await host.join(leader, token);
     else await host.writeToken(token);
 
     await host.restart();
@@ -430,32 +438,35 @@ export class StepRunner {
     await settleAll(
       starts.map(async ({ machine }) => {
         const members = await this.#context.api.readMembers(machine.name);
-        // A manager that has come back since the plan was made may be needed for the majority.
-        const mayBeConnected = members === null || isConnected(members, machine.name);
-        if (runsManager(machine) && mayBeConnected) {
-          const unit = await this.#host(machine).readUnit();
-          if (unit.state === 'running') {
-            returned.push(machine);
-            return;
-          }
+        if (await this.#isManagerBack(machine, members)) {
+          returned.push(machine);
+          return;
         }
-
-        const isKnown = members !== null && findNode(members, machine.name) !== undefined;
-        // A manager keeps its join token until a run has seen it join.
-        const needsToken = runsManager(machine) ? machine.facts.hasJoinToken : !isKnown;
-        return this.#startOne(machine, needsToken).catch((error) =>
+        await this.#startOne(machine, members).catch((error) =>
           this.#skipOrRethrow(machine, error),
         );
       }),
     );
 
+    // A manager that has come back since the plan was made may be needed for the majority, so it
+    // gets the safety checks of a restart.
     for (const machine of returned) await this.#restart(machine, { isOutage: false });
   }
 
-  /**
-   * `needsToken`: the machine may have been interrupted while it joined, and its token has expired.
-   */
-  async #startOne(machine: Reached, needsToken: boolean): Promise<void> {
+  /** `members` is null if no leader has answered. A running manager then counts as back. */
+  async #isManagerBack(machine: Reached, members: Members | null): Promise<boolean> {
+    const mayBeConnected = members === null || isConnected(members, machine.name);
+    if (!runsManager(machine) || !mayBeConnected) return false;
+    const unit = await this.#host(machine).readUnit();
+    return unit.state === 'running';
+  }
+
+  async #startOne(machine: Reached, members: Members | null): Promise<void> {
+    // If a join was interrupted, its token may have expired. A manager keeps its join token until a
+    // run has seen it join, and a worker has no node until it has joined.
+    const hasNode = members !== null && findNode(members, machine.name) !== undefined;
+    const needsToken = runsManager(machine) ? machine.facts.hasJoinToken : !hasNode;
+
     const change = this.#toChange(machine, findRollback(machine, {}));
     report(machine, 'starting');
     if (needsToken) await change.host.writeToken((await this.#createJoinToken(machine)).token);

@@ -52,7 +52,7 @@ export function Workflow({ id, query, scope }: DetailProps) {
   const hasTasksToRetry = isFinished && (state !== 'succeeded' || counts.failed > 0);
   const params = { id };
   // Only a second cancel, after the first has not ended the workflow, uses force.
-  const body = { reason: 'cancelled in the dashboard', force: cancelRequested };
+  const cancelBody = { reason: 'cancelled in the dashboard', force: cancelRequested };
 
   return (
     <>
@@ -63,7 +63,7 @@ export function Workflow({ id, query, scope }: DetailProps) {
           <ConfirmButton
             text={cancelRequested ? 'Cancel by force' : 'Cancel'}
             disabled={act.busy}
-            act={() => act.run(() => callApi('cancelTask', { params, body }))}
+            act={() => act.run(() => callApi('cancelTask', { params, body: cancelBody }))}
           />
         )}
         {canChange && hasTasksToRetry && (
@@ -134,7 +134,9 @@ function Stages({
   const stages = graph?.stages ?? [];
   const cause =
     stages.find(({ failedTask }) => failedTask !== null)?.failedTask ?? workflow.causedBy;
-  const stage = stages.find((candidate) => candidate.id === opened && candidate.type !== 'task');
+  const openedStage = stages.find(
+    (candidate) => candidate.id === opened && candidate.type !== 'task',
+  );
   const showsAge = graph !== null && isPolledRarely;
 
   return (
@@ -161,8 +163,13 @@ function Stages({
           <Members id={id} counts={counts} size={size} showsNodes={showsNodes} />
         </Section>
       )}
-      {stage !== undefined && array === null && (
-        <OpenedStage key={stage.id} workflow={workflow} stage={stage} showsNodes={showsNodes} />
+      {openedStage !== undefined && array === null && (
+        <OpenedStage
+          key={openedStage.id}
+          workflow={workflow}
+          stage={openedStage}
+          showsNodes={showsNodes}
+        />
       )}
       <Timeline workflowId={id} stages={stages} />
     </>

@@ -27,7 +27,7 @@ import {
   describeSkipped,
   describeUnreached,
   listNames,
-  NOTHING,
+  EMPTY_PLAN,
   type Plan,
   planPreparation,
   type Situation,
@@ -179,7 +179,7 @@ export function planRestore(situation: Situation, backup: Omit<RestoreRecord, 'f
   );
   if (strangers.length > 0)
     return {
-      ...NOTHING,
+      ...EMPTY_PLAN,
       refusals: [
         `These workers belong to another cluster than the backup does: ${listNames(strangers)}. Check that you have chosen the right backup. If you have, take these workers out of the file.`,
       ],
@@ -188,7 +188,7 @@ export function planRestore(situation: Situation, backup: Omit<RestoreRecord, 'f
   const [founder, ...managers] = reached.filter(runsManager) as [Reached, ...Reached[]];
   const workers = reached.filter((machine) => !runsManager(machine));
   return {
-    ...NOTHING,
+    ...EMPTY_PLAN,
     steps: [
       ...planPreparation(situation, reached),
       {

@@ -51,8 +51,8 @@ const listManagers = ({ meta }: BackupHeader): RestoreRecord['managers'] =>
   parseAddressBook(meta.configuration).managers.map(({ name, api }) => ({ name, api }));
 
 /**
- * One run of `quorate cluster apply --restore`, which calls `makePlan`, `confirm` and `fill` in
- * that order. The *founder* is the machine that gets the backup. A *drill* is a rehearsal, which
+ * One run of `quorate cluster apply --restore`, which calls `makePlan`, `confirm` and `putBackup`
+ * in that order. The *founder* is the machine that gets the backup. A *drill* is a rehearsal, which
  * restores an independent copy and leaves the old cluster alone.
  */
 export class Restore {
@@ -121,14 +121,21 @@ export class Restore {
   /** `folder` is a private folder that is removed when the run ends. */
   async makePlan(situation: Situation, hosts: readonly Host[], folder: string): Promise<Plan> {
     const unfinished = findUnfinished(situation);
-    if (unfinished !== null) {
-      refuseIfAny(checkContinuation(unfinished, this.#options));
-      const isRestoredClusterUp = situation.cluster.kind === 'led' || situation.hasStarted;
-      if (!unfinished.isDrill && !isRestoredClusterUp)
-        await refuseIfOldClusterIsBack(unfinished, hosts);
-      return makePlan(situation);
-    }
+    if (unfinished === null) return this.#planNewRestore(situation, hosts, folder);
 
+    // The backup is already in place, so the ordinary plan does the rest.
+    refuseIfAny(checkContinuation(unfinished, this.#options));
+    const isRestoredClusterUp = situation.cluster.kind === 'led' || situation.hasStartedManagers;
+    if (!unfinished.isDrill && !isRestoredClusterUp)
+      await refuseIfOldClusterIsBack(unfinished, hosts);
+    return makePlan(situation);
+  }
+
+  async #planNewRestore(
+    situation: Situation,
+    hosts: readonly Host[],
+    folder: string,
+  ): Promise<Plan> {
     const { isDrill } = this.#options;
     refuseIfAny(checkTarget(situation, isDrill));
 
@@ -190,7 +197,7 @@ export class Restore {
   }
 
   /** Puts the backup into the data directory of the founder. The caller starts its unit. */
-  async fill(
+  async putBackup(
     founder: Reached,
     record: RestoreRecord,
     reached: readonly Reached[],

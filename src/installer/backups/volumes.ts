@@ -51,7 +51,7 @@ export class LostVolumes {
   /** The machines of the file that had no data when the restore began. */
   readonly #reinstalled: readonly string[];
   /** The nodes that will not return, so that their volumes need other nodes. */
-  readonly #gone: readonly string[];
+  readonly #goneNodes: readonly string[];
   /** The names of the volumes that this run has dealt with, whether or not it has restored them. */
   readonly #tried = new Set<string>();
 
@@ -63,20 +63,18 @@ export class LostVolumes {
     // By restoring, the user says that the old managers are gone for good. A drill does not say
     // that.
     const managers = record.isDrill ? [] : record.managers.map(({ name }) => name);
-    this.#gone = [...managers, ...options.lostNodes].filter((name) => !this.#isInFile(name));
+    this.#goneNodes = [...managers, ...options.lostNodes].filter((name) => !this.#isInFile(name));
   }
 
   /** Returns the errors of the restores that have failed. A later run tries those again. */
   async restore(): Promise<unknown[]> {
     await this.#waitForOmittedNodes();
     const errors: unknown[] = await this.#checkLostNodes();
-    const known = (await this.#list()).map(({ name }) => name);
-    for (const name of this.#options.uncheckedVolumes ?? []) {
-      if (!known.includes(name)) print(`--skip-check ${name}: no volume has that full name.`);
-    }
+    await this.#warnOfUnknownSkipChecks();
 
+    // One restore can fill several volumes, so the list is read again after each restore.
     for (;;) {
-      const lost = (await this.#list()).filter((volume) => this.#isLost(volume));
+      const lost = (await this.#listVolumes()).filter((volume) => this.#isLost(volume));
       // `backup` is undefined if the volume declares nothing about backups. Its state is `off` if
       // the volume says `backup: false`, and such a volume is created empty.
       const untried = lost.filter(
@@ -89,6 +87,13 @@ export class LostVolumes {
       this.#tried.add(volume.name);
       const error = await this.#restoreVolume(volume, lost);
       if (error !== null) errors.push(error);
+    }
+  }
+
+  async #warnOfUnknownSkipChecks(): Promise<void> {
+    const known = (await this.#listVolumes()).map(({ name }) => name);
+    for (const name of this.#options.uncheckedVolumes ?? []) {
+      if (!known.includes(name)) print(`--skip-check ${name}: no volume has that full name.`);
     }
   }
 
@@ -121,7 +126,7 @@ export class LostVolumes {
   /** What a user can do about each volume that is still not ready at the end of a restore. */
   async describeBlocked(): Promise<string[]> {
     const lines: string[] = [];
-    for (const volume of await this.#list()) {
+    for (const volume of await this.#listVolumes()) {
       const { name, nodeId, state, backup } = volume;
       if (state === 'ready') continue;
 
@@ -154,7 +159,7 @@ export class LostVolumes {
       if (source.volume !== null && source.clusterId === clusterId && backedUpAt > createdAt)
         unknown.add(source.volume.name);
     }
-    for (const { name } of await this.#list()) unknown.delete(name);
+    for (const { name } of await this.#listVolumes()) unknown.delete(name);
 
     return Array.from(
       unknown,
@@ -168,7 +173,7 @@ export class LostVolumes {
    * fail the run, because the restore then stays unfinished, and the corrected command is accepted.
    */
   async #checkLostNodes(): Promise<QuorateError[]> {
-    const homes = new Set((await this.#list()).map(({ nodeId }) => nodeId));
+    const homes = new Set((await this.#listVolumes()).map(({ nodeId }) => nodeId));
     const withoutVolumes = this.#options.lostNodes.filter((id) => !homes.has(id));
     // The copy that a drill makes has no records of the original's nodes, so a drill cannot tell
     // whether a name is mistyped.
@@ -190,7 +195,7 @@ export class LostVolumes {
     return errors;
   }
 
-  async #list(): Promise<readonly VolumeView[]> {
+  async #listVolumes(): Promise<readonly VolumeView[]> {
     return (await this.#api.call('listVolumes')).volumes;
   }
 
@@ -199,7 +204,7 @@ export class LostVolumes {
   }
 
   #isLost({ nodeId, state }: VolumeView): boolean {
-    if (this.#gone.includes(nodeId)) return state === 'unavailable' || state === 'restoring';
+    if (this.#goneNodes.includes(nodeId)) return state === 'unavailable' || state === 'restoring';
     return this.#reinstalled.includes(nodeId) && (state === 'missing' || state === 'restoring');
   }
 
@@ -215,7 +220,7 @@ export class LostVolumes {
    */
   async #waitForOmittedNodes(): Promise<void> {
     const untilMs = systemClock.nowMs() + MAX_LEASE_WAIT_MS;
-    const ready = (await this.#list()).filter(({ state }) => state === 'ready');
+    const ready = (await this.#listVolumes()).filter(({ state }) => state === 'ready');
     for (const id of new Set(ready.map(({ nodeId }) => nodeId))) {
       while (!this.#isInFile(id) && systemClock.nowMs() < untilMs) {
         // The leader knows the usage of a node only from a heartbeat.
@@ -266,7 +271,7 @@ export class LostVolumes {
     );
     if (newNodes.length === 0) return new Set(nodes);
 
-    const firstChoice = Math.max(0, this.#gone.indexOf(lostNodeId)) % newNodes.length;
+    const firstChoice = Math.max(0, this.#goneNodes.indexOf(lostNodeId)) % newNodes.length;
     // The set keeps only the first occurrence of each node.
     return new Set([...newNodes.slice(firstChoice), ...newNodes, ...nodes]);
   }

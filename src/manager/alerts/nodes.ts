@@ -39,30 +39,41 @@ export function computeNodeProblemAlerts(
     const node = state.nodes.get(id);
     if (node === undefined || !isWithin(node.queues, scope)) continue;
 
-    if (silentEngine !== undefined) {
-      const text = `The container engine (Docker or Podman) of node ${id} does not respond at ${silentEngine}, so no container can start there, and the outcomes of its container jobs have to wait: start the engine, for example with systemctl start docker.`;
-      const alert = createNodeAlert('engineSilent', id, text);
-      // People drain a node in order to stop or upgrade its engine.
-      silent.push(node.draining ? { ...alert, level: 'warn' } : alert);
-    }
+    if (silentEngine !== undefined) silent.push(describeSilentEngine(node, silentEngine));
 
     const [first, ...others] = volumeLeftovers.filter(({ error }) => error !== null);
-    if (first !== undefined) {
-      const more =
-        others.length > 0
-          ? ` The files of other deleted volumes (${others.length} more) also remain on that node.`
-          : '';
-      const text = `The files of a deleted volume remain in ${first.path} on node ${id} (${first.error}): remove that directory as root.${more}`;
-      leftovers.push(createNodeAlert('volumeDataLeft', id, text));
-    }
+    if (first !== undefined) leftovers.push(describeLeftover(id, first, others.length));
 
-    if (limitsContainerMemory === false && runsContainerWithMemoryLimit(node)) {
-      const text = `The container engine of node ${id} cannot enforce memory limits, so the containers there can use more memory than they have asked for: ${MEMORY_LIMIT_ADVICE}.`;
-      unlimited.push(createNodeAlert('memoryLimitUnenforced', id, text));
-    }
+    if (limitsContainerMemory === false && runsContainerWithMemoryLimit(node))
+      unlimited.push(describeUnenforcedLimit(id));
   }
 
   return [silent, leftovers, unlimited].flatMap((alerts) => alerts.slice(0, maxNamed));
+}
+
+function describeSilentEngine({ id, draining }: NodeEntry, address: string): Alert {
+  const text = `The container engine (Docker or Podman) of node ${id} does not respond at ${address}, so no container can start there, and the outcomes of its container jobs have to wait: start the engine, for example with systemctl start docker.`;
+  const alert = createNodeAlert('engineSilent', id, text);
+  // People drain a node in order to stop or upgrade its engine.
+  return draining ? { ...alert, level: 'warn' } : alert;
+}
+
+function describeLeftover(
+  id: string,
+  { path, error }: { readonly path: string; readonly error: string | null },
+  otherCount: number,
+): Alert {
+  const more =
+    otherCount > 0
+      ? ` The files of other deleted volumes (${otherCount} more) also remain on that node.`
+      : '';
+  const text = `The files of a deleted volume remain in ${path} on node ${id} (${error}): remove that directory as root.${more}`;
+  return createNodeAlert('volumeDataLeft', id, text);
+}
+
+function describeUnenforcedLimit(id: string): Alert {
+  const text = `The container engine of node ${id} cannot enforce memory limits, so the containers there can use more memory than they have asked for: ${MEMORY_LIMIT_ADVICE}.`;
+  return createNodeAlert('memoryLimitUnenforced', id, text);
 }
 
 /** A missing firewall matters only where an application has a network. */
@@ -131,12 +142,12 @@ export function computeNodeDiskAlerts(
 ): Alert[] {
   const { nodes } = host.state;
   const low = [...usage].flatMap(([id, { disks }]) => {
-    const failed = nodeProblems.get(id)?.imageWithoutSpace;
-    if (failed !== undefined) {
+    const failedPull = nodeProblems.get(id)?.imageWithoutSpace;
+    if (failedPull !== undefined) {
       const { images } = disks;
       const free = images ? ` (${images.freeMiB} of ${images.totalMiB} MiB free)` : '';
-      const directory = failed.directory ?? "its container engine's directory";
-      const text = `Node ${id} had no space for the image ${failed.image} in ${directory}${free}, and could not remove any further old image: free some space, or enlarge the disk.`;
+      const directory = failedPull.directory ?? "its container engine's directory";
+      const text = `Node ${id} had no space for the image ${failedPull.image} in ${directory}${free}, and could not remove any further old image: free some space, or enlarge the disk.`;
       // Counting the disk as full puts this node at the top of the list.
       return [{ id, text, freeMiB: 0 }];
     }

@@ -54,48 +54,50 @@ export function computeFailingQueueAlerts(
  */
 export function computeQueueAlerts(
   replica: Replica,
-  { listed, late }: QueueSummary,
+  summary: QueueSummary,
   scope: Scope,
   maxNamed = MAX_NAMED_QUEUES,
 ): Alert[] {
-  // `late` is the number of late queues. `listed` is sorted by urgency, so those queues come first.
-  const alerts = listed
-    .slice(0, Math.min(late, maxNamed))
-    .map((queue) => describeLate(replica, queue));
-  if (late > maxNamed)
-    alerts.push(
-      createQueueAlert(
-        'queueLate',
-        `${count(late - maxNamed, 'more queue is', 'more queues are')} late.`,
-      ),
-    );
-
-  for (const { name, counts } of listed.filter(isFull).slice(0, maxNamed)) {
-    const tasks = count(counts.pending, 'pending task', 'pending tasks');
-    alerts.push(
-      createQueueAlert(
-        'queueFull',
-        `Queue ${name} is full with ${tasks}, so new tasks are rejected.`,
-        name,
-      ),
-    );
-  }
-
-  for (const { name, halted } of listed) {
-    if (halted === undefined) continue;
-    const text = `In queue ${name}, ${formatHalts(halted)}. Retry the failed task, or continue without it: quorate queues resume QUEUE --after TASK.`;
-    alerts.push(createQueueAlert('groupHalted', text, name));
-  }
+  const { listed } = summary;
+  const late = listLateAlerts(replica, summary, maxNamed);
+  const full = listed.filter(isFull).slice(0, maxNamed).map(describeFull);
+  const halted = listed.flatMap(describeHalts);
 
   const pauses = listPauses(replica.state, scope);
-  const isClusterPaused = pauses.some(({ queue }) => queue === null);
-  if (isClusterPaused) {
-    const text = 'The whole cluster is paused: no task will start until you run quorate resume.';
-    alerts.unshift(createQueueAlert('clusterPaused', text));
-  }
-
   const pausedQueues = pauses.flatMap(({ queue }) => queue ?? []);
-  return [...alerts, ...describePaused(pausedQueues, listed, maxNamed)];
+  const alerts = [...late, ...full, ...halted, ...describePaused(pausedQueues, listed, maxNamed)];
+
+  const isClusterPaused = pauses.some(({ queue }) => queue === null);
+  if (!isClusterPaused) return alerts;
+  const text = 'The whole cluster is paused: no task will start until you run quorate resume.';
+  return [createQueueAlert('clusterPaused', text), ...alerts];
+}
+
+function listLateAlerts(
+  replica: Replica,
+  { listed, late: lateCount }: QueueSummary,
+  maxNamed: number,
+): Alert[] {
+  // `listed` is sorted by urgency, so the late queues come first.
+  const named = listed.slice(0, Math.min(lateCount, maxNamed));
+  const alerts = named.map((queue) => describeLate(replica, queue));
+  if (lateCount > maxNamed) {
+    const text = `${count(lateCount - maxNamed, 'more queue is', 'more queues are')} late.`;
+    alerts.push(createQueueAlert('queueLate', text));
+  }
+  return alerts;
+}
+
+function describeFull({ name, counts }: QueueView): Alert {
+  const tasks = count(counts.pending, 'pending task', 'pending tasks');
+  const text = `Queue ${name} is full with ${tasks}, so new tasks are rejected.`;
+  return createQueueAlert('queueFull', text, name);
+}
+
+function describeHalts({ name, halted }: QueueView): Alert[] {
+  if (halted === undefined) return [];
+  const text = `In queue ${name}, ${formatHalts(halted)}. Retry the failed task, or continue without it: quorate queues resume QUEUE --after TASK.`;
+  return [createQueueAlert('groupHalted', text, name)];
 }
 
 function describePaused(

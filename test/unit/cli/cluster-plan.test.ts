@@ -220,14 +220,14 @@ t.test('recover is suggested only if most of the voters have empty disks', async
   /** In these stories, a majority of the voters may still have its data. */
   const others: Story[] = [
     { ...THREE_MANAGERS, cluster, facts: { a2: EMPTY }, unreached: 'a3' },
-    { ...THREE_MANAGERS, cluster, facts: { a2: EMPTY, a3: STOPPED }, hasStarted: true },
+    { ...THREE_MANAGERS, cluster, facts: { a2: EMPTY, a3: STOPPED }, hasStartedManagers: true },
     { members: 'a1', file: 'a1 a2 a3', cluster: leaderless('a1') },
     {
       members: 'a1',
       file: 'a1 a2 a3',
       cluster: leaderless(null),
       facts: { a1: STOPPED },
-      hasStarted: true,
+      hasStartedManagers: true,
     },
   ];
 

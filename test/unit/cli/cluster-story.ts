@@ -41,7 +41,7 @@ export const toMachine = (name: string, settings = {}): Machine => ({
 });
 
 export interface Story
-  extends Partial<Pick<Situation, 'cluster' | 'create' | 'prepare' | 'hasStarted'>> {
+  extends Partial<Pick<Situation, 'cluster' | 'create' | 'prepare' | 'hasStartedManagers'>> {
   /** The members of the cluster, which run the release OLD. The first one leads. */
   readonly members?: string;
   readonly clusterVersion?: LedCluster['version'];
@@ -132,7 +132,7 @@ export function toSituation(story: Story): Situation {
   return {
     create: false,
     prepare: null,
-    hasStarted: false,
+    hasStartedManagers: false,
     cluster: members.length > 0 ? cluster : leaderless(null),
     ...story,
     version: release.replace(/-.*/, ''),

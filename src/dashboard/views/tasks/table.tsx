@@ -86,7 +86,7 @@ export function TaskTable({
             </th>
             <Status task={task} caller={caller} onChanged={onChanged} />
             <Where task={task} />
-            <Effort task={task} />
+            <AttemptAndDuration task={task} />
             <When task={task} />
           </tr>
         ))}
@@ -154,15 +154,21 @@ const Where = ({ task: { queue, nodeId } }: CellProps) => (
   </td>
 );
 
-/** The attempt since the submit or retry, and the duration of the last run. */
-function Effort({ task }: CellProps) {
-  const attempt = getShownAttempt(task);
+/** The duration of the last run, or null if the task has not run since its submit or retry. */
+function getLastRunMs(task: TaskView): number | null {
   const { attempts, submittedAt, retriedAt, finishedAt } = task;
-  const last = isWorkflow(task)
-    ? { assignedAt: Math.max(submittedAt, retriedAt), finishedAt }
-    : attempts.at(-1);
+  const measure = (from: number, to: number | null) => Math.max(0, (to ?? clusterNow()) - from);
+  // A workflow has no attempts of its own.
+  if (isWorkflow(task)) return measure(Math.max(submittedAt, retriedAt), finishedAt);
+
+  const last = attempts.at(-1);
   const hasRun = last !== undefined && last.assignedAt >= retriedAt;
-  const ms = hasRun ? Math.max(0, (last.finishedAt ?? clusterNow()) - last.assignedAt) : null;
+  return hasRun ? measure(last.assignedAt, last.finishedAt) : null;
+}
+
+function AttemptAndDuration({ task }: CellProps) {
+  const attempt = getShownAttempt(task);
+  const ms = getLastRunMs(task);
 
   return (
     <>

@@ -47,9 +47,14 @@ export function Timeline({
   const id = exists && handlerOf(task) !== null ? task.id : null;
   const { response, refresh } = useLoader(readSteps, { id, cursor }, POLL_MS);
   useEffect(() => void refresh(), [task.revision]);
-  // A checkpoint records a step, wait or signal of the handler. `open` has the unfinished waits.
-  const { checkpoints = [], open = [], steps = 0, cursor: earlier = null } = response ?? {};
-  const hasEarlierSteps = earlier !== null;
+  // A checkpoint records a step, wait or signal of the handler.
+  const {
+    checkpoints = [],
+    open: openWaits = [],
+    steps: finishedSteps = 0,
+    cursor: earlierCursor = null,
+  } = response ?? {};
+  const hasEarlierSteps = earlierCursor !== null;
   const hasLaterSteps = cursor !== null;
 
   const now = task.finishedAt ?? clusterNow();
@@ -63,10 +68,10 @@ export function Timeline({
   const unused = countUnusedSignals(checkpoints);
 
   return (
-    <Section title="Timeline" aside={summarize(task, steps, rows)}>
+    <Section title="Timeline" aside={summarize(task, finishedSteps, rows)}>
       <OpenWaits
         id={task.id}
-        waits={open}
+        waits={openWaits}
         canAct={describeDenial(caller, task) === null}
         refresh={refresh}
       />
@@ -78,7 +83,7 @@ export function Timeline({
       {(hasEarlierSteps || hasLaterSteps) && (
         <div class="buttons">
           {hasEarlierSteps && (
-            <button type="button" onClick={() => setCursor(earlier)}>
+            <button type="button" onClick={() => setCursor(earlierCursor)}>
               Earlier steps
             </button>
           )}

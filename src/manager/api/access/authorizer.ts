@@ -117,7 +117,7 @@ export class Authorizer {
     authorization: string | undefined,
     socket: Socket | null,
   ): Caller | Promise<Caller> {
-    const { replica, ring: keyring } = this.#options;
+    const { replica } = this.#options;
     const isRenewal = path === routes.issueCertificate.path;
     const machine =
       authenticateNode(replica, authorization) ??
@@ -125,9 +125,16 @@ export class Authorizer {
     if (machine instanceof Promise)
       return machine.then((caller) => this.#authorize(requiredRole, this.#withScope(caller)));
     if (machine !== null) return this.#authorize(requiredRole, this.#withScope(machine));
+    return this.#authenticateByToken(requiredRole, authorization);
+  }
 
+  #authenticateByToken(
+    requiredRole: RequiredRole,
+    authorization: string | undefined,
+  ): Caller | Promise<Caller> {
     if (authorization === undefined) {
-      const mayBeFounder = keyring === null && requiredRole === 'manager' && this.#isBootstrapping;
+      const usesTls = this.#options.ring !== null;
+      const mayBeFounder = !usesTls && requiredRole === 'manager' && this.#isBootstrapping;
       if (mayBeFounder) return ANONYMOUS;
       throw new QuorateError(
         'tokenMissing',

@@ -44,14 +44,19 @@ export function toClaim(
   body: RegisterBody,
   caller: Caller | null | undefined,
 ): WorkerCredential | null {
+  if (caller == null) return null;
   const credential = toWorkerCredential(caller);
-  if (credential !== null || caller == null) return credential;
-  if (body.agent !== true || findCallingAgent(state, caller) === undefined) return null;
+  if (credential !== null) return credential;
+
+  const isAgent = body.agent === true && findCallingAgent(state, caller) !== undefined;
+  if (!isAgent) return null;
   const claim = { tokenId: caller.token, key: null };
+  if (hasRule(state, 'agentsOwnTheirNodes')) return { ...claim, isAgent: true };
+
   // Older cluster versions know only ordinary claims. There the agent claims the name only if that
   // will succeed, and otherwise registers without a claim, as any admin may.
-  if (hasRule(state, 'agentsOwnTheirNodes')) return { ...claim, isAgent: true };
-  return checkClaim(state, toNodeId(body.id), claim, state.nowMs) === null ? claim : null;
+  const rejection = checkClaim(state, toNodeId(body.id), claim, state.nowMs);
+  return rejection === null ? claim : null;
 }
 
 /**

@@ -96,17 +96,17 @@ function readEventPage(
     if (followsFullLog && isBefore(all.begin, position)) position = all.begin;
 
     const newestPack = findEventPack(log, position.revision, finished);
-    for (let number = newestPack; number >= log.first; number--) {
-      const pack = log.pack(number, finished);
+    for (let packNumber = newestPack; packNumber >= log.first; packNumber--) {
+      const pack = log.pack(packNumber, finished);
       if (pack === null) continue;
       if (cost >= MAX_PAGE_COST) return { events, next: formatPosition(position) };
 
       const isSkipped = maySkipPacks && !packMayMatch(pack, filter);
-      const found = isSkipped ? [] : new EventReader().read(pack);
-      cost += 1 + found.length / EVENTS_PER_COST;
+      const packEvents = isSkipped ? [] : new EventReader().read(pack);
+      cost += 1 + packEvents.length / EVENTS_PER_COST;
 
-      for (let index = found.length - 1; index >= 0; index--) {
-        const event = found[index] as Event;
+      for (let index = packEvents.length - 1; index >= 0; index--) {
+        const event = packEvents[index] as Event;
         if (!isBefore(event, position)) continue;
         if (event.at < sinceMs) return { events, next: null };
         if (!matchesEvent(event, filter) || !mayRead(caller, event)) continue;

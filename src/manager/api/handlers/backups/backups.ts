@@ -13,7 +13,7 @@ import type { BackupRef } from '../../../../model/backups/store.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { sleep } from '../../../../shared/clock.js';
 import { listOrigins, openClusterStore, requireStore } from '../../../backups/cluster-store.js';
-import { createBackup } from '../../../backups/create.js';
+import { createBackup as streamFreshBackup } from '../../../backups/create.js';
 import { implement } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
 import type { HandlersOptions } from '../options.js';
@@ -60,9 +60,7 @@ export function backupHandlers(options: HandlersOptions) {
 
   return implement({
     getBackup: async ({ query: { id } }, { signal }) => {
-      // Without an id, stream a fresh backup. This calls the imported function, not the route
-      // below.
-      if (id === undefined) return createBackup(options);
+      if (id === undefined) return streamFreshBackup(options);
 
       const ref = await withStore(options, async (store) =>
         chooseBackup(await listBackups(store), { id }),
@@ -95,14 +93,15 @@ export function backupHandlers(options: HandlersOptions) {
       withStore(options, async (store) => {
         const afterId = parseCursor(replica, cursor);
         const all = (await listBackups(store)).filter((ref) => id === undefined || ref.id === id);
-        const start = all.findIndex((ref) => ref.id === afterId) + 1;
-        const isCursorGone = afterId !== null && start === 0;
+        const cursorIndex = all.findIndex((ref) => ref.id === afterId);
+        const isCursorGone = afterId !== null && cursorIndex < 0;
         if (isCursorGone)
           throw new QuorateError(
             'cursorExpired',
             `the backup ${afterId} has just been deleted: begin the list again`,
           );
 
+        const start = afterId === null ? 0 : cursorIndex + 1;
         const page = all.slice(start, start + limit);
         const hasMore = start + limit < all.length;
         const lastId = hasMore ? (page.at(-1)?.id ?? null) : null;

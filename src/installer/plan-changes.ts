@@ -29,9 +29,9 @@ import { runsManager, runsWorker } from './layout.js';
 import {
   describeManagerCount,
   describeSkipped,
+  EMPTY_PLAN,
   hasRebooted,
   listNames,
-  EMPTY_PLAN,
   needsPrepare,
   type Plan,
   planPreparation,

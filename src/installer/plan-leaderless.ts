@@ -10,8 +10,8 @@ import { type Installation, isSameInstallation, type Reached } from './facts.js'
 import { runsManager } from './layout.js';
 import {
   describeUnreached,
-  listNames,
   EMPTY_PLAN,
+  listNames,
   type Plan,
   planPreparation,
   refuse,

@@ -75,27 +75,28 @@ const isCommandName = (word: string): boolean =>
  */
 function suggestSubcommand(command: Command): void {
   const fail = command.error.bind(command);
-  command.error = (message, options) => {
-    const [arg] = command.args;
-    const isUnknown = options?.code === 'commander.unknownCommand';
-    const isExcess = options?.code === 'commander.excessArguments';
+  command.error = (message, options) =>
+    fail(addSuggestion(command, message, options?.code), options);
+}
 
-    const meant = findSynonym(command, arg ?? '') ?? findMisplacedCommand(command);
-    if ((isUnknown || isExcess) && meant !== undefined)
-      return fail(`error: unknown command '${arg}'\n(Did you mean ${meant}?)`, options);
-    if (!isExcess || arg === undefined) return fail(message, options);
+function addSuggestion(command: Command, message: string, errorCode: string | undefined): string {
+  const isUnknown = errorCode === 'commander.unknownCommand';
+  if (!isUnknown && errorCode !== 'commander.excessArguments') return message;
 
-    const names = command.commands.map((child) => child.name());
-    const suggestion = formatUnknownCommand(arg, names);
-    // If the command takes arguments, the word may have been one. Unless it resembles a subcommand,
-    // the error then keeps commander's complaint, and adds the list of subcommands.
-    if (command.registeredArguments.length === 0 || suggestion.includes('Did you mean'))
-      return fail(suggestion, options);
-    return fail(
-      `${message} ${command.name()} has no command '${arg}', but ${names.join(', ')}.`,
-      options,
-    );
-  };
+  const [arg] = command.args;
+  const meant = findSynonym(command, arg ?? '') ?? findMisplacedCommand(command);
+  if (meant !== undefined) return `error: unknown command '${arg}'\n(Did you mean ${meant}?)`;
+  // For an unknown command, commander has already looked for a similar name.
+  if (isUnknown || arg === undefined) return message;
+
+  const names = command.commands.map((child) => child.name());
+  const suggestion = formatUnknownCommand(arg, names);
+  const takesArguments = command.registeredArguments.length > 0;
+  const resemblesSubcommand = suggestion.includes('Did you mean');
+  if (!takesArguments || resemblesSubcommand) return suggestion;
+
+  // The word may have been meant as an argument, so commander's complaint stays.
+  return `${message} ${command.name()} has no command '${arg}', but ${names.join(', ')}.`;
 }
 
 /** Finds the subcommand that means the same as `word`, such as `revoke` for `delete`. */

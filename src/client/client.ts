@@ -153,8 +153,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /**
    * With `awaitsResult`, the manager may delay its response briefly, so that the response can
-   * include the `result` of a task that finishes quickly. `list` identifies the call of
-   * `submitMany` that the task belongs to. The tasks of one such call stay in order.
+   * include the `result` of a task that finishes quickly. `list` is the array that was passed to
+   * `submitMany`. Only its identity matters: tasks with the same `list` stay in order.
    */
   protected submitOne(
     task: TaskWithId<Run>,
@@ -574,9 +574,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     if (isRejectedRepeat(result, 'taskNotPending')) {
       // The task may have started because of an earlier attempt of this call.
       const task = await this.getTask(id);
-      const { priority = task.priority, runAt = 'now' } = update;
-      const hasRunAt = runAt === 'now' || new Date(runAt).getTime() <= task.runAt;
-      if (priority === task.priority && hasRunAt) return task;
+      if (isUpdateApplied(task, update)) return task;
     }
     throw fromProblem(result.problem);
   }
@@ -682,6 +680,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const bytes = estimateBytes(prepared);
     this.#batcher.add({ task: prepared, bytes, awaitsResult, list, settle, fail });
   }
+}
+
+function isUpdateApplied(task: TaskView, update: WithDates<TaskUpdate>): boolean {
+  const { priority = task.priority, runAt = 'now' } = update;
+  if (priority !== task.priority) return false;
+  return runAt === 'now' || new Date(runAt).getTime() <= task.runAt;
 }
 
 async function* reversed<Page>(pages: AsyncIterable<Page>): AsyncIterable<Page> {

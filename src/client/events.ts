@@ -60,12 +60,12 @@ export async function* follow(
 
   let cursor = after;
   let servedAt = clock.nowMs();
-  let status = 'no manager was asked';
+  let lastFailure = 'no manager was asked';
   for (;;) {
     signal?.throwIfAborted();
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
     if (clock.nowMs() - servedAt > timeoutMs)
-      throw new QuorateError('noLeader', `no manager serves events: ${status}`);
+      throw new QuorateError('noLeader', `no manager serves events: ${lastFailure}`);
 
     let retryAfterMs = 0;
     const reading = new AbortController();
@@ -90,13 +90,14 @@ export async function* follow(
           else if (line.type === 'end' && line.reason === 'upToDate') return;
           else if (line.type === 'end' && line.reason === 'compacted') throw toCompactedError(line);
         }
-        status = `the stream from ${address} ended`;
+        lastFailure = `the stream from ${address} ended`;
       } else {
-        status = recordFailureOrThrow(managers, address, result);
-        const permanent = managers.permanentErrorSince(servedAt);
-        if (permanent !== null) throw fromProblem(permanent);
-        if (result.kind === 'unreachable')
+        if (result.kind === 'unreachable') {
+          managers.markUnreachable(address, result);
           retryAfterMs = Math.min(result.retryAfterMs ?? 0, timeoutMs);
+        }
+        throwIfPermanent(managers, result, servedAt);
+        lastFailure = `${address}: ${describeFailure(result)}`;
       }
     } finally {
       signal?.removeEventListener('abort', abort);
@@ -113,18 +114,21 @@ function toStart(cursor: EventOptions['after'], since: EventOptions['since']) {
   return since === undefined ? {} : { since };
 }
 
-/** Returns the status of the manager, for an error message. Throws if a retry cannot help. */
-function recordFailureOrThrow(
+type Failure = Exclude<StreamResult<EventLine>, { readonly kind: 'ok' }>;
+
+const describeFailure = (failure: Failure): string =>
+  failure.kind === 'unreachable' ? failure.reason : failure.problem.detail;
+
+/** Throws if a retry cannot help, at this manager or at any other. */
+function throwIfPermanent(
   managers: RetryContext['managers'],
-  address: string,
-  failure: Exclude<StreamResult<EventLine>, { readonly kind: 'ok' }>,
-): string {
-  if (failure.kind === 'unreachable') {
-    managers.markUnreachable(address, failure);
-    return `${address}: ${failure.reason}`;
-  }
-  if (!RETRYABLE_CODES.has(failure.problem.code)) throw fromProblem(failure.problem);
-  return `${address}: ${failure.problem.detail}`;
+  failure: Failure,
+  servedAt: number,
+): void {
+  if (failure.kind === 'rejected' && !RETRYABLE_CODES.has(failure.problem.code))
+    throw fromProblem(failure.problem);
+  const permanent = managers.permanentErrorSince(servedAt);
+  if (permanent !== null) throw fromProblem(permanent);
 }
 
 const toCompactedError = ({ cursor }: EventLine): CompactedError =>

@@ -101,8 +101,8 @@ export async function runCommand(
   const send: Send = (step) =>
     caller.request('continueExec', toInput(step), limits).catch(throwAsInterrupted);
   /**
-   * Keeps the command's lease alive, because no other calls are made while an output writer is
-   * slow.
+   * The worker kills a command that gets no calls for some time (its *lease*). This loop prevents
+   * that while a slow output writer holds up the other calls.
    */
   const keepAlive = async (): Promise<void> => {
     for (;;) {
@@ -162,9 +162,10 @@ async function copyInput(send: Send, source: NonNullable<ExecOptions['stdin']>):
 
   // What is read during one call goes into the next, so small chunks do not cost a call each.
   for await (const chunk of chunks) {
-    const isIdle = unsent.length === 0;
+    // A running `sendAll` continues until `unsent` is empty, so it will send this chunk too.
+    const isSending = unsent.length > 0;
     unsent = Buffer.concat([unsent, typeof chunk === 'string' ? Buffer.from(chunk) : chunk]);
-    if (isIdle) {
+    if (!isSending) {
       sending = sendAll();
       // The error is thrown later, where `sending` is awaited.
       sending.catch(() => {});
@@ -176,7 +177,7 @@ async function copyInput(send: Send, source: NonNullable<ExecOptions['stdin']>):
   await send({ stdin: { from, data: '', end: true } });
 }
 
-/** Returns the exit code. */
+/** Returns the exit code, which the worker sends only after all output has been fetched. */
 async function copyOutput(send: Send, writers: Writers): Promise<number> {
   let outputFrom = 0;
   for (;;) {

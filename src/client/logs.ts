@@ -96,11 +96,12 @@ export async function* readLog(
 ): AsyncGenerator<LogChunk, void, undefined> {
   let position = after ?? null;
   let lastNotice: string | null = null;
-  let filter = since === undefined ? null : { since: toMilliseconds(since) };
+  let sinceQuery: { readonly since?: number } =
+    since === undefined ? {} : { since: toMilliseconds(since) };
   for (;;) {
     signal?.throwIfAborted();
 
-    const query: QueryOf<'getLog'> = { ...toStartQuery(position, last), ...filter };
+    const query: QueryOf<'getLog'> = { ...toStartQuery(position, last), ...sinceQuery };
     const request = (mayWait: boolean) =>
       fetchPage(mayWait ? { ...query, wait: WAIT_MS } : query, signal);
     const hasMoved = ({ next }: LogPage): boolean =>
@@ -113,8 +114,8 @@ export async function* readLog(
     lastNotice = missing;
 
     // A page with recorded times has a line that has passed `since`. Everything after that line is
-    // wanted, so the filter is no longer sent.
-    if (page.outputTimes !== undefined) filter = null;
+    // wanted, so `since` is no longer sent.
+    if (page.outputTimes !== undefined) sinceQuery = {};
     for (const chunk of toChunks(page, countSkipped(page, position, last), timestamps)) yield chunk;
 
     if (next === null) return;
@@ -129,13 +130,20 @@ export async function* readLog(
 
 /** The bytes that the reader has asked for, but that were gone before this page was read. */
 function countSkipped(page: LogPage, position: LogOffset | null, last: number | undefined): number {
-  const wantsOnlyTail = position === null && last !== undefined;
-  let wantedFrom = 0;
-  if (page.epoch === position?.epoch) wantedFrom = position.from;
-  else if (wantsOnlyTail) wantedFrom = page.from;
-
+  const wantedFrom = getWantedOffset(page, position, last);
   // The bytes before `sinceOffset` are older than `since`, so the reader has not asked for them.
   return page.from - Math.max(wantedFrom, page.sinceOffset ?? 0);
+}
+
+/** Where the reader has asked to begin, within the output of the page's attempt. */
+function getWantedOffset(
+  page: LogPage,
+  position: LogOffset | null,
+  last: number | undefined,
+): number {
+  if (page.epoch === position?.epoch) return position.from;
+  const wantsOnlyTail = position === null && last !== undefined;
+  return wantsOnlyTail ? page.from : 0;
 }
 
 const getAttemptFields = ({ attempt, epoch, nodeId, continues }: LogPage) => ({

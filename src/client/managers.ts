@@ -87,8 +87,8 @@ export class Managers {
   /** When the search for a leader began. It is reset to null when a call succeeds. */
   #leaderLostAt: number | null = null;
   #isSearchRunning = false;
-  /** Whether `discoverOnce` has succeeded, or is under way. */
-  #hasDiscovered = false;
+  /** The progress of `discoverOnce`. */
+  #discovery: 'needed' | 'running' | 'done' = 'needed';
   /** The position of `next`. It starts at random, so that clients spread over the managers. */
   #nextIndex = 0;
   #busyUntil = NEVER;
@@ -183,10 +183,10 @@ export class Managers {
    * Asks once for the other managers if the client has only one address, and so cannot fail over.
    */
   async discoverOnce(address: string, timeoutMs: number): Promise<void> {
-    if (this.#hasDiscovered || this.#managers.size > 1) return;
-    // Keep concurrent calls from asking too. If the request fails, a later call may ask again.
-    this.#hasDiscovered = true;
-    this.#hasDiscovered = await this.discover(address, timeoutMs);
+    if (this.#discovery !== 'needed' || this.#managers.size > 1) return;
+    this.#discovery = 'running';
+    const isDone = await this.discover(address, timeoutMs);
+    this.#discovery = isDone ? 'done' : 'needed';
   }
 
   /** The shortest time for which a manager has said that it remembers a submit. */
@@ -217,10 +217,18 @@ export class Managers {
     if (manager !== null) {
       manager.status = status;
       manager.unreachableAt = NEVER;
-      manager.failedAt = this.#clock.nowMs();
-      manager.failedTerm = this.term;
+      this.#distrust(manager);
     }
+    this.#dropTargetAt(address);
+  }
 
+  /** Keeps the manager from becoming the target again at once: see `#targetUnlessDistrusted`. */
+  #distrust(manager: ManagerState): void {
+    manager.failedAt = this.#clock.nowMs();
+    manager.failedTerm = this.term;
+  }
+
+  #dropTargetAt(address: string): void {
     if (this.target === address) {
       this.target = null;
       this.#leaderLostAt ??= this.#clock.nowMs();
@@ -235,13 +243,14 @@ export class Managers {
 
     // A proxy at the only usable address has reported the error. Do not search for a leader: the
     // proxy chooses another manager by itself, and probes would use up its rate limit.
-    if (retryAfterMs !== undefined && this.usable.length === 1) {
+    const isProxyError = retryAfterMs !== undefined;
+    if (isProxyError && this.usable.length === 1) {
       this.#probeLearned();
       return;
     }
 
-    // `failed` resets `unreachableAt`, so it must come first.
-    this.failed(address, manager.status);
+    this.#distrust(manager);
+    this.#dropTargetAt(address);
     manager.unreachableAt = this.#clock.nowMs();
     manager.permanentError = permanent ?? null;
   }
@@ -504,7 +513,8 @@ export class Managers {
   ): void {
     if (leader !== null) {
       // The first round probes all given addresses together, so the leader may be about to answer.
-      const isFirstRound = leader.isGiven && !reporter.hasAnswered;
+      const isReportersFirstAnswer = !reporter.hasAnswered;
+      const isFirstRound = leader.isGiven && isReportersFirstAnswer;
       if (isFirstRound && leader.isProbing) return;
       void this.#probe(leader);
     }

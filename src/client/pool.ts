@@ -118,12 +118,8 @@ export class ConnectionPool {
 
   /** Calls `start` when a connection is available. The caller must then call release() once. */
   acquire(start: () => void): void {
-    if (this.#waiting.size > 0 || !this.#canStartOrSetTimer()) {
-      this.#waiting.add(start);
-    } else {
-      this.#freeSlots -= 1;
-      start();
-    }
+    const hasStarted = this.#waiting.size === 0 && this.#tryStart(start);
+    if (!hasStarted) this.#waiting.add(start);
   }
 
   /** Withdraws a `start` that is still waiting. */
@@ -142,34 +138,40 @@ export class ConnectionPool {
     this.#wakeTimer?.cancel();
     this.#wakeTimer = null;
     for (const start of this.#waiting) {
-      if (!this.#canStartOrSetTimer()) return;
-      this.#waiting.delete(start);
-      this.#freeSlots -= 1;
-      start();
+      if (!this.#tryStart(start)) return;
     }
   }
 
-  /**
-   * Whether a request may start now. If a manager's TLS handshakes are slow, new connections to it
-   * are opened one at a time, with pauses in between. If only such a pause is in the way, this sets
-   * a timer that starts the waiting requests at its end.
-   */
-  #canStartOrSetTimer(): boolean {
+  /** Returns false if the request must wait. `#startWaiting` will run when that wait may be over. */
+  #tryStart(start: () => void): boolean {
     if (this.#freeSlots === 0) return false;
+
+    if (this.#mustPaceConnects()) {
+      if (this.#connecting > 0) return false;
+
+      const { clock } = this.#options;
+      const pauseMs = this.#nextConnectAt - clock.nowMs();
+      const hasSocketToShare = this.#sockets.size > 0 && !this.#closed;
+      if (pauseMs > 0 && hasSocketToShare) {
+        this.#wakeTimer ??= clock.after(pauseMs, () => this.#startWaiting());
+        return false;
+      }
+    }
+
+    this.#waiting.delete(start);
+    this.#freeSlots -= 1;
+    start();
+    return true;
+  }
+
+  /** New connections to a slow manager are opened one at a time, with pauses in between. */
+  #mustPaceConnects(): boolean {
     // Long polls and streams hold their connections, so they cannot take turns.
     const mustTakeTurns = this.#isSlow && this.#hasShortCalls;
-    if (!mustTakeTurns) return true;
+    if (!mustTakeTurns) return false;
 
     const hasIdleSocket = Object.keys(this.agent.freeSockets).length > 0;
-    if (hasIdleSocket) return true;
-    if (this.#connecting > 0) return false;
-
-    const { clock } = this.#options;
-    const pauseMs = this.#nextConnectAt - clock.nowMs();
-    const hasSocketToShare = this.#sockets.size > 0 && !this.#closed;
-    if (pauseMs <= 0 || !hasSocketToShare) return true;
-    this.#wakeTimer ??= clock.after(pauseMs, () => this.#startWaiting());
-    return false;
+    return !hasIdleSocket;
   }
 
   /**
@@ -227,9 +229,10 @@ export class ConnectionPool {
   #awaitHandshake(socket: Socket): Promise<Socket> {
     const { clock, connectTimeoutMs } = this.#options;
     const usesTls = this.url.protocol === 'https:';
-    const limit = (ms: number) =>
+    const destroyAfter = (ms: number) =>
       clock.after(ms, () => socket.destroy(new Error(`no connection within ${ms} ms`)));
-    let timer = limit(connectTimeoutMs);
+    // The timer of the current stage: connecting, the handshake, or the extra time of a slow one.
+    let timer = destroyAfter(connectTimeoutMs);
 
     // Once TCP is connected, allow more time for the TLS handshake, because giving up would waste
     // the manager's work. If the request times out first, a later request can use the connection.
@@ -239,7 +242,7 @@ export class ConnectionPool {
         const startedAt = clock.nowMs();
         timer = clock.after(SLOW_HANDSHAKE_MS, () => {
           this.#isSlow = true;
-          timer = limit(LATE_HANDSHAKE_MS);
+          timer = destroyAfter(LATE_HANDSHAKE_MS);
         });
         socket.once('secureConnect', () => {
           const tookMs = clock.nowMs() - startedAt;

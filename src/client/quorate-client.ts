@@ -86,6 +86,29 @@ export type TaskOptions = WithDates<Omit<TaskRequest, 'run'>>;
 export type ScheduleOptions = WithDates<Omit<ScheduleBody, 'id' | 'task' | 'workflow'>> &
   Omit<ScheduledTask, 'run'>;
 
+/** What happens to a task after it has passed the middleware and the checks. */
+interface SubmitOptions {
+  /** Called just before the task is queued for the next request. */
+  readonly onQueued?: (task: TaskWithId) => void;
+  /** Lets the manager hold its response briefly, to include the result of a quick task. */
+  readonly awaitsResult?: boolean;
+  /** Identifies the call of `submitMany`, whose tasks must stay in order. */
+  readonly list?: object;
+  /** Takes a task of a workflow, which is not queued on its own. */
+  readonly deliver?: (task: TaskWithId) => Promise<SubmitResult>;
+}
+
+/** A workflow whose tasks are being collected. */
+interface WorkflowDraft<Run extends AnyRun> {
+  readonly id: string;
+  /** The tasks so far, as the middleware has changed them. */
+  readonly tasks: TaskWithId<Run>[];
+  /** Each resolves when the middleware of one task has ended. */
+  readonly middlewareCalls: Promise<unknown>[];
+  /** The cluster's response to the whole workflow. */
+  readonly submitted: Promise<SubmittedWorkflow>;
+}
+
 /**
  * The client that your program uses to talk to a cluster. The client has its own HTTP connections,
  * and generates an id for each task that you submit without an id.
@@ -168,7 +191,7 @@ export class QuorateClient<
   ): Promise<SubmitResult> {
     if (typeof taskOrName === 'string') return this.#submitHandler(taskOrName, input, options);
     if (isOptions(input)) return rejectOptions('submit', input);
-    return this.#submitInTurn(this.#withId(taskOrName));
+    return this.#submitInGroupOrder(this.#withId(taskOrName));
   }
 
   /**
@@ -189,16 +212,16 @@ export class QuorateClient<
     const list = tasks.map((task) => this.#withId(task));
     // PERF: avoid a promise for each task, unless this client could delay or reject a task.
     const hasHooks = this.#handlers !== null || this.#middleware.length > 0;
-    const canQueueAtOnce = !hasHooks && this.#groupOrder.isEmpty && list.every(hasJsonInput);
+    const canQueueAtOnce = !hasHooks && this.#groupOrder.isEmpty && list.every(hasSingleJsonInput);
     if (canQueueAtOnce) return super.submitMany(list);
 
-    const results = await Promise.all(this.#submitInOrder(list));
+    const results = await Promise.all(this.#submitInListOrder(list));
     if (results.some(({ error }) => error !== null)) throw new TasksRejectedError(results);
     return results;
   }
 
   /** Each task waits until the one before is queued, so that slow middleware keeps the order. */
-  #submitInOrder(list: readonly TaskWithId[]): Promise<SubmitResult>[] {
+  #submitInListOrder(list: readonly TaskWithId[]): Promise<SubmitResult>[] {
     let lastQueued: Promise<void> | undefined;
     return list.map((task) => {
       const previousQueued = lastQueued;
@@ -213,7 +236,7 @@ export class QuorateClient<
           releaseGroup();
           startNext();
         };
-        return this.#submit(task, { list, onQueued });
+        return this.#submitThroughMiddleware(task, { list, onQueued });
       };
       const result = this.#groupOrder
         .inTurn(getOrderKey(task), submit)
@@ -320,49 +343,50 @@ export class QuorateClient<
   /**
    * Gives the workflow an id, runs the middleware for each task, and checks the inputs.
    *
-   * Middleware wraps the submit of one task, but a workflow is sent as a whole. So each task passes
-   * through the middleware as far as `deliver`, which collects the task and waits. When all tasks
-   * are collected, the workflow is sent, and all those calls of `deliver` resolve.
+   * Middleware wraps the submit of one task, but a workflow is sent as a whole. So the tasks first
+   * pass through the middleware one by one, and are collected. Then the workflow is sent, and its
+   * response resolves the `next` of every middleware.
    */
   async #submitWorkflow(
     workflow: AnyWorkflow,
     sendWorkflow: SendWorkflow,
   ): Promise<SubmittedWorkflow> {
     const { id = this.#newId() } = workflow;
-    const tasks: TaskWithId<Run>[] = [];
-    const middlewareCalls: Promise<unknown>[] = [];
-    let settle!: (submitted: Promise<SubmittedWorkflow>) => void;
+    let resolveSubmitted!: (response: Promise<SubmittedWorkflow>) => void;
     const submitted = new Promise<SubmittedWorkflow>((resolve) => {
-      settle = resolve;
+      resolveSubmitted = resolve;
     });
+    const draft: WorkflowDraft<Run> = { id, tasks: [], middlewareCalls: [], submitted };
 
-    const collect = async (task: TaskWithId): Promise<void> => {
-      if (this.#middleware.length === 0) {
-        await this.#checkInputs(task);
-        tasks.push(task as TaskWithId<Run>);
-        return;
-      }
-
-      const fullId = `${id}:${task.id}`;
-      await new Promise<void>((proceed, reject) => {
-        const deliver = async (changed: TaskWithId): Promise<SubmitResult> => {
-          tasks.push({ ...changed, id: task.id } as TaskWithId<Run>);
-          proceed();
-          const { existing } = await submitted;
-          return { id: fullId, state: 'pending', existing, revision: 0, error: null };
-        };
-        const call = this.#submit({ ...task, id: fullId }, { deliver });
-        // A middleware may also return or throw without calling `next`.
-        middlewareCalls.push(call.then(() => proceed(), reject));
-      });
+    const collectAndSend = async (): Promise<SubmittedWorkflow> => {
+      for (const task of workflow.tasks ?? []) await this.#collectTask(draft, task);
+      return sendWorkflow({ ...workflow, id, tasks: draft.tasks });
     };
+    resolveSubmitted(collectAndSend());
+    return submitted.finally(() => Promise.all(draft.middlewareCalls));
+  }
 
-    const send = async (): Promise<SubmittedWorkflow> => {
-      for (const task of workflow.tasks ?? []) await collect(task);
-      return sendWorkflow({ ...workflow, id, tasks });
-    };
-    settle(send());
-    return submitted.finally(() => Promise.all(middlewareCalls));
+  /** Adds a task to the draft. Resolves while the task's middleware is still waiting in `next`. */
+  async #collectTask(draft: WorkflowDraft<Run>, task: TaskWithId): Promise<void> {
+    if (this.#middleware.length === 0) {
+      await this.#checkInputs(task);
+      draft.tasks.push(task as TaskWithId<Run>);
+      return;
+    }
+
+    // Middleware sees the id that the task will have in the cluster.
+    const fullId = `${draft.id}:${task.id}`;
+    await new Promise<void>((resolve, reject) => {
+      const deliver = async (changed: TaskWithId): Promise<SubmitResult> => {
+        draft.tasks.push({ ...changed, id: task.id } as TaskWithId<Run>);
+        resolve();
+        const { existing } = await draft.submitted;
+        return { id: fullId, state: 'pending', existing, revision: 0, error: null };
+      };
+      const call = this.#submitThroughMiddleware({ ...task, id: fullId }, { deliver });
+      // A middleware may also return or throw without calling `next`.
+      draft.middlewareCalls.push(call.then(() => resolve(), reject));
+    });
   }
 
   /** Closes the connections. Calls that are still open reject with `shuttingDown`. */
@@ -377,40 +401,33 @@ export class QuorateClient<
     options: TaskOptions = {},
     awaitsResult = false,
   ): Promise<SubmitResult> {
-    return this.#submitInTurn(
+    return this.#submitInGroupOrder(
       this.#withId({ ...options, run: toHandlerRun(name, input) as Run }),
       awaitsResult,
     );
   }
 
-  #submitInTurn(task: TaskWithId, awaitsResult = false): Promise<SubmitResult> {
+  #submitInGroupOrder(task: TaskWithId, awaitsResult = false): Promise<SubmitResult> {
     const key = getOrderKey(task);
-    if (key === null) return this.#submit(task, { awaitsResult });
+    if (key === null) return this.#submitThroughMiddleware(task, { awaitsResult });
     // A response that waited for the task's result would hold back the next submit of its group.
-    return this.#groupOrder.inTurn(key, (onQueued) => this.#submit(task, { onQueued }));
+    return this.#groupOrder.inTurn(key, (onQueued) =>
+      this.#submitThroughMiddleware(task, { onQueued }),
+    );
   }
 
   /** Runs the middleware from `index` on, checks the input, and queues or delivers the task. */
-  #submit(
+  #submitThroughMiddleware(
     task: TaskWithId,
-    options: {
-      /**
-       * Called when the task has passed the middleware and the checks, just before it is queued.
-       */
-      readonly onQueued?: (task: TaskWithId) => void;
-      /** Lets the manager hold its response briefly, to include the result of a quick task. */
-      readonly awaitsResult?: boolean;
-      /** Identifies the call of `submitMany`, whose tasks must stay in order. */
-      readonly list?: object;
-      /** Takes the task in place of the batcher, for a task of a workflow. */
-      readonly deliver?: (task: TaskWithId) => Promise<SubmitResult>;
-    } = {},
+    options: SubmitOptions,
     index = 0,
   ): Promise<SubmitResult> {
     try {
       const middleware = this.#middleware[index];
       if (middleware !== undefined)
-        return middleware(task, (changed) => this.#submit(changed, options, index + 1));
+        return middleware(task, (changed) =>
+          this.#submitThroughMiddleware(changed, options, index + 1),
+        );
 
       const send = (): Promise<SubmitResult> => {
         options.onQueued?.(task);
@@ -503,8 +520,7 @@ async function rejectOptions(method: string, options: object): Promise<never> {
   throw new QuorateError('invalidRequest', detail);
 }
 
-/** Whether the input is valid JSON. An array with `inputs` needs a full check, and gives false. */
-function hasJsonInput(task: TaskWithId): boolean {
+function hasSingleJsonInput(task: TaskWithId): boolean {
   try {
     if (task.run.type === 'handler') checkJsonInput(task.run.name, task.run.input);
     return task.array?.inputs === undefined;

@@ -73,6 +73,10 @@ const FAIR_ATTEMPT_MS = 250;
  */
 const STOPPED_MS = 1000;
 
+/** If a proxy fails a request after this long, it has cut a long poll, and is not overloaded. */
+const MIN_CUT_POLL_MS = 750;
+const NO_BACKOFF = 0;
+
 /** The pause of a call that needs no leader, after it has tried every manager. */
 const ROUND_PAUSE_MS = 100;
 
@@ -139,7 +143,7 @@ export async function execute<Name extends RouteName>(
     if (decision.kind === 'ok' || decision.kind === 'rejected') return decision;
     if (decision.kind === 'retryNow') continue;
     await pause(clock, decision.pauseMs, signal);
-    if (decision.kind === 'giveUp') break;
+    if (decision.kind === 'giveUpAtDeadline') break;
   }
 
   signal?.throwIfAborted();
@@ -161,7 +165,7 @@ type Decision<Name extends RouteName> =
   | OperationResult<Name>
   | { readonly kind: 'retryNow' }
   | { readonly kind: 'retryLater'; readonly pauseMs: number }
-  | { readonly kind: 'giveUp'; readonly pauseMs: number };
+  | { readonly kind: 'giveUpAtDeadline'; readonly pauseMs: number };
 
 /** Remembers what the attempts of one operation have shown, and decides what to do next. */
 class Operation<Name extends RouteName> {
@@ -245,7 +249,7 @@ class Operation<Name extends RouteName> {
         return this.#onRejected(attempt, result.problem);
       case 'unreachable':
         return this.#onUnreachable(attempt, result);
-      case 'moved':
+      case 'leaderChanged':
         this.#markAmbiguous(attempt);
         this.#lastFailure = `${attempt.address}: had not responded when another manager became the leader`;
         return { kind: 'retryNow' };
@@ -297,7 +301,7 @@ class Operation<Name extends RouteName> {
     this.#timeoutCode = 'noLeader';
     managers.failed(address, `${code} (${detail})`);
     if (code === 'outcomeUnknown') this.#markAmbiguous(attempt);
-    return this.#retryAfter(0);
+    return this.#retryAfter(NO_BACKOFF);
   }
 
   #onOverloaded({ sentAt }: Attempt<Name>, { retryAfterMs }: Problem): Decision<Name> {
@@ -311,7 +315,7 @@ class Operation<Name extends RouteName> {
     const backoffMs = overloadBackoffMs(random, this.#backoffs++, retryAfterMs);
     const nextResponseAt = clock.nowMs() + backoffMs + Math.min(tookMs, REFUSAL_MS);
     if (nextResponseAt > this.#deadlineAt)
-      return { kind: 'giveUp', pauseMs: Math.max(0, this.getLeftMs()) };
+      return { kind: 'giveUpAtDeadline', pauseMs: Math.max(0, this.getLeftMs()) };
     return this.#retryAfter(backoffMs);
   }
 
@@ -335,9 +339,9 @@ class Operation<Name extends RouteName> {
     if (result.sent) this.#markAmbiguous(attempt);
 
     // Only the error of a proxy has `retryAfterMs`.
-    if (result.retryAfterMs === undefined) return this.#retryAfter(0);
-    // A proxy that ends a long poll is not overloaded, so the backoff starts over.
-    if (clock.nowMs() - attempt.sentAt > CHECK_LEADER_MS) this.#backoffs = 0;
+    if (result.retryAfterMs === undefined) return this.#retryAfter(NO_BACKOFF);
+    const wasPollCut = clock.nowMs() - attempt.sentAt > MIN_CUT_POLL_MS;
+    if (wasPollCut) this.#backoffs = 0;
     return this.#retryAfter(result.retryAfterMs + overloadBackoffMs(random, this.#backoffs++, 0));
   }
 
@@ -405,10 +409,11 @@ export function overloadBackoffMs(
   return hintMs + jitter(random, Math.min(MAX_BACKOFF_MS, hintMs * 2 ** earlierRejections));
 }
 
-type AttemptResult<Name extends RouteName> = RequestResult<Name> | { readonly kind: 'moved' };
+type AttemptResult<Name extends RouteName> =
+  RequestResult<Name> | { readonly kind: 'leaderChanged' };
 
 /**
- * Makes one attempt. The attempt ends early with `moved` if another manager becomes the leader,
+ * Makes one attempt. It ends early with `leaderChanged` if another manager becomes the leader,
  * because the connection to a dead leader can stay open without ever responding.
  */
 function sendAttempt<Name extends RouteName>(
@@ -440,7 +445,7 @@ function sendAttempt<Name extends RouteName>(
       // itself. That alone is no reason to send the call a second time.
       const isStuck = managers.term !== term || managers.isSilent(address);
       const hasOtherTarget = managers.target !== null && managers.target !== address;
-      if (isStuck && hasOtherTarget) resolve({ kind: 'moved' });
+      if (isStuck && hasOtherTarget) resolve({ kind: 'leaderChanged' });
       else timer = clock.after(getPauseMs(), checkLeader);
     };
 

@@ -1,12 +1,12 @@
 /**
  * What Ctrl-C and SIGTERM do while `quorate run` waits for its task.
  *
- * The first signal cancels the task, and the command keeps waiting until the task has ended. If the
- * submit is still under way, the cancel follows as soon as the submit has succeeded.
+ * The first interrupt cancels the task, and the command keeps waiting until the task has ended. If
+ * the submit is still under way, the cancel follows as soon as the submit has succeeded.
  *
  * In these cases, the command leaves without waiting for the task:
  *
- * - A second signal arrives.
+ * - A second interrupt arrives.
  * - The task is shared with another caller, so that it must not be cancelled.
  * - The cancel fails, or the task has not ended some time after its stop timeout.
  */
@@ -41,12 +41,12 @@ export class Interruption {
   #cancelOptions: GiveUpOptions | null = null;
   #leaveTimer: Timer | null = null;
 
-  /** Listens for signals until `stop` is called. */
+  /** Listens for interrupts (SIGINT and SIGTERM) until `stop` is called. */
   constructor(client: Client, taskId: string, report: (line: string) => void) {
     this.#client = client;
     this.#taskId = taskId;
     this.#report = report;
-    process.on('SIGINT', this.#onSignal).on('SIGTERM', this.#onSignal);
+    process.on('SIGINT', this.#onInterrupt).on('SIGTERM', this.#onInterrupt);
 
     this.aborted = new Promise((_, reject) => {
       this.signal.addEventListener('abort', () => reject(this.signal.reason));
@@ -68,10 +68,10 @@ export class Interruption {
     this.#phase = 'stopped';
     // The timer would keep the process alive.
     this.#leaveTimer?.cancel();
-    process.off('SIGINT', this.#onSignal).off('SIGTERM', this.#onSignal);
+    process.off('SIGINT', this.#onInterrupt).off('SIGTERM', this.#onInterrupt);
   }
 
-  readonly #onSignal = (signal: NodeJS.Signals): void => {
+  readonly #onInterrupt = (signal: NodeJS.Signals): void => {
     if (this.#isDuplicate(signal)) return;
     if (this.#isCancelRequested || this.#phase === 'shared') {
       this.#leave.abort();

@@ -23,10 +23,14 @@ const FORWARDING_MS = 1000;
 export function createDuplicateCheck(env = process.env, clock: Clock = systemClock) {
   let first: { readonly signal: NodeJS.Signals; readonly at: MonotonicTime } | null = null;
   return (signal: NodeJS.Signals): boolean => {
-    const mayRepeat = isUnderNpm(env) || (signal === 'SIGTERM' && first?.signal === signal);
-    const isDuplicate = mayRepeat && first !== null && clock.nowMs() - first.at < FORWARDING_MS;
-    first ??= { signal, at: clock.nowMs() };
-    return isDuplicate;
+    if (first === null) {
+      first = { signal, at: clock.nowMs() };
+      return false;
+    }
+
+    const isSecondSigterm = signal === 'SIGTERM' && first.signal === 'SIGTERM';
+    const mayBeForwarded = isUnderNpm(env) || isSecondSigterm;
+    return mayBeForwarded && clock.nowMs() - first.at < FORWARDING_MS;
   };
 }
 
@@ -115,18 +119,23 @@ export const STOP_EXTRA_MS = 15_000;
 
 /**
  * Ends the process if it has not stopped after `limit` milliseconds. If `limit` is a function, it
- * is called again at the deadline, and can extend the wait by returning a higher limit. Only such
- * an extension passes `elapsedMs`, the time that has already been waited.
+ * is called again at the deadline, and can extend the wait by returning a higher limit.
  */
-export function stopWithin(limit: number | (() => number), what: string, elapsedMs = 0): void {
-  const ms = typeof limit === 'number' ? limit : limit();
-  const timer = setTimeout(() => {
-    if (typeof limit !== 'number' && limit() > ms) return stopWithin(limit, what, ms);
+export function stopWithin(limit: number | (() => number), what: string): void {
+  const getLimitMs = typeof limit === 'number' ? () => limit : limit;
+  const waitForLimit = (elapsedMs: number): void => {
+    const limitMs = getLimitMs();
+    setTimeout(() => {
+      if (getLimitMs() > limitMs) waitForLimit(limitMs);
+      else exitWithStopTimeout(what, limitMs);
+    }, limitMs - elapsedMs).unref();
+  };
+  waitForLimit(0);
+}
 
-    const active = [...new Set(process.getActiveResourcesInfo())].join(', ');
-    const message = `${what} did not stop within ${ms} ms (still active: ${active}): the process is ended now`;
-    printStderr(formatErrorMessage('stopTimeout', message));
-    process.exit(EXIT.failed);
-  }, ms - elapsedMs);
-  timer.unref();
+function exitWithStopTimeout(what: string, ms: number): void {
+  const active = [...new Set(process.getActiveResourcesInfo())].join(', ');
+  const message = `${what} did not stop within ${ms} ms (still active: ${active}): the process is ended now`;
+  printStderr(formatErrorMessage('stopTimeout', message));
+  process.exit(EXIT.failed);
 }

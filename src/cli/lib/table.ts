@@ -48,13 +48,11 @@ export function formatTable(
   rows: readonly (readonly string[])[],
   width = terminalWidth(process.stdout),
 ): string {
-  const lines = rows.map((row) =>
-    columns.map(({ maxWidth: max }, index) =>
-      cut((row[index] ?? '').replace(CONTROL, ' '), max ?? Number.POSITIVE_INFINITY),
-    ),
+  const cleanRows = rows.map((row) =>
+    columns.map((column, index) => cleanCell(row[index] ?? '', column)),
   );
 
-  const widths = chooseWidths(columns, lines, width);
+  const widths = chooseWidths(columns, cleanRows, width);
   const formatLine = (cells: readonly string[]): string => {
     const padded = columns.map((column, index) => {
       const isLast = index === columns.length - 1;
@@ -64,18 +62,21 @@ export function formatTable(
   };
 
   const titles = columns.map((column) => colorize(process.stdout, 'bold', column.title));
-  return [titles, ...lines].map(formatLine).join('\n');
+  return [titles, ...cleanRows].map(formatLine).join('\n');
 }
+
+const cleanCell = (text: string, { maxWidth = Number.POSITIVE_INFINITY }: Column): string =>
+  cut(text.replace(CONTROL, ' '), maxWidth);
 
 /** Each column is as wide as its widest cell. If the table is too wide, one column shrinks. */
 function chooseWidths(
   columns: readonly Column[],
-  lines: readonly (readonly string[])[],
+  rows: readonly (readonly string[])[],
   maxTotalWidth: number,
 ): number[] {
   const widths = columns.map(({ title }, index) => {
     let widest = title.length;
-    for (const cells of lines) widest = Math.max(widest, displayWidth(cells[index] as string));
+    for (const cells of rows) widest = Math.max(widest, displayWidth(cells[index] as string));
     return widest;
   });
 
@@ -108,6 +109,7 @@ export function formatFields(entries: readonly (readonly [string, string])[]): s
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: colour sequences begin with one
 const COLOUR = /\u001b\[[0-9;]*m/g;
+/** Every control character, except for an escape that begins a colour sequence. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what must not reach the terminal
 const CONTROL = /[\u0000-\u001a\u001c-\u001f\u007f-\u009f]|\u001b(?!\[[0-9;]*m)/g;
 /** Text in which each character is one cell wide: printable ASCII, and the ellipsis of `cut`. */

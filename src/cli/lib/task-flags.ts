@@ -103,26 +103,28 @@ function parseDependency(text: string, { skipResults }: TaskFlags) {
 }
 
 /** Parses the flags that make a task depend on other tasks, or turn it into an array. */
-function parseWorkflowFlags(flags: TaskFlags) {
-  const { dependsOn, skipResults, maxParallel, param } = flags;
-  if (param !== undefined) throw new UsageError('--param goes with the --file of a workflow');
-
-  const links: Pick<TaskRequest, 'dependsOn' | 'array'> = {};
-  if (dependsOn === undefined && skipResults === true)
+function parseWorkflowFlags(flags: TaskFlags): Pick<TaskRequest, 'dependsOn' | 'array'> {
+  if (flags.param !== undefined) throw new UsageError('--param goes with the --file of a workflow');
+  if (flags.dependsOn === undefined && flags.skipResults === true)
     throw new UsageError('--skip-results goes with --depends-on ID');
-  if (dependsOn !== undefined)
-    links.dependsOn = dependsOn.map((text) => parseDependency(text, flags));
 
+  const dependsOn = flags.dependsOn?.map((text) => parseDependency(text, flags));
   const array = parseArray(flags);
-  if (array === null && maxParallel !== undefined)
-    throw new UsageError('--max-parallel goes with --array, --inputs or --matrix');
-  if (array === null) return links;
-  if (maxParallel !== undefined)
-    array.maxParallel = parseInteger(maxParallel, '--max-parallel', 1, 2 ** 31 - 1);
-  return { ...links, array };
+  return { ...(dependsOn && { dependsOn }), ...(array && { array }) };
 }
 
-function parseArray({
+/** Returns null if the task is not an array. */
+function parseArray(flags: TaskFlags): NonNullable<TaskRequest['array']> | null {
+  const array = parseArrayElements(flags);
+  if (flags.maxParallel === undefined) return array;
+
+  if (array === null)
+    throw new UsageError('--max-parallel goes with --array, --inputs or --matrix');
+  array.maxParallel = parseInteger(flags.maxParallel, '--max-parallel', 1, 2 ** 31 - 1);
+  return array;
+}
+
+function parseArrayElements({
   array,
   inputs,
   matrix,
@@ -145,14 +147,14 @@ function parseArray({
 
 /**
  * Throws UsageError for a flag that --file cannot take as a default, or for one of the flags named
- * in `more`. `place` tells the user where to set the value instead, such as `each line`.
+ * in `otherNames`. `place` tells the user where to set the value instead, such as `each line`.
  */
 export function rejectSingleTaskFlags(
   flags: TaskFlags,
-  more: readonly string[],
+  otherNames: readonly string[],
   place: string,
 ): void {
-  const named = [...more, 'handler', 'input', 'cwd', 'image'].map((key) => ({
+  const named = [...otherNames, 'handler', 'input', 'cwd', 'image'].map((key) => ({
     name: `--${key}`,
     key,
   }));

@@ -120,15 +120,17 @@ export async function applyToMatches<Flags extends SelectionFlags>(
   flags: Flags,
 ): Promise<number> {
   const { actOnAll, done } = action;
-  if (actOnAll !== undefined && flags.dryRun !== true)
+  if (flags.dryRun === true) {
+    const tasks = await findTasks(client, filter, { withInputs: true });
+    printDryRun(tasks, done, flags);
+    return tasks.length;
+  }
+  if (actOnAll !== undefined)
     return followBulk(done, flags, (onProgress) => actOnAll(client, filter, flags, onProgress));
 
-  const tasks = await findTasks(client, filter, { withInputs: flags.dryRun === true });
-  if (flags.dryRun === true) printDryRun(tasks, action.done, flags);
-  else {
-    continueOnOutputError(CHANGES_STAY);
-    await applyToEach(client, tasks, action, flags);
-  }
+  const tasks = await findTasks(client, filter, { withInputs: false });
+  continueOnOutputError(CHANGES_STAY);
+  await applyToEach(client, tasks, action, flags);
   return tasks.length;
 }
 
@@ -180,8 +182,8 @@ async function followBulk(
   return result.total;
 }
 
-const toProgress = (done: number, total: number, rejected: number) => ({
-  done,
+const toProgress = (changed: number, total: number, rejected: number) => ({
+  done: changed,
   total,
   note: rejected === 0 ? '' : `${formatCount(rejected)} rejected`,
 });
@@ -197,19 +199,19 @@ async function applyToEach<Flags extends SelectionFlags>(
   action: TaskAction<Flags>,
   flags: Flags,
 ): Promise<void> {
-  let done = 0;
+  let changed = 0;
   let rejected = 0;
-  const bar = new ProgressBar(action.done, () => toProgress(done, tasks.length, rejected));
+  const bar = new ProgressBar(action.done, () => toProgress(changed, tasks.length, rejected));
 
   await forEachConcurrently(tasks, async (task) => {
     try {
-      const changed = await action.act(client, task.id, flags);
-      done += 1;
-      if (flags.json === true) printJson(changed);
+      const changedTask = await action.act(client, task.id, flags);
+      changed += 1;
+      if (flags.json === true) printJson(changedTask);
     } catch (error) {
       rejected += 1;
       if (rejected <= MAX_ERRORS_SHOWN) bar.log(formatError(error));
     }
   }).finally(() => bar.stop());
-  printSummaryAndFailIfRejected(action.done, done, rejected);
+  printSummaryAndFailIfRejected(action.done, changed, rejected);
 }

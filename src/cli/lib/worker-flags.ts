@@ -118,21 +118,30 @@ function findJoinedManagers(flags: Flags, node: string): string[] | null {
   return hasCertificate(flags.dataDir ?? getDefaultDataDir(), node, managers) ? managers : null;
 }
 
+function parseConnectionFlags(
+  flags: Flags,
+  node: string,
+): { managers: string[]; credentials: ReturnType<typeof readJoinCredentials> } {
+  const joinedManagers = findJoinedManagers(flags, node);
+  if (joinedManagers !== null) return { managers: joinedManagers, credentials: {} };
+
+  const credentials = readJoinCredentials(flags.tokenFile, flags);
+  // An address without a scheme gets TLS, unless it is on loopback or --insecure is given.
+  const addScheme = (address: string): string => {
+    const url = baseUrlFor(credentials)(address);
+    return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
+  };
+  const managers = parseManagerAddresses(flags.managers, nameOf(flags, '--managers'), addScheme);
+  return { managers, credentials };
+}
+
 /** Checks the flags without starting anything. Throws UsageError. */
 export function parseWorkerFlags(flags: Flags) {
   // A worker that runs as an instance of a service names its node after that instance.
   const given = flags.node ?? findOwnInstance()?.nodeId ?? hostname();
   const node = parseId(given, nameOf(flags, '--node'));
 
-  const joined = findJoinedManagers(flags, node);
-  const credentials = joined === null ? readJoinCredentials(flags.tokenFile, flags) : {};
-  const managers =
-    joined ??
-    parseManagerAddresses(flags.managers, nameOf(flags, '--managers'), (address) => {
-      // An address without a scheme gets TLS, unless it is on loopback or --insecure is given.
-      const url = baseUrlFor(credentials)(address);
-      return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
-    });
+  const { managers, credentials } = parseConnectionFlags(flags, node);
 
   // A worker runs what its manager sends, and over plain HTTP an attacker could send anything.
   const plain = managers.find((address) => !isLoopback(address) && address.startsWith('http:'));
@@ -213,27 +222,34 @@ function parseHandlerFlags(flags: NodeFlags) {
     python,
   });
 
-  // `every` is also true if there are no files.
-  if (threads !== undefined && files.every(runsInProcesses))
-    throw invalidConfig(
-      files.length === 0
-        ? `${name('--threads')}: only handlers run in threads, so this needs --handlers`
-        : `${name('--threads')}: these handlers run in processes, so use --processes`,
-    );
-  const given = {
-    '--processes': processes,
-    '--max-tasks-per-process': maxTasks,
-    '--python': python,
+  rejectUnusedHandlerFlags(flags, files);
+
+  const slots = parseOptional(parseInteger, flags.slots, name('--slots'), 0, 100_000);
+  return { ...options, files, slots };
+}
+
+/** Throws for a flag about threads or processes, if none of the handler files runs in that way. */
+function rejectUnusedHandlerFlags(flags: NodeFlags, files: readonly URL[]): void {
+  const name = (flag: string): string => nameOf(flags, flag);
+  if (flags.threads !== undefined) {
+    const flag = name('--threads');
+    if (files.length === 0)
+      throw invalidConfig(`${flag}: only handlers run in threads, so this needs --handlers`);
+    if (files.every(runsInProcesses))
+      throw invalidConfig(`${flag}: these handlers run in processes, so use --processes`);
+  }
+
+  const processFlags = {
+    '--processes': flags.processes,
+    '--max-tasks-per-process': flags.maxTasksPerProcess,
+    '--python': flags.python,
   };
-  for (const [flag, value] of Object.entries(given)) {
+  for (const [flag, value] of Object.entries(processFlags)) {
     if (value !== undefined && !files.some(runsInProcesses))
       throw invalidConfig(
         `${name(flag)}: this needs --handlers with a Python file, or with an executable program`,
       );
   }
-
-  const slots = parseOptional(parseInteger, flags.slots, name('--slots'), 0, 100_000);
-  return { ...options, files, slots };
 }
 
 const PYTHON_MODULE = /^[a-z_]\w*(\.[a-z_]\w*)*$/i;

@@ -36,7 +36,9 @@ export class WorkerProcess<Flags> implements AgentWorker {
   /** Resolves whenever the process has ended, even after `close`. */
   readonly failed: Promise<Error>;
   readonly #child: ChildProcess;
-  readonly #registered: Promise<null>;
+  readonly #registered: Promise<'registered'>;
+  /** The error that the worker has reported just before ending its process. */
+  #reportedError: Error | null = null;
   /** How long the worker's tasks may take to stop after the drain, as the worker has reported. */
   #stopTimeoutMs = 0;
   #closing: Promise<void> | null = null;
@@ -49,12 +51,11 @@ export class WorkerProcess<Flags> implements AgentWorker {
     });
     this.#child = child;
 
-    let reported: Error | null = null;
     this.failed = new Promise((resolve) => {
       child.on('error', resolve);
       child.on('close', (code, signal) => {
         const cause = signal ?? `exit code ${code}`;
-        resolve(reported ?? new Error(`its process ended with ${cause}`));
+        resolve(this.#reportedError ?? new Error(`its process ended with ${cause}`));
       });
     });
 
@@ -62,15 +63,9 @@ export class WorkerProcess<Flags> implements AgentWorker {
       // The code of handlers may send messages too, for example to a process manager.
       child.on('message', (message: { readonly quorate?: Report } | null) => {
         const report = message?.quorate;
-        if (report?.type === 'registered') {
-          this.nodeId = report.nodeId;
-          resolve(null);
-        } else if (report?.type === 'stopping')
-          this.#stopTimeoutMs = Math.max(this.#stopTimeoutMs, report.stopTimeoutMs);
-        else if (report?.type === 'failed')
-          reported = report.isUsage
-            ? new UsageError(report.message, report.code)
-            : Object.assign(new Error(report.message), { code: report.code });
+        if (!report) return;
+        this.#recordReport(report);
+        if (report.type === 'registered') resolve('registered');
       });
     });
 
@@ -79,8 +74,8 @@ export class WorkerProcess<Flags> implements AgentWorker {
   }
 
   async start(): Promise<void> {
-    const error = await Promise.race([this.#registered, this.failed]);
-    if (error !== null) throw error;
+    const outcome = await Promise.race([this.#registered, this.failed]);
+    if (outcome !== 'registered') throw outcome;
   }
 
   setToken(token: string): void {
@@ -105,6 +100,22 @@ export class WorkerProcess<Flags> implements AgentWorker {
     });
     await this.failed;
     timer.cancel();
+  }
+
+  #recordReport(report: Report): void {
+    switch (report.type) {
+      case 'registered':
+        this.nodeId = report.nodeId;
+        break;
+      case 'stopping':
+        this.#stopTimeoutMs = Math.max(this.#stopTimeoutMs, report.stopTimeoutMs);
+        break;
+      case 'failed':
+        this.#reportedError = report.isUsage
+          ? new UsageError(report.message, report.code)
+          : Object.assign(new Error(report.message), { code: report.code });
+        break;
+    }
   }
 
   #send(request: Request<Flags>): void {

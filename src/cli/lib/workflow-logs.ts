@@ -62,11 +62,7 @@ interface Batch {
 export const formatMemberId = ({ id, matrix }: WorkflowTask): string =>
   matrix === undefined ? id : `${id} (${sanitize(Object.values(matrix).join(', '))})`;
 
-/**
- * A summary of the task's state. A task that is not on a node can have new output only if its mark
- * has changed.
- */
-const toMark = ({ state, startedAt, finishedAt }: WorkflowTask): string =>
+const summarizeState = ({ state, startedAt, finishedAt }: WorkflowTask): string =>
   `${state} ${startedAt} ${finishedAt}`;
 const isOnNode = ({ state }: WorkflowTask): boolean => state === 'assigned' || state === 'running';
 
@@ -79,8 +75,8 @@ export class WorkflowLogs {
   readonly #id: string;
   readonly #options: WorkflowLogOptions;
   readonly #positions = new Map<string, Position>();
-  /** The result of `toMark` for each task, as of the latest round. */
-  readonly #marks = new Map<string, string>();
+  /** The result of `summarizeState` for each task, as of the latest round. */
+  readonly #lastStates = new Map<string, string>();
   #isFirstRound = true;
 
   constructor(client: LogSource, id: string, options: WorkflowLogOptions) {
@@ -106,10 +102,10 @@ export class WorkflowLogs {
     let count = 0;
     for await (const task of this.#list(this.#id)) {
       count++;
-      const hasNews = isOnNode(task) || this.#marks.get(task.id) !== toMark(task);
-      this.#marks.set(task.id, toMark(task));
+      const mayHaveNewOutput = isOnNode(task) || this.#hasChangedSinceLastRound(task);
+      this.#lastStates.set(task.id, summarizeState(task));
 
-      const batch = hasNews && task.startedAt !== null ? this.#read(task) : null;
+      const batch = mayHaveNewOutput && task.startedAt !== null ? this.#read(task) : null;
       ahead.push({ task, batch });
       if (ahead.length >= MAX_CONCURRENT_READS) await printNext();
     }
@@ -123,18 +119,31 @@ export class WorkflowLogs {
   async *#list(id: string): AsyncGenerator<WorkflowTask> {
     const unfinished = new Set<string>();
     for await (const task of this.#client.workflows.listTasks(id)) {
-      // An array's elements are listed by a later request. A dependency that was unfinished in this
-      // list may have ended by then, and its last lines must come first. So the elements wait for a
-      // later call of `print`.
-      const hasNews =
-        task.finishedAt === null
-          ? !task.dependsOn.some(({ id }) => unfinished.has(id))
-          : this.#marks.get(task.id) !== toMark(task);
-      if (task.isArray && hasNews) yield* this.#list(task.id);
+      if (task.isArray && this.#shouldListElements(task, unfinished)) yield* this.#list(task.id);
       // A task without a state has been purged, so nothing waits for it.
       if (task.finishedAt === null && task.state !== null) unfinished.add(task.id);
       yield task;
     }
+  }
+
+  #shouldListElements(array: WorkflowTask, unfinished: ReadonlySet<string>): boolean {
+    if (array.finishedAt !== null) return this.#hasChangedSinceLastRound(array);
+    // The elements are listed by a later request. An unfinished dependency may have ended by then,
+    // and its last lines must come first. So the elements wait for a later round.
+    return !array.dependsOn.some(({ id }) => unfinished.has(id));
+  }
+
+  #hasChangedSinceLastRound(task: WorkflowTask): boolean {
+    return this.#lastStates.get(task.id) !== summarizeState(task);
+  }
+
+  #getOrCreatePosition(taskId: string): Position {
+    let position = this.#positions.get(taskId);
+    if (position === undefined) {
+      position = { next: null, hadStartedAtFirstRound: this.#isFirstRound, printer: null };
+      this.#positions.set(taskId, position);
+    }
+    return position;
   }
 
   #openLog({ id, finishedAt }: WorkflowTask, position: Position): AsyncIterable<LogChunk> {
@@ -154,13 +163,7 @@ export class WorkflowLogs {
 
   /** Reads the next part of the task's log. Never rejects. */
   async #read(task: WorkflowTask): Promise<Batch> {
-    const { id } = task;
-    const position = this.#positions.get(id) ?? {
-      next: null,
-      hadStartedAtFirstRound: this.#isFirstRound,
-      printer: null,
-    };
-    this.#positions.set(id, position);
+    const position = this.#getOrCreatePosition(task.id);
 
     const chunks: LogChunk[] = [];
     let bytes = 0;
@@ -178,7 +181,7 @@ export class WorkflowLogs {
   }
 
   async #printTask(task: WorkflowTask, first: Batch): Promise<void> {
-    const position = this.#positions.get(task.id) as Position;
+    const position = this.#getOrCreatePosition(task.id);
     position.printer ??= this.#options.createPrinter(
       formatMemberId(task).slice(this.#id.length + 1),
       task.id,
@@ -187,15 +190,15 @@ export class WorkflowLogs {
 
     // A task that keeps writing must not hold up the others. So a log is read to its end only if
     // this round may be the last one that reads it.
-    const isLast = !this.#options.follow || !isOnNode(task);
+    const readsToEnd = !this.#options.follow || !isOnNode(task);
     for (let batch = first; ; batch = await this.#read(task)) {
       this.#options.signal?.throwIfAborted();
       for (const chunk of batch.chunks) printer.push(chunk);
       if (batch.error !== null) printer.notice(batch.error);
-      if (!batch.hasMore || !isLast) break;
+      if (!batch.hasMore || !readsToEnd) break;
     }
 
-    if (isLast) printer.flush();
+    if (readsToEnd) printer.flush();
     if (task.finishedAt !== null) position.printer = null;
   }
 }

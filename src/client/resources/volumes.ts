@@ -3,7 +3,7 @@ import type { RestorePlan, VolumeBackupStatus } from '../../protocol/backups/vol
 import { fromProblem, QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
-import type { Caller } from '../caller.js';
+import { type Caller, isRejectedRepeat } from '../caller.js';
 import { checkOptions } from '../check-options.js';
 import type { List } from '../list.js';
 
@@ -123,7 +123,7 @@ export class VolumesApi {
     if (result.kind === 'ok') return { data: result.response.data, detail: result.response.detail };
 
     // If an earlier request had no response, "not found" means that it has deleted the volume.
-    const wasDeletedEarlier = result.ambiguous && result.problem.code === 'volumeNotFound';
+    const wasDeletedEarlier = isRejectedRepeat(result, 'volumeNotFound');
     if (!wasDeletedEarlier) throw fromProblem(result.problem);
     return { data: 'pending', detail: 'its worker has not confirmed that the files are removed' };
   }

@@ -7,7 +7,7 @@ import {
   ORDER,
   release,
   STOREFRONT,
-  STREAMS,
+  QUEUE_LOADS,
   taskOf,
   type WorkflowDefinition,
 } from './workload.js';
@@ -76,8 +76,8 @@ function taskRounds(client: QuorateClient): () => Promise<void> {
   const submitted = new Map<string, number>();
   return async () => {
     const queues = await client.queues.list();
-    const tasks = STREAMS.flatMap((stream) => {
-      const { queue, maxPending, perRound } = stream;
+    const tasks = QUEUE_LOADS.flatMap((load) => {
+      const { queue, maxPending, perRound } = load;
       const pending = queues.find(({ name }) => name === queue)?.counts.pending ?? 0;
       const room = Math.max(0, maxPending - pending);
       const isFirstRound = !submitted.has(queue);
@@ -85,7 +85,7 @@ function taskRounds(client: QuorateClient): () => Promise<void> {
 
       const countBefore = submitted.get(queue) ?? 0;
       submitted.set(queue, countBefore + length);
-      return Array.from({ length }, (_, index) => taskOf(stream, countBefore + index));
+      return Array.from({ length }, (_, index) => taskOf(load, countBefore + index));
     });
     if (tasks.length > 0) await client.submitMany(tasks);
   };

@@ -16,13 +16,17 @@ const pick = <T>(values: readonly T[], n: number): T => values[n % values.length
 /** Three of 50 mails go to old.example, which rejects them. */
 const pickMailDomain = (n: number): string =>
   [1, 4, 7].includes(n % 50) ? 'old' : pick(CUSTOMERS, n);
-const run = (name: string, input: unknown = null) => ({ type: 'handler' as const, name, input });
+const handlerRun = (name: string, input: unknown = null) => ({
+  type: 'handler' as const,
+  name,
+  input,
+});
 const retention = { succeeded: '30m', failed: '2h', cancelled: '2h' };
 
-export const service = (release: string, env: Record<string, string> = {}): ServiceDefinition => ({
+export const service = (version: string, env: Record<string, string> = {}): ServiceDefinition => ({
   command: [process.execPath, 'server.js'],
   cwd: DEMO_DIRECTORY,
-  env: { RELEASE: release, ...env },
+  env: { RELEASE: version, ...env },
   replicas: 2,
   resources: { cpu: 0.25, memory: '256MiB' },
   ports: ['http'],
@@ -46,17 +50,21 @@ export const MANIFEST: Manifest = {
     default: { retention },
   },
   schedules: {
-    heartbeat: { every: '10s', overlap: 'skip', task: { run: run('heartbeat'), queue: 'default' } },
+    heartbeat: {
+      every: '10s',
+      overlap: 'skip',
+      task: { run: handlerRun('heartbeat'), queue: 'default' },
+    },
     'sync-crm': {
       every: '30s',
       overlap: 'skip',
-      task: { run: run('syncCrm'), queue: 'default', maxAttempts: 1 },
+      task: { run: handlerRun('syncCrm'), queue: 'default', maxAttempts: 1 },
     },
     'nightly-report': {
       cron: '30 2 * * *',
       timeZone: 'Europe/Berlin',
       overlap: 'skip',
-      task: { run: run('renderReport', { report: 'nightly' }), queue: 'reports' },
+      task: { run: handlerRun('renderReport', { report: 'nightly' }), queue: 'reports' },
     },
   },
 };
@@ -71,13 +79,13 @@ export const STOREFRONT: Manifest = {
     sitemap: {
       every: '1h',
       overlap: 'skip',
-      task: { run: run('runScript', { script: 'sitemap', ms: 500 }), queue: 'default' },
+      task: { run: handlerRun('runScript', { script: 'sitemap', ms: 500 }), queue: 'default' },
     },
   },
 };
 
 /** The tasks that keep arriving in one queue. */
-export interface Stream {
+export interface QueueLoad {
   readonly queue: string;
   /** How many tasks the first round submits. No round leaves more than this pending. */
   readonly maxPending: number;
@@ -87,13 +95,13 @@ export interface Stream {
   readonly task: (n: number) => TaskRequest;
 }
 
-export const STREAMS: readonly Stream[] = [
+export const QUEUE_LOADS: readonly QueueLoad[] = [
   {
     queue: 'images',
     maxPending: 32,
     perRound: 1,
     task: (n) => ({
-      run: run('resizeImage', {
+      run: handlerRun('resizeImage', {
         path: `uploads/photo-${4100 + n}.jpg`,
         widths: [320, 640, 1280, 2560],
         // The first ones are short, so that the cluster soon has evidence against the broken node.
@@ -108,7 +116,7 @@ export const STREAMS: readonly Stream[] = [
     maxPending: 400,
     perRound: 4,
     task: (n) => ({
-      run: run('sendEmail', {
+      run: handlerRun('sendEmail', {
         to: `${pick(PEOPLE, n)}${n}@${pickMailDomain(n)}.example`,
         template: pick(TEMPLATES, n),
       }),
@@ -119,7 +127,7 @@ export const STREAMS: readonly Stream[] = [
     maxPending: 2 * STATUSES.length,
     perRound: 1,
     task: (n) => ({
-      run: run('deliverWebhook', { event: pick(EVENTS, n), respondWith: pick(STATUSES, n) }),
+      run: handlerRun('deliverWebhook', { event: pick(EVENTS, n), respondWith: pick(STATUSES, n) }),
       group: pick(CUSTOMERS, n),
       maxAttempts: 2,
       backoff: { delay: 2000 },
@@ -129,20 +137,23 @@ export const STREAMS: readonly Stream[] = [
     queue: 'reports',
     maxPending: 24,
     perRound: 1,
-    task: (n) => ({ run: run('renderReport', { report: `usage-${pick(CUSTOMERS, n)}` }) }),
+    task: (n) => ({ run: handlerRun('renderReport', { report: `usage-${pick(CUSTOMERS, n)}` }) }),
   },
   {
     queue: 'billing',
     maxPending: 3000,
     perRound: 20,
     task: (n) => ({
-      run: run('chargeInvoice', { invoice: `INV-${20_000 + n}`, cents: 900 + 500 * (n % 9) }),
+      run: handlerRun('chargeInvoice', {
+        invoice: `INV-${20_000 + n}`,
+        cents: 900 + 500 * (n % 9),
+      }),
       delay: '3d',
     }),
   },
 ];
 
-export const taskOf = ({ queue, task }: Stream, n: number): TaskRequest => ({
+export const taskOf = ({ queue, task }: QueueLoad, n: number): TaskRequest => ({
   ...task(n),
   queue,
   labels: { customer: pick(CUSTOMERS, n) },
@@ -151,7 +162,7 @@ export const taskOf = ({ queue, task }: Stream, n: number): TaskRequest => ({
 /** A handler with steps. It waits for a signal, which its page in the dashboard can send. */
 export const ORDER = {
   id: 'order-1042',
-  run: run('fulfilOrder', { order: '1042', cents: 4900 }),
+  run: handlerRun('fulfilOrder', { order: '1042', cents: 4900 }),
   queue: 'default',
 };
 
@@ -159,7 +170,7 @@ export type WorkflowDefinition = Omit<Parameters<QuorateClient['workflows']['sub
 
 const member = (id: string, ms: number, ...dependsOn: string[]) => ({
   id,
-  run: run('runScript', { script: id, ms }),
+  run: handlerRun('runScript', { script: id, ms }),
   queue: 'default',
   dependsOn,
 });
@@ -182,7 +193,10 @@ export const importRows = (n: number): WorkflowDefinition => ({
     member('download', 500),
     {
       id: 'rows',
-      run: run('importRow', { ms: n === 1 ? 0 : 4000, brokenRows: n % 2 === 0 ? [2, 137] : [] }),
+      run: handlerRun('importRow', {
+        ms: n === 1 ? 0 : 4000,
+        brokenRows: n % 2 === 0 ? [2, 137] : [],
+      }),
       queue: 'default',
       maxAttempts: 1,
       array: { from: 1, to: 500, maxParallel: n === 1 ? 50 : 2 },

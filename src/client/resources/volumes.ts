@@ -28,6 +28,7 @@ export async function toRestoreRequest(
 ) {
   const { openBackupKey } = await import('../../backups/file-key.js');
   const volumes = [];
+  // A volume without a `backup` is created empty, so it has no header and needs no key.
   for (const { name, replaces, backup, header } of plan.volumes)
     volumes.push({
       name,

@@ -27,6 +27,8 @@ import {
  */
 const MIN_LONG_TIMEOUT_MS = MAX_LONG_DELAY_MS + 1000;
 const MIN_VERY_LONG_TIMEOUT_MS = MAX_VERY_LONG_DELAY_MS + 1000;
+/** On a slow link, sending a larger body than this uses up a part of the caller's timeout. */
+const MIN_UPLOAD_BYTES = 64 << 10;
 /** A rejection asks for a pause of MAX_DELAY_MS. A caller that is back sooner has ignored that. */
 const MIN_PAUSE_MS = 0.9 * MAX_DELAY_MS;
 /** A connection stays insistent for this long after its latest rejection. */
@@ -47,13 +49,15 @@ export class PatienceTracker {
     this.#rejections.set(socket, { at: nowMs, isIgnored: false });
   }
 
-  classify({ headers, socket, url = '' }: IncomingMessage, nowMs: MonotonicTime): Patience {
+  classify(request: IncomingMessage, nowMs: MonotonicTime): Patience {
+    const { headers, socket } = request;
+
     // The timeout and the connection of a forwarded request are the follower's, and say nothing
     // about the original caller.
     if (headers[FORWARDED_HEADER] === '1') return 'short';
 
     const timeout = headers[TIMEOUT_HEADER];
-    if (timeout !== undefined) return classifyByTimeout(Number(timeout), url);
+    if (timeout !== undefined) return classifyByTimeout(Number(timeout), request);
 
     if (!this.#knownConnections.has(socket)) {
       this.#knownConnections.add(socket);
@@ -75,10 +79,12 @@ export class PatienceTracker {
   }
 }
 
-function classifyByTimeout(timeoutMs: number, url: string): Patience {
+function classifyByTimeout(timeoutMs: number, { url = '', headers }: IncomingMessage): Patience {
   // Most of a long poll's timeout is meant for the wait that begins after the queue. The
   // calls of `quorate exec` wait for output too, although they have no parameter `wait`.
   const isLongPoll = url.includes('wait=') || url.includes('/exec');
-  if (timeoutMs >= MIN_VERY_LONG_TIMEOUT_MS && !isLongPoll) return 'veryLong';
+  const isUpload = Number(headers['content-length']) > MIN_UPLOAD_BYTES;
+
+  if (timeoutMs >= MIN_VERY_LONG_TIMEOUT_MS && !isLongPoll && !isUpload) return 'veryLong';
   return timeoutMs >= MIN_LONG_TIMEOUT_MS ? 'long' : 'short';
 }

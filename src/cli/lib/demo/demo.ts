@@ -5,9 +5,9 @@ import {
   importRows,
   MANIFEST,
   ORDER,
+  QUEUE_LOADS,
   release,
   STOREFRONT,
-  QUEUE_LOADS,
   taskOf,
   type WorkflowDefinition,
 } from './workload.js';

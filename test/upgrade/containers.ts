@@ -87,7 +87,7 @@ export class ContainerWatch {
         isWhole: lines.length > printed,
       },
       { wrong: [], isWhole: true },
-      `the log has container of its ${lines.length} lines once`,
+      `the log has each of its ${lines.length} lines once`,
     );
   }
 }

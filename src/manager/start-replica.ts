@@ -195,8 +195,13 @@ function createPeerTransport(
 }
 
 /**
- * The configuration that storage assumes if its database is lost. With fewer than three managers,
- * no quorum could repair the disk, so a single voter is returned to make storage refuse the repair.
+ * A stand-in for the Raft configuration on a restart. The real configuration is in the database, so
+ * storage needs the stand-in only if the database is damaged or lost.
+ *
+ * Storage refuses to repair the disk of a cluster's only voter. With two managers, a repair cannot
+ * work either, because the other manager is no quorum. So with fewer than three managers, this
+ * function pretends that this manager is the only voter. Otherwise it returns UNKNOWN_CLUSTER, with
+ * which the manager never campaigns, and waits for the leader's data.
  */
 function restartConfiguration(self: ServerId, { text }: KnownBook): Configuration {
   return parseAddressBook({ book: text }).managers.filter(hasJoined).length < 3

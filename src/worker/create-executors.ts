@@ -27,7 +27,7 @@ export interface ExecutorSet {
   readonly executors: Executors;
   /** How the processes of programs are tracked. It resolves with null if no programs run here. */
   readonly isolation: Promise<Isolation | null>;
-  /** Whether programs are held to the memory and CPU that they asked for. */
+  /** Whether control groups hold each program to the memory and CPU that it asked for. */
   readonly limits: boolean;
   /** The memory limit of all programs together, or null if there is none. */
   readonly maxMemoryMiB: number | null;
@@ -104,6 +104,8 @@ export function createExecutors(
     clock,
     logger,
     isolation: options.isolation ?? null,
+    // `limits` is null if the worker cannot create control groups. The fallback enforces nothing,
+    // and only detects that the kernel has killed a program for lack of memory.
     limits: limits ?? SharedMemoryLimit.open(),
     user: execUser,
     hasGpus: () => devices.has('gpu'),
@@ -191,6 +193,7 @@ export function createContainerExecutor(
   const socket = options.dockerHost ?? findDockerSocket();
   if (!isWanted || socket === null) return null;
 
+  // These are only numbers for the container executor, which does not use `openLimits`.
   const limits = {
     maxMemoryMiB: maxTaskMemoryMiB(options.capacity?.memoryMiB),
     maxProcesses: options.maxProcesses ?? DEFAULT_MAX_PROCESSES,

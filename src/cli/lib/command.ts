@@ -8,6 +8,15 @@
  * 2. The current login (terminal/contexts.ts), which may include an SSH tunnel.
  * 3. An agent that runs in the current folder, and then any agent of this user (config/agents.ts).
  * 4. `DEFAULT_MANAGERS`.
+ *
+ * That order results from several steps, which each may set `flags.managers`:
+ *
+ * - When the command is defined, `clusterOption` makes the flag's default the login, else any agent
+ *   of this user, else `DEFAULT_MANAGERS`.
+ * - After parsing, `preferLocalAgent` puts the current folder's agent first, unless 1 or 2 applies.
+ * - In case 4, `replaceStoppedDefault` adds other local managers if the default manager is down.
+ *
+ * Finally, `resolveTarget` turns the flag into addresses, a token and perhaps a tunnel.
  */
 import { Command, Option } from 'commander';
 import { readAccess } from '../../agent/files.js';

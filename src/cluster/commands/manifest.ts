@@ -34,6 +34,10 @@ type Upsert = CommandOf<'upsertQueue' | 'upsertService' | 'upsertSchedule'>;
 /** `checkPermission` of table.ts, which imports this file. */
 type Permit = (context: CheckContext, part: ManifestPart) => Rejection | null;
 
+/**
+ * Tells `setApplicationNode` that the services may run on any nodes. In contrast, null means that
+ * they must share one node, which has yet to be chosen.
+ */
 const ANY_NODE = undefined;
 
 /** Stores all parts of a file, or none. */
@@ -130,6 +134,8 @@ function store(context: ApplyContext, part: Upsert): void {
   else if (part.type === 'upsertSchedule') storeSchedule(context, part);
   else {
     storeQueue(context.state, part);
+    // Services and schedules record their own events. A queue relies on `endCommand` for its event,
+    // and apply.ts does not call that for the parts of a manifest.
     context.state.recorder.endCommand({ kind: 'queue', id: part.name });
   }
 }
@@ -157,6 +163,15 @@ function findTarget({ services, schedules }: ClusterState, part: ManifestPart) {
   return { kind: 'schedule', id, owner, volumes: listTaskVolumes(task) } as const;
 }
 
+/**
+ * Checks that the file may change the part's service or schedule, and mount its volumes. The owner
+ * of each of these is one of the following:
+ *
+ * - An application's name: Only that application's file may use the thing.
+ * - The empty string: The thing exists outside of any application. A file without a name may use
+ *   it, but an application must adopt it.
+ * - Undefined: The thing neither exists nor is claimed, so any file may create it.
+ */
 function checkOwners(
   state: ClusterState,
   command: Manifest,
@@ -204,9 +219,12 @@ function mayBeFromAnotherFile(
   const volumes = listServiceVolumes(current);
   if (volumes.length === 0 || existing.isRemoving) return false;
 
-  // A service from a backup of 0.3.0 has no origin until its first change.
+  // No file is recorded, as in an old record that has survived upgrades. Assume another file if the
+  // new definition keeps none of the service's volumes.
   if (existing.origin === undefined)
     return !listServiceVolumes(template).some((name) => volumes.includes(name));
   const { path } = existing.origin;
+  // If the last file had no path, as on stdin, any change of the template may come from another
+  // file. Otherwise the paths tell the files apart.
   return path === null ? !isSame(current, template) : path !== origin?.path;
 }

@@ -65,6 +65,7 @@ export function addTask(context: ApplyContext, spec: FullSpec, carried: CarriedO
 export function requeue(context: ApplyContext, task: TaskEntry): void {
   const { state } = context;
   // In an array with `maxParallel`, an element that is not due lets other elements run meanwhile.
+  // A flag in the links is either true or absent, so `undefined` is passed to remove it.
   const array = task.own.links?.isElement && state.graph.nodes.get(task.id)?.parent;
   if (array && hasMaxParallel(array) && !task.status.inProgress)
     changeLinks(context, task, { isDelayed: dueAt(task) > state.nowMs || undefined });
@@ -72,8 +73,10 @@ export function requeue(context: ApplyContext, task: TaskEntry): void {
 }
 
 /**
- * With `isClaimed`, a pending task takes its unique key, or begins to wait for the key. Without
- * `isClaimed`, the task gives up its claim.
+ * Changes whether a pending task with links *claims* its unique key, which means that it holds the
+ * key or waits for it. For example, a member of a workflow claims its key only when it becomes
+ * ready, and a workflow that is stopped while waiting for its key gives up its claim. In both
+ * cases, the task is no longer `joined` to another task whose outcome it would have shared.
  */
 export function setKeyClaim(
   context: ApplyContext,
@@ -82,7 +85,8 @@ export function setKeyClaim(
 ): void {
   const { state } = context;
   const { uniqueKeys } = state;
-  // `release` and `acquire` both go by `lacksKey`, so the flag must change between them.
+  // The same calls serve both directions, because they go by `lacksKey`: `release` unregisters the
+  // task according to the old flag, and `acquire` registers it according to the new flag.
   uniqueKeys.release(task, state.nowMs);
   changeLinks(context, task, { lacksKey: isClaimed ? undefined : true, joined: undefined });
   uniqueKeys.acquire(task);

@@ -172,11 +172,11 @@ function getState(schedule: Pausable): string | null {
 }
 
 /**
- * Whether two specs set the same options explicitly. A schedule from before cluster version 2 has
- * not recorded that `maxLostAttempts` was explicit. Programs save their schedules at each start,
- * and that alone must not end such a schedule's at-most-once behaviour, so this difference is
- * ignored. It does count if the stored value is the default, because the user may just have added
- * the option.
+ * Whether two specs set the same options explicitly. An upgraded cluster may still hold a schedule
+ * that was stored before cluster version 2, and so has not recorded that `maxLostAttempts` was
+ * explicit. Programs save their schedules at each start, and that alone must not end such a
+ * schedule's at-most-once behaviour, so this difference is ignored. It does count if the stored
+ * value is the default, because the user may just have added the option.
  */
 const sameExplicitOptions = ({ options: stored }: FullSpec, { options }: FullSpec): boolean =>
   options.explicitMask === stored.explicitMask ||

@@ -59,7 +59,10 @@ function findOrAdd(context: ApplyContext, requested: FullSpec): Outcome {
   return submitSingle(context, spec);
 }
 
-/** Adds a task that has neither dependencies nor members. */
+/**
+ * Adds a task that has neither dependencies nor members. If there are several reasons not to add
+ * it, a missed deadline is reported first, then a taken unique key, and then a lack of space.
+ */
 function submitSingle(context: ApplyContext, spec: FullSpec): Outcome {
   const { state, index } = context;
   const missed = checkDeadlines(context, spec);
@@ -77,6 +80,8 @@ function submitSingle(context: ApplyContext, spec: FullSpec): Outcome {
     rival?.state === 'pending' &&
     !rival.task?.status.inProgress &&
     spaceError?.code === 'queueFull';
+  // The rival's outcome takes precedence over a lack of space. For example, a duplicate with
+  // `onConflict: 'ignore'` adds nothing, so it succeeds with `existing` even in a full queue.
   const refusal = (rival && checkRival(spec, rival)) ?? (makesRoom ? null : spaceError);
   if (refusal !== null) return refusal;
 
@@ -84,7 +89,11 @@ function submitSingle(context: ApplyContext, spec: FullSpec): Outcome {
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
 }
 
-/** Compares a submit with the task that has its id. Of a deleted task, only a digest is left. */
+/**
+ * Answers a submit whose id is already in use: with `existing` if it repeats the original submit,
+ * and otherwise with `taskConflict`. A deleted task has only a digest left, in which a hash
+ * replaces the caller's data, so the request is then reduced to a digest too.
+ */
 function answerRepeat(
   context: ApplyContext,
   requested: FullSpec,
@@ -95,12 +104,14 @@ function answerRepeat(
   const { revision } = existing.submitted;
   // Compare with the task as it was submitted, before any `updateTask`.
   const submitted = withOptions(existing, existing.status.original ?? {});
+  // The queue's defaults may have changed, so use those that the original submit has inherited.
   const repeated = withDefaultsOf(submitted, isDeleted ? digestSpec(requested) : requested);
   const conflict = { code: 'taskConflict', taskId, ...(isDeleted && { isDeleted }) } as const;
 
   if (!sameSpec(submitted, repeated) && !sameIgnoringDates(context, submitted, repeated))
     return conflict;
-  // Other bytes may encode the same value. `otherInputAt` lets the API find that out.
+  // Inputs with different bytes may still encode the same value. `otherInputAt` tells the API that
+  // only the input differs, so that it can compare the values. A deleted task has no input left.
   if (!sameInput(context, submitted.input, repeated.input))
     return isDeleted ? conflict : { ...conflict, otherInputAt: revision };
   return { code: 'existing', taskId, state: existing.status.state, revision };

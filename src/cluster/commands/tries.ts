@@ -50,8 +50,9 @@ export function countStepTry(context: ApplyContext, task: TaskEntry, entry: Hist
 const MAX_SEARCHED_ENTRIES = 16;
 
 /**
- * Whether a backoff that is about to be appended follows a postponement. Workers of 0.6.0 do not
- * say so, but a postponed try leaves the step's number of tries as it was.
+ * Whether a backoff that is about to be appended follows a postponement. This is the fallback for a
+ * write without the flag `isPostponed`. It relies on the fact that a postponed try leaves the
+ * step's number of tries as it was.
  */
 export function isPostponement(
   context: ApplyContext,

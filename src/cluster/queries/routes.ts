@@ -65,7 +65,8 @@ const listParts = (route: ServiceRoute | null): string[] =>
 function getClaims({ routeClaims, versions, createdAt }: Service): Map<string, RouteClaim> {
   if (routeClaims !== undefined) return new Map(routeClaims.map((claim) => [claim.part, claim]));
 
-  // The service has not changed since cluster version 4, so its versions are all that is known.
+  // The service has no route, or its record was last written before the cluster was upgraded to
+  // cluster version 4. The claims are then derived from the service's versions.
   const claims = new Map<string, RouteClaim>();
   let previous = new Set<string>();
   for (const version of versions) {

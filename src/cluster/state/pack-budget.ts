@@ -1,4 +1,8 @@
 /**
+ * On disk, up to 16 consecutive unfinished tasks share one record, called a *pack*. The *texts* of
+ * a task are its input, labels and headers. A replica may drop texts from memory, and must then
+ * read them from the pack before it can rewrite that pack.
+ *
  * Suppose that every 17th task of a large backlog fails at the same moment. Each of those tasks is
  * in a different pack, which must be read from disk and written again. So they cost 16 times as
  * much as consecutive tasks do, and a limit on the number of tasks does not bound the work. A
@@ -22,10 +26,7 @@ const READ_BYTES = 4 << 10;
 const FINISHED_PER_PACK = 32;
 const FINISHED_PACK_BYTES = 16 << 10;
 
-/**
- * Bounds the disk work of one batch. A *pack* is a record with up to 16 consecutive unfinished
- * tasks, and the *texts* of a task are its input, labels and headers.
- */
+/** Bounds the disk work of one batch of commands. */
 export class PackBudget {
   readonly #tasks: TaskStore;
   readonly #packs = new Set<number>();

@@ -6,7 +6,11 @@
 import { MAX_CATCH_UP_RUNS, type Schedule, type Trigger } from '../../model/schedule.js';
 import { nextRun, TriggerError } from './next-run.js';
 
-/** Due times of a pattern are counted only up to this number, because each takes 0.1 ms. */
+/**
+ * Due times of a pattern are counted only up to this number, because each takes 0.1 ms. After a
+ * long downtime, `missedRuns` can therefore be too low. The other limit, MAX_CATCH_UP_RUNS, bounds
+ * how many runs one call returns.
+ */
 const MAX_COUNTED_RUNS = 200;
 
 /**
@@ -62,6 +66,9 @@ export function getDueOccurrences(
 
   const { oldest, latest, count, nextDueAt } = summarizeDueTimes(trigger, dueAt, at);
   const skipAllBut = (runs: number[]) => ({ runs, missedRuns: count - runs.length, nextDueAt });
+  // The due times of a pause must not stay due, or they would run after the schedule is resumed. So
+  // all are handled now: the oldest are returned for the state machine to skip one by one, and the
+  // rest are only counted.
   if (catchUp === 'all' && paused) return skipAllBut(oldest.slice(0, MAX_CATCH_UP_RUNS));
 
   const isRecent = !startWithin || at - latest <= startWithin;
@@ -81,7 +88,8 @@ function listOldest(trigger: Trigger, dueAt: number, at: number, max: number) {
 
 /** Describes the due times from `dueAt` up to `at`. However many, `nextDueAt` lies after `at`. */
 function summarizeDueTimes(trigger: Trigger, dueAt: number, at: number) {
-  // The due times of a cron pattern can be counted only by listing them.
+  // The due times of a cron pattern can be counted only by listing them. Those of an interval are
+  // counted by division, so the list needs only as many as the caller may return.
   const max = trigger.type === 'every' ? MAX_CATCH_UP_RUNS : MAX_COUNTED_RUNS;
   const { oldest, nextDueAt: firstUnlisted } = listOldest(trigger, dueAt, at, max);
 

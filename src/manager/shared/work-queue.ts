@@ -44,8 +44,9 @@ export type WorkClass = (typeof WORK_CLASSES)[number];
 export const SLICE_MS = 10;
 const MAX_JOBS_PER_SLICE = 256;
 /**
- * Reports are guaranteed turns instead of time, because nearly all of a report's cost arises after
- * its job.
+ * After this many `control` jobs, a waiting `worker` job runs before the next `control` job. The
+ * `worker` class is guaranteed turns instead of a share of the time, because nearly all of a
+ * report's cost arises after its job, where this queue cannot measure it.
  */
 const MAX_CONTROL_JOBS_IN_A_ROW = 7;
 /** If this many control jobs wait, a fleet is rejoining. */
@@ -85,7 +86,7 @@ export class WorkQueue {
   };
   /** The number of waiting jobs in all lanes. */
   #size = 0;
-  /** Null until a job has run in this iteration. */
+  /** When the current slice ends, or null between slices. */
   #sliceEndsAt: MonotonicTime | null = null;
   #isScheduled = false;
   /** Wakes the queue while only held submits are waiting. */
@@ -98,7 +99,12 @@ export class WorkQueue {
   /** Whether the latest slice was skipped because of a new connection. */
   #isSkipping = false;
   readonly #skipBudget: SkipBudget;
-  /** The number of jobs for which the scheduled slice has callbacks. */
+  /**
+   * The number of jobs for which the scheduled slice has callbacks. `#schedule` must choose it in
+   * advance, and chooses 0 if it expects another skip. Only `#beginSlice` decides on the skip, and
+   * sets `#isSkipping`. After a wrong guess, a slice is not skipped but has no turns, so its jobs
+   * wait for the next iteration.
+   */
   #turns = 0;
   #controlJobsInARow = 0;
   /** The separate queue of `yieldStream`, which is created on first use. */
@@ -116,6 +122,9 @@ export class WorkQueue {
   /**
    * Calls `run` at once if nothing is waiting, and otherwise in a later slice. `run` must not
    * throw. Under overload, `reject` is called instead. A job without `reject` is never rejected.
+   *
+   * `patience` says how long the caller is prepared to wait, and so how soon its job may be
+   * rejected (work-lane.ts).
    */
   add(
     workClass: WorkClass,
@@ -197,7 +206,11 @@ export class WorkQueue {
     this.#schedule();
   }
 
-  /** Begins a slice unless one has begun, and returns when the slice ends. */
+  /**
+   * Returns when the current slice ends, and begins a slice if there is none. That happens when
+   * `add` runs a job immediately, outside of the scheduled callbacks. Queued jobs do not share that
+   * time, because `#beginSlice` sets a new end for them.
+   */
   #ensureSlice(nowMs: MonotonicTime): MonotonicTime {
     this.#sliceEndsAt ??= nowMs + SLICE_MS;
     return this.#sliceEndsAt;
@@ -230,6 +243,7 @@ export class WorkQueue {
     return this.#lanes.control.size >= MIN_REJOIN_JOBS;
   }
 
+  /** Skipping ends sooner while a *hurried* caller waits, which is one with `short` patience. */
   #maySkipSlice(): boolean {
     const { request, submit } = this.#lanes;
     return this.#skipBudget.allowsSkip(request.hasHurriedCaller || submit.hasHurriedCaller);

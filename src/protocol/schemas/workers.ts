@@ -492,7 +492,7 @@ export interface StopRequest {
   readonly reason: Exclude<StopCause, 'preempted'> | 'superseded';
   /**
    * With the reason `drain`: the attempt is stopped to make room for more urgent work. This is a
-   * separate flag because workers of 0.4.0 do not know preemption as a reason.
+   * separate flag because released workers expect a preemption in this form.
    */
   readonly preempted?: true;
   /** With `drain`, for a prefetched attempt: stop the attempt only if it has not started yet. */

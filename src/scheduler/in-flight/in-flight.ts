@@ -6,8 +6,8 @@
  *
  * From `add` until `remove`, a batch has one of three statuses:
  *
- * - Known: The batch has only plain submits, starts and successes of jobs, assignments, ticks and
- *   purges. The room that it frees and the tasks that it adds count immediately.
+ * - Known: The batch has only plain submits, assignments, ticks, purges, and reports that tasks are
+ *   running or jobs have succeeded. The room that it frees and the tasks that it adds count now.
  * - Unknown: The batch has anything else, such as a failure, a cancel, a delayed submit or a
  *   contested unique key, or a timer is due. A success is not plain if it ends a workflow or comes
  *   from an outlier node. After such a batch, only `apply` can tell which task is next.
@@ -92,7 +92,10 @@ interface PlainBatch {
   /** The jobs whose success the batch reports. */
   readonly reported: Set<TaskEntry>;
   readonly submits: WaitingTask[];
-  /** For each of `submits`, how many of the batch's starts come before it. */
+  /**
+   * For each of `submits`, how many of the batch's starts come before it. Here and in QueueChanges,
+   * a *start* is an assignment, and not a worker's report that a task is running.
+   */
   readonly startsBeforeSubmit: number[];
   startsBeforeLastReport: number;
 }
@@ -241,7 +244,9 @@ export class InFlight {
   }
 
   /**
-   * Records what the batch frees and adds. Returns false, and records nothing, if that is unknown.
+   * Records the room that the batch frees and the tasks that it adds. If those are unknown, records
+   * neither and returns false. Even then, `#readCommands` may already have advanced `#queuedSeq`
+   * and added unique keys to `effect.keys`, which is not undone.
    */
   #foresee(state: ClusterState, effect: BatchEffect, nowMs: ClusterTime): boolean {
     const groupOpensAt = state.queues.throttledGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY;
@@ -343,14 +348,17 @@ export class InFlight {
 
   /**
    * Queues are served in rotation, and a queue's *turn* is its position in that rotation. Returns
-   * whether the turns of the arriving tasks' queues can be predicted, if this batch ends `ends`
-   * tasks. An empty queue is given its turn when a task arrives, so that turn depends on which
-   * tasks have started and ended before. The result is false if such a turn could matter, and some
-   * of those starts or ends are still in flight.
+   * whether the turns of the arriving tasks' queues can be predicted. `ends` is the number of tasks
+   * that this batch ends, in any queue.
+   *
+   * A queue keeps its turn while it has unfinished tasks. An empty queue gets a new turn when a
+   * task arrives, and that turn depends on how many tasks have been assigned before. So a turn is
+   * known if the queue cannot become empty, or if it is empty and no assignment is in flight.
    */
   #knowsTurns(state: ClusterState, arrivals: readonly WaitingTask[], ends: number): boolean {
     if (arrivals.length === 0) return true;
     const names = new Set(arrivals.map(schedulingQueueOf));
+    // Turns do not matter if no other queue competes.
     if (names.size === 1 && !this.#hasWaiting(state)) return true;
 
     const changes = this.queueChanges();
@@ -359,6 +367,7 @@ export class InFlight {
       const { active = 0, counts } = findQueue(state.queues, name) ?? {};
       const change = sumChanges(changes, name, null);
       const keepsTasks = Math.max(counts?.pending ?? 0, change.starts.length) > 0;
+      // Assume the worst case, in which all of `ends` belong to this queue.
       const staysActive = active > change.ends + ends;
       const isEmptyWithKnownTurn = active === 0 && !hasStarts;
       return keepsTasks || staysActive || isEmptyWithKnownTurn;

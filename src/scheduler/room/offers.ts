@@ -2,6 +2,9 @@
  * Lets a replica that is waiting for room on one node take the room that becomes free on another
  * node first. The room that a node reserves for a replica is the replica's *place*, and the part of
  * it that other tasks still occupy is *awaited* (docs/decisions/services.md#places).
+ *
+ * This file only keeps other tasks out of the free room, with a *firm* reservation, which no task
+ * may use whatever its priority. The planner of services then moves the place (`moveWaitingPlace`).
  */
 
 import { findMissingFlag, isLeaving } from '../../cluster/queries/services.js';
@@ -32,6 +35,7 @@ export function findUnboundReplica(state: ClusterState, service: Service): TaskS
 
   const version = getVersion(service);
   const volumes = volumesOf(version.template.task);
+  // A volume that already exists ties the replica to that volume's node.
   if (volumes.some(({ name }) => state.volumes.byName.has(name))) return null;
   const waitsOnOneNode =
     volumes.length > 0 || isSingleWriter(version) || version.template.task.exclusive;
@@ -42,6 +46,7 @@ export function findUnboundReplica(state: ClusterState, service: Service): TaskS
   );
   // A place does not move away from a node on which the service already has an instance.
   if (waiting.every(({ nodeId }) => nodeIdsInUse.includes(nodeId))) return null;
+  // The volumes do not exist yet, so `canPlace` would reject every node if the spec named them.
   return withOptions(toInstanceSpec(service, version), { volumes: NO_VOLUMES });
 }
 
@@ -115,6 +120,7 @@ export class Offers {
       return;
     }
 
+    // `to` identifies the set of services. Only a different set begins a new offer.
     const to = fitting.map(({ options }) => options.serviceId).join();
     if (this.#offers.get(node)?.to !== to) this.#offers.set(node, { to, until: nowMs + OFFER_MS });
     if (!this.#hasOpenOffer(node, nowMs)) return;

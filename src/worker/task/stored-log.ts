@@ -25,8 +25,8 @@ const dataPath = (path: string): string => `${path}.log`;
 /** The offsets (8 bytes, big-endian) at which the output switches streams, starting from stdout. */
 const switchesPath = (path: string): string => `${path}.segments`;
 /**
- * When its lines arrived: an offset and a time for each mark, as big-endian doubles. A log that a
- * worker of 0.6.0 has written lacks this file.
+ * When its lines arrived: an offset and a time for each mark, as big-endian doubles. An upgraded
+ * worker may still have logs from before 0.7.0, which lack this file.
  */
 const marksPath = (path: string): string => `${path}.times`;
 

@@ -97,7 +97,10 @@ export function takeGroupTurn(round: QueueEntry['round'], group: GroupTurn): voi
   if (group.due > 0 && !group.isBusy) round.busyGroups++;
   group.isBusy = group.due > 0;
 
-  // A round has one start for each busy group. A new group is put nearly LEAD_ROUNDS rounds ahead.
+  // A round has one start for each busy group. A new group is put LEAD_ROUNDS rounds ahead, less
+  // two starts. The 2 is a tuning for a single busy group: it halves the lead from four starts to
+  // two, so that a stream of new groups leaves that group its share. With many busy groups, it
+  // hardly matters.
   const leadStarts = Math.max(0, LEAD_ROUNDS * round.busyGroups - 2);
   // The extra 1 puts the new group just before the group that has that turn, instead of tying.
   const leadTurns = TURN_INCREMENT * leadStarts + 1;

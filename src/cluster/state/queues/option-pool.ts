@@ -21,7 +21,10 @@ interface PoolEntry {
 export class OptionPool {
   /** The size of all entries (sizes.ts). */
   bytes = 0;
-  /** How many characters the options add to the records of all tasks, if each has its own line. */
+  /**
+   * The length of the options' JSON, summed over all tasks as if none shared its options on disk.
+   * `backlogBytes` (usage.ts) uses it to estimate how much is written when these tasks finish.
+   */
   recordChars = 0;
   readonly #byKey = new StickyMap<string, PoolEntry>();
   readonly #byOptions = new Map<SharedOptions, PoolEntry>();
@@ -45,7 +48,8 @@ export class OptionPool {
 
     let entry = this.#byKey.get(key);
     if (entry === undefined) {
-      // Defaults stay the objects of the table, which some readers compare by identity.
+      // An option with its default value must be the very object in SHARED_OPTIONS, and not an
+      // equal copy, because some code recognizes a default with `===`.
       entry = {
         key,
         options: {

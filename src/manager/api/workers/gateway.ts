@@ -150,6 +150,14 @@ export interface AcceptedConnection {
  * - registering: the worker's `registerNode` call is in progress.
  *
  * No further worker is invited while MAX_INVITED connections are in the last two stages.
+ *
+ * An *invitation* is simply the message `{ leader }` with `ready: true`. A connection begins to
+ * wait when the leader changes (`#refreshLeader`), or when an unregistered worker says hello
+ * (`#onHello`), and `#notifyBatch` invites it. The invitation ends when the worker calls
+ * `registerNode`, when it expires, when the connection closes, or when the leader changes again.
+ *
+ * Invitations only set the pace. A worker may register without one, so an expired invitation makes
+ * room for the next worker, and need not be repeated.
  */
 export class WorkerGateway {
   readonly #options: GatewayOptions;

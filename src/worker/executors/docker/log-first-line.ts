@@ -12,6 +12,10 @@
  * A long line is the exception, because the engine logs it in parts of LINE_PART_BYTES. Some of
  * those parts may have been copied already, and the line can often be joined before it has ended.
  *
+ * The *attachment* is the connection that delivers the container's live output, in chunks called
+ * *frames*. The *engine's log* is what Docker has recorded. To *copy* text is to append it to the
+ * attempt's output, and to *join* a line is to put its logged beginning before the attached rest.
+ *
  * All texts here are decoded as latin1, so that one character stands for one byte.
  */
 import type { WallTime } from '../../../model/time.js';
@@ -25,7 +29,10 @@ const LOOKUP_TRIES = 10;
 const LOOKUP_PAUSE_MS = 200;
 /** A line is searched for in the engine's log from this long before it reached the worker. */
 const LOOKUP_WINDOW_MS = 10_000;
-/** When the attachment has this much of an unfinished line, the engine has logged half of it. */
+/**
+ * When the attachment has this much of an unfinished line, the engine has logged at least the first
+ * half of that text, because it holds back less than one part. That half can be searched for.
+ */
 const LONG_LINE_BYTES = 2 * LINE_PART_BYTES;
 
 interface FirstLineOptions {
@@ -63,7 +70,11 @@ export class FirstLine {
     this.#copiedParts = endsWithLineFeed(bytes) ? null : { length, loggedAt };
   }
 
-  /** Takes the attachment's next frame. After `copied`, later frames can be copied directly. */
+  /**
+   * Takes the attachment's next frame. Frames are held back until the line ends, can be joined
+   * early, or reaches MAX_COMPARED_BYTES. The result is then `copied`, and the caller must copy all
+   * later frames itself.
+   */
   async add(frame: LogLine): Promise<'copied' | 'heldBack'> {
     const { bytes, loggedAt } = frame;
     this.#firstFrameAt ??= loggedAt;
@@ -94,6 +105,7 @@ export class FirstLine {
     // LogReader ends every long line with a line feed. Only the attachment shows if there was one.
     const isLong = text.length > LINE_PART_BYTES;
     if (isLong && !this.#attachedText.endsWith('\n')) text = text.replace(/\n$/, '');
+    // The logged line is the right one only if it ends with what the attachment has delivered.
     if (text.endsWith(this.#attachedText)) return this.#copyRemainder(text, nowMs);
 
     markGap("the worker restarted, and the engine's log lacks the beginning of the next line");

@@ -84,6 +84,7 @@ function createWorkerLink({ replica, workerRequests, call, clock }: HandlersOpti
     const hasLease = (): boolean => clock.nowMs() - (lastCallAt.get(id) as number) < EXEC_LEASE_MS;
     while (!replica.isStopping && hasLease()) {
       await sleep(clock, TOKEN_CHECK_MS);
+      // While a snapshot is replacing the state, its tokens are unreliable, so check again later.
       if (replica.isReplacing || isTokenValid(tokenId)) continue;
       await sendStep(nodeId, { id, tokenId, step: { close: true } });
       break;
@@ -101,7 +102,9 @@ export function execHandlers(options: HandlersOptions) {
 
   return implement({
     relayExec: async ({ params, body }, { caller }) => {
-      // The sender has checked the user's rights and written the audit record.
+      // Only a manager may relay, because the sender is trusted to have checked the user's rights
+      // and written the audit record. `boundTo` is the id in the caller's certificate, and is null
+      // for a caller with a token. Without authentication, there is no caller.
       const lacksCertificate = caller != null && caller.boundTo === null;
       if (lacksCertificate)
         throw new QuorateError(
@@ -171,11 +174,15 @@ export function execHandlers(options: HandlersOptions) {
         const task = findTask(replica.state, taskId(instanceId), replica.finished);
         return task !== null && canSee(context.caller?.queues, task) ? task.status.nodeId : null;
       };
+      // This manager may be installing a snapshot, or may not know the instance yet. `read` waits
+      // until its state is up to date.
       if (replica.isReplacing || findNode() === null) await replica.read();
       const nodeId = findNode();
       if (nodeId === null) throw interrupted(`instance ${instanceId} has ended`);
 
       // The token may be revoked while the worker holds the call, so check it before and after.
+      // The caller is already authorized, so a false `hasToken` is no error. It means that there is
+      // no stored token to watch, as in a cluster without authentication.
       const hasToken = isTokenValid(tokenId);
       const response = await sendStep(nodeId, { id, tokenId, step });
       const hasLostToken = hasToken && !replica.isReplacing && !isTokenValid(tokenId);

@@ -3,6 +3,13 @@
  * Empty volumes get the image's files (fill.ts), and the image's VOLUME lines are kept from hiding
  * data.
  *
+ * Three things are called a volume here:
+ *
+ * - A task's *volume* (`volumes`) is a directory that Quorate manages. In contrast, the task's
+ *   `mounts` name paths on the worker's machine. Both have the type `Mount`.
+ * - A *VOLUME* (`imageVolumes`, `NestedVolume`) is a path that the image's Dockerfile declares.
+ * - An *anonymous volume* is the storage that the engine creates for a VOLUME without a mount.
+ *
  * Suppose that a task mounts /data, and its image declares VOLUME /data/db. The engine would hide
  * the `db` directory behind an anonymous volume, which is deleted with the container. There are two
  * remedies:
@@ -135,6 +142,8 @@ async function chooseRemedy(
   // no other task must be able to replace this directory with a link. Only volumes are guarded: by
   // allowing a mount, the worker's operator has accepted that risk.
   const isGuarded = policy.mounts !== null && isVolume;
+  // A task keeps other writers out only if it writes to the volume itself, without `shared`. While
+  // this task merely reads, another task may be the volume's writer.
   const mayHaveOtherWriters = outer.readOnly || outer.shared;
   if (isGuarded && mayHaveOtherWriters) return 'lateMount';
 

@@ -87,7 +87,14 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   #resolveLeftover: (() => void) | null = null;
   /** When the stop timeout ends, on the monotonic clock. Infinite until a stop is requested. */
   #graceEndsAt = Number.POSITIVE_INFINITY;
-  /** Waits for the next step of a stop. */
+  /**
+   * The timer for the current step of a stop. It is cancelled when the call ends, and waits for one
+   * of these:
+   *
+   * - The stop timeout, to interrupt the handler or retire the process (`#stopProcess`).
+   * - INTERRUPT_GRACE_MS, to retire the process after an interrupt (`#interrupt`).
+   * - KILL_WAIT_MS, to finish the attempt even if the process is still there (`#finishLater`).
+   */
   #stopTimer: Timer | null = null;
 
   constructor(

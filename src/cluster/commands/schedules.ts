@@ -116,9 +116,9 @@ function convertLastDueAt(
   const wasInterval = trigger.type === 'every';
   const isInterval = next.trigger.type === 'every';
   if (lastDueAt === null || isInterval === wasInterval) return lastDueAt;
-  return isInterval
-    ? toClusterTime(clockSegments, lastDueAt)
-    : toWallTime(clockSegments, lastDueAt);
+
+  if (isInterval) return toClusterTime(clockSegments, lastDueAt);
+  return toWallTime(clockSegments, lastDueAt);
 }
 
 export function removeSchedule(

@@ -200,7 +200,6 @@ export class Liveness {
    */
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
     const leaseTime = this.#toLeaseTime(nowMs);
-    this.#trackOutage(leaseTime);
     const lost = this.#checkLeases(leaseTime);
     for (const [nodeId, declaration] of this.#declared) {
       if (declaration.retryAt <= leaseTime && lost.length < MAX_LOSSES_AT_ONCE)
@@ -222,10 +221,8 @@ export class Liveness {
    * An outage must be noticed before the first lease expires. By that time most nodes may be back,
    * while the others are still reconnecting.
    */
-  #trackOutage(leaseTime: number): void {
-    const silentCount = this.#countSilent(leaseTime - this.#options.leaseMs * OUTAGE_SILENCE);
-    if (silentCount === 0) this.#outage = null;
-    else if (this.#isMassOutage(silentCount))
+  #trackOutage(leaseTime: number, silentCount: number): void {
+    if (this.#isMassOutage(silentCount))
       this.#outage = {
         lastedUntil: leaseTime,
         silentCount: Math.max(silentCount, this.#outage?.silentCount ?? 0),
@@ -237,6 +234,15 @@ export class Liveness {
   #checkLeases(leaseTime: number): { nodeId: NodeId; session: Session }[] {
     const { leaseMs, outageGraceMs } = this.#options;
     this.#inOutageGrace = false;
+
+    const cutoff = leaseTime - leaseMs * OUTAGE_SILENCE;
+    const oldest = oldestLease(this.#leases);
+    const isAnySilent = oldest !== null && oldest.lastSeenAt <= cutoff;
+    if (!isAnySilent) {
+      this.#outage = null;
+      return [];
+    }
+    this.#trackOutage(leaseTime, this.#countSilent(cutoff));
 
     const lost: { nodeId: NodeId; session: Session }[] = [];
     for (const [nodeId, lease] of this.#leases) {

@@ -151,12 +151,13 @@ async function open(
       return cluster.closing(createHttpTransport({ trust: () => claimed.then(() => tls) }));
     },
     async createToken(role, name = `a-${role}`) {
-      const created = await asAdmin.call(
-        manager.apiAddress,
-        'createToken',
-        { params: {}, query: {}, body: { name, role } },
-        { timeoutMs: 20_000 },
-      );
+      const input = { params: {}, query: {}, body: { name, role } };
+      const call = () =>
+        asAdmin.call(manager.apiAddress, 'createToken', input, { timeoutMs: 20_000 });
+      let created = await call();
+      // A busy machine can also miss the limit of 5 s for a handshake. A client would retry.
+      if (created.kind === 'unreachable' && !created.sent) created = await call();
+
       if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
       return created.response;
     },

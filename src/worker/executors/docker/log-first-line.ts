@@ -100,7 +100,8 @@ export class FirstLine {
   /** Copies the line from the engine's log. If it is not there, copies the attachment's part. */
   async finish(nowMs: WallTime): Promise<void> {
     const { stream, markGap, copyFromAttachment } = this.#options;
-    let text = await this.#waitUntilLogged(nowMs);
+    const isLongEnough = (logged: string): boolean => logged.length >= this.#attachedText.length;
+    let text = await this.#waitUntilLogged(nowMs, isLongEnough);
 
     // LogReader ends every long line with a line feed. Only the attachment shows if there was one.
     const isLong = text.length > LINE_PART_BYTES;
@@ -118,21 +119,25 @@ export class FirstLine {
    * false if the attachment fits several places in the line, as it does in a row of dots.
    */
   async #tryJoinUnfinished(nowMs: WallTime): Promise<boolean> {
-    const logged = await this.#readFromLog(nowMs);
     const sample = this.#attachedText.slice(0, LINE_PART_BYTES);
+    const hasSample = (text: string): boolean =>
+      text.length > LINE_PART_BYTES && text.includes(sample);
+    const logged = await this.#waitUntilLogged(nowMs, hasSample);
+    if (!hasSample(logged)) return false;
+
     const offset = logged.indexOf(sample);
-    const occursOnce = offset >= 0 && offset === logged.lastIndexOf(sample);
-    if (!occursOnce || logged.length <= LINE_PART_BYTES) return false;
+    const occursOnce = offset === logged.lastIndexOf(sample);
+    if (!occursOnce) return false;
 
     this.#copyRemainder(logged.slice(0, offset) + this.#attachedText, nowMs);
     return true;
   }
 
-  /** Returns the logged line. Tries a few times while the log has less than the attachment. */
-  async #waitUntilLogged(nowMs: WallTime): Promise<string> {
+  /** Returns the logged line. Tries a few times while the log does not have enough of it. */
+  async #waitUntilLogged(nowMs: WallTime, isEnough: (text: string) => boolean): Promise<string> {
     const { loggedText, clock, signal } = this.#options;
     let text = loggedText ?? (await this.#readFromLog(nowMs));
-    for (let tries = 1; text.length < this.#attachedText.length && tries < LOOKUP_TRIES; tries++) {
+    for (let tries = 1; !isEnough(text) && tries < LOOKUP_TRIES; tries++) {
       await pause(clock, LOOKUP_PAUSE_MS, signal);
       text = await this.#readFromLog(nowMs);
     }

@@ -78,7 +78,10 @@ t.test('logs of tasks', async (t) => {
     );
 
     openGate('three');
-    t.match(await following.done, { code: 0, stdout: 'one\ntwo\n', stderr: 'three\n' });
+    // A command checks once, soon after its start, whether there is a leader. If that moment falls
+    // into the election, the command prints a notice.
+    const stderr = /^(no manager leads yet .*\n)?three\n$/;
+    t.match(await following.done, { code: 0, stdout: 'one\ntwo\n', stderr });
     t.match(
       await tail.done,
       { code: 0, stdout: 'two\n', stderr: 'three\n' },

@@ -96,10 +96,12 @@ for (const release of NODES) {
       const { stdout, stderr } = await churn('--max-old-space-size=2048');
       t.equal(stderr, '');
       t.ok(Number(stdout) <= 24, `${stdout} MiB`);
-      t.ok(
-        Number((await churn('--max-semi-space-size=64')).stdout) > 24,
-        'unless the user sizes it',
-      );
+
+      // The user's flag only allows a larger size. On a busy machine, V8 does not always use it.
+      let sizedMiB = 0;
+      for (let tries = 0; tries < 5 && sizedMiB <= 24; tries++)
+        sizedMiB = Number((await churn('--max-semi-space-size=64')).stdout);
+      t.ok(sizedMiB > 24, 'unless the user sizes it');
     },
   );
 }

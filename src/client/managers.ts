@@ -200,6 +200,17 @@ export class Managers {
     return this.#clock.nowMs() < this.#busyUntil;
   }
 
+  /**
+   * Whether the client is probing several managers, and none of them has ever answered. That
+   * happens when a crowd of clients connects at once.
+   */
+  get awaitsFirstAnswer(): boolean {
+    const usable = this.#listUsable();
+    return (
+      usable.length > 1 && usable.every((manager) => manager.isProbing && !manager.hasAnswered)
+    );
+  }
+
   /** Reports that an overloaded manager has delayed or rejected a call. */
   markBusy(): void {
     this.#busyUntil = this.#clock.nowMs() + BUSY_MS;

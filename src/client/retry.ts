@@ -123,10 +123,9 @@ export async function execute<Name extends RouteName>(
     if (operation.mayHaveSubmittedAt !== undefined && managers.cluster === null)
       await managers.check();
 
-    const findMs = managers.isBusy ? BUSY_FIND_MS : FIND_MS;
     let address = managers.target ?? managers.soleAddress;
     if (address === null && operation.needsLeader)
-      address = await managers.find(Math.min(findMs, operation.getLeftMs()));
+      address = await findLeader(managers, operation.getLeftMs());
     address ??= managers.next();
 
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
@@ -148,6 +147,18 @@ export async function execute<Name extends RouteName>(
 
   signal?.throwIfAborted();
   throw operation.toTimeoutError();
+}
+
+/**
+ * Returns null if no leader is found in time. The search takes longer if the managers are crowded,
+ * because a call to any manager would need a second connection, which would wait behind the probe.
+ */
+async function findLeader(managers: Managers, leftMs: number): Promise<string | null> {
+  const address = await managers.find(Math.min(FIND_MS, leftMs));
+  if (address !== null || leftMs <= FIND_MS) return address;
+
+  const mayBeCrowded = managers.isBusy || managers.awaitsFirstAnswer;
+  return mayBeCrowded ? managers.find(Math.min(BUSY_FIND_MS, leftMs) - FIND_MS) : null;
 }
 
 /** One request to one manager. */
@@ -333,7 +344,8 @@ class Operation<Name extends RouteName> {
     const wasCutShort = isLastMomentRetry && this.getLeftMs() <= 0;
     if (!wasCutShort) {
       this.#lastFailure = `${attempt.address}: ${result.reason}`;
-      managers.markUnreachable(attempt.address, result);
+      if (this.#hasExpiredInQueue(attempt, result)) void managers.check(attempt.address);
+      else managers.markUnreachable(attempt.address, result);
     }
     this.#timeoutCode = 'noLeader';
     if (result.sent) this.#markAmbiguous(attempt);
@@ -343,6 +355,17 @@ class Operation<Name extends RouteName> {
     const wasPollCut = clock.nowMs() - attempt.sentAt > MIN_CUT_POLL_MS;
     if (wasPollCut) this.#backoffs = 0;
     return this.#retryAfter(result.retryAfterMs + overloadBackoffMs(random, this.#backoffs++, 0));
+  }
+
+  /**
+   * Whether the operation's time has probably run out in the queue of an overloaded leader. The
+   * client then keeps that leader, unless the other managers name a new leader. If a crowd of such
+   * clients searched again, their probes and connections would take all of the leader's time.
+   */
+  #hasExpiredInQueue({ address }: Attempt<Name>, { sent }: Unreachable): boolean {
+    const { managers } = this.#context;
+    const isBusyLeader = managers.isBusy && managers.target === address && !managers.mayBeBalanced;
+    return isBusyLeader && sent && this.getLeftMs() < MIN_WAIT_MS;
   }
 
   #markAmbiguous({ sentAt }: Attempt<Name>): void {

@@ -17,7 +17,8 @@
  *   never rejected.
  * - While the host's `holdsSubmits` is true, submits get only their minimum share of the time, even
  *   if nothing else is waiting.
- * - While a fleet is rejoining, slices take 40 ms, and the shares of the time shrink to a third.
+ * - While a fleet is rejoining, the shares of the time shrink to a third.
+ * - Slices are longer while a crowd of workers or callers is waiting (`#chooseSliceMs`).
  * - No rejection starts in the last 5 ms of a slice. A busy leader spends most of its time
  *   outside of slices, so even a small share of the time could otherwise fill every slice.
  * - A running job is never interrupted, so long work must `yield`.
@@ -34,7 +35,14 @@ import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import { SkipBudget } from './skip-budget.js';
-import { type Job, Lane, MAX_DELAY_MS, type Patience, type TimeShare } from './work-lane.js';
+import {
+  type Job,
+  Lane,
+  MAX_DELAY_MS,
+  MAX_LONG_DELAY_MS,
+  type Patience,
+  type TimeShare,
+} from './work-lane.js';
 
 /** The most important class comes first. */
 export const WORK_CLASSES = ['control', 'worker', 'request', 'submit'] as const;
@@ -52,10 +60,16 @@ const MAX_CONTROL_JOBS_IN_A_ROW = 7;
 /** If this many control jobs wait, a fleet is rejoining. */
 const MIN_REJOIN_JOBS = 32;
 /**
- * The length of a slice while a fleet is rejoining. With normal slices, the work between the slices
- * would take most of the time.
+ * The length of a slice while a large fleet is waiting to rejoin or to report. With normal slices,
+ * the work between the slices, such as reading heartbeats, would take most of the time.
  */
-export const REJOIN_SLICE_MS = 40;
+export const FLEET_SLICE_MS = 40;
+/**
+ * The length of a slice if submits have become late while a crowd was connecting. With normal
+ * slices, a slow leader would accept callers faster than it served them, and those callers would
+ * time out and connect again without end. This must be well below an election timeout.
+ */
+export const CATCH_UP_SLICE_MS = 120;
 /** While a fleet is rejoining, the minimum shares of the time are divided by this number. */
 const REJOIN_SHARE_DIVISOR = 3;
 /** The share of the time that a class gets even while more important work waits. */
@@ -98,7 +112,7 @@ export class WorkQueue {
   #hasNewConnection = false;
   /** Whether the latest slice was skipped because of a new connection. */
   #isSkipping = false;
-  readonly #skipBudget: SkipBudget;
+  readonly #skipBudget = new SkipBudget();
   /**
    * The number of jobs for which the scheduled slice has callbacks. `#schedule` must choose it in
    * advance, and chooses 0 if it expects another skip. Only `#beginSlice` decides on the skip, and
@@ -116,7 +130,6 @@ export class WorkQueue {
   ) {
     this.#clock = clock;
     this.#host = host;
-    this.#skipBudget = new SkipBudget(clock);
   }
 
   /**
@@ -249,16 +262,25 @@ export class WorkQueue {
     return this.#skipBudget.allowsSkip(request.hasHurriedCaller || submit.hasHurriedCaller);
   }
 
+  #chooseSliceMs(nowMs: MonotonicTime): number {
+    const { worker, submit } = this.#lanes;
+    const areSubmitsLate = submit.delayMs(nowMs) > MAX_LONG_DELAY_MS;
+    if (areSubmitsLate && this.#skipBudget.hasAcceptedCrowd) return CATCH_UP_SLICE_MS;
+
+    const hasManyReports = worker.size >= MAX_JOBS_PER_SLICE;
+    return hasManyReports || this.#isFleetRejoining() ? FLEET_SLICE_MS : SLICE_MS;
+  }
+
   readonly #beginSlice = (): void => {
     const nowMs = this.#clock.nowMs();
     this.#isSkipping = this.#hasNewConnection && this.#maySkipSlice();
     if (this.#isSkipping) {
       this.#sliceEndsAt = nowMs;
-      this.#skipBudget.onSliceSkipped(nowMs);
+      this.#skipBudget.onSliceSkipped();
       return;
     }
 
-    this.#sliceEndsAt = nowMs + (this.#isFleetRejoining() ? REJOIN_SLICE_MS : SLICE_MS);
+    this.#sliceEndsAt = nowMs + this.#chooseSliceMs(nowMs);
     if (this.#turns > 0) this.#skipBudget.onSliceRun();
   };
 

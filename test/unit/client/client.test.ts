@@ -528,6 +528,42 @@ t.test('a silent manager gets no new connection for each probe', async (t) => {
   t.match(read.error?.message, /not reached \(no response within 1000 ms\)/);
 });
 
+t.test('a new client waits 3 s for its first probes before it calls any manager', async (t) => {
+  const { clock, cluster, client } = setUp({ requestTimeout: 4000 });
+  for (const address of cluster.addresses) cluster.frozen.add(address);
+
+  const read = track(client.getTask('a'));
+  await clock.advance(2900);
+  t.equal(cluster.count('getTask'), 0);
+
+  await clock.until(() => read.done, 'the call gives up', 2000);
+  t.equal(cluster.count('getTask'), 1);
+});
+
+t.test('after a timeout, the client keeps a busy leader until another is elected', async (t) => {
+  const { clock, cluster, client } = setUp({ requestTimeout: 500 });
+  const response = { id: 'a' } as never;
+  cluster.intercept = ({ name }) =>
+    name === 'getTask' ? { kind: 'ok', response, isBusy: true } : null;
+  await client.getTask('a');
+  await clock.advance(100);
+
+  const read = async (): Promise<string[]> => {
+    cluster.calls.length = 0;
+    track(client.getTask('a'));
+    await clock.advance(600);
+    return cluster.calls.map(({ name, address }) => `${name} ${address}`);
+  };
+  const timedOut = ['getTask http://m1:1', 'getLeader http://m2:1', 'getLeader http://m3:1'];
+
+  cluster.frozen.add('http://m1:1');
+  t.same(await read(), timedOut);
+
+  cluster.elect('http://m2:1');
+  t.same(await read(), timedOut);
+  t.same(await read(), ['getTask http://m2:1']);
+});
+
 t.test('no sign of overload: a read that is refused at once', async (t) => {
   const { clock, cluster, client } = setUp();
   await client.submit({ id: 'a', run });

@@ -18,7 +18,7 @@ import { Client } from 'undici';
 import { createHttpTransport } from '../../../../src/client/http-call.js';
 import { PART_BYTES } from '../../../../src/manager/api/http/bodies.js';
 import { parseInTurn } from '../../../../src/manager/api/http/queueing.js';
-import { MAX_ACCEPTING_MS } from '../../../../src/manager/shared/skip-budget.js';
+import { MAX_HURRIED_ACCEPTS_IN_A_ROW } from '../../../../src/manager/shared/skip-budget.js';
 import {
   BURST_MS,
   MAX_DELAY_MS,
@@ -28,7 +28,8 @@ import {
   type Patience,
 } from '../../../../src/manager/shared/work-lane.js';
 import {
-  REJOIN_SLICE_MS,
+  CATCH_UP_SLICE_MS,
+  FLEET_SLICE_MS,
   SLICE_MS,
   type WorkClass,
   WorkQueue,
@@ -151,7 +152,48 @@ t.test('workers that rejoin go first, but reports keep their share', async (t) =
 
   const before = ran.length;
   await nextIteration();
-  t.equal(ran.length - before, REJOIN_SLICE_MS, 'slices are longer meanwhile');
+  t.equal(ran.length - before, FLEET_SLICE_MS, 'slices are longer meanwhile');
+});
+
+t.test('slices are longer while hundreds of reports are waiting', async (t) => {
+  const measureSlice = async (reports: number): Promise<number> => {
+    const { ran, add } = setUp();
+    add('worker', reports);
+    await nextIteration();
+
+    const before = ran.length;
+    await nextIteration();
+    return ran.length - before;
+  };
+
+  t.equal(await measureSlice(200), SLICE_MS);
+  t.equal(await measureSlice(400), FLEET_SLICE_MS);
+});
+
+t.test('submits that have become late while a crowd was connecting get a long slice', async (t) => {
+  const measureSlice = async (connections: number, waitedMs: number): Promise<number> => {
+    const { work, spend, until } = setUp();
+    let served = 0;
+    const submit = (): void => {
+      served += 1;
+      spend(1);
+    };
+    for (let index = 0; index < 200; index += 1) work.add('submit', submit, null, 'veryLong');
+    await nextIteration();
+
+    for (let connection = 0; connection < connections; connection += 1) {
+      work.onConnection();
+      await nextIteration();
+    }
+    spend(waitedMs);
+    served = 0;
+    await until(() => served > 0);
+    return served;
+  };
+
+  t.equal(await measureSlice(50, MAX_LONG_DELAY_MS + 1), CATCH_UP_SLICE_MS);
+  t.equal(await measureSlice(50, 1000), SLICE_MS, 'the submits are not late');
+  t.equal(await measureSlice(2, MAX_LONG_DELAY_MS + 1), SLICE_MS, 'there is no crowd');
 });
 
 t.test('rejections leave most of the time to reports, however many are overdue', async (t) => {
@@ -335,9 +377,9 @@ t.test(
       work.add('submit', respond, respond, patience);
       const ranBefore = ran.length;
 
-      // Accepting this crowd takes one and a half times the limit.
-      for (let connection = 0; connection < 15; connection += 1) {
-        spend(MAX_ACCEPTING_MS / 10);
+      // Each iteration is slow, which must not reduce the number of accepted connections.
+      for (let connection = 0; connection < 1.5 * MAX_HURRIED_ACCEPTS_IN_A_ROW; connection += 1) {
+        spend(10);
         work.onConnection();
         await nextIteration();
       }

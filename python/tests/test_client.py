@@ -88,6 +88,25 @@ class ClientTests(unittest.TestCase):
         self.assertTrue(QuorateClient(self.serve(LOST, finished)[0], "").submit("a").existing)
         self.assertEqual(self.refusal(self.serve(problem(503, "noLeader"), finished)[0]).code, "taskFinished")
 
+    def test_a_refusal_does_not_hide_a_lost_response(self):
+        for response, code in [
+            (problem(401, "tokenInvalid"), "tokenInvalid"),
+            (problem(507, "storageNearlyFull"), "storageNearlyFull"),
+            ((403, "the page of a proxy"), "internal"),
+        ]:
+            address, bodies = self.serve(LOST, response)
+            error = self.refusal(address)
+            self.assertEqual([error.code, error.task_id], ["outcomeUnknown", bodies[0]["id"]])
+            self.assertEqual(self.refusal(self.serve(problem(503, "noLeader"), response)[0]).code, code)
+
+    def test_a_wrong_address_does_not_hide_a_lost_response(self):
+        web_site, manager = self.serve((404, ""))[0], self.serve(LOST)[0]
+        self.assertEqual(self.refusal([web_site, manager]).code, "outcomeUnknown")
+
+    def test_a_conclusive_refusal_keeps_its_code_after_a_lost_response(self):
+        for code in "invalidRequest", "taskConflict", "queueFull":
+            self.assertEqual(self.refusal(self.serve(LOST, problem(400, code))[0]).code, code)
+
     def test_no_submit_is_repeated_after_the_retry_window(self):
         address, bodies = self.serve(LOST, ACCEPTED, window_ms=0)
         error = self.refusal(address)

@@ -57,6 +57,7 @@ class OpenApiTests(unittest.TestCase):
     def test_error_codes(self):
         source = "".join(each.read_text() for each in ROOT.glob("python/quorate/[cd]*/*.py"))
         used = {*_managers.RETRYABLE_CODES, *_managers.DONE_BY_EARLIER_TRY.values()}
+        used |= _managers.CONCLUSIVE_CODES
         used.update(re.findall(r'(?:code|refusal)"?]? ?[=!]?= ?"(\w+)"', source))
         for names in re.findall(r"QuorateError: ((?:\w+, )*\w+)\.", source):
             used.update(names.split(", "))

@@ -17,6 +17,7 @@ import type { SubmitRequest, SubmitResult } from '../protocol/schemas/tasks.js';
 import { type Clock, pause } from '../shared/clock.js';
 import { toRejectedResult } from './errors.js';
 import { isCallerIdUnknown, withoutCallerId } from './join.js';
+import { isConclusive, mayHaveBeenSubmitted } from './refused-repeat.js';
 import {
   execute,
   type OperationResult,
@@ -161,6 +162,12 @@ export class BatchSender {
       ];
     }
 
+    if (ambiguous && !isConclusive(problem.code)) {
+      // `asAmbiguous` turns this error into `outcomeUnknown`.
+      for (const submission of batch) submission.fail(fromProblem(problem));
+      return [];
+    }
+
     const mayBeOneTask = problem.code === 'invalidRequest' || problem.code === 'bodyTooLarge';
     if (!mayBeOneTask) throw fromProblem(problem);
     if (batch.length === 1) {
@@ -240,28 +247,22 @@ const asAmbiguous = (submission: Submission): Submission => ({
   ...submission,
   settle: (result) => submission.settle(resolveAmbiguity(result)),
   fail: (error) =>
-    submission.fail(
-      new QuorateError(
-        'outcomeUnknown',
-        `task ${submission.task.id} may have been submitted, and sending it again failed: ${(error as Error).message}`,
-      ),
-    ),
+    submission.fail(mayHaveBeenSubmitted(`task ${submission.task.id}`, (error as Error).message)),
 });
 
 /**
  * Corrects the result of a task that an earlier attempt may have submitted without a response.
  * `taskFinished` is then a success, because the task has finished since that attempt. An error such
- * as `overloaded` would promise that nothing has happened, so it becomes `outcomeUnknown`.
+ * as `overloaded` or `permissionDenied` would suggest that nothing has happened, so it becomes
+ * `outcomeUnknown`.
  */
 function resolveAmbiguity(result: SubmitResult): SubmitResult {
   if (result.error === null || isOutcomeUnknown(result)) return result;
 
   const { code, detail } = result.error;
   if (code === 'taskFinished') return { ...result, existing: true, error: null };
-  if (!isTransient(result)) return result;
+  if (isConclusive(code)) return result;
 
-  return toRejectedResult(result.id, {
-    code: 'outcomeUnknown',
-    detail: `task ${result.id} may have been submitted, and sending it again failed: ${detail}`,
-  });
+  const { message } = mayHaveBeenSubmitted(`task ${result.id}`, detail);
+  return toRejectedResult(result.id, { code: 'outcomeUnknown', detail: message });
 }

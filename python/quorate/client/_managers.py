@@ -65,6 +65,23 @@ DONE_BY_EARLIER_TRY = {
     "removeSchedule": "scheduleNotFound",
 }
 """If a try got no response and a later try gets this error, the earlier try was carried out."""
+CONCLUSIVE_CODES = frozenset(
+    [
+        # The request itself is at fault, so the first try was refused too.
+        "invalidRequest",
+        "bodyTooLarge",
+        "upgradeUnfinished",
+        # The cluster gives these errors only after it has looked for a task with the same id.
+        "taskConflict",
+        "uniqueConflict",
+        "dependencyNotFound",
+        "deadlineExceeded",
+        "queueFull",
+        "tooManyQueues",
+        "stateFull",
+    ]
+)
+"""If a repeated submit gets one of these errors, no earlier try has created the task."""
 
 _FIRST_TRY_SECONDS = 2.0
 _BUSY_TRY_SECONDS = 5.0
@@ -177,12 +194,17 @@ class Managers:
             if time.monotonic() < self._busy_until:
                 call.try_seconds = max(call.try_seconds, _BUSY_TRY_SECONDS)
 
+            unanswered_before = call.unanswered_since
             try:
                 return self._try(url, call)
             except QuorateError as error:
                 if call.unanswered_since is not None and error.code == DONE_BY_EARLIER_TRY.get(call.route):
                     return None
-                if error.code not in RETRYABLE_CODES or isinstance(error, _WindowPassedError):
+                if isinstance(error, _WindowPassedError):
+                    raise
+                if error.code not in RETRYABLE_CODES:
+                    if unanswered_before is not None:
+                        _check_refused_repeat(call, error)
                     raise
                 failures[url] = error
                 if error.code == "overloaded":
@@ -192,6 +214,9 @@ class Managers:
                 failures[url] = error
                 if error.was_slow:
                     slow_tries += 1
+                # With a wrong setup, such as the address of a web site, the try has reached no manager.
+                if error.refusal is not None and not self.has_had_contact:
+                    call.unanswered_since = unanswered_before
 
             # In an overload, another manager would only forward the call to the same leader.
             if not is_overloaded:
@@ -200,7 +225,7 @@ class Managers:
             tries += 1
             has_completed_round = tries % len(self._urls) == 0
             if is_overloaded or has_completed_round:
-                self._check_setup(failures)
+                self._check_setup(call, failures)
                 time.sleep(call.limit(retry_after + _draw_backoff(rounds=tries // len(self._urls))))
 
             slow_rounds = slow_tries // len(self._urls)
@@ -215,7 +240,7 @@ class Managers:
             self._current = following
         return following
 
-    def _check_setup(self, failures: dict[str, Exception]) -> None:
+    def _check_setup(self, call: _Call, failures: dict[str, Exception]) -> None:
         """Ends a call early if no address has responded, and a failure suggests a wrong setup."""
         # Once a manager has responded, such a failure more likely comes from a restarting proxy.
         if self.has_had_contact:
@@ -225,7 +250,10 @@ class Managers:
 
         for url, error in failures.items():
             if isinstance(error, _TryFailed) and error.refusal is not None:
-                raise QuorateError(f"{url}: {error}", code=error.refusal)
+                refusal = QuorateError(f"{url}: {error}", code=error.refusal)
+                if call.unanswered_since is not None:
+                    _check_refused_repeat(call, refusal)
+                raise refusal
 
     def _give_up(self, call: _Call, code: str, failures: dict[str, Exception]) -> QuorateError:
         method, _ = ROUTES[call.route]
@@ -349,6 +377,18 @@ class Managers:
             raise
         finally:
             self.connections.release(url, connection)
+
+
+def _check_refused_repeat(call: _Call, refusal: QuorateError) -> None:
+    """Raises outcomeUnknown if a refusal would hide that a try without a response has created a task.
+
+    For example, the token may have expired between the two tries.
+    """
+    if call.route.startswith("submit") and refusal.code not in CONCLUSIVE_CODES:
+        raise QuorateError(
+            f"the submit may have been carried out, and sending it again failed: {refusal}",
+            code="outcomeUnknown",
+        ) from refusal
 
 
 def _draw_backoff(rounds: int) -> float:

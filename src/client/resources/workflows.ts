@@ -11,6 +11,7 @@ import type { Caller } from '../caller.js';
 import type { AnyRun, WorkflowOf } from '../handler-types.js';
 import { isCallerIdUnknown, withoutCallerId } from '../join.js';
 import type { List } from '../list.js';
+import { isConclusive, mayHaveBeenSubmitted } from '../refused-repeat.js';
 import type { GetTaskOptions } from '../wait.js';
 
 export type AnyWorkflow = WorkflowOf<AnyRun> & { readonly id?: string };
@@ -42,13 +43,20 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
     );
   }
 
-  async #send(body: WorkflowRequest): Promise<SubmittedWorkflow> {
+  /** `wasAmbiguous` says that an earlier request may have committed the workflow. */
+  async #send(body: WorkflowRequest, wasAmbiguous = false): Promise<SubmittedWorkflow> {
     const result = await this.#caller.execute('submitWorkflow', { body });
     if (result.kind === 'ok') return result.response;
-    if (!isCallerIdUnknown(result.problem)) throw fromProblem(result.problem);
 
+    const { problem } = result;
+    const isAmbiguous = wasAmbiguous || result.ambiguous;
     // An older manager has rejected the optional field `callerId`, so try again without it.
-    return this.#caller.request('submitWorkflow', { body: withoutCallerId(body) });
+    if (isCallerIdUnknown(problem) && body.callerId !== undefined)
+      return this.#send(withoutCallerId(body), isAmbiguous);
+
+    if (isAmbiguous && !isConclusive(problem.code))
+      throw mayHaveBeenSubmitted(`workflow ${body.id}`, problem.detail);
+    throw fromProblem(problem);
   }
 
   /** The state and counts of a workflow or array. Rejects with `workflowNotFound`. */

@@ -1,7 +1,11 @@
-/** What an operator must check about the tasks of a restored cluster, however it was restored. */
+/** What an operator must check in a restored cluster, however it was restored. */
 
 import { type AtMostOnceCounts, RESTORE_REASON } from '../model/attempts.js';
 import { pluralize } from '../model/counts.js';
+
+/** This does not apply to an independent copy, which gets new tokens and a new recovery key. */
+export const LOST_CHANGES_CHECK =
+  'Repeat the changes that you made after the backup. If you revoked a token in that time, the token is valid again. If you replaced the recovery key, new backups use the old key until you run quorate backup key again.';
 
 /**
  * Returns one paragraph for each check. `counts` is absent if an older release made the restore.

@@ -3,7 +3,7 @@
 import { pluralize } from '../../model/counts.js';
 import type { ResponseOf } from '../../protocol/http.js';
 import { formatTime } from '../../terminal/output.js';
-import { listTaskChecks } from '../../terminal/restore-checks.js';
+import { LOST_CHANGES_CHECK, listTaskChecks } from '../../terminal/restore-checks.js';
 import type { ClusterApi } from '../api.js';
 import type { LedCluster, RestoreRecord } from '../facts.js';
 import { API_PORT } from '../layout.js';
@@ -86,7 +86,7 @@ function listChecks({ isDrill, atMostOnce }: RestoreRecord, outcome: Outcome): s
   return [
     `Check the ${pendingTasks} with quorate tasks --state pending.`,
     ...listTaskChecks(atMostOnce),
-    'Repeat the changes that you made after the backup. If you revoked a token in that time, the token is valid again. If you replaced the recovery key, new backups use the old key until you run quorate backup key again.',
+    LOST_CHANGES_CHECK,
     ...listProblems(outcome),
     "If the machines have new addresses, change your DNS records before you resume. If Traefik fails to get a site's certificate, it does not try again until it is restarted.",
     allowVolumes,

@@ -95,11 +95,11 @@ export interface RestorePart {
   /** Null for a volume with `backup: false`, which is created empty. */
   readonly source: RestoreSource | null;
   /**
-   * With `skip`, the restored dump is not checked. With `warn`, the dump command has changed since
-   * the backup, so a small result is accepted. `apply` only copies this field, as a manager of
-   * 0.8.0 does.
+   * With `skip`, the restored dump is not checked. With `dumpChanged`, the error for a small
+   * result says that the dump command has changed since the backup. `apply` only copies this
+   * field, as a manager of 0.8.0 does.
    */
-  readonly check?: 'skip' | 'warn';
+  readonly check?: 'skip' | 'dumpChanged';
 }
 
 export type RestorePhase = 'checking' | 'loading' | 'done';

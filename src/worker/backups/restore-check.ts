@@ -61,12 +61,10 @@ export async function checkRestored(
     }
 
     const sizesDiffer = `a new dump has only ${bytes} bytes, but the backup has ${dump.bytes} bytes`;
-    if (!dump.hasDumpChanged) throw refuse([dump], sizesDiffer);
-
-    const doubt = `${sizesDiffer}. The reason may be that the dump command has changed since the backup`;
-    // A test leaves no data that the user could look at, and a cron job reads only its exit code.
-    if (context.isTest) throw refuse([dump], doubt);
-    announce(context, `warning: look at the data of ${dump.name}: ${doubt}`);
+    const hint = dump.hasDumpChanged
+      ? '. The reason may be that the dump command has changed since the backup'
+      : '';
+    throw refuse([dump], `${sizesDiffer}${hint}`);
   }
 }
 

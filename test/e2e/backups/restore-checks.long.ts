@@ -210,7 +210,8 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
     ['5000', ''],
   );
 
-  // After a change of the dump command, a smaller dump fails a test, but only warns in a restore.
+  // After a change of the dump command, a smaller dump is still refused, and the error says why.
+  valkey('set', 'newest', 'row');
   const smaller = { dump: sh('echo another format') };
   await declare({ cache: smaller });
   t.match(await restore('shop.cache', id, '--test'), {
@@ -218,9 +219,10 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
     stderr: /has not passed its check: .*dump command has changed/,
   });
   t.match(await restore('shop.cache', id), {
-    code: 0,
-    stderr: /Warning: .*dump command has changed/,
+    code: 1,
+    stderr: /dump command has changed.* --skip-check shop\.cache\n$/s,
   });
+  t.equal(valkey('get', 'newest'), 'row', 'the volume was not replaced');
 
   // Valkey never reads this file, so the restore passes only without its check.
   await declare({ cache: { restore: { file: 'ignored.rdb' } } });

@@ -49,6 +49,7 @@ t.test('a second restore gives higher epochs, and each command says what it did'
 
   const checklist = await restore();
   t.match(checklist, /cancel --force.*1 pending task.*1 running task.*quorate signal/s);
+  t.match(checklist, /token is valid again.*use the old key until you run quorate backup key/);
   const listed = [];
   for (const [, command = ''] of checklist.matchAll(/List them with: quorate (.*)/g)) {
     // Split the command into words as a shell would, with its single quotes.

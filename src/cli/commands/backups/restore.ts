@@ -31,7 +31,7 @@ import { systemClock } from '../../../shared/clock.js';
 import { systemRandom } from '../../../shared/random.js';
 import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
 import { print, printStderr } from '../../../terminal/output.js';
-import { listTaskChecks } from '../../../terminal/restore-checks.js';
+import { LOST_CHANGES_CHECK, listTaskChecks } from '../../../terminal/restore-checks.js';
 import { jsonOption } from '../../lib/command.js';
 import { confirm } from '../../lib/confirm.js';
 import { rethrowReadError } from '../../lib/file-error.js';
@@ -192,6 +192,7 @@ async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise
   const lines = [
     `Timeline ${timeline} begins when its manager starts: quorate ${getStartCommand(directory)} --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
     ...formatChecklist(backup.header, restored),
+    LOST_CHANGES_CHECK,
     'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
   ];
   announce(flags.json === true, toJson(prepared, flags, restored), lines.join('\n'));

@@ -404,9 +404,8 @@ class RestoreSteps {
       this.#requireLoadFeatures(commands);
 
       const { idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy || {};
-      // The worker checks the loaded data by dumping it again, unless the user has said `skip`. The
-      // mode is `warn` if the dump command has changed since the backup.
-      const check = { dump, idleTimeoutMs, hasDumpChanged: mode === 'warn' };
+      // The worker checks the loaded data by dumping it again, unless the user has said `skip`.
+      const check = { dump, idleTimeoutMs, hasDumpChanged: mode === 'dumpChanged' };
       const loadedDump = { name, command: restore, ...(mode !== 'skip' && { check }) };
 
       const existing = loaders.get(service.id);

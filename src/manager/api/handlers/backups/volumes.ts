@@ -202,9 +202,9 @@ function toRestorePart(
   const sealedKey = toggleSeal(state, backup.id, fileKey);
   const part = { name, replacedId, source: { backup, content, sealedKey } };
   // The worker checks a loaded dump by dumping it again. If the dump command has changed, the
-  // result may rightly be smaller, so it causes only a warning.
+  // result may rightly be smaller, and the worker's error will say so.
   if (skipCheck) return { ...part, check: 'skip' };
-  if (hasDumpChanged) return { ...part, check: 'warn' };
+  if (hasDumpChanged) return { ...part, check: 'dumpChanged' };
   return part;
 }
 

@@ -17,7 +17,7 @@ import { Job } from './job.js';
 t.setTimeout(600_000);
 
 const README = BLOCKS.filter(({ page }) => page === 'README.md');
-const EXAMPLES = ['A job', 'More examples', 'A workflow', 'A service'];
+const EXAMPLES = ['A job', 'More examples', 'A workflow', 'A service', 'A stream'];
 
 const toCommands = (text: string): string[] =>
   text
@@ -84,9 +84,10 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
       for (const command of toCommands(text)) output = await run(command);
     else writeFileSync(join(project, /^(?:#|\/\/) (\S+)\n/.exec(text)?.[1] as string), text);
   }
-  t.same(compared, EXAMPLES);
+  t.same(compared, ['A job', 'A workflow', 'A service']);
+  t.equal(await run('npx tsx answer.mts'), 'Hello\nAda\n', 'A stream');
 
-  // The last example has printed the addresses of its service's two instances.
+  // The last shell block has printed the addresses of its service's two instances.
   const instances = output.match(/127\.0\.0\.1:\d+/g) ?? [];
   const responses = instances.map(async (address) => (await fetch(`http://${address}`)).text());
   t.same(await Promise.all(responses), ['hello', 'hello']);

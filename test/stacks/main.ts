@@ -207,9 +207,9 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   async yarn() {
     for (const name of ['agent.mjs', 'quorate.tgz'])
       cpSync(join(PROJECT, name), join(OUTSIDE, 'yarn', name));
-    const readme = readFileSync(join(ROOT, 'README.md'), 'utf8');
+    const guide = readFileSync(join(ROOT, 'docs/guides/sdk.md'), 'utf8');
     const [forNode20] =
-      /npm pkg set resolutions[^`]+/.exec(readme) ?? assert.fail('not in README.md');
+      /npm pkg set resolutions[^`]+/.exec(guide) ?? assert.fail('not in docs/guides/sdk.md');
     const commands = [
       'npm init --yes',
       forNode20,

@@ -1,6 +1,6 @@
 /**
  * Each `ts` block of README.md and docs/ compiles. Those of docs/guides/handlers.md that name their
- * files are programs, which run. test/install/readme.long.ts runs the one of README.md.
+ * files are programs, which run. test/install/readme.long.ts runs those of README.md.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -99,7 +99,13 @@ t.test(
     const sources: string[] = [];
     mkdirSync(join(folder, 'programs'), { recursive: true });
     const examples = [...getExamples('docs/guides/handlers.md'), ...getExamples('README.md')];
-    t.same(examples.map(([name]) => name).sort(), ['app.ts', 'jobs.ts', 'resize.mts', 'worker.ts']);
+    t.same(examples.map(([name]) => name).sort(), [
+      'answer.mts',
+      'app.ts',
+      'jobs.ts',
+      'resize.mts',
+      'worker.ts',
+    ]);
     for (const [name, text] of examples) {
       const source = join(folder, 'programs', name);
       writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));

@@ -117,6 +117,8 @@ export const RULES = {
   rejoinAfterRestore: { since: 3 },
   /** A service records its last migration, and a restart can run the migration again. */
   repeatedMigrations: { since: 6 },
+  /** Only the volumes that a restore adds need room below the limit of volumes. */
+  restoreCountsNewVolumes: { since: 6 },
   /** No wait of a handler times out while a restored cluster is paused (queries/due-waits.ts). */
   restoreHoldsWaits: { since: 6 },
   /**

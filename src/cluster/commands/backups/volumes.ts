@@ -218,6 +218,11 @@ export function restoreVolume(context: ApplyContext, command: CommandOf<'restore
   const { state, index } = context;
   const { volumes } = state;
   if (!state.nodes.has(nodeId)) return { code: 'nodeNotFound', nodeId };
+
+  // A part that replaces a volume does not add to the number of volumes.
+  const newParts = parts.filter(({ replacedId }) => replacedId === null);
+  const addedCount = hasRule(state, 'restoreCountsNewVolumes') ? newParts.length : parts.length;
+
   for (const { name, replacedId } of parts) {
     const restoring = checkNoRestore(state, name);
     if (restoring !== null) return restoring;
@@ -226,7 +231,7 @@ export function restoreVolume(context: ApplyContext, command: CommandOf<'restore
         name,
         'it was replaced after this restore was planned: look at the volume, and begin again if you need to',
       );
-    if (replacedId === null && volumes.byName.size + parts.length > MAX_VOLUMES)
+    if (replacedId === null && volumes.byName.size + addedCount > MAX_VOLUMES)
       return conflict(
         name,
         `the cluster has ${MAX_VOLUMES} volumes, which is the limit: delete one`,

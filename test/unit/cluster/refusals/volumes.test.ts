@@ -12,7 +12,7 @@ import { epoch, nodeId } from '../../../../src/model/ids.js';
 import { FOREIGN_ID, MAX_VOLUMES } from '../../../../src/model/volume.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
-import { register, submit } from '../helpers.js';
+import { NEWEST_VERSION, register, submit } from '../helpers.js';
 import {
   A,
   add,
@@ -114,6 +114,30 @@ slow.test('the number of volumes is limited', async () => {
   cluster.accepts({ ...DELETE, id: 'v0' }, create('n'), withoutCopy('m')).accepts(create('m'));
   // A restore that replaces a volume needs no room for another volume.
   cluster.accepts(restore('m', cluster.state.volumes.byName.get('v')?.id ?? null));
+});
+
+slow.test('a restore needs room only for the volumes that it adds', async () => {
+  const cluster = new Story();
+  cluster.register('n', { volumes: times(MAX_VOLUMES - 1, (i) => ({ name: `v${i}`, id: '1' })) });
+  const replaceOneAndAdd = (...names: string[]): Command => ({
+    type: 'restoreVolume',
+    id: 'v0',
+    nodeId: N,
+    parts: [
+      { name: 'v0', replacedId: '1', source: null },
+      ...names.map((name) => ({ name, replacedId: null, source: null })),
+    ],
+  });
+
+  // Release 0.8.0 counts the replaced volume too, and may apply the same log.
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    state.version = { number: 5, release: '0.8.0', next: null };
+  cluster.refuses(replaceOneAndAdd('v'), conflict(/which is the limit/));
+
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    state.version = NEWEST_VERSION;
+  cluster.refuses(replaceOneAndAdd('v', 'w'), conflict(/which is the limit/));
+  cluster.accepts(replaceOneAndAdd('v'));
 });
 
 t.test('a volume moves only to a node of its team that has a copy', async () => {

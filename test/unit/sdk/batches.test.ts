@@ -237,6 +237,64 @@ t.test('a stopped item is stuck only if the whole call ignores its signal', asyn
   t.same(await getOutcomes('abcd'), { 'cancelled 1': 'abc', 'failed 1': 'd' });
 });
 
+/** Fills a worker with the items `victim` and `other`, and preempts `victim` in a call of 15 s. */
+async function preemptItem(t: Test, { noticesStop = false } = {}) {
+  const cluster = await createTestCluster({ handlerWait: '20ms' });
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+
+  const insert = batched({
+    size: 2,
+    wait: '10s',
+    async run(_: null[], { items }): Promise<undefined> {
+      if (noticesStop) await Promise.race(items.map(({ signal }) => once(signal, 'abort')));
+      await cluster.sleep('15s');
+    },
+  });
+  await cluster.startWorker({ capacity: { slots: 2 }, handlers: { insert, urgent: () => 1 } });
+
+  await client.submit('insert', null, { id: 'victim', stopTimeout: '2s', preemptible: true });
+  await client.submit('insert', null, { id: 'other', stopTimeout: '2s' });
+  await cluster.advance(0);
+  await client.submit('urgent', null, { id: 'urgent', priority: 1 });
+  await cluster.advance('10s');
+
+  t.match(
+    await client.getTask('victim'),
+    { stuckAt: 0, progress: { message: /^stopped while its batch/ } },
+    'neither the worker nor the leader blames the preempted item',
+  );
+  return { cluster, client };
+}
+
+t.test('a preempted item is not stuck, and succeeds with its call', async (t) => {
+  const { cluster, client } = await preemptItem(t);
+  await cluster.advance('7s');
+
+  t.match(await client.getTask('victim'), {
+    attempts: [{ outcome: 'succeeded' }],
+    progress: { message: null },
+  });
+  t.match(await client.getTask('urgent'), { state: 'succeeded' });
+});
+
+t.test('a preempted item runs again if the call has noticed the stop', async (t) => {
+  const { cluster, client } = await preemptItem(t, { noticesStop: true });
+  await cluster.advance('9s');
+
+  const { state, attempt, attempts } = await client.getTask('victim');
+  t.same([state, attempt], ['running', 1]);
+  t.match(attempts[0], { outcome: 'released', reason: /^preempted/ });
+});
+
+t.test('a preempted item is stuck if the whole call ignores its signal', async (t) => {
+  const { cluster, client } = await preemptItem(t);
+  await client.cancel('other');
+  await cluster.advance('3s');
+
+  t.ok((await client.getTask('victim')).stuckAt > 0);
+});
+
 t.test("the call's signal aborts when all items have stopped", async (t) => {
   let hasAborted = false;
   const { cluster, client, submit } = await start(t, async (_, { signal }) => {

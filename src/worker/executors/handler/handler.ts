@@ -725,6 +725,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #end(outcome: ExecutionOutcome): void {
+    // A preempted item succeeds or runs again, so its progress must no longer say that it stopped.
+    if (this.#isOnlyPreempted && this.#deferredGraceMs !== null) this.#hooks.progress(null, null);
+
     this.#hasOutcome = true;
     this.#grace?.cancel();
     this.#resolve(withOutput(outcome, this.#hooks.output));
@@ -745,7 +748,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
  * other kind of stop, the worker or the cluster cannot wait for that call.
  */
 const canWaitForBatch = (reason: StopReason): boolean =>
-  reason === 'cancelled' || reason === 'timeout' || reason === 'deadline';
+  reason === 'cancelled' || reason === 'timeout' || reason === 'deadline' || reason === 'preempted';
 
 const isThenable = (value: unknown): value is PromiseLike<unknown> =>
   value !== null &&

@@ -135,8 +135,7 @@ async function enterWithBlankDisk(
   disk: BlankDisk,
   options: EnterOptions,
 ): Promise<EnterResult | null> {
-  const { token } = disk;
-  let { intent } = disk;
+  const { token, intent } = disk;
   await createDirectory(settings.directory).catch((error: unknown) => {
     throw openFailed(settings.directory, error);
   });
@@ -150,6 +149,21 @@ async function enterWithBlankDisk(
     clock: systemClock,
     ...(token === undefined ? {} : { token }),
   });
+  try {
+    return await waitForIdentity(transport, settings, disk, options);
+  } finally {
+    await transport.close();
+  }
+}
+
+/** Creates or joins a cluster. Resolves with null if stopped. */
+async function waitForIdentity(
+  transport: Transport,
+  settings: ManagerSettings,
+  disk: BlankDisk,
+  options: EnterOptions,
+): Promise<EnterResult | null> {
+  let { intent } = disk;
   // With TLS, blank managers cannot authenticate each other, so they can only join a cluster.
   if (namesNoCluster(intent) && settings.tls === true) {
     intent = await acquireJoinIntent(transport, settings, options);
@@ -178,7 +192,6 @@ async function enterWithBlankDisk(
       : { config: toCheckedConfig(settings, identity), newIdentity: identity };
   } finally {
     await closeServer();
-    await transport.close();
   }
 }
 

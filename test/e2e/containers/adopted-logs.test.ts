@@ -46,6 +46,7 @@ class ScriptedContainer {
   id = '';
   #worker!: { logs: TaskLogs; output: AttemptOutput; copier: ContainerOutput };
   #copied: Promise<void> = Promise.resolve();
+  #phase: 'noWorker' | 'workerRuns' | 'closed' = 'noWorker';
 
   constructor(engine: PrivateEngine, folder: string) {
     this.docker = new WatchedClient(engine.socket);
@@ -65,15 +66,29 @@ class ScriptedContainer {
   }
 
   #startWorker(): ContainerOutput {
+    // If one of several parallel stories fails, the other stories go on after the teardown.
+    if (this.#phase === 'closed') throw new Error('the test has ended');
+
     const logs = new TaskLogs(systemClock, silentLogger);
     logs.storeIn(join(this.#folder, 'logs'));
     const output = logs.begin(ASSIGNMENT);
     output.mask(new SecretMask({ PASSWORD: 'swordfish' }));
     this.#worker = { logs, output, copier: new ContainerOutput(this.docker, output, systemClock) };
+    this.#phase = 'workerRuns';
     return this.#worker.copier;
   }
 
+  /** A worker that was left running would keep the process alive with the timer of its logs. */
+  close(): void {
+    this.stopWorker();
+    this.#phase = 'closed';
+    this.docker.close();
+  }
+
   stopWorker(): void {
+    if (this.#phase !== 'workerRuns') return;
+
+    this.#phase = 'noWorker';
     this.#worker.copier.close();
     this.#worker.logs.end(ASSIGNMENT, /* succeeded */ false);
     this.#worker.logs.close();
@@ -124,8 +139,7 @@ class ScriptedContainer {
     await this.exit(script);
     await this.#waitForEngine('the end of the output', this.#copied);
     const all = { ...(await this.#read()), result: this.#worker.output.result().output };
-    this.stopWorker();
-    this.docker.close();
+    this.close();
     return all;
   }
 
@@ -156,7 +170,11 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start({ kind: 'docker' });
   t.teardown(() => engine.close());
   const folder = temporary(t);
-  const start = (logConfig?: object) => new ScriptedContainer(engine, folder).start(logConfig);
+  const start = (logConfig?: object) => {
+    const container = new ScriptedContainer(engine, folder);
+    t.teardown(() => container.close());
+    return container.start(logConfig);
+  };
 
   await t.test('no line is lost or repeated while a program keeps writing', async (t) => {
     /**

@@ -163,8 +163,8 @@ export class Nemesis {
       }
       case 'stallDisk': {
         const ms = random.pick([50, 300, 1500, 6000]);
-        world.note(`the disk of ${leader.endpoint} stalls for ${ms} ms`);
         const stalled = random.chance(0.5) ? leader : manager;
+        world.note(`the disk of ${stalled.endpoint} stalls for ${ms} ms`);
         stalled.stalledUntilMs = world.scheduler.nowMs + ms / world.plan.haste;
         return;
       }

@@ -65,6 +65,14 @@ overlay() {
     mount -n -t overlay -o nodev,lowerdir=$layers/lower,upperdir=$layers/upper,workdir=$layers/work overlay "$root$1"
 }
 
+# Shows the device $1 in the new root. The root of an unprivileged system container may not create
+# devices, but may mount an existing device on a file.
+add_device() {
+  if cp -a "$1" "$root$1" 2> /dev/null; then return; fi
+  touch "$root$1"
+  mount -n --bind "$1" "$root$1"
+}
+
 # Builds the new root in the empty directory $1: an overlay of /, the real /proc and /sys, and a
 # /dev with only harmless devices.
 create_root() {
@@ -77,7 +85,8 @@ create_root() {
   mount -n --rbind /sys "$root/sys"
   mount -n -t tmpfs -o mode=755 tmpfs "$root/dev"
   mkdir -m 1777 "$root/dev/shm"
-  cp -a /dev/null /dev/zero /dev/random /dev/urandom /dev/fd /dev/std* "$root/dev"
+  for device in null zero random urandom; do add_device /dev/$device; done
+  cp -a /dev/fd /dev/std* "$root/dev"
 }
 
 # A file system that cannot be part of an overlay is missing in the sandbox, which is safe.

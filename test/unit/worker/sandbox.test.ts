@@ -76,6 +76,38 @@ t.test(
   },
 );
 
+t.test(
+  'a sealed sandbox has devices even if its worker may not create any',
+  { skip },
+  async (t) => {
+    const module = new URL('../../../src/worker/backups/sandbox.js', import.meta.url);
+    const worker = `
+    import { execFileSync } from 'node:child_process';
+    import { openSandbox } from '${module}';
+    const [, mountPoint, scratch] = process.argv;
+    const seal = { mountPoint, writablePaths: [] };
+    const sandbox = await openSandbox({ hiddenPaths: [], isOffline: true, seal });
+    const [program, ...args] = sandbox.enter(scratch);
+    console.log(execFileSync(program, [...args, 'head', '-c', '5', '/dev/urandom']).length);
+    sandbox.close();`;
+    const node = [
+      process.execPath,
+      '--input-type=module',
+      '-e',
+      worker,
+      temporary(t),
+      temporary(t),
+    ];
+
+    const result = spawnSync('setpriv', ['--bounding-set=-mknod', '--inh-caps=-mknod', ...node], {
+      encoding: 'utf8',
+      env: { PATH: process.env['PATH'] },
+    });
+
+    t.match(result, { stdout: '5\n', stderr: '' });
+  },
+);
+
 t.test('a load fails if it has created the directory of a lost volume again', async (t) => {
   const folder = temporary(t);
   const create = async (name: string): Promise<void> => {

@@ -11,7 +11,8 @@ import { findObstacle, runInBed } from '../machines/bed.js';
 import { packBuild } from '../machines/package.js';
 import { needsPackages } from '../support/python.js';
 import { install } from '../week/install.js';
-import { log, Shop } from './shop.js';
+import { printDiagnosis, printNotifications } from './diagnosis.js';
+import { log, logError, Shop } from './shop.js';
 import { collectSoftware, NEXT_PACKAGE } from './software.js';
 import { type Figures, STEPS } from './steps.js';
 
@@ -32,29 +33,35 @@ function printFigures(steps: ReadonlyMap<number, Figures>): void {
     );
 }
 
-/** Prints what helps to understand a step that could not be completed. */
-async function printState(shop: Shop): Promise<void> {
-  log(await shop.run('quorate status; quorate services; quorate volumes').catch(String));
-  for (const machine of Object.values(shop.machines ?? {}).filter(({ isRunning }) => isRunning))
-    log(await machine.run("journalctl -u 'quorate-*' -u docker -n 40"));
+/** The numbers of the steps to play. Step 4 repeats the restore of step 3, so it needs that step. */
+function chooseSteps(): number[] {
+  const chosen = (process.env['STEPS'] || '1,2,3,4').split(',').map(Number);
+  return chosen.includes(4) ? [...chosen, 3] : chosen;
 }
 
-async function playNight(shop: Shop): Promise<void> {
+/** The night continues after a step with faults, so that one run shows as much as possible. */
+async function playNight(shop: Shop, figuresByStep: Map<number, Figures>): Promise<void> {
   await shop.start();
 
-  const chosen = (process.env['STEPS'] || '1,2,3').split(',').map(Number);
-  const figures = new Map<number, Figures>();
   for (const [index, { name, play }] of STEPS.entries()) {
     const number = index + 1;
-    if (!chosen.includes(number)) continue;
+    if (!chooseSteps().includes(number)) continue;
+
+    log(`step ${number} begins`);
     await t.test(`${number}. ${name}`, { timeout: 0 }, async (t) => {
-      figures.set(number, await play(t, shop));
+      const { faults, figures } = await play(shop).catch((error) => {
+        // tap would squeeze the output of a failed command into the title of an assertion.
+        logError(error);
+        throw error;
+      });
+      figuresByStep.set(number, figures);
+      t.same(faults, [], 'the verdict finds no fault');
+      if (faults.length > 0) await printDiagnosis(shop);
     });
-    if (!figures.has(number)) throw new Error(`step ${number} was not completed`);
+    if (!figuresByStep.has(number)) throw new Error(`step ${number} was not completed`);
   }
 
-  for (const { text } of shop.messages) log(text);
-  printFigures(figures);
+  printNotifications(shop);
 }
 
 t.setTimeout(0);
@@ -81,12 +88,15 @@ if (!existsSync(software)) {
 
 await runInBed(async (bed) => {
   const shop = new Shop(bed, software);
+  const figuresByStep = new Map<number, Figures>();
   try {
-    await playNight(shop);
+    await playNight(shop, figuresByStep);
   } catch (error) {
-    await printState(shop);
+    logError(error);
+    await printDiagnosis(shop);
     throw error;
   } finally {
+    if (figuresByStep.size > 0) printFigures(figuresByStep);
     await shop.stop();
   }
 });

@@ -12,6 +12,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
+import { inspect } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { packageVersion } from '../../src/shared/package.js';
@@ -32,8 +33,9 @@ import { MailServer, PaymentApi } from '../week/providers.js';
 import { getScript, getScripts, runScript } from '../week/readme.js';
 import type { Mails, Orders } from '../week/verdict.js';
 import { type Visit, Visitors } from '../week/visitors.js';
-import { countLosses, type Losses } from './losses.js';
+import type { Ledgers } from './losses.js';
 import { BUILT_RELEASE } from './software.js';
+import type { Message } from './verdict.js';
 
 /** The public address of this process, which plays the store, the receiver and the providers. */
 const OUTSIDE = '192.0.2.254';
@@ -43,6 +45,12 @@ const HANG_MS = 10 * 60_000;
 
 export const log = (text: string): void =>
   console.log(text.trimEnd().replace(/^/gm, `# ${process.uptime().toFixed().padStart(4)} s  `));
+
+/** Prints an error with its cause. As the handler of a rejection, it lets the night continue. */
+export function logError(error: unknown): null {
+  log(inspect(error));
+  return null;
+}
 
 /** Waits until `look` finds something. An error counts as "not yet". */
 export async function until<T>(
@@ -70,6 +78,12 @@ export class Shop {
   readonly mailServer = new MailServer(OUTSIDE);
   /** Every command that the operator has typed through `type`. */
   readonly typed: string[] = [];
+  /** The orders of the earlier steps that the database lacked at the end of their step. */
+  readonly lostIds = new Set<string>();
+  /** The backup of the cluster that step 3 has made, and that step 4 restores again. */
+  clusterBackupId: string | undefined;
+  /** When the current machines were rented, on the wall clock. */
+  rentedAt = 0;
   /** The release in /srv/bookshop that should serve. */
   release = '1';
   /** The home folder on the operator's computer. */
@@ -158,6 +172,7 @@ export class Shop {
     const add = (host: string) => this.#bed.add(host, this.#software);
     const [m1, n2, n3] = await Promise.all([add(hosts[0]), add(hosts[1]), add(hosts[2])]);
     this.machines = { m1, n2, n3 };
+    this.rentedAt = Date.now();
 
     const [destinations, addresses] = [
       [m1.ssh, n2.ssh, n3.ssh],
@@ -221,21 +236,30 @@ export class Shop {
     await Promise.all(nodes.map((node) => node.run(script)));
   }
 
-  /** Runs a script on the operator's computer. Rejects with the output if a command fails. */
+  /** Runs a script on the operator's computer. Rejects with the output if it fails or hangs. */
   run(script: string, folder = 'bookshop'): Promise<string> {
     const env = { ...this.#bed.env, ...INSTALLED, ...this.#store.env, HOME: this.home };
-    return runScript(script, join(this.home, folder), env);
+    const quoted = `'${script.replaceAll("'", `'\\''`)}'`;
+    const limited = `timeout --verbose -k 10 ${HANG_MS / 1000} bash -eo pipefail -c ${quoted}`;
+    return runScript(limited, join(this.home, folder), env);
   }
 
   /** Like `run`, but the command is counted, and shown with its output. */
-  async type(command: string): Promise<void> {
+  async type(command: string): Promise<string> {
     this.typed.push(command);
     log(`$ ${command}`);
-    log(await this.run(command));
+    const output = await this.run(command);
+    log(output);
+    return output;
+  }
+
+  /** The visits whose orders the site has acknowledged, in the order of their ends. */
+  get acknowledged(): Visit[] {
+    return this.visitors.ended.filter(({ failure }) => failure === null);
   }
 
   /** The messages that the operator has received, with their times on the wall clock. */
-  get messages(): { readonly text: string; readonly at: number }[] {
+  get messages(): Message[] {
     return this.receiver.to('/ops').map(({ body, at }) => ({ text: JSON.parse(body).text, at }));
   }
 
@@ -244,10 +268,15 @@ export class Shop {
     return this.receiver.to('/watchdog').map(({ at }) => at);
   }
 
-  async readOrders(): Promise<Orders> {
-    const rows = await this.run(
-      `quorate services exec bookshop.db -- sh -c 'psql -h "$QUORATE_VOLUME_DB" -qAtXc "select id, state from bookshop_order"'`,
+  /** Returns the rows from the live database. `sql` must contain no quotes. */
+  query(sql: string): Promise<string> {
+    return this.run(
+      `quorate services exec bookshop.db -- sh -c 'psql -h "$QUORATE_VOLUME_DB" -qAtXc "${sql}"'`,
     );
+  }
+
+  async #readOrders(): Promise<Orders> {
+    const rows = await this.query('select id, state from bookshop_order');
     return new Map([...rows.matchAll(/(.+)\|(.+)/g)].map(([, id = '', state = '']) => [id, state]));
   }
 
@@ -273,26 +302,30 @@ export class Shop {
   }
 
   /**
-   * Waits until the cluster has nothing left to do for these visits, and counts what has become of
-   * them. The mails of an order that the database has lost keep failing, so they are not awaited.
+   * Ends a step. Waits until the cluster has nothing left to do for these visits, adds their lost
+   * orders to `lostIds`, and returns the records. The mails of an order that the database has lost
+   * keep failing, so they are not awaited.
    */
-  async countLosses(visits: readonly Visit[]): Promise<Losses> {
+  async settle(visits: readonly Visit[]): Promise<Ledgers> {
     const orders = await until('the tasks of the orders to end', async () => {
       const tasks = await this.client.listTasks({ state: 'unfinished' });
       const inputs = JSON.stringify(tasks.map(({ run }) => run));
-      const orders = await this.readOrders();
-      const isAwaited = (visit: Visit): boolean =>
-        inputs.includes(visit.id) && orders.has(visit.id);
-      return !visits.some(isAwaited) && orders;
+      const orders = await this.#readOrders();
+      const awaited = visits.find(({ id }) => inputs.includes(id) && orders.has(id));
+      if (awaited !== undefined) throw new Error(`order ${awaited.id} has an unfinished task`);
+      return orders;
     });
 
-    return countLosses(visits, {
+    for (const { id } of visits) {
+      if (!orders.has(id)) this.lostIds.add(id);
+    }
+    return {
       ...this.#mails,
       orders,
       charges: this.payments.ledger,
       recognized: this.payments.recognized,
       repeatedMails: this.mailServer.repeats,
-    });
+    };
   }
 
   get #mails(): Mails {

@@ -15,7 +15,7 @@ const SHORT = ['--faults-ms', '500'];
 const DISKS = ['--profile', 'disks', '--faults-ms', '500'];
 const UPGRADES = ['--profile', 'upgrades', '--faults-ms', '1500'];
 
-/** The night mostly waits, for about 24 minutes. The four fuzzers use one core during that time. */
+/** The night mostly waits, for half an hour. The four fuzzers use one core during that time. */
 const fuzz = (kind: string, flags: readonly string[], seedsPerRound: number): Part => ({
   name: `fuzz-${kind}`,
   what: `The simulation of \`sim-${kind}\` also passes with new seeds.`,

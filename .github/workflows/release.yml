@@ -1,6 +1,6 @@
 name: Release
 
-# Pushing a tag such as v0.8.0 publishes that release. docs/internals/releasing.md describes the steps.
+# Pushing a tag such as v0.9.0 publishes that release. docs/internals/releasing.md describes the steps.
 on:
   push:
     tags: ['v[0-9]+.[0-9]+.[0-9]+']

@@ -40,6 +40,8 @@ export default {
     return release;
   },
 
+  hangs: (_: unknown, { signal }: HandlerContext) => hang(signal),
+
   /** After a cancel, its step returns without an error, as the clients of some models do. */
   endsQuietly: (_: unknown, { step, progress }: HandlerContext) =>
     step('answer', ({ signal }) => {

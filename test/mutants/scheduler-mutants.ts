@@ -53,7 +53,7 @@ export const SCHEDULER: readonly Mutant[] = [
   mutant(
     'ahead-of-a-failure',
     'the slot of a failed attempt is given away before its consequences are known',
-    'src/scheduler/in-flight/in-flight.ts',
+    'src/scheduler/in-flight/predictor.ts',
     "if (end !== 'succeeded' || !isJob",
     'if (!isJob',
     unit('placing ahead starts the same tasks in the same order'),

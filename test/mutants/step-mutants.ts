@@ -28,7 +28,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'resent-write-stored-twice',
     'a write that is sent again after a failover is appended again',
-    `${HISTORY}/write.ts`,
+    `${HISTORY}/store-write.ts`,
     'header.seq >= seq',
     'header.seq > seq',
     unit('a repeated write changes nothing'),
@@ -36,7 +36,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'wake-up-lost',
     'a wait that ends while the attempt suspends does not resume the task',
-    `${HISTORY}/write.ts`,
+    `${HISTORY}/suspend.ts`,
     'waits.length === 0 || headerOf(task).length > length',
     'length < 0',
     REFERENCE,

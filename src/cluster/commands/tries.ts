@@ -53,6 +53,9 @@ const MAX_SEARCHED_ENTRIES = 16;
  * Whether a backoff that is about to be appended follows a postponement. This is the fallback for a
  * write without the flag `isPostponed`. It relies on the fact that a postponed try leaves the
  * step's number of tries as it was.
+ *
+ * Workers have sent the flag since 0.7.0. The fallback must stay for as long as logs of 0.7.0 and
+ * 0.8.0 are applied, because those releases accepted older workers, and the result is stored.
  */
 export function isPostponement(
   context: ApplyContext,

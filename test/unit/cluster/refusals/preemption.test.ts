@@ -57,15 +57,17 @@ t.test('no preemption interrupts a step that runs at most once', async (t) => {
     .append('a', { kind: 'begin', name: 's' });
 
   // The preempted attempt finishes a step, and tries to begin an at-most-once step.
-  const write = (payload: string) => {
-    const entries = [{ kind: 'step', name: 's', payload }, STARTED];
+  const write = (payload: string, notes = [STARTED]) => {
+    const entries = [{ kind: 'step', name: 's', payload }, ...notes];
     return cluster.reportOf({
       ...item('a', 1, 'running'),
       write: { seq: cluster.index, entries, values: [] },
     } as ReportItem);
   };
 
-  cluster.refuses(write('1'.repeat(MAX_HISTORY_BYTES + 1)), verdict('tooLarge'));
+  const hugePayload = '1'.repeat(MAX_HISTORY_BYTES + 1);
+  cluster.refuses(write(hugePayload), verdict('tooLarge'));
+  cluster.refuses(write(hugePayload, []), verdict('tooLarge'));
   cluster.refusesWithEffect(write('1'), verdict('superseded'));
   // The attempt was released. Its step was added to the four earlier entries, but not its note.
   t.match(cluster.task('a').status, {

@@ -6,7 +6,7 @@
  * the writes of one run, and the `epoch` identifies that run.
  */
 
-import { findResumable } from '../../../../cluster/commands/history/write.js';
+import { findResumable } from '../../../../cluster/commands/history/suspend.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
 import type { WriteReceipt, WriteRefusal } from '../../../../model/command.js';
 import {

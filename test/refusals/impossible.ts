@@ -3,7 +3,7 @@ export const IMPOSSIBLE: readonly string[] = [
   // The tombstone of children stays while their parent can be retried. Only disk damage removes it.
   'history/reopen.ts: no test is refused because this is true: workflow === null',
   // This call returns the function that refuses, and no refusal itself.
-  'manifest.ts: no test is refused here: createPartCheck(context, command, permit)',
+  'manifest/apply-manifest.ts: no test is refused here: createPartCheck(context, manifest, checkPermission)',
   // The outcome that is then passed on is `existing`, which is a success.
   'schedule-runs.ts: no test is refused because this is false: outcome.taskId === runId',
   // A submit is compared only with the task that has its id.

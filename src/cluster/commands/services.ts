@@ -214,7 +214,7 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
 
 /**
  * A service with volumes and without an application remembers which file has applied it, so that
- * another file cannot replace the service by accident (manifest.ts).
+ * another file cannot replace the service by accident (manifest/owners.ts).
  */
 function withOrigin(service: Service, { origin, template, settings }: Upsert): Service {
   const needsOrigin = template.task.volumes && !settings.application;

@@ -34,7 +34,7 @@ import { setClock } from './clock.js';
 import { isJoined } from './creators.js';
 import { resumeAfter } from './halts.js';
 import { signal, wake } from './history/signals.js';
-import { applyManifest } from './manifest.js';
+import { applyManifest } from './manifest/apply-manifest.js';
 import { issueCertificate } from './node-owners.js';
 import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
 import { pause, resume } from './pause.js';

@@ -11,7 +11,7 @@
  * The third row is there because a pipeline that goes back to an older file must not end the
  * backups while nobody is looking.
  */
-import { listVolumes } from '../../../../cluster/commands/manifest.js';
+import { listVolumes } from '../../../../cluster/commands/manifest/parts.js';
 import { listWritingServices } from '../../../../cluster/queries/backups.js';
 import { isSame } from '../../../../cluster/queries/services.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';

@@ -10,7 +10,7 @@
  * 4. Store: the command is proposed, unless nothing would change.
  */
 
-import { createPartCheck } from '../../../../cluster/commands/manifest.js';
+import { createPartCheck } from '../../../../cluster/commands/manifest/check-part.js';
 import { resolveSettings } from '../../../../cluster/commands/queues.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
 import { checkApplication } from '../../../../cluster/queries/applications.js';

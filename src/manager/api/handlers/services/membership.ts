@@ -1,5 +1,5 @@
 /** Finds what joins or leaves an application implicitly, such as a service that left the file. */
-import { listVolumes } from '../../../../cluster/commands/manifest.js';
+import { listVolumes } from '../../../../cluster/commands/manifest/parts.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { ManifestPart } from '../../../../model/command.js';
 import { canSee, inScope, type Scope } from '../../../../model/scope.js';

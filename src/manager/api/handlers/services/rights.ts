@@ -1,6 +1,6 @@
 /** Checks what a caller may do with services, beyond the role that a route requires. */
 
-import { listVolumes } from '../../../../cluster/commands/manifest.js';
+import { listVolumes } from '../../../../cluster/commands/manifest/parts.js';
 import { getVolumeOwners } from '../../../../cluster/queries/applications.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { CommandOf } from '../../../../model/command.js';

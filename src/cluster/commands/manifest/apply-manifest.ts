@@ -1,0 +1,91 @@
+/*
+ * Applies the file of `quorate apply`, whose *parts* each store or remove one queue, service or
+ * schedule. A file is stored completely or not at all, and nothing can be undone. So everything
+ * that can reject a part belongs in check-part.ts, and storing a part must never fail.
+ */
+
+import type { ManifestPart, Outcome } from '../../../model/command.js';
+import { unreachable } from '../../../model/invariant.js';
+import type { ApplyContext } from '../../state/state.js';
+import { setApplicationNode } from '../application-node.js';
+import { storePolicies } from '../backups/volumes.js';
+import { changeService } from '../change-service.js';
+import { storeQueue } from '../queues.js';
+import { linkVersions } from '../rollouts.js';
+import { removeSchedule, storeSchedule } from '../schedules.js';
+import { checkSecrets, storeLogins } from '../secrets.js';
+import { storeService } from '../services.js';
+import { createPartCheck, type PermissionCheck } from './check-part.js';
+import { adoptVolumes } from './owners.js';
+import { isAlreadyStored, type Manifest } from './parts.js';
+
+/** The services of the application may run on any nodes. */
+const ANY_NODE = undefined;
+/** The services must share one node, which has yet to be chosen. */
+const UNCHOSEN_NODE = null;
+
+export function applyManifest(
+  context: ApplyContext,
+  manifest: Manifest,
+  checkPermission: PermissionCheck,
+): Outcome {
+  const missingSecrets = checkSecrets(context.state, manifest.secrets ?? []);
+  if (missingSecrets !== null) return missingSecrets;
+
+  const checkPart = createPartCheck(context, manifest, checkPermission);
+  for (const [position, part] of manifest.parts.entries()) {
+    const rejection = checkPart(part);
+    if (rejection !== null) return { code: 'manifestRejected', position, rejection };
+  }
+
+  storeManifest(context, manifest);
+  return { code: 'ok', revision: context.index };
+}
+
+function storeManifest(context: ApplyContext, manifest: Manifest): void {
+  const { state } = context;
+  const { application, parts, singleNode } = manifest;
+  // An application's node is stored in its services, so read the node before the parts change them.
+  const previousNode = state.services.applicationNodes.get(application) ?? UNCHOSEN_NODE;
+
+  storeLogins(context, manifest);
+  for (const part of parts) {
+    // The event log shows each part as a command of its own.
+    state.recorder.beginCommand(part);
+    if (!isAlreadyStored(context, part)) applyPart(context, part);
+    adoptVolumes(context, application, part);
+  }
+
+  // The backup policies, the order of rollouts and the node refer to what the parts have stored.
+  const serviceIds = parts.flatMap((part) =>
+    part.type === 'upsertService' ? part.settings.id : [],
+  );
+  storePolicies(context, manifest);
+  linkVersions(context, serviceIds);
+  setApplicationNode(context, application, singleNode ? previousNode : ANY_NODE);
+}
+
+/** The outcome of a removal is ignored, because the service or schedule may be gone already. */
+function applyPart(context: ApplyContext, part: ManifestPart): void {
+  switch (part.type) {
+    case 'upsertQueue':
+      storeQueue(context.state, part);
+      // Services and schedules record their own events, but a queue relies on `endCommand`.
+      context.state.recorder.endCommand({ kind: 'queue', id: part.name });
+      break;
+    case 'upsertService':
+      storeService(context, part);
+      break;
+    case 'upsertSchedule':
+      storeSchedule(context, part);
+      break;
+    case 'removeService':
+      changeService(context, part);
+      break;
+    case 'removeSchedule':
+      removeSchedule(context, part);
+      break;
+    default:
+      unreachable(part);
+  }
+}

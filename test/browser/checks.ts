@@ -6,7 +6,7 @@ export const listParts: ListParts = () => [
     what: "Every view and action of the dashboard works in Chromium, against the demo's cluster. VIEWS='queues tasks' selects views.",
     tier: 'rotation',
     guards: ['src/dashboard', 'src/manager/summaries', 'test/browser'],
-    command: runTests(['browser/demo.long']),
+    command: runTests(['browser/demo.long'], { timeoutMinutes: 30 }),
     tools: ['chromium'],
     variables: ['VIEWS'],
   },

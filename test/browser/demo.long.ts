@@ -10,7 +10,8 @@ import { type Demo, startDemo } from './demo.js';
 
 export type { Demo };
 
-const TIMEOUT_MS = 900_000;
+/** This limit only catches a hang. All views together can take a quarter of an hour on two cores. */
+const TIMEOUT_MS = 1_800_000;
 t.setTimeout(TIMEOUT_MS);
 
 const all = readdirSync(join(import.meta.dirname, 'views'))

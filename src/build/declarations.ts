@@ -13,6 +13,10 @@ const SPECIFIER = /(?<=^(?:import|export|\}).* from ['"]|^import ['"]|import\(['
 const toDeclaration = (module: string): string => module.replace(/\.(m?)js$/, '.d.$1ts');
 const toCopy = (path: string): string => path.replace(/^(dist|node_modules)/, 'dist/types');
 
+/** The types of the schemas are nested so deeply that tabs save about 270 KiB of the package. */
+const indentWithTabs = (text: string): string =>
+  text.replace(/^(?: {4})+/gm, (spaces) => '\t'.repeat(spaces.length / 4));
+
 /** `entries` are modules below dist. Throws if a declaration needs a package that users lack. */
 export function copyDeclarations(
   root: string,
@@ -38,7 +42,7 @@ export function copyDeclarations(
     );
 
     mkdirSync(join(root, dirname(copy)), { recursive: true });
-    writeFileSync(join(root, copy), text);
+    writeFileSync(join(root, copy), indentWithTabs(text));
   }
 
   // The `.d.ts` files of bundled packages describe CommonJS, unlike ours. An empty package.json

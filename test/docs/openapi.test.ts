@@ -4,6 +4,7 @@ import t from '../exact-tap.js';
 import { checkFile } from './generated.js';
 
 t.test('the committed OpenAPI document is the one that managers serve', async (t) => {
-  const text = JSON.stringify(createOpenApi(packageVersion()), null, 2);
+  // Tabs instead of spaces save about 230 KiB of the package.
+  const text = JSON.stringify(createOpenApi(packageVersion()), null, '\t');
   checkFile(t, 'docs/openapi.json', `${text}\n`);
 });

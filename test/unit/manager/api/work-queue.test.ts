@@ -393,14 +393,14 @@ t.test(
 
 t.test('waiting connections are accepted between slices, but cannot starve jobs', async (t) => {
   const { work, ran, add } = setUp();
-  add('worker', 1500);
+  add('worker', 6000);
   const countSlices = async (connections: number): Promise<number> => {
     const before = ran.length;
     for (let iteration = 0; iteration < connections; iteration += 1) {
       work.onConnection();
       await nextIteration();
     }
-    return (ran.length - before) / SLICE_MS;
+    return (ran.length - before) / FLEET_SLICE_MS;
   };
 
   // At first, a slice runs after every 256 connections. Once a credit of 4,096 connections is used

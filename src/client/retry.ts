@@ -342,13 +342,16 @@ class Operation<Name extends RouteName> {
     // A retry that the deadline has cut short says nothing about its manager.
     const isLastMomentRetry = this.#attempts > 1 && attempt.leftMs < FAIR_ATTEMPT_MS;
     const wasCutShort = isLastMomentRetry && this.getLeftMs() <= 0;
+    const hasExpiredInQueue = this.#hasExpiredInQueue(attempt, result);
     if (!wasCutShort) {
       this.#lastFailure = `${attempt.address}: ${result.reason}`;
-      if (this.#hasExpiredInQueue(attempt, result)) void managers.check(attempt.address);
-      else managers.markUnreachable(attempt.address, result);
+      if (!hasExpiredInQueue) managers.markUnreachable(attempt.address, result);
     }
     this.#timeoutCode = 'noLeader';
     if (result.sent) this.#markAmbiguous(attempt);
+
+    // A timer can fire a little early, and another attempt would only cost the leader a connection.
+    if (hasExpiredInQueue) return { kind: 'giveUpAtDeadline', pauseMs: 0 };
 
     // Only the error of a proxy has `retryAfterMs`.
     if (result.retryAfterMs === undefined) return this.#retryAfter(NO_BACKOFF);
@@ -365,7 +368,9 @@ class Operation<Name extends RouteName> {
   #hasExpiredInQueue({ address }: Attempt<Name>, { sent }: Unreachable): boolean {
     const { managers } = this.#context;
     const isBusyLeader = managers.isBusy && managers.target === address && !managers.mayBeBalanced;
-    return isBusyLeader && sent && this.getLeftMs() < MIN_WAIT_MS;
+    // If the leader is in fact frozen, the next such call must have the time to notice that.
+    const hasTimeForCheck = this.#limits.timeoutMs >= 2 * BUSY_CHECK_LEADER_MS;
+    return isBusyLeader && hasTimeForCheck && sent && this.getLeftMs() < MIN_WAIT_MS;
   }
 
   #markAmbiguous({ sentAt }: Attempt<Name>): void {

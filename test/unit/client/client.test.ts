@@ -540,28 +540,28 @@ t.test('a new client waits 3 s for its first probes before it calls any manager'
   t.equal(cluster.count('getTask'), 1);
 });
 
-t.test('after a timeout, the client keeps a busy leader until another is elected', async (t) => {
-  const { clock, cluster, client } = setUp({ requestTimeout: 500 });
-  const response = { id: 'a' } as never;
-  cluster.intercept = ({ name }) =>
-    name === 'getTask' ? { kind: 'ok', response, isBusy: true } : null;
-  await client.getTask('a');
-  await clock.advance(100);
+t.test('after a timeout, only a patient client keeps a busy leader', async (t) => {
+  const keepsLeader = async (requestTimeout: number): Promise<boolean> => {
+    const { clock, cluster, client } = setUp({ requestTimeout, attemptTimeout: requestTimeout });
+    const response = { id: 'a' } as never;
+    cluster.intercept = ({ name }) =>
+      name === 'getTask' ? { kind: 'ok', response, isBusy: true } : null;
+    await client.getTask('a');
+    await clock.advance(100);
 
-  const read = async (): Promise<string[]> => {
+    cluster.frozen.add('http://m1:1');
+    const first = track(client.getTask('a'));
+    await clock.until(() => first.done, 'the call gives up', requestTimeout + 100);
+
     cluster.calls.length = 0;
-    track(client.getTask('a'));
-    await clock.advance(600);
-    return cluster.calls.map(({ name, address }) => `${name} ${address}`);
+    cluster.elect('http://m2:1');
+    const second = track(client.getTask('a'));
+    await clock.until(() => second.value !== null, 'the next call fails over', requestTimeout);
+    return cluster.calls[0]?.name === 'getTask';
   };
-  const timedOut = ['getTask http://m1:1', 'getLeader http://m2:1', 'getLeader http://m3:1'];
 
-  cluster.frozen.add('http://m1:1');
-  t.same(await read(), timedOut);
-
-  cluster.elect('http://m2:1');
-  t.same(await read(), timedOut);
-  t.same(await read(), ['getTask http://m2:1']);
+  t.equal(await keepsLeader(8000), true);
+  t.equal(await keepsLeader(2000), false);
 });
 
 t.test('no sign of overload: a read that is refused at once', async (t) => {

@@ -1,6 +1,8 @@
 /** A single Raft core. The test plays its peers, its disk and its state machine. */
 
 import {
+  type AppendRequest,
+  type AppendResponse,
   type Configuration,
   createEffects,
   type Effects,
@@ -15,9 +17,14 @@ import {
   type RejectedProposal,
   type SnapshotMeta,
   type StepResult,
+  type VoteRequest,
   type WriteRequest,
 } from '../../../raft/index.js';
 import { entry, ix, OPTIONS, sid, tm, voters } from './network.js';
+
+/** Requires every field of a message. The core would ignore an incomplete one as malformed. */
+type AllFields<M extends Message> = Pick<M, 'type'> & Record<Exclude<keyof M, Address>, unknown>;
+type Address = 'from' | 'to';
 
 export interface AppendHeader {
   from: number;
@@ -187,7 +194,12 @@ export class Solo {
    */
   append({ from, terms, commit = 0, ...header }: AppendHeader & { terms: number[] }): StepResult {
     const entries = terms.map((term, offset) => entry(header.prevIndex + 1 + offset, term));
-    return this.receive(from, { type: 'appendRequest', ...header, commit, entries });
+    return this.receive(from, {
+      type: 'appendRequest',
+      ...header,
+      commit,
+      entries,
+    } satisfies AllFields<AppendRequest>);
   }
 
   /** Receives a heartbeat. */
@@ -211,7 +223,7 @@ export class Solo {
       rejectedIndex: 0,
       hintIndex: 0,
       hintTerm: 0,
-    });
+    } satisfies AllFields<AppendResponse>);
   }
 
   /** Receives a follower's rejection of an append. */
@@ -229,7 +241,11 @@ export class Solo {
 
   /** Receives a vote request. */
   askVote({ from, transfer = false, ...request }: Candidate & { transfer?: boolean }): StepResult {
-    return this.receive(from, { type: 'voteRequest', ...request, transfer });
+    return this.receive(from, {
+      type: 'voteRequest',
+      ...request,
+      transfer,
+    } satisfies AllFields<VoteRequest>);
   }
 
   /** Receives a pre-vote request. */

@@ -138,11 +138,18 @@ t.test(
   },
 );
 
+/** Registers the first node of a cluster, and waits until it holds a task. */
+async function addBusyNode(sim: VirtualCluster, id: string): Promise<void> {
+  await sim.wait(sim.register(sim.leader, id));
+  await sim.wait(sim.submit(sim.leader));
+  await sim.until(() => sim.leader.replica.state.counts.assigned === 1, 'the task is assigned');
+}
+
 t.test('a node can be drained and undrained through a follower', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const { leader } = sim;
   const [follower] = sim.followers as [typeof leader];
-  await sim.wait(sim.register(leader, 'n1'));
+  await addBusyNode(sim, 'n1');
 
   t.match(await sim.wait(sim.call(follower, 'drainNode', { params: { id: 'n1' } })), {
     state: 'draining',
@@ -161,7 +168,10 @@ t.test('nodes are listed in pages, and a malformed cursor is rejected', async (t
   const { leader } = sim;
   const [follower] = sim.followers as [typeof leader];
 
-  for (let index = 1; index <= 9; index += 1) await sim.wait(sim.register(leader, `n${index}`));
+  // Only n1 has a task, so an order by load would differ from the default order by id.
+  await addBusyNode(sim, 'n1');
+  for (let index = 2; index <= 9; index += 1) await sim.wait(sim.register(leader, `n${index}`));
+
   const first = await sim.wait(sim.call(follower, 'listNodes', { query: { limit: 5 } }));
   const second = await sim.wait(
     sim.call(follower, 'listNodes', { query: { limit: 5, cursor: first.cursor } }),

@@ -41,6 +41,9 @@ t.test('a node has each static port once, for each protocol', async (t) => {
 
 t.test('a dry run finds that two nodes cannot hold one static port three times', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'b']);
+  // Both nodes hold another static port, which must not count.
+  await cluster.deploy('other', { ...web(), replicas: 2 });
+
   const service = { command: ['x'], ...web(9000) };
   t.match(await dryRun(cluster, { x: service, y: service, z: service }), [
     /^1 of 1/,

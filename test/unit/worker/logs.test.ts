@@ -178,6 +178,25 @@ t.test('with logRetention, even short output survives a restart', async (t) => {
   t.equal(await restarted.read({ taskId: 'another', epoch: 1, from: 0, waitMs: 0 }), null);
 });
 
+t.test('each attempt of a task has its own log, also after a restart', async (t) => {
+  const { startWorker } = createDisk(t);
+  const logs = startWorker();
+  const taskId = 'retried';
+  const epochs = [1, 2];
+  for (const epoch of epochs) {
+    const attempt = { ...assignment(epoch, taskId), logRetention: HOUR_MS };
+    logs.begin(attempt).write('stdout', Buffer.from(`attempt ${epoch}`));
+    logs.end(attempt);
+  }
+
+  for (const source of [logs, startWorker()]) {
+    for (const epoch of epochs) {
+      const page = await source.read({ taskId, epoch, from: 0, waitMs: 0 });
+      t.equal(page?.output, `attempt ${epoch}`);
+    }
+  }
+});
+
 const LINE_BYTES = 1000;
 const toLine = (number: number): string => `${String(number).padEnd(LINE_BYTES - 1)}\n`;
 
@@ -229,6 +248,21 @@ t.test('long logs spare a short log, and share the remaining space equally', asy
 
   writeLines(later, 5000);
   t.same([await checkKeptLines(long), await checkKeptLines(later)], [900, 900]);
+});
+
+t.test('on a full disk, the oldest finished log is deleted, even that of a failure', async (t) => {
+  const { directory, logs, writeLines, checkKeptLines } = openSmallDisk(t);
+  const [oldest, newer, running] = [1, 2, 3];
+  const hasOldest = () => readdirSync(directory).some((name) => name.startsWith(`${oldest}-`));
+  writeLines(oldest, 200);
+  logs.end(assignment(oldest), FAILED);
+  writeLines(newer, 1500);
+  logs.end(assignment(newer), SUCCEEDED);
+  t.ok(hasOldest());
+
+  writeLines(running, 700);
+  t.notOk(hasOldest());
+  t.equal(await checkKeptLines(running), 700);
 });
 
 t.test('a log with logRetention does not give way to an ordinary log', async (t) => {

@@ -142,6 +142,15 @@ t.test(
   },
 );
 
+t.test('a second call of start does not register the node again', async (t) => {
+  const { clock, cluster, worker } = await started(t);
+
+  await worker.start();
+  await clock.advance(5000);
+
+  t.equal(cluster.count('registerNode'), 1);
+});
+
 t.test('start rejects with the reason if the node cannot be registered', async (t) => {
   const { clock, cluster, worker, failure } = await setUp(t);
   cluster.intercept = ({ name }) =>

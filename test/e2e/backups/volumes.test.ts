@@ -198,6 +198,11 @@ t.test('on a shared manager and store', OPTIONS, async (t) => {
     t.match(await cluster.cli('status'), { stdout: /backup of volume blog\.db has failed/ });
     t.match(await cluster.cli('volumes'), { stdout: /blog\.db .* ago \(failing\)/ });
     await checkTasksRevealNothing(t, cluster, 'w1');
+
+    // The last good backup can still be restored.
+    await blog.apply();
+    t.match(await cluster.cli(...restoreArgs('blog.db', '--backup', good.id)), { code: 0 });
+    t.equal(blog.query(blog.at('w1', 'blog.db'), 'select * from notes'), 'saved row');
   });
 
   await t.test('a restore that fails leaves the old data in service', async (t) => {
@@ -242,8 +247,8 @@ t.test('on a shared manager and store', OPTIONS, async (t) => {
     const object = { Bucket: BUCKET, Key: keys.find((name) => name.endsWith(`${backup.id}.age`)) };
     const { Body } = await store.s3.send(new GetObjectCommand(object));
     const bytes = Buffer.from((await Body?.transformToByteArray()) ?? []);
-    bytes.fill(7, 5e6, 5e6 + 8);
-    await store.s3.send(new PutObjectCommand({ ...object, Body: bytes }));
+    const damaged = Buffer.from(bytes).fill(7, 5e6, 5e6 + 8);
+    await store.s3.send(new PutObjectCommand({ ...object, Body: damaged }));
 
     const listInstances = async () =>
       (await client.services.get('album.app')).instances.map(({ id }) => id);
@@ -256,6 +261,10 @@ t.test('on a shared manager and store', OPTIONS, async (t) => {
 
     const tasks = await client.listTasks({ kind: 'backup' });
     t.notMatch(JSON.stringify(tasks), /X-Amz|fileKey/, 'a task shows no URL or key');
+
+    // The refusal does not block a restore once the object is intact again.
+    await store.s3.send(new PutObjectCommand({ ...object, Body: bytes }));
+    t.match(await cluster.cli(...restoreArgs('album.files')), { code: 0 });
   });
 
   await t.test('old backups of files expire, and a backup follows no link', async (t) => {

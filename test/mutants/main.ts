@@ -8,8 +8,8 @@ import { type Campaign, campaign } from './campaign.js';
 import { MUTANTS } from './mutants.js';
 
 const USAGE = `usage: node dist/test/mutants/main.js [--only ID,ID] [--every] [--jobs 2] [--no-control] [--list]
-  --only        mutants whose id contains verdict of these
-  --every       run all checkers of a mutant, even after verdict has detected it
+  --only        mutants whose id contains one of these
+  --every       run all checkers of a mutant, even after one has detected it
   --no-control  do not run the checkers on unmodified code first`;
 
 async function main(): Promise<number> {

@@ -2,6 +2,9 @@
  * This file defines the quorums of a configuration, validates configurations, and computes the
  * steps of a membership change (paper section 6). In a joint configuration, a quorum needs both a
  * majority of `voters` and a majority of `outgoing`. change.ts carries out the steps.
+ *
+ * A change *waits* while its new voters catch up with the log as learners. Meanwhile, the field
+ * `next` holds the membership that the change will lead to.
  */
 
 import type { Configuration, TargetMembership } from './entry.js';
@@ -28,7 +31,7 @@ export const isVoter = (configuration: Configuration, server: ServerId): boolean
 
 /** All voters, outgoing voters and learners, sorted by id. */
 export function members(configuration: Configuration): ServerId[] {
-  return union(configuration.voters, configuration.outgoing ?? [], configuration.learners);
+  return sortedUnion(configuration.voters, configuration.outgoing ?? [], configuration.learners);
 }
 
 /** Returns the reason why the configuration is invalid, or null if it is valid. */
@@ -48,6 +51,7 @@ export function validateConfiguration(configuration: Configuration): string | nu
   if (learners.some((server) => voters.includes(server)))
     return 'a server is both voter and learner';
 
+  // The remaining rules concern a waiting change.
   if (next === null) return null;
   if (outgoing !== null) return 'a joint configuration cannot have a waiting change';
   if (next.voters.length === 0) return 'a waiting change needs at least one voter';
@@ -89,17 +93,19 @@ export function firstStep(
   // Only the address book changes. If a change is waiting for new voters, it keeps waiting.
   if (hasTargetMembers(current, target)) return { ...current, book };
 
-  const base = { ...current, book, learners: union(target.learners), next: null };
-  if (sameServers(current.voters, target.voters)) return base;
+  // If the voters stay the same, so do the quorums, and the target is reached in one step.
+  const next = { voters: sortedUnion(target.voters), learners: sortedUnion(target.learners) };
+  if (sameServers(current.voters, target.voters))
+    return { ...current, book, learners: next.learners, next: null };
 
-  const next = { voters: union(target.voters), learners: union(target.learners) };
-  const newVoters = next.voters.filter((server) => !current.voters.includes(server));
-  if (newVoters.every(caughtUp)) return toJoint({ ...base, next });
+  // If no new voter needs to catch up, the joint configuration can begin at once.
+  const isNonVoter = (server: ServerId): boolean => !current.voters.includes(server);
+  const newVoters = next.voters.filter(isNonVoter);
+  if (newVoters.every(caughtUp)) return toJoint({ ...current, book, next });
 
-  const learners = union(next.learners, newVoters).filter(
-    (server) => !current.voters.includes(server),
-  );
-  return { ...base, learners, next };
+  // Otherwise the change waits. A voter that will become a learner remains a voter for now.
+  const learners = sortedUnion(next.learners, newVoters).filter(isNonVoter);
+  return { ...current, book, learners, next };
 }
 
 /** The joint configuration for a waiting change (C-old,new in paper section 6). */
@@ -136,7 +142,7 @@ function sameList(a?: readonly ServerId[] | null, b?: readonly ServerId[] | null
 
 const sameServers = (a: readonly ServerId[], b: readonly ServerId[]): boolean =>
   a.length === b.length && a.every((server) => b.includes(server));
-const union = (...lists: readonly (readonly ServerId[])[]): ServerId[] =>
+const sortedUnion = (...lists: readonly (readonly ServerId[])[]): ServerId[] =>
   [...new Set(lists.flat())].sort((a, b) => a - b);
 
 /** The largest value that a quorum has reached, for example of the match index. */

@@ -58,15 +58,19 @@ export async function lockDirectory(directory: string, sharing: Sharing | null):
   const path = join(getAgentFolder(realPath), 'lock');
   let hasJoined = false;
 
-  // An agent that has joined a holder keeps trying, until it can take over or join the next holder.
+  // Each round follows the current holder, if there is one, and then tries the lock. The time limit
+  // ends once this agent has joined a holder: it will either take over or join the next holder.
   for (let waitedMs = 0; hasJoined || waitedMs < LOCK_WAIT_MS; waitedMs += RETRY_MS) {
     if (sharing !== null) {
+      // This call lasts for as long as the holder serves this agent, which may be days.
       const wasServed = await followHolder(path, realPath, sharing);
       if (wasServed) hasJoined = true;
     }
 
+    // In a takeover, the previous holder has already prepared the folder.
     if (hasJoined) sharing?.beforeTakeover();
     else await prepareFolder(directory);
+
     const lock = await lockFolder(path, sharing?.accept).catch((error: unknown) => {
       throw openFailed(directory, error);
     });
@@ -117,6 +121,8 @@ async function prepareFolder(directory: string): Promise<void> {
   // Check the directory first, so that nothing is created among another program's files.
   await readIdentity(directory);
   try {
+    // The first call creates the directory so that it survives a power cut. If this process is
+    // root, the second call makes sure that no other user can write to the directory.
     await createDirectory(directory);
     createOwnDirectory(directory, 0o700);
     // The lock needs a block of the disk.

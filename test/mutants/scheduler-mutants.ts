@@ -64,7 +64,7 @@ export const SCHEDULER: readonly Mutant[] = [
     'src/scheduler/in-flight/released-tasks.ts',
     'if (!isEnding(id)) return true;',
     'if (id) return true;',
-    unit('whatever releases a task, its priority counts'),
+    unit('an urgent task gets the slot of the task that it has waited for'),
   ),
   mutant(
     'new-groups-last',

@@ -4,6 +4,9 @@
  * directory, and declares the result (declared-volumes.ts). A volume is *pinned* if a user has
  * chosen its node, and not the leader.
  *
+ * In commands and outcomes, the field `id` holds the volume's *name*. The `id` in a volume's record
+ * is different: it tells the volume apart from earlier volumes with the same name.
+ *
  * A directory's *generation* rises when a writer runs, so a lower generation marks an outdated
  * copy. A *foreign* directory belongs to another cluster.
  */
@@ -29,9 +32,9 @@ import { cancel } from './tasks.js';
 
 const MAX_NAMED_USERS = 5;
 
-export const conflict = (id: string, reason: string): Outcome => ({
+export const conflict = (name: string, reason: string): Outcome => ({
   code: 'volumeConflict',
-  id,
+  id: name,
   reason,
 });
 
@@ -76,12 +79,17 @@ export function createVolume(
   }
   if (existing?.state === 'created')
     return conflict(name, `it exists on node ${existing.nodeId}: delete it, or move it`);
-  if (!isPinned && (existing?.isPinned || !state.settings.autoCreateVolumes))
+
+  const isLeadersChoice = !isPinned;
+  const mayLeaderChoose = state.settings.autoCreateVolumes && !existing?.isPinned;
+  if (isLeadersChoice && !mayLeaderChoose)
     return { code: 'stale', reason: `volume ${name} is not for the leader to create` };
 
   const node = state.nodes.get(nodeId);
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
-  if (node.volumes === null || !inScope(node.queues, name))
+  const supportsVolumes = node.volumes !== null;
+  // `node.queues` is the node's scope, which limits the names of volumes as well as of queues.
+  if (!supportsVolumes || !inScope(node.queues, name))
     return conflict(name, `the worker of node ${nodeId} cannot keep it: choose another node`);
   if (hasForeign(node, name)) return conflict(name, describeForeign(node, name));
   if (findCopy(state, node, name) !== undefined)
@@ -133,8 +141,11 @@ export function moveVolume(
     );
 
   state.volumes.remove(volume);
-  // Add one generation, because the last writer may have ended without reporting its generation.
-  const abandonedGeneration = Math.max(volume.abandonedGeneration ?? 0, generationOf(volume) + 1);
+  // Record which generations the move gives up, so that the old directory cannot later make the
+  // chosen copy look outdated. The old directory may be one generation ahead of the record, because
+  // its last writer may have ended without reporting its generation.
+  const highestOldGeneration = generationOf(volume) + 1;
+  const abandonedGeneration = Math.max(volume.abandonedGeneration ?? 0, highestOldGeneration);
   const data = { id: copy.id, generation: generationOf(copy), abandonedGeneration };
   putVolume(context, { ...volume, ...data, nodeId, state: 'created' });
   updateNode(context, volume.nodeId);
@@ -144,30 +155,33 @@ export function moveVolume(
 
 export function deleteVolume(
   context: ApplyContext,
-  { id, scope }: CommandOf<'deleteVolume'> & Restrictions,
+  { id: name, scope }: CommandOf<'deleteVolume'> & Restrictions,
 ): Outcome {
   const { state } = context;
-  const volume = state.volumes.byName.get(id);
-  if (volume === undefined) return { code: 'volumeNotFound', id };
-  const restoring = checkNoRestore(state, id);
+  const volume = state.volumes.byName.get(name);
+  if (volume === undefined) return { code: 'volumeNotFound', id: name };
+  const restoring = checkNoRestore(state, name);
   if (restoring !== null) return restoring;
 
-  const users = listVolumeUsers(state, id, scope).slice(0, MAX_NAMED_USERS);
-  if (users.length > 0) return conflict(id, `it is in use: first remove ${users.join(', ')}`);
+  const users = listVolumeUsers(state, name, scope).slice(0, MAX_NAMED_USERS);
+  if (users.length > 0) return conflict(name, `it is in use: first remove ${users.join(', ')}`);
 
   // A copy would become the volume at its worker's next registration, with outdated data.
   const hasCopy = (node: NodeEntry): boolean =>
-    inScope(node.queues, id) && !isHome(node, volume) && !!findCopy(state, node, id);
+    inScope(node.queues, name) && !isHome(node, volume) && !!findCopy(state, node, name);
   const [other] = [...state.nodes.values()]
     .filter(hasCopy)
     .map((node) => node.id)
     .sort();
   if (other !== undefined)
-    return conflict(id, `node ${other} has a copy of it: first remove that directory, or the node`);
+    return conflict(
+      name,
+      `node ${other} has a copy of it: first remove that directory, or the node`,
+    );
 
-  cancelTest(context, id, 'its volume was deleted');
-  const taskId = state.volumes.backups.get(id)?.taskId;
-  state.volumes.removeBackups(id);
+  cancelTest(context, name, 'its volume was deleted');
+  const taskId = state.volumes.backups.get(name)?.taskId;
+  state.volumes.removeBackups(name);
   if (taskId) cancel(context, taskId, 'its volume was deleted');
   discard(context, volume);
   return { code: 'ok', revision: context.index };

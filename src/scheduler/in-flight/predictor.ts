@@ -70,7 +70,7 @@ export class Predictor {
   readonly #known: KnownEffects;
   /**
    * Tasks are numbered in order of submission, and this is the predicted number of the latest
-   * submit. The numbers serve to sort tasks, so those of a failed prediction are not given back.
+   * submit. Only the order of the numbers matters, so a failed prediction may leave gaps.
    */
   #queuedSeq = 0;
 

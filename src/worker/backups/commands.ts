@@ -1,4 +1,11 @@
-/* Runs the commands that write and load a dump in an instance of the database's service. */
+/*
+ * Runs the commands that write and load a dump in an instance of the database's service.
+ *
+ * If the store is slower than the dump command, the output waits in a queue, and the command is
+ * paused. But Docker drops any output that is still unread two seconds after a command's exit. So
+ * `OutputCopier` (executors/docker/command.ts) reads on despite the pause whenever the command may
+ * have exited. With a slow engine that can happen repeatedly, and the queue then keeps growing.
+ */
 import type { VolumeRef } from '../../model/volume.js';
 import type { CommandOutput, RunningCommand } from '../executors/command.js';
 import { SecretMask } from '../executors/mask.js';
@@ -6,13 +13,13 @@ import type { InstanceAttempt } from '../services/instance.js';
 import type { VolumeTaskContext } from './context.js';
 
 /**
- * A dump is paused when this much is waiting, and resumed only when all of that is consumed. Docker
- * drops what is not read soon after a command's exit, so each resume must empty all its buffers.
+ * The command is paused when the queue has this size, and resumed when the queue is empty. This is
+ * more than Docker's buffers hold, so that each resume can empty those buffers.
  */
 const PAUSE_BYTES = 4 << 20;
 /**
- * A dump fails if this much is waiting. The reader of a container's output then no longer watches
- * for the command's exit, so the end of the dump could be dropped unnoticed.
+ * A dump fails if the queue exceeds this size. At the same size, `OutputCopier` stops reading
+ * during a pause, so Docker could drop the end of the dump unnoticed.
  */
 const MAX_WAITING_BYTES = 32 << 20;
 /**
@@ -79,10 +86,23 @@ async function startCommand(
   return { command, finished };
 }
 
-/** Lets a loop sleep by storing a `resolve` in `wake`, which the command's end will call too. */
+/** Lets a loop sleep until `wake` is called or the command ends. */
 class ExitWatch {
   hasEnded = false;
-  wake = (): void => {};
+  #endSleep = (): void => {};
+
+  /** `start` may begin an operation, whose callback `done` will also end this sleep. */
+  sleep(start?: (done: () => void) => void): Promise<void> {
+    return new Promise<void>((resolve) => {
+      this.#endSleep = resolve;
+      start?.(resolve);
+    });
+  }
+
+  /** Does nothing unless the loop is sleeping. */
+  wake(): void {
+    this.#endSleep();
+  }
 
   follow(finished: Promise<void>): void {
     const onEnd = (): void => {
@@ -134,10 +154,7 @@ export async function* readDump(
       if (chunk === undefined) {
         command.resume();
         // `resume` may have delivered chunks at once.
-        if (waiting.length === 0)
-          await new Promise<void>((resolve) => {
-            watch.wake = resolve;
-          });
+        if (waiting.length === 0) await watch.sleep();
       } else {
         stdout.bufferedBytes -= chunk.byteLength;
         yield chunk;
@@ -175,10 +192,7 @@ export async function loadDump(
         await finished;
         throw new Error(`${argv[0]} has exited before it had read the whole dump`);
       }
-      await new Promise<void>((resolve) => {
-        watch.wake = resolve;
-        command.write(Buffer.from(chunk), resolve);
-      });
+      await watch.sleep((done) => command.write(Buffer.from(chunk), done));
     }
     command.endInput();
     await finished;

@@ -123,7 +123,7 @@ export class Attempts {
     this.#options = {
       ...options,
       rateGuard: this.#rateGuard,
-      resetTimeout: (epoch, isRunning) => this.#resetTimeout(epoch, isRunning),
+      resetTimeout: (epoch, next) => this.#resetTimeout(epoch, next),
     };
     this.#outbox = options.outbox;
     this.#logs = options.logs;
@@ -577,12 +577,12 @@ export class Attempts {
     );
   }
 
-  /** Cancels the timeout of an attempt. With `isRunning`, the whole timeout begins again. */
-  #resetTimeout(epoch: number, isRunning: boolean): void {
+  /** Cancels the timeout of an attempt. If `next` is 'running', the whole timeout begins again. */
+  #resetTimeout(epoch: number, next: 'paused' | 'running'): void {
     const attempt = this.#byEpoch.get(epoch);
     if (!attempt?.timeoutTimer || attempt.isStopping) return;
     attempt.timeoutTimer.cancel();
-    if (isRunning) this.#startTimeout(attempt, attempt.assignment.timeout);
+    if (next === 'running') this.#startTimeout(attempt, attempt.assignment.timeout);
   }
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {

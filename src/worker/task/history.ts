@@ -13,8 +13,8 @@ const GUARD_POLL_MS = 50;
 
 export interface HistoryOptions {
   readonly rateGuard: RateGuard;
-  /** Cancels the timeout of an attempt, and with `isRunning` begins it anew. */
-  readonly resetTimeout: (epoch: number, isRunning: boolean) => void;
+  /** Cancels the timeout of an attempt. If `next` is 'running', the timeout begins anew. */
+  readonly resetTimeout: (epoch: number, next: 'paused' | 'running') => void;
   readonly outbox: Outbox;
   readonly resultCache: ResultCache;
   readonly resultSource: () => ResultSource;
@@ -30,7 +30,8 @@ export class RemoteHistory implements HistoryPort {
   hasWaitedForRoom = false;
   readonly #assignment: Assignment;
   readonly #options: HistoryOptions;
-  readonly #closing = new AbortController();
+  /** Aborts when the attempt has ended. */
+  readonly #attemptEnded = new AbortController();
   /**
    * While the timeout is paused, this is the length of the history that the handler has seen. The
    * timeout starts again when the history grows beyond that length.
@@ -42,8 +43,9 @@ export class RemoteHistory implements HistoryPort {
   /** The greatest length of the history that the managers have announced. */
   #length = 0;
   #listener: ((length: number) => void) | null = null;
+  /** Whether the whole worker has begun to shut down. The attempt may still be running. */
   #isWorkerClosing = false;
-  #closingListener: (() => void) | null = null;
+  #workerClosingListener: (() => void) | null = null;
 
   constructor(assignment: Assignment, options: HistoryOptions) {
     this.#assignment = assignment;
@@ -68,7 +70,7 @@ export class RemoteHistory implements HistoryPort {
   read(from: number, valuesFrom?: number): Promise<HistoryPage> {
     const { resultSource, resultCache } = this.#options;
     const fetch = (range: { from: number; valuesFrom?: number }) =>
-      fetchHistory(resultSource(), this.#assignment, range, this.#closing.signal);
+      fetchHistory(resultSource(), this.#assignment, range, this.#attemptEnded.signal);
     // Cache only the reads that ask for values. Those are the reads at the start of a run, which
     // the task's next run will repeat.
     if (valuesFrom === undefined) return fetch({ from });
@@ -80,7 +82,7 @@ export class RemoteHistory implements HistoryPort {
   readChildren(name: string, cursor: string | null): Promise<ResultsPage> {
     const { resultSource, resultCache } = this.#options;
     return resultCache.get(this.#cacheKey(name, cursor), () =>
-      fetchResults(resultSource(), this.#assignment, cursor, this.#closing.signal, {
+      fetchResults(resultSource(), this.#assignment, cursor, this.#attemptEnded.signal, {
         children: name,
       }),
     );
@@ -88,7 +90,7 @@ export class RemoteHistory implements HistoryPort {
 
   readFailedChildren(index: number, cursor: string | null): Promise<ResultsPage> {
     const source = this.#options.resultSource();
-    return fetchResults(source, this.#assignment, cursor, this.#closing.signal, {
+    return fetchResults(source, this.#assignment, cursor, this.#attemptEnded.signal, {
       failedChildren: index,
     });
   }
@@ -103,7 +105,7 @@ export class RemoteHistory implements HistoryPort {
     const { rateGuard, resultSource } = this.#options;
     const { clock } = resultSource();
     const { rateLimits = [] } = this.#assignment;
-    while (!this.#closing.signal.aborted && !rateGuard.admit(rateLimits, clock.nowMs()))
+    while (!this.#attemptEnded.signal.aborted && !rateGuard.admit(rateLimits, clock.nowMs()))
       await sleep(clock, GUARD_POLL_MS);
   }
 
@@ -114,7 +116,7 @@ export class RemoteHistory implements HistoryPort {
       return;
     }
     this.#pausedAtLength = length;
-    this.#options.resetTimeout(this.#assignment.epoch, false);
+    this.#options.resetTimeout(this.#assignment.epoch, 'paused');
   }
 
   async restartTimeout(): Promise<void> {
@@ -123,7 +125,7 @@ export class RemoteHistory implements HistoryPort {
 
   #restartTimeout(): void {
     this.#pausedAtLength = null;
-    this.#options.resetTimeout(this.#assignment.epoch, true);
+    this.#options.resetTimeout(this.#assignment.epoch, 'running');
   }
 
   async suspendAfterStop(): Promise<void> {
@@ -163,18 +165,18 @@ export class RemoteHistory implements HistoryPort {
   }
 
   watchClosing(listener: () => void): void {
-    this.#closingListener = listener;
+    this.#workerClosingListener = listener;
     if (this.#isWorkerClosing) listener();
   }
 
   onWorkerClosing(): void {
     this.#isWorkerClosing = true;
-    this.#closingListener?.();
+    this.#workerClosingListener?.();
   }
 
-  /** Ends the reads. */
+  /** Called when the attempt has ended. Aborts the reads, and the waits for the rate guard. */
   close(): void {
-    this.#closing.abort(CLOSED);
+    this.#attemptEnded.abort(CLOSED);
   }
 }
 

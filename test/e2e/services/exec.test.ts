@@ -83,6 +83,7 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
     stderr: 'hello\n',
   });
   t.match(await sh('kill -KILL $$'), { exitCode: 137 });
+  // The command exits after one byte, while most of its 4 MiB of input is still on the way.
   t.match(
     await sh('head -c 1', { stdin: 'x'.repeat(4 << 20) }),
     { exitCode: 0, stdout: 'x' },
@@ -93,6 +94,8 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
     [String(missing.exitCode), missing.stdout + missing.stderr],
     [/^12[67]$/, /no-such-program/],
   );
+
+  // -T is also a flag of `services exec`. After `--` it must reach the shell, as $0.
   t.match(await cluster.cli('services', 'exec', 'a', '--', 'sh', '-c', 'echo $0; exit 9', '-T'), {
     code: 9,
     stdout: '-T\n',
@@ -184,42 +187,129 @@ async function checkLimits(t: Test, { client }: TestCluster): Promise<void> {
   await t.rejects(result, { name: 'AbortError' });
 }
 
-/** A worker that is not root, or is in a container itself, kills with the shell of the image. */
-async function checkOtherWorkers(t: Test, engine: PrivateEngine, folder: string): Promise<void> {
-  const docker = new DockerClient(engine.socket);
-  const container = engine.docker('ps', '-q', '--no-trunc');
+/** Output is complete even if the command exits while the end of its output is in the engine. */
+async function checkSlowReader(t: Test, { client }: TestCluster): Promise<void> {
+  // That happens only if the output just fits into the buffers between the command and the reader.
+  // Their exact size is unknown, so try outputs from 1.4 MB to 2.7 MB.
+  const sizes = Array.from({ length: 14 }, (_, index) => 1_400_000 + 100_000 * index);
+  const readLate = async (size: number): Promise<number> => {
+    let total = 0;
+    const stdout = onOutput(async ({ length }) => {
+      // The delay is the fault under test: it outlasts the time for which Docker keeps that output.
+      if (total === 0) await sleep(systemClock, 4000);
+      total += length;
+    });
+    await client.services.exec('a', ['head', '-c', String(size), '/dev/zero'], { stdout });
+    return total;
+  };
+  t.same(await Promise.all(sizes.map(readLate)), sizes, 'a slow reader loses nothing');
+}
+
+/** Types into an interactive shell, on a terminal that script(1) provides. */
+async function checkTerminal(t: Test, { local }: TestCluster): Promise<void> {
+  const quorate = `${process.execPath} ${CLI} services exec a`;
+  const line = `stty rows 30 cols 100; tty; ${quorate} -- sh; echo code $?; stty -a`;
+  const terminal = spawn('script', ['-qec', line, '/dev/null'], {
+    env: { ...process.env, ...environmentFor(local.addresses) },
+  });
+  t.teardown(() => void terminal.kill('SIGKILL'));
+  let screen = '';
+  terminal.stdout.on('data', (chunk) => {
+    screen += chunk;
+  });
+
+  const type = (keys: string, expected: RegExp) => {
+    terminal.stdin.write(keys);
+    return waitFor(
+      String(expected),
+      () => expected.test(screen),
+      () => screen,
+    );
+  };
+
+  await type('', /\$ $/);
+  await type('while :; do stty size; sleep 0.1; done\r', /30 100/);
+  // Resize the terminal, whose path `tty` has printed in the first line.
+  execFileSync('stty', ['-F', screen.split('\r')[0] as string, 'rows', '40']);
+  await type('', /40 100/);
+  // Press Ctrl-C, and leave. `stty -a` then shows `icanon` if the terminal is back in line mode.
+  await type('\x03', /\$ $/);
+  await type('exit 5\r', /icanon/);
+  t.match(screen, /code 5.* icanon/s, 'a terminal has its size and Ctrl-C, and is restored');
+}
+
+/**
+ * A worker kills a command through a *guard*, the Perl program command-guard.pl. If the worker is
+ * not root, or is in a container itself, the guard cannot signal the command from the host. The
+ * guard must then use the shell of the image.
+ */
+interface RestrictedGuard {
+  readonly name: string;
+  /** The command that runs the guard with the restriction. */
+  readonly wrapper: string;
+  /** Whether the command keeps the environment variable by which a guard can recognize it. */
+  readonly keepsMarker: boolean;
+}
+
+const RESTRICTED_GUARDS: readonly RestrictedGuard[] = [
+  {
+    name: 'without root',
+    // The capability dac_override lets the user nobody open the engine's socket.
+    wrapper: 'setpriv --reuid 65534 --inh-caps +dac_override --ambient-caps +dac_override',
+    // This guard can see the container's processes, so it must find the command by its session.
+    keepsMarker: false,
+  },
+  {
+    name: 'in its own pid namespace',
+    wrapper: 'unshare --pid --fork --mount-proc',
+    // This guard cannot see the container's processes, so it needs the marker.
+    keepsMarker: true,
+  },
+];
+
+/** Puts a `perl` on the PATH that runs the real Perl under `wrapper`, until the test ends. */
+function wrapPerl(t: Test, folder: string, wrapper: string): void {
+  const script = `#!/bin/sh\nexec ${wrapper} /usr/bin/perl "$@"`;
+  writeFileSync(`${folder}/perl`, script, { mode: 0o755 });
+
   const { PATH } = process.env;
   process.env['PATH'] = `${folder}:${PATH}`;
+  t.teardown(() => {
+    process.env['PATH'] = PATH;
+  });
+}
 
-  // The worker's helper is a Perl program. A fake `perl` on the PATH runs that helper first without
-  // root, and then in a pid namespace from which it cannot see the container's processes.
-  for (const [wrapper, envFlag] of [
-    ['setpriv --reuid 65534 --inh-caps +dac_override --ambient-caps +dac_override', '-i'],
-    ['unshare --pid --fork --mount-proc', '--'],
-  ] as const) {
-    writeFileSync(`${folder}/perl`, `#!/bin/sh\nexec ${wrapper} /usr/bin/perl "$@"`, {
-      mode: 0o755,
-    });
-    const command = ['env', envFlag, '/bin/sh', '-c', `cat | { echo; cat; : > ${folder}/end; }`];
-    const stdout = new PassThrough();
-    const output = { bufferedBytes: 0, write: () => stdout.write('.') };
-    const running = await startContainerCommand(
-      docker,
-      container,
-      { command, terminal: null },
-      output,
-      systemClock,
-    );
-    await once(stdout, 'data');
+/** Starts and kills a command as a worker would, but from this process. */
+async function checkRestrictedGuard(
+  t: Test,
+  engine: PrivateEngine,
+  folder: string,
+  guard: RestrictedGuard,
+): Promise<void> {
+  const docker = new DockerClient(engine.socket);
+  t.teardown(() => docker.close());
+  const container = engine.docker('ps', '-q', '--no-trunc');
+  wrapPerl(t, folder, guard.wrapper);
 
-    running.kill();
-    t.equal(await running.exited, 137, wrapper);
-    await waitFor('the end of the pipeline', () => !isRunning(`${folder}/end`));
-    t.notOk(readdirSync(folder).includes('end'));
-  }
+  // The pipeline prints a line when it starts, and creates the file `end` if its input ends.
+  const pipeline = `cat | { echo; cat; : > ${folder}/end; }`;
+  // `env --` keeps the environment, and `env -i` clears it.
+  const command = ['env', guard.keepsMarker ? '--' : '-i', '/bin/sh', '-c', pipeline];
+  const stdout = new PassThrough();
+  const output = { bufferedBytes: 0, write: () => stdout.write('.') };
+  const running = await startContainerCommand(
+    docker,
+    container,
+    { command, terminal: null },
+    output,
+    systemClock,
+  );
+  await once(stdout, 'data');
 
-  process.env['PATH'] = PATH;
-  docker.close();
+  running.kill();
+  t.equal(await running.exited, 137, guard.wrapper);
+  await waitFor('the end of the pipeline', () => !isRunning(`${folder}/end`));
+  t.notOk(readdirSync(folder).includes('end'), 'the pipeline never saw the end of its input');
 }
 
 /** A command also works through the HTTP API of a follower. */
@@ -284,7 +374,7 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
     workers: ['w1'],
     workerArgs: ['--allow-service-exec', '--docker-host', engine.socket],
   });
-  const { client, local } = cluster;
+  const { client } = cluster;
   await client.services.upsert('a', {
     ...SERVICE,
     image: IMAGE,
@@ -297,60 +387,28 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
     ],
   });
 
-  await checkCommands(t, cluster, folder, 1000);
-  await checkLimits(t, cluster);
-
-  // Some of these commands exit while the last of their output is still in the engine.
-  const sizes = Array.from({ length: 14 }, (_, index) => 1_400_000 + 100_000 * index);
-  const readLate = async (size: number): Promise<number> => {
-    let total = 0;
-    const stdout = onOutput(async ({ length }) => {
-      // The delay is the fault under test: it outlasts the time for which Docker keeps that output.
-      if (total === 0) await sleep(systemClock, 4000);
-      total += length;
-    });
-    await client.services.exec('a', ['head', '-c', String(size), '/dev/zero'], { stdout });
-    return total;
-  };
-  t.same(await Promise.all(sizes.map(readLate)), sizes, 'a slow reader loses nothing');
-
-  // An interactive shell, on a terminal that script(1) provides.
-  const quorate = `${process.execPath} ${CLI} services exec a`;
-  const line = `stty rows 30 cols 100; tty; ${quorate} -- sh; echo code $?; stty -a`;
-  const terminal = spawn('script', ['-qec', line, '/dev/null'], {
-    env: { ...process.env, ...environmentFor(local.addresses) },
-  });
-  t.teardown(() => void terminal.kill('SIGKILL'));
-  let screen = '';
-  terminal.stdout.on('data', (chunk) => {
-    screen += chunk;
-  });
-
-  const type = (keys: string, expected: RegExp) => {
-    terminal.stdin.write(keys);
-    return waitFor(
-      String(expected),
-      () => expected.test(screen),
-      () => screen,
-    );
-  };
-
-  await type('', /\$ $/);
-  await type('while :; do stty size; sleep 0.1; done\r', /30 100/);
-  // Resize the terminal, whose path `tty` has printed in the first line.
-  execFileSync('stty', ['-F', screen.split('\r')[0] as string, 'rows', '40']);
-  await type('', /40 100/);
-  // Press Ctrl-C, and leave. `stty -a` then shows `icanon` if the terminal is back in line mode.
-  await type('\x03', /\$ $/);
-  await type('exit 5\r', /icanon/);
-  t.match(screen, /code 5.* icanon/s, 'a terminal has its size and Ctrl-C, and is restored');
-
-  await checkOtherWorkers(t, engine, folder);
-  await checkWorkerDeath(t, cluster, folder);
-  const adopted = await waitFor('the adopted container', () =>
-    client.services.exec('a', ['id', '-u']).catch(() => null),
+  // The subtests share the service, and the first subtest waits until the service is ready.
+  await t.test('input, output and interruptions', NO_TIMEOUT, (t) =>
+    checkCommands(t, cluster, folder, 1000),
   );
-  t.equal(adopted.stdout, '1000\n');
+  await t.test('a command has the limits of its instance', NO_TIMEOUT, (t) =>
+    checkLimits(t, cluster),
+  );
+  await t.test('a slow reader', NO_TIMEOUT, (t) => checkSlowReader(t, cluster));
+  await t.test('an interactive shell', NO_TIMEOUT, (t) => checkTerminal(t, cluster));
+  for (const guard of RESTRICTED_GUARDS)
+    await t.test(`a guard ${guard.name} kills a command`, NO_TIMEOUT, (t) =>
+      checkRestrictedGuard(t, engine, folder, guard),
+    );
+  await t.test('the worker dies and restarts', NO_TIMEOUT, (t) =>
+    checkWorkerDeath(t, cluster, folder),
+  );
+  await t.test('the restarted worker runs commands in the old container', NO_TIMEOUT, async (t) => {
+    const adopted = await waitFor('the adopted container', () =>
+      client.services.exec('a', ['id', '-u']).catch(() => null),
+    );
+    t.equal(adopted.stdout, '1000\n');
+  });
 });
 
 t.test('output is complete if the engine closes with input unread', async (t) => {

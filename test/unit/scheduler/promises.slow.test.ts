@@ -1,4 +1,8 @@
-/** The documented order holds beside a backlog, with a real manager and worker in virtual time. */
+/**
+ * Tasks start in the documented order, with a real manager and worker in virtual time. A *backlog*
+ * is 20 tasks of ten minutes each, so a slot that goes to the backlog is lost for the whole test.
+ * The later tests change a schedule's `overlap`, which says whether its runs may run together.
+ */
 
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import { createTestCluster } from '../../../src/testing/index.js';
@@ -34,12 +38,13 @@ async function startCluster(t: Test, slots: number) {
   return { cluster, client: cluster.client, starts, submitBacklog };
 }
 
-t.test('the members of a chain keep their place before a younger backlog', async (t) => {
+t.test('each task of a chain starts ahead of a backlog that was submitted later', async (t) => {
   const { cluster, client, starts, submitBacklog } = await startCluster(t, 4);
   for (let i = 0; i < 5; i++)
     await client.submit(task('member', { id: `s${i}`, dependsOn: i > 0 ? [`s${i - 1}`] : [] }));
   await submitBacklog();
 
+  // The five members take a second each.
   await cluster.advance(5500);
   t.same(
     starts.filter(([name]) => name === 'member').map(([, second]) => second),
@@ -98,7 +103,7 @@ t.test('a younger backlog gets only the slots that a Montage graph cannot use', 
     // A member was overtaken if a backlog task started before it, although it was ready.
     const overtaken = members.filter(({ id, dependsOn }) => {
       const inputs = members.filter((member) => dependsOn.includes(member.id));
-      // Starts are rounded down to seconds.
+      // Starts are rounded down to seconds, so add a second to get the latest possible end.
       const ends = inputs.map(
         (member) => (startOf.get(member.id) as number) + 1 + member.ms / 1000,
       );
@@ -110,7 +115,7 @@ t.test('a younger backlog gets only the slots that a Montage graph cannot use', 
   }
 });
 
-t.test('whatever releases a task, its priority counts for the freed slot', async (t) => {
+t.test('an urgent task gets the slot of the task that it has waited for', async (t) => {
   const urgent = (more: Partial<TaskRequest>) => task('urgent', { priority: 1000, ...more });
   const first = (more: Partial<TaskRequest> = {}, input = {}) =>
     task('first', { id: 'first', ...more }, input);
@@ -137,14 +142,16 @@ t.test('whatever releases a task, its priority counts for the freed slot', async
 
     await client.submit(after as TaskRequest);
     await submitBacklog({ priority: -1000 });
+    // `first` takes at most 2 s and `urgent` takes 1 s, and then the backlog starts.
     await cluster.advance(3500);
     t.same([...new Set(starts.map(([name]) => name))], ['first', 'urgent', 'backlog'], name);
   }
 });
 
-t.test('a broken worker fails few of 300 tasks with one attempt', async (t) => {
+t.test('a broken worker fails at most a tenth of 300 tasks that have no retry', async (t) => {
   const cluster = await createTestCluster();
   t.teardown(() => cluster.close());
+  // The broken worker frees its slots at once, so it would get most tasks if nothing held it back.
   for (const isBroken of [true, false, false, false]) {
     const work = () => (isBroken ? Promise.reject(new Error('disk full')) : cluster.sleep('5s'));
     await cluster.startWorker({ capacity: { slots: 10 }, handlers: { work } });
@@ -179,6 +186,7 @@ t.test('a changed overlap applies to the runs that have begun', async (t) => {
     await schedule(1000, change);
     if (change.overlap === 'skip')
       await t.rejects(client.schedules.run('s'), { code: 'uniqueConflict' });
+    // Stop at 65 s or at 58 s, which is after the last expected start and before the next tick.
     await cluster.advance(change.overlap === 'skip' ? '40s' : '33s');
 
     t.same(
@@ -197,6 +205,7 @@ t.test('an array that was replaced cannot be retried beside its successor', asyn
     await cluster.advance(100);
   }
 
+  // A3 has replaced A2, and waits for A1, which ignores its cancel and ends after 5 s.
   await t.rejects(client.retry('A2'), { code: 'uniqueConflict' }, 'while A3 waits');
 
   await cluster.advance('6s');

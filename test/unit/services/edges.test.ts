@@ -6,7 +6,7 @@
  * A ServiceCluster is a real manager with fake workers (w1, w2, ...) in virtual time. `open` starts
  * a worker in each given zone. `apply` only submits a definition, and `deploy` also waits until the
  * service is ready. `listed` returns the instances that get traffic, and `nodesOf` the nodes of the
- * healthy instances.
+ * healthy instances. `elapse` lets the leader work for that many milliseconds.
  */
 
 import { waitForRollout } from '../../../src/client/rollout.js';
@@ -36,7 +36,7 @@ const instanceIdOn = ({ instances }: ServiceView, node: string): string =>
   instances.find(({ nodeId }) => nodeId === node)?.id as string;
 
 for (const hasCrashed of [false, true])
-  t.test(`a bad global update in an outage costs one node (crashed: ${hasCrashed})`, async (t) => {
+  t.test(`a bad global update stops one unhealthy instance (crashed: ${hasCrashed})`, async (t) => {
     const cluster = await ServiceCluster.withWorkers(3);
     const first = idsOf(await cluster.deploy('api', GLOBAL));
     if (hasCrashed) {
@@ -54,7 +54,7 @@ for (const hasCrashed of [false, true])
     t.equal((await cluster.listed('api')).length, 2);
   });
 
-t.test('several bad global updates in a row cost only one node', async (t) => {
+t.test('several bad global updates in a row stop only one good instance', async (t) => {
   const cluster = await ServiceCluster.withWorkers(3);
   await cluster.deploy('api', GLOBAL);
 
@@ -65,10 +65,11 @@ t.test('several bad global updates in a row cost only one node', async (t) => {
   t.equal((await cluster.listed('api')).length, 2);
 });
 
-t.test('a global update that interrupts another gets the surge back', async (t) => {
+t.test('a global update completes although an unfinished update has used the surge', async (t) => {
   const cluster = await ServiceCluster.withWorkers(2);
   await cluster.deploy('api', { mode: 'global' });
   await cluster.apply('api', { mode: 'global', command: ['serve', '2'] });
+  // The surge is the one extra instance that an update may run beside the two old instances.
   await cluster.until('api', ({ counts }) => counts.healthy === 3);
 
   t.equal((await cluster.deploy('api', { mode: 'global', command: ['serve', '3'] })).version, 3);
@@ -110,7 +111,7 @@ t.test('a writer stays where its mount was last used, also while that was shared
   t.strictSame(nodesOf(await cluster.deploy('db', WRITER)), ['w2']);
 });
 
-t.test('a mount that stops being shared binds an instance that does not serve', async (t) => {
+t.test('a failing instance keeps its node when its mount stops being shared', async (t) => {
   for (const trouble of ['unhealthy', 'restarting', 'crash']) {
     const cluster = await ServiceCluster.open(['a', 'b']);
     const [id = ''] = idsOf(await cluster.deploy('db', { ...SHARED, ...inZone('b') }));
@@ -125,7 +126,7 @@ t.test('a mount that stops being shared binds an instance that does not serve', 
   }
 });
 
-t.test('a mount that has none of the data binds no node', async (t) => {
+t.test('an earlier read-only or unrelated mount does not bind a writer to a node', async (t) => {
   for (const mount of [
     { ...DATA, readOnly: true },
     { source: '/tmp', target: '/tmp', shared: true },
@@ -169,9 +170,10 @@ t.test(
       else await drain(cluster, 'w1');
       if (trouble === 'unhealthy') await cluster.setHealth(instanceIdOn(view, 'w1'), 'unhealthy');
       if (trouble === 'crashed') await cluster.crash(instanceIdOn(view, 'w1'));
+      // The leader needs several seconds to declare a silent node lost.
       await cluster.elapse(trouble === 'lost' ? 12_000 : 500);
 
-      // The writer on w2 must be replaced all the same.
+      // The writer on w2 must be replaced all the same, after its healthyDeadline of 2 s.
       await cluster.setHealth(instanceIdOn(view, 'w2'), 'unhealthy');
       await cluster.elapse(4000);
       t.strictSame(nodesOf(await cluster.get('db')), ['w2'], trouble);
@@ -184,6 +186,7 @@ t.test('a rollback does not keep the replicas for which the update had no room',
     const cluster = await ServiceCluster.withWorkers(1, { slots: 4 });
     const ids = idsOf(await cluster.deploy('api', { replicas: 2 }));
 
+    // Nine replicas cannot fit into four slots, so the update fails even if its program works.
     const update = { progressDeadline: '3s', minHealthyTime: 500 };
     await cluster.apply('api', { command: [name, '2'], replicas: 9, update });
     t.strictSame(idsOf(await cluster.until('api', isRolledBack)), ids);
@@ -195,6 +198,7 @@ t.test('a rollback that lacks room ends at its deadline', async (t) => {
   await cluster.deploy('api', { update: { progressDeadline: '3s' } });
 
   await cluster.apply('api', { command: ['crash'] });
+  // The rollback will want three replicas, but the node has only two slots.
   await cluster.scale('api', 3);
   t.match(await cluster.until('api', isRolledBack), {
     state: 'degraded',
@@ -202,7 +206,7 @@ t.test('a rollback that lacks room ends at its deadline', async (t) => {
   });
 });
 
-t.test('the work of a pass does not grow with the instances that wait for a zone', async (t) => {
+t.test('a plan scans a node once, however many instances wait for a zone', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'b'], 1);
   await cluster.deploy('api', { spreadBy: 'zone' });
   // Each node has one slot. The instance takes one, and this job takes the other.
@@ -254,7 +258,7 @@ t.test('a service without replicas has nothing to roll out, until it gets some',
   t.equal(await readRollout(), 'progressing');
 });
 
-t.test('the first rollout does not speak of an earlier version', async (t) => {
+t.test('the error of a failed first rollout mentions no earlier version', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   await cluster.apply('api', {
     command: ['slow'],

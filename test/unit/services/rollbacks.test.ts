@@ -56,11 +56,12 @@ for (const [kind, definition] of Object.entries(KINDS))
     cluster.sim.checkAll();
   });
 
-t.test('an instance is stopped only for a version that fits into its room', async (t) => {
+t.test('an instance is stopped only if that frees enough slots for the new version', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1, { slots: 6 });
   const definition = { replicas: 3, update: { maxSurge: 0 } };
   const ids = idsOf(await cluster.deploy('api', { ...definition, resources: { slots: 2 } }));
 
+  // All six slots are in use. Stopping an instance would free two, and the new version needs three.
   await cluster.apply('api', { ...definition, resources: { slots: 3 } });
   await cluster.elapse(3000);
   t.strictSame(await cluster.listed('api'), ids);
@@ -110,15 +111,16 @@ t.test('a pause does not use up the progress deadline', async (t) => {
   t.equal((await cluster.settle('api')).version, 2);
 });
 
-t.test('a rollback neither undoes scale nor leaves fewer replicas than before', async (t) => {
-  // The replicas before the update, in its file, of a scale during it, and after the rollback.
-  for (const [before, inFile, scaled, expected] of [
-    [3, 1, null, 3],
-    [0, 2, null, 2],
-    [2, 4, null, 2],
-    [2, 2, 4, 4],
-    [3, 2, 1, 1],
-    [3, 2, 2, 2],
+t.test('a rollback restores the number of replicas, unless a user has scaled since', async (t) => {
+  // These count replicas. `inFile` is in the update, and `scaled` is set during the update.
+  for (const { before, inFile, scaled, expected } of [
+    { before: 3, inFile: 1, scaled: null, expected: 3 },
+    // A service that had no replicas keeps the number from the update.
+    { before: 0, inFile: 2, scaled: null, expected: 2 },
+    { before: 2, inFile: 4, scaled: null, expected: 2 },
+    { before: 2, inFile: 2, scaled: 4, expected: 4 },
+    { before: 3, inFile: 2, scaled: 1, expected: 1 },
+    { before: 3, inFile: 2, scaled: 2, expected: 2 },
   ] as const) {
     const cluster = await ServiceCluster.withWorkers(1);
     await cluster.deploy('api', {});
@@ -146,14 +148,14 @@ t.test('a rollback by hand keeps the larger count of the two versions', async (t
   }
 });
 
-t.test('a file without a count keeps the scaled one', async (t) => {
+t.test('an update without `replicas` keeps the number that `scale` has set', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('api', {});
   await cluster.scale('api', 3);
   t.equal((await cluster.deploy('api', release('2'))).counts.healthy, 3);
 });
 
-t.test('good instances stay through bad versions, also when one is sent again', async (t) => {
+t.test('healthy instances survive several bad updates, even a repeated update', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   const ids = idsOf(await cluster.deploy('api', { replicas: 2 }));
   await cluster.apply('api', { command: ['slow'] });
@@ -188,7 +190,7 @@ t.test(
   },
 );
 
-t.test('a rollback needs the grant of the host that it restores', async (t) => {
+t.test('a token cannot roll back to a route whose host it may not use', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('api', { ports: ['http'], route: { host: 'bank.example' } });
   await cluster.deploy('api', release('2'));
@@ -200,7 +202,7 @@ t.test('a rollback needs the grant of the host that it restores', async (t) => {
     });
 });
 
-t.test('rollbacks go back in order, past restarts, and never to what they left', async (t) => {
+t.test('each rollback goes one release further back, and skips restarts', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
 
   /** Rolls back, and returns the name of the release that then runs. */
@@ -217,7 +219,7 @@ t.test('rollbacks go back in order, past restarts, and never to what they left',
   t.match(
     await cluster.settle('api'),
     { version: 4, failureCount: 1, rollout: { state: 'complete' } },
-    'an exit after the watched time, even with 0, is replaced and not rolled back',
+    'an exit after the rollout, even with code 0, is replaced and not rolled back',
   );
 
   t.strictSame([await rollBack(), await rollBack()], ['2', '1']);
@@ -240,6 +242,7 @@ t.test('a version of which only some replicas have served is a target of a rollb
     resources: { slots: 2 },
     update: { minHealthyTime: 0 },
   });
+  // Only two of the three replicas fit into the four slots.
   await cluster.until('api', ({ counts }) => counts.available === 2);
   await cluster.elapse(500);
 
@@ -247,7 +250,7 @@ t.test('a version of which only some replicas have served is a target of a rollb
   t.equal((await cluster.until('api', ({ rollout }) => rollout.failure !== null)).version, 1);
 });
 
-t.test('a rollback makes room for itself as the update did', async (t) => {
+t.test('on a full node, a rollback stops instances first if the update did so', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1, { slots: 2 });
   await cluster.deploy('api', { replicas: 2 });
   await cluster.deploy('api', { ...release('2'), update: { maxSurge: 0 } });
@@ -260,7 +263,7 @@ t.test('a version keeps the image of its first pull', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
   const getDigests = () =>
     [...(cluster.workers.get('w1')?.attempts.values() ?? [])].map(
-      (each) => each.instance?.imageDigest,
+      (attempt) => attempt.instance?.imageDigest,
     );
 
   // The worker reports no digest for the first image.

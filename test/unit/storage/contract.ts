@@ -452,8 +452,8 @@ function reading(check: Check): void {
         }),
       );
 
-      const indexes = async (sender: number, to: number, maxBytes: number) =>
-        (await storage.readEntries(logIndex(sender), logIndex(to), maxBytes)).map(
+      const indexes = async (from: number, to: number, maxBytes: number) =>
+        (await storage.readEntries(logIndex(from), logIndex(to), maxBytes)).map(
           ({ index }) => index,
         );
 

@@ -120,12 +120,15 @@ function storeEntry(context: ApplyContext, task: TaskEntry, sent: SentEntry): En
 /** Builds the record of an entry that has not been appended yet. Changes nothing. */
 function toRecord(context: ApplyContext, task: TaskEntry, sent: SentEntry): EntryRecord {
   // The named fields are requests to the managers. The rest is what the handler will replay.
-  const { delay, postpone, isPostponed: hasFlag, children, ...entry } = sent;
+  // `postpone` delays the task's whole queue or group, and is handled by `applyEntryEffects`.
+  const { delay, postpone, isPostponed: isMarkedPostponed, children, ...entry } = sent;
   const at = context.state.nowMs;
 
-  // A *postponed* try is repeated later, without using up one of the step's tries.
+  // A *postponed* try is repeated later, without using up one of the step's tries. Workers before
+  // 0.7.0 did not mark such a try, so `isPostponement` infers it from the history.
   const isPostponed =
-    entry.kind === 'backoff' && (hasFlag === true || isPostponement(context, task, entry));
+    entry.kind === 'backoff' &&
+    (isMarkedPostponed === true || isPostponement(context, task, entry));
   return { entry, at, ...describeAwaited(sent, at), ...(isPostponed && { isPostponed }) };
 }
 

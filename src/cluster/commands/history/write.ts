@@ -79,7 +79,7 @@ function admitAndStore(
   if (entries.length > 0) markInProgress(context, task);
 
   // This comes before anything is stored, because `childRefused` refuses the whole write.
-  const waitRefusal = admitWaits(context, task, entries);
+  const waitRefusal = admitWaitsAndSubmitChildren(context, task, entries);
   if (waitRefusal === null) {
     storeWrite(context, task, write, entries);
     return null;
@@ -119,7 +119,7 @@ function admitWrite(
  * Checks that the waits among the entries have room, and submits the children for which the handler
  * will wait. A refusal is either `stateFull` or `childRefused`, and has changed nothing.
  */
-function admitWaits(
+function admitWaitsAndSubmitChildren(
   context: ApplyContext,
   task: TaskEntry,
   entries: Write['entries'],

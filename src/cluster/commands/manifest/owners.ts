@@ -7,6 +7,9 @@
  *     has no application         may use it                must *adopt* it, with --adopt
  *     belongs to `shop`          is rejected               may use it
  *     belongs to `blog`          is rejected               is rejected
+ *
+ * There is one exception. A service or schedule that already mounts a volume may keep that mount,
+ * even if the volume now belongs to another application.
  */
 
 import type { OwnedKind } from '../../../model/application.js';

@@ -2,8 +2,9 @@
  * The routes that list, create, move and delete volumes. Only a worker can see or change the files,
  * so a move or a deletion waits a few seconds for the worker to declare what is on its disk.
  *
- * A restore does not erase the data that it replaces. The worker sets that data aside as a copy,
- * which a user can delete later.
+ * There are two kinds of copies. Before a move, a user puts a *copy* of the volume's directory on
+ * the target node. A *set-aside copy* is data that a worker has kept instead of erasing it, such as
+ * the data that a restore has replaced. A user can delete a set-aside copy later.
  */
 import {
   findCopy,
@@ -38,10 +39,10 @@ const REMOVAL_WAIT_MS = 3000;
 const REMOVAL_POLL_MS = 50;
 
 /**
- * Whether a move would be refused or do nothing, judging by the volumes that the target node last
- * declared. Always false if that node is not ready.
+ * Whether the target node's worker should scan its disk again before a move is proposed. A scan can
+ * help if the node is ready, but has not yet declared a copy that the move could use.
  */
-function shouldWaitForCopy(
+function shouldScanBeforeMove(
   state: ClusterState,
   name: string,
   nodeId: NodeId,
@@ -51,8 +52,9 @@ function shouldWaitForCopy(
   const node = state.nodes.get(nodeId);
   if (volume === undefined || node?.state !== 'ready') return false;
 
-  // To undo a restore, a user swaps two directories on the volume's own node, and then asks for a
-  // move with `allowOutdated`. Only then is there a change that the worker may not have noticed.
+  // A move to the volume's own node usually does nothing, and needs no scan. But to undo a restore,
+  // a user swaps two directories on that node, and asks for such a move with `allowOutdated`. The
+  // worker must then notice the swap first.
   const isAlreadyThere = node.readyVolumes.includes(name);
   if (isAlreadyThere) return allowOutdated;
 
@@ -165,7 +167,7 @@ async function waitForRemoval(
  * Deletes a copy that a worker has set aside. The request is deliberately not stored in the
  * state, so that a copy is never deleted long after somebody asked for the deletion.
  */
-async function deleteCopy(
+async function deleteSetAsideCopy(
   options: HandlersOptions,
   name: string,
   id: string,
@@ -188,8 +190,8 @@ async function deleteCopy(
       `the copy is on node ${nodeId}, whose worker is not connected: try again when that node is back`,
     );
 
-  // Propose the note without the caller's scope, because `apply` would refuse a note from a
-  // team's token. `find` has already checked the scope.
+  // A `note` command only records the deletion in the audit log. `apply` refuses notes from tokens
+  // that are limited to some queues, so the caller's scope is left out. `find` has checked it.
   const note = { type: 'note', action: 'deleteVolume', kind: 'volume', id: name } as const;
   await replica.propose([{ ...note, actor: getActor(caller) }], COMMAND_BYTES);
   const { revision } = replica.state;
@@ -250,7 +252,7 @@ export function volumeHandlers(options: HandlersOptions) {
       const untilMs = clock.nowMs() + maxWaitMs;
       while (
         clock.nowMs() < untilMs &&
-        shouldWaitForCopy(replica.state, id, nodeId, allowOutdated)
+        shouldScanBeforeMove(replica.state, id, nodeId, allowOutdated)
       ) {
         replica.leadership?.watches.requestVolumeScan(nodeId);
         await sleep(clock, COPY_POLL_MS);
@@ -261,7 +263,7 @@ export function volumeHandlers(options: HandlersOptions) {
     },
 
     deleteVolumeCopy: ({ params, query }, { caller = null }) =>
-      deleteCopy(options, params.id, query.copy, caller),
+      deleteSetAsideCopy(options, params.id, query.copy, caller),
 
     deleteVolume: async ({ params: { id } }, { caller }) => {
       const volume = replica.state.volumes.byName.get(id);

@@ -140,7 +140,9 @@ export class ContainerSetup {
       this.#context.images.use(run.image);
       const image = await docker.toLocalName(run.image);
       await refuseApplicationNetwork(docker, run.network);
-      const joined = await this.#joinNetwork(await this.#withImageMounts({ ...run, image }));
+      const prepared = await this.#prepareImageMounts({ ...run, image });
+      this.#lateMounts = prepared.lateMounts;
+      const joined = await this.#joinNetwork(prepared.run);
 
       const options = {
         assignment: this.#assignment,
@@ -246,17 +248,19 @@ export class ContainerSetup {
   /** Puts the mount points and files that the program expects into the created container. */
   async populate(id: string, results: FileHandle | null): Promise<void> {
     await this.#createMountPoints(id);
-    // Create the parent directories first, because any access to the container's files makes the
-    // engine create the mount points.
+    // So far, only helper containers have been written to. The parent directories must come before
+    // any other access to this container's files, or the engine would create them as root.
     await createParents(this.#context.docker, id, this.#volumeFiles);
 
     // A preflight copies no files. A file could be inside a mount, where the old instance would
     // see it.
     if (this.#assignment.preflight) return await this.#checkOwners(id);
     await this.#putServiceFiles(id);
-    // Only a job has files for its return value and for the results of its dependencies.
-    if (this.#assignment.instance === undefined)
-      await putJobFiles(this.#context.docker, id, results);
+
+    // Jobs and `beforeRollout` tasks get files for their return value and for the results of their
+    // dependencies. An instance of a service has neither.
+    const isInstance = this.#assignment.instance !== undefined;
+    if (!isInstance) await putJobFiles(this.#context.docker, id, results);
   }
 
   async #putServiceFiles(id: string): Promise<void> {
@@ -296,19 +300,34 @@ export class ContainerSetup {
     return config !== undefined && instance === undefined && !preflight;
   }
 
+  /** The engine usually creates mount points itself. Returns the volumes in which it cannot. */
+  #listVolumesNeedingMountPoints(): readonly Mount[] {
+    const { volumes } = this.#context;
+    // A `beforeRollout` task mounts volumes read-only, so the engine cannot write to them.
+    if (this.#isBeforeRollout) return volumes;
+    // Podman cannot copy files into a late mount (late-mounts.ts).
+    if (this.#lateMounts !== null) return volumes.filter(({ readOnly }) => !readOnly);
+    return [];
+  }
+
+  /**
+   * A mount at /data/cache, inside a volume at /data, needs the mount point `cache` in that volume.
+   * This creates such mount points through a helper with the image and user of the container `id`.
+   */
   async #createMountPoints(id: string): Promise<void> {
-    // The engine usually creates the mount points itself. It cannot do so in the read-only volumes
-    // of a `beforeRollout` task, and Podman cannot copy files into a late mount (late-mounts.ts).
-    if (!this.#isBeforeRollout && this.#lateMounts === null) return;
+    const outerVolumes = this.#listVolumesNeedingMountPoints();
+    if (outerVolumes.length === 0) return;
 
     const { docker, volumes } = this.#context;
     const tmpfs = listTmpfsTargets(this.#run).map((target) => ({ target }));
     const mounts = [...volumes, ...(this.#run.mounts ?? []), ...this.#volumeFiles, ...tmpfs];
-    for (const volume of volumes.filter(({ readOnly }) => !readOnly || this.#isBeforeRollout))
-      await createMountPoints(docker, volume, mounts, async (moved) => {
-        const { Image, Config } = await docker.inspect(id);
-        return this.#createHelper(Image, Config.User ?? '', moved);
-      });
+    const createWriter = async (helperMount: Mount): Promise<string> => {
+      const { Image, Config } = await docker.inspect(id);
+      return this.#createHelper(Image, Config.User ?? '', helperMount);
+    };
+
+    for (const volume of outerVolumes)
+      await createMountPoints(docker, volume, mounts, createWriter);
   }
 
   /**
@@ -334,8 +353,11 @@ export class ContainerSetup {
   }
 
   /** Prepares the volumes, and adds the mounts that the image's VOLUME lines make necessary. */
-  async #withImageMounts(run: ContainerRun): Promise<ContainerRun> {
-    if (this.#assignment.preflight) return run;
+  async #prepareImageMounts(
+    run: ContainerRun,
+  ): Promise<{ run: ContainerRun; lateMounts: LateMounts | null }> {
+    if (this.#assignment.preflight) return { run, lateMounts: null };
+
     const { image, user, mounts = [] } = run;
     const { added, late } = await prepareMounts({
       ...this.#context,
@@ -348,7 +370,6 @@ export class ContainerSetup {
       createHelper: (mount) => this.#createHelper(image, user ?? '', mount),
     });
 
-    this.#lateMounts = late;
-    return { ...run, mounts: [...mounts, ...added] };
+    return { run: { ...run, mounts: [...mounts, ...added] }, lateMounts: late };
   }
 }

@@ -48,7 +48,7 @@ import {
 } from './links.js';
 import { fillKey } from './parameters.js';
 
-/** Other work runs after this many tasks. */
+/** Members are validated and hashed in *slices* of this size. Other work runs between slices. */
 const SLICE_TASKS = 500;
 const MAX_SHOWN_CYCLE = 50;
 
@@ -195,9 +195,9 @@ class WorkflowBuilder {
     this.#check(validateIdLength(fullId), 'tasks', index);
 
     const workflow = { maxDependencies: MAX_DEPENDENCIES, parameters: this.#parameters };
-    const bytes = validateTask(this.#deps, task, fullId, this.#caller, workflow);
-    if (typeof bytes !== 'number') throw nestError(['tasks', index], fromProblem(bytes));
-    return bytes;
+    const bytesOrRejection = validateTask(this.#deps, task, fullId, this.#caller, workflow);
+    if (typeof bytesOrRejection === 'number') return bytesOrRejection;
+    throw nestError(['tasks', index], fromProblem(bytesOrRejection));
   }
 
   /** Records a member's dependencies, and returns them with relative ids for the other members. */
@@ -225,11 +225,14 @@ class WorkflowBuilder {
 
     // The caller's scope is stored once, in the links of the workflow itself.
     const { scope: _, ...links } = { ...spec.own.links, dependsOn };
+
+    // A member that is an array is stored as a nested workflow of its elements.
+    const array = links.workflow;
     // Pass `failFast` on to an array. Otherwise the workflow would notice a failed element only
     // after the whole array had ended.
     const inheritsFailFast =
       this.#definition.failFast && task.failFast !== false && !task.allowFailure;
-    if (links.workflow && inheritsFailFast) links.workflow = { ...links.workflow, failFast: true };
+    if (array && inheritsFailFast) links.workflow = { ...array, failFast: true };
     return withOptions(spec, { links });
   }
 
@@ -247,12 +250,16 @@ class WorkflowBuilder {
     this.#uniqueKeys.add(key);
   }
 
-  /** A slice is hashed only after it was validated, because the digest recurses into the inputs. */
+  /**
+   * Adds a slice to the digest once its last member has been validated. Hashing is recursive, so an
+   * input that has not been validated could be nested deeply enough to overflow the stack.
+   */
   #hashIfSliceEnds(index: number): void {
     const { tasks } = this.#definition;
     const start = index - (index % SLICE_TASKS);
     const end = Math.min(start + SLICE_TASKS, tasks.length);
-    if (index === end - 1) this.#digest = digestRequests(tasks.slice(start, end), this.#digest);
+    const isLastOfSlice = index === end - 1;
+    if (isLastOfSlice) this.#digest = digestRequests(tasks.slice(start, end), this.#digest);
   }
 
   #addToTotals(task: MemberRequest, bytes: number, edges: number): void {
@@ -260,6 +267,8 @@ class WorkflowBuilder {
     totals.bytes += bytes;
     totals.edges += edges;
     if (task.array !== undefined) totals.elements += countElements(task.array);
+    // If an array's group runs its tasks in order, a single log entry must create all elements.
+    // `orderedWork` is the cost of that entry.
     totals.orderedWork += countOrderedWork(this.#deps.replica, task, bytes);
 
     const { id, maxBytes } = this.#options;

@@ -26,6 +26,11 @@ const tabulateEmbedded = (release: number, { rows }: Result<'embedded-node20'>):
   ),
 ];
 
+const tabulateCrowd = ({ rows }: Result<'crowd-flood'>): string[][] => [
+  ['', 'this build', 'base', 'ratio'],
+  ...rows,
+];
+
 const DENSITY_FIGURES: readonly [DensityFigure, string][] = [
   ['restCpuMsPerSecond', 'at rest, CPU milliseconds a second'],
   ['restMemoryMiB', 'at rest, MiB'],
@@ -231,6 +236,9 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ),
   ],
   fleet: ({ rows }) => [['', 'measured'], ...rows.map(([what, measured]) => [what, measured])],
+  'crowd-flood': tabulateCrowd,
+  'crowd-callers': tabulateCrowd,
+  'crowd-fleet': tabulateCrowd,
   scheduler: ({ columns, rows }) => [['', ...columns], ...rows],
 };
 

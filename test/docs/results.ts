@@ -79,6 +79,9 @@ interface Results {
   };
   overload: { curves: { name: string; points: Record<OverloadFigure, number>[] }[] };
   fleet: { rows: [what: string, measured: string, goal: string][] };
+  'crowd-flood': { rows: string[][] };
+  'crowd-callers': { rows: string[][] };
+  'crowd-fleet': { rows: string[][] };
   scheduler: { columns: string[]; rows: string[][] };
 }
 export type ResultName = keyof Results;

@@ -8,6 +8,39 @@ import { packageRoot } from '../support/package-root.js';
 const listFiles = (): string[] =>
   listTests('e2e').map((path) => path.slice('test/'.length, -'.js'.length));
 
+/**
+ * With these files, a plain `.ci/run` takes almost an hour on two cores. They therefore form a part
+ * of their own, which has a separate job on GitHub. Each subject keeps its shorter files in `e2e`.
+ */
+const LONGEST_FILES = [
+  'e2e/agent/agent.test',
+  'e2e/agent/agent-directory.test',
+  'e2e/backups/minio.test',
+  'e2e/cluster/backlog.test',
+  'e2e/cluster/process-settings.test',
+  'e2e/containers/images.test',
+  'e2e/containers/instances.test',
+  'e2e/containers/networks.test',
+  'e2e/containers/preflights.test',
+  'e2e/recovery/disk-cure.test',
+  'e2e/recovery/salvage.test',
+  'e2e/recovery/way-back.test',
+  'e2e/security/credentials.test',
+  'e2e/services/compose.test',
+  'e2e/services/exec.test',
+  'e2e/services/volume-owners.test',
+  'e2e/services/volumes.test',
+  'e2e/tasks/contract.test',
+  'e2e/tasks/exclusive.test',
+  'e2e/tasks/workflows.test',
+];
+
+const runInOwnTmp = (files: readonly string[]): Part['command'] => [
+  'bash',
+  'test/e2e/in-own-tmp.sh',
+  ...runTests(files, { concurrency: 2 }),
+];
+
 /** Whether a test names a page, or imports one of the helpers that read pages. */
 function readsPages(file: string): boolean {
   const source = readFileSync(join(packageRoot(), `test/${file}.ts`), 'utf8');
@@ -32,13 +65,22 @@ export const listParts: ListParts = (size) => [
     name: 'e2e',
     what: 'The tests that start many real processes pass, which `make test` leaves out.',
     tier: 'ci',
-    command: ['bash', 'test/e2e/in-own-tmp.sh', ...runTests(listFiles(), { concurrency: 2 })],
+    command: runInOwnTmp(listFiles().filter((file) => !LONGEST_FILES.includes(file))),
     env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
     toolsOfSomeTests: [...DOCKER, 'chromium', 'nginx', 'traefik', 'postgres', 'TEST_PYTHON'],
   },
   {
+    name: 'e2e-more',
+    what: 'The longest tests with real processes pass, which `e2e` leaves out.',
+    tier: 'gate',
+    guards: ['src', 'raft', 'storage', 'system', 'test/engine', 'test/support'],
+    command: runInOwnTmp(LONGEST_FILES),
+    env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
+    toolsOfSomeTests: [...DOCKER, 'postgres', 'TEST_PYTHON'],
+  },
+  {
     name: 'pages',
-    what: 'The commands and the code in the pages work. These tests are also a part of `e2e`.',
+    what: 'The commands and the code in the pages work. These tests are also in `e2e` or `e2e-more`.',
     tier: 'rotation',
     guards: [ALL_PAGES],
     command: runTests(listFiles().filter(readsPages), { concurrency: 2 }),

@@ -4,7 +4,7 @@ import type { AuditEvent } from '../../protocol/schemas/events.js';
 import { colorizeState, formatTime, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { parseSince } from '../lib/date.js';
+import { resolveSince } from '../lib/date.js';
 import { printFirst, toListLimit } from '../lib/list-command.js';
 import { omitUndefined, parseId, parseLimit, parseOptional } from '../lib/parse.js';
 import { column, formatItems } from '../lib/table.js';
@@ -46,19 +46,19 @@ export const command = (): Command =>
         node: parseOptional(parseId, flags.node, '--node'),
       });
       const showsOnlyUsers = flags.all !== true && Object.keys(filter).length === 0;
-      const query = omitUndefined({
-        ...filter,
-        since: parseOptional(parseSince, flags.since),
-        of: showsOnlyUsers ? ('users' as const) : undefined,
-        ...toListLimit(max),
-      });
-
       const ifEmpty = showsOnlyUsers
         ? 'users did nothing but submit tasks; --all shows all changes'
         : 'no such changes';
-      const hasMore = await withClient(flags, (client) =>
-        printFirst(flags, client.listAuditEvents(query), max, formatAuditTable, ifEmpty),
-      );
+
+      const hasMore = await withClient(flags, async (client) => {
+        const query = omitUndefined({
+          ...filter,
+          since: await resolveSince(client, flags.since),
+          of: showsOnlyUsers ? ('users' as const) : undefined,
+          ...toListLimit(max),
+        });
+        return printFirst(flags, client.listAuditEvents(query), max, formatAuditTable, ifEmpty);
+      });
       if (hasMore && flags.json !== true) printStderr(`the newest ${max}; --limit 0 for all`);
     });
 

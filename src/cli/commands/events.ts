@@ -5,7 +5,7 @@ import type { EventView } from '../../protocol/events.js';
 import { colorizeState, formatTime, printResult } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
-import { parseSince } from '../lib/date.js';
+import { resolveSince } from '../lib/date.js';
 import { omitUndefined, parseId, parseOptional } from '../lib/parse.js';
 
 interface Flags extends ClusterFlags {
@@ -47,13 +47,13 @@ export const command = (): Command =>
       await withClient(flags, async (client) => {
         const query = omitUndefined({
           follow,
-          since: parseOptional(parseSince, since),
           after: flags.after,
           types: flags.type?.split(',').map((type) => type.trim() as EventType),
           task: parseOptional(parseId, flags.task, '--task'),
           node: parseOptional(parseId, flags.node, '--node'),
           handler: flags.handler,
           queue: flags.queue,
+          since: await resolveSince(client, since),
         });
         for await (const event of client.events(query)) printResult(flags, event, formatEvent);
       });

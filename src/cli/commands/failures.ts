@@ -17,7 +17,12 @@ import { type ClusterFlags, createListCommand, withClient } from '../lib/command
 import { clusterNowMs } from '../lib/date.js';
 import { parseLimit } from '../lib/parse.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
-import { createKindOption, type FilterFlags, parseFilter } from '../lib/task-filter.js';
+import {
+  checkFilter,
+  createKindOption,
+  type FilterFlags,
+  resolveFilter,
+} from '../lib/task-filter.js';
 import { applyToMatches } from '../lib/task-selection.js';
 import { RETRY } from './retry.js';
 
@@ -68,13 +73,13 @@ export const command = (): Command =>
           '--retry is for failed tasks: retrying tasks will run again by themselves',
         );
 
-      // Here --state may be `retrying`, which is no state of a task, so each request sets its own.
-      const { state: _, ...filter } = parseFilter(
-        { ...flags, ...(fingerprint !== undefined && { fingerprint }) },
-        clusterNowMs(),
-      );
+      const filterFlags = { ...flags, ...(fingerprint !== undefined && { fingerprint }) };
+      checkFilter(filterFlags);
 
       await withClient(flags, async (client) => {
+        // Here --state may be `retrying`, which is no state of a task, so each request sets its
+        // own state.
+        const { state: _, ...filter } = await resolveFilter(client, filterFlags);
         if (flags.retry !== true) return list(client, filter, flags);
 
         const failed = { ...filter, state: 'failed' } as const;

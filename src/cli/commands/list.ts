@@ -6,7 +6,7 @@ import { clusterNowMs } from '../lib/date.js';
 import { formatTaskDetail, formatTaskTable } from '../lib/describe.js';
 import { printFirst, toListLimit } from '../lib/list-command.js';
 import { parseId, parseLimit } from '../lib/parse.js';
-import { addFilterOptions, type FilterFlags, parseFilter, search } from '../lib/task-filter.js';
+import { addFilterOptions, type FilterFlags, resolveFilter, search } from '../lib/task-filter.js';
 import { describeUsage, tryGetUsage } from '../lib/usage.js';
 
 interface Flags extends ClusterFlags, FilterFlags {
@@ -41,7 +41,7 @@ export const command = (): Command =>
         }
 
         const max = parseLimit(flags.limit);
-        const filter = parseFilter(flags, clusterNowMs());
+        const filter = await resolveFilter(client, flags);
         const order = flags.order === undefined ? {} : { order: flags.order };
         const tasks = search(client, { ...filter, ...order, ...toListLimit(max) });
 

@@ -15,7 +15,7 @@ import {
   createListCommand,
   withClient,
 } from '../lib/command.js';
-import { clusterNowMs } from '../lib/date.js';
+import { clusterNowMs, fetchClusterClock } from '../lib/date.js';
 import { formatLabels } from '../lib/describe.js';
 import { parseDurationFlag, parseId, parsePairs } from '../lib/parse.js';
 import { withPendingSecret } from '../lib/pending-secret.js';
@@ -97,11 +97,13 @@ const create = (): Command =>
     .addOption(outOption())
     .action(async (name: string, flags: CreateFlags) => {
       const { role, ttl, label, queue, host } = flags;
-      const expiresAt =
-        ttl === undefined ? null : Math.round(clusterNowMs() + parseDurationFlag(ttl, '--ttl'));
+      const ttlMs = ttl === undefined ? null : parseDurationFlag(ttl, '--ttl');
       const nodeLabels = label === undefined ? {} : { labels: parsePairs(label, '--label') };
 
       const requestToken = async (client: Client, secret: string): Promise<CreatedToken> => {
+        if (ttlMs !== null) await fetchClusterClock(client);
+        const expiresAt = ttlMs === null ? null : Math.round(clusterNowMs() + ttlMs);
+
         const created = await client.tokens.create({
           name: parseId(name, 'token'),
           role,

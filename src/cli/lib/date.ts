@@ -1,4 +1,5 @@
 /** Estimates the cluster's clock, and parses times that are relative to that clock. */
+import type { Client } from '../../client/client.js';
 import { parseDurationMs } from '../../model/durations.js';
 import type { WallTime } from '../../model/time.js';
 import { systemClock } from '../../shared/clock.js';
@@ -18,8 +19,16 @@ export function updateClusterClock(header: string | undefined): void {
 }
 
 /**
+ * Sends a request only for the `date` header of its response. A command must call this if its first
+ * request contains a time that counts from now, as with `--until 1h`.
+ */
+export async function fetchClusterClock(client: Client): Promise<void> {
+  await client.cluster.get();
+}
+
+/**
  * The cluster's time in milliseconds since 1970. Use it to compute ages, because the local clock
- * can be wrong.
+ * can be wrong. Until a manager has responded, this is the local time (see `fetchClusterClock`).
  */
 export const clusterNowMs = (): WallTime => systemClock.wallMs() + aheadMs;
 
@@ -40,6 +49,19 @@ export function parseSince(text: string): WallTime {
       `--since ${text}: not a duration or a time; write 10m, 1h30m, 14:05, 2026-03-01T14:05:00 in local time, or 2026-03-01T14:05:00Z`,
     );
   return Math.max(0, Math.round(time));
+}
+
+/** Like `parseSince`, for a command that has sent no request yet, and whose flag may be absent. */
+export async function resolveSince(
+  client: Client,
+  text: string | undefined,
+): Promise<WallTime | undefined> {
+  if (text === undefined) return undefined;
+  // An invalid time is reported even if no manager responds.
+  parseSince(text);
+
+  await fetchClusterClock(client);
+  return parseSince(text);
 }
 
 /** Returns NaN if the text has none of the forms that `parseSince` accepts. */

@@ -13,6 +13,7 @@ import type { WallTime } from '../../model/time.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { UsageError } from '../../terminal/exit.js';
 import { formatTime } from '../../terminal/output.js';
+import { clusterNowMs, fetchClusterClock } from './date.js';
 import { omitUndefined, parseDurationFlag, parseId, parseOptional, parsePair } from './parse.js';
 import { ProgressBar } from './progress.js';
 
@@ -81,10 +82,23 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     );
 }
 
-export function parseFilter(
-  flags: FilterFlags,
-  wallMs: WallTime,
-): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
+export type Filter = Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'>;
+
+/** Throws UsageError for an invalid flag, without a request. Returns whether any flag is given. */
+export const checkFilter = (flags: FilterFlags): boolean =>
+  Object.keys(parseFilter(flags, clusterNowMs())).length > 0;
+
+/** Turns the flags into a filter. A time such as `--until 2h` counts from the cluster's clock. */
+export async function resolveFilter(client: Client, flags: FilterFlags): Promise<Filter> {
+  // An invalid flag is reported even if no manager responds.
+  checkFilter(flags);
+
+  const hasTime = flags.since !== undefined || flags.until !== undefined;
+  if (hasTime) await fetchClusterClock(client);
+  return parseFilter(flags, clusterNowMs());
+}
+
+function parseFilter(flags: FilterFlags, wallMs: WallTime): Filter {
   const { state, pendingReason, node, handler, queue, group, key, label, since, until, text } =
     flags;
   const { kind, service, fingerprint, atMostOnce } = flags;

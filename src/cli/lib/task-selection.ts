@@ -32,7 +32,14 @@ import { clusterNowMs } from './date.js';
 import { formatTaskTable } from './describe.js';
 import { parseId } from './parse.js';
 import { ProgressBar } from './progress.js';
-import { addFilterOptions, type FilterFlags, parseFilter, search } from './task-filter.js';
+import {
+  addFilterOptions,
+  checkFilter,
+  type Filter,
+  type FilterFlags,
+  resolveFilter,
+  search,
+} from './task-filter.js';
 
 export interface SelectionFlags extends ClusterFlags, FilterFlags {
   dryRun?: boolean;
@@ -77,8 +84,7 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
       `\nExamples:\n  quorate ${action.name} 019...\n  quorate ${action.name} ${action.example} --dry-run`,
     )
     .action(async (taskIds: string[], flags: Flags) => {
-      const filter = parseFilter(flags, clusterNowMs());
-      const hasFilter = Object.keys(filter).length > 0;
+      const hasFilter = checkFilter(flags);
       if (taskIds.length > 0 && hasFilter)
         throw new UsageError('give either task ids or flags that select tasks, not both');
       if (taskIds.length === 0 && flags.state === undefined)
@@ -88,8 +94,10 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
 
       const requested = taskIds.map((id) => parseId(id, 'task'));
       await withClient(flags, async (client) => {
-        if (hasFilter) await applyToMatches(client, filter, action, flags);
-        else await applyToIds(client, requested, action, flags);
+        if (!hasFilter) return applyToIds(client, requested, action, flags);
+
+        const filter = await resolveFilter(client, flags);
+        await applyToMatches(client, filter, action, flags);
       });
     });
 
@@ -115,7 +123,7 @@ async function applyToIds<Flags extends SelectionFlags>(
 /** Applies the action to all tasks that match, and returns their number. */
 export async function applyToMatches<Flags extends SelectionFlags>(
   client: Client,
-  filter: ReturnType<typeof parseFilter>,
+  filter: Filter,
   action: TaskAction<Flags>,
   flags: Flags,
 ): Promise<number> {
@@ -136,7 +144,7 @@ export async function applyToMatches<Flags extends SelectionFlags>(
 
 async function findTasks(
   client: Client,
-  filter: ReturnType<typeof parseFilter>,
+  filter: Filter,
   { withInputs }: { readonly withInputs: boolean },
 ): Promise<TaskView[]> {
   const found: TaskView[] = [];

@@ -66,6 +66,15 @@ class OpenApiTests(unittest.TestCase):
         self.assertGreater(len(used), 20)
         self.assertEqual(used - known - {"waitTimeout", "invalidPayload"}, set())
 
+    def test_conclusive_codes_are_those_of_the_typescript_client(self):
+        source = (ROOT / "src/client/refused-repeat.ts").read_text()
+        [declaration] = re.findall(r"const CONCLUSIVE_CODES\b.*?\]\);", source, re.S)
+        typescript_codes = set(re.findall(r"'(\w+)'", declaration))
+
+        # This client takes taskFinished as a success, before it looks at its conclusive codes.
+        python_codes = {*_managers.CONCLUSIVE_CODES, _managers.DONE_BY_EARLIER_TRY["submitTask"]}
+        self.assertEqual(python_codes, typescript_codes)
+
     def test_problem_fields(self):
         self.assertLessEqual(
             {"code", "detail", "path", "retryAfterMs"}, set(SCHEMAS["Problem"]["properties"])

@@ -13,6 +13,7 @@ import type { CreatedExec, ExecProgress } from '../../../src/protocol/schemas/ex
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
 import {
+  CommandSocket,
   readUntilClosed,
   startContainerCommand,
 } from '../../../src/worker/executors/docker/command.js';
@@ -425,4 +426,27 @@ t.test('output is complete if the engine closes with input unread', async (t) =>
 
   t.match(await once(socket, 'error'), [{ code: 'ECONNRESET' }]);
   t.equal(await text(readUntilClosed(socket)), 'output');
+});
+
+t.test('output is complete if input is written after the engine has closed', async (t) => {
+  const path = join(temporary(t), 'engine');
+  const server = createServer().listen(path);
+  t.teardown(() => server.close());
+
+  // Node.js writes a single chunk and a series of chunks in different ways.
+  for (const chunks of [['late'], ['too', 'late']]) {
+    const socket = new CommandSocket().connect(path);
+    t.teardown(() => socket.destroy());
+    const [[engine]] = await Promise.all([once(server, 'connection'), once(socket, 'connect')]);
+    const output = text(readUntilClosed(socket));
+
+    // These steps are synchronous, so the write fails before any output has been read.
+    engine.write('output');
+    engine.destroy();
+    socket.cork();
+    for (const chunk of chunks) socket.write(chunk);
+    socket.end();
+
+    t.equal(await output, 'output');
+  }
 });

@@ -6,7 +6,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { request } from 'node:http';
-import { connect, type Socket } from 'node:net';
+import { Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import type { ExecSpec, TerminalSize } from '../../../protocol/schemas/exec.js';
 import { type Clock, pause, sleep, waitAtMost } from '../../../shared/clock.js';
@@ -57,7 +57,7 @@ export async function startContainerCommand(
     AttachStderr: true,
   });
 
-  const socket = connect({ path: docker.socket, allowHalfOpen: true });
+  const socket = new CommandSocket().connect(docker.socket);
   // Until the guard runs, there is no command to kill.
   let kill = (): Promise<unknown> => Promise.resolve();
   const close = (): Promise<unknown> => kill().then(() => socket.destroy());
@@ -164,6 +164,40 @@ async function waitForExitCode(
   const container = await docker.inspect(containerId);
   if (container.State.Status !== 'running') throw new Error('its instance has ended');
   return state.ExitCode;
+}
+
+type WriteCallback = (error?: Error | null) => void;
+
+/**
+ * The connection that carries a command's input and output.
+ *
+ * A command may exit before it has read all of its input, as `psql` does at an error in a large
+ * dump. The engine then closes the connection, and the next write fails. An ordinary socket would
+ * destroy itself together with the unread output, which contains the command's error message. This
+ * socket discards the input instead.
+ */
+export class CommandSocket extends Socket {
+  constructor() {
+    super({ allowHalfOpen: true });
+  }
+
+  override _write(chunk: Buffer, encoding: BufferEncoding, callback: WriteCallback): void {
+    super._write(chunk, encoding, ignoreClosedInput(callback));
+  }
+
+  override _writev(
+    chunks: { chunk: Buffer; encoding: BufferEncoding }[],
+    callback: WriteCallback,
+  ): void {
+    super._writev?.(chunks, ignoreClosedInput(callback));
+  }
+}
+
+function ignoreClosedInput(callback: WriteCallback): WriteCallback {
+  return (error?: NodeJS.ErrnoException | null) => {
+    const hasEngineClosed = error?.code === 'EPIPE' || error?.code === 'ECONNRESET';
+    callback(hasEngineClosed ? null : error);
+  };
 }
 
 /**

@@ -9,6 +9,10 @@ export const createPauseCommand = (name: 'pause' | 'resume', description: string
     await withClient(flags, async ({ cluster }) => {
       if (flags.json === true) return printJson(await cluster[name]());
 
+      // `get` does not wait until a manager that has just started has applied its log, so it could
+      // miss the pause of a restore. A read of the settings does wait.
+      await cluster.getSettings();
+
       // A pause without a queue is a pause of the whole cluster.
       const wasPaused = (await cluster.get()).paused.some(({ queue }) => queue === null);
       const { paused } = await cluster[name]();

@@ -9,8 +9,12 @@
  */
 import { EventEmitter } from 'node:events';
 import type { Handler, HandlerContext } from '../../../src/index.js';
+import { silentLogger } from '../../../src/shared/logger.js';
+import { startMemoryManager } from '../../../src/testing/memory-manager.js';
+import { TestCluster } from '../../../src/testing/test-cluster.js';
+import { VirtualClock } from '../../../src/testing/virtual-clock.js';
 import t, { type Test } from '../../exact-tap.js';
-import { hang, ONCE, start } from './step-cluster.js';
+import { hang, ONCE, START, start } from './step-cluster.js';
 
 const REFUSED = { code: 'retryRejected', message: /the step "answer" .*returned after the cancel/ };
 
@@ -166,6 +170,31 @@ t.test('a bulk retry names the task with an aborted step, and retries the others
 
   await client.retryTasks({ state: 'cancelled' }, { abortedSteps: 'repeat' });
   t.equal(await outcomeAfter('7s'), 6);
+});
+
+t.test('a script can choose keep before the upgrade is finished, but not repeat', async (t) => {
+  // The cluster is built by hand, so that the test can reach the manager's state.
+  const clock = new VirtualClock(START);
+  const manager = await startMemoryManager(clock.withLazyTimers(5000), silentLogger);
+  await clock.idle();
+  const cluster = new TestCluster(manager, clock, silentLogger, 0);
+  t.teardown(() => cluster.close());
+  const { client } = cluster;
+  const { state } = manager.replica;
+  state.version = { ...state.version, number: 5 };
+
+  for (const id of ['single', 'bulk']) {
+    await client.submit('main', null, { id });
+    await client.cancel(id);
+  }
+
+  const tooEarly = { code: 'upgradeUnfinished' };
+  await t.rejects(client.retry('single', { abortedSteps: 'repeat' }), tooEarly);
+  await t.rejects(client.retryTasks({ state: 'cancelled' }, { abortedSteps: 'repeat' }), tooEarly);
+
+  const single = await client.retry('single', { abortedSteps: 'keep' });
+  const bulk = await client.retryTasks({ state: 'cancelled' }, { abortedSteps: 'keep' });
+  t.same([single.state, bulk.changed], ['pending', 1]);
 });
 
 t.test('the choice reaches the members of a workflow', async (t) => {

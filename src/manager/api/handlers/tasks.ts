@@ -20,12 +20,12 @@ import type { Replica } from '../../replica/replica.js';
 import { weighPackReads } from '../../shared/pack-reads.js';
 import { measureValue } from '../../shared/value-size.js';
 import { type CallContext, implement } from '../api.js';
+import { parseAbortedSteps } from './aborted-steps.js';
 import { formatCursor, parseCursor, parsePosition } from './cursors.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from './reads.js';
-import { requireRule } from './rules.js';
 import { awaitResults, submitOne } from './submit.js';
 import { submitMany } from './submit-many.js';
 import { taskFilter } from './task-filter.js';
@@ -210,8 +210,7 @@ function changeHandlers({ replica }: HandlersOptions) {
     retryTask: async ({ params, query }, { caller = null }) => {
       await replica.read();
       const task = requireTask(replica, params.id, caller);
-      const { abortedSteps } = query;
-      if (abortedSteps) requireRule(replica.state, 'abortedSteps', 'abortedSteps');
+      const abortedSteps = parseAbortedSteps(replica.state, query.abortedSteps);
 
       const retriesDependents = query.dependents === 'retry';
       const command: Command = {

@@ -7,11 +7,11 @@ import type { BodyOf } from '../../../../protocol/http.js';
 import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Caller } from '../../access/roles.js';
 import { implement } from '../../api.js';
+import { parseAbortedSteps } from '../aborted-steps.js';
 import { parseCursor } from '../cursors.js';
 import { createListSource } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { requireLeadership } from '../reads.js';
-import { requireRule } from '../rules.js';
 import { planCancel } from './cancel.js';
 import { BulkChange, type Planner, type Position, parseBulkPosition } from './change.js';
 import { planRetry } from './retry.js';
@@ -68,9 +68,12 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
     cancelTasks: ({ body }, { caller = null }) =>
       advance('cancelTasks', body, caller, planCancel(body.reason ?? '', body.force === true)),
 
-    retryTasks: ({ body }, { caller = null }) => {
-      const { dependents, fresh, abortedSteps } = body;
-      if (abortedSteps) requireRule(replica.state, 'abortedSteps', 'abortedSteps');
+    retryTasks: async ({ body }, { caller = null }) => {
+      // A new leader may not have applied the entry that has raised the cluster version yet.
+      if (body.abortedSteps) await replica.read();
+
+      const { dependents, fresh } = body;
+      const abortedSteps = parseAbortedSteps(replica.state, body.abortedSteps);
 
       const planner = planRetry({
         ...(dependents && { dependents }),

@@ -21,6 +21,9 @@ interface Ended {
   readonly stderr: string;
 }
 
+/** Behind a proxy, npm needs one of these variables to reach its registry. */
+const CERTIFICATE_VARIABLES = ['npm_config_cafile', 'NODE_EXTRA_CA_CERTS'];
+
 /** Runs a program with `bin` first on its PATH, so that `node` resolves to the binary there. */
 function start(
   bin: string,
@@ -29,7 +32,7 @@ function start(
   ...args: string[]
 ): { readonly child: ChildProcess; readonly ended: Promise<Ended> } {
   const inherited = Object.entries(process.env).filter(
-    ([name]) => !/^npm_|^NODE_|^TAP|^QUORATE_/i.test(name),
+    ([name]) => CERTIFICATE_VARIABLES.includes(name) || !/^npm_|^NODE_|^TAP|^QUORATE_/i.test(name),
   );
   const env = {
     ...Object.fromEntries(inherited),

@@ -13,10 +13,11 @@ import { listTests } from './suites.js';
 
 const COMPILED = join(import.meta.dirname, '..');
 /**
- * These get a process of their own: tests that change tables or timers which others use, and those
- * whose cluster runs as long as the process.
+ * These get a process of their own: tests that change tables, timers or variables which others use,
+ * and those whose cluster runs as long as the process.
  */
 const ISOLATED = [
+  'test/unit/cli/wrong-clock.test.js',
   'test/unit/cluster/fields.test.js',
   'test/unit/manager/security/teams.test.js',
   'test/unit/shell/clock.test.js',

@@ -117,6 +117,8 @@ export class Lane {
   /** The index of the queue that has had the latest turn. */
   #turn = 0;
   #size = 0;
+  /** The number of requests in the queue `short`. A job without `reject` is not a request. */
+  #hurriedCallers = 0;
   /** When the lane was last empty. */
   #emptyAt: MonotonicTime = 0;
 
@@ -137,9 +139,9 @@ export class Lane {
     return this.#size === 0;
   }
 
-  /** Whether a request is at the head of the queue `short`. A job without `reject` is no request. */
+  /** Whether a request waits anywhere in the queue `short`. */
   get hasHurriedCaller(): boolean {
-    return this.#byPatience.short.jobs.peekFront()?.reject != null;
+    return this.#hurriedCallers > 0;
   }
 
   get isFull(): boolean {
@@ -147,7 +149,9 @@ export class Lane {
   }
 
   push(job: Job, patience: Patience): void {
-    this.#byPatience[patience].jobs.push(job);
+    const queue = this.#byPatience[patience];
+    queue.jobs.push(job);
+    if (this.#isHurriedCaller(queue, job)) this.#hurriedCallers += 1;
     this.#onQueued(job.queuedAt);
   }
 
@@ -164,7 +168,7 @@ export class Lane {
     while (job === undefined) {
       this.#turn = (this.#turn + 1) % this.#queues.length;
       const queue = this.#queues[this.#turn] as Queue;
-      if (!this.#mustGiveWay(queue)) job = queue.jobs.shift();
+      if (!this.#mustGiveWay(queue)) job = this.#takeOldest(queue);
     }
     this.#size -= 1;
     return job;
@@ -178,9 +182,9 @@ export class Lane {
   /** Removes a job that should be rejected now. `share` must be charged for the rejection. */
   takeOverdue(nowMs: MonotonicTime): { job: Job; share: TimeShare } | null {
     const queue = this.#findOverdue(nowMs);
-    const job = queue?.jobs.shift();
-    if (queue === null || job === undefined) return null;
+    if (queue === null) return null;
 
+    const job = this.#takeOldest(queue) as Job;
     this.#size -= 1;
     return { job, share: queue.rejections };
   }
@@ -202,6 +206,16 @@ export class Lane {
     if (queue !== eager) return false;
 
     return Math.min(getOldestAt(short), getOldestAt(newcomer)) < getOldestAt(eager);
+  }
+
+  #isHurriedCaller(queue: Queue, job: Job): boolean {
+    return queue === this.#byPatience.short && job.reject !== null;
+  }
+
+  #takeOldest(queue: Queue): Job | undefined {
+    const job = queue.jobs.shift();
+    if (job !== undefined && this.#isHurriedCaller(queue, job)) this.#hurriedCallers -= 1;
+    return job;
   }
 
   #onQueued(nowMs: MonotonicTime): void {

@@ -9,6 +9,7 @@
  */
 import { EventEmitter } from 'node:events';
 import type { Handler, HandlerContext } from '../../../src/index.js';
+import type { Command } from '../../../src/model/command.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { startMemoryManager } from '../../../src/testing/memory-manager.js';
 import { TestCluster } from '../../../src/testing/test-cluster.js';
@@ -192,9 +193,22 @@ t.test('a script can choose keep before the upgrade is finished, but not repeat'
   await t.rejects(client.retry('single', { abortedSteps: 'repeat' }), tooEarly);
   await t.rejects(client.retryTasks({ state: 'cancelled' }, { abortedSteps: 'repeat' }), tooEarly);
 
+  const { replica } = manager;
+  const propose = replica.propose.bind(replica);
+  const proposed: Command[] = [];
+  replica.propose = (commands, ...rest) => {
+    proposed.push(...commands);
+    return propose(commands, ...rest);
+  };
+
   const single = await client.retry('single', { abortedSteps: 'keep' });
   const bulk = await client.retryTasks({ state: 'cancelled' }, { abortedSteps: 'keep' });
   t.same([single.state, bulk.changed], ['pending', 1]);
+
+  // After a rollback, release 0.8.0 must replay these commands, and it does not know the choice.
+  const logText = JSON.stringify(proposed);
+  t.equal(logText.match(/"type":"retry"/g)?.length, 2, 'both retries were proposed');
+  t.notMatch(logText, /abortedSteps/);
 });
 
 t.test('the choice reaches the members of a workflow', async (t) => {

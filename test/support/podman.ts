@@ -11,9 +11,10 @@ export function findPodman(): string | null {
 
 /**
  * Writes the configuration of a Podman that keeps its data in `folder`. Returns the command that
- * serves its API, which must run in a mount namespace of its own.
+ * serves its API, which must run in a mount namespace of its own. If `socket` is null, Podman must
+ * inherit its socket, as it does under systemd.
  */
-export function configurePodman(folder: string, socket: string, firewall: string): string[] {
+export function configurePodman(folder: string, socket: string | null, firewall: string): string[] {
   const podman = findPodman() as string;
   const prefix = dirname(dirname(podman));
   const at = (name: string): string => join(folder, name);
@@ -55,7 +56,8 @@ helper_binaries_dir = ["${prefix}/lib/podman", "${prefix}/libexec/podman", "${pr
     // Or else it would find the logins of the tests by itself.
     `DOCKER_CONFIG=${at('no-logins')}`,
     ...[podman, '--root', at('data'), '--runroot', at('run')],
-    ...['system', 'service', '--time', '0', `unix://${socket}`],
+    ...['system', 'service', '--time', '0'],
+    ...(socket === null ? [] : [`unix://${socket}`]),
   ];
 }
 

@@ -108,7 +108,7 @@ export class PrivateEngine {
   /**
    * Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. With
    * `hasBridge` its containers have a network, and publish their ports in its namespace. With
-   * `isSocketActivated`, Docker starts again by itself after `end`, and calls wait in the meantime.
+   * `isSocketActivated`, the engine restarts by itself after `end`, and calls wait in the meantime.
    * With `diskMiB`, its images are on a disk of that size, which only its namespace can see.
    */
   static async start({
@@ -172,10 +172,11 @@ export class PrivateEngine {
 
     // A killed engine leaves its pid file behind, and would then refuse to start.
     rmSync(at('pid'), { force: true });
+    const ownSocket = this.#isSocketActivated ? null : this.socket;
     const daemon =
       this.kind === 'docker'
         ? [...holder, 'dockerd', ...pathArgs, ...settingArgs]
-        : configurePodman(this.folder, this.socket, this.podmanFirewall);
+        : [...holder, ...configurePodman(this.folder, ownSocket, this.podmanFirewall)];
     await this.#inside(['sh', '-c', `exec "$@" > ${at('log')} 2>&1 &`, 'sh', ...daemon]);
 
     const isResponding = (): Promise<boolean> =>

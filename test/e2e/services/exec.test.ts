@@ -412,6 +412,48 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
   });
 });
 
+// Under systemd, a new daemon answers on the same socket, so no request to the engine fails.
+for (const isSocketActivated of [false, true]) {
+  const name = `a command fails if the engine ${isSocketActivated ? 'restarts' : 'dies'}`;
+
+  t.test(name, { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, async (t) => {
+    const engine = await PrivateEngine.start({ isSocketActivated, hasLiveRestore: true });
+    t.teardown(() => engine.close());
+    const docker = new DockerClient(engine.socket);
+    t.teardown(() => docker.close());
+    const container = engine.docker('run', '-d', '--network', 'none', IMAGE, 'sleep', '9999');
+
+    /** Resolves when the script has printed its first line. */
+    const startScript = async (script: string) => {
+      const stdout = new PassThrough();
+      const output = { bufferedBytes: 0, write: () => stdout.write('.') };
+      const spec = { command: ['sh', '-c', script], terminal: null };
+      const running = await startContainerCommand(docker, container, spec, output, systemClock);
+      await once(stdout, 'data');
+      return running;
+    };
+
+    // Like a restore, this command is receiving its input when the engine dies.
+    const restore = await startScript('echo; cat > /dev/null');
+    let isFeeding = true;
+    const feed = (): void => {
+      if (isFeeding) restore.write(Buffer.alloc(1 << 16), () => void setImmediate(feed));
+    };
+    feed();
+
+    // Like a dump, this command has written only a part of its output by then.
+    const dump = await startScript('echo; read line; echo the rest');
+    const endless = await startScript('echo; sleep 9999');
+
+    const failures = Object.entries({ restore, dump, endless }).map(([what, { exited }]) =>
+      t.rejects(exited, { message: /container engine|No such exec/ }, what),
+    );
+    await engine.end('SIGKILL');
+    await Promise.all(failures);
+    isFeeding = false;
+  });
+}
+
 t.test('output is complete if the engine closes with input unread', async (t) => {
   const path = join(temporary(t), 'engine');
   const server = createServer({ pauseOnConnect: true }).listen(path);

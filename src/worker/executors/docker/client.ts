@@ -291,14 +291,15 @@ export class DockerClient {
   async wait(id: string): Promise<void> {
     const waiting = new AbortController();
     await Promise.race([
-      this.#waitForReport(id, waiting.signal),
+      this.waitForReport(id, waiting.signal),
       findUnreportedExit(id, () => this.#askAboutExit(id), this.#clock, waiting.signal),
     ]).finally(() => waiting.abort());
 
     if (await this.isPodman()) await this.#waitForUnmount(id);
   }
 
-  async #waitForReport(id: string, signal: AbortSignal): Promise<void> {
+  /** Keeps one request open until the engine reports the container's exit. */
+  async waitForReport(id: string, signal: AbortSignal): Promise<void> {
     // Read the response as a stream, because Container.wait() does not report a lost connection.
     const response = await this.#request(async (docker) => {
       const stream = await openStream(docker, 'POST', `/containers/${id}/wait`);

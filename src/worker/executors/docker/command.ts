@@ -15,6 +15,7 @@ import { readScript } from '../../shared/assets.js';
 import type { CommandOutput, RunningCommand } from '../command.js';
 import type { DockerClient } from './client.js';
 import { type OutputFrame, readFrames } from './log-frames.js';
+import { RestartWatch } from './restart-watch.js';
 
 const EXIT_POLL_MS = 50;
 const NOT_RUNNABLE_EXIT_CODE = 126;
@@ -60,10 +61,16 @@ export async function startContainerCommand(
   const socket = new CommandSocket().connect(docker.socket);
   // Until the guard runs, there is no command to kill.
   let kill = (): Promise<unknown> => Promise.resolve();
-  const close = (): Promise<unknown> => kill().then(() => socket.destroy());
+  const restartWatch = new RestartWatch(docker);
+  const close = (): Promise<unknown> => {
+    restartWatch.close();
+    return kill().then(() => socket.destroy());
+  };
+
   try {
     await once(socket, 'connect');
     socket.on('error', () => {});
+    await restartWatch.beginForCommand(containerId);
     kill = await startGuard(socket, [docker.socket, containerId, id, marker]);
     await attach(socket, id, { ...tty });
   } catch (error) {
@@ -79,7 +86,7 @@ export async function startContainerCommand(
   const runToEnd = async (): Promise<number> => {
     const chunks = readUntilClosed(socket);
     await copier.copy(terminal ? asStdout(chunks) : readFrames(chunks));
-    return waitForExitCode(docker, containerId, id, clock);
+    return waitForExitCode(docker, containerId, id, restartWatch, clock);
   };
 
   return {
@@ -145,18 +152,25 @@ class OutputCopier {
   }
 }
 
-/** Rejects if the command was killed because its container has ended. */
+/** Rejects if the command was killed because its container has ended, or if the engine died. */
 async function waitForExitCode(
   docker: DockerClient,
   containerId: string,
   execId: string,
+  restartWatch: RestartWatch,
   clock: Clock,
 ): Promise<number> {
-  let state = await docker.inspectExec(execId);
+  const inspectCommand = async () => {
+    const reported = await docker.inspectExec(execId);
+    await restartWatch.check();
+    return reported;
+  };
+
+  let state = await inspectCommand();
   // The output can end before the engine has the exit code.
   while (state.Running) {
     await sleep(clock, EXIT_POLL_MS);
-    state = await docker.inspectExec(execId);
+    state = await inspectCommand();
   }
   if (state.ExitCode !== SIGKILL_EXIT_CODE) return state.ExitCode ?? NOT_RUNNABLE_EXIT_CODE;
 

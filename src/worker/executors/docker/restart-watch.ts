@@ -8,7 +8,7 @@ import { type DockerClient, DockerUnavailableError } from './client.js';
  * code 0 (findings/docker-socket-activation.sh).
  *
  * The watch keeps one request open, because a request cannot outlive the daemon that accepted it.
- * Podman needs no watch, because Podman's containers keep running when its service restarts.
+ * Podman's containers need no watch, because they keep running when Podman's service restarts.
  */
 export class RestartWatch {
   readonly #docker: DockerClient;
@@ -35,6 +35,21 @@ export class RestartWatch {
         request.hasEnded = error instanceof DockerUnavailableError;
       },
     );
+  }
+
+  /**
+   * Like `begin`, for a command in a running container. Here it is Podman that needs the watch. A
+   * restart cuts off the command's input and output, but the new service still reports the command's
+   * exit code, which can be 0. A new Docker daemon does not know the command at all.
+   */
+  async beginForCommand(containerId: string): Promise<void> {
+    if (!(await this.#docker.isPodman())) return;
+
+    const request = { aborter: new AbortController(), hasEnded: false };
+    this.#request = request;
+    this.#docker.waitForReport(containerId, request.aborter.signal).catch((error: unknown) => {
+      request.hasEnded = error instanceof DockerUnavailableError;
+    });
   }
 
   /** Rejects with DockerUnavailableError if a response since `begin` may be from a new daemon. */

@@ -80,8 +80,11 @@ async function apply(path: string, flags: Flags): Promise<void> {
     // whenever it starts a task. For an older cluster, the current addresses are filled in here.
     if (file.needsManagers) {
       const addresses = (await client.managers.list()).map(({ api }) => api);
-      const { clusterVersion } = await client.cluster.get();
-      const leaderFills = clusterVersion.number >= RULES.managersFilledAtStart.since;
+      const { clusterVersion, revision } = await client.cluster.get();
+      // A new cluster reports version 1 until its first commands have set the real version.
+      const isNewCluster = revision === 0;
+      const leaderFills =
+        isNewCluster || clusterVersion.number >= RULES.managersFilledAtStart.since;
       file.setManagers(addresses, leaderFills);
     }
 

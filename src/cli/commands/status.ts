@@ -72,7 +72,10 @@ async function showStatus(client: Client, flags: Flags): Promise<void> {
       answered,
     );
 
-  const alerts = collectAlerts(best, statuses);
+  let alerts = collectAlerts(best, statuses);
+  const wouldPassCheck = flags.check === true && best?.role === 'leader' && !alerts.some(isBad);
+  if (wouldPassCheck) alerts = await addOverlookedProblems(client, alerts);
+
   if (flags.json === true) {
     const managers = statuses.map(({ address, view, error }) => ({ address, view, error }));
     printJson({ cluster: best, managers, alerts });
@@ -85,8 +88,21 @@ async function showStatus(client: Client, flags: Flags): Promise<void> {
     failWithoutLeader(
       'no manager leads now: a majority of the managers must run and reach each other. Nothing is lost meanwhile',
     );
-  if (flags.check === true && alerts.some(({ level }) => level === 'bad'))
-    throw new ExitError(EXIT.failed);
+  if (flags.check === true && alerts.some(isBad)) throw new ExitError(EXIT.failed);
+}
+
+const isBad = ({ level }: Alert): boolean => level === 'bad';
+
+/**
+ * A manager that has just started can be the leader before it has applied its log, and it overlooks
+ * problems until then. So this function waits for the log, and asks the leader again.
+ */
+async function addOverlookedProblems(client: Client, alerts: readonly Alert[]): Promise<Alert[]> {
+  // One page of the queues waits for the leader's log, and even a limited token may read it.
+  await client.queues.list()[Symbol.asyncIterator]().next();
+
+  const current = await client.cluster.getAlerts();
+  return [...current.filter(isBad), ...alerts];
 }
 
 async function failWithoutAnswer(

@@ -13,17 +13,24 @@ let aheadMs = 0;
 
 /** Reads the `date` header, which every response of a manager has (RFC 9110, section 6.6.1). */
 export function updateClusterClock(header: string | undefined): void {
-  const offsetMs = Date.parse(header ?? '') - systemClock.wallMs();
-  if (Number.isNaN(offsetMs)) return;
+  const time = Date.parse(header ?? '');
+  if (!Number.isNaN(time)) setClusterClock(time);
+}
+
+function setClusterClock(time: WallTime): void {
+  const offsetMs = time - systemClock.wallMs();
   aheadMs = Math.abs(offsetMs) < TOLERANCE_MS ? 0 : offsetMs;
 }
 
 /**
- * Sends a request only for the `date` header of its response. A command must call this if its first
- * request contains a time that counts from now, as with `--until 1h`.
+ * Asks a manager for its clock. A command must call this right before it computes a time that counts
+ * from now, as with `--until 1h`. The `date` header is not enough for that, because a proxy such as
+ * nginx replaces the header with the proxy's own time.
  */
 export async function fetchClusterClock(client: Client): Promise<void> {
-  await client.cluster.get();
+  const { serverTime } = await client.cluster.get();
+  // A manager of 0.8.0 sends only the header.
+  if (serverTime !== undefined) setClusterClock(serverTime);
 }
 
 /**

@@ -56,6 +56,12 @@ export const ClusterViewSchema = Type.Object({
   /** The index of the last entry of the Raft log that is known to be committed. */
   commit: Type.Integer(),
   revision: Type.Integer(),
+  serverTime: Type.Optional(
+    Type.Number({
+      description:
+        'The clock of the responding manager, in milliseconds since 1970. Missing before 0.9.0, and inside of an overview',
+    }),
+  ),
   managers: Type.Array(
     Type.Object({
       serverId: Type.Integer(),

@@ -13,17 +13,28 @@ const HOUR_MS = 60 * MINUTE_MS;
 const CLUSTER_NOW = Date.UTC(2026, 2, 1);
 const LOCAL_NOW = CLUSTER_NOW + 5 * HOUR_MS;
 
+/** What a command can learn about the time from the response's header and from its body. */
+const SOURCES = [
+  { name: 'with a manager of 0.8.0', dateMs: CLUSTER_NOW, body: {} },
+  {
+    name: 'behind a proxy with a wrong clock',
+    dateMs: LOCAL_NOW,
+    body: { serverTime: CLUSTER_NOW },
+  },
+] as const;
+let source: (typeof SOURCES)[number] = SOURCES[0];
+
 /** This manager describes its cluster. It refuses every other request, and quotes that request. */
 const server = createServer(async (request, response) => {
   const { url = '' } = request;
   const respond = (status: number, body: object): void => {
-    const date = new Date(CLUSTER_NOW).toUTCString();
+    const date = new Date(source.dateMs).toUTCString();
     response.writeHead(status, { date, 'content-type': 'application/json' });
     response.end(JSON.stringify(body));
   };
 
   if (url.startsWith('/v1/leader')) respond(200, { leader: { serverId: 'm1', address }, term: 1 });
-  else if (url.startsWith('/v1/cluster')) respond(200, { role: 'leader' });
+  else if (url.startsWith('/v1/cluster')) respond(200, { role: 'leader', ...source.body });
   else respond(400, { code: 'invalidRequest', detail: `${url} ${await text(request)}` });
 });
 await once(server.listen(0, '127.0.0.1'), 'listening');
@@ -47,11 +58,18 @@ const CASES = [
 for (const [line, offsetMs] of CASES) {
   t.test(`quorate ${line} counts from the cluster's clock`, async (t) => {
     t.capture(systemClock, 'wallMs', () => LOCAL_NOW);
-    // Like a new process, the command begins without knowing that the clocks differ.
-    updateClusterClock(new Date(LOCAL_NOW).toUTCString());
 
-    const argv = [...line.split(' '), '--managers', address];
-    const running = (await program(argv)).parseAsync(argv, { from: 'user' });
-    await t.rejects(running, { message: new RegExp(`\\b${CLUSTER_NOW + offsetMs}\\b`) });
+    for (source of SOURCES) {
+      // Like a new process, the command begins without knowing that the clocks differ.
+      updateClusterClock(new Date(LOCAL_NOW).toUTCString());
+
+      const argv = [...line.split(' '), '--managers', address];
+      const running = (await program(argv)).parseAsync(argv, { from: 'user' });
+      await t.rejects(
+        running,
+        { message: new RegExp(`\\b${CLUSTER_NOW + offsetMs}\\b`) },
+        source.name,
+      );
+    }
   });
 }

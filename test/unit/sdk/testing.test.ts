@@ -88,6 +88,16 @@ t.test('handlers can take virtual time, under the limits of their queue', async 
   t.match((await cluster.client.cluster.get()).tasks, { succeeded: 2, running: 2, pending: 1 });
 });
 
+t.test("the cluster reports its manager's clock", async (t) => {
+  const cluster = await start(t, {});
+  const before = await cluster.client.cluster.get();
+
+  await cluster.advance('1m');
+
+  const after = await cluster.client.cluster.get();
+  t.equal(Math.round((Number(after.serverTime) - Number(before.serverTime)) / 1000), 60);
+});
+
 t.test('a worker that is lost after the side effect makes the handler run again', async (t) => {
   const epochs: number[] = [];
   const cluster = await start(t, { charge: (_, { epoch }) => epochs.push(epoch) });

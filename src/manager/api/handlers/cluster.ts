@@ -43,7 +43,10 @@ export function clusterHandlers(options: HandlersOptions) {
       };
     },
 
-    getCluster: async (_input, { caller }) => clusterView(options, caller?.queues),
+    getCluster: async (_input, { caller }) => ({
+      ...clusterView(options, caller?.queues),
+      serverTime: Math.round(options.clock.wallMs()),
+    }),
 
     startVerification: async (_input, { caller }) => {
       const outcome = await proposeOrThrow(replica, { type: 'verify' }, caller);

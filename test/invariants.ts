@@ -113,7 +113,7 @@ function checkUsage(state: ClusterState): void {
   };
 
   const { usage, nodes, schedules, uniqueKeys, finished } = state;
-  check('tasks', usage.taskBytes, state.tasks.values(), taskBytes);
+  check('tasks', usage.taskBytes, state.tasks.values(), (task) => taskBytes(state, task));
   check('payloads', usage.payloadBytes, state.tasks.values(), diskBytes);
   check('droppable', usage.droppableBytes, state.tasks.values(), droppableBytes);
   check('own options', usage.droppableWithOptions, state.tasks.values(), (task) =>
@@ -135,7 +135,7 @@ function checkUsage(state: ClusterState): void {
   const byQueue = new Map<string, number>();
   for (const task of state.tasks.values())
     if (task.options.serviceId === null)
-      addToSum(byQueue, task.schedulingClass.queue, taskBytes(task));
+      addToSum(byQueue, task.schedulingClass.queue, taskBytes(state, task));
   const counted = state.queueUsage.taskBytes;
   invariant(
     counted.size === byQueue.size &&
@@ -145,7 +145,9 @@ function checkUsage(state: ClusterState): void {
 
   check('waits', state.histories.bytes, state.histories.waits(), ([, wait]) => waitBytes(wait));
   check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
-  check('schedules', schedules.bytes, schedules.values(), scheduleBytes);
+  check('schedules', schedules.bytes, schedules.values(), (schedule) =>
+    scheduleBytes(state, schedule),
+  );
   check('unique keys', uniqueKeys.retainedBytes, uniqueKeys.retained, retainedKeyBytes);
   check('finished packs', finished.headBytes, finished.heads, headBytes);
 }

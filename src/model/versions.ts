@@ -95,6 +95,8 @@ export const RULES = {
   cancelUnlessStarted: { since: 5 },
   /** A changed dump command replaces a running backup, and makes a new backup due. */
   changedDumpRunsAtOnce: { since: 6 },
+  /** All options of a container count towards the limit of the state (state/sizes.ts). */
+  containerOptionsCount: { since: 6 },
   /** The retry that ends a halt may pass a task that has its key (commands/halts.ts). */
   haltRetryPassesKey: { since: 4 },
   /** The `restore` of a volume can name a file instead of a command. */
@@ -141,6 +143,11 @@ export const RULES = {
 
 export type Rule = keyof typeof RULES;
 
+/** The part of the cluster's state that decides which rules are in effect. */
+export interface Versioned {
+  readonly version: ClusterVersion;
+}
+
 /** Whether the rule is in effect at the state's cluster version. */
-export const hasRule = (state: { readonly version: ClusterVersion }, rule: Rule): boolean =>
+export const hasRule = (state: Versioned, rule: Rule): boolean =>
   state.version.number >= RULES[rule].since;

@@ -67,7 +67,7 @@ function submitSingle(context: ApplyContext, spec: FullSpec): Outcome {
   const { state, index } = context;
   const missed = checkDeadlines(context, spec);
   if (missed !== null) return missed;
-  const bytes = specBytes(spec) + state.optionPool.getAddedBytes(spec.options);
+  const bytes = specBytes(state, spec) + state.optionPool.getAddedBytes(spec.options);
   const spaceError =
     checkQueueShare(state, spec, bytes) ??
     checkTaskSpace(state, bytes, payloadBytes(spec), droppableBytes(spec)) ??

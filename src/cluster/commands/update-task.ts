@@ -57,10 +57,10 @@ export function updateTask(
 
   const updated = withOptions(task, newOptions);
   const newBytes =
-    specBytes(updated) +
+    specBytes(state, updated) +
     state.optionPool.getAddedBytes(updated.options) +
     statusBytes({ ...status, ...newStatus });
-  const spaceError = checkSpace(state, newBytes - taskBytes(task));
+  const spaceError = checkSpace(state, newBytes - taskBytes(state, task));
   if (spaceError !== null) return spaceError;
 
   dequeue(state.queues, task);

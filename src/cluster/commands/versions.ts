@@ -10,6 +10,7 @@ import { type Json, TASK_OPTIONS } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import { type ClusterVersion, hasRule, type Versions } from '../../model/versions.js';
 import { sameJson } from '../codec/json.js';
+import { recountTasks } from '../state/change-task.js';
 import type { ApplyContext } from '../state/state.js';
 import { beginCountingQuotas } from './queues.js';
 
@@ -34,7 +35,15 @@ export function setVersion(
     // tasks and starts came before them, so this is noted while the old version is still in effect.
     if (!hasRule(state, 'textsCountAsPayloads')) state.upgradeSeq = state.queuedSeq;
     if (!hasRule(state, 'quotas')) beginCountingQuotas(state);
+
+    const previous = { version: state.version };
     state.version = { number, release, next: null };
+
+    // A manager that restarts will measure everything by the new version, so the sums must follow.
+    if (!hasRule(previous, 'containerOptionsCount')) {
+      recountTasks(state, previous);
+      state.schedules.recount(state);
+    }
   }
   return { code: 'ok', revision: index };
 }

@@ -13,15 +13,19 @@ import {
   isRunOf,
   type RunOutcome,
   type Schedule,
+  type ScheduleSpec,
   usesClusterTime,
 } from '../../model/schedule.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
+import type { Versioned } from '../../model/versions.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { scheduleBytes } from './sizes.js';
 
 interface Entry {
   readonly schedule: Schedule;
   readonly wakeAt: number;
+  /** What the schedule counts towards the limit of the state. */
+  bytes: number;
   heapIndex: number;
 }
 
@@ -77,22 +81,36 @@ export class Schedules {
     for (const { schedule } of this.#byId.values()) yield schedule;
   }
 
-  put(schedule: Schedule): void {
+  put(state: Versioned, schedule: Schedule): void {
+    this.#store(schedule, scheduleBytes(state, schedule));
+  }
+
+  #store(schedule: Schedule, bytes: number): void {
     this.#unindex(schedule.id);
     // If the last run was rejected, the leader waits before it tries again.
     const wakeAt = Math.max(getWakeTime(schedule), schedule.rejection?.retryAt ?? 0);
-    const entry: Entry = { schedule, wakeAt, heapIndex: -1 };
+    const entry: Entry = { schedule, wakeAt, bytes, heapIndex: -1 };
     this.#byId.set(schedule.id, entry);
     if (isFailing(schedule)) this.failing.add(schedule);
-    this.bytes += scheduleBytes(schedule);
+    this.bytes += bytes;
     addToSum(this.countByQueue, queueOf(schedule.task), 1);
     this.#getHeap(schedule).push(entry);
     this.dirty.set(schedule.id, schedule);
   }
 
-  /** Changes fields of a schedule that exists. */
-  update(id: ScheduleId, changes: Partial<Schedule>): void {
-    this.put({ ...(this.get(id) as Schedule), ...changes });
+  /** Changes fields of a schedule that exists. The spec stays the same, and so does the size. */
+  update(id: ScheduleId, changes: Partial<Omit<Schedule, keyof ScheduleSpec>>): void {
+    const { schedule, bytes } = this.#byId.get(id) as Entry;
+    this.#store({ ...schedule, ...changes }, bytes);
+  }
+
+  /** Measures all schedules again, after the cluster version has changed. */
+  recount(state: Versioned): void {
+    this.bytes = 0;
+    for (const entry of this.#byId.values()) {
+      entry.bytes = scheduleBytes(state, entry.schedule);
+      this.bytes += entry.bytes;
+    }
   }
 
   /** The unfinished runs that a new run must not overlap, oldest first. */
@@ -156,7 +174,7 @@ export class Schedules {
     const existing = this.#byId.get(id);
     if (existing === undefined) return;
     this.failing.delete(existing.schedule);
-    this.bytes -= scheduleBytes(existing.schedule);
+    this.bytes -= existing.bytes;
     addToSum(this.countByQueue, queueOf(existing.schedule.task), -1);
     this.#getHeap(existing.schedule).remove(existing.heapIndex);
   }

@@ -118,8 +118,8 @@ export const backlogBytes = ({ usage, tasks, optionPool }: ClusterState): number
   usage.taskBytes + optionPool.recordChars - tasks.size * (TASK_BYTES - RECORD_BYTES);
 
 /** An upper bound on the bytes written for all tasks that a spec creates, elements included. */
-export const storedBytes = (spec: TaskSpec): number =>
-  expandedBytes(spec) + expandedPayloadBytes(spec);
+export const storedBytes = (state: ClusterState, spec: TaskSpec): number =>
+  expandedBytes(state, spec) + expandedPayloadBytes(spec);
 
 /** Like `storedBytes`, for the array elements that were accepted but are not tasks yet. */
 export const unexpandedBytes = ({ graph }: ClusterState): number =>
@@ -256,7 +256,7 @@ export function checkQueueShare(
 /** Returns null if the next task of the schedule fits. */
 export function checkRunSpace(state: ClusterState, { id, task }: ScheduleSpec): StateFull | null {
   const shared = state.optionPool.getAddedBytes({ ...task.options, scheduleId: id });
-  const bytes = expandedBytes(task) + shared + RUN_BYTES;
+  const bytes = expandedBytes(state, task) + shared + RUN_BYTES;
   return (
     checkQueueShare(state, task, bytes) ??
     checkTaskSpace(state, bytes, expandedPayloadBytes(task), expandedTextBytes(task))
@@ -280,4 +280,4 @@ export const mayOverdraw = (state: ClusterState, bytes: number, share = 0.1): bo
   stateBytes(state) + bytes <= (1 + share) * getStateLimit(state.settings);
 
 export const hasRoomForInstance = (state: ClusterState, spec: TaskSpec): boolean =>
-  mayOverdraw(state, specBytes(spec));
+  mayOverdraw(state, specBytes(state, spec));

@@ -103,14 +103,14 @@ export class WriteAdmission {
 }
 
 /** The bytes stored for the workflows, arrays and runs of schedules that the commands start. */
-function getExpansionBytes({ schedules }: ClusterState, commands: readonly Command[]): number {
+function getExpansionBytes(state: ClusterState, commands: readonly Command[]): number {
   let bytes = 0;
   for (const command of commands) {
     if (command.type === 'submit' && command.task.options.kind === 'workflow') {
-      bytes += storedBytes(command.task);
+      bytes += storedBytes(state, command.task);
     } else if (command.type === 'triggerSchedule') {
-      const schedule = schedules.get(command.id);
-      if (schedule !== undefined) bytes += storedBytes(schedule.task);
+      const schedule = state.schedules.get(command.id);
+      if (schedule !== undefined) bytes += storedBytes(state, schedule.task);
     }
   }
   return bytes;

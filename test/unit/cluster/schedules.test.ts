@@ -202,7 +202,8 @@ t.test(
 );
 
 t.test('due() returns all schedules that are due, however many', async (t) => {
-  const { schedules } = new Cluster().state;
+  const { state } = new Cluster();
+  const { schedules } = state;
   const expected: number[] = [];
   const schedule = {
     trigger: { type: 'every', everyMs: 1 },
@@ -215,7 +216,7 @@ t.test('due() returns all schedules that are due, however many', async (t) => {
   for (let at = 0; at < 500; at++) {
     // A prime factor scatters the due times.
     const dueAt = (at * 7919) % 1000;
-    schedules.put({ ...schedule, id: scheduleId(`s${at}`), dueAt } as unknown as Schedule);
+    schedules.put(state, { ...schedule, id: scheduleId(`s${at}`), dueAt } as unknown as Schedule);
     if (dueAt <= 100) expected.push(dueAt);
   }
 

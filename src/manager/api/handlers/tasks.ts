@@ -197,7 +197,7 @@ function changeHandlers({ replica }: HandlersOptions) {
         ...(body.force === true && { force: true }),
         ...(body.unlessJoined && hasRule(replica.state, 'callerIds') && { unlessJoined: true }),
       };
-      const bytes = task && taskBytes(task) + weighPackReads(replica.state)(task.id);
+      const bytes = task && taskBytes(replica.state, task) + weighPackReads(replica.state)(task.id);
       const outcome = await proposeOne(replica, command, caller, bytes);
 
       const isRepeat = outcome.code === 'taskFinished' && outcome.state === 'cancelled';
@@ -220,7 +220,7 @@ function changeHandlers({ replica }: HandlersOptions) {
         ...(query.checkpoints === 'drop' && { fresh: true }),
         ...(abortedSteps && { abortedSteps }),
       };
-      const outcome = await proposeOne(replica, command, caller, taskBytes(task));
+      const outcome = await proposeOne(replica, command, caller, taskBytes(replica.state, task));
       const hadSucceeded = outcome.code === 'taskFinished';
       if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });
 
@@ -261,7 +261,7 @@ function changeHandlers({ replica }: HandlersOptions) {
         ...(priority !== undefined && { priority }),
         ...startTime,
       };
-      await proposeOrThrow(replica, command, caller, task && taskBytes(task));
+      await proposeOrThrow(replica, command, caller, task && taskBytes(replica.state, task));
       return getView(replica, caller, id);
     },
   });

@@ -54,7 +54,14 @@ export const planRetry = (requested: Options): Planner =>
       const isOrdered = isInOrderedGroup(replica.state.queues, task);
       const orderedGroup = isOrdered ? `${queueOf(task)}/${task.own.group}` : null;
       const { revision } = submitted;
-      found.set(id, { id, revision, queuedSeq, bytes: taskBytes(task), orderedGroup, options });
+      found.set(id, {
+        id,
+        revision,
+        queuedSeq,
+        bytes: taskBytes(replica.state, task),
+        orderedGroup,
+        options,
+      });
       if (options.dependents) causes.add(getCause(task) ?? id);
       onFound(task);
     };

@@ -27,7 +27,7 @@ import { findRemains } from './finished.js';
 import { joinClass, leaveClass } from './queue.js';
 import { countStateChange, joinQueue } from './queues/queue-table.js';
 import { updateRetrying } from './queues/retrying.js';
-import { diskBytes, droppableBytes, specBytes, statusBytes, taskBytes } from './sizes.js';
+import { diskBytes, droppableBytes, specGrowthBytes, statusBytes, taskBytes } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
 import { countsTexts } from './usage.js';
 
@@ -71,9 +71,10 @@ function countTask(state: ClusterState, task: TaskEntry, sign: 1 | -1): void {
 /** Corrects the sums for the tasks whose size was different at the `previous` cluster version. */
 export function recountTasks(state: ClusterState, previous: Versioned): void {
   for (const task of state.tasks.values()) {
-    // PERF: a backlog can have millions of tasks, and these runs count the same at all versions.
-    if (task.run.type === 'handler' || task.run.type === 'exec') continue;
-    addTaskBytes(state, task, specBytes(state, task) - specBytes(previous, task));
+    const growth = specGrowthBytes(state, previous, task);
+    if (growth === 0) continue;
+
+    addTaskBytes(state, task, growth);
     if (task.options.kind === 'workflow') state.graph.recount(state, task);
   }
 }

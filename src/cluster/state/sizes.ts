@@ -128,14 +128,19 @@ const MAIN_CONTAINER_FIELDS: readonly (keyof ContainerRun)[] = [
 
 function containerBytes(state: Versioned, run: ContainerRun): number {
   const mainBytes = PROPERTY_BYTES + valueBytes(MAIN_CONTAINER_FIELDS.map((name) => run[name]));
-  if (!hasRule(state, 'containerOptionsCount')) return mainBytes;
+  return mainBytes + furtherOptionsBytes(state, run);
+}
+
+/** What a container counts for the options outside MAIN_CONTAINER_FIELDS. */
+function furtherOptionsBytes(state: Versioned, run: ContainerRun): number {
+  if (!hasRule(state, 'containerOptionsCount')) return 0;
 
   // The further options are not listed by name, so that a new option cannot be forgotten here.
   let furtherBytes = 0;
   for (const name of Object.keys(run) as (keyof ContainerRun)[]) {
     if (!MAIN_CONTAINER_FIELDS.includes(name)) furtherBytes += valueBytes(run[name]);
   }
-  return mainBytes + Math.max(0, furtherBytes - INCLUDED_CONTAINER_OPTIONS_BYTES);
+  return Math.max(0, furtherBytes - INCLUDED_CONTAINER_OPTIONS_BYTES);
 }
 
 /**
@@ -186,6 +191,17 @@ export function specBytes(state: Versioned, spec: TaskSpec): number {
   if (own.links !== null) bytes += linksBytes(state, own.links);
   if (own.startDeadline !== 0 || own.deadline !== 0) bytes += DEADLINE_BYTES;
   return bytes;
+}
+
+/**
+ * How much `specBytes` has grown since the `previous` cluster version. PERF: a single command asks
+ * this for the whole backlog, so only workflows are measured in full.
+ */
+export function specGrowthBytes(state: Versioned, previous: Versioned, spec: TaskSpec): number {
+  const { run } = spec;
+  if (run.type === 'workflow') return specBytes(state, spec) - specBytes(previous, spec);
+  if (run.type !== 'container') return 0;
+  return furtherOptionsBytes(state, run) - furtherOptionsBytes(previous, run);
 }
 
 /** The options that differ from the defaults, as JSON; empty if there are none. */

@@ -113,6 +113,9 @@ function checkUsage(state: ClusterState): void {
   };
 
   const { usage, nodes, schedules, uniqueKeys, finished } = state;
+  check('tasks of services', usage.serviceTaskBytes, state.tasks.values(), (task) =>
+    task.options.serviceId === null ? 0 : taskBytes(state, task),
+  );
   check('tasks', usage.taskBytes, state.tasks.values(), (task) => taskBytes(state, task));
   check('payloads', usage.payloadBytes, state.tasks.values(), diskBytes);
   check('droppable', usage.droppableBytes, state.tasks.values(), droppableBytes);

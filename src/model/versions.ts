@@ -99,6 +99,8 @@ export const RULES = {
   containerOptionsCount: { since: 6 },
   /** The retry that ends a halt may pass a task that has its key (commands/halts.ts). */
   haltRetryPassesKey: { since: 4 },
+  /** Instances may take a tenth of the state's limit beside any backlog (state/usage.ts). */
+  instanceReserve: { since: 6 },
   /** The `restore` of a volume can name a file instead of a command. */
   fileRestores: { since: 6 },
   /** A queue that fills half of the state leaves the last tenth to other queues. */

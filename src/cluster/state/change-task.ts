@@ -83,6 +83,7 @@ function addTaskBytes({ usage, queueUsage }: ClusterState, task: TaskEntry, byte
   usage.taskBytes += bytes;
   if (task.options.serviceId === null)
     addToSum(queueUsage.taskBytes, task.schedulingClass.queue, bytes);
+  else usage.serviceTaskBytes += bytes;
 }
 
 /** Replaces options that equal the defaults by the shared object, which saves memory. */

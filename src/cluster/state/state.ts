@@ -132,6 +132,8 @@ export interface ClusterState {
 export interface Usage {
   /** All unfinished tasks with their texts, wherever those are. */
   taskBytes: number;
+  /** The part of `taskBytes` that belongs to services, such as their instances. */
+  serviceTaskBytes: number;
   /** The part of `taskBytes` that is texts which may leave memory. */
   droppableBytes: number;
   /** How many of the tasks with such texts have options of their own. */
@@ -295,6 +297,7 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     upgradeSeq: 0,
     usage: {
       taskBytes: 0,
+      serviceTaskBytes: 0,
       droppableBytes: 0,
       droppableWithOptions: 0,
       payloadBytes: 0,

@@ -33,6 +33,8 @@ import type { ApplyContext, ClusterState } from './state.js';
 export type StateFull = Extract<Outcome, { code: 'stateFull' }>;
 
 const MIN_NODE_LIMIT_BYTES = 8 << 20;
+/** The share of the state's limit that `mayOverdraw` normally adds to that limit. */
+const OVERDRAFT_SHARE = 0.1;
 /** An upper bound on what a schedule adds to its template for each run: an id and a deadline. */
 const RUN_BYTES = 640;
 /** What the record of a finished task takes without its texts. */
@@ -276,8 +278,18 @@ export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | 
  * Whether the state stays within its limit plus `share` of that limit. Instances and tasks that
  * have already begun may exceed the limit in this way, so that a backlog cannot block them.
  */
-export const mayOverdraw = (state: ClusterState, bytes: number, share = 0.1): boolean =>
+export const mayOverdraw = (state: ClusterState, bytes: number, share = OVERDRAFT_SHARE): boolean =>
   stateBytes(state) + bytes <= (1 + share) * getStateLimit(state.settings);
 
-export const hasRoomForInstance = (state: ClusterState, spec: TaskSpec): boolean =>
-  mayOverdraw(state, specBytes(state, spec));
+/**
+ * A backlog can be far above the limit, because the limit was lowered or because a new cluster
+ * version counts more. Services must still be able to replace their instances then, so they may
+ * always use as much space as the overdraft would give them.
+ */
+export function hasRoomForInstance(state: ClusterState, spec: TaskSpec): boolean {
+  const bytes = specBytes(state, spec);
+  if (mayOverdraw(state, bytes)) return true;
+  if (!hasRule(state, 'instanceReserve')) return false;
+
+  return state.usage.serviceTaskBytes + bytes <= OVERDRAFT_SHARE * getStateLimit(state.settings);
+}

@@ -153,3 +153,19 @@ t.test(
     checkInvariants(state);
   },
 );
+
+t.test('a backlog far above the limit leaves a tenth of the limit to services', async (t) => {
+  const cluster = createAtVersion5()
+    .accepts(putService('web'), submit('backlog', container({ command: LONG_PATHS })))
+    .fill(0.5);
+  const startsInstance = (): boolean => cluster.state.tasks.has(cluster.addInstance('web'));
+
+  t.notOk(startsInstance(), 'version 5 decides as 0.8.0 does');
+
+  cluster.accepts(RAISE);
+  const started = times(10, startsInstance);
+  t.ok(started[0], 'version 6 starts the instance');
+
+  const { usage, settings } = cluster.state;
+  t.ok(usage.serviceTaskBytes <= settings.maxStateBytes / 10, 'but only within the reserve');
+});

@@ -392,29 +392,32 @@ t.test(
   },
 );
 
-t.test('a hurried caller counts until it is served or rejected, even behind other work', async (t) => {
-  const lane = new Lane(null);
-  const respond = (): void => {};
-  const request = { queuedAt: 0, run: respond, reject: respond };
-  const restOfLongRead = { ...request, reject: null };
+t.test(
+  'a hurried caller counts until it is served or rejected, even behind other work',
+  async (t) => {
+    const lane = new Lane(null);
+    const respond = (): void => {};
+    const request = { queuedAt: 0, run: respond, reject: respond };
+    const restOfLongRead = { ...request, reject: null };
 
-  lane.push(restOfLongRead, 'short');
-  t.notOk(lane.hasHurriedCaller, 'work that has yielded is not a caller');
+    lane.push(restOfLongRead, 'short');
+    t.notOk(lane.hasHurriedCaller, 'work that has yielded is not a caller');
 
-  lane.push(request, 'short');
-  lane.push(request, 'short');
-  t.ok(lane.hasHurriedCaller, 'the callers behind that work are noticed');
+    lane.push(request, 'short');
+    lane.push(request, 'short');
+    t.ok(lane.hasHurriedCaller, 'the callers behind that work are noticed');
 
-  lane.takeNext();
-  lane.takeNext();
-  t.ok(lane.hasHurriedCaller, 'the second caller is still waiting');
+    lane.takeNext();
+    lane.takeNext();
+    t.ok(lane.hasHurriedCaller, 'the second caller is still waiting');
 
-  t.ok(lane.takeOverdue(BURST_MS + 1), 'the second caller is rejected');
-  t.notOk(lane.hasHurriedCaller);
+    t.ok(lane.takeOverdue(BURST_MS + 1), 'the second caller is rejected');
+    t.notOk(lane.hasHurriedCaller);
 
-  lane.push(request, 'long');
-  t.notOk(lane.hasHurriedCaller, 'a patient caller is not hurried');
-});
+    lane.push(request, 'long');
+    t.notOk(lane.hasHurriedCaller, 'a patient caller is not hurried');
+  },
+);
 
 t.test('waiting connections are accepted between slices, but cannot starve jobs', async (t) => {
   const { work, ran, add } = setUp();

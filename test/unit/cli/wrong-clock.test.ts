@@ -73,3 +73,13 @@ for (const [line, offsetMs] of CASES) {
     }
   });
 }
+
+t.test('with a manager of 0.8.0, a header that is ahead selects no newer tasks', async (t) => {
+  const localNow = CLUSTER_NOW - 5 * HOUR_MS;
+  t.capture(systemClock, 'wallMs', () => localNow);
+  source = SOURCES[0];
+
+  const argv = ['delete', '--state', 'failed', '--until', '1h', '--managers', address];
+  const running = (await program(argv)).parseAsync(argv, { from: 'user' });
+  await t.rejects(running, { message: new RegExp(`\\b${localNow - HOUR_MS}\\b`) });
+});

@@ -187,6 +187,9 @@ function explainTask(replica: Replica, task: Task, caller: CallContext['caller']
 function changeHandlers({ replica }: HandlersOptions) {
   return implement({
     cancelTask: async ({ params, body }, { caller }) => {
+      // A new leader can still show the old cluster version, and would then drop `unlessJoined`.
+      if (body.unlessJoined && !hasRule(replica.state, 'callerIds')) await replica.read();
+
       // The task's size counts for this proposal, because a cancel writes it again as a finished
       // task.
       const task = replica.state.tasks.get(toTaskId(params.id));

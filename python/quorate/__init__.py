@@ -15,7 +15,7 @@ from ._context import Context, DependencyResult
 from ._errors import NonRetryableError, PostponeError, QuorateError, RetryAfterError, SkipError, StoppedError
 from ._registry import handler, middleware, set_process_concurrency
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 
 __all__ = [
     "Context",

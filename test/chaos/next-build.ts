@@ -11,7 +11,7 @@ const CHANGES: readonly (readonly [file: string, text: string, changed: string])
   [
     'dist/src/model/options/task.js',
     '    group: option(',
-    "    trial: option(text({}), { default: '', description: '', since: 7 }),\n    group: option(",
+    "    trial: option(text({}), { default: '', description: '', since: 8 }),\n    group: option(",
   ],
   ['package.json', '"version": "0.10.0"', '"version": "0.11.0"'],
   ['python/quorate/__init__.py', '"0.10.0"', '"0.11.0"'],

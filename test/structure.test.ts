@@ -138,6 +138,7 @@ const LAYERS: Record<string, readonly string[]> = {
   ],
   'src/manager': [
     'shared',
+    'overload',
     'keys',
     'members',
     'peers',

@@ -31,7 +31,7 @@ export const listParts: ListParts = (size) => [
     name: 'floods',
     what: 'Slow managers are flooded with each kind of request, and lose neither their leader nor a node.',
     tier: 'rotation',
-    guards: ['src/manager/api/http', 'src/manager/shared'],
+    guards: ['src/manager/api/http', 'src/manager/overload', 'src/manager/shared'],
     command: ['node', 'dist/bench/checks/floods.js'],
     tools: ['root'],
   },

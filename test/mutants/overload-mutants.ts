@@ -4,7 +4,7 @@ export const OVERLOAD: readonly Mutant[] = [
   mutant(
     'endless-slice',
     'a burst of requests runs in one iteration of the event loop',
-    'src/manager/shared/work-queue.ts',
+    'src/manager/overload/work-queue.ts',
     'if (nowMs >= sliceEndsAt) return;',
     '',
     unit('a burst runs in slices'),

@@ -4,7 +4,7 @@ import { contracts } from '../../protocol/http.js';
 import type { LocalCall, LocalRequest, LocalResponse } from '../../protocol/local-messages.js';
 import { routes } from '../../protocol/routes.js';
 import type { Clock, Timer } from '../../shared/clock.js';
-import type { WorkQueue } from '../shared/work-queue.js';
+import type { WorkQueue } from '../overload/work-queue.js';
 import type { Authorizer } from './access/authorizer.js';
 import { reauthorizePeriodically } from './access/reauthorize.js';
 import type { Caller } from './access/roles.js';

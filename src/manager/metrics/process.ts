@@ -1,7 +1,7 @@
 import type { MetricsPage, Sample } from '../../metrics/page.js';
 import type { Clock } from '../../shared/clock.js';
+import { WORK_CLASSES } from '../overload/work-queue.js';
 import type { Replica } from '../replica/replica.js';
-import { WORK_CLASSES } from '../shared/work-queue.js';
 import { toSamples } from './samples.js';
 
 /** Adds the signs of an overloaded process, and the offset of this machine's clock. */

@@ -53,9 +53,9 @@ import { type Clock, sleep } from '../../shared/clock.js';
 import type { Leadership } from '../leadership/leadership.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
+import { SLICE_MS, type WorkClass } from '../overload/work-queue.js';
 import type { ManagerConfig } from '../shared/config.js';
 import type { QueueRecorder } from '../shared/queue-recorder.js';
-import { SLICE_MS, type WorkClass } from '../shared/work-queue.js';
 import {
   bootstrappingError,
   divergedError,

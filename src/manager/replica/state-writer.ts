@@ -17,8 +17,8 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import { getTextBudget, hasLargeBacklog } from '../../cluster/state/usage.js';
 import type { Clock } from '../../shared/clock.js';
 import { fraction, type Random } from '../../shared/random.js';
+import { SLICE_MS } from '../overload/work-queue.js';
 import { toFatalError } from '../shared/fatal-error.js';
-import { SLICE_MS } from '../shared/work-queue.js';
 import type { StateWrite } from './group-commit.js';
 import { type AppliedLog, LogCompaction } from './log-compaction.js';
 

@@ -7,8 +7,8 @@ import {
   type HttpOptions,
   type HttpServer,
 } from '../../../src/manager/api/http/server.js';
+import { WorkQueue } from '../../../src/manager/overload/work-queue.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
-import { WorkQueue } from '../../../src/manager/shared/work-queue.js';
 import { API_ERRORS, type ErrorCode, type Problem } from '../../../src/protocol/errors.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';

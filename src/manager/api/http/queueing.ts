@@ -1,5 +1,5 @@
 /**
- * Passes requests through the manager's work queue (shared/work-queue.ts). The work class of a
+ * Passes requests through the manager's work queue (overload/work-queue.ts). The work class of a
  * request decides its priority: for example, the reports of workers go before new submits.
  */
 
@@ -8,10 +8,10 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { BUSY_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
 import type { Clock } from '../../../shared/clock.js';
-import { MAX_DELAY_MS, type Patience } from '../../shared/work-lane.js';
-import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
+import { PatienceTracker } from '../../overload/patience.js';
+import { MAX_DELAY_MS, type Patience } from '../../overload/work-lane.js';
+import type { WorkClass, WorkQueue } from '../../overload/work-queue.js';
 import { JsonBody, type OpenResponse } from './bodies.js';
-import { PatienceTracker } from './patience.js';
 import { getRouteName } from './replies.js';
 
 /** PERF: a shorter wait does not suggest overload, so the time of its response is not recorded. */

@@ -5,8 +5,8 @@ import { PAYLOADS_HEADER, routes } from '../../../protocol/routes.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import { decodeToJson, findHolders } from '../../../shared/payload.js';
+import type { WorkClass, WorkQueue } from '../../overload/work-queue.js';
 import { LimitedLog } from '../../shared/log-limit.js';
-import type { WorkClass, WorkQueue } from '../../shared/work-queue.js';
 import { sendProblem, toProblem } from './errors.js';
 import { serializeResponse } from './result-text.js';
 

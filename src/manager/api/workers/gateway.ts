@@ -28,8 +28,8 @@ import {
 } from '../../../protocol/worker-messages.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
+import type { WorkQueue } from '../../overload/work-queue.js';
 import { LimitedLog } from '../../shared/log-limit.js';
-import type { WorkQueue } from '../../shared/work-queue.js';
 import type { AccessRule } from '../access/authorizer.js';
 import { toWorkerCredential } from '../access/node-owners.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';

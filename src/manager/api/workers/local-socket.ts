@@ -1,6 +1,6 @@
 import { errorToProblem, isPermanent, type QuorateError } from '../../../protocol/errors.js';
 import type { Socket, SocketEvents } from '../../../protocol/worker-messages.js';
-import type { WorkQueue } from '../../shared/work-queue.js';
+import type { WorkQueue } from '../../overload/work-queue.js';
 import type { AccessRule, Authorizer } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import { type AcceptedConnection, CONNECT_RULE, type WorkerGateway } from './gateway.js';

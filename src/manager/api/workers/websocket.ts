@@ -7,7 +7,7 @@ import {
   type Socket as MessageSocket,
   WORKER_CONNECT_PATH,
 } from '../../../protocol/worker-messages.js';
-import type { WorkQueue } from '../../shared/work-queue.js';
+import type { WorkQueue } from '../../overload/work-queue.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import { writeProblem } from '../http/errors.js';

@@ -18,7 +18,7 @@ import { Client } from 'undici';
 import { createHttpTransport } from '../../../../src/client/http-call.js';
 import { PART_BYTES } from '../../../../src/manager/api/http/bodies.js';
 import { parseInTurn } from '../../../../src/manager/api/http/queueing.js';
-import { MAX_HURRIED_ACCEPTS_IN_A_ROW } from '../../../../src/manager/shared/skip-budget.js';
+import { MAX_HURRIED_ACCEPTS_IN_A_ROW } from '../../../../src/manager/overload/skip-budget.js';
 import {
   BURST_MS,
   Lane,
@@ -27,14 +27,14 @@ import {
   MAX_VERY_LONG_DELAY_MS,
   MAX_WAITING_JOBS,
   type Patience,
-} from '../../../../src/manager/shared/work-lane.js';
+} from '../../../../src/manager/overload/work-lane.js';
 import {
   CATCH_UP_SLICE_MS,
   FLEET_SLICE_MS,
   SLICE_MS,
   type WorkClass,
   WorkQueue,
-} from '../../../../src/manager/shared/work-queue.js';
+} from '../../../../src/manager/overload/work-queue.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import { FORWARDED_HEADER, TIMEOUT_HEADER } from '../../../../src/protocol/routes.js';
 import { systemClock } from '../../../../src/shared/clock.js';

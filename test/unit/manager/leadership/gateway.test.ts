@@ -13,8 +13,8 @@ import {
 } from '../../../../src/manager/api/workers/gateway.js';
 import { createInbox, createMessageBudget } from '../../../../src/manager/api/workers/inbox.js';
 import { WorkerRequests } from '../../../../src/manager/api/workers/requests.js';
+import { WorkQueue } from '../../../../src/manager/overload/work-queue.js';
 import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
-import { WorkQueue } from '../../../../src/manager/shared/work-queue.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.js';
 import type { LeaderInfo } from '../../../../src/protocol/worker-messages.js';

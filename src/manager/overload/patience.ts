@@ -12,14 +12,14 @@
 
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
-import type { MonotonicTime } from '../../../model/time.js';
-import { FORWARDED_HEADER, TIMEOUT_HEADER } from '../../../protocol/routes.js';
+import type { MonotonicTime } from '../../model/time.js';
+import { FORWARDED_HEADER, TIMEOUT_HEADER } from '../../protocol/routes.js';
 import {
   MAX_DELAY_MS,
   MAX_LONG_DELAY_MS,
   MAX_VERY_LONG_DELAY_MS,
   type Patience,
-} from '../../shared/work-lane.js';
+} from './work-lane.js';
 
 /**
  * A caller's timeout counts as long if, after the longest wait in the queue, it still leaves a

@@ -149,6 +149,8 @@ const LAYERS: Record<string, readonly string[]> = {
     'summaries',
     'alerts',
     'notify',
+    'specs',
+    'services',
     'api',
     'bootstrap',
     'metrics',

@@ -5,7 +5,6 @@ import type { MetricsPage } from '../metrics/page.js';
 import { readLastWriteAlert } from './alerts/last-write.js';
 import type { AlertSources } from './alerts/sources.js';
 import { Authorizer } from './api/access/authorizer.js';
-import { ANONYMOUS } from './api/access/roles.js';
 import type { ApiHandlers } from './api/api.js';
 import { createHandlers } from './api/handlers/handlers.js';
 import { BodyBudget } from './api/http/body-budget.js';
@@ -27,6 +26,7 @@ import { Notifier } from './notify/notifier.js';
 import { createHttpSend } from './notify/send.js';
 import type { Replica } from './replica/replica.js';
 import type { ManagerConfig } from './shared/config.js';
+import { ANONYMOUS } from './shared/roles.js';
 import type { ReplicaParts } from './start-replica.js';
 
 export interface Api {

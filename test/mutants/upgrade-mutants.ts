@@ -5,7 +5,7 @@ export const UPGRADE: readonly Mutant[] = [
   mutant(
     'new-field-too-early',
     'a field of the newer build is written before all managers know it: the older ones drop it from their records',
-    'src/manager/api/handlers/submit.ts',
+    'src/manager/specs/task-spec.ts',
     'const gatedOption = findGatedOption(request, state.version.number, members.versions.own);',
     'const gatedOption = findGatedOption(request, state.version.number + 1, members.versions.own);',
     sim('upgrades', 5, 'cluster version'),

@@ -1,4 +1,4 @@
-import type { Caller } from '../../src/manager/api/access/roles.js';
+import type { Caller } from '../../src/manager/shared/roles.js';
 import { FEATURES } from '../../src/model/features.js';
 import { KIND_FILTERS } from '../../src/model/kind.js';
 import { CONDITIONS } from '../../src/model/model.js';

@@ -1,8 +1,8 @@
 /** Simulated HTTP calls and streams from clients, workers and managers to a manager. */
 
-import { ANONYMOUS, type Caller } from '../../src/manager/api/access/roles.js';
 import type { ApiHandlers, CallContext } from '../../src/manager/api/api.js';
 import type { WorkerGateway } from '../../src/manager/api/workers/gateway.js';
+import { ANONYMOUS, type Caller } from '../../src/manager/shared/roles.js';
 import { errorToProblem, type Problem, problem, QuorateError } from '../../src/protocol/errors.js';
 import type { EventLine } from '../../src/protocol/events.js';
 import type { RequestInput } from '../../src/protocol/http.js';

@@ -9,7 +9,7 @@
 import assert from 'node:assert/strict';
 import { toTemplate } from '../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../src/cluster/commands/spec.js';
-import { toWorkflowTask, withLinks } from '../../src/manager/api/handlers/workflows/links.js';
+import { toWorkflowTask, withLinks } from '../../src/manager/specs/links.js';
 import type { Command } from '../../src/model/command.js';
 import { taskId } from '../../src/model/ids.js';
 import type { FullSpec } from '../../src/model/model.js';

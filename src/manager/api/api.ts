@@ -2,7 +2,7 @@ import type { EventLine } from '../../protocol/events.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { JsonRoute } from '../../protocol/routes.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
-import type { Caller } from './access/roles.js';
+import type { Caller } from '../shared/roles.js';
 
 export interface CallContext {
   /** Whether a follower has forwarded the call. It must not be forwarded again. */

@@ -5,9 +5,9 @@ import type { LocalCall, LocalRequest, LocalResponse } from '../../protocol/loca
 import { routes } from '../../protocol/routes.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { WorkQueue } from '../overload/work-queue.js';
+import type { Caller } from '../shared/roles.js';
 import type { Authorizer } from './access/authorizer.js';
 import { reauthorizePeriodically } from './access/reauthorize.js';
-import type { Caller } from './access/roles.js';
 import type { ApiHandlers, CallContext } from './api.js';
 import { JsonBody } from './http/bodies.js';
 import { type BodyBudget, MIN_HELD_BYTES } from './http/body-budget.js';

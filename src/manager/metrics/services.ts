@@ -2,8 +2,8 @@ import { findVolumeProblem } from '../../cluster/queries/volumes.js';
 import type { MetricsPage, Sample } from '../../metrics/page.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { getProxySilentMs, hasRoute } from '../alerts/proxy.js';
-import { toSummary } from '../api/handlers/services/views.js';
 import type { Replica } from '../replica/replica.js';
+import { toSummary } from '../services/views.js';
 import { summarizeVolumeBackups } from '../summaries/backups.js';
 import { oncePerScrape } from './samples.js';
 

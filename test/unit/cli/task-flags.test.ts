@@ -1,7 +1,7 @@
 /** Mistakes in a task's flags, and a token without the required role, are reported early. */
 
 import { buildTaskRequest } from '../../../src/cli/lib/task-flags.js';
-import { ANONYMOUS, permissionDenied } from '../../../src/manager/api/access/roles.js';
+import { ANONYMOUS, permissionDenied } from '../../../src/manager/shared/roles.js';
 import t from '../../exact-tap.js';
 
 t.test('--mount takes two absolute paths', async (t) => {

@@ -15,7 +15,7 @@ import { EventTail } from '../../../src/cluster/queries/events.js';
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { listResults } from '../../../src/cluster/queries/workflows.js';
 import { payloadStorageBytes, stateBytes } from '../../../src/cluster/state/usage.js';
-import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
+import { toWorkflowTask, withLinks } from '../../../src/manager/specs/links.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { FullSpec } from '../../../src/model/model.js';

@@ -17,7 +17,7 @@ import { sameInput, specFromRequest } from '../../../src/cluster/commands/spec.j
 import { taskView } from '../../../src/cluster/queries/views.js';
 import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
-import { withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
+import { withLinks } from '../../../src/manager/specs/links.js';
 import type { Command } from '../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
 import { NO_RESULT } from '../../../src/model/model.js';

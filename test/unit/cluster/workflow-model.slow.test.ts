@@ -11,7 +11,7 @@ import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findFinished, findRemains } from '../../../src/cluster/state/finished.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
-import { toWorkflowTask, withLinks } from '../../../src/manager/api/handlers/workflows/links.js';
+import { toWorkflowTask, withLinks } from '../../../src/manager/specs/links.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { FullSpec } from '../../../src/model/model.js';

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { NodeEntry } from '../../../src/cluster/state/state.js';
-import type { Caller } from '../../../src/manager/api/access/roles.js';
 import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
+import type { Caller } from '../../../src/manager/shared/roles.js';
 import type { Role } from '../../../src/model/access.js';
 import type { ApplicationHosts } from '../../../src/model/addresses.js';
 import { FEATURES } from '../../../src/model/features.js';

@@ -23,9 +23,9 @@ import { parseLogin } from '../../keys/login.js';
 import { hasSecret } from '../../keys/token.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
+import { ANONYMOUS, type Caller, outOfScope, permissionDenied } from '../../shared/roles.js';
 import { CertificateVerifier } from './client-certificate.js';
 import { authenticateNode } from './node-token.js';
-import { ANONYMOUS, type Caller, outOfScope, permissionDenied } from './roles.js';
 
 export interface AuthorizerOptions {
   readonly replica: Replica;

@@ -20,7 +20,7 @@ import { keyFingerprint } from '../../keys/certificates.js';
 import type { Keyring } from '../../keys/keyring.js';
 import { wasRemoved } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
-import type { Caller } from './roles.js';
+import type { Caller } from '../../shared/roles.js';
 
 /**
  * A client's certificate. PERF: the certificate is parsed once per connection. Whether it is valid

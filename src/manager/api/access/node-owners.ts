@@ -18,8 +18,8 @@ import { hasRule } from '../../../model/versions.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RegisterBody } from '../../../protocol/schemas/workers.js';
 import type { Replica } from '../../replica/replica.js';
+import type { Caller } from '../../shared/roles.js';
 import { certificateRevoked } from './client-certificate.js';
-import type { Caller } from './roles.js';
 
 const NAME_RETRY_AFTER_MS = 1000;
 

@@ -6,8 +6,8 @@
 import { createHash } from 'node:crypto';
 import type { NodeId } from '../../../model/ids.js';
 import type { Replica } from '../../replica/replica.js';
+import type { Caller } from '../../shared/roles.js';
 import { certificateRevoked } from './client-certificate.js';
-import type { Caller } from './roles.js';
 
 /**
  * Hashes the secret of a node token. The record of the node's owner stores this hash where it would

@@ -24,7 +24,7 @@ import type { QueryOf } from '../../../protocol/http.js';
 import { nearest } from '../../../protocol/nearest.js';
 import type { AuditEvent } from '../../../protocol/schemas/events.js';
 import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../access/roles.js';
+import type { Caller } from '../../shared/roles.js';
 import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';

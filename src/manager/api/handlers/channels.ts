@@ -21,13 +21,13 @@ import type {
   DeliveryView,
 } from '../../../protocol/schemas/channels.js';
 import { hasTarget } from '../../notify/leader.js';
+import { channelNotFound, formatTooEarly } from '../../shared/errors.js';
 import { measureJson } from '../../shared/json-size.js';
+import { requireDuration } from '../../specs/task-options.js';
 import { implement } from '../api.js';
-import { channelNotFound, formatTooEarly } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { requireRule } from './rules.js';
-import { requireDuration } from './task-options.js';
 
 export function channelHandlers({ replica, notifier }: HandlersOptions) {
   /** Managers of the previous release could not apply the commands for channels. */

@@ -5,7 +5,7 @@ import { CompactedError } from '../../../protocol/errors.js';
 import type { EventLine, EventsEnd, EventView } from '../../../protocol/events.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../access/roles.js';
+import type { Caller } from '../../shared/roles.js';
 import { implement } from '../api.js';
 import { formatPosition, mayRead, parsePosition, toEventFilter, toEventView } from './audit.js';
 import { formatCursor, parseCursor } from './cursors.js';

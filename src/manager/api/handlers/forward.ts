@@ -11,9 +11,9 @@ import {
   TOO_DEEP,
   tooDeep,
 } from '../../shared/json-size.js';
+import { requireDuration } from '../../specs/task-options.js';
 import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
-import { requireDuration } from './task-options.js';
 
 /** A leader that has handed over has at least this long to finish its responses. */
 const CHECK_LEADER_MS = 250;

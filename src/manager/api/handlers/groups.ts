@@ -25,7 +25,7 @@ import type { ClusterTime } from '../../../model/time.js';
 import type { GroupOrder, GroupView } from '../../../protocol/schemas/queues.js';
 import { scanNodes } from '../../../scheduler/explain/pending-reason.js';
 import { formatConcurrency, formatRate } from '../../leadership/queues/bottleneck.js';
-import { requireQueueInScope } from '../access/roles.js';
+import { requireQueueInScope } from '../../shared/roles.js';
 import { implement } from '../api.js';
 import { createListSource } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';

@@ -19,6 +19,7 @@ import { canSee } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { LogOffset, LogPage } from '../../../protocol/schemas/logs.js';
 import { stoppingError } from '../../replica/errors.js';
+import { requireDuration } from '../../specs/task-options.js';
 import { type CallContext, implement } from '../api.js';
 import {
   type Chunk,
@@ -32,7 +33,6 @@ import {
 } from './log-chunks.js';
 import type { HandlersOptions } from './options.js';
 import { requireTask, untilConsistent } from './reads.js';
-import { requireDuration } from './task-options.js';
 
 /** Each reader can have 64 KiB in memory. */
 const MAX_READERS = 500;

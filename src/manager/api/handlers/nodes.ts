@@ -11,14 +11,14 @@ import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { listReservedCapacity } from '../../../scheduler/room/reserved-capacity.js';
 import type { Replica } from '../../replica/replica.js';
 import { takePage } from '../../shared/page-size.js';
-import type { Caller } from '../access/roles.js';
+import { type Caller, getActor } from '../../shared/roles.js';
+import { requireDuration } from '../../specs/task-options.js';
 import { implement } from '../api.js';
 import { formatCursor, parseCursor } from './cursors.js';
 import { formatNodePosition, selectNodes } from './list-nodes.js';
 import type { HandlersOptions } from './options.js';
-import { COMMAND_BYTES, getActor, proposeOrThrow, requireSuccess } from './outcomes.js';
+import { COMMAND_BYTES, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership, requireNode, untilConsistent } from './reads.js';
-import { requireDuration } from './task-options.js';
 
 export function nodeHandlers({ replica, clock }: HandlersOptions) {
   const countFailures = ({ id }: NodeEntry): number | undefined =>

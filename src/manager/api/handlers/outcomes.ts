@@ -8,19 +8,14 @@ import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
 import { isFirstToJoin } from '../../../cluster/commands/creators.js';
 import { findTask } from '../../../cluster/queries/views.js';
 import type { Command, CommandOf, Outcome, Success } from '../../../model/command.js';
-import { ANONYMOUS_ACTOR } from '../../../model/event.js';
 import type { Json } from '../../../model/model.js';
 import { readValue, type StoredValue } from '../../../model/payload.js';
 import { getRestrictions } from '../../../model/permissions.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { ExpansionBudget } from '../../shared/page-size.js';
-import type { Caller } from '../access/roles.js';
+import { type Caller, getActor } from '../../shared/roles.js';
 import { type Proposal, toError } from './rejections.js';
-
-/** The name of the caller in the event log. */
-export const getActor = (caller: Caller | null | undefined): string =>
-  caller?.name ?? ANONYMOUS_ACTOR;
 
 /** The command with the caller's name and restrictions. */
 export const withCaller = <C extends Command>(

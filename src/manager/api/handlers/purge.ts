@@ -13,12 +13,12 @@ import { taskId } from '../../../model/ids.js';
 import { getSelectedKind, matchesKind } from '../../../model/kind.js';
 import { inScope } from '../../../model/scope.js';
 import type { Replica } from '../../replica/replica.js';
-import { requireQueueInScope } from '../access/roles.js';
+import { requireQueueInScope } from '../../shared/roles.js';
+import { requireDuration } from '../../specs/task-options.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { requireLeadership } from './reads.js';
-import { requireDuration } from './task-options.js';
 import { deleteMembers } from './workflows/cascades.js';
 
 /** The time limit of one call. If tasks remain, the caller repeats the call. */

@@ -8,14 +8,14 @@ import { inScope } from '../../../model/scope.js';
 import type { QueueOptions } from '../../../protocol/schemas/queues.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_TEXT_DEPTH, measureJson } from '../../shared/json-size.js';
+import { requireQueueInScope } from '../../shared/roles.js';
+import { parseOptions } from '../../specs/task-options.js';
 import { rankQueues } from '../../summaries/queues.js';
-import { requireQueueInScope } from '../access/roles.js';
 import { type ApiHandlers, type CallContext, implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership, untilConsistent } from './reads.js';
-import { parseOptions } from './task-options.js';
 
 const CURSOR_PREFIX = 'q:';
 

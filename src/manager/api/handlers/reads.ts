@@ -7,8 +7,8 @@ import { type ClusterRef, formatTimeline } from '../../../protocol/timeline.js';
 import type { Leadership } from '../../leadership/leadership.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../access/roles.js';
-import { nodeNotFound, taskNotFound } from './errors.js';
+import { nodeNotFound, taskNotFound } from '../../shared/errors.js';
+import type { Caller } from '../../shared/roles.js';
 
 /** The default for `limit`. */
 export const DEFAULT_PAGE_SIZE = 100;

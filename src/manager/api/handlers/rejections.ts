@@ -13,9 +13,6 @@ import { MAX_QUEUES } from '../../../model/queue.js';
 import { describeUnset } from '../../../model/secret.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
-import { formatMiB } from '../../shared/heap-capacity.js';
-import { ownershipError } from '../access/node-owners.js';
-import { type Caller, outOfScope } from '../access/roles.js';
 import {
   channelNotFound,
   nodeNotFound,
@@ -25,7 +22,10 @@ import {
   superseded,
   taskNotFound,
   volumeNotFound,
-} from './errors.js';
+} from '../../shared/errors.js';
+import { formatMiB } from '../../shared/heap-capacity.js';
+import { type Caller, outOfScope } from '../../shared/roles.js';
+import { ownershipError } from '../access/node-owners.js';
 
 /** A command, together with the caller who proposed it and the replica that received it. */
 export interface Proposal {

@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { hasRule, RULES, type Rule } from '../../../model/versions.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import { formatTooEarly } from './errors.js';
+import { formatTooEarly } from '../../shared/errors.js';
 
 /**
  * Throws upgradeUnfinished unless `rule` is in effect. A rule is a behaviour that begins with a

@@ -24,11 +24,11 @@ import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { refuseAmbiguousWeekday, TriggerError } from '../../cron/next-run.js';
 import { nextOccurrence } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../access/roles.js';
+import type { Caller } from '../../shared/roles.js';
+import { parseOptions } from '../../specs/task-options.js';
+import { toTaskSpec, validateTask } from '../../specs/task-spec.js';
 import type { HandlersOptions } from './options.js';
 import { requireLeadership } from './reads.js';
-import { toTaskSpec, validateTask } from './submit.js';
-import { parseOptions } from './task-options.js';
 import { locateRejection, toWorkflowSpec } from './workflows/workflow-spec.js';
 
 /** `startWithin` must leave a run at least this much time to start, after the task's delay. */

@@ -13,18 +13,18 @@ import type { ScheduleBody, ScheduleView } from '../../../protocol/schemas/sched
 import { randomString } from '../../../shared/random.js';
 import { upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
+import { createWriterCheck } from '../../services/writers.js';
+import { scheduleNotFound } from '../../shared/errors.js';
 import { takePage } from '../../shared/page-size.js';
-import { type Caller, redactFor } from '../access/roles.js';
+import { type Caller, redactFor } from '../../shared/roles.js';
+import { createMountCheck } from '../../specs/mount-writers.js';
 import { implement } from '../api.js';
 import { formatCursor, invalidCursor, parseCursor } from './cursors.js';
-import { scheduleNotFound } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { COMMAND_BYTES, proposeOne, proposeOrThrow } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, untilConsistent } from './reads.js';
 import { toError } from './rejections.js';
 import { locateInSchedule, parseSchedule, toUpsertCommand } from './schedule-spec.js';
-import { createMountCheck } from './services/mount-writers.js';
-import { createWriterCheck } from './services/writers.js';
 
 /** How many due times are shown for a single schedule. */
 const UPCOMING_COUNT = 5;

@@ -13,23 +13,21 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { SubmitRequest, SubmitResult } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import { ExpansionBudget } from '../../shared/page-size.js';
-import type { Caller } from '../access/roles.js';
+import type { Caller } from '../../shared/roles.js';
+import { untilExpanded } from '../../specs/links.js';
+import { type SubmitDeps, toTaskSpec, validateTask } from '../../specs/task-spec.js';
 import { resolveConflict } from './outcomes.js';
 import { STATE_FULL_RETRY_MS } from './rejections.js';
 import {
   COMMAND_OVERHEAD,
   resolveId,
   type Submit,
-  type SubmitDeps,
   toBlankResult,
   toCommand,
   toRejectedResult,
   toResult,
-  toTaskSpec,
-  validateTask,
   weighTask,
 } from './submit.js';
-import { untilExpanded } from './workflows/links.js';
 
 const MAX_BATCH_COMMANDS = 1000;
 const MAX_BATCH_BYTES = 256 << 10;

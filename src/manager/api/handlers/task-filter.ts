@@ -6,7 +6,7 @@ import { isCondition } from '../../../model/task-condition.js';
 import type { WallTime } from '../../../model/time.js';
 import { fieldError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
-import { timeMs } from './task-options.js';
+import { timeMs } from '../../specs/task-options.js';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(

@@ -14,11 +14,11 @@ import { isReset, type Segment } from '../../../model/stream.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { StreamPage } from '../../../protocol/schemas/task-streams.js';
 import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../access/roles.js';
+import type { Caller } from '../../shared/roles.js';
+import { requireDuration } from '../../specs/task-options.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { getClusterRef, requireTask } from './reads.js';
-import { requireDuration } from './task-options.js';
 import { toTaskView } from './task-view.js';
 
 /** A page ends with the part that reaches this size. */

@@ -23,7 +23,7 @@ import type { QueryOf } from '../../../protocol/http.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { findPendingReason } from '../../../scheduler/explain/pending-reason.js';
 import type { Replica } from '../../replica/replica.js';
-import { type Caller, redactFor } from '../access/roles.js';
+import { type Caller, redactFor } from '../../shared/roles.js';
 
 export function getPendingReason(replica: Replica, id: string): PendingReason {
   const { state, leadership } = replica;

@@ -19,6 +19,8 @@ import { explain } from '../../../scheduler/explain/explain.js';
 import type { Replica } from '../../replica/replica.js';
 import { weighPackReads } from '../../shared/pack-reads.js';
 import { measureValue } from '../../shared/value-size.js';
+import { TaskIds } from '../../specs/task-ids.js';
+import { requireDuration, timeMs } from '../../specs/task-options.js';
 import { type CallContext, implement } from '../api.js';
 import { parseAbortedSteps } from './aborted-steps.js';
 import { formatCursor, parseCursor, parsePosition } from './cursors.js';
@@ -29,8 +31,6 @@ import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from './reads.js';
 import { awaitResults, submitOne } from './submit.js';
 import { submitMany } from './submit-many.js';
 import { taskFilter } from './task-filter.js';
-import { TaskIds } from './task-ids.js';
-import { requireDuration, timeMs } from './task-options.js';
 import { createWaitTest, endsWait, toTaskView } from './task-view.js';
 import { listOrRetryDependents } from './workflows/cascades.js';
 

@@ -11,13 +11,13 @@ import type { TokenView } from '../../../protocol/schemas/access.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { deriveJoinKey, newToken } from '../../keys/token.js';
 import { requireSize } from '../../shared/json-size.js';
+import { requireDuration } from '../../specs/task-options.js';
 import { getTrustedCas } from '../access/client-certificate.js';
 import { implement } from '../api.js';
 import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
 import { COMMAND_BYTES, proposeOne, proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
-import { requireDuration } from './task-options.js';
 
 export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions) {
   const getIssuer = () => ({

@@ -9,11 +9,11 @@ import type { QueryOf } from '../../../protocol/http.js';
 import type { ServiceUsage, TaskUsage } from '../../../protocol/schemas/usage.js';
 import type { MeasuredTask, TaskUsages } from '../../leadership/task-usage.js';
 import type { Replica } from '../../replica/replica.js';
-import type { Caller } from '../access/roles.js';
+import { requireVisibleService } from '../../services/rights.js';
+import type { Caller } from '../../shared/roles.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { requireLeadership, requireTask } from './reads.js';
-import { requireVisibleService } from './services/rights.js';
 
 type UsageQuery = QueryOf<'getUsage'>;
 

@@ -23,12 +23,12 @@ import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
 import { sleep } from '../../../shared/clock.js';
 import type { Replica } from '../../replica/replica.js';
+import { volumeNotFound } from '../../shared/errors.js';
+import { type Caller, getActor } from '../../shared/roles.js';
 import { summarizeVolumeBackups } from '../../summaries/backups.js';
-import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
-import { volumeNotFound } from './errors.js';
 import type { HandlersOptions } from './options.js';
-import { COMMAND_BYTES, getActor, proposeOrThrow } from './outcomes.js';
+import { COMMAND_BYTES, proposeOrThrow } from './outcomes.js';
 import { requireLeadership, untilConsistent } from './reads.js';
 
 /** How long a move waits for a worker to find its copy. A client repeats a request after 5 s. */

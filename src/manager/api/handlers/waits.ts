@@ -14,12 +14,12 @@ import type { WaitRequest, WaitResult } from '../../../protocol/schemas/waits.js
 import { randomString } from '../../../shared/random.js';
 import { replacePoll, type WaitSet } from '../../leadership/wait-sets.js';
 import { SLICE_MS } from '../../overload/work-queue.js';
+import { taskNotFound } from '../../shared/errors.js';
 import { measureView } from '../../shared/page-size.js';
+import { requireDuration } from '../../specs/task-options.js';
 import { type CallContext, implement } from '../api.js';
-import { taskNotFound } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { requireLeadership } from './reads.js';
-import { requireDuration } from './task-options.js';
 import { hasStreamPage, readStreamPage } from './task-streams.js';
 import { endsWait, toTaskView } from './task-view.js';
 

@@ -38,18 +38,19 @@ import type { ReportsBody, ReportsResponse } from '../../../protocol/schemas/wor
 import type { Leadership } from '../../leadership/leadership.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
+import { superseded } from '../../shared/errors.js';
 import { measureJson } from '../../shared/json-size.js';
 import { weighPackReads } from '../../shared/pack-reads.js';
+import { type Caller, requireOwnNode } from '../../shared/roles.js';
+import { TaskIds } from '../../specs/task-ids.js';
 import {
   ownershipError,
   refuseAgentNode,
   toClaim,
   toWorkerCredential,
 } from '../access/node-owners.js';
-import { type Caller, requireOwnNode } from '../access/roles.js';
 import { implement } from '../api.js';
 import { checkWorkerCluster } from './check-cluster.js';
-import { superseded } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { COMMAND_BYTES, requireSuccess, unexpected } from './outcomes.js';
 import { requireLeadership, requireNode } from './reads.js';
@@ -62,7 +63,6 @@ import {
   toRegisterResponse,
 } from './registration.js';
 import { splitReport } from './reports.js';
-import { TaskIds } from './task-ids.js';
 import {
   type PreparedItem,
   prepareItems,

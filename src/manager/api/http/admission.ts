@@ -5,8 +5,8 @@ import type { RequiredRole } from '../../../model/permissions.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { type RouteName, routes } from '../../../protocol/routes.js';
+import { ANONYMOUS, type Caller } from '../../shared/roles.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
-import { ANONYMOUS, type Caller } from '../access/roles.js';
 import { MIN_HELD_BYTES } from './body-budget.js';
 import { closeIfBodyIsLarge, mayExceed } from './errors.js';
 

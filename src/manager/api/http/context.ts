@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http';
 import type { FastifyReply } from 'fastify';
-import type { Caller } from '../access/roles.js';
+import type { Caller } from '../../shared/roles.js';
 import type { CallContext } from '../api.js';
 
 /** The reason of every abort. PERF: without a reason, abort() builds an exception with a stack. */

@@ -1,8 +1,8 @@
 import { errorToProblem, isPermanent, type QuorateError } from '../../../protocol/errors.js';
 import type { Socket, SocketEvents } from '../../../protocol/worker-messages.js';
 import type { WorkQueue } from '../../overload/work-queue.js';
+import type { Caller } from '../../shared/roles.js';
 import type { AccessRule, Authorizer } from '../access/authorizer.js';
-import type { Caller } from '../access/roles.js';
 import { type AcceptedConnection, CONNECT_RULE, type WorkerGateway } from './gateway.js';
 import { createInbox, createMessageBudget } from './inbox.js';
 

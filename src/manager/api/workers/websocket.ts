@@ -8,8 +8,8 @@ import {
   WORKER_CONNECT_PATH,
 } from '../../../protocol/worker-messages.js';
 import type { WorkQueue } from '../../overload/work-queue.js';
+import type { Caller } from '../../shared/roles.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
-import type { Caller } from '../access/roles.js';
 import { writeProblem } from '../http/errors.js';
 import type { HostCheck } from '../http/host-check.js';
 import { ANONYMOUS_PEER, CONNECT_RULE, type RemotePeer, type WorkerGateway } from './gateway.js';

@@ -19,11 +19,8 @@ import {
 import { addTaskOptions, buildTaskRequest } from '../../../../src/cli/lib/task-flags.js';
 import { findGatedOption } from '../../../../src/cluster/commands/versions.js';
 import { findTask, toAssignment } from '../../../../src/cluster/queries/views.js';
-import {
-  parseService,
-  toDefinition,
-} from '../../../../src/manager/api/handlers/services/definition.js';
-import { parseOptions, timeMs } from '../../../../src/manager/api/handlers/task-options.js';
+import { parseService, toDefinition } from '../../../../src/manager/services/definition.js';
+import { parseOptions, timeMs } from '../../../../src/manager/specs/task-options.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { FullTask } from '../../../../src/model/model.js';
 import {

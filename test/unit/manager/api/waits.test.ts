@@ -9,7 +9,6 @@
  */
 
 import { QuorateClient } from '../../../../src/client/index.js';
-import { ANONYMOUS, type Caller } from '../../../../src/manager/api/access/roles.js';
 import { getInputParser } from '../../../../src/manager/api/http/input.js';
 import {
   MAX_IDLE_MS,
@@ -17,6 +16,7 @@ import {
   MAX_WAITS,
   type WaitSets,
 } from '../../../../src/manager/leadership/wait-sets.js';
+import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.js';
 import { taskId } from '../../../../src/model/ids.js';
 import {
   type ErrorCode,

@@ -3,7 +3,7 @@
  * After an election, the gateway invites a few workers at a time to register, by telling them that
  * the leader is ready.
  */
-import { ANONYMOUS, type Caller } from '../../../../src/manager/api/access/roles.js';
+
 import type { ApiHandlers } from '../../../../src/manager/api/api.js';
 import {
   ANONYMOUS_PEER,
@@ -15,6 +15,7 @@ import { createInbox, createMessageBudget } from '../../../../src/manager/api/wo
 import { WorkerRequests } from '../../../../src/manager/api/workers/requests.js';
 import { WorkQueue } from '../../../../src/manager/overload/work-queue.js';
 import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
+import { ANONYMOUS, type Caller } from '../../../../src/manager/shared/roles.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.js';
 import type { LeaderInfo } from '../../../../src/protocol/worker-messages.js';

@@ -9,7 +9,6 @@
 
 import { logIndex, term } from '../../../../raft/ids.js';
 import { createState } from '../../../../src/cluster/state/state.js';
-import { TaskIds } from '../../../../src/manager/api/handlers/task-ids.js';
 import { ClusterClock } from '../../../../src/manager/leadership/cluster-clock.js';
 import { AttemptTimeouts } from '../../../../src/manager/leadership/controllers/timeouts.js';
 import { Watches } from '../../../../src/manager/leadership/watches.js';
@@ -20,6 +19,7 @@ import {
   NOT_A_NUMBER,
   TOO_DEEP,
 } from '../../../../src/manager/shared/json-size.js';
+import { TaskIds } from '../../../../src/manager/specs/task-ids.js';
 import { NEW_STATUS } from '../../../../src/model/model.js';
 import type { AssignmentUpdate } from '../../../../src/protocol/schemas/workers.js';
 import t from '../../../exact-tap.js';

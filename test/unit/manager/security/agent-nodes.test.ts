@@ -5,7 +5,7 @@
  * `retryAfterMs: null` tells the worker that waiting will not help.
  */
 
-import type { Caller } from '../../../../src/manager/api/access/roles.js';
+import type { Caller } from '../../../../src/manager/shared/roles.js';
 import type { Role } from '../../../../src/model/access.js';
 import type { NodeId } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';

@@ -4,9 +4,9 @@
  */
 
 import { EVENT_ACTIONS } from '../../../../src/cluster/commands/table.js';
-import type { Caller } from '../../../../src/manager/api/access/roles.js';
 import { createCa } from '../../../../src/manager/keys/certificates.js';
 import { createRecoveryKey } from '../../../../src/manager/keys/recovery-key.js';
+import type { Caller } from '../../../../src/manager/shared/roles.js';
 import { EVENT_TYPES } from '../../../../src/model/event-types.js';
 import { nodeId, session as toSession } from '../../../../src/model/ids.js';
 import type { JsonRoute, routes } from '../../../../src/protocol/routes.js';

@@ -2,9 +2,9 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { setImmediate as nextPass } from 'node:timers/promises';
 import { createState } from '../../../../src/cluster/state/state.js';
-import { ANONYMOUS } from '../../../../src/manager/api/access/roles.js';
 import { certificateHandlers } from '../../../../src/manager/api/handlers/certificates.js';
 import { createCa } from '../../../../src/manager/keys/certificates.js';
+import { ANONYMOUS } from '../../../../src/manager/shared/roles.js';
 import type { QuorateError } from '../../../../src/protocol/errors.js';
 import { systemRandom as random } from '../../../../src/shared/random.js';
 import t from '../../../exact-tap.js';

@@ -2,9 +2,9 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import type { Authorizer } from '../../../../src/manager/api/access/authorizer.js';
-import { ANONYMOUS } from '../../../../src/manager/api/access/roles.js';
 import { BodyBudget } from '../../../../src/manager/api/http/body-budget.js';
 import { DEFAULT_LIMITS } from '../../../../src/manager/shared/config.js';
+import { ANONYMOUS } from '../../../../src/manager/shared/roles.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
 import { routes } from '../../../../src/protocol/routes.js';
 import t, { type Test } from '../../../exact-tap.js';

@@ -6,9 +6,9 @@
 import fastify from 'fastify';
 import { createHttpTransport } from '../../../../src/client/http-call.js';
 import type { Authorizer } from '../../../../src/manager/api/access/authorizer.js';
-import { ANONYMOUS } from '../../../../src/manager/api/access/roles.js';
 import { admitRequests } from '../../../../src/manager/api/http/admission.js';
 import { readConsoleKey } from '../../../../src/manager/keys/console.js';
+import { ANONYMOUS } from '../../../../src/manager/shared/roles.js';
 import { ROLES, type Role } from '../../../../src/model/access.js';
 import type { RequiredRole } from '../../../../src/model/permissions.js';
 import type { Problem } from '../../../../src/protocol/errors.js';

@@ -2,8 +2,8 @@ import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { DumpCommands } from '../../../../model/backups/volumes.js';
 import { fillReferences } from '../../../../model/parameters.js';
 import { fieldError } from '../../../../protocol/errors.js';
-import { requireFieldRule } from '../errors.js';
-import { isInnerPath } from '../services/run-config.js';
+import { isInnerPath } from '../../../services/run-config.js';
+import { requireFieldRule } from '../../../shared/errors.js';
 
 /** The references to volumes in a command, such as `volumes.db`. */
 export function listVolumeReferences(command: readonly string[]): string[] {

@@ -11,9 +11,9 @@ import {
 import { formatExactDuration } from '../../../../model/durations.js';
 import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
 import { fieldError } from '../../../../protocol/errors.js';
+import type { FileNames } from '../../../services/names.js';
+import { requireDuration } from '../../../specs/task-options.js';
 import { requireRule } from '../rules.js';
-import type { FileNames } from '../services/names.js';
-import { requireDuration } from '../task-options.js';
 
 type BackupDefinition = Exclude<VolumeDefinition['backup'], false | undefined>;
 

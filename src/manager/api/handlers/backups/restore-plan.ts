@@ -14,7 +14,7 @@ import type { NodeId } from '../../../../model/ids.js';
 import { inScope } from '../../../../model/scope.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../access/roles.js';
+import type { Caller } from '../../../shared/roles.js';
 import { requireRule } from '../rules.js';
 import {
   checkFreeSpace,

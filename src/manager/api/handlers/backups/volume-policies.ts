@@ -26,10 +26,10 @@ import { toVolumeReference, volumesOf } from '../../../../model/volume.js';
 import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
-import { type Caller, permissionDenied } from '../../access/roles.js';
+import { diff } from '../../../services/diff.js';
+import type { FileNames } from '../../../services/names.js';
+import { type Caller, permissionDenied } from '../../../shared/roles.js';
 import { requireRule } from '../rules.js';
-import { diff } from '../services/diff.js';
-import type { FileNames } from '../services/names.js';
 import { checkDumpCommands } from './dump-commands.js';
 import { parsePolicy, toFileFields } from './parse-policy.js';
 

@@ -55,7 +55,7 @@ import { formatTimeline } from '../../../../protocol/timeline.js';
 import { openClusterStore, requireStore } from '../../../backups/cluster-store.js';
 import { toggleSeal } from '../../../backups/file-keys.js';
 import { toTemporaryInstance } from '../../../leadership/assigned-services.js';
-import { requireOwnNode } from '../../access/roles.js';
+import { requireOwnNode } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { COMMAND_BYTES, requireSuccess } from '../outcomes.js';

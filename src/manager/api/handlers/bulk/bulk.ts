@@ -5,7 +5,7 @@
  */
 import type { BodyOf } from '../../../../protocol/http.js';
 import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
-import type { Caller } from '../../access/roles.js';
+import type { Caller } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
 import { parseAbortedSteps } from '../aborted-steps.js';
 import { parseCursor } from '../cursors.js';

@@ -21,7 +21,7 @@ import { hasRule } from '../../../../model/versions.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
 import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../access/roles.js';
+import type { Caller } from '../../../shared/roles.js';
 import { type ListSource, readTaskPage, type TaskPageOptions } from '../list-tasks.js';
 import { taskFilter } from '../task-filter.js';
 import { createWaitTest } from '../task-view.js';

@@ -43,10 +43,38 @@ import type {
   ServiceDefinition,
 } from '../../../../protocol/schemas/services.js';
 import type { Replica } from '../../../replica/replica.js';
+import { type ParsedService, parseService } from '../../../services/definition.js';
+import { checkDependencies, createServiceFinder } from '../../../services/dependencies.js';
+import {
+  type Change,
+  chooseAction,
+  diff,
+  diffServices,
+  keyFiles,
+  SERVICE_SHAPE,
+} from '../../../services/diff.js';
+import { FileSecrets } from '../../../services/file-secrets.js';
+import { planFit, releaseLoad } from '../../../services/fit.js';
+import { withHostWarnings } from '../../../services/host-names.js';
+import {
+  listVolumeChanges,
+  planScheduleRemovals,
+  planServiceRemovals,
+} from '../../../services/membership.js';
+import { FileNames } from '../../../services/names.js';
+import { describeMemoryLimit, describePorts, describeTag } from '../../../services/notes.js';
+import { planRegistries } from '../../../services/registries.js';
+import { checkNewServiceId, checkSideEffects } from '../../../services/rights.js';
+import { withRouteWarnings } from '../../../services/routes.js';
+import type { FoundService, ServiceFinder } from '../../../services/run-config.js';
+import { diffNewSchedule, diffSchedules } from '../../../services/schedule-diff.js';
+import { withSingleNode, withSingleNodeDefaults } from '../../../services/single-node.js';
+import { createWriterCheck } from '../../../services/writers.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { ExpansionBudget } from '../../../shared/page-size.js';
+import { type Caller, outOfScope, requireRole } from '../../../shared/roles.js';
+import { createMountCheck } from '../../../specs/mount-writers.js';
 import { diffPins } from '../../../summaries/secret-notes.js';
-import { type Caller, outOfScope, requireRole } from '../../access/roles.js';
 import { VolumePolicies } from '../backups/volume-policies.js';
 import type { HandlersOptions } from '../options.js';
 import { requireSuccess, withCaller } from '../outcomes.js';
@@ -54,23 +82,6 @@ import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
 import { toError } from '../rejections.js';
 import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedule-spec.js';
-import { type ParsedService, parseService } from './definition.js';
-import { checkDependencies, createServiceFinder } from './dependencies.js';
-import { type Change, chooseAction, diff, diffServices, keyFiles, SERVICE_SHAPE } from './diff.js';
-import { FileSecrets } from './file-secrets.js';
-import { planFit, releaseLoad } from './fit.js';
-import { withHostWarnings } from './host-names.js';
-import { listVolumeChanges, planScheduleRemovals, planServiceRemovals } from './membership.js';
-import { createMountCheck } from './mount-writers.js';
-import { FileNames } from './names.js';
-import { describeMemoryLimit, describePorts, describeTag } from './notes.js';
-import { planRegistries } from './registries.js';
-import { checkNewServiceId, checkSideEffects } from './rights.js';
-import { withRouteWarnings } from './routes.js';
-import type { FoundService, ServiceFinder } from './run-config.js';
-import { diffNewSchedule, diffSchedules } from './schedule-diff.js';
-import { withSingleNode, withSingleNodeDefaults } from './single-node.js';
-import { createWriterCheck } from './writers.js';
 
 /** The size of a manifest is limited, because the whole file goes into one log entry. */
 const MAX_MANIFEST_BYTES = 4 << 20;

@@ -5,13 +5,13 @@
 
 import { findDefaultPort, getVersion, type Service } from '../../../../model/service.js';
 import type { Replica } from '../../../replica/replica.js';
+import { listVisibleServices, requireVisibleService } from '../../../services/rights.js';
+import { listTraefikRouters } from '../../../services/routes.js';
+import { listEndpoints } from '../../../services/views.js';
 import { formatEndpoint } from '../../../shared/config.js';
-import type { Caller } from '../../access/roles.js';
+import type { Caller } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
-import { listVisibleServices, requireVisibleService } from './rights.js';
-import { listTraefikRouters } from './routes.js';
-import { listEndpoints } from './views.js';
 
 export function discoveryHandlers({ replica, config, clock }: HandlersOptions) {
   return implement({

@@ -19,14 +19,14 @@ import { sleep } from '../../../../shared/clock.js';
 import { randomString } from '../../../../shared/random.js';
 import { stoppingError } from '../../../replica/errors.js';
 import type { Replica } from '../../../replica/replica.js';
-import { type Caller, outOfScope } from '../../access/roles.js';
+import { checkVersionRights, requireVisibleService } from '../../../services/rights.js';
+import { observeInOrder } from '../../../services/views.js';
+import { type Caller, getActor, outOfScope } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
 import type { NoResponse } from '../../workers/requests.js';
 import { forward } from '../forward.js';
 import type { HandlersOptions } from '../options.js';
-import { COMMAND_BYTES, getActor } from '../outcomes.js';
-import { checkVersionRights, requireVisibleService } from './rights.js';
-import { observeInOrder } from './views.js';
+import { COMMAND_BYTES } from '../outcomes.js';
 
 /** The size of a command is limited, because the audit log stores the whole command. */
 const MAX_COMMAND_BYTES = 16 << 10;

@@ -5,15 +5,19 @@ import type { Command } from '../../../../model/command.js';
 import type { Service } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { randomString } from '../../../../shared/random.js';
-import type { Caller } from '../../access/roles.js';
+import {
+  checkVersionRights,
+  listVisibleServices,
+  requireVisibleService,
+} from '../../../services/rights.js';
+import { toSummary, toView } from '../../../services/views.js';
+import type { Caller } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
 import { requireRule } from '../rules.js';
 import { applyManifest } from './apply.js';
-import { checkVersionRights, listVisibleServices, requireVisibleService } from './rights.js';
-import { toSummary, toView } from './views.js';
 
 const REQUEST_ID_LENGTH = 16;
 

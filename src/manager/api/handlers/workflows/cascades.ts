@@ -13,7 +13,7 @@ import type { Task } from '../../../../model/model.js';
 import { canSee } from '../../../../model/scope.js';
 import { getCause, workflowOf, workflowSize } from '../../../../model/workflow.js';
 import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../access/roles.js';
+import type { Caller } from '../../../shared/roles.js';
 import { proposeOrThrow, withCaller } from '../outcomes.js';
 
 const MAX_REPORTED_DEPENDENTS = 1000;

@@ -13,8 +13,8 @@ import { withOptions } from '../../../../model/spec.js';
 import { MAX_WORKFLOW_BYTES, NO_LINKS } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
-import { ANONYMOUS, type Caller } from '../../access/roles.js';
-import type { SubmitDeps } from '../submit.js';
+import { ANONYMOUS, type Caller } from '../../../shared/roles.js';
+import type { SubmitDeps } from '../../../specs/task-spec.js';
 import { toWorkflowSpec } from './workflow-spec.js';
 
 /** The workflow of the children, as the parent's submitter would have submitted it. */

@@ -25,7 +25,7 @@ import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/wor
 import { findNextPlace } from '../../../../scheduler/order/begun-work.js';
 import { measureJson } from '../../../shared/json-size.js';
 import { measureValue } from '../../../shared/value-size.js';
-import type { SubmitDeps } from '../submit.js';
+import type { SubmitDeps } from '../../../specs/task-spec.js';
 import { toChildren } from './children.js';
 
 type Item = ReportsBody['items'][number];

@@ -32,9 +32,7 @@ import {
 } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { WorkflowDefinition } from '../../../../protocol/schemas/workflows.js';
-import type { Caller } from '../../access/roles.js';
-import { type SubmitDeps, toTaskSpec, validateTask } from '../submit.js';
-import { hasMaxWait, MAX_WAIT_PROBLEM, parseOptions } from '../task-options.js';
+import type { Caller } from '../../../shared/roles.js';
 import {
   countElements,
   countOrderedWork,
@@ -45,8 +43,10 @@ import {
   validateIdLength,
   validateLinks,
   validateOrderedWork,
-} from './links.js';
-import { fillKey } from './parameters.js';
+} from '../../../specs/links.js';
+import { fillKey } from '../../../specs/parameters.js';
+import { hasMaxWait, MAX_WAIT_PROBLEM, parseOptions } from '../../../specs/task-options.js';
+import { type SubmitDeps, toTaskSpec, validateTask } from '../../../specs/task-spec.js';
 
 /** Members are validated and hashed in *slices* of this size. Other work runs between slices. */
 const SLICE_TASKS = 500;

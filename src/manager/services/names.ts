@@ -4,15 +4,15 @@
  * id.
  */
 
-import { getVolumeOwners } from '../../../../cluster/queries/applications.js';
-import { listVolumeUsers } from '../../../../cluster/queries/volumes.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { type OwnedKind, qualify } from '../../../../model/application.js';
-import { scheduleId } from '../../../../model/ids.js';
-import { canSee, inScope, type Scope } from '../../../../model/scope.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
-import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
+import { getVolumeOwners } from '../../cluster/queries/applications.js';
+import { listVolumeUsers } from '../../cluster/queries/volumes.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { type OwnedKind, qualify } from '../../model/application.js';
+import { scheduleId } from '../../model/ids.js';
+import { canSee, inScope, type Scope } from '../../model/scope.js';
+import { fieldError } from '../../protocol/errors.js';
+import type { ScheduleBody } from '../../protocol/schemas/schedules.js';
+import type { ServiceDefinition } from '../../protocol/schemas/services.js';
 
 const MAX_ID_CHARS = { service: 96, schedule: 96, volume: 63 };
 const NO_OWNER = '';

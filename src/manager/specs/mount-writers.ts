@@ -2,13 +2,13 @@
  * A new job may write to a directory that a service writes to only if the job's mount says `shared`
  * (docs/decisions/services.md#jobs-and-mounts).
  */
-import { isWithin } from '../../../../cluster/queries/services.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import type { ManifestPart } from '../../../../model/command.js';
-import type { TaskSpec } from '../../../../model/model.js';
-import { canSee, inScope, type Scope } from '../../../../model/scope.js';
-import { getVersion } from '../../../../model/service.js';
-import { workflowOf } from '../../../../model/workflow.js';
+import { isWithin } from '../../cluster/queries/services.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { ManifestPart } from '../../model/command.js';
+import type { TaskSpec } from '../../model/model.js';
+import { canSee, inScope, type Scope } from '../../model/scope.js';
+import { getVersion } from '../../model/service.js';
+import { workflowOf } from '../../model/workflow.js';
 
 /** A task as it is requested or stored. */
 interface Mounter {

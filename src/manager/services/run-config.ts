@@ -1,11 +1,11 @@
 /** The secret variables, files and references in the definition of a service. */
 
-import { isWithin } from '../../../../cluster/queries/services.js';
-import type { ServiceReference } from '../../../../model/addresses.js';
-import { listTmpfsTargets } from '../../../../model/options/engine.js';
-import { sortedKeys } from '../../../../model/options/types.js';
-import { fillReferences } from '../../../../model/parameters.js';
-import { toSecretName } from '../../../../model/secret.js';
+import { isWithin } from '../../cluster/queries/services.js';
+import type { ServiceReference } from '../../model/addresses.js';
+import { listTmpfsTargets } from '../../model/options/engine.js';
+import { sortedKeys } from '../../model/options/types.js';
+import { fillReferences } from '../../model/parameters.js';
+import { toSecretName } from '../../model/secret.js';
 import {
   type FilePermissions,
   type InstanceFile,
@@ -13,11 +13,11 @@ import {
   isReachable,
   type Port,
   type RunConfig,
-} from '../../../../model/service.js';
-import { toVolumeReference } from '../../../../model/volume.js';
-import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
-import { didYouMean } from '../../../../protocol/nearest.js';
-import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
+} from '../../model/service.js';
+import { toVolumeReference } from '../../model/volume.js';
+import { type FieldPath, fieldError } from '../../protocol/errors.js';
+import { didYouMean } from '../../protocol/nearest.js';
+import type { ServiceDefinition } from '../../protocol/schemas/services.js';
 
 const MAX_FILES_BYTES = 128 << 10;
 /** A fourth digit is not allowed, because setuid would give others the rights of the owner. */

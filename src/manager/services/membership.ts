@@ -1,8 +1,8 @@
 /** Finds what joins or leaves an application implicitly, such as a service that left the file. */
-import { listVolumes } from '../../../../cluster/commands/manifest/parts.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import type { ManifestPart } from '../../../../model/command.js';
-import { canSee, inScope, type Scope } from '../../../../model/scope.js';
+import { listVolumes } from '../../cluster/commands/manifest/parts.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { ManifestPart } from '../../model/command.js';
+import { canSee, inScope, type Scope } from '../../model/scope.js';
 import type { Change } from './diff.js';
 
 const byId = (a: { readonly id: string }, b: { readonly id: string }) => (a.id < b.id ? -1 : 1);

@@ -3,10 +3,10 @@
  *
  * A row describes one option: its syntax, its default, and the cluster version that it needs.
  */
-import { findGatedOption } from '../../../cluster/commands/versions.js';
-import { toMilliseconds } from '../../../model/durations.js';
-import { TASK_OPTIONS } from '../../../model/model.js';
-import { listTmpfsTargets } from '../../../model/options/engine.js';
+import { findGatedOption } from '../../cluster/commands/versions.js';
+import { toMilliseconds } from '../../model/durations.js';
+import { TASK_OPTIONS } from '../../model/model.js';
+import { listTmpfsTargets } from '../../model/options/engine.js';
 import {
   findProblem,
   type Problem,
@@ -14,15 +14,15 @@ import {
   storeOptions,
   type Values,
   versionsOf,
-} from '../../../model/options/option.js';
-import { ROWS_BY_RUN_TYPE } from '../../../model/options/run.js';
-import { REQUEST_ROWS } from '../../../model/options/task.js';
-import { toVolumeVariable } from '../../../model/volume.js';
-import { fieldError, QuorateError } from '../../../protocol/errors.js';
-import { type DurationField, REQUEST_DURATIONS } from '../../../protocol/schemas/common.js';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
-import type { Replica } from '../../replica/replica.js';
-import { formatTooEarly } from './errors.js';
+} from '../../model/options/option.js';
+import { ROWS_BY_RUN_TYPE } from '../../model/options/run.js';
+import { REQUEST_ROWS } from '../../model/options/task.js';
+import { toVolumeVariable } from '../../model/volume.js';
+import { fieldError, QuorateError } from '../../protocol/errors.js';
+import { type DurationField, REQUEST_DURATIONS } from '../../protocol/schemas/common.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import type { Replica } from '../replica/replica.js';
+import { formatTooEarly } from '../shared/errors.js';
 
 /** Whether the request is debounced by its unique key. */
 export const hasMaxWait = ({ unique }: Pick<TaskRequest, 'unique'>): boolean =>

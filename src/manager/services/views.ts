@@ -5,10 +5,10 @@ import {
   type ObservedInstance,
   observeAll,
   selectListed,
-} from '../../../../cluster/queries/services.js';
-import { HIDDEN } from '../../../../model/access.js';
-import { formatManagers, rebindManagers } from '../../../../model/cluster-managers.js';
-import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
+} from '../../cluster/queries/services.js';
+import { HIDDEN } from '../../model/access.js';
+import { formatManagers, rebindManagers } from '../../model/cluster-managers.js';
+import { listImageVolumeWarnings } from '../../model/image-volumes.js';
 import {
   getVersion,
   type Instance,
@@ -16,17 +16,17 @@ import {
   isReachable,
   type Service,
   type ServiceVersion,
-} from '../../../../model/service.js';
+} from '../../model/service.js';
 import type {
   InstanceView,
   ServiceEndpoint,
   ServiceSummary,
   ServiceView,
-} from '../../../../protocol/schemas/services.js';
-import type { Replica } from '../../../replica/replica.js';
-import { diffPins, listSecretWarnings } from '../../../summaries/secret-notes.js';
-import { failureView, getServiceStatus, toDate } from '../../../summaries/services.js';
-import type { Caller } from '../../access/roles.js';
+} from '../../protocol/schemas/services.js';
+import type { Replica } from '../replica/replica.js';
+import type { Caller } from '../shared/roles.js';
+import { diffPins, listSecretWarnings } from '../summaries/secret-notes.js';
+import { failureView, getServiceStatus, toDate } from '../summaries/services.js';
 import { toDefinition } from './definition.js';
 import { diff, diffServices } from './diff.js';
 import { describeDependencies } from './notes.js';

@@ -5,12 +5,12 @@
  */
 
 import { createHash } from 'node:crypto';
-import { toStoredValue, toTemplateInput } from '../../../../cluster/codec/payload.js';
-import { toTemplate } from '../../../../cluster/commands/links.js';
-import { BYTES_PER_WORK_UNIT, MAX_WORK_PER_BATCH } from '../../../../cluster/commands/members.js';
-import { toCanonicalJson } from '../../../../cluster/state/logical.js';
-import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
-import { type TaskId, taskId } from '../../../../model/ids.js';
+import { toStoredValue, toTemplateInput } from '../../cluster/codec/payload.js';
+import { toTemplate } from '../../cluster/commands/links.js';
+import { BYTES_PER_WORK_UNIT, MAX_WORK_PER_BATCH } from '../../cluster/commands/members.js';
+import { toCanonicalJson } from '../../cluster/state/logical.js';
+import { isInOrderedGroup } from '../../cluster/state/queues/queue-table.js';
+import { type TaskId, taskId } from '../../model/ids.js';
 import {
   type Dependency,
   type FullSpec,
@@ -19,23 +19,23 @@ import {
   type TaskSpecOptions,
   WORKFLOW_RUN,
   type WorkflowSpec,
-} from '../../../../model/model.js';
-import { countCombinations, toVariableText } from '../../../../model/parameters.js';
-import type { SerializedValue } from '../../../../model/payload.js';
-import { queueOf } from '../../../../model/queue.js';
-import { partsOf } from '../../../../model/scope.js';
-import { createSpec, optionsOf, withOptions } from '../../../../model/spec.js';
+} from '../../model/model.js';
+import { countCombinations, toVariableText } from '../../model/parameters.js';
+import type { SerializedValue } from '../../model/payload.js';
+import { queueOf } from '../../model/queue.js';
+import { partsOf } from '../../model/scope.js';
+import { createSpec, optionsOf, withOptions } from '../../model/spec.js';
 import {
   arraySize,
   dependencyId,
   MAX_ARRAY_SIZE,
   MAX_EARLIER_DEPENDENCIES,
-} from '../../../../model/workflow.js';
-import type { FieldPath, FieldProblem } from '../../../../protocol/errors.js';
-import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
-import { acceptValue, identify } from '../../../../shared/payload.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../access/roles.js';
+} from '../../model/workflow.js';
+import type { FieldPath, FieldProblem } from '../../protocol/errors.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import { acceptValue, identify } from '../../shared/payload.js';
+import type { Replica } from '../replica/replica.js';
+import type { Caller } from '../shared/roles.js';
 
 export const MAX_ID_LENGTH = 128;
 

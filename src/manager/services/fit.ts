@@ -4,16 +4,16 @@
  * services cannot have. Jobs are ignored, because they will end.
  */
 
-import { findEligibleNodes, getInstanceLoad } from '../../../../cluster/queries/services.js';
-import { findVolumeObstacle } from '../../../../cluster/queries/volumes.js';
-import type { NodeLoad } from '../../../../cluster/state/entries.js';
-import { addUsage, canPlace } from '../../../../cluster/state/fit.js';
-import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { findSingleWriterMount, toInstanceSpec } from '../../../../model/service.js';
-import { withOptions } from '../../../../model/spec.js';
-import { volumesOf } from '../../../../model/volume.js';
-import { describeMisfit, describeNodeShortage } from '../../../../scheduler/services/obstacles.js';
-import { fitInstances } from '../../../../scheduler/services/spread.js';
+import { findEligibleNodes, getInstanceLoad } from '../../cluster/queries/services.js';
+import { findVolumeObstacle } from '../../cluster/queries/volumes.js';
+import type { NodeLoad } from '../../cluster/state/entries.js';
+import { addUsage, canPlace } from '../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import { findSingleWriterMount, toInstanceSpec } from '../../model/service.js';
+import { withOptions } from '../../model/spec.js';
+import { volumesOf } from '../../model/volume.js';
+import { describeMisfit, describeNodeShortage } from '../../scheduler/services/obstacles.js';
+import { fitInstances } from '../../scheduler/services/spread.js';
 import type { ParsedService } from './definition.js';
 import type { Change } from './diff.js';
 

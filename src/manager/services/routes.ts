@@ -11,17 +11,17 @@ import {
   type Share,
   shareRoutes,
   toTraefikRouters,
-} from '../../../../cluster/queries/routes.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import type { ManifestPart } from '../../../../model/command.js';
-import { findInvalidText, isHostGranted, type ServiceRoute } from '../../../../model/route.js';
-import { inScope, type Scope } from '../../../../model/scope.js';
-import type { Service } from '../../../../model/service.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import type { ApplyResult } from '../../../../protocol/schemas/services.js';
-import { findProxyProblem } from '../../../alerts/proxy.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { Caller } from '../../access/roles.js';
+} from '../../cluster/queries/routes.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { ManifestPart } from '../../model/command.js';
+import { findInvalidText, isHostGranted, type ServiceRoute } from '../../model/route.js';
+import { inScope, type Scope } from '../../model/scope.js';
+import type { Service } from '../../model/service.js';
+import { fieldError } from '../../protocol/errors.js';
+import type { ApplyResult } from '../../protocol/schemas/services.js';
+import { findProxyProblem } from '../alerts/proxy.js';
+import type { Replica } from '../replica/replica.js';
+import type { Caller } from '../shared/roles.js';
 
 type Change = ApplyResult['changes'][number];
 type Warning = NonNullable<Change['warnings']>[number];

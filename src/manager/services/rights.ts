@@ -1,16 +1,16 @@
 /** Checks what a caller may do with services, beyond the role that a route requires. */
 
-import { listVolumes } from '../../../../cluster/commands/manifest/parts.js';
-import { getVolumeOwners } from '../../../../cluster/queries/applications.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import type { CommandOf } from '../../../../model/command.js';
-import { allows } from '../../../../model/permissions.js';
-import { findOutOfScope, inScope } from '../../../../model/scope.js';
-import { type Service, type ServiceVersion, toInstanceSpec } from '../../../../model/service.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { Replica } from '../../../replica/replica.js';
-import { type Caller, checkContainerLabels, outOfScope } from '../../access/roles.js';
-import { serviceNotFound } from '../errors.js';
+import { listVolumes } from '../../cluster/commands/manifest/parts.js';
+import { getVolumeOwners } from '../../cluster/queries/applications.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { CommandOf } from '../../model/command.js';
+import { allows } from '../../model/permissions.js';
+import { findOutOfScope, inScope } from '../../model/scope.js';
+import { type Service, type ServiceVersion, toInstanceSpec } from '../../model/service.js';
+import { fieldError, QuorateError } from '../../protocol/errors.js';
+import type { Replica } from '../replica/replica.js';
+import { serviceNotFound } from '../shared/errors.js';
+import { type Caller, checkContainerLabels, outOfScope } from '../shared/roles.js';
 import { checkRoute } from './routes.js';
 
 /** The services within the caller's scope, sorted by id. */

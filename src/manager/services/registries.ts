@@ -1,11 +1,10 @@
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import type { RegistryChange } from '../../../../model/command.js';
-import { MAX_REGISTRIES, toSecretId, toSecretName } from '../../../../model/secret.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import { getRegistry } from '../../../../protocol/image-name.js';
-import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
-import { type Caller, requireRole } from '../../access/roles.js';
-import { getActor } from '../outcomes.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { RegistryChange } from '../../model/command.js';
+import { MAX_REGISTRIES, toSecretId, toSecretName } from '../../model/secret.js';
+import { fieldError } from '../../protocol/errors.js';
+import { getRegistry } from '../../protocol/image-name.js';
+import type { ApplyResult, Manifest } from '../../protocol/schemas/services.js';
+import { type Caller, getActor, requireRole } from '../shared/roles.js';
 import { chooseAction, diff } from './diff.js';
 
 type Login = NonNullable<Manifest['registries']>[string];

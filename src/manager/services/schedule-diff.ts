@@ -3,17 +3,17 @@
  * converted back to the form that it has in a file, so that users recognize the fields.
  */
 
-import { isSame } from '../../../../cluster/queries/services.js';
-import { scheduledTaskView } from '../../../../cluster/queries/views.js';
-import type { FullSpec } from '../../../../model/model.js';
-import type { PayloadHeader } from '../../../../model/payload.js';
-import type { ScheduleSpec } from '../../../../model/schedule.js';
-import { dependencyId, fromTemplate, withId, workflowOf } from '../../../../model/workflow.js';
-import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
-import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
-import { decodeToJson, findHolders, isBytes } from '../../../../shared/payload.js';
-import type { Replica } from '../../../replica/replica.js';
-import type { ExpansionBudget } from '../../../shared/page-size.js';
+import { isSame } from '../../cluster/queries/services.js';
+import { scheduledTaskView } from '../../cluster/queries/views.js';
+import type { FullSpec } from '../../model/model.js';
+import type { PayloadHeader } from '../../model/payload.js';
+import type { ScheduleSpec } from '../../model/schedule.js';
+import { dependencyId, fromTemplate, withId, workflowOf } from '../../model/workflow.js';
+import type { ScheduleBody } from '../../protocol/schemas/schedules.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import { decodeToJson, findHolders, isBytes } from '../../shared/payload.js';
+import type { Replica } from '../replica/replica.js';
+import type { ExpansionBudget } from '../shared/page-size.js';
 import { type Change, diff, SCHEDULE_SHAPE } from './diff.js';
 
 export function diffNewSchedule(body: ScheduleBody, budget: ExpansionBudget): Change['fields'] {

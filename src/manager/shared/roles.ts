@@ -5,12 +5,13 @@
  * If the managers require no tokens, the caller is null or undefined, and passes every check.
  */
 
-import type { TaskSnapshot } from '../../../cluster/queries/views.js';
-import { HIDDEN } from '../../../model/access.js';
-import { allows, findDenial, type RequiredRole, type Rights } from '../../../model/permissions.js';
-import { inScope } from '../../../model/scope.js';
-import { QuorateError } from '../../../protocol/errors.js';
-import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
+import type { TaskSnapshot } from '../../cluster/queries/views.js';
+import { HIDDEN } from '../../model/access.js';
+import { ANONYMOUS_ACTOR } from '../../model/event.js';
+import { allows, findDenial, type RequiredRole, type Rights } from '../../model/permissions.js';
+import { inScope } from '../../model/scope.js';
+import { QuorateError } from '../../protocol/errors.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 
 export interface Caller extends Rights {
   /** The name of the token, or the owner of the certificate. */
@@ -100,3 +101,7 @@ export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
   const env = Object.fromEntries(Object.keys(run.env).map((name) => [name, HIDDEN]));
   return { ...task, run: { ...run, env } };
 }
+
+/** The name of the caller in the event log. */
+export const getActor = (caller: Caller | null | undefined): string =>
+  caller?.name ?? ANONYMOUS_ACTOR;

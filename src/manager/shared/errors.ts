@@ -1,10 +1,10 @@
 /** The errors that several handlers share. */
 
-import type { GatedOption } from '../../../cluster/commands/versions.js';
-import type { NodeEntry } from '../../../cluster/state/state.js';
-import type { TaskId } from '../../../model/ids.js';
-import { type ClusterVersion, hasRule, RULES, type Rule } from '../../../model/versions.js';
-import { type FieldPath, fieldError, QuorateError } from '../../../protocol/errors.js';
+import type { GatedOption } from '../../cluster/commands/versions.js';
+import type { NodeEntry } from '../../cluster/state/state.js';
+import type { TaskId } from '../../model/ids.js';
+import { type ClusterVersion, hasRule, RULES, type Rule } from '../../model/versions.js';
+import { type FieldPath, fieldError, QuorateError } from '../../protocol/errors.js';
 
 export const taskNotFound = (id: string | TaskId): QuorateError =>
   new QuorateError(

@@ -1,17 +1,14 @@
 /** The notes and warnings about a container's ports, image and dependencies. */
 
-import {
-  isPlacedOn,
-  listPrivateDependencies,
-} from '../../../../cluster/queries/private-dependencies.js';
-import { findEligibleNodes, type ObservedInstance } from '../../../../cluster/queries/services.js';
-import { isWildcardAddress } from '../../../../model/addresses.js';
-import type { NodeId } from '../../../../model/ids.js';
-import { MEMORY_LIMIT_ADVICE } from '../../../../model/node-usage.js';
-import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../../../model/service.js';
-import { withOptions } from '../../../../model/spec.js';
-import type { ApplyResult } from '../../../../protocol/schemas/services.js';
-import type { Replica } from '../../../replica/replica.js';
+import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
+import { findEligibleNodes, type ObservedInstance } from '../../cluster/queries/services.js';
+import { isWildcardAddress } from '../../model/addresses.js';
+import type { NodeId } from '../../model/ids.js';
+import { MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
+import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../model/service.js';
+import { withOptions } from '../../model/spec.js';
+import type { ApplyResult } from '../../protocol/schemas/services.js';
+import type { Replica } from '../replica/replica.js';
 import type { ParsedService } from './definition.js';
 
 type Remarks = Required<Pick<ApplyResult['changes'][number], 'notes' | 'warnings'>>;

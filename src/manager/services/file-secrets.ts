@@ -9,23 +9,23 @@
  * An entry in a task's `secrets` is therefore either the id of an application's secret, or the
  * plain name of a file on the workers. Texts refer to a secret as `${secrets.NAME}`.
  */
-import { toTemplate } from '../../../../cluster/commands/links.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import type { FullSpec, TaskTemplate } from '../../../../model/model.js';
-import { sortedKeys } from '../../../../model/options/types.js';
-import { COMMAND_FIELDS } from '../../../../model/parameters.js';
+import { toTemplate } from '../../cluster/commands/links.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { FullSpec, TaskTemplate } from '../../model/model.js';
+import { sortedKeys } from '../../model/options/types.js';
+import { COMMAND_FIELDS } from '../../model/parameters.js';
 import {
   describeUnset,
   isSecretId,
   listSecretIds,
   SECRET_REFERENCE,
   toSecretId,
-} from '../../../../model/secret.js';
-import type { InstanceTemplate } from '../../../../model/service.js';
-import { fromTemplate } from '../../../../model/workflow.js';
-import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
-import { didYouMean } from '../../../../protocol/nearest.js';
-import type { Manifest } from '../../../../protocol/schemas/services.js';
+} from '../../model/secret.js';
+import type { InstanceTemplate } from '../../model/service.js';
+import { fromTemplate } from '../../model/workflow.js';
+import { type FieldPath, fieldError } from '../../protocol/errors.js';
+import { didYouMean } from '../../protocol/nearest.js';
+import type { Manifest } from '../../protocol/schemas/services.js';
 
 /** These fields hold the input of handlers, which is never searched or changed. */
 const DATA_FIELDS: readonly unknown[] = ['input', 'inputs', 'payload', 'payloads'];

@@ -3,17 +3,17 @@
  * from the matrix of an array.
  */
 
-import type { ParameterValues } from '../../../../model/model.js';
-import { MAX_KEY_CHARS } from '../../../../model/options/task.js';
+import type { ParameterValues } from '../../model/model.js';
+import { MAX_KEY_CHARS } from '../../model/options/task.js';
 import {
   COMMAND_FIELDS,
   type FillableRun,
   fillText,
   listReferences,
-} from '../../../../model/parameters.js';
-import type { FieldPath, FieldProblem } from '../../../../protocol/errors.js';
-import { validateImageName } from '../../../../protocol/image-name.js';
-import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
+} from '../../model/parameters.js';
+import type { FieldPath, FieldProblem } from '../../protocol/errors.js';
+import { validateImageName } from '../../protocol/image-name.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 
 /** Matches values that a shell would not split, expand or run. */
 const PLAIN_VALUE = /^[\p{L}\p{N}_@%+=:,./-]*$/u;

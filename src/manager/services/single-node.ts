@@ -7,13 +7,13 @@ import {
   getParts,
   listDataNodes,
   listFittingNodes,
-} from '../../../../cluster/queries/application-node.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { toLocalName } from '../../../../model/application.js';
-import type { CommandOf } from '../../../../model/command.js';
-import { fieldError } from '../../../../protocol/errors.js';
-import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
-import { describeNoSingleNode } from '../../../../scheduler/services/obstacles.js';
+} from '../../cluster/queries/application-node.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { toLocalName } from '../../model/application.js';
+import type { CommandOf } from '../../model/command.js';
+import { fieldError } from '../../protocol/errors.js';
+import type { ServiceDefinition } from '../../protocol/schemas/services.js';
+import { describeNoSingleNode } from '../../scheduler/services/obstacles.js';
 import { type Change, diff } from './diff.js';
 
 /**

@@ -1,10 +1,7 @@
-import {
-  findAddresses,
-  worksOnEveryNode,
-} from '../../../../cluster/queries/private-dependencies.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import { toLocalName } from '../../../../model/application.js';
-import type { Manifest } from '../../../../protocol/schemas/services.js';
+import { findAddresses, worksOnEveryNode } from '../../cluster/queries/private-dependencies.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { toLocalName } from '../../model/application.js';
+import type { Manifest } from '../../protocol/schemas/services.js';
 import type { Change } from './diff.js';
 
 /**

@@ -6,19 +6,19 @@
  * The `*_ROWS` tables describe options, with one row for each option's syntax and default.
  */
 
-import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
-import { toLocalName } from '../../../../model/application.js';
-import type { TaskId } from '../../../../model/ids.js';
-import { TASK_OPTIONS, type TaskSpecOptions } from '../../../../model/model.js';
-import { CONTAINER_ROWS } from '../../../../model/options/run.js';
+import { nonDefaultFields } from '../../cluster/codec/fields.js';
+import { toLocalName } from '../../model/application.js';
+import type { TaskId } from '../../model/ids.js';
+import { TASK_OPTIONS, type TaskSpecOptions } from '../../model/model.js';
+import { CONTAINER_ROWS } from '../../model/options/run.js';
 import {
   CHECK_ROWS,
   INSTANCE_PROGRAM_ROWS,
   INSTANCE_ROWS,
   INSTANCE_RUN_ROWS,
   SERVICE_ROWS,
-} from '../../../../model/options/service.js';
-import { inScope } from '../../../../model/scope.js';
+} from '../../model/options/service.js';
+import { inScope } from '../../model/scope.js';
 import {
   findDefaultPort,
   findSingleWriterData,
@@ -29,20 +29,20 @@ import {
   type Port,
   type Service,
   type ServiceSettings,
-} from '../../../../model/service.js';
-import { optionsOf } from '../../../../model/spec.js';
-import { toVolumeVariable } from '../../../../model/volume.js';
-import { type FieldPath, fieldError, QuorateError } from '../../../../protocol/errors.js';
-import { didYouMean } from '../../../../protocol/nearest.js';
-import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
-import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
-import { parseBytes } from '../../../../protocol/sizes.js';
-import type { Replica } from '../../../replica/replica.js';
-import { requireSize } from '../../../shared/json-size.js';
-import type { Caller } from '../../access/roles.js';
-import { requireFieldRule } from '../errors.js';
-import { toTaskSpec, validateTask } from '../submit.js';
-import { parseOptions } from '../task-options.js';
+} from '../../model/service.js';
+import { optionsOf } from '../../model/spec.js';
+import { toVolumeVariable } from '../../model/volume.js';
+import { type FieldPath, fieldError, QuorateError } from '../../protocol/errors.js';
+import { didYouMean } from '../../protocol/nearest.js';
+import type { ServiceDefinition } from '../../protocol/schemas/services.js';
+import type { TaskRequest } from '../../protocol/schemas/tasks.js';
+import { parseBytes } from '../../protocol/sizes.js';
+import type { Replica } from '../replica/replica.js';
+import { requireFieldRule } from '../shared/errors.js';
+import { requireSize } from '../shared/json-size.js';
+import type { Caller } from '../shared/roles.js';
+import { parseOptions } from '../specs/task-options.js';
+import { toTaskSpec, validateTask } from '../specs/task-spec.js';
 import { checkRoute } from './routes.js';
 import {
   findVolumeReferences,

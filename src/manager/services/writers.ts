@@ -4,13 +4,13 @@
  *
  * A part is the command for one service, schedule or queue of the file that is being applied.
  */
-import type { ClusterState } from '../../../../cluster/state/state.js';
-import type { ManifestPart } from '../../../../model/command.js';
-import type { TaskSpec } from '../../../../model/model.js';
-import { inScope, type Scope } from '../../../../model/scope.js';
-import { getVersion } from '../../../../model/service.js';
-import { areRivals, type VolumeUse, volumesOf } from '../../../../model/volume.js';
-import { workflowOf } from '../../../../model/workflow.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { ManifestPart } from '../../model/command.js';
+import type { TaskSpec } from '../../model/model.js';
+import { inScope, type Scope } from '../../model/scope.js';
+import { getVersion } from '../../model/service.js';
+import { areRivals, type VolumeUse, volumesOf } from '../../model/volume.js';
+import { workflowOf } from '../../model/workflow.js';
 
 interface Writer {
   readonly queue: string;

@@ -29,6 +29,9 @@ $(NODE_MODULES): package-lock.json
 	@touch $@
 
 $(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)
+	@# The compiler's cache is valid only with the files that test/tap/compile.js has overwritten.
+	@rm -f dist/.transpiled
+	@if [ -d dist/.tsc-output ]; then cp -R dist/.tsc-output/. dist && rm -r dist/.tsc-output; fi
 	@find dist -name '*.js' -not -path 'dist/src/dashboard/*' 2>/dev/null | while read -r js; do src=$${js#dist/}; [ -e "$${src%.js}.ts" ] || rm -f "$$js" "$$js.map" "$${js%.js}.d.ts"; done
 	@# One checker and rarer garbage collection halve the CPU time of the compiler.
 	GOGC=400 npx --no-install tsc --checkers 1 --incremental --tsBuildInfoFile dist/.tsbuildinfo

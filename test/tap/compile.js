@@ -6,7 +6,7 @@
  * `quorate` command from dist, and those would still run the old code.
  */
 import { spawnSync } from 'node:child_process';
-import { mkdirSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync, symlinkSync, unlinkSync, utimesSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, readdirSync, readFileSync, readlinkSync, statSync, symlinkSync, unlinkSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 
@@ -15,6 +15,7 @@ process.chdir(join(import.meta.dirname, '../..'));
 const LOCK = 'dist/.compiling';
 const BUILT = 'dist/.built';
 const TRANSPILED = 'dist/.transpiled';
+const SAVED_OUTPUT = 'dist/.tsc-output';
 const { include, exclude, compilerOptions } = JSON.parse(readFileSync('tsconfig.json', 'utf8'));
 const EXCLUDED = new RegExp(`^(${exclude.join('|').replaceAll('*', '[^/]+')})(/|$)`);
 
@@ -30,6 +31,18 @@ const listFiles = (folder) =>
       return entry.isDirectory() ? listFiles(path) : [path];
     });
 
+/**
+ * The cache of tsc assumes that dist still has what tsc wrote. If an edit is transpiled here and
+ * then undone, tsc will see no change, and would leave the edited code in dist. So the files of tsc
+ * are saved before they are first overwritten, and `make build` puts them back before it runs tsc.
+ */
+function saveCompilerOutput(source) {
+  for (const extension of ['.js', '.js.map']) {
+    const output = source.replace(/\.ts$/, extension);
+    if (stat(join('dist', output))) cpSync(join('dist', output), join(SAVED_OUTPUT, output), { force: false });
+  }
+}
+
 /** Returns false if the changes need a whole build. */
 function transpile() {
   if (stat(BUILT) === undefined) return false;
@@ -43,9 +56,8 @@ function transpile() {
   if (changed.length === 0) return true;
   if (changed.some((path) => path.startsWith('src/dashboard/'))) return false;
 
-  // Otherwise tsc would keep what is written here, if the edit is undone before it runs.
-  rmSync('dist/.tsbuildinfo', { force: true });
   const entryPoints = changed.filter((path) => /(?<!\.d)\.ts$/.test(path) && !EXCLUDED.test(path));
+  for (const source of entryPoints) saveCompilerOutput(source);
   const flags = ['--outdir=dist', '--outbase=.', '--sourcemap', '--log-level=error'];
   const args = [...entryPoints, ...flags, `--target=${compilerOptions.target}`];
   if (entryPoints.length > 0 && !succeeds('node_modules/.bin/esbuild', ...args)) process.exit(1);

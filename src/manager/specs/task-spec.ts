@@ -5,7 +5,7 @@ import { specFromRequest } from '../../cluster/commands/spec.js';
 import { findGatedOption } from '../../cluster/commands/versions.js';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../model/attempts.js';
 import { getCorrectedMs, toOptionTime } from '../../model/dates.js';
-import { type TaskId } from '../../model/ids.js';
+import type { TaskId } from '../../model/ids.js';
 import {
   type FullSpec,
   hasDates,

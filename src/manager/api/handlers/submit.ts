@@ -21,7 +21,7 @@ import { type ErrorCode, fromProblem, QuorateError } from '../../../protocol/err
 import type { SubmitRequest, SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
-import { type Caller } from '../../shared/roles.js';
+import type { Caller } from '../../shared/roles.js';
 import { untilExpanded } from '../../specs/links.js';
 import {
   type Rejection,

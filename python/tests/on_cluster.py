@@ -7,13 +7,14 @@ import signal
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 
 from quorate.client import (
     AsyncQuorateClient,
     QuorateClient,
     QuorateError,
     TaskFailedError,
+    TasksRejectedError,
     WaitTimeoutError,
     task_request,
 )
@@ -81,6 +82,55 @@ class Calls(unittest.TestCase):
             elements = client.list_workflow_tasks(id)
             self.assertEqual([client.get(each["id"]).value for each in elements], values)
 
+    def test_submit_many_and_list_tasks(self):
+        request = task_request("echo", delay="1h", labels={"test": "many"})
+        ids = [task.id for task in client.submit_many([request] * 1100)]
+
+        def list_ids(**filter):
+            return [task.id for task in client.list_tasks(label="test=many", **filter)]
+
+        tomorrow = datetime.now(timezone.utc) + timedelta(days=1)
+        self.assertEqual(list_ids(), ids)
+        self.assertEqual(list_ids(limit=3, state="delayed", at_most_once=False, until=tomorrow), ids[:3])
+        self.assertEqual(list_ids(since=tomorrow), [])
+        self.assertEqual(client.submit_many([]), [])
+        self.assert_code("invalidRequest", client.list_tasks, state="asleep")
+        self.assert_code("invalidRequest", client.list_tasks, limit=0)
+
+    def test_submit_many_rejects_only_the_bad_tasks(self):
+        bad = [
+            task_request("echo", priority=5000, id="bad"),
+            task_request("echo", float("nan")),
+            task_request({"type": "exec", "argv": ["true"]}),
+        ]
+        with self.assertRaisesRegex(TasksRejectedError, "3 of 5 tasks .* at index 1: .*priority") as caught:
+            client.submit_many([task_request("echo", 1), *bad, task_request("echo", b"2")])
+
+        first, *errors, last = caught.exception.results
+        self.assertEqual([client.wait(task.id).value for task in (first, last)], [1, b"2"])
+        self.assertEqual([error.code for error in errors], [*["invalidRequest"] * 2, "permissionDenied"])
+        self.assertEqual([errors[0].task_id, errors[0].path], ["bad", ["priority"]])
+
+    def test_retry(self):
+        id = client.wait(client.submit("failFirst", max_attempts=1).id).id
+        client.retry(id, fresh=True)
+        self.assertEqual(client.wait(id).state, "failed")
+        client.retry(id, dependents=True, aborted_steps="keep")
+        self.assertEqual(client.wait(id).state, "succeeded")
+        self.assert_code("taskFinished", client.retry, id)
+
+    def test_stream(self):
+        id = client.submit("speak").id
+        events = client.stream(id)
+        first = next(events)
+        self.assertEqual([first.type, first.step, first.value], ["chunk", "before", 1])
+        self.assertEqual(list(client.stream(id, follow=False)), [first])
+        self.assertRaises(WaitTimeoutError, list, client.stream(id, timeout=0.05))
+
+        client.cancel(id)
+        self.assertEqual([event.task.state for event in events], ["cancelled"])
+        self.assert_code("taskNotFound", list, client.stream("absent"))
+
     def test_fork_during_a_wait(self):
         id = client.submit("approve").id
         with ThreadPoolExecutor() as threads:
@@ -123,5 +173,18 @@ class Failover(unittest.TestCase):
                 os.kill(PIDS[1], signal.SIGKILL)
             return client.run("echo", n, labels={"test": "failover"})
 
-        with ThreadPoolExecutor(8) as threads:
+        async def read_async():
+            return [event async for event in AsyncQuorateClient().stream(id, timeout=300)]
+
+        id = client.submit("speak").id
+        with ThreadPoolExecutor(2) as readers, ThreadPoolExecutor(8) as threads:
+            streams = (
+                readers.submit(list, client.stream(id, timeout=300)),
+                readers.submit(asyncio.run, read_async()),
+            )
             self.assertEqual(list(threads.map(run, range(120))), list(range(120)))
+            client.signal(id, "go")
+
+        for stream in streams:
+            *chunks, end = stream.result()
+            self.assertEqual([[chunk.value for chunk in chunks], end.task.state], [[1, 2], "succeeded"])

@@ -8,7 +8,15 @@ from datetime import datetime, timedelta, timezone
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest import mock
 
-from quorate.client import QuorateClient, QuorateError, task_request
+from quorate.client import (
+    ChunkEvent,
+    QuorateClient,
+    QuorateError,
+    ResetEvent,
+    Submitted,
+    TasksRejectedError,
+    task_request,
+)
 
 ACCEPTED = 200, {"id": "t", "existing": False}
 BUSY = 429, {"code": "overloaded", "detail": "this one waited for 501 ms"}
@@ -19,6 +27,24 @@ FINISHED = {"id": "t", "state": "succeeded", "result": {"value": 7}}
 
 def problem(status, code, **more):
     return status, {"code": code, "detail": code, **more}
+
+
+def batch_response(*codes):
+    """A response to `submit_many`, with an error code or None for each task."""
+    errors = [code and {"code": code, "detail": code} for code in codes]
+    return 200, {"results": [{"id": "t", "existing": False, "error": error} for error in errors]}
+
+
+def stream_page(cursor, *items, **fields):
+    """Each item is a step and its chunks. A step without chunks is reset."""
+    items = [
+        {"type": "chunks" if values else "reset", "step": step, "values": values} for step, *values in items
+    ]
+    return {"cursor": cursor, "items": items, "isRestarted": False, "hasMore": False, **fields}
+
+
+def poll_response(**result):
+    return 200, {"set": "s", "results": [result]}
 
 
 class ClientTests(unittest.TestCase):
@@ -123,9 +149,8 @@ class ClientTests(unittest.TestCase):
 
     def test_a_wait_falls_back_to_its_own_poll(self):
         refused = 200, {"set": "s", "results": [{"key": 0, "error": {"code": "overloaded"}}]}
-        for first in problem(404, "routeNotFound"), refused:
-            address, _ = self.serve(first, (200, {"id": "t", "state": "running"}), (200, FINISHED))
-            self.assertEqual(QuorateClient(address, "").wait("t", 60).value, 7)
+        address, _ = self.serve(refused, (200, {"id": "t", "state": "running"}), (200, FINISHED))
+        self.assertEqual(QuorateClient(address, "").wait("t", 60).value, 7)
 
     @mock.patch("quorate.client._waits._POLL_SECONDS", 0.01)
     @mock.patch("quorate.client._waits._MAX_READ_SECONDS", 0.01)
@@ -133,7 +158,7 @@ class ClientTests(unittest.TestCase):
         outage = [problem(503, "noLeader")] * 8
         for first, last in [
             ([], (200, {"set": "s", "results": [{"key": 0, "task": FINISHED}]})),
-            ([problem(404, "routeNotFound")], (200, FINISHED)),
+            ([poll_response(key=0, error={"code": "overloaded"})], (200, FINISHED)),
             ([], problem(401, "tokenInvalid")),
         ]:
             client = QuorateClient(self.serve(ACCEPTED, *first, *outage, last)[0], "")
@@ -157,6 +182,76 @@ class ClientTests(unittest.TestCase):
         )
         address, _ = self.serve(HUNG, created, HUNG, finished)
         self.assertEqual(QuorateClient(address, "", request_timeout=600).wait("t", 60).value, 7)
+
+    def submit_many(self, address, count):
+        """Submits tasks with the ids "0", "1" and so on, and returns each one's `existing` or error code."""
+        try:
+            results = QuorateClient(address, "").submit_many(
+                task_request("a", id=str(n)) for n in range(count)
+            )
+        except TasksRejectedError as error:
+            results = pickle.loads(pickle.dumps(error)).results
+        return [result.existing if isinstance(result, Submitted) else result.code for result in results]
+
+    def test_submit_many_repeats_only_the_tasks_with_a_retryable_error(self):
+        address, bodies = self.serve(
+            batch_response(None, "overloaded", "queueFull", "noLeader"), batch_response(None, "taskFinished")
+        )
+        self.assertEqual(self.submit_many(address, 4), [False, False, "queueFull", "taskFinished"])
+        self.assertEqual([task["id"] for task in bodies[1]], ["1", "3"])
+
+    def test_submit_many_does_not_hide_an_unknown_outcome(self):
+        for first in LOST, batch_response("outcomeUnknown", "outcomeUnknown", "overloaded"):
+            address, _ = self.serve(first, batch_response("taskFinished", "permissionDenied", "queueFull"))
+            self.assertEqual(self.submit_many(address, 3), [True, "outcomeUnknown", "queueFull"])
+
+    def test_submit_many_tells_stored_unknown_and_unsent_tasks_apart(self):
+        address, bodies = self.serve(batch_response(*[None] * 1000), LOST, window_ms=0)
+        expected = [False] * 1000 + ["outcomeUnknown"] * 1000 + ["noLeader"]
+        self.assertEqual(self.submit_many(address, 2001), expected)
+        self.assertEqual(len(bodies), 2)
+
+    def test_submit_many_halves_a_request_that_is_too_large_for_a_proxy(self):
+        address, _ = self.serve((413, ""), (413, ""), batch_response(None, None))
+        self.assertEqual(self.submit_many(address, 3), ["bodyTooLarge", False, False])
+
+    def test_a_retry_may_have_succeeded_after_a_lost_response(self):
+        address, _ = self.serve(LOST, problem(409, "taskFinished"), (200, FINISHED))
+        self.assertEqual(QuorateClient(address, "").retry("t").value, 7)
+
+    def test_a_task_that_finishes_between_two_pages_is_listed_once(self):
+        pages = [([{"id": "t", "state": "running"}], "a"), ([], "b"), ([FINISHED], None)]
+        address, _ = self.serve(*((200, {"tasks": tasks, "cursor": cursor}) for tasks, cursor in pages))
+        self.assertEqual([task.state for task in QuorateClient(address, "").list_tasks()], ["succeeded"])
+
+    def test_a_stream_resets_only_the_steps_that_its_reader_has_seen(self):
+        address, _ = self.serve(
+            (200, stream_page("1", ["unseen"], ["a", 1], ["a"], ["b", 2], hasMore=True)),
+            (200, stream_page("2", ["a", 3], isRestarted=True)),
+        )
+        self.assertEqual(
+            list(QuorateClient(address, "").stream("t", follow=False)),
+            [ChunkEvent("a", 1), ResetEvent("a"), ChunkEvent("b", 2), ResetEvent("b"), ChunkEvent("a", 3)],
+        )
+
+    def test_a_stream_keeps_its_cursor_when_a_new_leader_refuses_its_wait(self):
+        address, bodies = self.serve(
+            (200, stream_page("1", ["a", 1])),
+            problem(404, "waitSetNotFound"),
+            poll_response(key=1, error={"code": "overloaded"}),
+            (200, stream_page("1")),
+            (200, stream_page("2", ["a", 2], task=FINISHED)),
+        )
+        # With two addresses, the client sends no copies of a slow poll.
+        *chunks, end = QuorateClient([address, address], "").stream("t")
+        self.assertEqual([[chunk.value for chunk in chunks], end.task.value], [[1, 2], 7])
+        self.assertEqual(bodies[2]["add"], [{"key": 1, "taskId": "t", "streamCursor": "1"}])
+
+    def test_closing_the_client_ends_a_stream_between_two_pages(self):
+        with QuorateClient(self.serve((200, stream_page("1", ["a", 1], hasMore=True)))[0], "") as client:
+            events = client.stream("t")
+            next(events)
+        self.assertRaisesRegex(QuorateError, "was closed", next, events)
 
     def test_options_are_converted_and_data_is_not(self):
         request = task_request(

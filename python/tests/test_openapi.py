@@ -50,6 +50,11 @@ class OpenApiTests(unittest.TestCase):
         self.compare(client.ScheduleOptions, SCHEMAS["ScheduleBody"], ["id", "task", "workflow"])
         self.compare(_tasks.TaskState, SCHEMAS["TaskState"])
 
+    def test_filters(self):
+        ours = map(_options.to_api_name, client.TaskFilter.__annotations__)
+        theirs = [parameter["name"] for parameter in API["paths"]["/v1/tasks"]["get"]["parameters"]]
+        self.assertCountEqual([*ours, "limit", "cursor"], theirs)
+
     def test_routes(self):
         for name, (method, path) in _managers.ROUTES.items():
             self.assertEqual(API["paths"][path][method.lower()]["operationId"], name)

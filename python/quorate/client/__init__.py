@@ -7,19 +7,26 @@ client.run("add", {"a": 1, "b": 2}, timeout="1m")
 from .._errors import QuorateError
 from ._async_client import AsyncQuorateClient
 from ._client import QuorateClient
-from ._options import ScheduleOptions, TaskOptions, TaskRequest, WorkflowOptions, task_request
-from ._tasks import Submitted, Task, TaskFailedError, WaitTimeoutError
+from ._options import ScheduleOptions, TaskFilter, TaskOptions, TaskRequest, WorkflowOptions, task_request
+from ._streams import ChunkEvent, EndEvent, ResetEvent, StreamEvent
+from ._tasks import Submitted, Task, TaskFailedError, TasksRejectedError, WaitTimeoutError
 
 __all__ = [
     "AsyncQuorateClient",
+    "ChunkEvent",
+    "EndEvent",
     "QuorateClient",
     "QuorateError",
+    "ResetEvent",
     "ScheduleOptions",
+    "StreamEvent",
     "Submitted",
     "Task",
     "TaskFailedError",
+    "TaskFilter",
     "TaskOptions",
     "TaskRequest",
+    "TasksRejectedError",
     "WaitTimeoutError",
     "WorkflowOptions",
     "task_request",

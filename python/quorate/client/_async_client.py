@@ -3,13 +3,16 @@ from __future__ import annotations
 import asyncio
 import functools
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._errors import QuorateError
 from ._client import QuorateClient
 from ._options import TaskOptions
+from ._streams import StreamEvent, StreamReader
 from ._tasks import Task, find_successor, require_value, wait_timeout_error
+from ._waits import Wait
 
 if TYPE_CHECKING:
     from typing_extensions import Concatenate, ParamSpec, Self, Unpack
@@ -44,11 +47,19 @@ def _in_thread(
     return call
 
 
+async def _await_future(future: Future[_Value], id: str, timeout: float | None, began: float) -> _Value:
+    left = None if timeout is None else began + timeout - time.monotonic()
+    try:
+        return await asyncio.wait_for(asyncio.wrap_future(future), left)
+    except asyncio.TimeoutError:
+        raise wait_timeout_error(id, timeout) from None
+
+
 class AsyncQuorateClient:
     """QuorateClient for asyncio, with the same arguments and methods. It works in any event loop.
 
-    The client runs up to 16 calls at once, in its own threads. Waits do not occupy any of those
-    threads. If you cancel a call, the cluster may still carry it out.
+    The client runs up to 16 calls at once, in its own threads. Waits and streams do not occupy any
+    of those threads. If you cancel a call, the cluster may still carry it out.
     """
 
     def __init__(
@@ -61,6 +72,9 @@ class AsyncQuorateClient:
         self._client = QuorateClient(managers, token, request_timeout=request_timeout)
 
     submit = _in_thread(QuorateClient.submit)
+    submit_many = _in_thread(QuorateClient.submit_many)
+    list_tasks = _in_thread(QuorateClient.list_tasks)
+    retry = _in_thread(QuorateClient.retry)
     get = _in_thread(QuorateClient.get)
     cancel = _in_thread(QuorateClient.cancel)
     signal = _in_thread(QuorateClient.signal)
@@ -99,11 +113,17 @@ class AsyncQuorateClient:
         return await self._wait(id, timeout, time.monotonic())
 
     async def _wait(self, id: str, timeout: float | None, began: float) -> Task:
-        left = None if timeout is None else began + timeout - time.monotonic()
-        try:
-            return await asyncio.wait_for(asyncio.wrap_future(self._client._session.waits.add(id)), left)
-        except asyncio.TimeoutError:
-            raise wait_timeout_error(id, timeout) from None
+        return await _await_future(self._client._session.waits.add(Wait(id)), id, timeout, began)
+
+    async def stream(
+        self, id: str, *, follow: bool = True, timeout: float | None = None
+    ) -> AsyncGenerator[StreamEvent, None]:
+        """See QuorateClient.stream. Use it with `async for`."""
+        reader, began = StreamReader(self._client._session.streams, id, follow), time.monotonic()
+        while not reader.is_done:
+            page = await _await_future(reader.request_page(), id, timeout, began)
+            for event in reader.read_events(page):
+                yield event
 
     async def close(self) -> None:
         """See QuorateClient.close."""

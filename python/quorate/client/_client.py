@@ -4,20 +4,46 @@ import concurrent.futures
 import os
 import time
 import uuid
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from .._errors import QuorateError
 from ._connections import to_base_url
 from ._managers import Managers
-from ._options import ScheduleOptions, TaskOptions, TaskRequest, WorkflowOptions, convert, pack, task_request
+from ._options import (
+    ScheduleOptions,
+    TaskFilter,
+    TaskOptions,
+    TaskRequest,
+    WorkflowOptions,
+    convert,
+    pack,
+    task_request,
+    to_query,
+)
+from ._streams import StreamEvent, StreamReader, StreamWaits
+from ._submit_many import submit_many
 from ._tasks import Submitted, Task, find_successor, require_value, to_task, wait_timeout_error
-from ._waits import Waits
+from ._waits import TaskWaits, Wait
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
 _MAX_ASYNC_CALLS = 16
+_MAX_PAGE_SIZE = 1000
+
+_Value = TypeVar("_Value")
+
+
+def _await_future(
+    future: concurrent.futures.Future[_Value], id: str, timeout: float | None, began: float
+) -> _Value:
+    try:
+        return future.result(None if timeout is None else began + timeout - time.monotonic())
+    except concurrent.futures.TimeoutError:
+        raise wait_timeout_error(id, timeout) from None
+    finally:
+        future.cancel()
 
 
 class _Session:
@@ -25,7 +51,8 @@ class _Session:
 
     def __init__(self, managers: Managers) -> None:
         self.managers = managers
-        self.waits = Waits(managers)
+        self.waits = TaskWaits(managers)
+        self.streams = StreamWaits(managers)
         self.threads = concurrent.futures.ThreadPoolExecutor(_MAX_ASYNC_CALLS, "quorate-client")
 
 
@@ -82,14 +109,13 @@ class QuorateClient:
         response: dict[str, Any] = self._session.managers.call(route, id, body)
         return response
 
-    def _list(self, route: str, field: str, id: str = "") -> list[dict[str, Any]]:
-        items, cursor = [], None
+    def _list(self, route: str, field: str, id: str = "", **query: Any) -> Iterator[dict[str, Any]]:
         while True:
-            page = self._session.managers.call(route, id, cursor=cursor)
-            items += page[field]
-            cursor = page["cursor"]
-            if cursor is None:
-                return items
+            page = self._session.managers.call(route, id, query=query)
+            yield from page[field]
+            if page["cursor"] is None:
+                return
+            query["cursor"] = page["cursor"]
 
     def _submit(self, route: str, body: dict[str, Any]) -> Submitted:
         id = body.setdefault("id", str(uuid.uuid4()))
@@ -114,6 +140,15 @@ class QuorateClient:
         QuorateError: invalidRequest, taskConflict, taskFinished, uniqueConflict, queueFull, stateFull.
         """
         return self._submit("submitTask", task_request(handler, input, **options))
+
+    def submit_many(self, tasks: Iterable[TaskRequest]) -> list[Submitted]:
+        """Submits tasks that were made with `task_request`, in order, and returns a result for each.
+
+        One request carries up to 1,000 tasks, and each request has its own `request_timeout`. The
+        tasks are independent: if some are rejected, the others are still stored. The call then
+        raises TasksRejectedError, whose `results` say what has happened to each task.
+        """
+        return submit_many(self._session.managers, tasks)
 
     def run(
         self,
@@ -150,17 +185,76 @@ class QuorateClient:
         return self._wait(id, timeout, time.monotonic())
 
     def _wait(self, id: str, timeout: float | None, began: float) -> Task:
-        future = self._session.waits.add(id)
-        try:
-            return future.result(None if timeout is None else began + timeout - time.monotonic())
-        except concurrent.futures.TimeoutError:
-            raise wait_timeout_error(id, timeout) from None
-        finally:
-            future.cancel()
+        return _await_future(self._session.waits.add(Wait(id)), id, timeout, began)
+
+    def stream(
+        self, id: str, *, follow: bool = True, timeout: float | None = None
+    ) -> Generator[StreamEvent, None, None]:
+        """Yields what a task emits, from its first chunk until the task has finished.
+
+        The `type` of an event is "chunk", "reset" or "end". After a reset, discard the earlier chunks
+        of that step. A task that fails raises nothing here, so check the task in the last event. With
+        `follow=False`, the loop ends after the chunks that are stored now.
+
+        The stream continues through a failover or an outage, without losing or repeating a chunk.
+        Raises WaitTimeoutError if the stream has not ended after `timeout` seconds, and the other
+        errors of `wait`. If you leave the loop, the task continues.
+        """
+        reader, began = StreamReader(self._session.streams, id, follow), time.monotonic()
+        while not reader.is_done:
+            page = _await_future(reader.request_page(), id, timeout, began)
+            yield from reader.read_events(page)
 
     def get(self, id: str) -> Task:
         """The task as it is now. Raises QuorateError: taskNotFound."""
         return to_task(self._call("getTask", id))
+
+    def list_tasks(self, *, limit: int | None = None, **filter: Unpack[TaskFilter]) -> list[Task]:
+        """Returns all tasks that match, or the first `limit` of them, as in `list_tasks(state="failed")`.
+
+        Unfinished tasks come first, in the order of submission, followed by finished tasks, newest
+        first. Raises TypeError for an unknown filter, and QuorateError: invalidRequest.
+        """
+        if limit is not None and (not isinstance(limit, int) or limit < 1):
+            raise QuorateError(f"limit: expected a whole number from 1, got {limit!r}", code="invalidRequest")
+        page_size = min(limit or _MAX_PAGE_SIZE, _MAX_PAGE_SIZE)
+
+        # A task that finishes between two requests is found twice. The later version is kept.
+        tasks: dict[str, Task] = {}
+        for view in self._list("listTasks", "tasks", limit=page_size, **to_query(filter)):
+            tasks[view["id"]] = to_task(view)
+            if len(tasks) == limit:
+                break
+        return list(tasks.values())
+
+    def retry(
+        self,
+        id: str,
+        *,
+        dependents: bool = False,
+        fresh: bool = False,
+        aborted_steps: Literal["repeat", "keep"] | None = None,
+    ) -> Task:
+        """Runs a failed or cancelled task again, with all of its attempts restored.
+
+        For a pending task, this ends the backoff. For a workflow or array, it reruns the tasks that
+        did not succeed. With `dependents`, the tasks that ended because of this task run again too.
+        With `fresh`, the task loses its checkpoints and steps, so its side effects will happen again.
+        `aborted_steps` says what to do with a step that returned after a cancel had aborted it.
+
+        Raises the errors of `submit`, and QuorateError: taskNotFound, taskNotFinished, retryRejected.
+        If the task has succeeded, the code is taskFinished.
+        """
+        query = {
+            "dependents": "retry" if dependents else "report",
+            "checkpoints": "drop" if fresh else "keep",
+        }
+        if aborted_steps is not None:
+            query["abortedSteps"] = aborted_steps
+
+        view = self._session.managers.call("retryTask", id, query=query)
+        # Without a view, the task has already succeeded after an earlier try of this call.
+        return self.get(id) if view is None else to_task(view)
 
     def cancel(self, id: str, reason: str | None = None, *, force: bool = False) -> Task:
         """Cancels a task or workflow.
@@ -197,7 +291,7 @@ class QuorateClient:
 
     def list_workflow_tasks(self, id: str) -> list[dict[str, Any]]:
         """The members of a workflow or array. Raises QuorateError: workflowNotFound."""
-        return self._list("listWorkflowTasks", "tasks", id)
+        return list(self._list("listWorkflowTasks", "tasks", id))
 
     def schedule(
         self,
@@ -222,7 +316,7 @@ class QuorateClient:
 
     def list_schedules(self) -> list[dict[str, Any]]:
         """All ScheduleViews, sorted by id."""
-        return self._list("listSchedules", "schedules")
+        return list(self._list("listSchedules", "schedules"))
 
     def get_schedule(self, id: str) -> dict[str, Any]:
         """The ScheduleView, with the `next` due times. Raises QuorateError: scheduleNotFound."""
@@ -248,10 +342,14 @@ class QuorateClient:
         self._call("removeSchedule", id)
 
     def close(self) -> None:
-        """Closes the connections, and fails open waits with shuttingDown. A later call connects again."""
+        """Closes the connections, and fails open waits and streams with shuttingDown.
+
+        A later call connects again.
+        """
         session = self._sessions.pop(os.getpid(), None)
         if session:
             session.waits.close()
+            session.streams.close()
             session.managers.connections.close()
             session.threads.shutdown(wait=False)
 

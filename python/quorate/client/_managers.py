@@ -19,10 +19,11 @@ import random
 import socket
 import ssl
 import time
+from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from http.client import HTTPException
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
 from .._errors import QuorateError
@@ -33,6 +34,10 @@ from ._overlap import Copy, Overlap
 ROUTES = {
     "getLeader": ("GET", "/v1/leader"),
     "submitTask": ("POST", "/v1/tasks"),
+    "submitTasks": ("POST", "/v1/tasks/batch"),
+    "listTasks": ("GET", "/v1/tasks"),
+    "getStream": ("GET", "/v1/tasks/{id}/stream"),
+    "retryTask": ("POST", "/v1/tasks/{id}/retry"),
     "getTask": ("GET", "/v1/tasks/{id}"),
     "cancelTask": ("POST", "/v1/tasks/{id}/cancel"),
     "signalTask": ("POST", "/v1/tasks/{id}/signal"),
@@ -62,6 +67,7 @@ RETRYABLE_CODES = frozenset(
 DONE_BY_EARLIER_TRY = {
     "submitTask": "taskFinished",
     "submitWorkflow": "taskFinished",
+    "retryTask": "taskFinished",
     "removeSchedule": "scheduleNotFound",
 }
 """If a try got no response and a later try gets this error, the earlier try was carried out."""
@@ -115,6 +121,14 @@ class _TryFailed(Exception):
         self.refusal = refusal
 
 
+class Remainder(NamedTuple):
+    """The part of a request that must be sent again, although the rest has been carried out."""
+
+    body: bytes
+    problem: dict[str, Any]
+    """The manager's retryable error for that part."""
+
+
 @dataclass
 class _Call:
     route: str
@@ -124,6 +138,8 @@ class _Call:
     query: dict[str, Any] = field(default_factory=dict)
     waits_until: float | None = None
     """For a long poll, the time until which the manager may hold the request."""
+    find_remainder: Callable[[Any, bool], Remainder | None] | None = None
+    """Gets each successful response, and whether an earlier try may have been carried out."""
     try_seconds: float = _FIRST_TRY_SECONDS
     unanswered_since: float | None = None
     """When the first try was sent that may have been carried out."""
@@ -157,18 +173,14 @@ class Managers:
         self,
         route: str,
         id: str = "",
-        body: dict[str, Any] | None = None,
+        body: dict[str, Any] | bytes | None = None,
         *,
-        cursor: str | None = None,
+        query: dict[str, Any] | None = None,
         wait: float | None = None,
+        find_remainder: Callable[[Any, bool], Remainder | None] | None = None,
     ) -> Any:
         """Returns the response, or None in the cases of DONE_BY_EARLIER_TRY. `wait` makes it a long poll."""
-        try:
-            data = None if body is None else encode_json(body)
-        except (TypeError, ValueError) as error:
-            raise QuorateError(
-                f"the request cannot be written as JSON: {error}", code="invalidRequest"
-            ) from None
+        data = encode_body(body) if isinstance(body, dict) else body
 
         _, path_template = ROUTES[route]
         if not id and "{id}" in path_template:
@@ -176,10 +188,9 @@ class Managers:
 
         now = time.monotonic()
         path = path_template.format(id=quote(str(id), safe=""))
-        query = {} if cursor is None else {"cursor": cursor}
         waits_until = None if wait is None else now + wait
         deadline = (waits_until or now) + self._timeout
-        return self._repeat(_Call(route, path, deadline, data, query, waits_until))
+        return self._repeat(_Call(route, path, deadline, data, query or {}, waits_until, find_remainder))
 
     def _repeat(self, call: _Call) -> Any:
         """Makes tries until the call succeeds, is refused for good, or reaches its deadline."""
@@ -326,7 +337,11 @@ class Managers:
         self.has_had_contact = True
         if status == 200:
             self.answered_at = time.monotonic()
-            return body
+            is_repeat = unanswered_before is not None
+            remainder = call.find_remainder(body, is_repeat) if call.find_remainder else None
+            if remainder is None:
+                return body
+            call.body, body = remainder.body, remainder.problem
 
         # Any other error proves that this try was not carried out.
         if body["code"] != "outcomeUnknown":
@@ -379,16 +394,25 @@ class Managers:
             self.connections.release(url, connection)
 
 
+def encode_body(body: dict[str, Any]) -> bytes:
+    try:
+        return encode_json(body)
+    except (TypeError, ValueError) as error:
+        raise QuorateError(f"the request cannot be written as JSON: {error}", code="invalidRequest") from None
+
+
 def _check_refused_repeat(call: _Call, refusal: QuorateError) -> None:
     """Raises outcomeUnknown if a refusal would hide that a try without a response has created a task.
 
     For example, the token may have expired between the two tries.
     """
     if call.route.startswith("submit") and refusal.code not in CONCLUSIVE_CODES:
-        raise QuorateError(
-            f"the submit may have been carried out, and sending it again failed: {refusal}",
-            code="outcomeUnknown",
-        ) from refusal
+        raise refused_repeat_error(refusal) from refusal
+
+
+def refused_repeat_error(refusal: QuorateError) -> QuorateError:
+    detail = f"the submit may have been carried out, and sending it again failed: {refusal}"
+    return QuorateError(detail, code="outcomeUnknown")
 
 
 def _draw_backoff(rounds: int) -> float:

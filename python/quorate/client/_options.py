@@ -133,10 +133,33 @@ class ScheduleOptions(TypedDict, total=False):
     catch_up: Literal["latest", "all"]
 
 
+class TaskFilter(TypedDict, total=False):
+    """Selects the tasks that match all given fields. `GET /v1/tasks` in docs/openapi.json explains each."""
+
+    kind: str
+    service_id: str
+    state: str
+    pending_reason: str
+    node_id: str
+    handler: str
+    queue: str
+    group: str
+    key: str
+    label: str
+    """NAME=VALUE."""
+    at_most_once: bool
+    since: Instant
+    until: Instant
+    text: str
+    fingerprint: str
+    order: Literal["newest", "oldest"]
+    consistency: Literal["linearizable", "stale"]
+
+
 def task_request(
     handler: Union[str, Mapping[str, Any]], input: Any = None, **options: "Unpack[TaskOptions]"
 ) -> TaskRequest:
-    """Describes a task for a workflow or a schedule. The arguments are those of `submit`."""
+    """Describes a task for `submit_many`, a workflow or a schedule. It takes the arguments of `submit`."""
     if isinstance(handler, str):
         run = {"type": "handler", "name": handler, **pack("input", input)}
         if input is None and options.get("array"):
@@ -201,6 +224,11 @@ def convert(value: Any, kind: Any, name: str = "") -> Any:
     return {
         to_api_name(key): convert(item, fields[key], key) for key, item in value.items() if item is not None
     }
+
+
+def to_query(filter: TaskFilter) -> dict[str, Any]:
+    fields = convert(filter, TaskFilter)
+    return {name: str(value).lower() if isinstance(value, bool) else value for name, value in fields.items()}
 
 
 def _convert_time(value: Any, kind: Any, name: str) -> Union[str, int]:

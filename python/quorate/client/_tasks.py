@@ -64,6 +64,21 @@ class TaskFailedError(Exception):
         return f"task {self.task.id} {self.task.state}: {self.task.error or 'no reason was given'}"
 
 
+class TasksRejectedError(QuorateError):
+    """Some tasks of `submit_many` were not accepted. `code` is the code of the first such task."""
+
+    def __init__(self, results: list[Submitted | QuorateError]) -> None:
+        self.results = results
+        """One entry for each task, in the same order. Each QuorateError has the `task_id`."""
+        self._errors = [result for result in results if isinstance(result, QuorateError)]
+        super().__init__(results, code=self._errors[0].code)
+
+    def __str__(self) -> str:
+        first = self._errors[0]
+        counts = f"{len(self._errors)} of {len(self.results)} tasks were rejected"
+        return f"{counts}. The first, at index {self.results.index(first)}: {first}"
+
+
 class WaitTimeoutError(QuorateError, TimeoutError):
     """The task `task_id` did not finish within the time of the wait. It continues."""
 

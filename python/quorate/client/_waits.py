@@ -1,11 +1,11 @@
-"""Waits for any number of tasks, with a bounded number of threads and connections.
+"""Waits for any number of tasks or streams, with a bounded number of threads and connections.
 
 The leader keeps a set of this client's waits (`POST /v1/waits`). Each wait has a number, which is
 its key in that set, and a future for the caller. Three kinds of thread serve the waits:
 
-  the poller   keeps one long poll open, which returns finished tasks. The next poll removes them
+  the poller   keeps one long poll open, which returns the ready waits. The next poll removes them
   the adder    sends the waits that begin while that poll is open
-  readers      poll single tasks in turn, if the managers are those of 0.5.0 or refuse a wait
+  readers      poll single tasks in turn, if the leader has refused a wait or the wait is known to be ready
 
 A new leader does not know the set, so all waits are sent again. Each thread ends when it has no work.
 
@@ -18,12 +18,12 @@ from __future__ import annotations
 import copy
 import itertools
 import threading
-import time
+from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
-from typing import Any
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from .._errors import QuorateError
 from ._managers import Managers, to_error
@@ -37,9 +37,25 @@ _OUTAGE_CODES = ("noLeader", "overloaded")
 _MAX_KEYS_PER_REQUEST = 1000
 _MAX_READERS = 16
 _MIN_READ_SECONDS, _MAX_READ_SECONDS = 0.02, 1.0
-# If the managers do not know wait sets, new waits go straight to the readers for this long.
-_OLD_MANAGERS_SECONDS = 60
 _MAX_ID_CHARS = 1024
+
+_Result = TypeVar("_Result")
+
+
+class Wait(NamedTuple):
+    task_id: str
+    cursor: str | None = None
+    """For a stream, the position after which the next page begins."""
+    is_ready: bool = False
+    """Whether the result exists already. A reader fetches it, so that it does not delay the shared poll."""
+
+    def to_request(self, key: int) -> dict[str, Any]:
+        request = {"key": key, "taskId": self.task_id}
+        return request if self.cursor is None else {**request, "streamCursor": self.cursor}
+
+
+def _closed_error() -> QuorateError:
+    return QuorateError("the client was closed", code="shuttingDown")
 
 
 def _start_thread(target: Callable[[], None]) -> None:
@@ -50,13 +66,13 @@ def _take_batch(keys: deque[int]) -> list[int]:
     return [keys.popleft() for _ in range(min(len(keys), _MAX_KEYS_PER_REQUEST))]
 
 
-class Waits:
+class Waits(ABC, Generic[_Result]):
     def __init__(self, managers: Managers) -> None:
         self._managers = managers
         self._lock = threading.RLock()
         self._keys = itertools.count()
-        self._open: dict[int, tuple[str, Future[Task]]] = {}
-        """The task id and the future of each open wait, by key."""
+        self._open: dict[int, tuple[Wait, Future[_Result]]] = {}
+        """Each open wait and its future, by key."""
         self._in_set: set[int] = set()
         """The open waits that belong in the leader's set. The others are for the readers."""
         self._set_id: str | None = None
@@ -68,21 +84,33 @@ class Waits:
 
         self._has_poller = self._has_adder = False
         self._readers = 0
-        self._old_managers_until = 0.0
+        self._is_closed = False
 
-    def add(self, id: str) -> Future[Task]:
-        """Begins a wait, and returns a future for the finished task. Cancel it to end the wait."""
+    @abstractmethod
+    def _parse_result(self, result: dict[str, Any]) -> _Result:
+        """Converts what the shared poll has returned for a ready wait."""
+
+    @abstractmethod
+    def _poll_alone(self, wait: Wait, seconds: float) -> _Result | None:
+        """Makes a request for one wait. Returns None if the wait is not ready after `seconds`."""
+
+    def add(self, wait: Wait) -> Future[_Result]:
+        """Begins a wait, and returns a future for its result. Cancel the future to end the wait."""
+        id = wait.task_id
         # A bad id would make the managers refuse a request that also has other callers' waits.
         if not isinstance(id, str) or not 0 < len(id) <= _MAX_ID_CHARS:
             raise QuorateError(f"expected the id of a task, got {id!r}", code="invalidRequest")
 
-        future: Future[Task] = Future()
+        future: Future[_Result] = Future()
         with self._lock:
             key = next(self._keys)
-            self._open[key] = id, future
+            self._open[key] = wait, future
             future.add_done_callback(lambda _: self._forget(key))
 
-            if time.monotonic() < self._old_managers_until:
+            if self._is_closed:
+                self._settle(key, _closed_error())
+                return future
+            if wait.is_ready:
                 self._hand_to_readers(key)
                 return future
 
@@ -97,8 +125,9 @@ class Waits:
 
     def close(self) -> None:
         with self._lock:
+            self._is_closed = True
             for key in list(self._open):
-                self._settle(key, QuorateError("the client was closed", code="shuttingDown"))
+                self._settle(key, _closed_error())
 
     def _forget(self, key: int) -> None:
         with self._lock:
@@ -107,23 +136,19 @@ class Waits:
                 self._to_remove.append(key)
             self._in_set.discard(key)
 
-    def _settle(self, key: int, outcome: Task | Exception) -> None:
+    def _settle(self, key: int, outcome: _Result | Exception) -> None:
         # The caller may already have cancelled the wait.
         with suppress(KeyError, InvalidStateError):
-            id, future = self._open[key]
-            if isinstance(outcome, Task):
-                future.set_result(outcome)
-            else:
-                if isinstance(outcome, QuorateError):
-                    outcome.task_id = id
+            wait, future = self._open[key]
+            if isinstance(outcome, QuorateError):
+                outcome.task_id = wait.task_id
+            if isinstance(outcome, Exception):
                 future.set_exception(outcome)
+            else:
+                future.set_result(outcome)
 
     def _take_request(self) -> dict[str, Any]:
-        add = [
-            {"key": key, "taskId": self._open[key][0]}
-            for key in _take_batch(self._to_add)
-            if key in self._in_set
-        ]
+        add = [self._open[key][0].to_request(key) for key in _take_batch(self._to_add) if key in self._in_set]
         return {"add": add} if self._set_id is None else {"add": add, "set": self._set_id}
 
     def _is_outage(self, error: Exception) -> bool:
@@ -158,8 +183,8 @@ class Waits:
         for result in results:
             key = result["key"]
             self._to_remove.appendleft(key)
-            if "task" in result:
-                self._settle(key, to_task(result["task"]))
+            if "error" not in result:
+                self._settle(key, self._parse_result(result))
             elif result["error"]["code"] != "overloaded":
                 self._settle(key, to_error(result["error"]))
             elif key in self._in_set:
@@ -167,11 +192,7 @@ class Waits:
 
     def _on_poll_error(self, error: Exception) -> None:
         code = error.code if isinstance(error, QuorateError) else None
-        if code == "routeNotFound":
-            self._old_managers_until = time.monotonic() + _OLD_MANAGERS_SECONDS
-            for key in sorted(self._in_set):
-                self._hand_to_readers(key)
-        elif code != "waitSetNotFound" and not self._is_outage(error):
+        if code != "waitSetNotFound" and not self._is_outage(error):
             for key in list(self._in_set):
                 self._settle(key, copy.copy(error))
 
@@ -222,15 +243,14 @@ class Waits:
                 key = self._to_read.popleft()
                 if key not in self._open:
                     continue
-                id, _ = self._open[key]
+                wait, _ = self._open[key]
                 # The more waits are queued for the readers, the shorter each wait's turn is.
                 turns = 1 + len(self._to_read) / _MAX_READERS
 
             try:
-                wait = max(_MIN_READ_SECONDS, _MAX_READ_SECONDS / turns)
-                task = to_task(self._managers.call("getTask", id, wait=wait))
-                if task.is_finished:
-                    self._settle(key, task)
+                result = self._poll_alone(wait, max(_MIN_READ_SECONDS, _MAX_READ_SECONDS / turns))
+                if result is not None:
+                    self._settle(key, result)
                 else:
                     self._to_read.append(key)
             except Exception as error:
@@ -238,3 +258,14 @@ class Waits:
                     self._to_read.append(key)
                 else:
                     self._settle(key, error)
+
+
+class TaskWaits(Waits[Task]):
+    """Waits until tasks have finished."""
+
+    def _parse_result(self, result: dict[str, Any]) -> Task:
+        return to_task(result["task"])
+
+    def _poll_alone(self, wait: Wait, seconds: float) -> Task | None:
+        task = to_task(self._managers.call("getTask", wait.task_id, wait=seconds))
+        return task if task.is_finished else None

@@ -52,6 +52,16 @@ t.test('the client works through a freeze and a kill', NEEDS_PYTHON, async (t) =
       echo: (input) => input,
       fail() { throw Object.assign(new Error('no'), { code: 'own' }) },
       approve: (_, { waitForSignal }) => waitForSignal('go'),
+      async failFirst(_, { getCheckpoint, setCheckpoint }) {
+        if (getCheckpoint('hasRun')) return;
+        await setCheckpoint('hasRun', true);
+        throw new Error('the first run fails');
+      },
+      async speak(_, { step, waitForSignal }) {
+        await step('before', ({ emit }) => emit(1));
+        await waitForSignal('go');
+        await step('after', ({ emit }) => emit(2));
+      },
     }`,
   );
 

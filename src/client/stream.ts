@@ -16,9 +16,9 @@ export interface StreamOptions {
 
 /**
  * An event of a task's stream. `chunk` has a `value` that a step has passed to `emit`. `reset`
- * means that the chunks which you have received from this step no longer count, usually because the
- * step is being tried again. `end` is the last event, and has the finished task, which may have
- * failed.
+ * means that the chunks which you have received from this step no longer count, because the step is
+ * being tried again or a later step has replaced it. In a handler without steps, `step` is
+ * `'(handler)'`. `end` is the last event, and has the finished task, which may have failed.
  */
 export type StreamEvent<Chunk = unknown> =
   | { readonly type: 'chunk'; readonly step: string; readonly value: Chunk }

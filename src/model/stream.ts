@@ -22,11 +22,18 @@ export const MAX_CHUNK_BYTES = 1 << 20;
  */
 export const MAX_STREAM_PARTS = 100_000;
 
+/** The chunks of `context.emit` belong to no step, and have this text in place of a step's name. */
+export const HANDLER_STEP = '(handler)';
+
+/** Names the source of a chunk in a message. */
+export const describeEmitter = (step: string): string =>
+  step === HANDLER_STEP ? 'the handler' : `step '${step}'`;
+
 /** Consecutive chunks of one step, as a worker sends them. */
 export interface Segment {
   /** The name of the step. */
   readonly name: string;
-  /** The JSON text of each chunk. An empty list is a reset, which says that a new try has begun. */
+  /** The JSON text of each chunk. An empty list is a reset, which withdraws the earlier chunks. */
   readonly chunks: readonly string[];
 }
 

@@ -211,6 +211,18 @@ export interface HandlerContext {
    */
   readonly setCheckpoint: (name: string, value: unknown) => Promise<void>;
   /**
+   * Adds a chunk to the task's stream, which `client.stream(id)` reads. A chunk is any JSON value
+   * of at most 1 MiB, and readers get it with `step: '(handler)'`. The call returns at once, and all
+   * chunks are stored before the task's result. A new attempt withdraws the chunks of this attempt.
+   * Calls after the handler has ended are ignored.
+   *
+   * A handler with steps, waits or children must use the `emit` that the body of each step gets.
+   * @throws NonRetryableError with the code `invalidChunk` if the chunk is not JSON, is too large
+   * or contains a secret; `checkpointsTooLarge` if the task's history has reached its limit of 16
+   * MiB; `invalidStep` if the handler has steps, waits or children.
+   */
+  readonly emit: (chunk: unknown) => void;
+  /**
    * Reports the task's progress, with a short message. A number from 0 to 1 is stored as the
    * progress's `fraction`. Any other JSON value of at most 16 KiB is stored as its `data`. Throws a
    * NonRetryableError with the code `invalidProgress` if the value is larger, is not JSON, or

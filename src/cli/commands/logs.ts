@@ -66,10 +66,7 @@ export const command = (): Command =>
       '--all',
       'begin with the first attempt instead of the latest attempt. --since also does this',
     )
-    .option(
-      '--stream',
-      "print the chunks that the task's steps have emitted, instead of its output",
-    )
+    .option('--stream', 'print the chunks that the task has emitted, instead of its output')
     .addHelpText(
       'after',
       '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --log-retention 2d',
@@ -121,12 +118,27 @@ async function showLog(
 
   const hasOutput = await printLog(taskId, chunks);
   if (hasOutput) return;
+
+  const streamAdvice = (await hasStream(client, taskId))
+    ? `; 'quorate logs --stream ${taskId}' shows the chunks that it has emitted`
+    : '';
   if (times.since !== undefined) {
     const since = new Date(times.since).toISOString();
-    printNotice(`${taskId} has written nothing since ${since} (${state})`);
+    printNotice(`${taskId} has written nothing since ${since} (${state})${streamAdvice}`);
+  } else if (streamAdvice !== '') {
+    printNotice(`${taskId} has no output (${state})${streamAdvice}`);
   } else if (finishedAt !== null) {
     printNotice(`${taskId} has written nothing (${state})`);
   }
+}
+
+async function hasStream(client: Client, id: string): Promise<boolean> {
+  try {
+    for await (const { type } of client.stream(id, { follow: false })) return type === 'chunk';
+  } catch {
+    // The log has been read, so the command must not fail if the task has just been purged.
+  }
+  return false;
 }
 
 async function showStream(id: string, flags: Flags): Promise<void> {

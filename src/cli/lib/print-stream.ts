@@ -1,5 +1,6 @@
-/** Prints the stream of a task: the chunks that the steps of its handler emit while they run. */
+/** Prints the stream of a task: the chunks that its handler emits while it runs. */
 import type { StreamEvent } from '../../client/stream.js';
+import { HANDLER_STEP } from '../../model/stream.js';
 import { colorize, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 
@@ -23,10 +24,9 @@ export async function printStream(id: string, events: AsyncIterable<StreamEvent>
 
   for await (const event of events) {
     if (event.type === 'end') notify(event.task.state);
-    else if (event.type === 'reset')
-      notify(`step ${event.step} was reset: ignore its chunks above`);
+    else if (event.type === 'reset') notify(describeReset(event.step));
     else {
-      if (event.step !== currentStep) notify(`step ${event.step}`);
+      if (event.step !== currentStep && event.step !== HANDLER_STEP) notify(`step ${event.step}`);
       currentStep = event.step;
 
       if (typeof event.value === 'string') write(event.value);
@@ -38,5 +38,10 @@ export async function printStream(id: string, events: AsyncIterable<StreamEvent>
   }
 
   endLine();
-  if (currentStep === null) notify('no step has emitted a chunk');
+  if (currentStep === null) notify('the task has not emitted a chunk');
 }
+
+const describeReset = (step: string): string =>
+  step === HANDLER_STEP
+    ? 'the handler has started again: ignore the chunks above'
+    : `step ${step} was reset: ignore its chunks above`;

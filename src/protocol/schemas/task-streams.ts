@@ -13,9 +13,11 @@ export const StreamCursor = Type.String({
 const StreamItemSchema = Type.Object({
   type: Type.Enum(['chunks', 'reset'], {
     description:
-      'With `chunks`, the step has emitted `values`. With `reset`, the step has begun a new try, so discard its earlier chunks',
+      'With `chunks`, the step has emitted `values`. With `reset`, the step has begun a new try or was replaced by a later step, so discard its earlier chunks',
   }),
-  step: Type.String(),
+  step: Type.String({
+    description: 'The name of the step, or `(handler)` in a handler without steps',
+  }),
   values: Type.Array(Type.Unknown()),
 });
 

@@ -220,7 +220,7 @@ const HistoryWriteSchema = Type.Unsafe<HistoryWrite<ChildRequest[]>>(
       Type.Array(Type.Object({ name: CheckpointName, chunks: Type.Array(Type.String()) }), {
         maxItems: MAX_WRITE_ENTRIES,
         description:
-          "What to append to the task's stream: the name of a step, and the JSON text of each chunk. A segment without chunks begins a new try of its step",
+          "What to append to the task's stream: the name of a step, and the JSON text of each chunk. A segment without chunks withdraws the earlier chunks of its step",
       }),
     ),
   }),

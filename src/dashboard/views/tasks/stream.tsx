@@ -1,4 +1,5 @@
 import { useEffect, useState } from 'preact/hooks';
+import { HANDLER_STEP } from '../../../model/stream.js';
 import type { StreamPage } from '../../../protocol/schemas/task-streams.js';
 import { type ApiError, callApi, isTransient, sleep } from '../../api.js';
 import { ErrorMessage, Section } from '../../components/common.js';
@@ -18,7 +19,7 @@ const MAX_STEP_CHARS = 20_000;
 /** The text of each step, by the step's name. */
 type Texts = ReadonlyMap<string, string>;
 
-/** Shows what the steps of a task have emitted, or nothing if the task has no stream. */
+/** Shows what a task has emitted, or nothing if the task has no stream. */
 export function Stream({ id }: { readonly id: string }) {
   const [texts, setTexts] = useState<Texts>(new Map());
   const [error, setError] = useState<ApiError | null>(null);
@@ -40,7 +41,7 @@ export function Stream({ id }: { readonly id: string }) {
       )}
       {[...texts].slice(-MAX_SHOWN_STEPS).map(([step, text]) => (
         <div key={step} class="streamed-step">
-          <h3>{step}</h3>
+          {step !== HANDLER_STEP && <h3>{step}</h3>}
           {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the arrow keys scroll it */}
           <pre tabIndex={0}>
             <span>{text}</span>

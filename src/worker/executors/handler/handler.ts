@@ -6,7 +6,7 @@
  * - A function cannot be killed. `stop` aborts the context's signal, and ends the attempt after a
  *   grace period even if the function is still running. So the end of the attempt (`#hasOutcome`)
  *   can come before the end of the function (`#isRunOver`).
- * - If the handler uses steps or checkpoints, a `Steps` object decides when its run has ended
+ * - If the handler uses steps, checkpoints or `emit`, a `Steps` object decides when its run ends
  *   (steps/steps.ts). For example, the task may be suspended while the function awaits a sleep.
  *
  * An attempt normally goes through `#run`, `#onHandlerEnd` (the function has settled), `#onRunEnd`
@@ -307,6 +307,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #run(input: unknown): void {
     this.#wasHandlerCalled = true;
+    const { streamLength = 0 } = this.#assignment;
+    if (streamLength > 0) this.#getSteps().restartStream();
+
     // Even checking whether the result is a promise can throw, because it can run the handler's
     // code through a getter, a proxy or a custom `then`.
     try {
@@ -368,6 +371,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         runsAtMostOnce,
         stopped,
         onStopNoticed,
+        onRepeat: () => this.#steps?.restartStream(),
         onCallStopped: () => this.#endBatchWait(),
         resolve,
         reject: (error: unknown) => {
@@ -441,6 +445,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       nonCancellable: (body) => this.#getSteps().nonCancellable(body) as never,
       getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
       setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
+      emit: (chunk) => this.#getSteps().emit(chunk),
       progress: (value, message) => this.#progress(value, message),
       log: (text) => {
         if (this.#admitOutput())

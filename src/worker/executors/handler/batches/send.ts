@@ -30,6 +30,8 @@ export interface BatchItem {
   readonly onStopNoticed: () => void;
   /** Tells the attempt that all items of its call have been stopped, so `run` should return now. */
   readonly onCallStopped: () => void;
+  /** Tells the attempt that `run` will get the item again, and so may emit its chunks again. */
+  readonly onRepeat: () => void;
   readonly resolve: (result: unknown) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -148,6 +150,10 @@ async function handleError(run: Run, items: readonly BatchItem[], error: unknown
   for (const item of items) {
     if (items.length > 1 && deservesAnotherCall(item, error)) suspects.push(item);
     else item.reject(error);
+  }
+
+  for (const item of suspects) {
+    if (!item.stopped.aborted) item.onRepeat();
   }
 
   // The halves are sent in turn, so that the items keep their order and the receiver gets no burst.

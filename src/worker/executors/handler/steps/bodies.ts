@@ -238,7 +238,7 @@ export class Bodies {
     cancelWatch.onBodyStart(scope);
     if (this.outcomes === 'unknown') this.outcomes = 'complete';
 
-    const stream = this.#run.stream.beginTry(call.name);
+    const stream = this.#run.stream.beginTry(call.name, () => this.#resetFailedSteps(call));
     try {
       const value = await scopes.run(scope, body, {
         idempotencyKey,
@@ -272,6 +272,19 @@ export class Bodies {
       this.#running.delete(call);
       this.#run.onChange();
     }
+  }
+
+  /**
+   * In `step('main').catch(() => step('spare'))`, the text of `spare` must replace the half text of
+   * `main`. A step that was called before the failure only runs in parallel, and replaces nothing.
+   */
+  #resetFailedSteps({ seen }: Call): void {
+    const names = this.#replay.listFailuresToReset(seen);
+    if (names.length === 0) return;
+
+    for (const name of names) this.#run.stream.reset(name);
+    // Without the note, every later run of a long chat would reset all its failed steps again.
+    this.#run.note({ type: 'failuresReset', before: seen }, 'failuresReset');
   }
 
   /**

@@ -12,7 +12,7 @@ import {
   type HistoryWrite,
   MAX_WRITE_ENTRIES,
 } from '../../../../model/history.js';
-import type { Segment } from '../../../../model/stream.js';
+import { describeEmitter, type Segment } from '../../../../model/stream.js';
 import { measureSegments } from '../../../../model/stream-size.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { type Clock, sleep } from '../../../../shared/clock.js';
@@ -195,7 +195,8 @@ export class HistorySync {
     // Queueing the items again drops those that would follow the lost chunks.
     for (const { item, onDone } of this.#queue.splice(0)) this.write(item, onDone);
 
-    const message = `the chunks of step '${segments.at(-1)?.name}' were not stored: ${reason}. Emit less, or use continueAsNew`;
+    const emitter = describeEmitter(segments.at(-1)?.name ?? '');
+    const message = `the chunks of ${emitter} were not stored: ${reason}. Emit less, or use continueAsNew`;
     this.#listener.onRefused(codedError('checkpointsTooLarge', message));
   }
 

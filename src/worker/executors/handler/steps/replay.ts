@@ -70,6 +70,8 @@ export type Note =
   | { readonly type: 'parts'; readonly parts: readonly StoredPart[] }
   /** From managers: the backoff at the entry's `ref` waits for a long limit or hold (HELD_NOTE). */
   | { readonly type: 'held' }
+  /** The chunks of the steps that have failed before this index are withdrawn from the stream. */
+  | { readonly type: 'failuresReset'; readonly before: number }
   /** Every body that has begun has a stored outcome. */
   | { readonly type: 'idle' }
   /** The handler has logged up to the entry's `seen`. */
@@ -154,6 +156,8 @@ export class Replay {
   readonly #waitCounts = new Map<string, number>();
   /** The indexes of the outcomes that were stored before this run. */
   readonly #outcomeIndexes = new Set<number>();
+  /** The failed steps whose chunks may still be in the stream, with the index of each failure. */
+  readonly #failuresToReset = new Map<string, number>();
 
   constructor(entries: readonly HistoryEntry[]) {
     const withdrawn = new Set<number | undefined>();
@@ -188,6 +192,11 @@ export class Replay {
    */
   hasBegun(seen: number, isCancellable: boolean): boolean {
     return (isCancellable ? this.#begunBeforeCancel : this.#begun) >= seen;
+  }
+
+  /** The steps that have failed for good before this index, and may still have chunks. */
+  listFailuresToReset(before: number): string[] {
+    return [...this.#failuresToReset].flatMap(([name, index]) => (index < before ? name : []));
   }
 
   /** Indexes the next entry of the history. Returns the call that may now proceed, or null. */
@@ -239,6 +248,10 @@ export class Replay {
     // A step fails after it has succeeded if the handler reads a part that its value has lost.
     const failsAfterSuccess = entry.kind === 'failure' && call.outcome?.entry.kind === 'step';
     if (failsAfterSuccess) this.lostPartError = entry.payload ?? null;
+
+    // Somebody who stops an answer keeps its text, even if a step that cleans up emits something.
+    const isCancelled = this.cancelIndex !== null && !call.nonCancellable;
+    if (entry.kind === 'failure' && !isCancelled) this.#failuresToReset.set(entry.name, index);
 
     if (entry.fingerprint === HAS_PARTS) call.parts = this.#parts.get(entry.name);
     call.outcome = { entry, index };
@@ -310,6 +323,10 @@ export class Replay {
         return null;
       case 'held':
         (this.#waits.get(entry.ref as number) as StoredCall).isHeld = true;
+        return null;
+      case 'failuresReset':
+        for (const step of this.listFailuresToReset(note.before))
+          this.#failuresToReset.delete(step);
         return null;
       case 'idle':
         this.#setBegun(-1);

@@ -70,6 +70,7 @@ import {
 import { Checkpoints } from './checkpoints.js';
 import { EntryWriter } from './entry-writer.js';
 import { readFailedChildren, toFailuresStep } from './failed-children.js';
+import { createMixedEmitError, HandlerStream } from './handler-stream.js';
 import { HistorySync, type StoredHistory } from './history.js';
 import { LastNotes } from './last-notes.js';
 import { Linger } from './linger.js';
@@ -106,6 +107,7 @@ export class Steps {
   readonly #writer: EntryWriter;
   readonly #unanswered: UnansweredSteps;
   readonly #lastNotes: LastNotes;
+  readonly #handlerStream: HandlerStream;
   readonly #calledNames = new Set<string>();
   /** How often the handler has waited for each signal. */
   readonly #waitCounts = new Map<string, number>();
@@ -138,9 +140,11 @@ export class Steps {
 
     this.#writer = new EntryWriter(this.#sync, () => this.#answers.seen);
     this.#unanswered = new UnansweredSteps(host.clock);
+    const stream = new StreamWriter(host, this.#sync, this.#mask);
+    this.#handlerStream = new HandlerStream(stream);
     this.#bodies = new Bodies(host, this.#replay, this.#mask, {
       open: this.#open,
-      stream: new StreamWriter(host, this.#sync, this.#mask),
+      stream,
       isEnding: () => this.#phase.stop !== null || this.#phase.isAborted,
       isCancelled: () => this.#phase.isCancelled,
       hasUnstoredNotes: () => this.#writer.hasUnstoredNotes,
@@ -352,7 +356,21 @@ export class Steps {
     });
   }
 
+  emit(chunk: unknown): void {
+    if (this.#callCount > 0) {
+      const error = createMixedEmitError();
+      this.#refuse('emit', error).catch(() => {});
+      throw error;
+    }
+    this.#handlerStream.emit(chunk);
+  }
+
   // What the attempt (handler.ts) asks of its run, and reports to it.
+
+  /** Withdraws the chunks of `context.emit`. A task with steps has none, and saves the write. */
+  restartStream(): void {
+    if (this.#replay.calls.size === 0) this.#handlerStream.restart();
+  }
 
   /**
    * Delivers the result of `work` to the handler in its turn. Until then, the handler gets no other
@@ -449,6 +467,8 @@ export class Steps {
    * to their end, but no new call begins.
    */
   onHandlerEnd(end: HandlerEnd): void {
+    this.#handlerStream.end();
+
     const errors = end.type === 'threw' ? listWrappedErrors(end.error) : [];
     const isFinal = errors.some((error) => this.#answers.isStoredError(error));
     // If the handler throws the cancel together with the error of a step that failed to undo its
@@ -569,6 +589,7 @@ export class Steps {
   #admit(kind: CallKind, name: string): void {
     checkName(name, this.#mask);
     this.#requireOutsideBody(name);
+    if (this.#handlerStream.isUsed) throw createMixedEmitError();
 
     this.#callCount += 1;
     if (this.#callCount > MAX_STEPS)
@@ -608,6 +629,7 @@ export class Steps {
   #abort(error: unknown): void {
     this.#phase.abort({ type: 'aborted', error });
     this.#sync.dropChildren();
+    this.#handlerStream.flush();
     this.#schedule();
   }
 

@@ -11,7 +11,7 @@
 import { findNonJson } from '../../../../client/check-input.js';
 import { HISTORY_LIMITS, MAX_HISTORY_BYTES } from '../../../../model/history.js';
 import { MAX_JSON_DEPTH } from '../../../../model/model.js';
-import { MAX_CHUNK_BYTES } from '../../../../model/stream.js';
+import { describeEmitter, MAX_CHUNK_BYTES } from '../../../../model/stream.js';
 import { measureChunk } from '../../../../model/stream-size.js';
 import { atNextPeriod } from '../../../../shared/clock.js';
 import { codedError } from '../../errors.js';
@@ -52,39 +52,49 @@ export class StreamWriter {
   }
 
   /**
-   * A new try resets its step, even if the new try will not emit anything. The reset is a write
-   * without chunks, which tells readers to discard what the step's earlier tries have emitted.
+   * A new try resets its step, even if the new try will not emit anything. `beforeFirstChunk` can
+   * reset other steps, whose text stays until this try has something to show instead.
    */
-  beginTry(name: string): TryStream {
-    const { streamLength = 0 } = this.#host.assignment;
-    const mayHaveOlderChunks = streamLength > 0 || this.#emittingSteps.has(name);
-    if (mayHaveOlderChunks) this.#sync.write({ name, chunks: [] });
+  beginTry(name: string, beforeFirstChunk?: () => void): TryStream {
+    this.reset(name);
 
+    let hasEmitted = false;
     let hasEnded = false;
     return {
       emit: (chunk) => {
-        if (!hasEnded) this.#emit(name, chunk);
+        if (hasEnded) return;
+        const json = encodeChunk(name, chunk, this.#mask);
+
+        if (!hasEmitted) beforeFirstChunk?.();
+        hasEmitted = true;
+        this.#emit(name, json);
       },
       end: () => {
         hasEnded = true;
-        this.#flush(name);
+        this.flush(name);
       },
     };
   }
 
-  #emit(name: string, chunk: unknown): void {
+  /** Tells readers to discard the step's chunks. A reset is a write without chunks. */
+  reset(name: string): void {
+    const { streamLength = 0 } = this.#host.assignment;
+    const mayHaveChunks = streamLength > 0 || this.#emittingSteps.has(name);
+    if (mayHaveChunks) this.#sync.write({ name, chunks: [] });
+  }
+
+  #emit(name: string, json: string): void {
     if (this.#host.assignment.streamLength === undefined)
       throw codedError(
         'upgradeUnfinished',
         `step '${name}' cannot emit, because streams need release 0.9.0 and a finished upgrade. When all managers have that release, run quorate upgrade finish, and then retry the task`,
       );
 
-    const json = encodeChunk(name, chunk, this.#mask);
     const bytes = measureChunk(json);
     if (this.#unstoredBytes + bytes > MAX_HISTORY_BYTES || this.#sync.hasLostChunks(name))
       throw codedError(
         'checkpointsTooLarge',
-        `the stream has no room for a chunk of step '${name}': ${HISTORY_LIMITS}. Emit less, or use continueAsNew`,
+        `the stream has no room for a chunk of ${describeEmitter(name)}: ${HISTORY_LIMITS}. Emit less, or use continueAsNew`,
       );
 
     const buffer = this.#buffers.get(name) ?? { chunks: [], bytes: 0 };
@@ -94,7 +104,7 @@ export class StreamWriter {
     this.#emittingSteps.add(name);
     this.#unstoredBytes += bytes;
 
-    if (buffer.bytes >= FULL_SEGMENT_BYTES) this.#flush(name);
+    if (buffer.bytes >= FULL_SEGMENT_BYTES) this.flush(name);
     else this.#scheduleFlush();
   }
 
@@ -105,13 +115,13 @@ export class StreamWriter {
     const { clock, port } = this.#host;
     const flushAll = (): void => {
       this.#isFlushScheduled = false;
-      for (const name of this.#buffers.keys()) this.#flush(name);
+      for (const name of this.#buffers.keys()) this.flush(name);
     };
     if (port.sendsChunksAtOnce) clock.soon(flushAll);
     else atNextPeriod(clock, choosePeriodMs(this.#lastWriteMs), flushAll);
   }
 
-  #flush(name: string): void {
+  flush(name: string): void {
     const buffer = this.#buffers.get(name);
     if (buffer === undefined) return;
     this.#buffers.delete(name);
@@ -140,7 +150,7 @@ function choosePeriodMs(lastWriteMs: number): number {
 
 function encodeChunk(step: string, chunk: unknown, mask: SecretMask): string {
   const invalidChunk = (reason: string): Error =>
-    codedError('invalidChunk', `step '${step}' cannot emit this chunk: ${reason}`);
+    codedError('invalidChunk', `${describeEmitter(step)} cannot emit this chunk: ${reason}`);
 
   const nonJson = findNonJson(chunk, MAX_JSON_DEPTH);
   if (nonJson !== null)

@@ -109,7 +109,8 @@ function checkRollout(service: ServiceView, version: number): 'complete' | 'inPr
     throw new RolloutError('rolloutFailed', service, text);
   }
 
-  const areAllAvailable = counts.total === counts.desired && counts.available === counts.total;
+  const staying = counts.total - (counts.draining ?? 0);
+  const areAllAvailable = staying === counts.desired && counts.available === staying;
   return state === 'ready' && areAllAvailable ? 'complete' : 'inProgress';
 }
 

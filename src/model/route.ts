@@ -25,6 +25,8 @@ export interface ServiceRoute {
   readonly port?: string;
   readonly entryPoints?: readonly string[];
   readonly middlewares?: readonly string[];
+  /** Whether a cookie keeps each browser on one instance. */
+  readonly sticky?: boolean;
   readonly tls?: { readonly certResolver?: string };
 }
 

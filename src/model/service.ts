@@ -176,7 +176,7 @@ export interface InstanceOptions
 }
 
 /**
- * A version that has served before gets at least this long to start again, because it may have to
+ * A version that is known to work gets at least this long to start again, because it may have to
  * recover its data first.
  */
 export const PROVEN_START_MS = 600_000;
@@ -485,6 +485,8 @@ export interface Instance extends InstancePlacement {
   readonly status: RecordedStatus | null;
   /** If the instance is being stopped because it has failed, this says why. Otherwise null. */
   readonly failure: string | null;
+  /** When the controller told the instance to stop, if it has. */
+  readonly stopRequestedAt?: ClusterTime;
   /** When its task ended in a failure, or 0. */
   readonly failedAt: ClusterTime;
 }
@@ -567,7 +569,7 @@ export const isSingleWriter = ({ template }: ServiceVersion): boolean =>
 
 type Definition = Pick<ServiceVersion, 'template' | 'settings'>;
 
-const mustRunAlone = ({ template: { task } }: Definition): boolean =>
+export const mustRunAlone = ({ template: { task } }: Definition): boolean =>
   Boolean(task.exclusive || findSingleWriterData(task));
 
 /** Whether an update from `old` to `next` may stop an instance before its replacement serves. */

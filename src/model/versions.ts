@@ -141,6 +141,10 @@ export const RULES = {
   volumeBackups: { since: 5 },
   /** A service can use `${volumes.NAME}`, which marks its run (`ServiceRunMarks`). */
   volumeReferences: { since: 6 },
+  /** A rollout can complete while old instances are still stopping (queries/draining.ts). */
+  drainingInstances: { since: 7 },
+  /** A route can have `sticky`. */
+  stickyRoutes: { since: 7 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

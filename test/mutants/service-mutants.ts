@@ -123,8 +123,8 @@ export const SERVICES: readonly Mutant[] = [
     'untried-version-is-stable',
     'a version that never had an instance becomes the target of rollbacks',
     PLANNER,
-    'plan.live().length > 0 || stableVersion === version',
-    'plan.live().length >= 0 || stableVersion === version',
+    'plan.counted().length > 0 || stableVersion === version',
+    'plan.counted().length >= 0 || stableVersion === version',
     unit('a version that was applied without replicas'),
   ),
   mutant(

@@ -53,6 +53,12 @@ export async function followRollout(
     const service = await client.services.waitFor(id, { version, timeout, onProgress });
     for (const { code, text } of service.warnings ?? [])
       printStderr(sanitize(`${id}: warning [${code}]: ${text}`));
+    for (const instance of service.instances.filter(({ draining }) => draining))
+      printStderr(
+        sanitize(
+          `${id}: instance ${instance.id} of version ${instance.version} is still draining on node ${instance.nodeId}`,
+        ),
+      );
     return service;
   } catch (error) {
     if (error instanceof RolloutError) printLastOutput(error);

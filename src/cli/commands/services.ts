@@ -226,7 +226,7 @@ function formatService(service: ServiceView, usage: Usage | null): string {
   const table = formatItems(service.instances, [
     column('INSTANCE', (instance) => instance.id),
     numberColumn('VERSION', (instance) => String(instance.version)),
-    column('STATE', (instance) => instance.state),
+    column('STATE', (instance) => (instance.draining ? 'draining' : instance.state)),
     column('NODE', (instance) => instance.nodeId ?? '-'),
     numberColumn('AGE', (instance) => formatDuration(clusterNowMs() - instance.createdAt)),
     ...usageColumns(({ id }: InstanceView) => usage?.tasks.find((instance) => instance.id === id)),

@@ -111,7 +111,7 @@ export class ServicesApi {
 
   /**
    * Resolves when the service has exactly the desired number of instances, and all of them are
-   * healthy and run the same version.
+   * healthy and run the same version. Old instances that are `draining` may still be running.
    * @throws RolloutError rolloutFailed, rolloutIncomplete; the signal's reason.
    */
   waitFor(id: string, options: RolloutOptions = {}): Promise<ServiceView> {

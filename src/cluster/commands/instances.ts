@@ -22,7 +22,7 @@ import {
 import type { ClusterTime } from '../../model/time.js';
 import { hasRule } from '../../model/versions.js';
 import { isExempt, wasStable } from '../queries/services.js';
-import type { ApplyContext } from '../state/state.js';
+import type { ApplyContext, ClusterState } from '../state/state.js';
 import { failRollout, releaseVersion, withVersion } from './rollouts.js';
 
 /** A service keeps this many failures. `reconcileService` deletes the tasks of older failures. */
@@ -54,7 +54,7 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   });
 
   const before = services.byId.get(instance.serviceId) as Service;
-  let service = health === 'waiting' ? before : withRun(before, instance, nodeId as NodeId);
+  let service = health === 'waiting' ? before : withRun(state, before, instance, nodeId as NodeId);
   service = withReportedImage(service, instance, nodeId as NodeId, status);
 
   const wasStarting = !last?.wasHealthy;
@@ -106,16 +106,27 @@ function withStartResult(
 }
 
 /** Called when a worker gives an instance back, which may have run there without a report. */
-export function onInstanceReleased({ state: { services } }: ApplyContext, task: Task): void {
+export function onInstanceReleased({ state }: ApplyContext, task: Task): void {
+  const { services } = state;
   const instance = services.instances.get(task.id) as Instance;
   const service = services.byId.get(instance.serviceId) as Service;
-  services.put(withRun(service, instance, task.status.nodeId as NodeId));
+  services.put(withRun(state, service, instance, task.status.nodeId as NodeId));
 }
 
 /** Records that the instance has run on this node, or may have. */
-function withRun(service: Service, { version }: Instance, nodeId: NodeId): Service {
+function withRun(
+  state: ClusterState,
+  service: Service,
+  { version }: Instance,
+  nodeId: NodeId,
+): Service {
   const { dataNodeIds, replicas, stableVersion } = service;
-  const hasUnstableRun = service.hasUnstableRun || version !== stableVersion;
+  // A draining instance outlives the rollout that has replaced it, and writes no data of its own.
+  const isLeftOver =
+    hasRule(state, 'drainingInstances') &&
+    service.version === stableVersion &&
+    !isSingleWriter(getVersion(service, version));
+  const hasUnstableRun = service.hasUnstableRun || (version !== stableVersion && !isLeftOver);
   // Replicas must return to the nodes with their data. A global service (null) runs everywhere.
   const leavesData =
     replicas !== null && findSingleWriterMount(getVersion(service, version).template.task);
@@ -191,7 +202,7 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const nodeId = task.status.attempts.at(-1)?.nodeId ?? null;
   const before = services.byId.get(instance.serviceId) as Service;
   const isCurrent = instance.version === before.version;
-  let service = hasNeverRun(task) ? before : withRun(before, instance, nodeId as NodeId);
+  let service = hasNeverRun(task) ? before : withRun(state, before, instance, nodeId as NodeId);
 
   const wasCancelled = task.status.cancelRequested || task.status.state === 'cancelled';
   const wasStoppedAsPlanned = wasCancelled && instance.failure === null;

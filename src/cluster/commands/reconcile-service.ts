@@ -20,6 +20,7 @@ import {
   toBeforeRolloutSpec,
   toInstanceSpec,
 } from '../../model/service.js';
+import { hasRule } from '../../model/versions.js';
 import { findApplicationMove } from '../queries/application-node.js';
 import { findGateAction } from '../queries/rollout-gates.js';
 import { hasWorked, observe, observeAll } from '../queries/services.js';
@@ -161,7 +162,11 @@ function stopInstances(
       healthy--;
     }
 
-    if (isFailure) state.services.putInstance({ ...instance, failure: reason });
+    state.services.putInstance({
+      ...instance,
+      ...(isFailure && { failure: reason }),
+      ...(hasRule(state, 'drainingInstances') && { stopRequestedAt: state.nowMs }),
+    });
     if (current === 'unknown')
       abandonAttempt(context, state.tasks.get(instanceId) as TaskEntry, 'lost', reason);
     else cancel(context, instanceId, reason);

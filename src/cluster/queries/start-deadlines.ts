@@ -21,12 +21,17 @@ function isProven(service: Service, version: ServiceVersion): boolean {
   if (stableVersion !== null && isSingleWriter(version)) {
     if (runsTheSame(version, getVersion(service, stableVersion))) return true;
   }
-  const isBeingJudged = version === versions.at(-1) && rollout.state === 'progressing';
+
+  // A rollback by hand is judged like an update, because the old code may no longer work, and the
+  // stable version can take over again. A single writer has no such way back.
+  const isRolledOut = version.number === service.version && rollout.state === 'progressing';
+  const isWriterRollback = isSingleWriter(version) && version !== versions.at(-1);
+  const isBeingJudged = isRolledOut && !isWriterRollback;
   return servedVersions.includes(version.number) && !isBeingJudged;
 }
 
 /**
- * How many milliseconds an instance has to become healthy. Only a new version that is being rolled
+ * How many milliseconds an instance has to become healthy. Only a version that is being rolled
  * out is held to exactly `healthyDeadline`. Otherwise the time doubles with each late start.
  */
 export function getStartDeadline(service: Service, version: ServiceVersion): number {

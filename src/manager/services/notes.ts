@@ -85,9 +85,11 @@ export function describeTag(service: Service): Remarks['notes'] {
   // `localImages` is set for an image that has no digest from a registry, such as a local build.
   if (run.pull !== 'always' && localImages === undefined) return [];
 
+  // A restart skips the migration unless it is asked for, and the new image may need that migration.
+  const flag = template.beforeRollout === undefined ? '' : ' --migrate';
   const remedy =
     run.pull === 'always'
-      ? `quorate services restart ${service.id} pulls and deploys it`
+      ? `quorate services restart ${service.id}${flag} pulls and deploys it`
       : 'to deploy a new build, give it a new tag';
   const text = `apply has not checked whether the tag of ${run.image} has moved: ${remedy}`;
   return [{ code: 'tagNotChecked', text }];

@@ -1,5 +1,6 @@
 /** Converts stored services and their instances into what the API shows. */
 
+import { findDraining } from '../../cluster/queries/draining.js';
 import {
   getRestartTime,
   type ObservedInstance,
@@ -85,6 +86,7 @@ function diffVersions(before: ServiceVersion, after: ServiceVersion) {
 
 export function toView(replica: Replica, service: Service, caller: Caller | null): ServiceView {
   const all = observeInOrder(replica, service.id);
+  const draining = findDraining(replica.state, service, all, replica.clusterMs());
   const { tokenId } = getVersion(service);
   // The definition shows the addresses that a new instance would get.
   const template = rebindManagers(getVersion(service), formatManagers(replica.members.managers));
@@ -110,7 +112,10 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       changes: diffVersions(service.versions[index - 1] ?? version, version),
       ...(version.template.task.run.type === 'container' && { imageDigest: version.imageDigest }),
     })),
-    instances: all.map((instance) => toInstanceView(replica, instance)),
+    instances: all.map((observed) => ({
+      ...toInstanceView(replica, observed),
+      ...(draining.has(observed) && { draining: true as const }),
+    })),
     failures: service.failures.map((failure) => failureView(replica, failure)),
   };
 }

@@ -1,3 +1,4 @@
+import { findDraining } from '../../cluster/queries/draining.js';
 import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services.js';
 import { toWallTime } from '../../model/dates.js';
 import { summarizeError } from '../../model/error-text.js';
@@ -36,12 +37,14 @@ export function getServiceStatus(
   const nowMs = replica.clusterMs();
   // These instances have not been healthy for long enough to count as available.
   const unproven = healthy.filter((observed) => !isAvailable(service, observed, nowMs));
+  const draining = findDraining(replica.state, service, instances, nowMs).size;
   const counts = {
     desired: countDesired(replica.state, service),
     healthy: healthy.length,
     available: healthy.length - unproven.length,
     updated: healthy.filter(({ instance }) => instance.version === version).length,
     total: instances.filter(({ state }) => state !== 'failed' && state !== 'unknown').length,
+    ...(draining > 0 && { draining }),
   };
 
   const hasWork = counts.desired + counts.total > 0 || awaitsBeforeRollout(service);

@@ -251,6 +251,12 @@ export const ServiceDefinitionSchema = OptionalFields(
         port: Type.Optional(PortName),
         entryPoints: Type.Optional(Names),
         middlewares: Type.Optional(Names),
+        sticky: Type.Optional(
+          Type.Boolean({
+            description:
+              'Keeps each browser on one instance by means of a cookie, so that a page and its scripts come from the same version during a deploy. Default: false',
+          }),
+        ),
         tls: Type.Optional(
           OptionalFields(
             { certResolver: Type.String({ maxLength: 128 }) },
@@ -411,6 +417,12 @@ const InstanceViewSchema = Type.Object({
   id: Type.String({ description: 'The id of the instance, which is also the id of its task' }),
   version: Type.Integer(),
   state: Type.Enum(INSTANCE_STATES),
+  draining: Type.Optional(
+    Type.Literal(true, {
+      description:
+        'Set if the instance is finishing its work after its stop signal, and no rollout waits for it',
+    }),
+  ),
   nodeId: Nullable(Type.String()),
   host: Nullable(Type.String()),
   ports: Ports,
@@ -462,6 +474,12 @@ const ServiceSummarySchema = Type.Object({
       description:
         'How many instances there are, including those that are waiting, starting or stopping. Instances on lost nodes do not count',
     }),
+    draining: Type.Optional(
+      Type.Integer({
+        description:
+          'How many of the `total` instances are finishing their work after their stop signal. No rollout waits for them. Missing if there are none',
+      }),
+    ),
   }),
   blocked: Nullable(Type.String({ description: 'Why an instance cannot start, and what to do' })),
   rollout: Type.Object({

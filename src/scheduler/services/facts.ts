@@ -12,6 +12,7 @@
  */
 
 import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
+import { findDraining, isSlowToStop } from '../../cluster/queries/draining.js';
 import {
   awaitsAdoption,
   getRestartTime,
@@ -60,6 +61,8 @@ export class ServiceFacts {
   readonly instances: readonly ObservedInstance[];
   /** The instances on lost nodes that no longer count as replicas. They may still be running. */
   readonly lost: readonly ObservedInstance[];
+  /** The stopping instances for which a rollout does not wait (queries/draining.ts). */
+  readonly draining: ReadonlySet<ObservedInstance>;
   /**
    * Whether the desired version, or any version that still has an instance, is a single writer. If
    * so, no instance starts on a node that has another instance.
@@ -79,6 +82,7 @@ export class ServiceFacts {
     const all = observeAll(context.state, service.id);
     this.instances = all.filter((observed) => !this.#isLost(observed));
     this.lost = all.filter((observed) => this.#isLost(observed));
+    this.draining = findDraining(context.state, service, all, context.nowMs);
 
     const live = this.instances.filter(({ state }) => state !== 'failed');
     this.hasSingleWriter =
@@ -116,6 +120,12 @@ export class ServiceFacts {
    */
   isServing(observed: ObservedInstance): boolean {
     return this.isCurrent(observed) ? this.isAvailable(observed) : observed.state === 'healthy';
+  }
+
+  /** Whether the instance is slow to stop, and no instance may start beside it. */
+  delaysStarts(observed: ObservedInstance): boolean {
+    const { state, nowMs } = this.context;
+    return isSlowToStop(state, this.service, observed, nowMs) && !this.draining.has(observed);
   }
 
   /** Whether a failed instance may be restarted now. */

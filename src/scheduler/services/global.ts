@@ -84,7 +84,7 @@ export function planGlobal(plan: Plan): boolean {
   for (const observed of plan.instances) {
     if (!nodeIds.has(observed.nodeId)) planStray(plan, observed, isComplete);
   }
-  return isComplete && plan.live().every((observed) => plan.isCurrent(observed));
+  return isComplete && plan.counted().every((observed) => plan.isCurrent(observed));
 }
 
 const listOutdated = (plan: Plan, { instances }: Site): ObservedInstance[] =>
@@ -99,7 +99,7 @@ function countUsage(plan: Plan, sites: readonly Site[]): UpdateUsage {
     observed.state === 'stopping' || (plan.isCurrent(observed) && observed.state !== 'unhealthy');
 
   for (const site of sites) {
-    const { instances } = site;
+    const instances = site.instances.filter((observed) => !plan.draining.has(observed));
     usage.surge += Math.max(0, plan.live(instances).length - 1);
     if (isServed(plan, site)) continue;
     if (!site.isExempt) usage.unserved++;
@@ -151,6 +151,7 @@ function stopEarlyIfAllowed(
   const isInDoubt = state === 'healthy' && site.isExempt;
   if (isInDoubt && !hasWorked(plan.service, old, plan.context.nowMs)) return;
   if (!plan.room().fitsReplacementOf(old)) return;
+  if (site.instances.some((observed) => plan.delaysStarts(observed))) return;
 
   usage[counter]++;
   plan.stopOutdated(old);
@@ -173,12 +174,16 @@ function forgetFailed(plan: Plan, site: Site): void {
 
 function startCurrent(plan: Plan, site: Site, usage: UpdateUsage): void {
   const { nodeId } = site;
-  const live = plan.live(site.instances);
+  const counted = plan.counted(site.instances);
   const failed = findFailed(plan, site);
   if (!plan.room().nodes.has(nodeId) || isInBackoff(plan, failed)) return;
-  if (live.some((observed) => plan.isCurrent(observed))) return;
+  if (counted.some((observed) => plan.isCurrent(observed))) return;
+  // The backoff of a failing instance begins only when that instance has ended.
+  const isFailing = (observed: ObservedInstance): boolean =>
+    plan.isCurrent(observed) && observed.instance.failure !== null;
+  if (plan.live(site.instances).some(isFailing)) return;
 
-  const isSurge = live.length > 0;
+  const isSurge = counted.length > 0;
   if (isSurge && usage.surge >= plan.update.maxSurge) return;
   // These starts need no search for a node, so the size of the cluster does not limit them.
   const isStateFull = plan.maxStarts === 0;
@@ -211,7 +216,7 @@ function startFallback(
 
   for (const { id: nodeId } of plan.room(fallback).nodes.values()) {
     const instances = byNode.get(nodeId) ?? [];
-    const live = plan.live(instances);
+    const live = plan.counted(instances);
     const failed = instances.find(
       (observed) => observed.state === 'failed' && plan.isFallback(observed),
     );

@@ -222,6 +222,9 @@ export class Placer {
 
   #canReturn(version: ServiceVersion, nodeId: NodeId): boolean {
     const room = this.#plan.room(version);
+    const hasDraining = this.#instancesOn(nodeId).some((each) => this.#plan.draining.has(each));
+    if (hasDraining && !room.fitsOn(nodeId) && room.fitsAnywhere()) return false;
+
     return room.isReservedOn(nodeId) && room.nodes.get(nodeId)?.paused === false;
   }
 

@@ -69,6 +69,11 @@ export class Plan extends ServiceFacts {
     });
   }
 
+  /** The live instances that count towards `maxSurge`, and that must be current in the end. */
+  counted(instances = this.instances): ObservedInstance[] {
+    return this.live(instances).filter((observed) => !this.draining.has(observed));
+  }
+
   /** The live instances that are not being stopped, by this change or an earlier one. */
   active(instances = this.instances): ObservedInstance[] {
     return instances.filter((observed) => {

@@ -16,6 +16,7 @@ import { formatExactDuration } from '../../model/durations.js';
 import { getVersion, isRollingOut, type Service } from '../../model/service.js';
 import { ServiceFacts } from './facts.js';
 import { findObstacle } from './obstacles.js';
+import { Room } from './room.js';
 import type { ServiceContext } from './spread.js';
 
 /**
@@ -72,7 +73,22 @@ function isPastDeadline(context: ServiceContext, service: Service): boolean {
 /** Whether this service is overdue, leaving its update group aside. */
 function isStalled(facts: ServiceFacts): boolean {
   if (!isPastDeadline(facts.context, facts.service)) return false;
-  return !facts.instances.some((observed) => isStartingOrStopping(facts, observed));
+
+  const busy = facts.instances.filter((observed) => isStartingOrStopping(facts, observed));
+  const areAllDraining = busy.every((observed) => facts.draining.has(observed));
+  return areAllDraining && !needsRoomOf(facts, busy);
+}
+
+/** Whether the desired version lacks room that it will get when these instances have ended. */
+function needsRoomOf(facts: ServiceFacts, draining: readonly ObservedInstance[]): boolean {
+  if (draining.length === 0) return false;
+
+  const roomLater = new Room(facts.context.state, facts.service, facts.version);
+  for (const observed of draining) roomLater.assumeEnded(observed);
+  return facts.instances.some(({ state, nodeId }) => {
+    if (state !== 'pending') return false;
+    return nodeId === null ? roomLater.fitsAnywhere() : roomLater.fitsOn(nodeId);
+  });
 }
 
 /** A stop that is stuck and a start in a crash loop do not count, because they may never end. */

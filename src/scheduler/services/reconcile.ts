@@ -155,7 +155,7 @@ function planRollout(plan: Plan): Outcome {
   if (plan.isAtGate) return NO_OUTCOME;
 
   // A version that has never had an instance is unproven, and must not become the stable version.
-  const hasRun = plan.live().length > 0 || stableVersion === version;
+  const hasRun = plan.counted().length > 0 || stableVersion === version;
   const hasEnded = rollout.state === 'complete' || rollout.state === 'rolledBack';
   if (isAtGoal && hasRun && !hasEnded) return DONE;
 
@@ -170,10 +170,10 @@ function planRollout(plan: Plan): Outcome {
  * itself a rollback, one available instance is enough.
  */
 function isNoWorseThanRollback(plan: Plan): boolean {
-  const live = plan.live();
-  if (!live.every((observed) => plan.isCurrent(observed))) return false;
+  const counted = plan.counted();
+  if (!counted.every((observed) => plan.isCurrent(observed))) return false;
 
-  const available = live.filter((observed) => plan.isAvailable(observed)).length;
+  const available = counted.filter((observed) => plan.isAvailable(observed)).length;
   if (plan.service.rollout.state === 'rollingBack') return available >= 1;
   const oldReplicas = plan.fallback?.settings.replicas ?? 0;
   return oldReplicas > 0 && available >= oldReplicas;

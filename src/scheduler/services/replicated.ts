@@ -24,8 +24,8 @@
  *   before its replacement starts.
  * - A healthy outdated instance is stopped only if its replacement is serving, or will have room.
  * - No start takes the number of instances above `replicas + maxSurge`. Instances that are stopping
- *   count towards that number. Instances that must leave their node do not count, unless they stop
- *   before their replacement starts.
+ *   count towards that number until they are *draining* (queries/draining.ts). Instances that must
+ *   leave their node do not count, unless they stop before their replacement starts.
  * - An instance of an exclusive service never exists beside another instance, and a single writer
  *   returns to the node that has its data.
  *
@@ -85,10 +85,11 @@ class ReplicatedPlanner {
     if (fallback !== null) this.#startFallback(fallback);
     this.#startCurrent(plan.active(kept), failed, misplaced);
 
-    const live = plan.live();
-    const isSettled = live.length === desired && failed.length === 0 && plan.starts.length === 0;
+    const counted = plan.counted();
+    const isSettled = counted.length === desired && failed.length === 0 && plan.starts.length === 0;
     return (
-      isSettled && live.every((observed) => plan.isCurrent(observed) && plan.isAvailable(observed))
+      isSettled &&
+      counted.every((observed) => plan.isCurrent(observed) && plan.isAvailable(observed))
     );
   }
 
@@ -243,8 +244,8 @@ class ReplicatedPlanner {
 
   /** The instances that count towards the limit of `replicas + maxSurge`. */
   #listCountedForSurge(): ObservedInstance[] {
-    const live = this.#plan.live();
-    if (this.#targets.stopsFirst) return live;
-    return live.filter((observed) => !this.#plan.mustLeaveNode(observed));
+    const counted = this.#plan.counted();
+    if (this.#targets.stopsFirst) return counted;
+    return counted.filter((observed) => !this.#plan.mustLeaveNode(observed));
   }
 }

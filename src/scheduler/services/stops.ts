@@ -68,8 +68,12 @@ export function stopOutdated(
   const mayDrainInterrupt = targets.stopsFirst && targets.total === targets.desired;
   stopDownTo(plan, targets, moving, mayDrainInterrupt ? plan.minHealthy : targets.total);
 
+  // If an earlier rollout has left an instance behind, a stop would not let a replacement start.
+  const live = plan.live();
+  const isStartDelayed =
+    live.length > targets.total && live.some((observed) => plan.delaysStarts(observed));
   const staying = healthy.filter((old) => !plan.mustLeaveNode(old));
-  stopDownTo(plan, targets, staying, plan.minHealthy);
+  stopDownTo(plan, targets, staying, isStartDelayed ? targets.total : plan.minHealthy);
 }
 
 /**
@@ -104,10 +108,13 @@ function stopDownTo(
   }
 }
 
-/** The room that will be left when the stopping instances have ended and the missing ones run. */
+/**
+ * The room that will be left when the stopping instances have ended and the missing ones run. A
+ * draining instance may keep its room for hours, so that room does not count.
+ */
 function foreseeRoom(plan: Plan, { desired }: Targets): Room {
   const room = new Room(plan.context.state, plan.service, plan.version);
-  for (const observed of plan.live()) {
+  for (const observed of plan.counted()) {
     if (observed.state === 'stopping' || plan.stops.has(observed)) room.assumeEnded(observed);
   }
 

@@ -53,6 +53,7 @@ function isRestartUnderWay(plan: Plan, observed: ObservedInstance): boolean {
   const isPartOfRestart = instance.failure !== null || instance.restarts > 0;
   if (waitsForOwnTurn || !isPartOfRestart || plan.isServing(observed)) return false;
 
+  if (plan.draining.has(observed) && !plan.isCurrent(observed)) return false;
   if (plan.lacksRoom(observed))
     return nodeId === null ? plan.room().fitsAnywhere() : plan.room().fitsOn(nodeId);
   if (state === 'unknown' || state === 'failed') return plan.isReplaceable(observed);

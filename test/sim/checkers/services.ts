@@ -17,12 +17,17 @@ export interface Live {
   /** Its node is lost, and its last report was `healthy`. */
   readonly isSilent: boolean;
   readonly isStopping: boolean;
+  /** It is stopping, and the controller has not stopped it within its `shutdownDelay`. */
+  readonly isDraining: boolean;
   /** Since when it fails the check that it once passed, or null. */
   readonly unhealthySince: number | null;
 }
 
 /** Reads the tasks, and uses none of the controller's queries. */
-export function listLive({ tasks, nodes, services }: ClusterState, serviceId: string): Live[] {
+export function listLive(
+  { tasks, nodes, services, nowMs }: ClusterState,
+  serviceId: string,
+): Live[] {
   return [...services.instancesOf(serviceId).values()].flatMap(({ id, version, ...instance }) => {
     const task = tasks.get(id);
     if (task === undefined) return [];
@@ -35,6 +40,8 @@ export function listLive({ tasks, nodes, services }: ClusterState, serviceId: st
     const status =
       isRunning && instance.status?.epoch === task.status.epoch ? instance.status : null;
     const isLost = node?.state === 'lost';
+    const { shutdownDelay } = getVersion(services.byId.get(serviceId) as Service, version).template;
+    const isDelayOver = nowMs > (instance.stopRequestedAt ?? 0) + shutdownDelay;
 
     return {
       id,
@@ -45,6 +52,7 @@ export function listLive({ tasks, nodes, services }: ClusterState, serviceId: st
       isOnLeavingNode: nodeId !== null && (node?.state !== 'ready' || node.stopping),
       isSilent: status?.health === 'healthy' && isLost,
       isStopping,
+      isDraining: (isStopping || status?.health === 'stopping') && isDelayOver,
       unhealthySince:
         status?.health === 'unhealthy' && status.wasHealthy && !isLost ? status.since : null,
     };
@@ -112,7 +120,9 @@ export class ServiceChecker {
 
     const counted = after.filter(
       (each) =>
-        !each.isOnLeavingNode && !before.some((old) => old.id === each.id && old.isOnLeavingNode),
+        !(each.isDraining && update.maxSurge > 0) &&
+        !each.isOnLeavingNode &&
+        !before.some((old) => old.id === each.id && old.isOnLeavingNode),
     );
     const isBeside = (each: Live): boolean =>
       counted.some((other) => other !== each && other.nodeId === each.nodeId);

@@ -188,7 +188,16 @@ t.test('apply says that it has not checked a tag', async (t) => {
 
   // The first apply creates the services. Only the second, which changes nothing, has the note.
   t.same(await listNotes(), []);
-  t.match(await listNotes(), [{ code: 'tagNotChecked', text: /services restart shop.always/ }]);
+  t.match(await listNotes(), [
+    { code: 'tagNotChecked', text: /services restart shop.always pulls/ },
+  ]);
+});
+
+t.test('the advice for a moved tag includes the migration', async (t) => {
+  const { apply } = await open(['a']);
+  const file = { web: { ...db, pull: 'always', beforeRollout: { command: ['migrate'] } } };
+  await apply(file);
+  t.match(await apply(file), [{ notes: [{ text: /services restart shop.web --migrate pulls/ }] }]);
 });
 
 t.test('apply also says that it has not checked an image that a node has built', async (t) => {

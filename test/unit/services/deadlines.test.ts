@@ -81,3 +81,18 @@ t.test(
     t.strictSame(await finishStarting(cluster, 'healthy'), [10]);
   },
 );
+
+t.test('a rollback by hand that never gets healthy fails within its deadlines', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(1);
+  const update = { maxSurge: 0 };
+  await cluster.deploy('db', { update });
+  await cluster.deploy('db', { update, env: { A: 'b' } });
+
+  cluster.isDependencyDown = true;
+  await cluster.rollback('db');
+  t.strictSame(await finishStarting(cluster, 'unhealthy'), [1]);
+  t.strictSame(await finishStarting(cluster, 'unhealthy'), [1]);
+
+  t.strictSame(await finishStarting(cluster, 'healthy'), [10], 'the stable version returns');
+  t.match(await cluster.settle('db'), { version: 2, rollout: { state: 'rolledBack' } });
+});

@@ -85,3 +85,21 @@ t.test('without a quorum, discovery fails instead of listing nothing', async (t)
   for (const route of ['getTraefikConfig', 'listServiceTargets', 'listEndpoints'] as const)
     t.equal(await sim.codeOf(sim.call(leader, route, { params: { id: 'api' } })), 'noLeader');
 });
+
+t.test('a sticky route gets a cookie of its own, and replaces no instance', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(1);
+  const withSticky = (sticky: boolean) => ({ ...WEB, route: { ...WEB.route, sticky } });
+  const readService = async () => (await cluster.call('getTraefikConfig')).http?.services['api'];
+  await cluster.deploy('api', WEB);
+  const plain = (await readService()) as { loadBalancer: object };
+
+  await cluster.deploy('api', withSticky(true));
+  const cookie = { name: 'quorate_api', httpOnly: true, sameSite: 'lax' };
+  t.same(await readService(), { loadBalancer: { ...plain.loadBalancer, sticky: { cookie } } });
+
+  await cluster.deploy('api', withSticky(false));
+  t.same(await readService(), plain);
+
+  await cluster.setVersion({ number: 6, release: '0.9.0', next: null });
+  await t.rejects(cluster.apply('api', withSticky(true)), { code: 'upgradeUnfinished' });
+});

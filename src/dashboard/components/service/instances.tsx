@@ -46,11 +46,11 @@ export function Instances({
   );
 }
 
-function Health({ state, message, restartAt }: InstanceView) {
+function Health({ state, draining, message, restartAt }: InstanceView) {
   const note = restartAt === null ? message : `replaced in ${duration(restartAt - clusterNow())}`;
   return (
     <>
-      <State of={state} /> {note !== null && <small>{note}</small>}
+      <State of={draining ? 'draining' : state} /> {note !== null && <small>{note}</small>}
     </>
   );
 }

@@ -68,7 +68,8 @@ function toTraefikConfig(replica: Replica, caller: Caller | null) {
     // A service with a port stays listed even while it has no instance to serve it.
     if (servers.length === 0 && !findDefaultPort(getVersion(service).template.ports)) continue;
 
-    services[service.id] = { loadBalancer: { servers } };
+    const sticky = route?.sticky && { sticky: { cookie: toStickyCookie(service) } };
+    services[service.id] = { loadBalancer: { servers, ...sticky } };
     for (const [name, router] of ownRouters) routers[name] = router;
   }
 
@@ -76,6 +77,16 @@ function toTraefikConfig(replica: Replica, caller: Caller | null) {
   if (Object.keys(services).length === 0) return {};
   return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };
 }
+
+/**
+ * Services can share a host, so each has a cookie of its own. The cookie lacks `secure`, because only
+ * the proxy knows whether a route is served over HTTPS. It holds no secret.
+ */
+const toStickyCookie = ({ id }: Service) => ({
+  name: `quorate_${id}`,
+  httpOnly: true,
+  sameSite: 'lax',
+});
 
 /**
  * The URL of each endpoint. An older version may lack the named port, and uses its default port.

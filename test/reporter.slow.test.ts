@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from './exact-tap.js';
+import { LEFT_OUT } from './reporter.js';
 import { packageRoot } from './support/package-root.js';
 
 /**
@@ -56,6 +57,14 @@ t.test('tests that were skipped, in whole or in part, are listed with their reas
     output:
       /here:\n {2}disk: not root\n {2}page > click: no Chromium\n\n1 passed, 0 failed, 2 skipped\n$/,
   });
+});
+
+t.test('the tests of other tiers are listed apart, and do not count as skipped', async (t) => {
+  const slow = `t.test('slow', { skip: '${LEFT_OUT.slowTests}' }, async () => {});`;
+  const { output } = run(t, `${slow}\n${SKIPS}\n${slow}`);
+
+  t.match(output, /run these:\n {2}tests for `make check ONLY=slow-cases`: 2\n\nSKIPPED/);
+  t.match(output, /no Chromium\n\n1 passed, 0 failed, 2 skipped\n$/);
 });
 
 t.test('a skip for lack of a required tool fails the run', async (t) => {

@@ -3,7 +3,8 @@
  * their reasons, and `N passed, N failed, N skipped`.
  *
  * tap reports each assertion as a test, so only top-level tests are counted. A test of which any
- * part was skipped counts as skipped.
+ * part was skipped counts as skipped. The tests of other tiers lack nothing on this machine, so
+ * they have their own list, and are not in the totals.
  */
 import { relative } from 'node:path';
 import type { TestEvent } from 'node:test/reporters';
@@ -16,17 +17,20 @@ const MAX_LINES = 30;
 /** Begins the line that a group writes to stderr when one of its files has ended (group.ts). */
 export const FILE_ENDED = 'file ended: ';
 
-/** The reasons for what `make test` leaves out. These skips are counted instead of listed. */
+/** The reasons for what `make test` leaves out. tap knows those tests as skipped. */
 export const LEFT_OUT = {
   integrationFiles: 'files for `make check ONLY=integration`',
   slowTests: 'tests for `make check ONLY=slow-cases`',
   slowFiles: 'files for `make check ONLY=slow-cases`',
-  e2eFiles: 'files for `make check ONLY=e2e` and `ONLY=e2e-more`',
+  e2eFiles: 'files for `make check ONLY=e2e` and the other parts named `e2e-*`',
   longFiles: 'files for other parts of `make check`',
 } as const;
 
 /** Begins the list of skipped tests, which `make check` copies into its record. */
 export const SKIPPED_HEADING = 'SKIPPED, and so not tested here:\n';
+
+export const isLeftOut = (skip: unknown): skip is string =>
+  Object.values<unknown>(LEFT_OUT).includes(skip);
 
 export type Outcome = 'passed' | 'failed' | 'skipped';
 
@@ -77,7 +81,7 @@ export default async function* report(
   const results: TestResult[] = [];
   const failures: string[] = [];
   const skips: string[] = [];
-  const leftOut = new Map<string, number>(Object.values(LEFT_OUT).map((reason) => [reason, 0]));
+  const leftOut = new Map<string, number>();
   const stderr = new Map<string, string>();
   const failedFiles = new Set<string>();
   /** The titles of the current test and of those around it, outermost first. */
@@ -98,6 +102,11 @@ export default async function* report(
     titles.pop();
     // A slow group filters out the tests that `make test` has run.
     if (data.skip === 'filter: only') continue;
+    if (isLeftOut(data.skip)) {
+      leftOut.set(data.skip, (leftOut.get(data.skip) ?? 0) + 1);
+      continue;
+    }
+
     const title = [...titles, data.name].join(' > ');
     const describe = (text: string): string =>
       `\n  ${title}\n    ${file}:${data.line ?? 1}\n${indent(text)}\n`;
@@ -117,9 +126,7 @@ export default async function* report(
         failures.push(describe(`skipped, but REQUIRED_TOOLS demands it: ${reason}`));
         outcome = 'failed';
       } else {
-        const before = leftOut.get(reason);
-        if (before !== undefined) leftOut.set(reason, before + 1);
-        else skips.push(`  ${title}: ${reason}\n`);
+        skips.push(`  ${title}: ${reason}\n`);
         if (outcome === 'passed') outcome = 'skipped';
       }
     }
@@ -145,7 +152,8 @@ export default async function* report(
   for (const [file, text] of stderr)
     if (failedFiles.has(file)) yield `\n  the end of the stderr of ${file}:\n${indent(text)}\n`;
 
-  for (const [reason, times] of leftOut) if (times > 0) skips.push(`  ${reason}: ${times}\n`);
+  const otherTiers = Array.from(leftOut, ([reason, times]) => `  ${reason}: ${times}\n`).sort();
+  if (otherTiers.length > 0) yield `\nOther commands run these:\n${otherTiers.join('')}`;
   if (skips.length > 0) yield `\n${SKIPPED_HEADING}${skips.join('')}`;
 
   const totals = (['passed', 'failed', 'skipped'] as const).map(

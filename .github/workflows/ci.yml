@@ -38,11 +38,12 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [quick, simulation, e2e, more, slow, crash, sites, package]
+        job: [quick, simulation, e2e, features, more, slow, crash, sites, package]
         node: [20]
         include:
           - { job: quick, node: 24 }
           - { job: e2e, node: 24 }
+          - { job: features, node: 24 }
           - { job: more, node: 24 }
     container:
       image: node:${{ matrix.node }}-bookworm

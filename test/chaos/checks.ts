@@ -1,35 +1,42 @@
-import { type ListParts, runProgram, runTests } from '../checks/part.js';
+import { type ListParts, PRODUCT, runProgram, runTests } from '../checks/part.js';
 import { DOCKER } from '../checks/tools.js';
+
+const WHOLE_CLUSTER = [...PRODUCT, 'test/chaos', 'test/history', 'test/support'];
 
 export const listParts: ListParts = (size) => [
   {
     name: 'storage-kill',
     what: 'A process is killed again and again while it writes, and its storage opens each time.',
-    tier: 'ci',
+    tier: 'gate',
+    guards: ['storage', 'system', 'test/chaos'],
     command: runProgram('chaos/storage-kill', size(40, 100)),
   },
   {
     name: 'replaced-disks',
     what: 'The disks of managers are replaced by empty ones in turn, under load, while leaders are killed.',
-    tier: 'ci',
+    tier: 'gate',
+    guards: WHOLE_CLUSTER,
     command: runProgram('chaos/replace', size(3, 6)),
   },
   {
     name: 'backups',
     what: 'Backups are made under load while leaders are killed. Each backup is restored, and has what was acknowledged.',
-    tier: 'ci',
+    tier: 'gate',
+    guards: WHOLE_CLUSTER,
     command: runProgram('chaos/backups', size(8, 50)),
   },
   {
     name: 'history',
     what: "Managers are killed, partitioned and paused, and the clients' history is linearizable.",
-    tier: 'ci',
+    tier: 'gate',
+    guards: WHOLE_CLUSTER,
     command: runProgram('chaos/history', '--seconds', size(20, 45)),
   },
   {
     name: 'upgrade',
     what: "Managers are upgraded to a newer cluster version, rolled back and upgraded again under load, and the clients' history is linearizable.",
-    tier: 'ci',
+    tier: 'gate',
+    guards: WHOLE_CLUSTER,
     command: runProgram('chaos/upgrade'),
   },
   {

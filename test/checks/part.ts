@@ -58,6 +58,9 @@ export const ALL_PAGES = '*.md';
 /** Raft, the storage and the state machine. A change here repeats the simulations and the upgrade. */
 export const REPLICATION = ['raft', 'storage', 'src/cluster', 'src/model', 'src/manager/replica'];
 
+/** The guards of a part that any change of the product can break. */
+export const PRODUCT = ['src', 'raft', 'storage', 'system'];
+
 /**
  * Chooses between the usual size and the full size, which the rotation runs. If a part has found a
  * fault at some size, its usual size must not be smaller than that.

@@ -56,6 +56,12 @@ t.test('a plain .ci/run runs exactly the tier ci, and only with fixed seeds', as
   t.same(toNames(CI.filter(({ fuzzing }) => fuzzing)), []);
 });
 
+t.test('GitHub runs every job of .ci/run', async (t) => {
+  const jobs = Array.from(read('.ci/run').matchAll(/^job_(\w+)\(\)/gm), ([, name]) => name);
+  const onGitHub = /job: \[(.*)\]/.exec(read('.github/workflows/ci.yml'))?.[1]?.split(', ');
+  t.same(onGitHub?.sort(), jobs.sort());
+});
+
 t.test('each part outside CI guards something, and names only things that exist', async (t) => {
   t.same(toNames(OTHERS.filter(({ guards = [] }) => guards.length === 0)), []);
   t.same(toNames(PARTS.filter(({ runsBeside }) => runsBeside && !find(runsBeside))), []);

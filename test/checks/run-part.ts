@@ -1,7 +1,7 @@
 /** Runs the command of one part, and decides what the part has shown. */
 import { spawn, spawnSync } from 'node:child_process';
 import { delimiter } from 'node:path';
-import { LEFT_OUT, SKIPPED_HEADING } from '../reporter.js';
+import { SKIPPED_HEADING } from '../reporter.js';
 import { lacksRequiredTool } from '../required-tools.js';
 import { packageRoot } from '../support/package-root.js';
 import { CANNOT_RUN, type Part } from './part.js';
@@ -128,13 +128,11 @@ function judge(part: Part, { exit, stdout, stderr }: Ending): Verdict {
     : { outcome: 'passed', skippedTests };
 }
 
-/** Reads the list of test/reporter.ts, without the tests that other parts run. */
+/** Reads the list of skipped tests that test/reporter.ts prints. */
 function readSkippedTests(stdout: string): string[] {
   const lists = stdout.split(SKIPPED_HEADING).slice(1);
   return lists
     .flatMap((list) => (list.split('\n\n')[0] ?? '').split('\n'))
     .map((line) => line.trim())
-    .filter(
-      (line) => line !== '' && !Object.values(LEFT_OUT).some((each) => line.startsWith(each)),
-    );
+    .filter((line) => line !== '');
 }

@@ -143,9 +143,9 @@ t.test('tests that were skipped inside a part show in the record', async (t) => 
   const { run, openRecord } = createRunner(t);
   /** A script that prints a reporter's summary: one skipped test, and 76 files of another part. */
   const print = (passed: number) => {
-    const list =
-      '  a test: no tape drive\n  files for `make check ONLY=e2e` and `ONLY=e2e-more`: 76\n';
-    const text = `\n${SKIPPED_HEADING}${list}\n${passed} passed, 0 failed, 77 skipped`;
+    const others = 'Other commands run these:\n  files for other parts of `make check`: 76\n';
+    const skipped = `${SKIPPED_HEADING}  a test: no tape drive\n`;
+    const text = `\n${others}\n${skipped}\n${passed} passed, 0 failed, 1 skipped`;
     return `echo '${text}'`;
   };
 

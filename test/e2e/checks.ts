@@ -1,6 +1,13 @@
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { ALL_PAGES, type ListParts, type Part, runTests, type Tier } from '../checks/part.js';
+import {
+  ALL_PAGES,
+  type ListParts,
+  type Part,
+  PRODUCT,
+  runTests,
+  type Tier,
+} from '../checks/part.js';
 import { DOCKER } from '../checks/tools.js';
 import { listTests } from '../suites.js';
 import { packageRoot } from '../support/package-root.js';
@@ -9,9 +16,22 @@ const listFiles = (): string[] =>
   listTests('e2e').map((path) => path.slice('test/'.length, -'.js'.length));
 
 /**
- * With these files, a plain `.ci/run` takes almost an hour on two cores. They therefore form a part
- * of their own, which has a separate job on GitHub. Each subject keeps its shorter files in `e2e`.
+ * The files that every `.ci/run` runs. They show Quorate's mission on real processes: no task is
+ * lost when managers or workers die, workers find the leader, and users can run tasks and services.
  */
+const MISSION_FILES = [
+  'e2e/cluster/leader-kills.test',
+  'e2e/cluster/lost-responses.test',
+  'e2e/cluster/managers.test',
+  'e2e/cluster/planned-restart.test',
+  'e2e/cluster/worker-kills.test',
+  'e2e/python/python.test',
+  'e2e/recovery/restore-drill.test',
+  'e2e/services/services.test',
+  'e2e/tasks/sdk.test',
+];
+
+/** The other files would take too long for one job on GitHub, so the longest have their own part. */
 const LONGEST_FILES = [
   'e2e/agent/agent.test',
   'e2e/agent/agent-directory.test',
@@ -34,6 +54,12 @@ const LONGEST_FILES = [
   'e2e/tasks/exclusive.test',
   'e2e/tasks/workflows.test',
 ];
+
+/** The files directly in this folder are the code that its tests share. */
+const SHARED_FILES = readdirSync(join(packageRoot(), 'test/e2e'), { withFileTypes: true })
+  .filter((entry) => entry.isFile())
+  .map(({ name }) => `test/e2e/${name}`);
+const GUARDED = [...PRODUCT, 'python', 'test/engine', 'test/support', ...SHARED_FILES];
 
 const runInOwnTmp = (files: readonly string[]): Part['command'] => [
   'bash',
@@ -63,9 +89,20 @@ const onPodman = (name: string, tier: Tier, names: readonly string[]): Part => (
 export const listParts: ListParts = (size) => [
   {
     name: 'e2e',
-    what: 'The tests that start many real processes pass, which `make test` leaves out.',
+    what: 'Real processes lose no task when managers and workers die, and run services and handlers.',
     tier: 'ci',
-    command: runInOwnTmp(listFiles().filter((file) => !LONGEST_FILES.includes(file))),
+    command: runInOwnTmp(MISSION_FILES),
+    env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
+    toolsOfSomeTests: ['TEST_PYTHON'],
+  },
+  {
+    name: 'e2e-features',
+    what: 'The tests with real processes pass that are neither in `e2e` nor in `e2e-more`.',
+    tier: 'gate',
+    guards: [...GUARDED, 'deploy', 'examples'],
+    command: runInOwnTmp(
+      listFiles().filter((file) => !MISSION_FILES.includes(file) && !LONGEST_FILES.includes(file)),
+    ),
     env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
     toolsOfSomeTests: [...DOCKER, 'chromium', 'nginx', 'traefik', 'postgres', 'TEST_PYTHON'],
   },
@@ -73,14 +110,14 @@ export const listParts: ListParts = (size) => [
     name: 'e2e-more',
     what: 'The longest tests with real processes pass, which `e2e` leaves out.',
     tier: 'gate',
-    guards: ['src', 'raft', 'storage', 'system', 'test/engine', 'test/support'],
+    guards: GUARDED,
     command: runInOwnTmp(LONGEST_FILES),
     env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
     toolsOfSomeTests: [...DOCKER, 'postgres', 'TEST_PYTHON'],
   },
   {
     name: 'pages',
-    what: 'The commands and the code in the pages work. These tests are also in `e2e` or `e2e-more`.',
+    what: 'The commands and the code in the pages work. These tests are also in the three e2e parts.',
     tier: 'rotation',
     guards: [ALL_PAGES],
     command: runTests(listFiles().filter(readsPages), { concurrency: 2 }),

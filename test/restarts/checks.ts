@@ -1,10 +1,11 @@
-import { firstSeeds, type ListParts, runTests } from '../checks/part.js';
+import { firstSeeds, type ListParts, REPLICATION, runTests } from '../checks/part.js';
 
 export const listParts: ListParts = (size) => [
   {
     name: 'random-calls',
     what: 'After random valid calls, a manager that has restarted has the same state as the others.',
-    tier: 'ci',
+    tier: 'gate',
+    guards: [...REPLICATION, 'src/manager', 'src/protocol', 'test/restarts'],
     command: runTests(['restarts/restarts.long'], { timeoutMinutes: 120 }),
     env: { TAP_TIMEOUT: '0' },
     seeds: firstSeeds(size, 50, 50),

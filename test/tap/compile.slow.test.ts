@@ -7,6 +7,7 @@ import {
   appendFileSync,
   cpSync,
   existsSync,
+  readFileSync,
   renameSync,
   symlinkSync,
   writeFileSync,
@@ -54,5 +55,14 @@ t.test('`tap FILE.ts` runs the sources as they are now', async (t) => {
   t.equal(status, 1);
   t.match(stdout + stderr, /the word is new/);
   t.match(stdout + stderr, /bundled/);
-  t.notOk(existsSync(join(cwd, 'dist/.tsbuildinfo')), 'the next build writes every file again');
+  t.ok(existsSync(join(cwd, 'dist/.tsbuildinfo')), "the compiler's cache is kept");
+
+  writeFileSync(join(cwd, 'src/word.ts'), `export const word: string = 'newest';`);
+  spawnSync(process.execPath, ['test/tap/compile.js'], { cwd });
+  t.match(readFileSync(join(cwd, 'dist/src/word.js'), 'utf8'), /newest/);
+  t.equal(
+    readFileSync(join(cwd, 'dist/.tsc-output/src/word.js'), 'utf8'),
+    `export const word = 'old';`,
+    'even after a second edit, the next build can put back what the cache describes',
+  );
 });

@@ -27,7 +27,7 @@ import type { Figures, Trial } from './support/crowd/loads.js';
 const { values } = parseArgs({
   options: {
     base: { type: 'string' },
-    only: { type: 'string', default: 'flood,callers,fleet' },
+    only: { type: 'string', default: 'flood,follower,callers,fleet' },
     rounds: { type: 'string', default: '3' },
     seconds: { type: 'string', default: '15' },
     callers: { type: 'string', default: '1000' },

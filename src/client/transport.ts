@@ -7,6 +7,8 @@ import type { Route } from '../protocol/routes/route.js';
 import {
   BUSY_HEADER,
   FORWARDED_HEADER,
+  isLongPoll,
+  PATIENCE_HEADER,
   PAYLOADS_HEADER,
   type RouteName,
   routes,
@@ -200,6 +202,7 @@ export class HttpTransport implements Transport {
       pool = this.#getOrCreatePool(
         address,
         openStream !== null ? 'stream' : getPoolKind(name, input.query),
+        options.getPatience?.(),
       );
     } catch (error) {
       return Promise.resolve(toUnreachable(false, error, address));
@@ -335,12 +338,14 @@ export class HttpTransport implements Transport {
     if (body !== null) headers['content-type'] = 'application/json';
     if (authorization !== null) headers['authorization'] = authorization;
     if (options.forwarded === true) headers[FORWARDED_HEADER] = '1';
+    if (options.getPatience !== undefined) headers[PATIENCE_HEADER] = options.getPatience();
 
     return httpRequest({ agent, method, path: target, headers }).end(body);
   }
 
-  #getOrCreatePool(address: string, kind: PoolKind): ConnectionPool {
-    const key = `${this.#generation} ${kind} ${address}`;
+  #getOrCreatePool(address: string, kind: PoolKind, patience = ''): ConnectionPool {
+    // Only the short calls of users compete for a few connections during a flood.
+    const key = `${this.#generation} ${kind} ${kind === 'short' ? patience : ''} ${address}`;
     let pool = this.#pools.get(key);
     if (pool === undefined) {
       const { maxConnections = 128, maxPollConnections = 256 } = this.#options;
@@ -369,7 +374,7 @@ const READER_ROUTES: ReadonlySet<RouteName> = new Set(['getLog', 'getStream']);
 function getPoolKind(name: RouteName, query: unknown): PoolKind {
   if ((routes[name] as Route).role === 'worker') return 'worker';
   if (READER_ROUTES.has(name)) return 'reader';
-  return (query as { readonly wait?: number }).wait === undefined ? 'short' : 'poll';
+  return isLongPoll(routes[name], query) ? 'poll' : 'short';
 }
 
 /** Parses NDJSON with back-pressure. Also ends at an invalid line, or after `silenceMs` idle. */

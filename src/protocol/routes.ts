@@ -77,11 +77,17 @@ export function mayCall(rights: Rights | null, name: RouteName): boolean {
 export const isWrite = (name: RouteName): boolean =>
   routes[name].method !== 'GET' && !('readOnly' in routes[name]);
 
+/** Whether the manager holds back its response to this call until something has happened. */
+export const isLongPoll = (route: Route, query: unknown): boolean =>
+  route.alwaysWaits === true || (query as { readonly wait?: unknown }).wait !== undefined;
+
 export const listRoutesWith = <Flag extends keyof Route>(flag: Flag): RouteWith<Flag>[] =>
   (Object.keys(routes) as RouteWith<Flag>[]).filter((name) => flag in routes[name]);
 
 /** Set to 1 by a follower that forwards a request, so that it is not forwarded twice. */
 export const FORWARDED_HEADER = 'x-quorate-forwarded';
+/** In a forwarded request, how long the original caller can wait (manager/overload/patience.ts). */
+export const PATIENCE_HEADER = 'x-quorate-patience';
 /** For how many milliseconds the caller will wait for the response to this request. */
 export const TIMEOUT_HEADER = 'x-quorate-timeout-ms';
 /**

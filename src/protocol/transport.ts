@@ -30,6 +30,11 @@ export interface RequestOptions {
   readonly signal?: AbortSignal;
   /** Set by a follower that passes a request on, so that the request is not forwarded again. */
   readonly forwarded?: boolean;
+  /**
+   * In a forwarded call, returns the current value for PATIENCE_HEADER. Calls with different values
+   * use different connections, so that a polite caller does not wait behind a flood.
+   */
+  readonly getPatience?: (() => string) | undefined;
   /** The original caller's header, in a forwarded call. Default: the transport's own token. */
   readonly authorization?: string | null;
 }

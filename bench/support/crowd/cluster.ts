@@ -78,6 +78,7 @@ export async function startCluster(
 
   return {
     leaderAddress: leader.address,
+    followerAddress: managers.find((address) => address !== leader.address) as string,
     read,
     createClient: (requestTimeout: string) => new QuorateClient({ managers, requestTimeout }),
     longestStallMs: () => findLongestStallMs([generator]),

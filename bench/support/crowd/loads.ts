@@ -104,9 +104,12 @@ function offer(perSecond: number, maxOpen: number, call: () => Promise<void>): N
  * Single submits over plain HTTP arrive at five times the capacity, and ignore Retry-After. Beside
  * that flood, a few polite callers with a timeout of 1.5 s pause for a second after each call.
  */
-async function flood(trial: Trial): Promise<Figures> {
+async function flood(
+  trial: Trial,
+  target: 'leaderAddress' | 'followerAddress' = 'leaderAddress',
+): Promise<Figures> {
   const cluster = await startSmallCluster(trial.root);
-  const pool = new Pool(cluster.leaderAddress, { connections: trial.callers });
+  const pool = new Pool(cluster[target], { connections: trial.callers });
   const submit = async (): Promise<void> => {
     if ((await post(pool)) !== 200) throw new Error('the submit was rejected');
   };
@@ -120,7 +123,7 @@ async function flood(trial: Trial): Promise<Figures> {
 
   const floodTimer = offer(FLOOD_FACTOR * capacity, trial.callers, () => flooding.record(submit()));
   for (let caller = 0; caller < 10; caller += 1) {
-    const own = new Pool(cluster.leaderAddress, { connections: 1 });
+    const own = new Pool(cluster[target], { connections: 1 });
     repeat(1, () => polite.record(post(own, AbortSignal.timeout(1500))).then(() => sleep(1000)));
   }
   await sleep(SETTLE_MS);
@@ -217,7 +220,12 @@ async function fleet({ root, workers, warmTasks, windowMs }: Trial): Promise<Fig
   };
 }
 
-const LOADS: Record<string, (trial: Trial) => Promise<Figures>> = { flood, callers, fleet };
+const LOADS: Record<string, (trial: Trial) => Promise<Figures>> = {
+  flood,
+  follower: (trial) => flood(trial, 'followerAddress'),
+  callers,
+  fleet,
+};
 
 serve<Trial, Figures>(async (trial) => {
   const load = LOADS[trial.load];

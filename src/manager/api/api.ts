@@ -2,11 +2,17 @@ import type { EventLine } from '../../protocol/events.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { JsonRoute } from '../../protocol/routes.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
+import type { Patience } from '../overload/work-lane.js';
 import type { Caller } from '../shared/roles.js';
 
 export interface CallContext {
   /** Whether a follower has forwarded the call. It must not be forwarded again. */
   readonly forwarded: boolean;
+  /**
+   * A follower calls this before it forwards an HTTP request. The returned function tells how long
+   * the caller can still wait at an overloaded leader.
+   */
+  readonly beginForwarding?: (() => () => Patience) | undefined;
   /** Aborted when the caller has disconnected. */
   readonly signal: AbortSignal;
   /** Missing or null if the manager requires no tokens. */

@@ -8,16 +8,20 @@
  * - insistent: the caller came back after a rejection without the pause that it was asked for.
  * - eager: the caller has sent this request soon after a delayed response.
  * - short: any other request.
+ *
+ * If a follower forwards a request, only the follower knows the caller's connection, and how much
+ * of the caller's timeout is left. So the follower decides, and tells the leader in a header.
  */
 
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type { MonotonicTime } from '../../model/time.js';
-import { FORWARDED_HEADER, TIMEOUT_HEADER } from '../../protocol/routes.js';
+import { FORWARDED_HEADER, PATIENCE_HEADER, TIMEOUT_HEADER } from '../../protocol/routes.js';
 import {
   MAX_DELAY_MS,
   MAX_LONG_DELAY_MS,
   MAX_VERY_LONG_DELAY_MS,
+  PATIENCES,
   type Patience,
 } from './work-lane.js';
 
@@ -45,19 +49,19 @@ export class PatienceTracker {
     this.#respondedAt.set(socket, nowMs);
   }
 
-  onRejected({ socket }: IncomingMessage, nowMs: MonotonicTime): void {
+  onRejected(socket: Socket, nowMs: MonotonicTime): void {
     this.#rejections.set(socket, { at: nowMs, isIgnored: false });
   }
 
-  classify(request: IncomingMessage, nowMs: MonotonicTime): Patience {
+  classify(request: IncomingMessage, isLongPoll: boolean, nowMs: MonotonicTime): Patience {
     const { headers, socket } = request;
 
-    // The timeout and the connection of a forwarded request are the follower's, and say nothing
-    // about the original caller.
-    if (headers[FORWARDED_HEADER] === '1') return 'short';
+    // A follower of release 0.9.0 names no patience.
+    if (headers[FORWARDED_HEADER] === '1')
+      return PATIENCES.find((patience) => patience === headers[PATIENCE_HEADER]) ?? 'short';
 
-    const timeout = headers[TIMEOUT_HEADER];
-    if (timeout !== undefined) return classifyByTimeout(Number(timeout), request);
+    const byTimeout = classifyByTimeout(request, isLongPoll, 0);
+    if (byTimeout !== null) return byTimeout;
 
     if (!this.#knownConnections.has(socket)) {
       this.#knownConnections.add(socket);
@@ -79,12 +83,17 @@ export class PatienceTracker {
   }
 }
 
-function classifyByTimeout(timeoutMs: number, { url = '', headers }: IncomingMessage): Patience {
-  // Most of a long poll's timeout is meant for the wait that begins after the queue. The
-  // calls of `quorate exec` wait for output too, although they have no parameter `wait`.
-  const isLongPoll = url.includes('wait=') || url.includes('/exec');
+/** The patience that is left after `elapsedMs`, or null if the caller has announced no timeout. */
+export function classifyByTimeout(
+  { headers }: IncomingMessage,
+  isLongPoll: boolean,
+  elapsedMs: number,
+): Patience | null {
+  if (headers[TIMEOUT_HEADER] === undefined) return null;
+  const timeoutMs = Number(headers[TIMEOUT_HEADER]) - elapsedMs;
   const isUpload = Number(headers['content-length']) > MIN_UPLOAD_BYTES;
 
+  // Most of a long poll's timeout is meant for the wait that begins after the queue.
   if (timeoutMs >= MIN_VERY_LONG_TIMEOUT_MS && !isLongPoll && !isUpload) return 'veryLong';
   return timeoutMs >= MIN_LONG_TIMEOUT_MS ? 'long' : 'short';
 }

@@ -33,7 +33,8 @@ import Denque from 'denque';
 import type { MonotonicTime } from '../../model/time.js';
 import type { QuorateError } from '../../protocol/errors.js';
 
-export type Patience = 'short' | 'newcomer' | 'eager' | 'long' | 'veryLong' | 'insistent';
+export const PATIENCES = ['short', 'newcomer', 'eager', 'long', 'veryLong', 'insistent'] as const;
+export type Patience = (typeof PATIENCES)[number];
 
 /** A lane that was never empty for this long is overloaded, not just absorbing a burst. */
 export const BURST_MS = 2000;

@@ -44,6 +44,8 @@ export interface Route {
    * - immediate: The request never waits, because the caller would take a delay for a failure.
    */
   readonly admission?: 'submit' | 'immediate';
+  /** Every call of the route is a long poll, although the route has no parameter `wait`. */
+  readonly alwaysWaits?: true;
   /** The route writes nothing to the cluster, and is a POST only because it needs a body. */
   readonly readOnly?: true;
   /** The route responds with a stream instead of a JSON value. Followers never forward it. */

@@ -57,12 +57,14 @@ export const serviceRoutes = {
     where: 'any',
     method: 'POST',
     path: '/v1/execs/:id',
+    alwaysWaits: true,
     summary:
       'Write the input of a command, read its output, or kill the command. The request is safe to repeat',
   },
   relayExec: {
     method: 'POST',
     path: '/v1/nodes/:id/exec',
+    alwaysWaits: true,
     where: 'local',
     role: 'manager',
     scoped: 'deny',

@@ -35,6 +35,7 @@ export async function forward<Name extends JsonRoute>(
   const waitMs = requireDuration('wait', (input.query as { wait?: number | string }).wait);
   const pending = call.call(leader.api, name, input, {
     timeoutMs: config.timing.writeTimeoutMs + waitMs,
+    getPatience: context.beginForwarding?.(),
     forwarded: true,
     authorization: context.caller?.authorization ?? null,
     // Abort a long poll when its caller disconnects. Other calls, such as writes, run to the end.

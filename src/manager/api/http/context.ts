@@ -2,6 +2,7 @@ import type { ServerResponse } from 'node:http';
 import type { FastifyReply } from 'fastify';
 import type { Caller } from '../../shared/roles.js';
 import type { CallContext } from '../api.js';
+import type { QueuedRequest } from './queueing.js';
 
 /** The reason of every abort. PERF: without a reason, abort() builds an exception with a stack. */
 export const ENDED = new Error('the call has ended');
@@ -28,6 +29,10 @@ export class RequestContext implements CallContext {
     this.caller = caller;
     this.reply = reply;
     this.#open = open;
+  }
+
+  get beginForwarding(): CallContext['beginForwarding'] {
+    return (this.reply.request as QueuedRequest).beginForwarding;
   }
 
   /** Only long polls and streams use the signal, so reading it marks the request as long-lived. */

@@ -6,27 +6,32 @@
 import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
-import { BUSY_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
+import { BUSY_HEADER, isLongPoll, type RouteName, routes } from '../../../protocol/routes.js';
 import type { Clock } from '../../../shared/clock.js';
-import { PatienceTracker } from '../../overload/patience.js';
+import { classifyByTimeout, PatienceTracker } from '../../overload/patience.js';
 import { MAX_DELAY_MS, type Patience } from '../../overload/work-lane.js';
 import type { WorkClass, WorkQueue } from '../../overload/work-queue.js';
+import type { CallContext } from '../api.js';
 import { JsonBody, type OpenResponse } from './bodies.js';
 import { getRouteName } from './replies.js';
 
 /** PERF: a shorter wait does not suggest overload, so the time of its response is not recorded. */
 const MIN_TRACKED_DELAY_MS = 100;
 
+export type QueuedRequest = FastifyRequest & { beginForwarding?: CallContext['beginForwarding'] };
+
 /** Requests wait for their turn before they are parsed, so that rejecting one is cheap. */
 export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Clock): void {
   const tracker = new PatienceTracker();
+  app.decorateRequest('beginForwarding', undefined);
   app.server.on('connection', () => work.onConnection());
 
   // One scrape of /metrics at a time gets priority, so that an overloaded manager can be observed.
   // Concurrent scrapes are ordinary requests, because they could otherwise delay workers' reports.
   let isScraping = false;
-  app.addHook('preValidation', (request, reply, done) => {
-    let workClass = classify(request);
+  app.addHook('preValidation', (request: QueuedRequest, reply, done) => {
+    const route: Route | undefined = routes[getRouteName(request) as RouteName];
+    let workClass = route === undefined ? classifyPage(request) : classifyRoute(route);
     const isOnlyScrape = request.routeOptions.url === '/metrics' && !isScraping;
     if (isOnlyScrape && !reply.raw.destroyed) {
       workClass = 'control';
@@ -36,27 +41,33 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Cloc
       });
     }
 
+    const { socket } = request.raw;
     const queuedAt = clock.nowMs();
     const onTurn = (error?: Error): void => {
       const nowMs = clock.nowMs();
       const isRejected = error instanceof QuorateError && error.code === 'overloaded';
-      if (isRejected) tracker.onRejected(request.raw, nowMs);
+      if (isRejected) tracker.onRejected(socket, nowMs);
       if (nowMs - queuedAt > MAX_DELAY_MS) reply.header(BUSY_HEADER, '1');
       if (nowMs - queuedAt > MIN_TRACKED_DELAY_MS) {
-        const { socket } = request.raw;
         reply.raw.once('finish', () => tracker.onDelayedResponse(socket, clock.nowMs()));
       }
       done(error);
     };
 
-    parseInTurn(
-      work,
-      workClass,
-      request,
-      reply.raw,
-      onTurn,
-      tracker.classify(request.raw, queuedAt),
-    );
+    const waits = route !== undefined && isLongPoll(route, request.query);
+    const patience = tracker.classify(request.raw, waits, queuedAt);
+    request.beginForwarding = () => {
+      // It is the leader that delays or rejects this request, so only the response can show that.
+      reply.raw.once('finish', () => {
+        const nowMs = clock.nowMs();
+        const wasDelayed = !waits && nowMs - queuedAt > MIN_TRACKED_DELAY_MS;
+        if (wasDelayed) tracker.onDelayedResponse(socket, nowMs);
+        if (reply.statusCode === 429) tracker.onRejected(socket, nowMs);
+      });
+      return () => classifyByTimeout(request.raw, waits, clock.nowMs() - queuedAt) ?? patience;
+    };
+
+    parseInTurn(work, workClass, request, reply.raw, onTurn, patience);
   });
 }
 
@@ -128,12 +139,10 @@ function parseBody(
 }
 
 /**
- * The work class of a request. Returns null for cheap probes, which bypass the queue because a
- * delayed response would be mistaken for a failure.
+ * The work class of a request that is not in the table of routes. Returns null for cheap probes,
+ * which bypass the queue because a delayed response would be mistaken for a failure.
  */
-function classify(request: FastifyRequest): WorkClass | null {
-  const route: Route | undefined = routes[getRouteName(request) as RouteName];
-  if (route !== undefined) return classifyRoute(route);
+function classifyPage(request: FastifyRequest): WorkClass | null {
   const { url } = request.routeOptions;
   return url === '/healthz' || url === '/readyz' ? null : 'request';
 }

@@ -122,6 +122,19 @@ export function awaitsRetry({ status }: Task): boolean {
   return isFailure(outcome) && !wasRetriedByHandSince;
 }
 
+/** The name under which a RetryAfterError is stored among the `errors` of an attempt. */
+export const RETRY_AFTER_ERROR = 'RetryAfterError';
+
+/** Whether the handler threw a RetryAfterError in its latest run that was not interrupted. */
+export function followsRetryAfter({ status }: Task): boolean {
+  const previous = status.attempts.findLast(
+    ({ outcome }) => outcome === 'failed' || outcome === 'timedOut' || outcome === 'postponed',
+  );
+  return (
+    previous?.outcome === 'failed' && previous.errors.some(({ name }) => name === RETRY_AFTER_ERROR)
+  );
+}
+
 /** A task keeps at most this many runs in `attempts`. */
 export const MAX_RETAINED_ATTEMPTS = 10;
 

@@ -4,7 +4,7 @@
  * compares the shapes.
  */
 
-import { attemptLimit, isStuck } from '../../model/attempts.js';
+import { attemptLimit, followsRetryAfter, isStuck } from '../../model/attempts.js';
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import type { TaskKind } from '../../model/kind.js';
@@ -274,6 +274,7 @@ export interface AssignmentView extends RunOptions {
   readonly headers?: TaskHeaders;
   readonly leaseDuration?: number;
   readonly maxStepAttempts?: number;
+  readonly followsRetryAfter?: boolean;
 }
 
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
@@ -291,6 +292,8 @@ export function toAssignment(task: FullTask, readPayload: PayloadReader): Assign
   // A lost attempt raises `maxAttempts`, which must not give the task's steps another try.
   if (assignment.maxAttempts > task.options.maxAttempts && task.run.type === 'handler')
     Object.assign(assignment, { maxStepAttempts: task.options.maxAttempts });
+  if (assignment.attempt > 1 && followsRetryAfter(task))
+    Object.assign(assignment, { followsRetryAfter: true });
 
   const { resources, devices, secrets, exclusive, leaseDuration } = task.options;
   const { headers } = task.own;

@@ -378,6 +378,8 @@ export interface Assignment extends RunOptions {
   readonly slots?: number;
   /** The default `maxAttempts` of its steps. Missing if that is the `maxAttempts` of the task. */
   readonly maxStepAttempts?: number;
+  /** Set if the previous attempt threw a RetryAfterError. Managers of 0.9.0 never set this field. */
+  readonly followsRetryAfter?: boolean;
   /**
    * Set if the managers apply rate limits and holds to a step that is retried while its task keeps
    * the slot. The worker may pause the attempt's timeout while the retry is held back.

@@ -16,7 +16,7 @@ import { parseStack } from '../../shared/v8-stack.js';
 import { safeString } from './executor.js';
 
 /** How many errors are reported: the thrown one and its causes. */
-const MAX_CHAIN_LENGTH = 5;
+export const MAX_CHAIN_LENGTH = 5;
 /** How many errors of AggregateErrors are reported, in the whole chain. */
 const MAX_MEMBERS = 3;
 export const MAX_MESSAGE_CHARS = 4096;

@@ -4,7 +4,7 @@
  */
 import { checkOptions } from '../../client/check-options.js';
 import { parseDurationOption } from '../../client/duration.js';
-import { MAX_POSTPONE_MS, type Postponement } from '../../model/attempts.js';
+import { MAX_POSTPONE_MS, type Postponement, RETRY_AFTER_ERROR } from '../../model/attempts.js';
 import { toMilliseconds } from '../../model/durations.js';
 import { shareAcrossCopies } from '../../model/shared-class.js';
 import { describeThrown, isError, readProperty } from './describe-thrown.js';
@@ -110,7 +110,7 @@ export class RetryAfterError extends Error {
    */
   constructor(message: string, delay: number | string, options: DelayOptions = {}) {
     super(message, options);
-    this.name = 'RetryAfterError';
+    this.name = RETRY_AFTER_ERROR;
     Object.defineProperty(this, RETRY_AFTER, { value: parseDelay(this.name, delay, options) });
   }
 }
@@ -145,10 +145,6 @@ export class SuspendedError extends Error {
 shareAcrossCopies(SuspendedError, 'SuspendedError');
 
 export const isPostponement = (error: unknown): boolean => readDelay(error, POSTPONE) !== null;
-
-/** Whether the error is a PostponeError or a RetryAfterError. */
-export const asksForDelay = (error: unknown): boolean =>
-  isPostponement(error) || readDelay(error, RETRY_AFTER) !== null;
 
 /**
  * The errors that were thrown while a task's input was checked against its schema. They mark the

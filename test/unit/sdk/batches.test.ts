@@ -117,32 +117,55 @@ const FAILURES: Record<string, { run: Run; calls: string; outcomes: object }> = 
     calls: 'abcd abcd',
     outcomes: { 'succeeded 1': 'abcd' },
   },
-  'a NonRetryableError halves the batch until the bad item is alone': {
+  'a NonRetryableError fails only an item that was alone': {
     run: throwFor('c', new NonRetryableError('400')),
-    calls: 'abcd ab cd c d',
-    outcomes: { 'succeeded 1': 'abd', 'failed 1': 'c' },
+    calls: 'abcd abcd a b c d',
+    outcomes: { 'succeeded 3': 'abd', 'failed 3': 'c' },
   },
-  'an ordinary error halves the batch on the last attempt': {
+  'a SkipError skips only an item that was alone': {
+    run: throwFor('c', new quorate.SkipError()),
+    calls: 'abcd abcd a b c d',
+    outcomes: { 'succeeded 3': 'abd', 'cancelled 3': 'c' },
+  },
+  'the last attempt of each item runs alone': {
     run: throwFor('a', new Error('bad row')),
-    calls: 'abcd abcd ab a b cd',
-    outcomes: { 'failed 2': 'a', 'succeeded 2': 'bcd' },
+    calls: 'abcd abcd a b c d',
+    outcomes: { 'failed 3': 'a', 'succeeded 3': 'bcd' },
   },
-  'a RetryAfterError never halves the batch': {
+  'a RetryAfterError with another name does not multiply the calls': {
+    run: throwFor('a', Object.assign(new RetryAfterError('429', '5s'), { name: 'Throttled' })),
+    calls: 'abcd abcd abcd',
+    outcomes: { 'failed 3': 'abcd' },
+  },
+  'a bad item fails alone even if RetryAfterErrors have used up the other attempts': {
+    run(inputs, { items }) {
+      if (items.some(({ attempt }) => attempt < 3)) throw new RetryAfterError('429', '5s');
+      if (inputs.includes('a')) throw new Error('bad row');
+    },
+    calls: 'abcd abcd abcd a b c d',
+    outcomes: { 'failed 3': 'a', 'succeeded 3': 'bcd' },
+  },
+  'a NonRetryableError among the results is final': {
+    run: (inputs) => inputs.map((input) => (input === 'b' ? new NonRetryableError('400') : input)),
+    calls: 'abcd',
+    outcomes: { 'succeeded 1': 'acd', 'failed 1': 'b' },
+  },
+  'a RetryAfterError does not multiply the calls': {
     run: throwFor('a', new RetryAfterError('429', '5s')),
-    calls: 'abcd abcd',
-    outcomes: { 'failed 2': 'abcd' },
+    calls: 'abcd abcd abcd',
+    outcomes: { 'failed 3': 'abcd' },
   },
   'an Error among the results fails only its own item': {
     run: (inputs) => inputs.map((input) => (input === 'b' ? new Error('bad row') : input)),
-    calls: 'abcd b',
-    outcomes: { 'succeeded 1': 'acd', 'failed 2': 'b' },
+    calls: 'abcd b b',
+    outcomes: { 'succeeded 1': 'acd', 'failed 3': 'b' },
   },
 };
 
 for (const [title, expected] of Object.entries(FAILURES))
   t.test(title, async (t) => {
     const { cluster, calls, submit, getOutcomes } = await start(t, expected.run);
-    await submit('abcd', { maxAttempts: 2 });
+    await submit('abcd', { maxAttempts: 3 });
     await cluster.advance('1m');
 
     t.equal(calls.join(' '), expected.calls);
@@ -164,15 +187,16 @@ t.test('results that do not match the inputs are an error, and are not retried',
 });
 
 t.test('an item with one attempt is never passed to run twice', async (t) => {
-  const { calls, submit, getOutcomes } = await start(
+  const { cluster, calls, submit, getOutcomes } = await start(
     t,
     throwFor('a', new NonRetryableError('400')),
   );
   await submit('abc', { maxAttempts: 1 });
   await submit('d');
+  await cluster.advance('1m');
 
   t.same(calls, ['abcd', 'd']);
-  t.same(await getOutcomes('abcd'), { 'failed 1': 'abc', 'succeeded 1': 'd' });
+  t.same(await getOutcomes('abcd'), { 'failed 1': 'abc', 'succeeded 2': 'd' });
 });
 
 t.test('an item that is cancelled before the call is left out', async (t) => {
@@ -186,16 +210,16 @@ t.test('an item that is cancelled before the call is left out', async (t) => {
   t.same(calls, ['acde']);
 });
 
-t.test('an item that is cancelled during the call is left out of the halves', async (t) => {
+t.test('an item that is cancelled during the call is left out of the retry', async (t) => {
   const { cluster, client, calls, submit } = await start(t, async (inputs): Promise<void> => {
     await cluster.sleep('1s');
     if (inputs.length === 4) throw new NonRetryableError('400');
   });
   await submit('abcd');
   await client.cancel('c');
-  await cluster.advance('5s');
+  await cluster.advance('1m');
 
-  t.same(calls, ['abcd', 'ab', 'd']);
+  t.same(calls, ['abcd', 'abd']);
 });
 
 t.test('a short timeout sends the batch early, and stops only its own item', async (t) => {

@@ -112,7 +112,7 @@ for (const [place, main] of Object.entries(MIXED))
     t.match((await client.getTask('main')).result?.error, /Use the emit of a step instead/);
   });
 
-t.test('an item of a batch that is halved has only the chunks of its last call', async (t) => {
+t.test('an item of a batch that has failed has only the chunks of its last call', async (t) => {
   const { client, cluster } = await start(t);
   const main = batched({
     size: 2,
@@ -124,7 +124,7 @@ t.test('an item of a batch that is halved has only the chunks of its last call',
   });
   await cluster.startWorker({ handlers: { main } });
   for (const id of ['good', 'bad']) await client.submit('main', id, { id });
-  await cluster.advance('2s');
+  await cluster.advance('1m');
 
   t.same(await take(client.stream('good')), ['(handler): good', 'end succeeded']);
   t.same(await take(client.stream('bad')), ['(handler): bad', 'end failed']);

@@ -18,7 +18,6 @@
  * 4. `#onGraceEnded` ends the attempt. Only a preempted handler that has not noticed the stop may
  *    go on, until it returns or is stopped for another reason.
  */
-import { setMaxListeners } from 'node:events';
 import { checkOptions } from '../../../client/check-options.js';
 import { STOPPED_IN_BATCH } from '../../../model/attempts.js';
 import { formatErrorChain } from '../../../model/error-text.js';
@@ -66,8 +65,10 @@ import {
 import { SecretMask } from '../mask.js';
 import { collectResults, requireKept, streamResults } from '../results.js';
 import { abortAndWatch, peekReason } from './abort.js';
-import type { BatchSettings } from './batches/batched.js';
+import { type BatchSettings, getBatchSize } from './batches/batched.js';
 import { Batcher } from './batches/batcher.js';
+import { mustRunAlone, toItemOutcome } from './batches/isolation.js';
+import { SingleCalls } from './batches/single-calls.js';
 import { ATTEMPT, type CodeOwner, runAs } from './code-owner.js';
 import { checkHandlers } from './describe.js';
 import { GracePeriod } from './grace-period.js';
@@ -156,13 +157,19 @@ export function createHandlerExecutor(options: {
       {
         run: applyMiddleware(getMiddleware(handler), toFunction(name, handler)),
         errors: typeof handler === 'function' ? [] : (handler.errors ?? []),
+        singleCalls: (getBatchSize(handler) ?? 1) > 1 ? new SingleCalls(options.clock) : null,
       },
     ]),
   );
   const batcher = new Batcher(options.clock);
 
-  return {
+  const executor: Executor = {
     drain: () => batcher.drain(),
+    reserve(assignment) {
+      const { run } = assignment;
+      if (run.type !== 'handler' || !mustRunAlone(assignment)) return null;
+      return handlers.get(run.name)?.singleCalls?.reserve(executor.start) ?? null;
+    },
     start(
       assignment: Assignment,
       hooks: ExecutorHooks,
@@ -194,6 +201,7 @@ export function createHandlerExecutor(options: {
       return new HandlerAttempt(assignment, handler, input, hooks, resources, batcher, options);
     },
   };
+  return executor;
 }
 
 const noResults: HandlerContext['results'] = () => collectResults(undefined);
@@ -258,6 +266,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #nonCancellableController: AbortController | null = null;
   /** Tells the attempt's batch about a stop. It is null unless the handler is batched. */
   #batchController: AbortController | null = null;
+  /** Null unless the attempt has been passed to a batched handler together with other items. */
+  #sharedCall: 'started' | 'failed' | null = null;
 
   readonly #handler: PreparedHandler;
   #steps: Steps | null = null;
@@ -348,16 +358,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   joinBatch(settings: BatchSettings, input: unknown, context: HandlerContext): Promise<unknown> {
     this.#batchController ??= new AbortController();
     const stopped = this.#batchController.signal;
-    // Each halving of a large batch adds a listener.
-    setMaxListeners(0, stopped);
 
     const reason = this.#hasOutcome ? 'superseded' : this.#stopReason;
     if (reason !== null) this.#batchController.abort(this.#stoppedError(reason));
-
-    // A lost attempt raises `maxAttempts`. In that case, `maxStepAttempts` has the task's own
-    // option.
-    const { maxAttempts, maxStepAttempts = maxAttempts } = this.#assignment;
-    const runsAtMostOnce = maxStepAttempts === 1;
 
     const onStopNoticed = (): void => {
       this.#noticedStop = true;
@@ -368,10 +371,16 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         input,
         context,
         owner: this,
-        runsAtMostOnce,
+        runsAlone: mustRunAlone(this.#assignment),
         stopped,
+        onCallStarted: (size: number) => {
+          if (size > 1) this.#sharedCall = 'started';
+          this.#restartTimeout();
+        },
+        onCallFailed: () => {
+          if (this.#sharedCall !== null) this.#sharedCall = 'failed';
+        },
         onStopNoticed,
-        onRepeat: () => this.#steps?.restartStream(),
         onCallStopped: () => this.#endBatchWait(),
         resolve,
         reject: (error: unknown) => {
@@ -521,11 +530,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         this.#timeoutAt = Number.POSITIVE_INFINITY;
         if (timeout > 0) port.pauseTimeout(length).catch(() => {});
       },
-      restartTimeout: () => {
-        if (timeout === 0) return;
-        this.#timeoutAt = this.#clock.nowMs() + timeout;
-        port.restartTimeout().catch(() => {});
-      },
+      restartTimeout: () => this.#restartTimeout(),
       resume: (write) => this.#hooks.resume?.(this.taskId, this.epoch, write),
       onEnd: (end) => this.#onRunEnd(end),
     };
@@ -722,6 +727,14 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     return withDetails(outcome, end.error, new SecretMask(this.#resources.secrets));
   }
 
+  #restartTimeout(): void {
+    if (this.timeoutMs === 0) return;
+    this.#timeoutAt = this.#clock.nowMs() + this.timeoutMs;
+    this.#openHistory()
+      .restartTimeout()
+      .catch(() => {});
+  }
+
   /** Checks the timeout directly, because its timer cannot fire while a handler blocks the loop. */
   #checkTimeout(): void {
     const { timeout } = this.#assignment;
@@ -735,7 +748,16 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
     this.#hasOutcome = true;
     this.#grace?.cancel();
-    this.#resolve(withOutput(outcome, this.#hooks.output));
+    const reported = this.#batchController === null ? outcome : this.#toItemOutcome(outcome);
+    this.#resolve(withOutput(reported, this.#hooks.output));
+  }
+
+  #toItemOutcome(outcome: ExecutionOutcome): ExecutionOutcome {
+    const hasFailedWithOthers =
+      this.#stopReason === null
+        ? this.#sharedCall === 'failed'
+        : this.#stopReason === 'timeout' && this.#sharedCall !== null;
+    return toItemOutcome(this.#assignment, outcome, hasFailedWithOthers);
   }
 
   #stoppedOutcome(): ExecutionOutcome {

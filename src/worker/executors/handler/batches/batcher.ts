@@ -6,6 +6,7 @@
  * when the worker begins to close. From then on, send.ts is responsible for the items. Each item
  * occupies a slot, so the worker's slots bound the memory of all batches together.
  */
+import { AsyncResource } from 'node:async_hooks';
 import type { Clock, Timer } from '../../../../shared/clock.js';
 import type { BatchSettings } from './batched.js';
 import { type BatchItem, sendBatch } from './send.js';
@@ -22,6 +23,11 @@ export class Batcher {
   readonly #clock: Clock;
   /** The open batches of each batched handler, by the result of `toBatchKey`. */
   readonly #open = new Map<BatchSettings, Map<string, OpenBatch>>();
+  /**
+   * Calls begin in the asynchronous context in which the worker was created. Otherwise a call would
+   * see the AsyncLocalStorage of whichever item had filled the batch, such as that item's tenant.
+   */
+  readonly #sendBatch = AsyncResource.bind(sendBatch);
   #isDraining = false;
 
   constructor(clock: Clock) {
@@ -32,6 +38,11 @@ export class Batcher {
   add(settings: BatchSettings, item: BatchItem): void {
     if (item.stopped.aborted) {
       item.reject(item.stopped.reason);
+      return;
+    }
+
+    if (item.runsAlone) {
+      void this.#sendBatch(settings.run, [item]);
       return;
     }
 
@@ -94,7 +105,7 @@ export class Batcher {
   #send(batch: OpenBatch): void {
     const items = [...batch.items];
     this.#close(batch);
-    void sendBatch(batch.settings.run, items);
+    void this.#sendBatch(batch.settings.run, items);
   }
 
   #close(batch: OpenBatch): void {

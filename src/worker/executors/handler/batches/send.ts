@@ -1,17 +1,14 @@
 /**
  * Passes a batch to the user's `run`, and gives each item its outcome.
- *
- * Suppose that one row among a hundred makes a database reject the whole insert. While the items
- * have attempts left, the error simply costs each item an attempt, because most errors are outages
- * that pass. But if the error would fail an item for good, we first find out whether that item is
- * to blame: we send each half of the batch by itself, and keep halving until the bad row is alone.
+ * Nothing here repeats a call: isolation.ts explains how a bad item is found.
  */
+import { AsyncResource } from 'node:async_hooks';
 import type { HandlerContext } from '../../../../protocol/handlers.js';
 import { isError } from '../../describe-thrown.js';
-import { asksForDelay, codedError, isNonRetryable, StoppedError } from '../../errors.js';
+import { codedError, StoppedError } from '../../errors.js';
 import { abortAndWatch } from '../abort.js';
 import { type CodeOwner, runAs } from '../code-owner.js';
-import type { BatchSettings } from './batched.js';
+import type { BatchContext, BatchSettings } from './batched.js';
 
 /** One attempt in a batch. */
 export interface BatchItem {
@@ -19,39 +16,47 @@ export interface BatchItem {
   readonly context: HandlerContext;
   /** The item's attempt, which is blamed for stray errors and for blocking the event loop. */
   readonly owner: CodeOwner;
-  /** Whether the task has `maxAttempts: 1`. */
-  readonly runsAtMostOnce: boolean;
+  /** Whether the item must have a call of its own. */
+  readonly runsAlone: boolean;
   /**
    * Aborts together with the context's signal. We must not watch that signal itself, because the
    * attempt would conclude that the user's code has noticed the stop, and would drop the result.
    */
   readonly stopped: AbortSignal;
+  /** Tells the attempt that its call begins, and with how many items. Its timeout starts again. */
+  readonly onCallStarted: (size: number) => void;
+  /** Tells the attempt that the error which it is about to get is that of the whole call. */
+  readonly onCallFailed: () => void;
   /** Tells the attempt that `run` has noticed the stop, and so may have left its work undone. */
   readonly onStopNoticed: () => void;
   /** Tells the attempt that all items of its call have been stopped, so `run` should return now. */
   readonly onCallStopped: () => void;
-  /** Tells the attempt that `run` will get the item again, and so may emit its chunks again. */
-  readonly onRepeat: () => void;
   readonly resolve: (result: unknown) => void;
   readonly reject: (error: unknown) => void;
 }
 
 type Run = BatchSettings['run'];
 
+const itemsByCall = new WeakMap<BatchContext, readonly BatchItem[]>();
+
+/** Gives each item of a call its whole timeout, for example after a wait for a free process. */
+export function restartBatchTimeouts(context: BatchContext): void {
+  const items = itemsByCall.get(context) ?? [];
+  for (const item of items) item.onCallStarted(items.length);
+}
+
 /** Resolves when every item has its outcome. If there is no item to send, `run` is not called. */
-export async function sendBatch(run: Run, candidates: readonly BatchItem[]): Promise<void> {
-  const items: BatchItem[] = [];
-  for (const item of candidates) {
-    if (item.stopped.aborted) item.reject(item.stopped.reason);
-    else items.push(item);
-  }
+export async function sendBatch(run: Run, items: readonly BatchItem[]): Promise<void> {
   const [first] = items;
   if (first === undefined) return;
 
   try {
     deliverResults(items, await callRun(run, first, items));
   } catch (error) {
-    await handleError(run, items, error);
+    for (const item of items) {
+      item.onCallFailed();
+      item.reject(error);
+    }
   }
 }
 
@@ -65,6 +70,11 @@ async function callRun(run: Run, first: BatchItem, items: readonly BatchItem[]):
     items: items.map((item) => item.context),
   };
 
+  itemsByCall.set(context, items);
+  restartBatchTimeouts(context);
+
+  // Each call has its own scope, so that an `enterWith` in `run` cannot reach the next call.
+  const scope = new AsyncResource('Batch');
   let hasEnded = false;
   const call = new Promise((resolve, reject) => {
     const onUncaughtError = (error: unknown) => {
@@ -73,16 +83,17 @@ async function callRun(run: Run, first: BatchItem, items: readonly BatchItem[]):
       controller.abort(new StoppedError('superseded', 'the batch has failed'));
     };
     const owner = createOwner(first, items, onUncaughtError);
+    const runInCall = <T>(code: () => T): T => scope.runInAsyncScope(() => runAs(owner, code));
 
     // The call's signal aborts only when no item needs the call any more.
     whenAllStopped(items, (reason) => {
       for (const item of items) item.onCallStopped();
-      if (!hasEnded) runAs(owner, () => abortAndWatch(controller, reason, () => noticeStop(items)));
+      if (!hasEnded) runInCall(() => abortAndWatch(controller, reason, () => noticeStop(items)));
     });
 
     // In a test cluster, the clock waits for this call as it would for the first item's handler.
     first.owner.onIdleChanged?.(false);
-    runAs(owner, async () => run(inputs, context)).then(resolve, reject);
+    runInCall(async () => run(inputs, context)).then(resolve, reject);
   });
 
   try {
@@ -126,7 +137,7 @@ function deliverResults(items: readonly BatchItem[], returned: unknown): void {
   const results = returned ?? items.map(() => null);
 
   if (!Array.isArray(results) || results.length !== items.length) {
-    // The work has probably been done, so the items are neither halved nor retried.
+    // The work has probably been done, so the items are not retried.
     const found = Array.isArray(results)
       ? `a list of ${results.length}`
       : 'a value that is not a list';
@@ -143,28 +154,4 @@ function deliverResults(items: readonly BatchItem[], returned: unknown): void {
     if (isError(result)) item.reject(result);
     else item.resolve(result);
   }
-}
-
-async function handleError(run: Run, items: readonly BatchItem[], error: unknown): Promise<void> {
-  const suspects: BatchItem[] = [];
-  for (const item of items) {
-    if (items.length > 1 && deservesAnotherCall(item, error)) suspects.push(item);
-    else item.reject(error);
-  }
-
-  for (const item of suspects) {
-    if (!item.stopped.aborted) item.onRepeat();
-  }
-
-  // The halves are sent in turn, so that the items keep their order and the receiver gets no burst.
-  const middle = Math.ceil(suspects.length / 2);
-  await sendBatch(run, suspects.slice(0, middle));
-  await sendBatch(run, suspects.slice(middle));
-}
-
-function deservesAnotherCall({ context, runsAtMostOnce }: BatchItem, error: unknown): boolean {
-  if (runsAtMostOnce || asksForDelay(error)) return false;
-
-  const isLastAttempt = context.attempt >= context.maxAttempts;
-  return isLastAttempt || isNonRetryable(error);
 }

@@ -1,0 +1,72 @@
+/**
+ * Decides which items run alone, so that a bad item fails without the other items of its batch.
+ *
+ * Suppose that one row among a hundred makes a database reject the whole insert. Each item uses up
+ * an attempt, and the retries form batches again, because most errors are outages that pass. But an
+ * item's last attempt gets a call of its own, and so only the bad row fails for good.
+ *
+ * - `run` sees an item once in each run of an attempt. Every repetition goes through the cluster,
+ *   so it has a fresh input and a new timeout.
+ * - A call with several items never fails an item for good, unless the item has `maxAttempts: 1` or
+ *   the error is a RetryAfterError.
+ */
+import { RETRY_AFTER_ERROR } from '../../../../model/attempts.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.js';
+import { MAX_CHAIN_LENGTH } from '../../describe-thrown.js';
+import type { ExecutionOutcome } from '../../executor.js';
+
+/** An item with many attempts runs alone after this many failures, instead of waiting for its last. */
+const MAX_FAILURES_IN_BATCHES = 3;
+/** A quarantine begins with the second loss, and then no other item can reach the node. */
+const MAX_LOSSES_IN_BATCHES = 2;
+
+function countAttempts({ attempt, maxAttempts, maxStepAttempts }: Assignment) {
+  // Each lost attempt raises `maxAttempts`. In that case, `maxStepAttempts` has the task's option.
+  const allowed = maxStepAttempts ?? maxAttempts;
+  const losses = maxAttempts - allowed;
+  return { allowed, losses, failures: attempt - 1 - losses, isLast: attempt >= maxAttempts };
+}
+
+/** Whether this attempt of an item gets a call of its own, without waiting for other items. */
+export function mustRunAlone(assignment: Assignment): boolean {
+  const { losses, failures, isLast } = countAttempts(assignment);
+  if (losses >= MAX_LOSSES_IN_BATCHES) return true;
+  // A receiver that has asked for a pause must not get a hundred calls in place of one.
+  if (assignment.followsRetryAfter) return false;
+  return failures >= MAX_FAILURES_IN_BATCHES || (isLast && failures > 0);
+}
+
+/**
+ * Returns the outcome to report for an item. `hasFailedWithOthers` means that the item's call had
+ * several items, and has thrown or timed out. Another item may then be to blame.
+ */
+export function toItemOutcome(
+  assignment: Assignment,
+  outcome: ExecutionOutcome,
+  hasFailedWithOthers: boolean,
+): ExecutionOutcome {
+  if (outcome.state !== 'failed' && outcome.state !== 'timedOut') return outcome;
+  if (outcome.postpone !== undefined) return nameRetryAfter(outcome);
+
+  const { allowed, isLast } = countAttempts(assignment);
+  if (!hasFailedWithOthers || allowed === 1) return outcome;
+
+  const retryable = { ...outcome, result: { ...outcome.result, nonRetryable: false } };
+  if (!isLast) return retryable;
+  // A last attempt shares a call only after a RetryAfterError. Its next run will be alone.
+  return { ...retryable, state: 'released', postpone: { delay: 0, queue: false } };
+}
+
+/** The leader recognises a RetryAfterError by its name, which a subclass may have replaced. */
+function nameRetryAfter(outcome: ExecutionOutcome): ExecutionOutcome {
+  const { result } = outcome;
+  if (result.errors.some(({ name }) => name === RETRY_AFTER_ERROR)) return outcome;
+
+  const cause = {
+    name: RETRY_AFTER_ERROR,
+    message: 'the handler has asked for a delay',
+    code: null,
+  };
+  const errors = [...result.errors.slice(0, MAX_CHAIN_LENGTH - 1), cause];
+  return { ...outcome, result: { ...result, errors } };
+}

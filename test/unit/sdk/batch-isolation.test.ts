@@ -1,0 +1,183 @@
+/** One item of a batch must not harm the others, through its input, its run time or its context. */
+import { AsyncLocalStorage } from 'node:async_hooks';
+import {
+  batched,
+  NonRetryableError,
+  type TaskRequest,
+  withMiddleware,
+} from '../../../src/index.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
+
+interface Row {
+  readonly id: number;
+  price: number;
+}
+
+const hasBadRow = (rows: Row[]): boolean => rows.some(({ id }) => id === 3);
+
+/** Starts a handler with a wait of ten seconds. `sizes` has the number of rows of each call. */
+async function start(t: Test, size: number, run: (rows: Row[]) => Promise<number[] | undefined>) {
+  const cluster = await createTestCluster();
+  t.teardown(() => cluster.close());
+
+  const sizes: number[] = [];
+  const insert = batched({
+    size,
+    wait: '10s',
+    run(rows: Row[]) {
+      sizes.push(rows.length);
+      return run(rows);
+    },
+  });
+  await cluster.startWorker({ handlers: { insert }, capacity: { slots: size } });
+
+  async function submit(count: number, options: Omit<TaskRequest, 'run'> = {}): Promise<void> {
+    await cluster.client.submitMany(
+      Array.from({ length: count }, (_, id) => ({
+        run: { type: 'handler', name: 'insert', input: { id, price: 5 } },
+        ...options,
+      })),
+    );
+  }
+  const listSucceeded = () => cluster.client.listTasks({ state: 'succeeded' });
+
+  return { cluster, sizes, submit, listSucceeded };
+}
+
+t.test('a call never sees what an earlier call has done to the inputs', async (t) => {
+  const { cluster, submit, listSucceeded } = await start(t, 8, async (rows) => {
+    for (const row of rows) row.price *= 100;
+    if (hasBadRow(rows)) throw new NonRetryableError('bad row');
+    return rows.map(({ price }) => price);
+  });
+  await submit(8);
+  await cluster.advance('1m');
+
+  const tasks = await Promise.all(
+    (await listSucceeded()).map(({ id }) => cluster.client.getTask(id)),
+  );
+  t.same(
+    tasks.map(({ result }) => result?.value),
+    Array(7).fill(500),
+  );
+});
+
+t.test('single calls take turns, and the wait for a turn is not part of the timeout', async (t) => {
+  let running = 0;
+  let mostRunning = 0;
+  const { cluster, sizes, submit, listSucceeded } = await start(
+    t,
+    100,
+    async (rows): Promise<undefined> => {
+      running += 1;
+      mostRunning = Math.max(mostRunning, running);
+      await cluster.sleep('2s');
+      running -= 1;
+      if (hasBadRow(rows)) throw new Error('bad row');
+    },
+  );
+  await submit(100, { timeout: '15s', stopTimeout: '1s' });
+  await cluster.advance('1m');
+
+  t.equal((await listSucceeded()).length, 99);
+  t.same({ calls: sizes.length, mostRunning }, { calls: 102, mostRunning: 8 });
+});
+
+t.test('a row that makes every call time out fails alone', async (t) => {
+  const { cluster, submit, listSucceeded } = await start(
+    t,
+    100,
+    async (rows): Promise<undefined> => {
+      await cluster.sleep(hasBadRow(rows) ? '40s' : '2s');
+    },
+  );
+  await submit(100, { timeout: '15s' });
+  await cluster.advance('3m');
+
+  t.equal((await listSucceeded()).length, 99);
+});
+
+t.test('a call has the whole timeout after its items have waited', async (t) => {
+  const { cluster, submit, listSucceeded } = await start(t, 4, async (): Promise<undefined> => {
+    await cluster.sleep('19s');
+  });
+  await submit(2, { timeout: '20s', maxAttempts: 1 });
+  await cluster.advance('30s');
+
+  t.equal((await listSucceeded()).length, 2);
+});
+
+t.test('items with many attempts run alone after three failures', async (t) => {
+  const { cluster, sizes, submit } = await start(t, 4, async (rows): Promise<undefined> => {
+    if (hasBadRow(rows)) throw new NonRetryableError('bad row');
+  });
+  await submit(4, { maxAttempts: 25 });
+  await cluster.advance('5m');
+
+  t.same(sizes, [4, 4, 4, 1, 1, 1, 1]);
+});
+
+t.test('items that are cancelled while they wait for a turn use up no turn', async (t) => {
+  const { cluster, sizes, submit, listSucceeded } = await start(
+    t,
+    20,
+    async (rows): Promise<undefined> => {
+      if (rows.length > 1) throw new Error('bad row');
+      await cluster.sleep('10s');
+    },
+  );
+  await submit(20, { maxAttempts: 2 });
+  await cluster.advance('5s');
+  for (const { id } of await cluster.client.listTasks()) await cluster.client.cancel(id);
+  await cluster.advance('20s');
+  t.equal(sizes.length, 1 + 8);
+
+  await submit(20, { maxAttempts: 2 });
+  await cluster.advance('15s');
+  t.equal((await listSucceeded()).length, 8);
+});
+
+t.test('quarantined items do not wait for a batch', async (t) => {
+  const { cluster, sizes, submit, listSucceeded } = await start(
+    t,
+    4,
+    async (): Promise<undefined> => {
+      if (sizes.length <= 2) await cluster.loseWorker();
+    },
+  );
+  await submit(4);
+  await cluster.advance('9s');
+
+  t.same(sizes, [4, 4, 1, 1, 1, 1]);
+  t.equal((await listSucceeded()).length, 4);
+});
+
+t.test('a call inherits the storage of no item, and of no earlier call', async (t) => {
+  const tenants = new AsyncLocalStorage<unknown>();
+  const seen: unknown[] = [];
+  const handlers = withMiddleware((input, _context, next) =>
+    tenants.run(input, () => next()),
+  ).defineHandlers({
+    insert: batched({
+      size: 3,
+      wait: '10s',
+      run(inputs: string[]) {
+        seen.push(tenants.getStore());
+        tenants.enterWith('an earlier call');
+        if (inputs.length > 1) throw new Error('bad row');
+      },
+    }),
+  });
+  const cluster = await createTestCluster({ handlers });
+  t.teardown(() => cluster.close());
+
+  for (const tenant of 'abcd') await cluster.client.submit('insert', tenant, { maxAttempts: 2 });
+  await cluster.advance('1m');
+
+  t.same(
+    seen,
+    Array(5).fill(undefined),
+    'a full batch, three single calls, and a batch after its wait',
+  );
+});

@@ -107,8 +107,8 @@ export const SEARCH_WORDS = {
   'operations/restore':
     'restore, disaster recovery, disaster, DR, data loss, snapshot restore, restore a backup',
   'operations/runbook': 'troubleshooting, incident, on call',
-  'operations/runbook#quoratediskfull': 'out of disk space, no space left on device',
-  'operations/runbook#quoratenoleader': 'lost quorum, quorum loss, outage recovery, peers.json',
+  'operations/alerts#disksfull': 'out of disk space, no space left on device',
+  'operations/alerts#noleader': 'lost quorum, quorum loss, outage recovery, peers.json',
   'operations/sizing': 'capacity planning, hardware requirements, system requirements',
   'operations/teams': 'namespace, multi-tenancy',
   'operations/tls#tokens':

@@ -107,7 +107,7 @@ function LogoutButton({ name }: { readonly name: string }) {
     <button
       type="button"
       class="plain"
-      title="End this login"
+      title={`You are logged in with the token "${name}"`}
       onClick={() =>
         void logOut().then(
           () => location.reload(),
@@ -115,7 +115,7 @@ function LogoutButton({ name }: { readonly name: string }) {
         )
       }
     >
-      {name}: log out
+      Log out
     </button>
   );
 }

@@ -1,4 +1,6 @@
 /** Formats numbers, times and events for the screen. */
+import { formatWorkerActor } from '../model/event.js';
+import type { ManagerAction } from '../model/event-types.js';
 import type { EventView } from '../protocol/events.js';
 
 const NUMBER = new Intl.NumberFormat('en');
@@ -101,13 +103,25 @@ const EVENT_TEXT: { readonly [type: string]: string } = {
   'channel.muted': 'is muted',
   'channel.unmuted': 'is no longer muted',
   'channel.removed': 'was removed',
+  'timeline.changed': 'began after a restore or recovery',
   'manager.changed': 'was changed',
 };
 
-export const describeEvent = ({ type, action }: EventView): string =>
-  type === 'manager.changed' ? camelCaseToWords(action) : (EVENT_TEXT[type] ?? type);
+/** A request to change a manager is recorded before it is carried out, and may yet be rejected. */
+const MANAGER_TEXT: { readonly [action: string]: string } = {
+  joinCluster: 'joined the cluster',
+  becomeLeader: 'became the leader',
+  removeManager: 'was asked to leave the cluster',
+  promoteManager: 'was asked to become a voter',
+  demoteManager: 'was asked to stop voting',
+  moveManager: 'was asked to change its address',
+  transferLeadership: 'was asked to become the leader',
+} satisfies Record<ManagerAction, string>;
 
-const camelCaseToWords = (name: string): string =>
-  name.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
+export function describeEvent({ type, action, actor, id }: EventView): string {
+  // A worker that is stopped in good order gives up its node itself.
+  if (type === 'node.lost' && actor === formatWorkerActor(id)) return 'was stopped';
+  return MANAGER_TEXT[action] ?? EVENT_TEXT[type] ?? type;
+}
 
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);

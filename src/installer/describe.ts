@@ -90,7 +90,7 @@ export function describeStep(step: Step): string {
       if (!step.isWiped) return `Add ${step.machine.name} as a new ${step.machine.role}.`;
       const action = `Let ${step.machine.name} join again under its old name, because its disk is empty.`;
       if (!runsManager(step.machine)) return action;
-      return `${action} It can do so once the previous manager has been silent for replaceAfter, by default a minute.`;
+      return `${action} It can do so once the previous manager has been unreachable for replaceAfter, by default a minute.`;
     }
     case 'restart': {
       const action = `Restart ${step.machine.name} (${step.reasons.join('; ')}).`;

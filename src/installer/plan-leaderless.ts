@@ -93,7 +93,7 @@ function explainNoLeader(situation: Situation, knownVoters: readonly string[] | 
   const hasLostMajority = voters.length - empty.length < majority(voters.length);
   if (knownVoters !== null && hasLostMajority)
     return [
-      `The cluster has no leader, because most of its managers have empty disks: ${listNames(empty)}. If those disks are only unmounted, mount them. If they are lost, run quorate recover on the machine that has the newest data (${listNames(survivors)}), and then run this command again. A recovery can lose the latest writes, so read docs/operations/runbook.md first.`,
+      `The cluster has no leader, because most of its managers have empty disks: ${listNames(empty)}. If those disks are only unmounted, mount them. If they are lost, run quorate recover on the machine that has the newest data (${listNames(survivors)}), and then run this command again. A recovery can lose the latest writes, so read docs/operations/alerts.md#noleader first.`,
     ];
 
   if (survivors.length > 1 && survivors.every(isMoving))

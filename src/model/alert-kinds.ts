@@ -45,6 +45,7 @@ export const ALERT_KINDS = {
   noLeader: { since: 5, level: 'bad', subject: null, isSent: true, next: 'status' },
   bootstrapping: { since: 5, level: 'warn', subject: null, isSent: false, next: 'managers' },
   managerSilent: { since: 5, level: 'bad', subject: 'manager', isSent: true, next: 'managers' },
+  noFailureTolerance: { since: 7, level: 'warn', subject: 'manager', isSent: false, next: 'managers' },
   managerRepairing: { since: 5, level: 'warn', subject: 'manager', isSent: false, next: 'managers' },
   lastWriteDamaged: { since: 5, level: 'bad', subject: 'manager', isSent: true, next: 'status' },
   stateDiverged: { since: 5, level: 'bad', subject: 'manager', isSent: true, next: 'managers' },

@@ -51,6 +51,10 @@ export const createAlert = (
   about: string | null = null,
 ): Alert => ({ code, subject, level: ALERT_KINDS[code].level, text, about });
 
+/** Where the package and the repository explain this code, and say what to do. */
+export const getRunbookPath = (code: AlertCode): string =>
+  `docs/operations/alerts.md#${code.toLowerCase()}`;
+
 export const isSameAlert = (a: Alert, b: Alert): boolean =>
   a.code === b.code && a.subject === b.subject;
 

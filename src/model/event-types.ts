@@ -59,6 +59,7 @@ export const MANAGER_ACTIONS = [
   'demoteManager',
   'moveManager',
   'transferLeadership',
+  'becomeLeader',
 ] as const;
 export type ManagerAction = (typeof MANAGER_ACTIONS)[number];
 /** The causes of events that are neither a command nor a change of a manager. */

@@ -371,7 +371,16 @@ export interface InstanceFailure {
   readonly nodeId: NodeId | null;
   readonly at: ClusterTime;
   readonly reason: string;
+  /** Missing if the failure was stored before cluster version 7. */
+  readonly cause?: FailureCause;
 }
+
+/**
+ * `crash` means that the instance exited, could not start or was unhealthy. `lost` means that the
+ * instance was not to blame, as when its node died or was drained.
+ */
+export const FAILURE_CAUSES = ['crash', 'lost'] as const;
+export type FailureCause = (typeof FAILURE_CAUSES)[number];
 
 export interface Rollout {
   readonly state: RolloutState;

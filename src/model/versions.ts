@@ -145,6 +145,10 @@ export const RULES = {
   drainingInstances: { since: 7 },
   /** A route can have `sticky`. */
   stickyRoutes: { since: 7 },
+  /** The failure of an instance stores its `cause`. */
+  failureCauses: { since: 7 },
+  /** A new leader records its election in the event log. */
+  electionEvents: { since: 7 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

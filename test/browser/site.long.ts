@@ -37,7 +37,7 @@ const FIRST_RESULTS = {
   'How do I add nodes?': 'operations/maintenance',
   volumeConflict: 'reference/errors.html#code-volumeConflict',
   timedOut: 'reference/task-errors',
-  QuorateDiskFull: 'operations/runbook',
+  disksFull: 'operations/alerts',
   CrashLoopBackOff: 'guides/services',
   'liveness probes': 'guides/services.html#health-checks',
   'periodic job': 'guides/schedules',

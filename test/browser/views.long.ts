@@ -114,6 +114,9 @@ t.test(
     const { managers } = await client.cluster.get();
     const newLeader = managers.find(({ role }) => role === 'leader')?.name;
     await proxied.getByText(`live, ${newLeader} leads`).waitFor();
+    await proxied.getByText(`Manager ${newLeader} became the leader`).first().waitFor();
+    await proxied.getByRole('cell', { name: 'unreachable' }).waitFor();
+    await proxied.getByText('Failure tolerance 0').waitFor();
 
     // The page of the old leader catches up when its manager returns.
     await cluster.restart(oldLeader);

@@ -356,7 +356,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   staleTimeline: [
     'api',
     'The cluster was recovered or restored, which begins a new timeline, and this process still belongs to the old timeline',
-    'Use another manager. If a manager reports this about its own disk, see [runbook.md](../operations/runbook.md#quoratemanagerdown)',
+    'Use another manager. If a manager reports this about its own disk, see [alerts.md](../operations/alerts.md#managersilent)',
   ],
   cursorExpired: [
     'api',
@@ -371,17 +371,17 @@ export const ERRORS: Record<CliCode, Entry> = {
   overloaded: [
     'api',
     'The manager has reached a limit, and did not accept the request',
-    'Wait for the time in the `Retry-After` header, and try again. Submit many tasks in one request instead of one at a time. See [runbook.md](../operations/runbook.md#quorateoverloaded)',
+    'Wait for the time in the `Retry-After` header, and try again. Submit many tasks in one request instead of one at a time. See [alerts.md](../operations/alerts.md#quorateoverloaded)',
   ],
   stateFull: [
     'api',
     "The cluster's state has reached its size limit, either for unfinished tasks, schedules and unique keys, or for nodes. The request had no effect",
-    'Wait for the time in the `Retry-After` header and try again, or see [runbook.md](../operations/runbook.md#quoratestatenearlyfull)',
+    'Wait for the time in the `Retry-After` header and try again, or see [alerts.md](../operations/alerts.md#statenearlyfull)',
   ],
   storageNearlyFull: [
     'api',
     'The disks of most managers are nearly full, so the cluster does not accept tasks',
-    'Free some disk space. See [runbook.md](../operations/runbook.md#quoratediskfull)',
+    'Free some disk space. See [alerts.md](../operations/alerts.md#disksfull)',
   ],
   notBootstrapped: [
     'api',
@@ -391,7 +391,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   noLeader: [
     'api',
     'There is no leader, or no manager could be reached. The request had no effect. If you were waiting for a task, the task continues',
-    'Try again. If the error persists, see [runbook.md](../operations/runbook.md#quoratenoleader)',
+    'Try again. If the error persists, see [alerts.md](../operations/alerts.md#noleader)',
   ],
   notReady: [
     'api',
@@ -481,7 +481,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   storageDamaged: [
     'startup',
     'The data is too corrupted for an automatic repair',
-    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`, as [runbook.md](../operations/runbook.md#quoratemanagerdown) describes. For a single manager or agent, use `quorate recover --salvage-to NEW`, as [restore-by-hand.md](../operations/restore-by-hand.md#salvage-a-damaged-directory) describes',
+    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`, as [alerts.md](../operations/alerts.md#managersilent) describes. For a single manager or agent, use `quorate recover --salvage-to NEW`, as [restore-by-hand.md](../operations/restore-by-hand.md#salvage-a-damaged-directory) describes',
   ],
   snapshotDamaged: [
     'startup',
@@ -501,12 +501,12 @@ export const ERRORS: Record<CliCode, Entry> = {
   managerRemoved: [
     'startup',
     'The disk no longer belongs to the cluster, because its manager was removed or replaced',
-    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`. See [runbook.md](../operations/runbook.md#quoratemanagerdown)',
+    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`. See [alerts.md](../operations/alerts.md#managersilent)',
   ],
   diskRolledBack: [
     'startup',
     "The disk holds an old copy of the manager's data",
-    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`. See [runbook.md](../operations/runbook.md#quoratemanagerdown)',
+    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`. See [alerts.md](../operations/alerts.md#managersilent)',
   ],
   diskCopied: [
     'startup',

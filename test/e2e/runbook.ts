@@ -2,7 +2,9 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot } from '../support/package-root.js';
 
-const RUNBOOK = readFileSync(join(packageRoot(), 'docs/operations/runbook.md'), 'utf8');
+const RUNBOOK = ['alerts.md', 'runbook.md']
+  .map((page) => readFileSync(join(packageRoot(), 'docs/operations', page), 'utf8'))
+  .join('\n');
 
 /**
  * The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are

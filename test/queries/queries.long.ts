@@ -34,8 +34,10 @@ t.setTimeout(0);
 const THREE = { managers: 3 };
 /** The query for the number of workers that a queue needs. It is named after its page. */
 const AUTOSCALING_QUERY = 'guides/queues.md';
-/** Many stories submit tasks without starting a worker, so the general rule reports `noNodeReady`. */
-const NO_WORKER = 'Problem';
+/** Many stories submit tasks without starting a worker. */
+const NO_WORKER = 'warning noNodeReady';
+/** A bare majority of the managers is left. */
+const AT_RISK = ['critical managerSilent', 'warning noFailureTolerance'];
 const about = (value: number) => [0.9 * value, 1.1 * value] as const;
 
 /** Each story begins after a healthy minute. */
@@ -80,16 +82,16 @@ situation('the managers go down one by one', THREE, async (cluster, recording, f
   recording.shows({ 'Leadership moved': [1, 2], 'Who leads': 1 });
 
   await cluster.run(4);
-  recording.fires('ManagerDown', NO_WORKER);
+  recording.fires(...AT_RISK, 'ManagerDown', NO_WORKER);
 
   for (const manager of sim.managers) if (manager.up && manager !== follower) sim.crash(manager);
   await cluster.run(2);
-  recording.fires('ManagerDown', 'NoLeader', NO_WORKER);
+  recording.fires(...AT_RISK, 'ManagerDown', 'NoLeader', NO_WORKER);
   recording.shows({ Leader: 0, 'Managers up': 1 });
 
   sim.crash(follower);
   await cluster.run(0.5);
-  recording.fires('ManagerDown', 'NoLeader', NO_WORKER);
+  recording.fires(...AT_RISK, 'ManagerDown', 'NoLeader', NO_WORKER);
   recording.shows({
     Leader: 0,
     'Managers up': 0,
@@ -125,7 +127,7 @@ situation(
     isolate(cluster, follower);
     await cluster.join('w1', 'a');
     await cluster.run(16, () => cluster.send('submitTask', JOB, follower));
-    recording.fires('ManagerLagging', 'HighErrorRate');
+    recording.fires(...AT_RISK, 'ManagerLagging', 'HighErrorRate');
     recording.shows({
       'Tasks pending': 0,
       'Longest wait': 0,
@@ -140,6 +142,25 @@ situation(
   },
 );
 
+situation('two of five idle managers are cut off', { managers: 5 }, async (cluster, recording) => {
+  const [first, second] = cluster.sim.followers as [VirtualManager, VirtualManager];
+  recording.shows({ 'Failure tolerance': 2 });
+
+  isolate(cluster, first);
+  await cluster.run(2.5);
+  recording.fires('critical managerSilent');
+  recording.shows({ 'Failure tolerance': 1 });
+
+  isolate(cluster, second);
+  await cluster.run(2.5);
+  recording.fires(...AT_RISK);
+  recording.shows({ 'Failure tolerance': 0, 'Managers up': 5 });
+
+  cluster.sim.network.heal();
+  await cluster.run(0.5);
+  recording.fires();
+});
+
 situation('leaders keep losing their network', THREE, async (cluster, recording) => {
   for (let count = 0; count < 8; count++) {
     isolate(cluster, cluster.sim.leader);
@@ -148,7 +169,7 @@ situation('leaders keep losing their network', THREE, async (cluster, recording)
     await cluster.run(0.5);
   }
   recording.fires('FrequentLeaderChanges');
-  recording.shows({ 'operations/runbook.md': about(8), 'operations/runbook.md #2': about(8) });
+  recording.shows({ 'operations/alerts.md': about(8), 'operations/alerts.md #2': about(8) });
 });
 
 situation('a damaged manager reaches no peer', THREE, async (cluster, recording, follower) => {
@@ -161,16 +182,16 @@ situation('a damaged manager reaches no peer', THREE, async (cluster, recording,
   await cluster.restart(follower);
   await cluster.submit(1, { delay: '1d' });
   await cluster.run(11);
-  recording.fires('ManagerRepairing', 'ManagerLagging', NO_WORKER);
+  recording.fires(...AT_RISK, 'warning managerRepairing', 'ManagerLagging', NO_WORKER);
 
   cluster.sim.network.heal();
   await cluster.run(1);
   recording.fires(NO_WORKER);
 });
 
-for (const [wrong, alert] of [
-  [1, 'StateDiverged'],
-  [2, 'StateMismatch'],
+for (const [wrong, alerts] of [
+  [1, ['critical stateDiverged', 'warning noFailureTolerance']],
+  [2, ['critical stateMismatch']],
 ] as const)
   situation(`the state is wrong on ${wrong} of three`, THREE, async (cluster, recording) => {
     // Each faulty follower shifts the time of a submit by its own id, so no two of them agree.
@@ -186,19 +207,19 @@ for (const [wrong, alert] of [
     await cluster.submit(1);
     await cluster.call('startVerification');
     await cluster.run(3);
-    recording.fires(alert, NO_WORKER);
+    recording.fires(...alerts, NO_WORKER);
   });
 
 situation('one clock is wrong, then no two agree', THREE, async (cluster, recording, follower) => {
   follower.process.jumpWall(60_000);
   await cluster.run(6);
-  recording.fires('ClockSkew');
+  recording.fires('warning clockSkewed');
   recording.shows({ 'Clock offset': about(60) });
 
   const { process } = cluster.sim.leader;
   process.jumpWall(-60_000);
   await cluster.run(6);
-  recording.fires('ClockSkew');
+  recording.fires('warning clockSkewed');
 
   process.jumpWall(60_000);
   follower.process.jumpWall(-60_000);
@@ -211,7 +232,7 @@ situation('the state and the disk fill up', {}, async (cluster, recording) => {
   for (let count = 0; count < 3; count++) await cluster.submit(700);
   cluster.sim.leader.freeBytes = 5e9;
   await cluster.run(6);
-  recording.fires('StateNearlyFull', 'DiskFull', NO_WORKER);
+  recording.fires('warning stateNearlyFull', 'warning diskLow', NO_WORKER);
   recording.shows({ 'Free disk': 5e9 });
 });
 
@@ -280,7 +301,7 @@ situation('tasks succeed, then fail', THREE, async (cluster, recording) => {
   });
 
   await cluster.run(7, work('w1'));
-  recording.fires('HighTaskFailureRate', 'QueueFailing');
+  recording.fires('HighTaskFailureRate', 'critical queueFailing');
   recording.shows({ 'Failures per second by handler': about(1) });
 });
 
@@ -290,8 +311,8 @@ situation(
   async (cluster, recording) => {
     await cluster.join('w1', 'a');
     await cluster.submit(30, { maxAttempts: 100, backoff: { delay: '10s', maxDelay: '30s' } });
-    await cluster.run(3, () => cluster.finish('w1'));
-    recording.fires('QueueFailing');
+    await cluster.run(4, () => cluster.finish('w1'));
+    recording.fires('critical queueFailing');
 
     await cluster.run(1.5, () => cluster.finish());
     recording.fires();
@@ -390,8 +411,8 @@ situation(
     // The manager that has counted the loss restarts before the next scrape.
     await cluster.elapse(10_000);
     await cluster.restart(cluster.sim.leader);
-    await cluster.run(2);
-    recording.fires('NodesLost');
+    await cluster.run(3);
+    recording.fires('critical nodeLost');
     recording.shows({ 'Nodes lost': 1, 'Nodes ready': 0 });
 
     await cluster.join('w2', 'a');
@@ -406,7 +427,7 @@ situation('a node fails what another completes', {}, async (cluster, recording) 
     await cluster.finish('w1');
     await cluster.submit(2);
   });
-  recording.fires('NodeDegraded');
+  recording.fires('critical nodeDegraded');
 });
 
 situation('a node fails everything while the other is full', {}, async (cluster, recording) => {
@@ -421,7 +442,7 @@ situation('a node fails everything while the other is full', {}, async (cluster,
       await cluster.crash(taskId);
   });
   // No attempt succeeds anywhere, so the queue is failing too.
-  recording.fires('NodeFailing', 'QueueFailing');
+  recording.fires('warning nodeFailing', 'critical queueFailing');
 });
 
 situation('a task does not stop', {}, async (cluster, recording) => {
@@ -435,7 +456,7 @@ situation('a task does not stop', {}, async (cluster, recording) => {
     for (const { taskId, epoch } of worker.attempts.values())
       await cluster.report(worker, [{ ...(running(taskId, epoch) as object), stuck: {} }]);
   await cluster.run(3);
-  recording.fires('TasksStuck');
+  recording.fires('warning taskStuck');
 
   await cluster.finish();
   await cluster.run(0.5);
@@ -448,7 +469,7 @@ situation('the task of a schedule hangs', {}, async (cluster, recording) => {
     body: { id: 'report', every: '10s', overlap: 'skip', task: JOB },
   });
   await cluster.run(17);
-  recording.fires('ScheduleFailing');
+  recording.fires('critical scheduleFailing');
   recording.shows({ 'Failing schedules': 1, 'Skipped runs per minute': about(6) });
 
   await cluster.run(1, () => cluster.finish());
@@ -475,7 +496,7 @@ situation(
     await cluster.deploy('web', { replicas: 1 });
     await cluster.scale('web', 5);
     await cluster.run(11);
-    recording.fires('ServiceDegraded', 'ServiceBlocked');
+    recording.fires('critical serviceBlocked');
     recording.shows({
       'Healthy instances': 2,
       'Missing instances': 3,
@@ -490,17 +511,46 @@ situation(
     cluster.brokenNodeId = 'w1';
     await cluster.finish('w1');
     await cluster.run(30);
-    recording.fires('ServiceDown', 'ServiceCrashLooping');
-    recording.shows({ 'Instance failures per minute': [0.5, 2] });
+    recording.fires('critical serviceDegraded', 'critical serviceCrashLooping');
+    recording.shows({
+      'Instance failures per minute': [0.5, 2],
+      'operations/metrics.md #2': [5, 20],
+    });
   },
 );
+
+for (const minutes of [1, 3, 4])
+  situation(`a service crashes every ${minutes} min`, {}, async (cluster, recording) => {
+    await cluster.join('w1', 'a');
+    await cluster.deploy('web', {});
+
+    let second = 0;
+    // Each crash comes just before a scrape, which therefore finds the service degraded.
+    const crashIfDue = () => ++second % (60 * minutes) === 0 && cluster.finish('w1');
+    await cluster.run(3 * minutes + 2, crashIfDue);
+    for (let scrape = 0; scrape < 10; scrape++) {
+      await cluster.run(0.5, crashIfDue);
+      recording.fires('critical serviceCrashLooping');
+    }
+
+    await cluster.run(6);
+    recording.fires();
+  });
+
+situation('an update finds no room beside a healthy service', {}, async (cluster, recording) => {
+  await cluster.join('w1', 'a', 1);
+  await cluster.deploy('web', {});
+  await cluster.apply('web', { env: { RELEASE: '2' }, update: { maxSurge: 1, maxUnavailable: 0 } });
+  await cluster.run(3);
+  recording.fires('warning serviceBlocked');
+});
 
 situation('a bad release is rolled back', {}, async (cluster, recording) => {
   await cluster.join('w1', 'a');
   await cluster.deploy('web', {});
   await cluster.apply('web', { command: ['crash'] });
   await cluster.run(5);
-  recording.fires('ServiceRolloutFailed');
+  recording.fires('warning rolloutRolledBack');
 
   await cluster.run(60);
   recording.fires();
@@ -526,18 +576,14 @@ situation('the backups of a volume keep failing', {}, async (cluster, recording)
       if (volumeTask !== undefined) await cluster.crash(taskId);
   };
   await cluster.run(10, failBackups);
-  recording.neverFired();
+  recording.fires('warning volumeBackupFailing');
 
-  await cluster.run(10, failBackups);
-  // The managers of this test make no backups of the cluster's own state either.
-  recording.fires('VolumeBackupFailing', 'BackupOverdue');
-
-  await cluster.run(12, failBackups);
-  recording.fires('VolumeBackupOverdue', 'BackupOverdue');
+  await cluster.run(24, failBackups);
+  recording.fires('critical volumeBackupOverdue');
 
   await declare(false);
   await cluster.run(1);
-  recording.fires('BackupOverdue');
+  recording.fires();
 });
 
 situation('the proxy stops fetching its routes', {}, async (cluster, recording) => {
@@ -547,7 +593,7 @@ situation('the proxy stops fetching its routes', {}, async (cluster, recording) 
   recording.fires();
 
   await cluster.run(4);
-  recording.fires('ProxySilent');
+  recording.fires('critical proxySilent');
 });
 
 situation(
@@ -561,7 +607,7 @@ situation(
 
     cluster.kill('w1');
     await cluster.run(7);
-    const alerts = ['ServiceDown', 'ServiceBlocked', 'NodesLost', 'ProxySilent'];
+    const alerts = ['critical serviceBlocked', 'critical nodeLost', 'critical proxySilent'];
     recording.fires(...alerts);
 
     for (let count = 0; count < 3; count++) {
@@ -647,7 +693,7 @@ t.test('a worker works, reaches no manager, and ends', async (t) => {
   recording.verify(t);
 });
 
-t.test('backups cannot be written, then one is made, then no more', async (t) => {
+t.test('backups cannot be written, and then one is made', async (t) => {
   const backupTo = join(temporary(t), 'backups');
   // A file is in the place of the folder.
   writeFileSync(backupTo, '');
@@ -660,7 +706,7 @@ t.test('backups cannot be written, then one is made, then no more', async (t) =>
     'a failure',
   );
   hold(recording, 16, await scrapeManager(cluster));
-  recording.fires('BackupOverdue');
+  recording.fires('critical backupFailing');
 
   rmSync(backupTo);
   await cluster.stop(1);
@@ -671,11 +717,8 @@ t.test('backups cannot be written, then one is made, then no more', async (t) =>
     'a backup',
   );
   const target = await scrapeManager(cluster);
-  hold(recording, 120, target);
+  hold(recording, 3, target);
   recording.fires();
-
-  hold(recording, 90, target);
-  recording.fires('BackupOverdue');
   recording.verify(t);
 });
 

@@ -50,13 +50,24 @@ export class Recording {
     this.#scrapes += 1;
   }
 
-  /** Expects exactly these alerts to fire at the last scrape. The names have no prefix. */
+  /**
+   * Expects exactly these alerts to fire at the last scrape. A rule is named without its prefix, as
+   * in `NoLeader`. `QuorateProblem` is named by its severity and code, as in `critical nodeLost`.
+   */
   fires(...names: string[]): void {
-    for (const name of names) untested.delete(name);
-    this.#expect(
-      'group by (alertname) (ALERTS{alertstate="firing"})',
-      names.map((name) => ({ labels: `{alertname="Quorate${name}"}`, value: 1 })),
-    );
+    const samples = names.map((name) => {
+      const [severity, code] = name.split(' ');
+      untested.delete(code === undefined ? name : 'Problem');
+      const labels =
+        code === undefined
+          ? `{alertname="Quorate${name}"}`
+          : `{code="${code}",severity="${severity}"}`;
+      return { labels, value: 1 };
+    });
+
+    const ofRules = 'group by (alertname) (ALERTS{alertstate="firing",code=""})';
+    const ofCodes = 'group by (code, severity) (ALERTS{alertstate="firing",code!=""})';
+    this.#expect(`${ofRules} or ${ofCodes}`, samples);
   }
 
   /** Expects that no alert has fired so far. */

@@ -1,6 +1,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
+import { formatManagerRole } from '../../protocol/manager-text.js';
 import type { ManagersResponse, ManagerView } from '../../protocol/schemas/managers.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import { updateContextManagers } from '../../terminal/contexts.js';
@@ -226,7 +227,7 @@ const okToStop = (): Command =>
     });
 
 function formatLog({ lag, silentMs }: ManagerView): string {
-  if (silentMs > 0) return `silent for ${formatDuration(silentMs)}`;
+  if (silentMs > 0) return `no contact for ${formatDuration(silentMs)}`;
   if (lag === null) return '';
   return lag === 0 ? 'up to date' : `${lag} behind`;
 }
@@ -234,7 +235,7 @@ function formatLog({ lag, silentMs }: ManagerView): string {
 function formatManagers({ managers, open: acceptsWork }: ManagersResponse): string {
   const text = formatItems(managers, [
     column('NAME', ({ name }) => name),
-    column('ROLE', ({ role }) => role),
+    column('ROLE', formatManagerRole),
     column('ADDRESS', ({ api }) => api),
     column('LOG', formatLog),
     numberColumn('SERVER', ({ serverId }) => String(serverId)),

@@ -1,8 +1,9 @@
 /** `quorate status` asks each manager separately, so that it also works without a leader. */
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { type Alert, compareAlerts, isSameAlert } from '../../model/alert.js';
+import { type Alert, compareAlerts, getRunbookPath, isSameAlert } from '../../model/alert.js';
 import { isPermanent } from '../../protocol/errors.js';
+import { formatFailureTolerance, formatManagerRole } from '../../protocol/manager-text.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import type { ManagerView } from '../../protocol/schemas/managers.js';
 import { updateContextManagers } from '../../terminal/contexts.js';
@@ -230,14 +231,10 @@ function formatStatus(
   alerts: readonly Alert[],
   members: readonly ManagerView[],
 ): string {
-  // A manager that has not answered this command may still be connected to the leader, which then
-  // knows its role. `silentMs` is how long the leader has had no connection to the manager.
-  const rolesFromLeader = new Map(
-    members.filter(({ silentMs }) => silentMs === 0).map(({ serverId, role }) => [serverId, role]),
-  );
   const leader =
     best.managers.find(({ serverId }) => serverId === best.leader)?.name ??
     colorize(process.stdout, 'red', 'none');
+  const tolerance = best.failureTolerance;
   const reached = new Map(statuses.map(({ view }) => [view?.serverId, view]));
   const rows = best.managers.map((manager) => ({
     ...manager,
@@ -250,6 +247,7 @@ function formatStatus(
     formatFields([
       ['cluster', best.clusterName ? `${best.clusterName} (${best.clusterId})` : best.clusterId],
       ['leader', leader],
+      ...(tolerance === undefined ? [] : [['quorum', formatFailureTolerance(tolerance)] as const]),
       ['tasks', formatTaskCounts(best.tasks)],
       ['nodes', formatNodeCounts(best.nodes)],
       ...(best.backupStore ? [['backup', formatLastBackup(best.backupStore)] as const] : []),
@@ -259,9 +257,7 @@ function formatStatus(
     formatItems(rows, [
       column('MANAGER', ({ name }) => name),
       column('ADDRESS', ({ address }) => address, { shrinks: true }),
-      column('ROLE', ({ view, serverId }) =>
-        colorizeState(view?.role ?? rolesFromLeader.get(serverId) ?? 'unreachable'),
-      ),
+      column('ROLE', (row) => colorizeState(formatRole(row, row.view, members))),
       viewColumn('TERM', ({ term }) => formatCount(term)),
       viewColumn('COMMIT', ({ commit }) => formatCount(commit)),
       viewColumn('REVISION', ({ revision }) => formatCount(revision)),
@@ -272,9 +268,28 @@ function formatStatus(
     ]),
   ];
 
-  if (alerts.length > 0) parts.push(alerts.map(formatAlert).join('\n'));
+  if (alerts.length > 0) parts.push(alerts.map(formatWithRunbook).join('\n'));
   return parts.join('\n\n');
 }
+
+function formatRole(
+  { serverId, active }: ClusterView['managers'][number],
+  ownView: ClusterView | null | undefined,
+  members: readonly ManagerView[],
+): string {
+  if (ownView) {
+    // A manager that is cut off from the leader may still answer this command.
+    const isCutOff = active === false && ownView.role !== 'diverged';
+    return isCutOff ? 'unreachable' : ownView.role;
+  }
+
+  // A manager that has not answered this command may still be connected to the leader.
+  const member = members.find((other) => other.serverId === serverId);
+  return member === undefined ? 'unreachable' : formatManagerRole(member);
+}
+
+const formatWithRunbook = (alert: Alert): string =>
+  `${formatAlert(alert)} (${getRunbookPath(alert.code)})`;
 
 /** While managers are upgraded one by one they run different releases. */
 function formatReleases({ version }: ClusterView, statuses: readonly ManagerStatus[]): string {

@@ -44,8 +44,8 @@ function formatOutcome({ outcome, revision, managers, differingKinds }: Verifica
       const where =
         differingKinds.length === 0 ? '' : ` (kinds of records: ${differingKinds.join(', ')})`;
       return getNames('disputed') === ''
-        ? `The state of ${getNames('diverged')} differs from that of the majority${where}. Replace it: docs/operations/runbook.md#quoratestatediverged`
-        : `The states differ at revision ${revision}${where}, and no majority shows which is right: docs/operations/runbook.md#quoratestatemismatch`;
+        ? `The state of ${getNames('diverged')} differs from that of the majority${where}. Replace it: docs/operations/alerts.md#statediverged`
+        : `The states differ at revision ${revision}${where}, and no majority shows which is right: docs/operations/alerts.md#statemismatch`;
     }
   }
 }

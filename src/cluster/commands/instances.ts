@@ -9,6 +9,7 @@ import type { NodeId } from '../../model/ids.js';
 import { IMAGE_PIN_PATTERN, toDigest, withImage } from '../../model/local-images.js';
 import type { Task } from '../../model/model.js';
 import {
+  type FailureCause,
   findSingleWriterMount,
   getVersion,
   type Instance,
@@ -64,7 +65,7 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
     service = withStartResult(service, instance, health, nowMs);
   if (hasRestarted) {
     const reason = 'it has exited, and its worker has restarted it in place';
-    service = withFailure(service, toFailure(instance, nodeId, nowMs, reason));
+    service = withFailure(service, toFailure(state, instance, nodeId, 'crash', reason));
   }
 
   if (service !== before) services.put(service);
@@ -142,16 +143,18 @@ const withProgress = (service: Service, progressAt: ClusterTime): Service =>
     : service;
 
 const toFailure = (
+  state: ApplyContext['state'],
   { id: instanceId, version }: Pick<Instance, 'id' | 'version'>,
   nodeId: NodeId | null,
-  at: ClusterTime,
+  cause: FailureCause,
   reason: string,
 ): InstanceFailure => ({
   instanceId,
   version,
   nodeId,
-  at,
+  at: state.nowMs,
   reason: reason.slice(0, MAX_REASON_CHARS),
+  ...(hasRule(state, 'failureCauses') && { cause }),
 });
 
 const withFailure = (service: Service, failure: InstanceFailure): Service => ({
@@ -231,12 +234,13 @@ function onInstanceFailed(
   const attempt = task.status.attempts.at(-1);
   const nodeId = attempt?.nodeId ?? null;
   const reason = instance.failure ?? attempt?.reason ?? 'it ended with exit code 0';
-  const failure = toFailure(instance, nodeId, nowMs, reason);
+  const cause = instance.failure === null && attempt?.outcome === 'lost' ? 'lost' : 'crash';
+  const failure = toFailure(context.state, instance, nodeId, cause, reason);
   const service = withFailure(before, failure);
   services.put(service);
 
   // A lost node says nothing about the version, so the instance is replaced without a backoff.
-  if (instance.failure === null && attempt?.outcome === 'lost') return;
+  if (cause === 'lost') return;
   const restarts = wasStable(instance, nowMs) ? 0 : instance.restarts;
   services.putInstance({ ...instance, nodeId, restarts, failedAt: nowMs });
 
@@ -322,7 +326,7 @@ export function onPreflightFinished(context: ApplyContext, { id, options, status
   }
 
   const reason = `${status.result?.error ?? attempt?.reason}`;
-  const failure = toFailure({ ...own, id }, own.nodeId, nowMs, reason);
+  const failure = toFailure(context.state, { ...own, id }, own.nodeId, 'crash', reason);
   service = {
     ...withFailure(service, failure),
     preflights: [...others, { ...own, state: 'failed', finishedAt: nowMs }],

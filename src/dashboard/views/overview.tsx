@@ -1,8 +1,11 @@
 /** The start page, which sums up the whole cluster. */
+import { getRunbookPath } from '../../model/alert.js';
 import { formatStore } from '../../model/backups/store.js';
 import { pluralize } from '../../model/counts.js';
+import { isUserActor } from '../../model/event.js';
 import { CONDITIONS } from '../../model/task-condition.js';
 import type { EventView } from '../../protocol/events.js';
+import { formatFailureTolerance, formatManagerRole } from '../../protocol/manager-text.js';
 import { PAGES } from '../../protocol/pages.js';
 import type { Overview } from '../../protocol/schemas/overview.js';
 import { Channels } from '../components/channels.js';
@@ -61,6 +64,9 @@ export function OverviewPage(props: ViewProps) {
       <div class="beside">
         <Section title="Managers">
           <Managers overview={overview} />
+          {cluster.failureTolerance !== undefined && (
+            <p class="quiet">{capitalize(formatFailureTolerance(cluster.failureTolerance))}.</p>
+          )}
         </Section>
         <Section title="Recent events">
           {events.length === 0 ? (
@@ -89,7 +95,8 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
             {level === 'bad' ? 'Problem' : 'Warning'}
           </State>
           <p>
-            {text} {about !== null && <a href={`/${about}`}>See why</a>}
+            {text} {about !== null && <a href={`/${about}`}>See why</a>}{' '}
+            <small class="quiet">{getRunbookPath(code)}</small>
           </p>
         </li>
       ))}
@@ -183,11 +190,8 @@ function Managers({ overview: { managers, cluster } }: { readonly overview: Over
   // Only the leader knows each manager's lag, and for how long it has been disconnected
   // (`silentMs`). If a follower has answered, `managers` is null.
   const rows =
-    managers?.map(({ name, role, lag, silentMs }) => ({
-      name,
-      role: silentMs > 0 && role !== 'leader' ? 'silent' : role,
-      lag,
-    })) ?? cluster.managers.map(({ name, role }) => ({ name, role, lag: null }));
+    managers?.map((manager) => ({ ...manager, role: formatManagerRole(manager) })) ??
+    cluster.managers.map(({ name, role }) => ({ name, role, lag: null }));
 
   const columns: Column<(typeof rows)[number]>[] = [
     { title: 'Name', cell: ({ name }) => name },
@@ -198,9 +202,10 @@ function Managers({ overview: { managers, cluster } }: { readonly overview: Over
 }
 
 /** Only a user's name is worth showing. Without tokens, every user is called `anybody`. */
-function showsActor({ kind, actor }: EventView): boolean {
-  if (actor === null || kind === 'task') return false;
-  return !actor.startsWith('worker ') && actor !== 'anybody';
+function showsActor({ kind, action, actor }: EventView): boolean {
+  // The actor of a join is the token that the new manager has used.
+  if (actor === null || kind === 'task' || action === 'joinCluster') return false;
+  return isUserActor(actor) && actor !== 'anybody';
 }
 
 const EventList = ({ events }: { readonly events: readonly EventView[] }) => (

@@ -126,7 +126,7 @@ export function checkTarget(situation: Situation, isDrill: boolean): readonly st
   const survivors = members.filter(runsManager);
   if (survivors.length > 0)
     return [
-      `These managers still have their data, which is newer than any backup: ${listNames(survivors)}. Run the command without --restore, which starts the managers. If too few of them are left to elect a leader, run quorate recover on the machine with the newest data, as docs/operations/runbook.md describes.`,
+      `These managers still have their data, which is newer than any backup: ${listNames(survivors)}. Run the command without --restore, which starts the managers. If too few of them are left to elect a leader, run quorate recover on the machine with the newest data, as docs/operations/alerts.md#noleader describes.`,
     ];
 
   return unreached
@@ -149,7 +149,7 @@ export function checkOldManagers(managers: readonly OldManager[]): string[] {
       `The cluster of this backup still has a quorum, and answers at ${where}. A restore would replace that cluster, and lose everything since the backup. To rehearse a restore, add --drill.`,
     ];
   return [
-    `These managers of the old cluster are running, and their data is newer than any backup: ${where}. Run quorate recover on the machine with the newest data, as docs/operations/runbook.md describes. If you want the backup instead, stop these managers first.`,
+    `These managers of the old cluster are running, and their data is newer than any backup: ${where}. Run quorate recover on the machine with the newest data, as docs/operations/alerts.md#noleader describes. If you want the backup instead, stop these managers first.`,
   ];
 }
 

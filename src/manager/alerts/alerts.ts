@@ -22,6 +22,7 @@ import {
   computeFlagAlerts,
   computeQuorumAlerts,
   computeSilentManagerAlerts,
+  computeToleranceAlerts,
 } from './managers.js';
 import {
   computeFirewallAlerts,
@@ -142,9 +143,10 @@ function computeOperatorAlerts(sources: AlertSources, maxNamed?: number): Alert[
   const { leadership } = sources.replica;
   if (leadership === null) return [];
   return [
+    ...computeToleranceAlerts(sources.replica),
     ...computeControllerAlerts(leadership),
     ...computeSilentNodeAlerts(leadership),
-    ...computeManagerDiskAlerts(leadership),
+    ...computeManagerDiskAlerts(leadership, sources.replica.members.managers),
     ...computeClockAlerts(leadership),
     ...computeNodeDiskAlerts(leadership, maxNamed),
     ...computeStateLimitAlerts(leadership),

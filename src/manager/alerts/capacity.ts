@@ -4,6 +4,7 @@
  */
 import type { ClusterState } from '../../cluster/state/state.js';
 import {
+  getNodeLimit,
   isLargeQueue,
   mustLeaveSpace,
   payloadStorageBytes,
@@ -12,6 +13,7 @@ import {
 import { type Alert, type AlertCode, createAlert } from '../../model/alert.js';
 import { getStateLimit } from '../../model/settings.js';
 import type { Leadership } from '../leadership/leadership.js';
+import type { ManagerEntry } from '../members/address-book.js';
 import { type DiskSpace, getDiskLevel, isAtLeast } from '../shared/disk-space.js';
 import { formatHeapWarning, formatMiB } from '../shared/heap-capacity.js';
 
@@ -23,11 +25,13 @@ const isLow = (space: DiskSpace): boolean =>
   getDiskLevel(space) !== 'ample' || space.freeBytes < space.sizeBytes * MIN_FREE_SHARE;
 
 /** The managers that are running out of disk space. */
-export function computeManagerDiskAlerts({ host, diskLevel }: Leadership): Alert[] {
+export function computeManagerDiskAlerts(
+  { host, diskLevel }: Leadership,
+  managers: readonly ManagerEntry[],
+): Alert[] {
   const alerts: Alert[] = [];
-  for (const server of host.voters()) {
-    const name = host.nameOf(server);
-    const status = host.machines.getStatus(server, host.clock.nowMs());
+  for (const { id, name } of managers) {
+    const status = host.machines.getStatus(id, host.clock.nowMs());
     if (status?.snapshotTooLarge) {
       const text = `Manager ${name} cannot catch up, because its disk has no space for a snapshot: delete finished tasks with quorate purge, or give the manager a larger disk.`;
       alerts.push(createAlert('snapshotTooLarge', name, text));
@@ -67,8 +71,17 @@ export function computeStateLimitAlerts({ host }: Leadership): Alert[] {
     payloadStorageBytes(state),
     state.settings.maxPayloadStorageBytes,
   );
+  // The tasks and the nodes share a code, and a list has only one alert for a code and a subject.
+  const ofNodes = ofState.length === 0 ? computeRegistryAlerts(state) : [];
 
-  return [...ofState, ...ofHeaps, ...ofPayloads];
+  return [...ofState, ...ofHeaps, ...ofPayloads, ...ofNodes];
+}
+
+function computeRegistryAlerts(state: ClusterState): Alert[] {
+  const share = state.usage.nodeBytes / getNodeLimit(state);
+  if (share < WARNING_SHARE) return [];
+  const text = `The registry of nodes has reached ${Math.floor(100 * share)}% of its limit, at which new workers cannot register. Remove lost nodes, or raise the limit of the state: see quorate settings.`;
+  return [createAlert('stateNearlyFull', null, text)];
 }
 
 function computeHeapAlerts(host: Leadership['host']): Alert[] {

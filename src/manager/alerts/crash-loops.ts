@@ -13,15 +13,19 @@ const CALM_MS = 300_000;
 /** Replicas that fail together, as when their database restarts, count as one crash. */
 const MIN_GAP_MS = 1000;
 /**
- * The reasons with which the managers end an instance because of its node or its worker. The record
- * of a failure has no field for that, and reading the task of each failure would be too slow.
+ * A failure that was stored under cluster version 6 has no `cause`, but that version's reasons for a
+ * lost instance can no longer change. Delete this pattern together with the rule `failureCauses`.
  */
-const NOT_A_CRASH =
+const LOST_UNDER_VERSION_6 =
   /^(?:node \S+ was (?:lost|removed)|the worker (?:was restarted|does not have)|the machine was rebooted|the drain deadline|preempted:)/;
 
+const isCrash = ({ cause, reason }: InstanceFailure): boolean =>
+  cause === undefined ? !LOST_UNDER_VERSION_6.test(reason) : cause === 'crash';
+
 /**
- * The services that look healthy now, but have crashed three times within ten minutes. A service
- * that is degraded, or whose rollout has failed, already has an alert that says more.
+ * The services that have crashed three times within ten minutes. Each crash leaves the service
+ * degraded for a moment. The alert goes on during that moment, because Prometheus would otherwise
+ * begin its wait again at every crash, and would never fire.
  */
 export function computeCrashLoopAlerts(
   { services }: ClusterState,
@@ -30,7 +34,9 @@ export function computeCrashLoopAlerts(
   maxNamed = MAX_NAMED_SERVICES,
 ): Alert[] {
   return statuses
-    .filter(({ state, counts }) => state === 'ready' && counts.desired > 0)
+    .filter(
+      ({ state, counts }) => (state === 'ready' || state === 'degraded') && counts.desired > 0,
+    )
     .flatMap(({ id }) => {
       const service = services.byId.get(id);
       const crashes = service === undefined ? [] : listCrashes(service);
@@ -52,7 +58,7 @@ export function computeCrashLoopAlerts(
 function listCrashes({ failures, version }: Service): InstanceFailure[] {
   const crashes: InstanceFailure[] = [];
   for (const failure of failures) {
-    if (failure.version !== version || NOT_A_CRASH.test(failure.reason)) continue;
+    if (failure.version !== version || !isCrash(failure)) continue;
     const before = crashes.at(-1);
     if (before === undefined || failure.at - before.at >= MIN_GAP_MS) crashes.push(failure);
   }

@@ -7,7 +7,7 @@ import type { ManagerConfig } from '../shared/config.js';
 const WARNING_MS = 86_400_000;
 
 const REMEDY =
-  'submit the tasks from around that time again with the same ids (tasks that still exist are skipped), and repeat any other change from that time, such as revoking a token (docs/operations/restore-by-hand.md#a-damaged-last-write)';
+  'submit the tasks from around that time again with the same ids (tasks that still exist are skipped), and repeat any other change from that time, such as revoking a token';
 const FINDINGS: Record<LastWrite['verdict'], string> = {
   corrected:
     'had a flipped bit, which was corrected. Nothing is lost. Make a backup, and check the disk',

@@ -6,6 +6,7 @@ import { describeSkew } from '../leadership/controllers/clocks.js';
 import type { Leadership } from '../leadership/leadership.js';
 import type { Replica } from '../replica/replica.js';
 import { findDifferences } from '../shared/cluster-flags.js';
+import { getFailureTolerance } from '../summaries/failure-tolerance.js';
 import type { AlertSources } from './sources.js';
 
 export function* computeQuorumAlerts({ replica, config: { name } }: AlertSources): Iterable<Alert> {
@@ -44,6 +45,8 @@ export const computeFlagAlerts = ({ monitor }: Replica): Alert[] =>
 export function computeSilentManagerAlerts(replica: Replica): Alert[] {
   if (!replica.isLeader) return [];
   const { progress } = replica.status();
+  // By default a channel gets this alert, but not `noFailureTolerance`.
+  const risk = getFailureTolerance(replica)?.count === 0 ? ' No further manager may fail.' : '';
   // A manager and its replacement have the same name.
   const byName = new Map<string, Alert>();
   for (const { id, name } of replica.members.managers) {
@@ -53,21 +56,39 @@ export function computeSilentManagerAlerts(replica: Replica): Alert[] {
     if (isConnected && !isInactive) continue;
 
     const text = isConnected
-      ? `Manager ${name} does not respond to the leader.`
-      : `Manager ${name} has been silent for ${Math.ceil(silentMs / 1000)} s: start it again, or replace its disk.`;
-    byName.set(name, createAlert('managerSilent', name, text));
+      ? `Manager ${name} is unreachable: it does not respond to the leader.`
+      : `Manager ${name} has been unreachable for ${Math.ceil(silentMs / 1000)} s: start it again, or replace its disk.`;
+    byName.set(name, createAlert('managerSilent', name, text + risk));
   }
   return [...byName.values()];
+}
+
+/** Warns if the next failure will stop the cluster. Whoever runs a single manager knows that. */
+export function computeToleranceAlerts(replica: Replica): Alert[] {
+  const tolerance = getFailureTolerance(replica);
+  const isBootstrapping = replica.members.book.minVoters > 0;
+  if (tolerance === null || isBootstrapping) return [];
+
+  const { count, voterCount, unhealthy } = tolerance;
+  if (count > 0 || voterCount === 1) return [];
+
+  const advice =
+    unhealthy.length === 0
+      ? 'Run three or five voting managers'
+      : `Bring back or replace ${unhealthy.join(' and ')}`;
+  const text = `${voterCount - unhealthy.length} of ${voterCount} voting managers are healthy, so the next failure of a manager will stop the cluster. ${advice}.`;
+  // With a subject, the steps of a rolling restart do not add up to one long alert.
+  return [createAlert('noFailureTolerance', unhealthy[0] ?? null, text)];
 }
 
 /** The managers whose copies of the state differ. */
 export function computeDivergenceAlerts({ verifier }: Replica): Alert[] {
   const alerts = verifier.listDiverged().map((name) => {
-    const text = `The state of manager ${name} differs from that of the majority, so it is out of service. Replace it: docs/operations/runbook.md#quoratestatediverged`;
+    const text = `The state of manager ${name} differs from that of the majority, so it is out of service. Replace that manager.`;
     return createAlert('stateDiverged', name, text);
   });
   if (verifier.hasMismatch) {
-    const text = `The managers' states differed at revision ${verifier.comparedRevision}, and no majority shows which is right: docs/operations/runbook.md#quoratestatemismatch`;
+    const text = `The managers' states differed at revision ${verifier.comparedRevision}, and no majority shows which is right.`;
     alerts.push(createAlert('stateMismatch', null, text));
   }
   return alerts;

@@ -2,6 +2,8 @@
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { createDirectory } from '../../../storage/directory.js';
+import { getOverdueMs } from '../../model/backups/store.js';
+import { formatDuration } from '../../model/durations.js';
 import type { WallTime } from '../../model/time.js';
 import type { Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -21,6 +23,8 @@ const RETRY_MS = 60_000;
 const CLOCK_SKEW_MS = 60_000;
 /** A partial file that has not changed for this long is no longer being written. */
 const MAX_WRITE_PAUSE_MS = 60_000;
+/** However short the interval is, a backup may take this long before it counts as failing. */
+const MIN_PATIENCE_MS = 15 * 60_000;
 const SUFFIX = '.backup';
 
 export interface BackupStats {
@@ -121,6 +125,13 @@ export function scheduleBackups(
   };
 
   const run = async (): Promise<void> => {
+    // A write to a dead network mount never returns, so it would never report an error.
+    const patienceMs = Math.max(MIN_PATIENCE_MS, getOverdueMs(plan.everyMs));
+    const watchdog = clock.after(patienceMs, () => {
+      stats.error = `the backup has not finished within ${formatDuration(patienceMs)}`;
+      replica.monitor.isBackupFailing = true;
+    });
+
     let nextCheckMs = Math.min(CHECK_INTERVAL_MS, plan.everyMs);
     try {
       await backUpIfDue();
@@ -138,6 +149,7 @@ export function scheduleBackups(
       }
     }
 
+    watchdog.cancel();
     replica.monitor.isBackupFailing = stats.error !== null;
     if (!stopping) timer = clock.after(nextCheckMs, startCheck);
   };

@@ -22,6 +22,7 @@ import { agentTokenController } from './controllers/agent-tokens.js';
 import { dateController, timerController } from './controllers/clocks.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controllers/controller.js';
 import { diskController } from './controllers/disks.js';
+import { electionEventController } from './controllers/election-event.js';
 import { revocationController } from './controllers/exclusive.js';
 import { flagsController } from './controllers/flags.js';
 import { hostController } from './controllers/hosts.js';
@@ -91,6 +92,7 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   'state-limit': stateLimitController,
   flags: flagsController,
   proxy: proxyController,
+  'election-event': electionEventController,
   handoff: handoffController,
   placement: ({ placement }) => placement,
 };

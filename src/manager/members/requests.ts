@@ -182,7 +182,7 @@ function checkReplace(
     const waitSeconds = Math.ceil(Math.floor(replaceAfterMs - silentMs) / 1000);
     return rejected(
       'nameConflict',
-      `the manager at ${api} has the name ${name}. It has been silent for ${formatSeconds(silentMs)}; in ${waitSeconds} s it can be replaced`,
+      `the manager at ${api} has the name ${name}. It has been unreachable for ${formatSeconds(silentMs)}; in ${waitSeconds} s it can be replaced`,
       TEMPORARY,
     );
   }

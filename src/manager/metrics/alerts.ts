@@ -1,6 +1,7 @@
 import type { MetricsPage, Sample } from '../../metrics/page.js';
 import { type DetailedAlert, isSentByDefault } from '../../model/alert.js';
 import { computeDetailedAlerts } from '../alerts/alerts.js';
+import { computeQuorumAlerts } from '../alerts/managers.js';
 import type { AlertSources } from '../alerts/sources.js';
 import { getLastingSubject } from '../notify/problems.js';
 
@@ -10,13 +11,18 @@ const MAX_SUBJECTS_PER_CODE = 20;
 export function addAlertMetrics({ gauge }: MetricsPage, sources: AlertSources): void {
   gauge(
     'alerts',
-    `The number of alerts in quorate status. The label notify is true if a channel gets the alert by default. For each code, subjects beyond ${MAX_SUBJECTS_PER_CODE} are counted as (others); on the leader only`,
+    `The number of alerts in quorate status. The label notify is true if a channel gets the alert by default. For each code, subjects beyond ${MAX_SUBJECTS_PER_CODE} are counted as (others). A manager that does not lead reports only that it is under repair or has diverged`,
     ['code', 'subject', 'severity', 'notify'],
-    () => {
-      if (sources.replica.leadership === null) return [];
-      return toAlertSamples(computeDetailedAlerts(sources));
-    },
+    () => toAlertSamples(listExportedAlerts(sources)),
   );
+}
+
+/** As in `quorate status`, the other managers add only what the leader may not know about them. */
+function listExportedAlerts(sources: AlertSources): DetailedAlert[] {
+  const { replica } = sources;
+  if (replica.leadership !== null || replica.verifier.divergence !== null)
+    return computeDetailedAlerts(sources);
+  return [...computeQuorumAlerts(sources)].filter(({ code }) => code === 'managerRepairing');
 }
 
 export function toAlertSamples(alerts: readonly DetailedAlert[]): Sample[] {

@@ -1,6 +1,7 @@
 import { NO_SERVER } from '../../../raft/ids.js';
 import type { MetricsPage } from '../../metrics/page.js';
 import type { Replica } from '../replica/replica.js';
+import { getFailureTolerance } from '../summaries/failure-tolerance.js';
 import { toSamples } from './samples.js';
 
 /** Adds this manager's role in Raft, the indexes of its log, and its elections. */
@@ -12,6 +13,11 @@ export function addRaftMetrics({ counter, gauge }: MetricsPage, replica: Replica
   );
   gauge('raft_has_leader', '1 while this manager knows a leader', () =>
     replica.leaderId === NO_SERVER ? 0 : 1,
+  );
+  gauge(
+    'raft_failure_tolerance',
+    'How many more managers may fail before the cluster stops; on the leader only',
+    () => getFailureTolerance(replica)?.count ?? [],
   );
   gauge('raft_term', 'The current term', () => replica.status().term);
   gauge(

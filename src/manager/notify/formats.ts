@@ -107,10 +107,11 @@ function formatLabel({ news, level, endedAt }: MessageItem): string {
 }
 
 function formatItem(item: MessageItem): string {
-  const { key, since, endedAt, command } = item;
+  const { key, since, endedAt, command, runbook } = item;
   const heading = `${formatLabel(item)}: ${toLine(key)}`;
   const text = toLine(item.text);
-  if (endedAt === null) return `${heading}, since ${formatDate(since)}\n${text}\nNext: ${command}`;
+  if (endedAt === null)
+    return `${heading}, since ${formatDate(since)}\n${text}\nNext: ${command}\nHelp: ${runbook}`;
   return `${heading}, which lasted ${formatDuration(endedAt - since)} from ${formatDate(since)}\nIt was: ${text}`;
 }
 
@@ -210,6 +211,7 @@ function toAlertmanager(message: Message, receiver: string): OutgoingRequest {
       // A receiver may pass this on to a chat, where `<` would begin a link or a mention.
       summary: disableMarkup(toLine(item.text)).replaceAll('<', '‹'),
       description: `Run this command next: ${item.command}`,
+      runbook_url: item.runbook,
     },
     startsAt: new Date(item.since).toISOString(),
     endsAt: item.endedAt === null ? NOT_ENDED : new Date(item.endedAt).toISOString(),

@@ -1,5 +1,5 @@
 /* What a message says, before it is put into the format of a receiver. */
-import type { Alert } from '../../model/alert.js';
+import { type Alert, getRunbookPath } from '../../model/alert.js';
 import { ALERT_KINDS } from '../../model/alert-kinds.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import {
@@ -34,6 +34,8 @@ export interface MessageItem extends Pick<Alert, 'level' | 'text'> {
   readonly endedAt: WallTime | null;
   /** The command to run next. */
   readonly command: string;
+  /** The place in the documentation that says what to do. */
+  readonly runbook: string;
   /** See `Problem.incident`. */
   readonly incident?: number | undefined;
 }
@@ -54,6 +56,7 @@ export function toItem(report: Report, toDate: (at: ClusterTime) => WallTime): M
     since: toDate(since),
     endedAt: phase === 'ended' && quietSince !== null ? toDate(quietSince) : null,
     command: getNextCommand(alert),
+    runbook: getRunbookPath(alert.code),
     incident,
   };
 }
@@ -79,4 +82,5 @@ export const createTestItem = (channel: string, at: WallTime): MessageItem => ({
   since: at,
   endedAt: at,
   command: 'quorate notify',
+  runbook: 'docs/operations/notifications.md',
 });

@@ -35,7 +35,7 @@ export const stoppingError = (): QuorateError =>
   new QuorateError('shuttingDown', 'this manager is shutting down: ask another one');
 
 export const formatDivergence = ({ revision }: Divergence): string =>
-  `the state of this manager differed from that of the majority at revision ${revision}, so it is out of service until it is replaced (docs/operations/runbook.md#quoratestatediverged)`;
+  `the state of this manager differed from that of the majority at revision ${revision}, so it is out of service until it is replaced (docs/operations/alerts.md#statediverged)`;
 
 /** This error uses the code `noLeader`, because that makes every client try another manager. */
 export const divergedError = (divergence: Divergence): QuorateError =>

@@ -10,7 +10,7 @@ import { RecentDurations } from './recent-durations.js';
 
 /**
  * The reasons why a manager campaigns, which say how it lost its last leader.
- * docs/operations/runbook.md explains each reason.
+ * docs/operations/alerts.md explains each reason.
  */
 export const CAMPAIGN_REASONS = [
   'startup',

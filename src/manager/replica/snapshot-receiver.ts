@@ -133,7 +133,7 @@ export class SnapshotReceiver {
     if (!host.hasSpace()) {
       this.#noSpace = { commit: host.status().commit, at: host.clock.nowMs() };
       throw new AbandonedStreamError(
-        'the disk has no space for it beside the old state: see docs/operations/runbook.md#quoratediskfull',
+        'the disk has no space for it beside the old state: see docs/operations/alerts.md#disksfull',
       );
     }
   }

@@ -177,6 +177,7 @@ export const CONTROLLER_NAMES = [
   'state-limit',
   'flags',
   'proxy',
+  'election-event',
   'handoff',
   'placement',
 ] as const;

@@ -74,6 +74,12 @@ export const ClusterViewSchema = Type.Object({
       active: Nullable(Type.Boolean()),
     }),
   ),
+  failureTolerance: Type.Optional(
+    Type.Integer({
+      description:
+        'How many more managers may fail before the cluster stops. Only a leader of release 0.10.0 or later reports this number',
+    }),
+  ),
   tasks: Type.Object({
     pending: Type.Integer(),
     assigned: Type.Integer(),

@@ -20,6 +20,7 @@ import {
 import { MAX_ROUTE_HOSTS, PATH_PREFIX_PATTERN, ROUTE_HOST_PATTERN } from '../../model/route.js';
 import { MAX_REGISTRIES, MAX_SECRET_NAMES } from '../../model/secret.js';
 import {
+  FAILURE_CAUSES,
   HEALTH_STATES,
   INSTANCE_STATES,
   MAX_SERVICES,
@@ -449,6 +450,12 @@ const FailureFields = {
   nodeId: Nullable(Type.String()),
   at: Type.Number(),
   reason: Type.String(),
+  cause: Type.Optional(
+    Type.Enum([...FAILURE_CAUSES], {
+      description:
+        '`crash` if the instance exited, could not start or was unhealthy, and `lost` if it ended with its node or worker. Missing if no instance has failed, and before cluster version 7',
+    }),
+  ),
 };
 
 const ServiceSummarySchema = Type.Object({

@@ -38,7 +38,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
     /^docs\/operations\/deploy.md, (Updating the pods|From \w+ managers to \w+|Opening the dashboard):/,
   'run by test/deploy/systemd-cases.ts': /^docs\/operations\/deploy.md, A worker without root:/,
   'run by test/e2e/recovery/runbook.long.ts':
-    /^docs\/operations\/runbook.md, Quorate(NoLeader|ManagerDown|StateDiverged|DiskFull|HighQueueLatency):/,
+    /^docs\/operations\/alerts.md, (noLeader|managerSilent|stateDiverged|disksFull|queueLate):/,
   'run by test/e2e/recovery/way-back.test.ts':
     /^docs\/operations\/runbook.md, (A command cannot be applied|A controller fails):/,
   'not run: they build, test and publish this repository':
@@ -150,7 +150,7 @@ t.test(
     );
     t.match(await page('docs/guides/schedules.md'), /Europe\/Berlin/);
     t.match(await page('docs/operations/events.md'), /"cursor".*^id: /ms);
-    t.match(await page('docs/operations/runbook.md'), /example/);
+    t.match(await page('docs/operations/alerts.md'), /example/);
 
     for (const name of ['frame.sh', 'encode.sh']) terminal.addProgram(name, 'echo done');
     const [pipeline, , printed] = BLOCKS.filter(({ page }) => page === 'docs/guides/workflows.md');

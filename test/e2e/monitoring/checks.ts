@@ -32,7 +32,7 @@ export const listParts: ListParts = () => [
       'src/manager/alerts',
       'src/manager/notify',
       'src/manager/leadership/queues',
-      'docs/operations/outages.md',
+      'docs/operations/alerts.md',
     ],
     command: runTests(['unit/manager/notify/outages.long']),
   },

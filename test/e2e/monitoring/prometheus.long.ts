@@ -35,7 +35,9 @@ t.test(
     // The same rules, with shorter delays.
     writeFileSync(
       join(folder, 'rules.yml'),
-      readFileSync(RULES, 'utf8').replaceAll(/for: \d+[mh]/g, 'for: 3s'),
+      readFileSync(RULES, 'utf8')
+        .replaceAll(/for: \d+[mh]/g, 'for: 3s')
+        .replaceAll('[2m]', '[3s]'),
     );
     const urls = cluster.local.addresses
       .map(
@@ -85,11 +87,14 @@ t.test(
 
     const firing = async (): Promise<string> => {
       const data = await ask<{
-        alerts: { labels: { alertname: string; name?: string }; state: string }[];
+        alerts: { labels: Record<string, string>; state: string }[];
       }>('alerts');
       const alerts = (data?.alerts ?? []).filter(({ state }) => state === 'firing');
       seen = alerts
-        .map(({ labels }) => `${labels.alertname} ${labels.name ?? ''}`)
+        .map(
+          ({ labels }) =>
+            `${labels.code ?? labels.alertname} ${labels.subject ?? labels.name ?? ''}`,
+        )
         .sort()
         .join(', ');
       return seen;
@@ -112,7 +117,9 @@ t.test(
     const { serverId } = await cluster.killLeader();
     await waitFor(
       'the alert',
-      async () => (await firing()) === `QuorateManagerDown m${serverId}`,
+      async () =>
+        (await firing()) ===
+        `QuorateManagerDown m${serverId}, managerSilent m${serverId}, noFailureTolerance m${serverId}`,
       () => seen,
     );
 

@@ -45,6 +45,7 @@ const item = (node: string, fields: Partial<MessageItem> = {}): MessageItem => (
   since: SINCE,
   endedAt: null,
   command: `quorate nodes ${node}`,
+  runbook: 'docs/operations/alerts.md#nodelost',
   ...fields,
 });
 

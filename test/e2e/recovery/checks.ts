@@ -13,7 +13,7 @@ export const listParts: ListParts = (size) => [
     name: 'runbook',
     what: 'The commands of the runbook work as they are written.',
     tier: 'rotation',
-    guards: ['src/cli', 'src/cluster/salvage', 'src/manager/members', 'docs/operations/runbook.md'],
+    guards: ['src/cli', 'src/cluster/salvage', 'src/manager/members', 'docs/operations/alerts.md'],
     command: runTests(['e2e/recovery/runbook.long']),
   },
   {

@@ -1,5 +1,5 @@
 /**
- * Runs the commands in docs/operations/runbook.md verbatim, with the placeholders filled in.
+ * Runs the commands in docs/operations/alerts.md verbatim, with the placeholders filled in.
  *
  * `getCommands(heading, placeholders)` returns the commands of one section, each as a list of
  * words. A "place" is the name, directory and address of a manager.
@@ -72,7 +72,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
 
   /** `quorate join` contacts a running manager. The new manager listens at the old address. */
   const replace = async (place: LocalManager, by: LocalManager): Promise<void> => {
-    const [join, manager] = getCommands('QuorateManagerDown', getPlaceholders(place, by)) as [
+    const [join, manager] = getCommands('managerSilent', getPlaceholders(place, by)) as [
       string[],
       string[],
     ];
@@ -93,7 +93,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
   await waitFor('three voters', async () => (await countVoters().catch(() => 0)) === 3);
   t.equal((await client.getTask('before')).state, 'pending');
 
-  // The majority is lost. The section QuorateNoLeader has three commands: `status`, which exits
+  // The majority is lost. The section noLeader has three commands: `status`, which exits
   // with 3 if nobody leads, `recover` and `manager`.
   await lose(second);
   await lose(third);
@@ -101,8 +101,8 @@ t.test('a machine is gone; then two are gone', async (t) => {
   await waitFor(
     'status to say that nobody leads',
     async () =>
-      (await runCommands(t, cluster, first, getCommands('QuorateNoLeader', {}).slice(0, 1)))[0]
-        ?.code === 3,
+      (await runCommands(t, cluster, first, getCommands('noLeader', {}).slice(0, 1)))[0]?.code ===
+      3,
   );
 
   await local.kill(local.managers.get(first.serverId) as Child);
@@ -110,7 +110,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
     t,
     cluster,
     first,
-    getCommands('QuorateNoLeader', getPlaceholders(first, first)).slice(1, 2),
+    getCommands('noLeader', getPlaceholders(first, first)).slice(1, 2),
     ['--yes'],
   );
   t.equal(recovered?.code, 0, recovered?.stderr ?? '');
@@ -118,7 +118,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
     t,
     cluster,
     first,
-    getCommands('QuorateNoLeader', getPlaceholders(first, first)).slice(2),
+    getCommands('noLeader', getPlaceholders(first, first)).slice(2),
   );
   await waitFor(
     'the survivor to serve',
@@ -144,7 +144,7 @@ t.test('a manager has diverged', async (t) => {
   const { local, client } = cluster;
   const [first, , third] = local.places as [LocalManager, LocalManager, LocalManager];
   const [verify, join, command, verifyAgain] = getCommands(
-    'QuorateStateDiverged',
+    'stateDiverged',
     getPlaceholders(third, first),
   ) as [string[], string[], string[], string[]];
   const manager = command.map((word, index) =>
@@ -243,11 +243,11 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
     t,
     cluster,
     place,
-    getCommands('QuorateHighQueueLatency', { ID: 'stuck' }),
+    getCommands('queueLate', { ID: 'stuck' }),
   );
   t.match(listed?.stdout, /stuck/);
   t.match(explained?.stdout, /nobodyHasIt/);
 
-  const [purged] = await runCommands(t, cluster, place, getCommands('QuorateDiskFull', {}));
+  const [purged] = await runCommands(t, cluster, place, getCommands('disksFull', {}));
   t.same([purged?.code, purged?.stdout.trim()], [0, 'no task finished that long ago']);
 });

@@ -149,9 +149,9 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
 
   // The other two managers join the recovered one.
   for (const place of local.places.filter((other) => other !== survivor)) {
-    const [rejoin] = steps('QuorateManagerDown', place, { 'HOST:PORT': hostOf(survivor) });
+    const [rejoin] = steps('managerSilent', place, { 'HOST:PORT': hostOf(survivor) });
     t.equal((await run(rejoin)).code, 0);
-    await serve(place, steps('QuorateManagerDown', place)[1]);
+    await serve(place, steps('managerSilent', place)[1]);
   }
   await waitFor('three equal digests', async () => {
     const { outcome, managers } = await client.cluster.verify();

@@ -74,3 +74,31 @@ for (const isShared of [false, true])
       for (const id of [1, 2, 3]) t.equal(readdirSync(toDirectory(id)).length, 1);
     },
   );
+
+t.test('a backup that hangs counts as failing', async (t) => {
+  const directory = temporary('backups');
+  t.teardown(() => remove(directory));
+  const clock = new ManualClock();
+  let isHanging = false;
+  const hang = (): Promise<never> => {
+    isHanging = true;
+    return new Promise(() => {});
+  };
+  const replica = {
+    leadership: {},
+    monitor: {},
+    config: { clusterId: 'c' },
+    read: hang,
+    flush: hang,
+  } as unknown as Replica;
+
+  const source = { replica, clock, version: '1', logger: memoryLogger() };
+  const { stats } = scheduleBackups(source, { everyMs: 60_000, keep: 2, directory });
+  await until(() => isHanging, 'the backup has begun');
+  await clock.advance(14 * 60_000);
+  t.equal(stats.error, null);
+
+  await clock.advance(60_000);
+  t.match(stats.error, /has not finished within 15/);
+  t.ok(replica.monitor.isBackupFailing, 'the other managers are told');
+});

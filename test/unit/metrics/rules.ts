@@ -100,7 +100,7 @@ export function missingIn(text: string, isExpected: (name: string) => boolean): 
     RULES,
     DASHBOARD,
     join(packageRoot(), 'docs/operations/metrics.md'),
-    join(packageRoot(), 'docs/operations/runbook.md'),
+    join(packageRoot(), 'docs/operations/alerts.md'),
   ].map((file) => readFileSync(file, 'utf8'));
 
   // Names with colons belong to recording rules.

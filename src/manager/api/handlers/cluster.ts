@@ -22,6 +22,7 @@ import type { Verification } from '../../../protocol/schemas/managers.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
+import { getFailureTolerance } from '../../summaries/failure-tolerance.js';
 import { listPauses } from '../../summaries/pauses.js';
 import { countTasks } from '../../summaries/tasks.js';
 import { implement } from '../api.js';
@@ -169,6 +170,7 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
   // The store is hidden from a caller who is limited to some queues.
   const backupStore = scope === undefined && toStoreView(options);
   const status = replica.status();
+  const tolerance = getFailureTolerance(replica);
   const { state } = replica;
 
   const nodes = { ready: 0, draining: 0, lost: 0 };
@@ -200,6 +202,7 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
     commit: status.commit,
     revision: state.revision,
     managers,
+    ...(tolerance && { failureTolerance: tolerance.count }),
     tasks: countTasks(state, scope),
     nodes,
     paused: listPauses(state, scope),

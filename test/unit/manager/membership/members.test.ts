@@ -238,7 +238,7 @@ t.test(
     t.match(join(fresh, REPLACE_AFTER_MS)(current, health({ away: [3], silentMs: 20_000 })), {
       code: 'rejected',
       reason: 'nameConflict',
-      text: /silent for 20 s; in 40 s/,
+      text: /unreachable for 20 s; in 40 s/,
       isTemporary: true,
     });
     t.match(join(fresh, REPLACE_AFTER_MS)(current, health({ away: [3] })), {

@@ -70,24 +70,23 @@ t.test(
 );
 
 slow.test(
-  'each alert fires and clears, stays quiet during planned work, and has a section in the runbook',
+  'each alert fires and clears, stays quiet during planned work, and has an entry in the documentation',
   async (t) => {
     promtool(t, ['check', 'rules', RULES]);
     promtool(t, ['test', 'rules', join(DEPLOY, 'prometheus/quorate.test.yml')]);
 
     const rules = readFileSync(RULES, 'utf8');
     const alerts = [...rules.matchAll(/- alert: (\w+)/g)].map(([, name]) => name as string);
-    const links = [...rules.matchAll(/runbook_url: docs\/operations\/runbook\.md#(\w+)/g)].map(
+    // The first two rules lead to the entries of codes.
+    const withOwnEntry = alerts.slice(2);
+    const links = [...rules.matchAll(/runbook_url: docs\/operations\/alerts\.md#(\w+)/g)].map(
       ([, name]) => name,
     );
-    t.same(
-      links,
-      alerts.map((name) => name.toLowerCase()),
-    );
+    t.same(links, ['noleader', ...withOwnEntry.map((name) => name.toLowerCase())]);
 
-    const runbook = readFileSync(join(packageRoot(), 'docs/operations/runbook.md'), 'utf8');
-    const sections = [...runbook.matchAll(/^### (\w+)$/gm)].map(([, name]) => name);
-    t.same(sections, alerts);
+    const page = readFileSync(join(packageRoot(), 'docs/operations/alerts.md'), 'utf8');
+    const entries = [...page.matchAll(/^### (Quorate\w+)$/gm)].map(([, name]) => name);
+    t.same(entries, withOwnEntry);
 
     const tested = readFileSync(join(DEPLOY, 'prometheus/quorate.test.yml'), 'utf8');
     for (const name of alerts)

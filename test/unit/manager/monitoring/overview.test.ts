@@ -12,7 +12,9 @@ import { plan } from '../../../plan.js';
 import { bare, register, submit } from '../../cluster/helpers.js';
 
 t.test('the documentation lists every code of an alert with its level', async (t) => {
-  const rows = readFileSync('docs/operations/alerts.md', 'utf8').matchAll(/^\| `(\w+)` \| (\w+)/gm);
+  const rows = readFileSync('docs/operations/alerts.md', 'utf8').matchAll(
+    /^### (\w+)\n\nLevel: `(\w+)`/gm,
+  );
   t.same(
     [...rows].map(([, code, level]) => [code, level]),
     Object.entries(ALERT_KINDS).map(([code, { level }]) => [code, level]),

@@ -237,7 +237,8 @@ t.test('all alerts are in one list, worst first, also without a leader', async (
     'warn queueLate late',
     'warn tasksFailed null',
   ];
-  t.same(await list(), [ofManager, ...ofState]);
+  const ofTolerance = `warn noFailureTolerance ${silent.config.name}`;
+  t.same(await list(), [ofManager, ...ofState.toSpliced(1, 0, ofTolerance)]);
   t.same((await overview()).alerts, (await call(leader, 'getAlerts', {})).alerts);
   t.same(await list(leader, team('other')), [ofManager]);
 

@@ -16,6 +16,7 @@ const item = (fields: Partial<MessageItem> = {}): MessageItem => ({
   since: Date.UTC(2027, 0, 2, 3, 4),
   endedAt: null,
   command: 'quorate services web',
+  runbook: 'docs/operations/alerts.md#servicedegraded',
   ...fields,
 });
 
@@ -35,6 +36,7 @@ t.test('a message names the cluster, the problem, its start and the next command
     'PROBLEM: service web, since 2027-01-02 03:04 UTC',
     'Service web has 0 of 2 instances healthy.',
     'Next: quorate services web',
+    'Help: docs/operations/alerts.md#servicedegraded',
     '```',
   ]);
 });
@@ -46,9 +48,9 @@ t.test("a task's error can neither mention anybody nor leave its line", async (t
   for (const message of [slack(item({ text })), discord(item({ text }))]) {
     t.notMatch(message, /@everyone|@here|@U1|\[31m|\u202e|\p{Cs}/u);
 
-    // The message still has one code block, and the six lines of the test above.
+    // The message still has one code block, and the seven lines of the test above.
     t.equal(message.split('```').length, 3);
-    t.equal(message.split('\n').length, 6);
+    t.equal(message.split('\n').length, 7);
     t.match(message, / a@b\n/, 'a digest or a mail address stays intact');
   }
 

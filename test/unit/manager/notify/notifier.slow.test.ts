@@ -34,7 +34,7 @@ t.test('a good deploy is silent, and a dead node and its service share a message
   cluster.services.kill('w1');
   await cluster.elapse(100);
   t.same(cluster.headings(), [['PROBLEM: node w1', 'PROBLEM: service web']]);
-  t.match(cluster.requests[0]?.body, /Next: quorate nodes w1/);
+  t.match(cluster.requests[0]?.body, /Next: quorate nodes w1.*Help: \S+alerts.md#nodelost/s);
 
   await cluster.services.join('w1', 'a');
   await cluster.elapse(330);

@@ -1,5 +1,5 @@
 /**
- * The two tables of docs/operations/outages.md, on virtual time. Each row here has the same name as
+ * The last tables of docs/operations/alerts.md, on virtual time. Each row here has the same name as
  * its row in that page, and the page's "after N minutes" is the time that the test asserts.
  *
  * `submit(count)` submits tasks that hang until a story ends them. `skip` lets minutes pass, and
@@ -15,7 +15,7 @@ type Story = (cluster: NotifyingCluster) => Promise<unknown>;
 
 /** The rows of the page's tables, by their first cell. */
 const ROWS = new Map(
-  [...readFileSync('docs/operations/outages.md', 'utf8').matchAll(/^\| ([A-Z].*?) \|(.*)/gm)].map(
+  [...readFileSync('docs/operations/alerts.md', 'utf8').matchAll(/^\| ([A-Z].*?) \|(.*)/gm)].map(
     ([, name = '', rest = '']) => [name, rest],
   ),
 );

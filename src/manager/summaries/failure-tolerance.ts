@@ -1,0 +1,39 @@
+import type { ServerId } from '../../../raft/ids.js';
+import { majority } from '../../../raft/quorum.js';
+import type { Replica } from '../replica/replica.js';
+
+/** A manager whose disk hangs or is full still answers heartbeats, but falls behind the log. */
+const MAX_LAG_MS = 10_000;
+
+export interface FailureTolerance {
+  /** How many more managers may fail before the cluster stops. Three healthy voters give 1. */
+  readonly count: number;
+  readonly voterCount: number;
+  /** The names of the voters that cannot help to commit a write at the moment. */
+  readonly unhealthy: readonly string[];
+}
+
+/** Returns null unless this manager leads, because only the leader hears from every manager. */
+export function getFailureTolerance(replica: Replica): FailureTolerance | null {
+  const { leadership, membership } = replica;
+  if (leadership === null) return null;
+
+  const { host } = leadership;
+  const { configuration, progress } = replica.status();
+  const lagsMs = new Map(membership.lag.read(host.clock.nowMs()));
+  const isHealthy = (id: ServerId): boolean => {
+    const isInactive = progress.some((peer) => peer.server === id && !peer.recentlyActive);
+    const isBehind = (lagsMs.get(id) ?? 0) > MAX_LAG_MS;
+    return membership.health.isReachable(id) && !isInactive && !isBehind;
+  };
+  const countSpare = (ids: readonly ServerId[]): number =>
+    Math.max(0, ids.filter(isHealthy).length - majority(ids.length));
+
+  const { voters, outgoing } = configuration;
+  return {
+    // While the membership changes, Raft needs a majority of both the old and the new voters.
+    count: Math.min(countSpare(voters), countSpare(outgoing ?? voters)),
+    voterCount: voters.length,
+    unhealthy: voters.filter((id) => !isHealthy(id)).map((id) => host.nameOf(id)),
+  };
+}

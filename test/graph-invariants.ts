@@ -7,7 +7,7 @@ import { workflowSize } from '../src/model/workflow.js';
 const EDGE_STATES = ['broken', 'stale', 'skipped', 'fired', 'aborted'] as const;
 
 /** Compares the counters of the task graph with a scan. */
-export function checkGraph({ graph, tasks, queues, version }: ClusterState): void {
+export function checkGraph({ graph, tasks, queues }: ClusterState): void {
   let [linked, workflows, edges, reservedBytes] = [0, 0, 0, 0];
   for (const task of tasks.values()) {
     const { id } = task;
@@ -52,7 +52,7 @@ export function checkGraph({ graph, tasks, queues, version }: ClusterState): voi
       id,
     );
     workflows++;
-    reservedBytes += unexpanded * elementBytes({ version }, task);
+    reservedBytes += unexpanded * elementBytes(task);
   }
 
   for (const node of graph.earlyEnds.values()) {

@@ -114,9 +114,9 @@ function checkUsage(state: ClusterState): void {
 
   const { usage, nodes, schedules, uniqueKeys, finished } = state;
   check('tasks of services', usage.serviceTaskBytes, state.tasks.values(), (task) =>
-    task.options.serviceId === null ? 0 : taskBytes(state, task),
+    task.options.serviceId === null ? 0 : taskBytes(task),
   );
-  check('tasks', usage.taskBytes, state.tasks.values(), (task) => taskBytes(state, task));
+  check('tasks', usage.taskBytes, state.tasks.values(), (task) => taskBytes(task));
   check('payloads', usage.payloadBytes, state.tasks.values(), diskBytes);
   check('droppable', usage.droppableBytes, state.tasks.values(), droppableBytes);
   check('own options', usage.droppableWithOptions, state.tasks.values(), (task) =>
@@ -138,7 +138,7 @@ function checkUsage(state: ClusterState): void {
   const byQueue = new Map<string, number>();
   for (const task of state.tasks.values())
     if (task.options.serviceId === null)
-      addToSum(byQueue, task.schedulingClass.queue, taskBytes(state, task));
+      addToSum(byQueue, task.schedulingClass.queue, taskBytes(task));
   const counted = state.queueUsage.taskBytes;
   invariant(
     counted.size === byQueue.size &&
@@ -148,9 +148,7 @@ function checkUsage(state: ClusterState): void {
 
   check('waits', state.histories.bytes, state.histories.waits(), ([, wait]) => waitBytes(wait));
   check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
-  check('schedules', schedules.bytes, schedules.values(), (schedule) =>
-    scheduleBytes(state, schedule),
-  );
+  check('schedules', schedules.bytes, schedules.values(), (schedule) => scheduleBytes(schedule));
   check('unique keys', uniqueKeys.retainedBytes, uniqueKeys.retained, retainedKeyBytes);
   check('finished packs', finished.headBytes, finished.heads, headBytes);
 }

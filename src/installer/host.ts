@@ -1,7 +1,7 @@
 /**
  * What can be done to one machine. `cluster apply` does it over SSH, and `cluster install` on the
  * machine itself. Each operation can be repeated after an interruption. The operations use only
- * commands that release 0.7.0 has, so the package may be older or newer than this program.
+ * commands that the previous release has, so the package may be older than this program.
  *
  * Each operation is a bash script that runs as root. A script that changes the machine goes through
  * `#change`, which gives the script two shell functions:

@@ -11,7 +11,7 @@
  */
 
 import { majority } from '../../raft/quorum.js';
-import { OLDEST_VERSION } from '../model/versions.js';
+import { OLDEST_VERSION, VERSIONS } from '../model/versions.js';
 import {
   findManager,
   findNode,
@@ -325,8 +325,11 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
   const { reached, version } = situation;
   if (isOlder(version, cluster.version.release))
     yield `Release ${version} cannot read the data of this cluster, which needs release ${cluster.version.release} or newer. Name such a release as the package.`;
-  if (cluster.version.number < OLDEST_VERSION.number && !isOlder(version, '0.9.0'))
-    yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Upgrade through 0.8.0 first: see docs/operations/upgrade.md#skipping-releases.`;
+  if (
+    cluster.version.number < OLDEST_VERSION.number &&
+    !isOlder(version, VERSIONS.releases.at(-1) as string)
+  )
+    yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Upgrade through ${OLDEST_VERSION.release} first, and run quorate upgrade finish: see docs/operations/upgrade.md#skipping-releases.`;
 
   const voters = cluster.managers.filter(isVoter);
   const unreachedVoters = voters.filter(({ name }) => !isReached(situation, name));

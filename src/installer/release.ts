@@ -19,6 +19,7 @@ import { isDeepStrictEqual, promisify } from 'node:util';
 import { createGzip } from 'node:zlib';
 import tar from 'tar-stream';
 import { isWindows } from '../../system/platform.js';
+import { OLDEST_VERSION } from '../model/versions.js';
 import { packageRoot } from '../shared/package.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { getCached, hashFile } from './cache.js';
@@ -28,8 +29,6 @@ import { ARCHITECTURES, type Architecture, type ClusterFile } from './file.js';
 import { CACHE_FILES } from './layout.js';
 import { openRuntime, type Runtime, readArchive } from './runtime.js';
 
-/** The scripts in host.ts work with this release and all later ones. */
-const OLDEST_RELEASE = '0.7.0';
 /** Stands for the id of Node.js if cluster.yaml names no Node.js of its own. */
 const DEFAULT_NODE = '';
 
@@ -71,9 +70,9 @@ async function readPackage(path: string) {
   const isQuorate =
     name === 'quorate' && /^[\w.+-]+$/.test(version) && files.has('dist/bin/quorate.js');
   if (!isQuorate) throw invalidConfig(`package: ${path} is not a release of Quorate`);
-  if (isOlder(version, OLDEST_RELEASE))
+  if (isOlder(version, OLDEST_VERSION.release))
     throw invalidConfig(
-      `package: this command installs only release ${OLDEST_RELEASE} and newer, but ${path} is ${version}`,
+      `package: this command installs only release ${OLDEST_VERSION.release} and newer, but ${path} is ${version}`,
     );
 
   return { files, version, dependencies };

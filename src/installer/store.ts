@@ -9,7 +9,6 @@ import { toPublicKey, toRecipient } from '../backups/keys.js';
 import { clusterDigest } from '../client/fetch-ca.js';
 import { createRecoveryKey } from '../manager/keys/recovery-key.js';
 import { formatStore } from '../model/backups/store.js';
-import { RULES } from '../model/versions.js';
 import type { BackupStoreResponse } from '../protocol/backups/store-schemas.js';
 import { QuorateError } from '../protocol/errors.js';
 import { randomString, systemRandom } from '../shared/random.js';
@@ -30,15 +29,12 @@ export interface StoreContext {
 
 const NO_STORE: BackupStoreResponse = { store: null, recipient: null };
 
-const knowsStores = ({ version }: LedCluster): boolean => version.number >= RULES.backupStore.since;
-
 export const getShellRegion = (): string | undefined =>
   process.env['AWS_REGION'] || process.env['AWS_DEFAULT_REGION'] || undefined;
 
 async function readChange(context: StoreContext, cluster: ClusterFacts) {
   const { backups, api, replacesCredentials } = context;
-  const canAsk = cluster.kind === 'led' && knowsStores(cluster);
-  const current = canAsk ? await api.call('getBackupStore') : NO_STORE;
+  const current = cluster.kind === 'led' ? await api.call('getBackupStore') : NO_STORE;
   const shell = { replacesCredentials, region: getShellRegion() };
   return { ...current, change: planStore(backups, current.store, shell) };
 }
@@ -53,7 +49,6 @@ export async function checkStore(
   cluster: ClusterFacts,
   isDrill: boolean,
 ): Promise<string | null> {
-  if (cluster.kind === 'led' && !knowsStores(cluster)) return null;
   const { change, recipient } = await readChange(context, cluster);
   if (change === null) return null;
 
@@ -99,12 +94,6 @@ export async function applyStore(
   cluster: LedCluster,
   isDrill: boolean,
 ): Promise<boolean> {
-  if (context.backups !== null && !knowsStores(cluster))
-    throw new QuorateError(
-      'upgradeUnfinished',
-      'The store for backups has not been set, because it needs release 0.8.0 and a finished upgrade. When all managers have that release, run quorate upgrade finish, and then run this command again.',
-    );
-
   const { store, recipient, change } = await readChange(context, cluster);
   if (change === null) {
     if (store === null && !isDrill) print(NO_BACKUPS_LEAVE);

@@ -1,9 +1,9 @@
 /* The channels to which the managers send notifications (docs/operations/notifications.md). */
-import { type Alert, type DetailedAlert, isSentByDefault, withoutFacts } from './alert.js';
+import { type Alert, type DetailedAlert, isSentByDefault } from './alert.js';
 import { ALERT_KINDS, type AlertCode, isKnownAlertCode } from './alert-kinds.js';
 import type { Revision } from './ids.js';
 import type { ClusterTime, WallTime } from './time.js';
-import { type ClusterVersion, hasRule } from './versions.js';
+import type { ClusterVersion } from './versions.js';
 
 export const CHANNEL_FORMATS = ['slack', 'discord', 'ntfy', 'alertmanager', 'heartbeat'] as const;
 /**
@@ -137,7 +137,7 @@ export function acceptsAlert(channel: ChannelSettings, alert: Alert): boolean {
   return isSentByDefault(alert) || channel.include.includes(code);
 }
 
-/** Leaves out the problems and fields that a manager of the previous release could not read. */
+/** Leaves out the problems that a manager of the previous release could not read. */
 export function selectStorableProblems(
   problems: readonly Problem[],
   version: ClusterVersion,
@@ -145,14 +145,8 @@ export function selectStorableProblems(
   const isStorable = (code: string): boolean =>
     isKnownAlertCode(code) && ALERT_KINDS[code].since <= version.number;
 
-  const storable = problems.filter(
+  return problems.filter(
     ({ alert, announced }) =>
       isStorable(alert.code) && (announced === null || isStorable(announced.code)),
   );
-  if (hasRule({ version }, 'problemDetails')) return storable;
-
-  return storable.map(({ down: _, ...problem }) => ({
-    ...problem,
-    alert: withoutFacts(problem.alert),
-  }));
 }

@@ -16,7 +16,7 @@
  *
  * A quota can rely on its window only if the window has seen every start of the last period. The
  * bucket is then marked `isCounted`, and is paced over a minute. That is normally true from the
- * first start. But if a quota is older than the rule `quotas` (versions.ts), its earlier starts are
+ * first start. But if a quota was stored at cluster version 1 (`countedSince`), its earlier starts are
  * unknown, so it is paced over its whole period until the window is one period old.
  *
  * A bucket that is null has seen no start. Reasons: docs/decisions/scheduling.md#queues-and-groups.

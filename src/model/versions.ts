@@ -33,7 +33,7 @@ export const VERSIONS: Versions = {
     ...versionsOf(PROGRAM_ROWS, 'run.'),
     ...versionsOf(CONTAINER_ROWS, 'run.'),
   },
-  nodeSpecs: { setAsideCopies: 5 },
+  nodeSpecs: {},
   results: {},
 };
 
@@ -48,15 +48,15 @@ export interface ClusterVersion {
   readonly next: { readonly number: number; readonly at: ClusterTime } | null;
 }
 
-/** Every log begins at this version, and the first leader raises it at once. */
+/** The version of an empty state. The first command of a new log sets a supported version. */
 export const FIRST_VERSION: ClusterVersion = {
   number: 1,
   release: VERSIONS.releases[0] as string,
   next: null,
 };
 
-/** The oldest version at which this build runs a cluster (manager/replica/old-data.ts). */
-export const OLDEST_VERSION: ClusterVersion = { number: 4, release: '0.7.0', next: null };
+/** The version of the previous release. Older data is refused (manager/replica/old-data.ts). */
+export const OLDEST_VERSION: ClusterVersion = { number: 6, release: '0.9.0', next: null };
 
 export const isBeforeOldest = ({ number }: ClusterVersion): boolean =>
   number < OLDEST_VERSION.number;
@@ -67,80 +67,15 @@ export const isBeforeOldest = ({ number }: ClusterVersion): boolean =>
  * same log, and must reach the same state. The versions of options, and of the fields of nodes and
  * results, are listed in `Versions` instead.
  *
- * A rule of OLDEST_VERSION or earlier is listed only if it can matter before any task was assigned,
- * because the first commands of a new cluster may still be applied at version 1.
+ * Each release deletes the rules of the release before it (docs/internals/releasing.md).
  */
 export const RULES = {
   /**
-   * A retry must say what happens to a step that a cancel has aborted (history/aborted-steps.ts).
+   * The log has set its first version. Release 0.9.0 could write requests before that command, and
+   * applied them without route claims, quotas or separate limits for texts. The records show this,
+   * so a replay must do the same (manager/replica/old-data.ts).
    */
-  abortedSteps: { since: 6 },
-  /**
-   * The worker of an agent takes its node's name from any other token (commands/node-owners.ts).
-   */
-  agentsOwnTheirNodes: { since: 4 },
-  /** A backup can have `idleTimeout` and `mayShrink`, and the last backup records a collapse. */
-  backupSafeguards: { since: 6 },
-  /** The commands for the store of backups exist, and a copy remembers its latest origin. */
-  backupStore: { since: 5 },
-  /**
-   * The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts).
-   */
-  batchCountsPacks: { since: 3 },
-  /**
-   * A task remembers the `callerId` of its submit, and whether others have joined (creators.ts).
-   */
-  callerIds: { since: 6 },
-  /** A cancel can apply only if its task has not started, which marks a prefetched task. */
-  cancelUnlessStarted: { since: 5 },
-  /** A changed dump command replaces a running backup, and makes a new backup due. */
-  changedDumpRunsAtOnce: { since: 6 },
-  /** All options of a container count towards the limit of the state (state/sizes.ts). */
-  containerOptionsCount: { since: 6 },
-  /** The retry that ends a halt may pass a task that has its key (commands/halts.ts). */
-  haltRetryPassesKey: { since: 4 },
-  /** Instances may take a tenth of the state's limit beside any backlog (state/usage.ts). */
-  instanceReserve: { since: 6 },
-  /** The `restore` of a volume can name a file instead of a command. */
-  fileRestores: { since: 6 },
-  /** A queue that fills half of the state leaves the last tenth to other queues. */
-  largeQueueLeavesSpace: { since: 2 },
-  /** The leader fills in `${cluster.managers}` when it starts a task (cluster-managers.ts). */
-  managersFilledAtStart: { since: 5 },
-  /** The commands for notification channels exist (commands/channels.ts). */
-  notifications: { since: 5 },
-  /** The problem of a channel stores its incident, and whether its subject is down (channel.ts). */
-  problemDetails: { since: 6 },
-  /** Purging a task that has not succeeded frees its unique key. */
-  purgeFreesUniqueKey: { since: 2 },
-  /** A rate limit without `burst` and with a period above a minute is a quota (rate.ts). */
-  quotas: { since: 2 },
-  /** An instance that has served and then exits with 0 has not failed (commands/instances.ts). */
-  recycledInstances: { since: 6 },
-  /** A worker whose session is newer than that of its lost node may reconnect. */
-  rejoinAfterRestore: { since: 3 },
-  /** A service records its last migration, and a restart can run the migration again. */
-  repeatedMigrations: { since: 6 },
-  /** Only the volumes that a restore adds need room below the limit of volumes. */
-  restoreCountsNewVolumes: { since: 6 },
-  /** No wait of a handler times out while a restored cluster is paused (queries/due-waits.ts). */
-  restoreHoldsWaits: { since: 6 },
-  /**
-   * `restoreVolume` can submit a test, which a volume's record remembers beside its backup's task.
-   */
-  restoreTests: { since: 6 },
-  /** A host with the path prefix `/` is the same route as that host alone (queries/routes.ts). */
-  rootPrefixIsNoPrefix: { since: 5 },
-  /** A service stores since when it has had each part of its route (queries/routes.ts). */
-  routeClaims: { since: 4 },
-  /** A write to a history can append to the task's stream (commands/history/stream.ts). */
-  streams: { since: 6 },
-  /** The texts of pending tasks count towards the limit of payloads (state/usage.ts). */
-  textsCountAsPayloads: { since: 2 },
-  /** A file can declare the backups of volumes, and the commands that back up and restore exist. */
-  volumeBackups: { since: 5 },
-  /** A service can use `${volumes.NAME}`, which marks its run (`ServiceRunMarks`). */
-  volumeReferences: { since: 6 },
+  afterFirstVersion: { since: 6 },
   /** A rollout can complete while old instances are still stopping (queries/draining.ts). */
   drainingInstances: { since: 7 },
   /** A route can have `sticky`. */

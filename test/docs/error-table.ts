@@ -520,8 +520,8 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   dataTooOld: [
     'startup',
-    "The data directory, the backup or the leader's log was written at a cluster version from before release 0.7.0. The data has not been changed",
-    '[Upgrade through 0.8.0](../operations/upgrade.md#skipping-releases)',
+    "The data directory, the backup or the leader's log was written at a cluster version from before release 0.9.0. The data has not been changed",
+    '[Upgrade through 0.9.0](../operations/upgrade.md#skipping-releases)',
   ],
   applyFailed: [
     'startup',

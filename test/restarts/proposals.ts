@@ -2,7 +2,6 @@ import type { ClusterState } from '../../src/cluster/state/state.js';
 import { createCa } from '../../src/manager/keys/certificates.js';
 import type { Command, CommandOf } from '../../src/model/command.js';
 import { epoch, nodeId, taskId } from '../../src/model/ids.js';
-import { hasRule } from '../../src/model/versions.js';
 import { STORE, toStoredBackup } from '../backups/examples.js';
 import { SimRandom } from '../sim/random.js';
 import { register, submit } from '../unit/cluster/helpers.js';
@@ -19,7 +18,6 @@ const pickToken = ({ access }: ClusterState, { one }: Draw) => one('none', ...ac
 
 /** A worker with the volume `saved`, which declares backups. The prelude begins a task for that volume. */
 function beginVolumeTask(state: ClusterState, verb: 'backup' | 'restore') {
-  if (!hasRule(state, 'volumeBackups')) return null;
   const [id, node] = ['saved', nodeId('keeper')];
   const volume = { name: id, id: state.volumes.byName.get(id)?.id ?? 'first' };
   const capabilities = { programs: false, handlers: [], features: ['volumeBackups'] };
@@ -78,8 +76,7 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
     };
   },
   // A cancel by filter rarely meets a prefetched task.
-  cancel(state, draw) {
-    if (!hasRule(state, 'cancelUnlessStarted')) return null;
+  cancel(_, draw) {
     const id = taskId(draw.newId());
     const pairs = [{ taskId: id, nodeId: nodeId(draw.node()), prefetched: true } as const];
     const run = { type: 'handler', name: 'b', input: null } as const;
@@ -127,12 +124,11 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
   }),
   pruneCa: () => ({}),
   setRecoveryKey: (_, { newId }) => ({ publicKey: newId() }),
-  setBackupStore: (state, { one }) =>
-    hasRule(state, 'backupStore')
-      ? { settings: one(STORE, STORE, null), publicKey: one(null, 'key') }
-      : null,
+  setBackupStore: (_, { one }) => ({
+    settings: one(STORE, STORE, null),
+    publicKey: one(null, 'key'),
+  }),
   recordBackup(state, { one }) {
-    if (!hasRule(state, 'backupStore')) return null;
     return {
       prelude: [{ type: 'setBackupStore', settings: STORE, publicKey: null }],
       place: { to: STORE.to, endpoint: null },
@@ -156,7 +152,7 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
     const loading = { type: 'advanceRestore', ...attempt, phase: 'loading' } as const;
     return { ...attempt, prelude: [...prelude, loading], phase: one('loading', 'done') };
   },
-  deleteBackup: (state) => (hasRule(state, 'backupStore') ? { id: 'b1' } : null),
+  deleteBackup: () => ({ id: 'b1' }),
   note: (_, { one }) =>
     one(true, false)
       ? { action: 'removeManager', kind: 'manager', id: 'm2' }

@@ -2,7 +2,6 @@ import { realpathSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
 import { toLocalName } from '../../model/application.js';
 import { formatDifference, formatValue } from '../../model/differences.js';
-import { RULES } from '../../model/versions.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
 import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import { print, printJson, printStderr } from '../../terminal/output.js';
@@ -76,17 +75,8 @@ async function apply(path: string, flags: Flags): Promise<void> {
   const options = { dryRun, prune, adopt, replace, source };
 
   await withClient(flags, async (client) => {
-    // The file uses the variable `cluster.managers`. A recent cluster fills that variable in
-    // whenever it starts a task. For an older cluster, the current addresses are filled in here.
-    if (file.needsManagers) {
-      const addresses = (await client.managers.list()).map(({ api }) => api);
-      const { clusterVersion, revision } = await client.cluster.get();
-      // A new cluster reports version 1 until its first commands have set the real version.
-      const isNewCluster = revision === 0;
-      const leaderFills =
-        isNewCluster || clusterVersion.number >= RULES.managersFilledAtStart.since;
-      file.setManagers(addresses, leaderFills);
-    }
+    // The leader fills `cluster.managers` into most fields. The others get the addresses here.
+    if (file.needsManagers) file.setManagers((await client.managers.list()).map(({ api }) => api));
 
     const { changes } = await client.apply(file.content, options).catch((error: unknown) => {
       throw file.locate(error);

@@ -262,7 +262,7 @@ export interface Meta {
   readonly hasOldLeases?: boolean;
   /** The original cluster, if this cluster was restored from a backup. Absent if null. */
   readonly originId?: string | null;
-  /** The last queuedSeq before the rule `textsCountAsPayloads` took effect. Absent if 0. */
+  /** The last queuedSeq at cluster version 1, which did not count texts. Absent if 0. */
   readonly upgradeSeq?: number;
 }
 

@@ -17,8 +17,8 @@ export function doBoundedWork(
   if (!isDue()) return;
   const { state } = context;
   // A PackBudget limits how many records (packs) of tasks the steps may touch. The steps charge it
-  // through the context. Older cluster versions have no such limit.
-  context.packBudget = hasRule(state, 'batchCountsPacks') ? new PackBudget(state.tasks) : null;
+  // through the context.
+  context.packBudget = hasRule(state, 'afterFirstVersion') ? new PackBudget(state.tasks) : null;
   let unitsLeft = maxUnits;
   while (unitsLeft > 0 && !context.packBudget?.isSpent && isDue()) unitsLeft -= step(unitsLeft);
   context.packBudget = null;

@@ -11,7 +11,6 @@ import type { Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { groupSeqOf, type Task } from '../../model/model.js';
 import { type Halt, queueOf } from '../../model/queue.js';
-import { hasRule } from '../../model/versions.js';
 import { dependencyId } from '../../model/workflow.js';
 import { findTask } from '../queries/views.js';
 import { findAwaited } from '../queries/waits.js';
@@ -63,7 +62,7 @@ export const findOwnHalt = ({ queues }: ClusterState, id: TaskId): Halt | undefi
  * not block that retry with its unique key, or each of the two would wait for the other.
  */
 export function waitsForRetry(state: ClusterState, waiter: TaskId, failed: TaskId): boolean {
-  if (state.queues.halts.size === 0 || !hasRule(state, 'haltRetryPassesKey')) return false;
+  if (state.queues.halts.size === 0) return false;
   const ownHalt = findOwnHalt(state, failed);
   if (ownHalt === undefined && !state.queues.keptByHalts.has(failed)) return false;
 

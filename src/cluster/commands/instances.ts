@@ -215,7 +215,7 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
     return;
   }
 
-  if (hasRule(state, 'recycledInstances') && hasRecycledItself(service, instance, task, nowMs)) {
+  if (hasRecycledItself(service, instance, task, nowMs)) {
     if (service !== before) services.put(service);
     services.putInstance({ ...instance, nodeId, restarts: 0, failedAt: nowMs });
     return;
@@ -278,7 +278,7 @@ export function onBeforeRolloutFinished(
   const { services, nowMs } = context.state;
   let service = services.byId.get(options.serviceId as string) as Service;
 
-  if (status.state === 'succeeded' && hasRule(context.state, 'repeatedMigrations')) {
+  if (status.state === 'succeeded') {
     service = { ...service, lastMigration: { finishedAt: nowMs, revision: context.index } };
     services.put(service);
   }

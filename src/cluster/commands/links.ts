@@ -214,7 +214,7 @@ function measureTasks(state: ClusterState, specs: readonly FullSpec[]) {
     texts.add(text);
     const workflow = workflowOf(spec);
     const elements = workflow?.array === undefined ? 0 : workflowSize(workflow);
-    bytes += specBytes(state, spec) + elements * elementBytes(state, spec);
+    bytes += specBytes(spec) + elements * elementBytes(spec);
     payloadBytes += expandedPayloadBytes(spec);
     textBytes += expandedTextBytes(spec);
     const jobs = isJob(spec.options) ? 1 : elements;

@@ -16,7 +16,6 @@ import {
 } from '../../model/access.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
-import { hasRule } from '../../model/versions.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 
 export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialRevoked' }>;
@@ -70,7 +69,7 @@ export function checkClaim(
   if (token === undefined) return { code: 'credentialRevoked', nodeId };
 
   // The worker of an agent without TLS is an admin, and may take any name.
-  if (claimant.isAgent && hasRule(state, 'agentsOwnTheirNodes')) return null;
+  if (claimant.isAgent) return null;
   const owner = state.access.nodeOwners.get(nodeId);
   // An agent with a new token gets its node back at once, and with it its attempts and volumes.
   if (isAgentNode(state, nodeId, token.manager) && owner?.token.id !== token.id) return null;

@@ -8,7 +8,6 @@ import { parseBootId, parseWorkerId, session } from '../../model/ids.js';
 import type { Json } from '../../model/model.js';
 import { NODE_SPEC, type Node, type NodeSpec } from '../../model/node.js';
 import { sortedKeys } from '../../model/options/types.js';
-import { hasRule } from '../../model/versions.js';
 import { toVolumeRef } from '../../model/volume.js';
 import { pickFields } from '../codec/fields.js';
 import { sameJson, sortedStrings } from '../codec/json.js';
@@ -48,7 +47,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
     command.session !== undefined &&
     existing !== undefined &&
     existing.incarnation !== command.incarnation &&
-    !isFromLostTimeline(state, existing, command.session);
+    !isFromLostTimeline(existing, command.session);
   if (isSuperseded) return { code: 'sessionSuperseded', nodeId: command.nodeId };
 
   const declared = normalizeSpec(command);
@@ -312,5 +311,5 @@ export function removeNode(
  * Whether the worker registered after the backup from which this state was restored. The state then
  * knows only the worker's predecessor, so the worker must not be refused as superseded.
  */
-const isFromLostTimeline = (state: ClusterState, node: Node, workerSession: number): boolean =>
-  hasRule(state, 'rejoinAfterRestore') && node.state === 'lost' && workerSession > node.session;
+const isFromLostTimeline = (node: Node, workerSession: number): boolean =>
+  node.state === 'lost' && workerSession > node.session;

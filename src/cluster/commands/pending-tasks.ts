@@ -57,7 +57,7 @@ export function addTask(context: ApplyContext, spec: FullSpec, carried: CarriedO
   state.recorder.recordTask(task, before);
 
   state.uniqueKeys.recordClaim(task, state.queuedSeq);
-  if (task.own.links !== null) state.graph.add(state, task, (id) => findEnded(context, id));
+  if (task.own.links !== null) state.graph.add(task, (id) => findEnded(context, id));
   if (enqueueUnlessBlocked(state, task)) context.placeable = true;
 }
 

@@ -26,7 +26,6 @@ import {
 } from '../../model/model.js';
 import { createTask, withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { isComplete, workflowOf } from '../../model/workflow.js';
 import { sortedStrings } from '../codec/json.js';
 import { holdsTask } from '../codec/records.js';
@@ -81,8 +80,7 @@ export function deleteTask(context: ApplyContext, id: TaskId, retryWindowMs: num
   );
 
   removeHalt(state.queues, id);
-  if (hasRule(state, 'purgeFreesUniqueKey') && task.status.state !== 'succeeded')
-    state.uniqueKeys.dropRetained(task);
+  if (task.status.state !== 'succeeded') state.uniqueKeys.dropRetained(task);
   clearSlots(state, [slot], retryWindowMs, new Needs(context, { keepsInputs: false }));
   return { code: 'ok', revision: index };
 }

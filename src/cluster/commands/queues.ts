@@ -159,7 +159,7 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
   queue.settings = next;
   queues.bytes += groupLimitsBytes(next) - groupLimitsBytes(before);
   if (!hasQuota(next)) queue.countedSince = null;
-  const countedSince = getCountedSince(state, queue);
+  const countedSince = getCountedSince(queue);
   // A bucket records the recent starts, which must count towards the new rate limit too.
   queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs, countedSince);
   markQueue(queues, queue);

@@ -104,7 +104,7 @@ function checkRetriedKind({ id, options: { kind, serviceId } }: Task): Outcome |
 }
 
 function checkRetrySpace(state: ClusterState, finished: Task, fresh = false): Outcome | null {
-  const bytes = taskBytes(state, finished) + state.optionPool.getAddedBytes(finished.options);
+  const bytes = taskBytes(finished) + state.optionPool.getAddedBytes(finished.options);
   const bytesOnDisk = diskBytes(fresh ? withStatus(finished, { history: null }) : finished);
   // The tasks behind a halt may have filled the queue, and only this retry lets them run.
   const needsRoom =

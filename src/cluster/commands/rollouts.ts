@@ -73,7 +73,7 @@ export function putService(
   const before = state.services.byId.get(service.id)?.rollout.state ?? null;
   // Every change also updates what is derived: the service's claims to its route, the addresses of
   // other services that it uses, and its places.
-  const claimed = hasRule(state, 'routeClaims') ? withRouteClaims(state, service) : service;
+  const claimed = hasRule(state, 'afterFirstVersion') ? withRouteClaims(state, service) : service;
   putWithPlaces(context, { ...followReferences(state, claimed, state.nowMs), revision: index });
   if (!isQuiet || before !== service.rollout.state)
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);

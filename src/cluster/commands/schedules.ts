@@ -43,8 +43,7 @@ export function checkScheduleUpsert(
   if (dueAt === null && !sameJson(existing?.trigger ?? null, spec.trigger))
     return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
 
-  const bytes =
-    scheduleBytes(state, spec) - (existing === undefined ? 0 : scheduleBytes(state, existing));
+  const bytes = scheduleBytes(spec) - (existing === undefined ? 0 : scheduleBytes(existing));
   const spaceError = checkSpace(state, bytes, planned.bytes);
   planned.bytes += bytes;
   return checkScheduledDependencies(context, spec) ?? spaceError;
@@ -76,7 +75,7 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
   if (existing !== undefined && sameJson(existing.trigger, spec.trigger)) {
     // The *backlog* is the missed due times up to `missedUntil`, which have yet to be caught up.
     const keepsBacklog = existing.paused ? spec.catchUp === 'all' : catchesUpSerially(spec);
-    state.schedules.put(state, {
+    state.schedules.put({
       ...existing,
       ...spec,
       ...(!keepsBacklog && { missedUntil: null }),
@@ -90,7 +89,7 @@ export function storeSchedule(context: ApplyContext, { schedule, dueAt }: Upsert
   const before = existing ?? { ...NEW_SCHEDULE, createdAt: state.nowMs };
   const lastDueAt =
     existing === undefined ? before.lastDueAt : convertLastDueAt(state, existing, spec);
-  state.schedules.put(state, {
+  state.schedules.put({
     ...before,
     ...spec,
     dueAt,

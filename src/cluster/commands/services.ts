@@ -121,7 +121,7 @@ export function checkService(context: CheckContext, command: Upsert): Outcome | 
   const replicasBefore = existing === undefined ? 0 : (existing.replicas ?? 1);
   const addedReplicas = Math.max(0, (replicas ?? 1) - replicasBefore);
   const instanceBytes =
-    addedReplicas * specBytes(state, toInstanceSpec(settings, { template, tokenId: '' }));
+    addedReplicas * specBytes(toInstanceSpec(settings, { template, tokenId: '' }));
   const recordBytes = getRecordGrowth(existing, command);
 
   const usesReserve = existing !== undefined && fitsReserve(state, planned.bytes + recordBytes);

@@ -12,7 +12,6 @@ import {
 } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import { createTask, withOptions } from '../../model/spec.js';
-import { hasRule } from '../../model/versions.js';
 import { workflowOf } from '../../model/workflow.js';
 import { pickFields } from '../codec/fields.js';
 import { payloadBytes } from '../codec/payload.js';
@@ -35,7 +34,7 @@ import { expandIfOrdered } from './workflows.js';
 
 export function submit(context: ApplyContext, requested: FullSpec, callerId?: string): Outcome {
   const outcome = findOrAdd(context, requested);
-  if (hasRule(context.state, 'callerIds')) recordCaller(context, outcome, callerId);
+  recordCaller(context, outcome, callerId);
   return outcome;
 }
 
@@ -67,7 +66,7 @@ function submitSingle(context: ApplyContext, spec: FullSpec): Outcome {
   const { state, index } = context;
   const missed = checkDeadlines(context, spec);
   if (missed !== null) return missed;
-  const bytes = specBytes(state, spec) + state.optionPool.getAddedBytes(spec.options);
+  const bytes = specBytes(spec) + state.optionPool.getAddedBytes(spec.options);
   const spaceError =
     checkQueueShare(state, spec, bytes) ??
     checkTaskSpace(state, bytes, payloadBytes(spec), droppableBytes(spec)) ??

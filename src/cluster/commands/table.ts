@@ -5,7 +5,6 @@ import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
 import { epoch, session } from '../../model/ids.js';
 import { toSecretId } from '../../model/secret.js';
-import { hasRule } from '../../model/versions.js';
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
 import { checkApplication } from '../queries/applications.js';
 import type { Reader } from '../queries/workflows.js';
@@ -117,8 +116,7 @@ const COMMANDS: {
     apply(context, { taskId, reason, force, unlessStarted, unlessJoined }) {
       if (unlessJoined && isJoined(context.state, taskId))
         return { code: 'stale', reason: `another caller has joined task ${taskId}` };
-      if (unlessStarted && hasRule(context.state, 'cancelUnlessStarted'))
-        return cancelUnlessStarted(context, taskId, reason);
+      if (unlessStarted) return cancelUnlessStarted(context, taskId, reason);
       return cancel(context, taskId, reason, { force });
     },
     subject: task,
@@ -343,7 +341,7 @@ function beginTimeline(
 ): Outcome {
   const { state, index } = context;
   state.originId ??= restoredFrom ?? null;
-  if (restoredFrom !== undefined && hasRule(state, 'backupStore')) {
+  if (restoredFrom !== undefined) {
     state.access.copyOf = restoredFrom;
     state.dirty.access = true;
   }

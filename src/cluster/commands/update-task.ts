@@ -57,10 +57,10 @@ export function updateTask(
 
   const updated = withOptions(task, newOptions);
   const newBytes =
-    specBytes(state, updated) +
+    specBytes(updated) +
     state.optionPool.getAddedBytes(updated.options) +
     statusBytes({ ...status, ...newStatus });
-  const spaceError = checkSpace(state, newBytes - taskBytes(state, task));
+  const spaceError = checkSpace(state, newBytes - taskBytes(task));
   if (spaceError !== null) return spaceError;
 
   dequeue(state.queues, task);

@@ -8,9 +8,14 @@
 import type { Command, CommandOf, Outcome } from '../../model/command.js';
 import { type Json, TASK_OPTIONS } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { type ClusterVersion, hasRule, type Versions } from '../../model/versions.js';
+import {
+  type ClusterVersion,
+  getNewestVersion,
+  hasRule,
+  OLDEST_VERSION,
+  type Versions,
+} from '../../model/versions.js';
 import { sameJson } from '../codec/json.js';
-import { recountTasks } from '../state/change-task.js';
 import type { ApplyContext } from '../state/state.js';
 import { beginCountingQuotas } from './queues.js';
 
@@ -31,19 +36,12 @@ export function setVersion(
 ): Outcome {
   if (number > state.version.number) {
     state.recorder.record('version', String(number), null, null);
-    // A *rule* is a behaviour that begins with a certain version. These two rules must know which
-    // tasks and starts came before them, so this is noted while the old version is still in effect.
-    if (!hasRule(state, 'textsCountAsPayloads')) state.upgradeSeq = state.queuedSeq;
-    if (!hasRule(state, 'quotas')) beginCountingQuotas(state);
-
-    const previous = { version: state.version };
-    state.version = { number, release, next: null };
-
-    // A manager that restarts will measure everything by the new version, so the sums must follow.
-    if (!hasRule(previous, 'containerOptionsCount')) {
-      recountTasks(state, previous);
-      state.schedules.recount(state);
+    if (!hasRule(state, 'afterFirstVersion')) {
+      // Any tasks and quotas that came before the first version keep their old accounting.
+      state.upgradeSeq = state.queuedSeq;
+      beginCountingQuotas(state);
     }
+    state.version = { number, release, next: null };
   }
   return { code: 'ok', revision: index };
 }
@@ -82,6 +80,13 @@ export function nextVersionCommand(
     : null;
 }
 
+/** The version of a new cluster: the newest that all managers know, as far as they have connected. */
+export function chooseFirstVersion(managers: readonly VersionReport[], versions: Versions): number {
+  const newest = getNewestVersion(versions);
+  const common = Math.min(newest, ...managers.map(({ version }) => version ?? newest));
+  return Math.max(common, OLDEST_VERSION.number);
+}
+
 export const raiseVersion = (number: number, { releases }: Versions): Command => ({
   type: 'setVersion',
   number,
@@ -112,7 +117,9 @@ export function findGatedOption(
 ): GatedOption | null {
   for (const option in options) {
     const version = options[option] as number;
-    const value = version > number ? valueAt(request, option) : undefined;
+    // A new cluster will have set a supported version before it applies the request.
+    const isGated = version > Math.max(number, OLDEST_VERSION.number);
+    const value = isGated ? valueAt(request, option) : undefined;
     if (value !== undefined && !sameJson(value, valueAt(TASK_OPTIONS, option) ?? null))
       return { option, version };
   }

@@ -1,5 +1,4 @@
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { ALL_SERVICES } from '../state/queues/paused.js';
 import type { ClusterState } from '../state/state.js';
 
@@ -11,6 +10,6 @@ import type { ClusterState } from '../state/state.js';
  */
 export function nextWaitEndsAt(state: ClusterState): ClusterTime {
   // Only a restore pauses all services.
-  const isHeld = state.paused.has(ALL_SERVICES) && hasRule(state, 'restoreHoldsWaits');
+  const isHeld = state.paused.has(ALL_SERVICES);
   return isHeld ? Number.POSITIVE_INFINITY : state.histories.dueAt;
 }

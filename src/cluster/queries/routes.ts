@@ -17,9 +17,9 @@
  *   claim has a lower priority.
  * - A service that is being removed comes last once it has stopped serving. That hands its route
  *   over to the next service.
- * - From cluster version 5 on, a host with the path prefix `/` is the same match as the host alone.
- *   Before that, Traefik preferred the longer rule. So a service that had the prefix before the
- *   upgrade comes first for as long as it keeps the prefix, and no site changes hands.
+ * - A host with the path prefix `/` is the same match as the host alone. A stored claim without
+ *   `ignoresRootPrefix` dates from a time when the longer rule won. Its service comes first for as
+ *   long as it keeps the prefix, so that no site changes hands.
  *
  * Reasons: docs/decisions/services.md#routes.
  */
@@ -34,7 +34,6 @@ import {
   withoutRootPrefix,
 } from '../../model/route.js';
 import { getVersion, type Service } from '../../model/service.js';
-import { hasRule } from '../../model/versions.js';
 import type { ClusterState } from '../state/state.js';
 import { observeAll, selectListed } from './services.js';
 
@@ -94,7 +93,6 @@ export function withRouteClaims(state: ClusterState, service: Service): Service 
   const before = services.byId.get(id);
   const claims = before && getClaims(before);
   const toClaim = (part: string): RouteClaim => {
-    if (!hasRule(state, 'rootPrefixIsNoPrefix')) return { part, at, revision };
     // A match that has only gained or lost the prefix `/` keeps the age of its claim.
     const age = claims?.get(toggleRootPrefix(part)) ?? { at, revision };
     return { part, at: age.at, revision: age.revision, ignoresRootPrefix: true };
@@ -176,16 +174,12 @@ const compareAges = (a: Age, b: Age): number => a.at - b.at || a.revision - b.re
  * Returns the share of each service in each of its matches, by id and then by match. A route with
  * an invalid text gets nothing. PERF: O(n log n) in the number of matches and entry points.
  */
-export function shareRoutes(
-  state: ClusterState,
-  contenders: readonly Contender[],
-): Map<string, Map<string, Share>> {
-  const ignoresRootPrefix = hasRule(state, 'rootPrefixIsNoPrefix');
+export function shareRoutes(contenders: readonly Contender[]): Map<string, Map<string, Share>> {
   const sharesById = new Map<string, Map<string, Share>>();
   const allBids: Bid[] = [];
   for (const contender of contenders) {
     if (findInvalidText(contender.route) !== null) continue;
-    const { shares, bids } = createBids(contender, ignoresRootPrefix);
+    const { shares, bids } = createBids(contender);
     sharesById.set(contender.id, shares);
     allBids.push(...bids);
   }
@@ -199,20 +193,20 @@ export function shareRoutes(
 }
 
 /** Returns the bids of a service, and an empty share for each of its matches. */
-function createBids(contender: Contender, ignoresRootPrefix: boolean) {
+function createBids(contender: Contender) {
   const claims = contender.stored && getClaims(contender.stored);
   const getAge = (part: string): Age => {
     const claim = claims?.get(part);
     if (claim !== undefined) return claim;
     // A file that is about to add or remove the prefix `/` keeps the age of its claim.
-    const equivalent = ignoresRootPrefix ? claims?.get(toggleRootPrefix(part)) : undefined;
+    const equivalent = claims?.get(toggleRootPrefix(part));
     return equivalent ? { ...equivalent, ignoresRootPrefix: true } : NOT_CLAIMED;
   };
 
   const shares = new Map<string, Share>();
   const bids: Bid[] = [];
   for (const declaredMatch of listMatches(contender.route)) {
-    const match = ignoresRootPrefix ? withoutRootPrefix(declaredMatch) : declaredMatch;
+    const match = withoutRootPrefix(declaredMatch);
     const share: Share = {
       entryPoints: new Set(),
       demotion: 0,

@@ -14,7 +14,7 @@ import type { Schedule } from '../../model/schedule.js';
 import type { Instance, Service } from '../../model/service.js';
 import { withStatus } from '../../model/spec.js';
 import type { OpenWait } from '../../model/stored-history.js';
-import { OLDEST_VERSION } from '../../model/versions.js';
+import { type ClusterVersion, OLDEST_VERSION } from '../../model/versions.js';
 import {
   dependencyId,
   getEnding,
@@ -67,16 +67,26 @@ const PREFIX = {
 
 const UNREADABLE = 'its record is unreadable';
 
-/** Replaces a lost meta record. The cluster's version is unknown, so it is the oldest possible. */
-export const encodeDefaultMeta = (): Uint8Array =>
-  encodeMeta({ ...createState(), version: OLDEST_VERSION });
+/** Replaces a lost meta record. */
+export const encodeDefaultMeta = (version: ClusterVersion): Uint8Array =>
+  encodeMeta({ ...createState(), version });
 
-/** Changes `records` into a valid state at `revision`, and reports what was lost. */
-export function reconcile(records: Records, revision: Revision): Reconciliation {
+/**
+ * Changes `records` into a valid state at `revision`, and reports what was lost. The state gets the
+ * cluster version `assumedVersion` if the meta record is lost.
+ */
+export function reconcile(
+  records: Records,
+  revision: Revision,
+  assumedVersion = OLDEST_VERSION,
+): Reconciliation {
   const stored = records.get(META_KEY);
   const findings =
     stored === undefined ? ['the settings of the cluster have their defaults again'] : [];
-  const counters: Counters = { ...decodeMeta(stored ?? encodeDefaultMeta()), revision };
+  const counters: Counters = {
+    ...decodeMeta(stored ?? encodeDefaultMeta(assumedVersion)),
+    revision,
+  };
   const countJobs = (): number =>
     Object.values(counters.counts).reduce((sum, count) => sum + count);
   const jobs = countJobs();

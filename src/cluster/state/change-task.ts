@@ -19,7 +19,6 @@ import {
 import { addToSum } from '../../model/multimap.js';
 import { type OptionChanges, withOptions } from '../../model/spec.js';
 import { historyBytes } from '../../model/stored-history.js';
-import type { Versioned } from '../../model/versions.js';
 import { withLinkState } from '../../model/workflow.js';
 import { hasDefaults } from '../codec/fields.js';
 import { TaskEntry } from './entries.js';
@@ -27,7 +26,7 @@ import { findRemains } from './finished.js';
 import { joinClass, leaveClass } from './queue.js';
 import { countStateChange, joinQueue } from './queues/queue-table.js';
 import { updateRetrying } from './queues/retrying.js';
-import { diskBytes, droppableBytes, specGrowthBytes, statusBytes, taskBytes } from './sizes.js';
+import { diskBytes, droppableBytes, statusBytes, taskBytes } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
 import { countsTexts } from './usage.js';
 
@@ -59,24 +58,13 @@ function countTask(state: ClusterState, task: TaskEntry, sign: 1 | -1): void {
   const { usage } = state;
   // The input, labels and headers (the task's texts) are droppable if they may leave memory.
   const droppable = droppableBytes(task);
-  addTaskBytes(state, task, sign * taskBytes(state, task));
+  addTaskBytes(state, task, sign * taskBytes(task));
   addToSum(state.queueUsage.droppableBytes, task.schedulingClass.queue, sign * droppable);
   usage.droppableBytes += sign * droppable;
   // All tasks without options of their own share the object OWN_OPTIONS.
   if (droppable > 0 && task.own !== OWN_OPTIONS) usage.droppableWithOptions += sign;
   usage.payloadBytes += sign * diskBytes(task);
   if (countsTexts(state, task)) usage.textBytes += sign * droppable;
-}
-
-/** Corrects the sums for the tasks whose size was different at the `previous` cluster version. */
-export function recountTasks(state: ClusterState, previous: Versioned): void {
-  for (const task of state.tasks.values()) {
-    const growth = specGrowthBytes(state, previous, task);
-    if (growth === 0) continue;
-
-    addTaskBytes(state, task, growth);
-    if (task.options.kind === 'workflow') state.graph.recount(state, task);
-  }
 }
 
 function addTaskBytes({ usage, queueUsage }: ClusterState, task: TaskEntry, bytes: number): void {

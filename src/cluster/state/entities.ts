@@ -310,7 +310,7 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     dirty: ({ schedules }) => schedules.dirty,
     entries: ({ schedules }) =>
       Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
-    load: (state, schedule) => state.schedules.put(state, completeSchedule(schedule)),
+    load: (state, schedule) => state.schedules.put(completeSchedule(schedule)),
     logical: toLogicalSchedule,
   }),
   // The changing part of an unfinished workflow.
@@ -518,7 +518,7 @@ function taskLoader(state: ClusterState): Loader {
           createTask(stored, submitted, stored.queuedSeq, stored.status),
         );
         state.tasks.restore(task, key);
-        if (task.own.links !== null) state.graph.restore(state, task);
+        if (task.own.links !== null) state.graph.restore(task);
         if (task.status.state === 'pending') pending.push(task);
         else placed.push(task);
       }

@@ -38,7 +38,6 @@ import type { Condition, Task, TaskLinks, TaskSpec, WorkflowSpec } from '../../m
 import { addToSum } from '../../model/multimap.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { Versioned } from '../../model/versions.js';
 import {
   conditionOf,
   dependencyId,
@@ -238,18 +237,18 @@ export class TaskGraph {
   }
 
   /** Adds a new or retried task with links. */
-  add(state: Versioned, task: Task, findEnded: FindEnded): void {
-    const node = this.#addNode(state, task, findEnded);
+  add(task: Task, findEnded: FindEnded): void {
+    const node = this.#addNode(task, findEnded);
     const { parent } = node;
     if (parent !== null && hasMaxParallel(parent)) this.#updateAdmission(parent, node);
   }
 
   /** Adds a stored task. After the last task, call `setEnd` and then `finishRestore`. */
-  restore(state: Versioned, task: Task): void {
-    this.#addNode(state, task, NO_LOOKUP);
+  restore(task: Task): void {
+    this.#addNode(task, NO_LOOKUP);
   }
 
-  #addNode(state: Versioned, task: Task, findEnded: FindEnded): GraphNode {
+  #addNode(task: Task, findEnded: FindEnded): GraphNode {
     const { id } = task;
     const links = task.own.links as TaskLinks;
     const parent = links.parent === undefined ? undefined : this.workflows.get(links.parent);
@@ -266,26 +265,18 @@ export class TaskGraph {
       this.#addDependency(node, dependencyId(dependency), conditionOf(dependency), findEnded);
     this.#copyFromTask(node, task, findEnded);
 
-    if (workflow !== undefined) this.#attachWorkflow(state, workflow, node, task);
+    if (workflow !== undefined) this.#attachWorkflow(workflow, node, task);
     if (parent !== undefined) this.#addMember(parent, node);
     return node;
   }
 
   /** Completes the entry of a workflow from the task that stands for that workflow. */
-  #attachWorkflow(state: Versioned, workflow: WorkflowEntry, node: GraphNode, task: Task): void {
+  #attachWorkflow(workflow: WorkflowEntry, node: GraphNode, task: Task): void {
     workflow.node = node;
     workflow.spec = task.own.links?.workflow as WorkflowSpec;
-    workflow.elementBytes = elementBytes(state, task);
+    workflow.elementBytes = elementBytes(task);
     workflow.elementPayloadBytes = elementPayloadBytes(task);
     workflow.queue = queueOf(task);
-    this.#reserve(workflow, 1);
-  }
-
-  /** Corrects the space that a workflow has reserved, after the cluster version has changed. */
-  recount(state: Versioned, task: Task): void {
-    const workflow = this.workflows.get(task.id) as WorkflowEntry;
-    this.#reserve(workflow, -1);
-    workflow.elementBytes = elementBytes(state, task);
     this.#reserve(workflow, 1);
   }
 

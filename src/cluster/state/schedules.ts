@@ -17,7 +17,6 @@ import {
   usesClusterTime,
 } from '../../model/schedule.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
-import type { Versioned } from '../../model/versions.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { scheduleBytes } from './sizes.js';
 
@@ -81,8 +80,8 @@ export class Schedules {
     for (const { schedule } of this.#byId.values()) yield schedule;
   }
 
-  put(state: Versioned, schedule: Schedule): void {
-    this.#store(schedule, scheduleBytes(state, schedule));
+  put(schedule: Schedule): void {
+    this.#store(schedule, scheduleBytes(schedule));
   }
 
   #store(schedule: Schedule, bytes: number): void {
@@ -102,15 +101,6 @@ export class Schedules {
   update(id: ScheduleId, changes: Partial<Omit<Schedule, keyof ScheduleSpec>>): void {
     const { schedule, bytes } = this.#byId.get(id) as Entry;
     this.#store({ ...schedule, ...changes }, bytes);
-  }
-
-  /** Measures all schedules again, after the cluster version has changed. */
-  recount(state: Versioned): void {
-    this.bytes = 0;
-    for (const entry of this.#byId.values()) {
-      entry.bytes = scheduleBytes(state, entry.schedule);
-      this.bytes += entry.bytes;
-    }
   }
 
   /** The unfinished runs that a new run must not overlap, oldest first. */

@@ -1,8 +1,8 @@
 /*
  * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
- * the objects that hold them. A size depends only on values and on the cluster version, so it is
- * the same on all replicas and after a restart. Outcomes depend on sizes, so a change needs a new
- * cluster version, and `setVersion` must then correct the sums (commands/versions.ts).
+ * the objects that hold them. A size depends only on values, so it is the same on all replicas and
+ * after a restart. Outcomes depend on sizes, so a changed size would need a new cluster version.
+ * Prefer to check a new limit before the command is proposed.
  *
  * Most constants estimate the memory of one object. A *payload* is a large input or result, which
  * is kept on disk. An *array* is a workflow that is *expanded* into tasks from one template.
@@ -32,7 +32,6 @@ import type { Halt, QueueSettings, RateBucket } from '../../model/queue.js';
 import { queueOf } from '../../model/queue.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { historyBytes, type OpenWait } from '../../model/stored-history.js';
-import { hasRule, type Versioned } from '../../model/versions.js';
 import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.js';
 import { hasDefaults, packFields } from '../codec/fields.js';
 import { payloadBytes, recordBytes } from '../codec/payload.js';
@@ -80,8 +79,8 @@ const LIST_ITEM_BYTES = 32;
 /** What a payload takes in memory. */
 const REFERENCE_BYTES = 320;
 /**
- * The fixed amounts of a container's task cover this much of its further options. A backlog with a
- * few short options, such as `capDrop: [ALL]`, therefore does not grow at cluster version 6.
+ * The fixed amounts of a container's task cover this much of its further options. A few short
+ * options, such as `capDrop: [ALL]`, therefore add nothing.
  */
 const INCLUDED_CONTAINER_OPTIONS_BYTES = 512;
 
@@ -107,14 +106,14 @@ function valueBytes(value: unknown): number {
 }
 
 /** A handler counts nothing here, because its name is stored once in the scheduling class. */
-function runBytes(state: Versioned, run: StoredRun): number {
+function runBytes(run: StoredRun): number {
   if (run.type === 'handler' || run.type === 'workflow') return 0;
-  if (run.type === 'container') return containerBytes(state, run);
+  if (run.type === 'container') return containerBytes(run);
   // The other options of a program are numbers, flags and short names, such as that of a signal.
   return PROPERTY_BYTES + valueBytes([run.argv, run.env, run.cwd]);
 }
 
-/** These fields of a container count in full, at every cluster version. */
+/** These fields of a container count in full. */
 const MAIN_CONTAINER_FIELDS: readonly (keyof ContainerRun)[] = [
   'image',
   'entrypoint',
@@ -126,15 +125,13 @@ const MAIN_CONTAINER_FIELDS: readonly (keyof ContainerRun)[] = [
   'network',
 ];
 
-function containerBytes(state: Versioned, run: ContainerRun): number {
+function containerBytes(run: ContainerRun): number {
   const mainBytes = PROPERTY_BYTES + valueBytes(MAIN_CONTAINER_FIELDS.map((name) => run[name]));
-  return mainBytes + furtherOptionsBytes(state, run);
+  return mainBytes + furtherOptionsBytes(run);
 }
 
 /** What a container counts for the options outside MAIN_CONTAINER_FIELDS. */
-function furtherOptionsBytes(state: Versioned, run: ContainerRun): number {
-  if (!hasRule(state, 'containerOptionsCount')) return 0;
-
+function furtherOptionsBytes(run: ContainerRun): number {
   // The further options are not listed by name, so that a new option cannot be forgotten here.
   let furtherBytes = 0;
   for (const name of Object.keys(run) as (keyof ContainerRun)[]) {
@@ -177,9 +174,9 @@ export function expandedTextBytes(spec: TaskSpec): number {
 }
 
 /** The size of a new task, without its payload and what it shares with other tasks. */
-export function specBytes(state: Versioned, spec: TaskSpec): number {
+export function specBytes(spec: TaskSpec): number {
   const { id, run, input, options, own } = spec;
-  let bytes = TASK_BYTES + id.length + runBytes(state, run);
+  let bytes = TASK_BYTES + id.length + runBytes(run);
   bytes += typeof input === 'object' ? REFERENCE_BYTES : textSize(input);
   if (options.priority !== 0) bytes += PRIORITY_BYTES;
   if (hasDefaults(OWN_OPTIONS, own)) return bytes;
@@ -188,20 +185,9 @@ export function specBytes(state: Versioned, spec: TaskSpec): number {
   // The index has the key once more, behind the name of the queue.
   if (own.unique !== null)
     bytes += ENTRY_BYTES + 2 * (textBytes(own.unique.key) + queueOf(spec).length);
-  if (own.links !== null) bytes += linksBytes(state, own.links);
+  if (own.links !== null) bytes += linksBytes(own.links);
   if (own.startDeadline !== 0 || own.deadline !== 0) bytes += DEADLINE_BYTES;
   return bytes;
-}
-
-/**
- * How much `specBytes` has grown since the `previous` cluster version. PERF: a single command asks
- * this for the whole backlog, so only workflows are measured in full.
- */
-export function specGrowthBytes(state: Versioned, previous: Versioned, spec: TaskSpec): number {
-  const { run } = spec;
-  if (run.type === 'workflow') return specBytes(state, spec) - specBytes(previous, spec);
-  if (run.type !== 'container') return 0;
-  return furtherOptionsBytes(state, run) - furtherOptionsBytes(previous, run);
 }
 
 /** The options that differ from the defaults, as JSON; empty if there are none. */
@@ -225,20 +211,20 @@ export const classBytes = ({ key, options }: SchedulingClass): number =>
 /**
  * A schedule or array has its own copy of all options, and keeps its input in memory, in base64.
  */
-const templateBytes = (state: Versioned, spec: TaskSpec): number =>
-  specBytes(state, spec) +
+const templateBytes = (spec: TaskSpec): number =>
+  specBytes(spec) +
   optionsBytes(spec.options) +
   textBytes(spec.own.group) +
   Math.ceil((4 * payloadBytes(spec)) / 3);
 
-function linksBytes(state: Versioned, { dependsOn, parent, workflow }: TaskLinks): number {
+function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
   let bytes = ENTRY_BYTES + (parent?.length ?? 0) + dependsOn.length * EDGE_BYTES;
   bytes += valueBytes(dependsOn);
   if (workflow === undefined) return bytes;
 
   const { uses, names, inputs, matrix, parameters, template, members = [] } = workflow;
   const templates = template === undefined ? members : [template];
-  for (const member of templates) bytes += templateBytes(state, fromTemplate(member));
+  for (const member of templates) bytes += templateBytes(fromTemplate(member));
   return (
     bytes +
     WORKFLOW_BYTES +
@@ -256,28 +242,27 @@ function linksBytes(state: Versioned, { dependsOn, parent, workflow }: TaskLinks
 export const earlyEndBytes = (edges: number): number => ENTRY_BYTES + edges * EDGE_BYTES;
 
 /** The size of an array's last element, with the average of the inputs, or 0 for other tasks. */
-export function elementBytes(state: Versioned, { id, own }: TaskSpec): number {
+export function elementBytes({ id, own }: TaskSpec): number {
   const { template, array } = own.links?.workflow ?? {};
   if (template === undefined) return 0;
   const links = { dependsOn: [], parent: id };
   const last = fromTemplate({ ...template, id: `${id}:${array?.to}` as TaskId, links });
   const inputs = getHandlerInputs(own.links?.workflow);
-  return specBytes(state, last) + Math.ceil(valueBytes(inputs) / (inputs?.length || 1));
+  return specBytes(last) + Math.ceil(valueBytes(inputs) / (inputs?.length || 1));
 }
 
 /**
  * The size of all tasks that a spec creates, before it is submitted, with the options in each
  * record.
  */
-export function expandedBytes(state: Versioned, spec: TaskSpec): number {
+export function expandedBytes(spec: TaskSpec): number {
   const { array, template, members = [] } = spec.own.links?.workflow ?? {};
-  let bytes = specBytes(state, spec) + optionsText(spec.options).length;
+  let bytes = specBytes(spec) + optionsText(spec.options).length;
   if (array !== undefined && template !== undefined)
     bytes +=
-      arraySize(array) *
-      (elementBytes(state, spec) + optionsText(fromTemplate(template).options).length);
+      arraySize(array) * (elementBytes(spec) + optionsText(fromTemplate(template).options).length);
   for (const member of members) {
-    if (member.links?.workflow !== undefined) bytes += expandedBytes(state, fromTemplate(member));
+    if (member.links?.workflow !== undefined) bytes += expandedBytes(fromTemplate(member));
   }
   return bytes;
 }
@@ -379,22 +364,18 @@ export const waitBytes = ({ taskId, name, line }: OpenWait): number =>
 export const diskBytes = (task: Task): number =>
   payloadBytes(task) + historyBytes(task.status.history);
 
-export const taskBytes = (state: Versioned, task: Task): number =>
-  specBytes(state, task) + statusBytes(task.status);
+export const taskBytes = (task: Task): number => specBytes(task) + statusBytes(task.status);
 
 /** A retained key is smaller than its task, so finishing a task always frees space. */
 export const retainedKeyBytes = ({ key, taskId }: RetainedKey): number =>
   2 * ENTRY_BYTES + taskId.length + textBytes(key);
 
-export const scheduleBytes = (
-  state: Versioned,
-  { id, trigger, task, catchUp }: ScheduleSpec,
-): number =>
+export const scheduleBytes = ({ id, trigger, task, catchUp }: ScheduleSpec): number =>
   SCHEDULE_BYTES +
   (catchUp === 'all' ? WAITING_RUNS_BYTES : 0) +
   id.length +
   valueBytes(trigger) +
-  templateBytes(state, task);
+  templateBytes(task);
 
 export function nodeBytes({
   queues,

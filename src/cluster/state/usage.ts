@@ -9,8 +9,6 @@
  * The *texts* of a task are its short input, labels and headers. A large backlog keeps them only on
  * disk (texts.ts), so they count as payloads, and count towards the state only up to a budget. All
  * sizes are the estimates of sizes.ts, so that every manager makes the same decision.
- *
- * `hasRule` tells whether the cluster's version has a rule yet. Until it has, the old sums apply.
  */
 
 import type { Outcome } from '../../model/command.js';
@@ -59,11 +57,11 @@ export function dropStoredTexts(state: ClusterState): void {
 }
 
 /**
- * Whether the task's texts count towards the limit of payloads. A task that was accepted before the
- * rule took effect is exempt.
+ * Whether the task's texts count towards the limit of payloads. A task that was accepted at
+ * cluster version 1 is exempt.
  */
 export const countsTexts = (state: ClusterState, { queuedSeq }: Task): boolean =>
-  hasRule(state, 'textsCountAsPayloads') && queuedSeq > state.upgradeSeq;
+  hasRule(state, 'afterFirstVersion') && queuedSeq > state.upgradeSeq;
 
 /**
  * By how much `usage.taskBytes` overstates the memory of a large backlog. Dropped texts take no
@@ -77,7 +75,7 @@ const overstatedBytes = ({ usage, tasks }: ClusterState): number =>
 
 /** The size that counts towards the limit of the state. Texts count only up to their budget. */
 export function stateBytes(state: ClusterState): number {
-  if (!hasRule(state, 'textsCountAsPayloads')) return bytesWithTexts(state);
+  if (!hasRule(state, 'afterFirstVersion')) return bytesWithTexts(state);
 
   const beyondBudget = Math.max(0, overstatedBytes(state) - getTextBudget(state));
   return bytesWithTexts(state) - beyondBudget;
@@ -120,8 +118,8 @@ export const backlogBytes = ({ usage, tasks, optionPool }: ClusterState): number
   usage.taskBytes + optionPool.recordChars - tasks.size * (TASK_BYTES - RECORD_BYTES);
 
 /** An upper bound on the bytes written for all tasks that a spec creates, elements included. */
-export const storedBytes = (state: ClusterState, spec: TaskSpec): number =>
-  expandedBytes(state, spec) + expandedPayloadBytes(spec);
+export const storedBytes = (spec: TaskSpec): number =>
+  expandedBytes(spec) + expandedPayloadBytes(spec);
 
 /** Like `storedBytes`, for the array elements that were accepted but are not tasks yet. */
 export const unexpandedBytes = ({ graph }: ClusterState): number =>
@@ -169,7 +167,6 @@ export const hasRoomForHistory = (state: ClusterState, bytes: number): boolean =
 const TEXTS_SHARE = 0.05;
 
 const isBeyondTextsShare = (state: ClusterState, bytes: number): boolean =>
-  hasRule(state, 'textsCountAsPayloads') &&
   state.usage.textBytes + bytes > TEXTS_SHARE * state.settings.maxPayloadStorageBytes;
 
 /**
@@ -228,9 +225,8 @@ export const isLargeQueue = (state: ClusterState, queue: string, bytes = 0): boo
 
 /** Whether this queue, if it is large, must leave the last tenth of the state to other queues. */
 export const mustLeaveSpace = (state: ClusterState, queue: string): boolean =>
-  hasRule(state, 'largeQueueLeavesSpace') &&
-  (hasOtherQueue(state.queueUsage.taskBytes, queue) ||
-    hasOtherQueue(state.schedules.countByQueue, queue));
+  hasOtherQueue(state.queueUsage.taskBytes, queue) ||
+  hasOtherQueue(state.schedules.countByQueue, queue);
 
 const hasOtherQueue = (byQueue: ReadonlyMap<string, number>, queue: string): boolean =>
   byQueue.size > (byQueue.has(queue) ? 1 : 0);
@@ -258,7 +254,7 @@ export function checkQueueShare(
 /** Returns null if the next task of the schedule fits. */
 export function checkRunSpace(state: ClusterState, { id, task }: ScheduleSpec): StateFull | null {
   const shared = state.optionPool.getAddedBytes({ ...task.options, scheduleId: id });
-  const bytes = expandedBytes(state, task) + shared + RUN_BYTES;
+  const bytes = expandedBytes(task) + shared + RUN_BYTES;
   return (
     checkQueueShare(state, task, bytes) ??
     checkTaskSpace(state, bytes, expandedPayloadBytes(task), expandedTextBytes(task))
@@ -282,14 +278,12 @@ export const mayOverdraw = (state: ClusterState, bytes: number, share = OVERDRAF
   stateBytes(state) + bytes <= (1 + share) * getStateLimit(state.settings);
 
 /**
- * A backlog can be far above the limit, because the limit was lowered or because a new cluster
- * version counts more. Services must still be able to replace their instances then, so they may
- * always use as much space as the overdraft would give them.
+ * A backlog can be far above the limit, if the limit was lowered. Services must still be able to
+ * replace their instances then, so they may always use as much space as the overdraft would give.
  */
 export function hasRoomForInstance(state: ClusterState, spec: TaskSpec): boolean {
-  const bytes = specBytes(state, spec);
+  const bytes = specBytes(spec);
   if (mayOverdraw(state, bytes)) return true;
-  if (!hasRule(state, 'instanceReserve')) return false;
 
   return state.usage.serviceTaskBytes + bytes <= OVERDRAFT_SHARE * getStateLimit(state.settings);
 }

@@ -179,7 +179,9 @@ function requireReadable({ version, recordVersion, clusterVersion }: BackupHeade
       `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
     );
   if (clusterVersion < OLDEST_VERSION.number)
-    throw new DataTooOldError('restore the backup with Quorate 0.8.0, start that manager');
+    throw new DataTooOldError(
+      `restore the backup with Quorate ${OLDEST_VERSION.release}, start that manager`,
+    );
 }
 
 /** An independent copy remembers the original's addresses, so that it never advertises them. */

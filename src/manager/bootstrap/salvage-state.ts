@@ -20,6 +20,7 @@ import {
   META_KEY,
   USER_EVENTS_PREFIX,
 } from '../../cluster/codec/records.js';
+import { decodeBatch } from '../../cluster/commands/command-batch.js';
 import { listMissingSecrets } from '../../cluster/queries/secrets.js';
 import {
   encodeDefaultMeta,
@@ -29,10 +30,12 @@ import {
 import { Records } from '../../cluster/salvage/records.js';
 import { NODE_OWNERS } from '../../cluster/state/entities.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import type { Command } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { describeUnset } from '../../model/secret.js';
+import { type ClusterVersion, isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
 import { parseAddressBook } from '../members/address-book.js';
-import { getAgeOfEntries } from '../replica/old-data.js';
+import { isLogTooOld } from '../replica/old-data.js';
 import { replay, replayLog, type StoredState } from './replay.js';
 
 export interface SalvagedState extends Reconciliation {
@@ -65,15 +68,17 @@ interface Merged {
 export async function salvageState(remains: Remains): Promise<SalvagedState> {
   const merged = await mergeBatches(remains);
   const { records, appliedIndex, findings } = merged;
+  const hasMeta = records.get(META_KEY) !== undefined;
+  const assumedVersion = hasMeta ? undefined : inferVersion(remains, appliedIndex);
   const reconciled = merged.needsReconciling
-    ? reconcile(records, revision(appliedIndex))
+    ? reconcile(records, revision(appliedIndex), assumedVersion)
     : { losses: [], returned: [], findings: [] };
 
   const lastIndex = Math.max(remains.lastIndex, appliedIndex);
   const { entries, gaps } = readEntries(remains, appliedIndex, lastIndex);
   // The meta record holds the cluster's version, without which the replay would reject the log.
   if (records.get(META_KEY) === undefined && mayHaveLostInitialVersion(entries, gaps[0]?.from))
-    records.set(META_KEY, encodeDefaultMeta());
+    records.set(META_KEY, encodeDefaultMeta(OLDEST_VERSION));
 
   const { state, changes, failure } = await replayLog(
     toStoredState(records, appliedIndex),
@@ -126,7 +131,7 @@ function revokeTokens(records: Records): void {
 }
 
 /**
- * A new cluster begins at version 1, and one of its first log entries sets the real version.
+ * One of the first entries of a log sets the cluster's version.
  * Returns whether that entry may be in the log's first gap.
  */
 function mayHaveLostInitialVersion(
@@ -134,8 +139,41 @@ function mayHaveLostInitialVersion(
   gapIndex: number | undefined,
 ): boolean {
   if (gapIndex === undefined) return false;
-  // `open` means that these entries neither set a version nor assign a task.
-  return getAgeOfEntries(entries.filter(({ index }) => index < gapIndex)) === 'open';
+  return findLastVersion(entries.filter(({ index }) => index < gapIndex)) === null;
+}
+
+/** The cluster version at `appliedIndex`, as far as the surviving log shows it. */
+function inferVersion(remains: Remains, appliedIndex: number): ClusterVersion {
+  const { entries, gaps } = readEntries(remains, 0, appliedIndex);
+  const last = findLastVersion(entries);
+  if (last === null) return OLDEST_VERSION;
+
+  const mayHaveLostUpgrade =
+    isBeforeOldest(last.version) && gaps.some(({ from }) => from > last.index);
+  return mayHaveLostUpgrade ? OLDEST_VERSION : last.version;
+}
+
+/** The last version that these entries set, with the index of its entry, or null. */
+function findLastVersion(
+  entries: readonly Entry[],
+): { index: number; version: ClusterVersion } | null {
+  for (const entry of entries.toReversed()) {
+    const raise = tryReadCommands(entry).findLast((command) => command.type === 'setVersion');
+    if (raise === undefined) continue;
+
+    const { number, release } = raise;
+    return { index: entry.index, version: { number, release, next: null } };
+  }
+  return null;
+}
+
+function tryReadCommands({ kind, data }: Entry): readonly Command[] {
+  try {
+    return kind === 'command' ? decodeBatch(data).commands : [];
+  } catch {
+    // The replay will report an entry that it needs and cannot decode.
+    return [];
+  }
 }
 
 /**
@@ -145,7 +183,7 @@ function mayHaveLostInitialVersion(
 async function mergeBatches(remains: Remains): Promise<Merged> {
   const { batches } = remains;
   const needsReconciling = hasMissingBatch(remains) || remains.hasLostRecords();
-  if (needsReconciling && canRebuildFromLog(remains))
+  if (needsReconciling && (await canRebuildFromLog(remains)))
     return {
       records: new Records(),
       appliedIndex: 0,
@@ -211,16 +249,13 @@ function findAppliedIndex({ head, batches, lastIndex }: Remains, records: Record
  * (counters.ts), so every later report of a worker would be rejected, and they still contain any
  * voided command.
  */
-function canRebuildFromLog(remains: Remains): boolean {
-  const { entries, batches, lastIndex } = remains;
+async function canRebuildFromLog(remains: Remains): Promise<boolean> {
+  const { entries, lastIndex } = remains;
   const isWhole = entries.has(1) && findGaps(remains, 0, lastIndex).length === 0;
   if (!isWhole) return false;
-  if (getAgeOfEntries(readEntries(remains, 0, lastIndex).entries) === 'tooOld') return false;
+  if (await isLogTooOld(readEntries(remains, 0, lastIndex).entries)) return false;
 
-  // A recovery by release 0.8.0 has put everything into the log, and has compacted nothing.
-  const { head } = batches.at(-1) ?? remains;
-  const wasNeverCompacted = head !== null && head.lastIndex === lastIndex && head.base.index === 0;
-  return wasNeverCompacted || ![...entries.values()].some((read) => namesLaterTimeline(read()));
+  return ![...entries.values()].some((read) => namesLaterTimeline(read()));
 }
 
 /** Whether the entry shows that a recovery or restore has happened. Each begins a new timeline. */

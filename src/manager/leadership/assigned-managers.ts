@@ -8,7 +8,6 @@ import { fillManagers, rebindManagers } from '../../model/cluster-managers.js';
 import type { Task } from '../../model/model.js';
 import { COMMAND_FIELDS, type FillableRun, mapRunTexts } from '../../model/parameters.js';
 import { getVersion, type Service } from '../../model/service.js';
-import { hasRule } from '../../model/versions.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { getRolloutVersion } from './assigned-services.js';
 
@@ -23,8 +22,7 @@ export function withManagers(assignment: Assignment, task: Task, source: Source)
   if (task.options.serviceId !== null) return withServiceManagers(assignment, task, source);
 
   const { state } = source;
-  // Before the cluster's version has this rule, schedules do not store the variable.
-  if (!isScheduled(state, task) || !hasRule(state, 'managersFilledAtStart')) return assignment;
+  if (!isScheduled(state, task)) return assignment;
   const addresses = source.formatManagers();
   return { ...assignment, run: mapRunTexts(run, (text) => fillManagers(text, addresses)) };
 }

@@ -24,7 +24,6 @@ import { EMPTY_MAP } from '../../model/options/types.js';
 import { fillRun, getCombination } from '../../model/parameters.js';
 import { getGroupLimits, queueOf } from '../../model/queue.js';
 import { paceOf, toTokenBucket } from '../../model/rate.js';
-import { hasRule } from '../../model/versions.js';
 import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { countCharacters, measureJson } from '../shared/json-size.js';
@@ -97,14 +96,11 @@ const MAX_INLINE_ENTRIES = 32;
 function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   const { backoff } = task.options;
   const stepKey = getStepKey(reader.state, task);
-  // Workers of 0.7.0 and 0.8.0 still look for this field.
-  Object.assign(assignment, { pacesRetries: true });
   if (stepKey !== task.id) Object.assign(assignment, { stepKey });
   if (!sameJson(backoff, TASK_OPTIONS.backoff)) Object.assign(assignment, { backoff });
 
   const { history: header, state } = task.status;
-  if (hasRule(reader.state, 'streams'))
-    Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });
+  Object.assign(assignment, { streamLength: header?.stream?.length ?? 0 });
 
   const isEmpty = header === null || header.length + header.counts.value === 0;
   if (isEmpty) return;

@@ -43,7 +43,7 @@ import { scheduleController } from './controllers/schedules.js';
 import { serviceController } from './controllers/services.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { timeoutController } from './controllers/timeouts.js';
-import { oldestVersionController, versionController } from './controllers/version.js';
+import { versionController } from './controllers/version.js';
 import { volumeBackupController } from './controllers/volume-backups.js';
 import { volumeController } from './controllers/volumes.js';
 import { workflowController } from './controllers/workflows.js';
@@ -206,14 +206,10 @@ export class Leadership implements ControllerContext {
   }
 
   #createControllers(enabled: readonly ControllerName[]): NamedController[] {
-    const controllers = enabled.map((name) => ({
+    return enabled.map((name) => ({
       name,
       controller: callController(name, () => CONTROLLERS[name](this)),
     }));
-    // Even without upgrades, a new cluster must get a version at which it can run tasks.
-    if (!enabled.includes('version'))
-      controllers.unshift({ name: 'version', controller: oldestVersionController(this) });
-    return controllers;
   }
 
   /** Handles an event of a batch that was just applied. */

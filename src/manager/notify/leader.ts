@@ -17,7 +17,6 @@ import { toWallTime } from '../../model/dates.js';
 import { nodeId } from '../../model/ids.js';
 import { isRollingOut } from '../../model/service.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { computeDetailedAlerts } from '../alerts/alerts.js';
 import { listSuitableNodes } from '../alerts/service-causes.js';
 import type { Leadership } from '../leadership/leadership.js';
@@ -203,7 +202,6 @@ export class LeaderNotifier {
       isHidden: (problem) =>
         deadNodeKeys.has(toProblemKey(problem.alert)) ||
         isHidden(replica.state, keysAndCodes, problem),
-      storesIncidents: hasRule(replica.state, 'problemDetails'),
       isMuted: isMuted(this.#context),
     };
   }

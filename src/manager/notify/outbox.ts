@@ -50,8 +50,7 @@ export class Outbox {
     // message.
     const separatesLevels = channel.format === 'alertmanager';
     this.problems = updateProblems(accepted, { ...observation, alerts }, { separatesLevels });
-    if (separatesLevels && observation.storesIncidents)
-      this.problems = assignIncidents(this.problems);
+    if (separatesLevels) this.problems = assignIncidents(this.problems);
 
     const due = observation.isMuted ? [] : listReports(this.problems, nowMs);
     const reports = separatesLevels ? selectOneIncident(due) : due;

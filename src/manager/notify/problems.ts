@@ -83,11 +83,6 @@ export interface Observation {
   /** Whether a problem cannot be seen at the moment, like the low disk of a dead manager. */
   isHidden(problem: Problem): boolean;
   readonly isMuted: boolean;
-  /**
-   * An *incident* is a numbered group of outages for which a paging service calls somebody once.
-   * Set if the cluster version can store these numbers. Otherwise all outages share one incident.
-   */
-  readonly storesIncidents?: boolean;
 }
 
 /**
@@ -100,7 +95,7 @@ export function updateProblems(
   { separatesLevels = false } = {},
 ): Problem[] {
   const alerts = pickWorstAlerts(problems, observation.alerts, separatesLevels);
-  if (separatesLevels && observation.storesIncidents) separateDowntimes(problems, alerts);
+  if (separatesLevels) separateDowntimes(problems, alerts);
 
   const updated: Problem[] = [];
   for (const problem of problems) {

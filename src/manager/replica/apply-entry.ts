@@ -1,7 +1,6 @@
 /** Decodes and applies one log entry, with errors that tell an operator which command failed. */
 import type { Entry } from '../../../raft/entry.js';
 import type { LogIndex } from '../../../raft/ids.js';
-import { applyBatch } from '../../cluster/commands/apply.js';
 import { decodeBatch } from '../../cluster/commands/command-batch.js';
 import { getRule } from '../../cluster/commands/table.js';
 import type { ApplyResult, ClusterState, RecordLookup } from '../../cluster/state/state.js';
@@ -9,7 +8,7 @@ import type { Command, CommandBatch } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { toFatalError } from '../shared/fatal-error.js';
 import { asTooOld } from '../shared/too-old.js';
-import { refuseOldCommands } from './old-data.js';
+import { applySupportedBatch } from './old-data.js';
 
 /** Decodes an entry with commands. Throws TooOldError if a newer build wrote it, or FatalError. */
 export function readBatch({ index, data }: Entry): CommandBatch {
@@ -30,12 +29,10 @@ export function applyEntry(
   batch: CommandBatch,
   lookup: RecordLookup,
 ): ApplyResult {
-  refuseOldCommands(state, batch.commands);
-
   // `applyBatch` advances this position, so that it shows which command has thrown.
   const progress = { position: 0 };
   try {
-    return applyBatch(state, batch, revision(index), lookup, progress);
+    return applySupportedBatch(state, batch, revision(index), lookup, progress);
   } catch (error) {
     throw toFatalError('applyFailed', describeFailure(index, batch, progress.position), error);
   }

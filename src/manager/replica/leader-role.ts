@@ -3,11 +3,13 @@ import { NO_SERVER, type ServerId, type Term } from '../../../raft/ids.js';
 import type { Raft } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import { encodeBatch } from '../../cluster/commands/command-batch.js';
+import { chooseFirstVersion, raiseVersion } from '../../cluster/commands/versions.js';
 import type { TextReader } from '../../cluster/state/texts.js';
 import { formatManagers } from '../../model/cluster-managers.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
+import { isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -88,6 +90,8 @@ export class LeaderRole {
   readonly #host: LeadershipHost;
   /** Whether this manager has tried to hand leadership over since it was last healthy. */
   #hasTriedToStepDown = false;
+  /** Whether this leadership has found a log without a cluster version, and has not proposed one. */
+  #owesFirstVersion = false;
   #tickLateMs = 0;
 
   constructor(options: LeaderRoleOptions) {
@@ -142,6 +146,7 @@ export class LeaderRole {
   /** Called once this manager has won `term`, and has applied the first entry of that term. */
   begin(term: Term): void {
     const { logger, counters, machine, leaderChanges } = this.#options;
+    this.#owesFirstVersion = isBeforeOldest(machine.state.version);
     this.leadership = new Leadership(this.#host, term, this.#handoffCache);
     counters.leaderships += 1;
     logger.log('info', 'this manager is the leader', {
@@ -157,12 +162,27 @@ export class LeaderRole {
     const { leadership } = this;
     if (leadership === null) return false;
 
+    if (this.#owesFirstVersion) this.#queueFirstVersion();
     return proposals.pack(
       () => leadership.time.nowMs(),
       encodeBatch,
       (data) => this.#appendToLog(raft, data),
       (batch, maxBytes) => leadership.completeBatch(batch, maxBytes),
     );
+  }
+
+  /**
+   * Makes `setVersion` the first command of a new log, ahead of any requests that have waited for
+   * the first leader. A cluster whose upgrades are disabled begins at the oldest version.
+   */
+  #queueFirstVersion(): void {
+    const { config, members, proposals, clock } = this.#options;
+    const number = config.disabledControllers?.includes('version')
+      ? OLDEST_VERSION.number
+      : chooseFirstVersion(this.versionsKnown, members.versions.own);
+
+    proposals.addFirst(raiseVersion(number, members.versions.own), clock.nowMs());
+    this.#owesFirstVersion = false;
   }
 
   #appendToLog(raft: Raft, data: Uint8Array): AppendResult {

@@ -1,71 +1,96 @@
-/**
- * Recognizes the data of cluster versions before OLDEST_VERSION, which this build must not apply,
- * because it lacks their rules for attempts.
+/*
+ * Recognizes the data of cluster versions before OLDEST_VERSION. This build lacks their rules, so
+ * it would reach another state than the managers that first applied the same entries.
  *
- * The version's number alone does not show that data is old. Every log begins at version 1, and
- * the first leader raises the version. Requests that were waiting for that leader can get into the
- * log before the raise, but an assignment cannot. So data at version 1 is old only if a task was
- * assigned at that version (docs/decisions/membership.md).
+ * An empty state has version 1, so the beginning of a log shows how old that log is:
+ *
+ *   setVersion 7, ...                    This release has founded the cluster.
+ *   submit, registerNode, setVersion 6   Release 0.9.0 has founded it. Requests that were waiting
+ *                                        for the first leader got into the log early.
+ *   setVersion 5, ..., setVersion 6      An older release has founded it. Only the records from
+ *                                        after the upgrade can be used.
+ *
+ * The rule `afterFirstVersion` gives the early requests of 0.9.0 their original effect. Where that
+ * rule might not suffice, the log counts as too old (docs/decisions/membership.md#cluster-version).
  */
 import type { Entry } from '../../../raft/entry.js';
-import { type LogIndex, plus } from '../../../raft/ids.js';
+import { plus } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
 import { decodeMeta, META_KEY } from '../../cluster/codec/records.js';
+import { applyBatch } from '../../cluster/commands/apply.js';
 import { decodeBatch } from '../../cluster/commands/command-batch.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { Command } from '../../model/command.js';
+import { type ClusterState, createState } from '../../cluster/state/state.js';
+import type { Command, Outcome } from '../../model/command.js';
+import { revision } from '../../model/ids.js';
 import { FIRST_VERSION, isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
 import { DataTooOldError } from '../shared/too-old.js';
 
-/** What the commands that follow version 1 show. Most commands leave the question `open`. */
-type LogAge = 'supported' | 'tooOld' | 'open';
-
 const READ_BYTES = 64 << 10;
 
-function getAgeOfCommands(commands: readonly Command[]): LogAge {
-  for (const command of commands) {
-    if (command.type === 'assign') return 'tooOld';
-    if (command.type === 'setVersion')
-      return command.number < OLDEST_VERSION.number ? 'tooOld' : 'supported';
-  }
-  return 'open';
-}
+/** Version 1 had other rules for these commands, or for what follows from them. */
+const CHANGED_COMMANDS: ReadonlySet<Command['type']> = new Set([
+  'assign',
+  'catchUpSchedule',
+  'deleteTask',
+  'loseNode',
+  'reconcileService',
+  'retry',
+  'runSchedule',
+]);
 
-/** `entries` must follow a state at version 1. */
-export function getAgeOfEntries(entries: Iterable<Entry>): LogAge {
-  for (const { kind, data } of entries) {
+/** Like `applyBatch`, but throws DataTooOldError if the batch may need rules that are gone. */
+export const applySupportedBatch: typeof applyBatch = (state, batch, index, lookup, progress) => {
+  if (!isBeforeOldest(state.version)) return applyBatch(state, batch, index, lookup, progress);
+
+  const { commands } = batch;
+  const raise = commands.find((command) => command.type === 'setVersion');
+  const early = raise === undefined ? commands : commands.slice(0, commands.indexOf(raise));
+  const setsOldVersion = raise !== undefined && raise.number < OLDEST_VERSION.number;
+  if (setsOldVersion || early.some(({ type }) => CHANGED_COMMANDS.has(type)))
+    throw new DataTooOldError();
+
+  // Version 1 counted fewer bytes. So it may have accepted a command that has no room now, and may
+  // have created more elements of an array of containers at the end of each batch.
+  const result = applyBatch(state, batch, index, lookup, progress);
+  const hasReachedLimit = result.outcomes.slice(0, early.length).some(lacksRoom);
+  if (hasReachedLimit || (raise === undefined && hasContainerArray(state)))
+    throw new DataTooOldError();
+  return result;
+};
+
+const lacksRoom = (outcome: Outcome): boolean =>
+  ('rejection' in outcome ? outcome.rejection : outcome).code === 'stateFull';
+
+const hasContainerArray = ({ graph }: ClusterState): boolean =>
+  [...graph.workflows.values()].some(({ spec }) => spec?.template?.run.type === 'container');
+
+/** Tries out the first entries of a log, up to the entry that sets the first version. */
+export async function isLogTooOld(
+  entries: Iterable<Entry> | AsyncIterable<Entry>,
+): Promise<boolean> {
+  const state = createState();
+  for await (const { index, kind, data } of entries) {
     if (kind !== 'command') continue;
-    const age = getAgeOfCommands(tryDecodeCommands(data));
-    if (age !== 'open') return age;
+
+    try {
+      applySupportedBatch(state, decodeBatch(data), revision(index), () => undefined);
+    } catch (error) {
+      // Any other error will be reported if the entry is really applied.
+      return error instanceof DataTooOldError;
+    }
+    if (!isBeforeOldest(state.version)) break;
   }
-  return 'open';
+  return false;
 }
 
-function tryDecodeCommands(data: Uint8Array): readonly Command[] {
-  try {
-    return decodeBatch(data).commands;
-  } catch {
-    // The code that applies this entry will report the error.
-    return [];
-  }
-}
-
-async function readAgeOfLog(storage: Storage, after: LogIndex): Promise<LogAge> {
-  const end = plus(storage.recovered.lastIndex, 1);
-  let from = plus(after, 1);
-  while (from < end) {
-    const entries = await storage.readEntries(from, end, READ_BYTES);
-    const age = getAgeOfEntries(entries);
-    if (age !== 'open') return age;
+async function* readLog(storage: Storage): AsyncIterable<Entry> {
+  const { base, lastIndex } = storage.recovered;
+  let from = plus(base.index, 1);
+  while (from <= lastIndex) {
+    const entries = await storage.readEntries(from, plus(lastIndex, 1), READ_BYTES);
+    yield* entries;
     from = plus(from, entries.length);
   }
-  return 'open';
-}
-
-/** Throws DataTooOldError unless this build can apply the commands as their leader did. */
-export function refuseOldCommands(state: ClusterState, commands: readonly Command[]): void {
-  if (isBeforeOldest(state.version) && getAgeOfCommands(commands) === 'tooOld')
-    throw new DataTooOldError();
 }
 
 /** Throws DataTooOldError if the state, which was just loaded from its records, is too old. */
@@ -86,15 +111,13 @@ export function refuseOldState({ version, epoch, counts, nodes }: ClusterState):
  * the founding of the cluster by an old release. A joining manager could not apply that log.
  */
 export async function checkLogAge(storage: Storage): Promise<{ beginsWithOldEntries: boolean }> {
-  const { applied, base } = storage.recovered;
   const meta = storage.getState(META_KEY);
   const version = meta === undefined ? FIRST_VERSION : decodeMeta(meta).version;
-  if (isBeforeOldest(version) && (await readAgeOfLog(storage, applied.index)) === 'tooOld')
-    throw new DataTooOldError();
+  const hasSupportedRecords = !isBeforeOldest(version);
+  const wasCompacted = storage.recovered.base.index > 0;
+  if (hasSupportedRecords && wasCompacted) return { beginsWithOldEntries: false };
 
-  const wasNeverCompacted = base.index === 0;
-  return {
-    beginsWithOldEntries:
-      wasNeverCompacted && (await readAgeOfLog(storage, base.index)) === 'tooOld',
-  };
+  const beginsWithOldEntries = await isLogTooOld(readLog(storage));
+  if (beginsWithOldEntries && !hasSupportedRecords) throw new DataTooOldError();
+  return { beginsWithOldEntries };
 }

@@ -160,6 +160,12 @@ export class Proposals {
     });
   }
 
+  /** Queues a small command of the leader ahead of all others. Nobody waits for its outcome. */
+  addFirst(command: Command, nowMs: MonotonicTime): void {
+    const deadline = nowMs + this.#limits.timeoutMs;
+    this.#queue.unshift({ ...this.#leaderProposal(command), deadline });
+  }
+
   #hasRoom(commandCount: number, bytes: number, kind: ProposalClass): boolean {
     if (kind === 'internal') return true;
     // A proposal that exceeds the limits is accepted if nothing else is waiting. Otherwise such a

@@ -107,10 +107,10 @@ function getExpansionBytes(state: ClusterState, commands: readonly Command[]): n
   let bytes = 0;
   for (const command of commands) {
     if (command.type === 'submit' && command.task.options.kind === 'workflow') {
-      bytes += storedBytes(state, command.task);
+      bytes += storedBytes(command.task);
     } else if (command.type === 'triggerSchedule') {
       const schedule = state.schedules.get(command.id);
-      if (schedule !== undefined) bytes += storedBytes(state, schedule.task);
+      if (schedule !== undefined) bytes += storedBytes(schedule.task);
     }
   }
   return bytes;

@@ -38,7 +38,6 @@ import type { ServiceDefinition } from '../../protocol/schemas/services.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { parseBytes } from '../../protocol/sizes.js';
 import type { Replica } from '../replica/replica.js';
-import { requireFieldRule } from '../shared/errors.js';
 import { requireSize } from '../shared/json-size.js';
 import type { Caller } from '../shared/roles.js';
 import { parseOptions } from '../specs/task-options.js';
@@ -96,8 +95,6 @@ export function parseService(
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
 
   const { config, ...variables } = parseRunConfig(definition);
-  for (const path of findVolumeReferences(definition))
-    requireFieldRule(replica.state, 'volumeReferences', path, 'a reference to a volume');
   const addresses = parseReferences(definition, ports, find, application);
 
   const { updateGroup = null } = definition;

@@ -79,7 +79,7 @@ function checkGrants({ access }: ClusterState, hosts: readonly string[], caller:
  */
 export function listTraefikRouters(state: ClusterState, scope: Scope) {
   const contenders = listContenders(state).filter(({ queue }) => inScope(scope, queue));
-  const shares = shareRoutes(state, contenders);
+  const shares = shareRoutes(contenders);
   return new Map(
     contenders.map((contender) => {
       const ownShares = shares.get(contender.id);
@@ -106,7 +106,7 @@ export function listRouteWarnings(state: ClusterState, service: Service, scope: 
 
   let cached = cachedShares.get(state);
   if (cached?.revision !== state.revision) {
-    cached = { revision: state.revision, shares: shareRoutes(state, listContenders(state)) };
+    cached = { revision: state.revision, shares: shareRoutes(listContenders(state)) };
     cachedShares.set(state, cached);
   }
   return describeConflicts(cached.shares.get(service.id), scope);
@@ -129,7 +129,6 @@ export function withRouteWarnings(
   }
 
   const shares = shareRoutes(
-    replica.state,
     [...wanted.values()].flatMap(({ id, queue, route }) =>
       route === null ? [] : { id, queue, route, stored: byId.get(id) },
     ),

@@ -1,4 +1,5 @@
 import { CodecError } from '../../cluster/codec/bytes.js';
+import { OLDEST_VERSION } from '../../model/versions.js';
 
 /** A newer build wrote data that this one cannot read. The data was not changed. */
 export class TooOldError extends Error {
@@ -11,9 +12,10 @@ export class DataTooOldError extends Error {
   readonly code = 'dataTooOld';
   override readonly name = 'DataTooOldError';
 
-  constructor(firstStep = 'start the managers with Quorate 0.8.0') {
+  constructor(firstStep = `start the managers with Quorate ${OLDEST_VERSION.release}`) {
+    const { release } = OLDEST_VERSION;
     super(
-      `this data was written at a cluster version from before release 0.7.0, and was not changed. Upgrade through 0.8.0: ${firstStep}, run quorate upgrade finish and quorate verify, and then install this release. See docs/operations/upgrade.md#skipping-releases`,
+      `this data was written at a cluster version from before release ${release}, and was not changed. Upgrade through ${release}: ${firstStep}, run quorate upgrade finish and quorate verify, and then install this release. See docs/operations/upgrade.md#skipping-releases`,
     );
   }
 }

@@ -3,7 +3,6 @@ import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import { STORE, toStoredBackup } from '../../backups/examples.js';
 import t from '../../exact-tap.js';
 import { VirtualCluster } from '../manager/helpers.js';
-import { ServiceCluster } from '../services/helpers.js';
 
 const body = {
   to: STORE.to,
@@ -65,11 +64,3 @@ t.test(
       t.equal(await sim.codeOf(set(wrong)), 'invalidRequest', JSON.stringify(wrong));
   },
 );
-
-t.test('a store cannot be set before the upgrade is finished', async (t) => {
-  const cluster = await ServiceCluster.open([]);
-  await cluster.setVersion({ number: 4, release: '0.7.0', next: null });
-
-  await t.rejects(cluster.call('setBackupStore', { body }), { code: 'upgradeUnfinished' });
-  t.match(await cluster.call('removeBackupStore', {}), { store: null });
-});

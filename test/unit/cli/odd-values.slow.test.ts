@@ -65,8 +65,7 @@ t.test('no odd value in the file of apply causes a crash', async (t) => {
   const apply = async (text: string): Promise<DefinitionFile> => {
     writeFileSync(path, `name: app\n${text}`);
     const file = new DefinitionFile(path, { variables: {}, schema: ManifestSchema });
-    const isFilledByLeader = true;
-    file.setManagers(['http://127.0.0.1:7101'], isFilledByLeader);
+    file.setManagers(['http://127.0.0.1:7101']);
     await cluster.client.apply(file.content, { dryRun: true }).catch((error: unknown) => {
       throw file.locate(error);
     });

@@ -26,28 +26,28 @@ function readService(fields: string[], variables?: NodeJS.ProcessEnv): unknown {
 }
 
 t.test("${cluster.managers} is the cluster's addresses in a fixed order", async (t) => {
-  const env =
+  const input =
     "{ A: '${cluster.managers}', B: '${U:-${cluster.managers}}', C: '$${cluster.managers}' }";
-  const file = read(['services:', `  a: { env: ${env} }`]);
+  const file = read(['schedules:', `  s: { task: { run: { type: handler, input: ${input} } } }`]);
   t.equal(file.needsManagers, true);
 
   file.setManagers(['https://b:7101', 'https://a:7101']);
   const all = 'https://a:7101,https://b:7101';
-  t.same(file.content, { services: { a: { env: { A: all, B: all, C: '${cluster.managers}' } } } });
+  const run = { type: 'handler', input: { A: all, B: all, C: '${cluster.managers}' } };
+  t.same(file.content, { schedules: { s: { task: { run } } } });
 
   const overridden = read(['services:', "  a: { env: { A: '${S:-${cluster.managers}}' } }"]);
   t.equal(overridden.needsManagers, false, 'the cluster is asked only if the value is used');
 });
 
-t.test('from cluster version 5, ${cluster.managers} stays where the leader fills it', async (t) => {
+t.test('${cluster.managers} stays where the leader fills it', async (t) => {
   const env = "{ A: '${U:-${cluster.managers}}', B: '$${cluster.managers}', C: '${V}' }";
   const task = "{ run: { type: handler, name: h, input: '${cluster.managers}' } }";
   const file = read(['services:', `  a: { env: ${env} }`, 'schedules:', `  s: { task: ${task} }`], {
     V: '${cluster.managers}',
   });
 
-  const isFilledByLeader = true;
-  file.setManagers(['https://a:7101'], isFilledByLeader);
+  file.setManagers(['https://a:7101']);
   const escaped = '$${cluster.managers}';
   t.same(file.content, {
     services: { a: { env: { A: '${cluster.managers}', B: escaped, C: escaped } } },

@@ -64,9 +64,9 @@ const withDeadline = (id: string): Command => ({
 });
 
 for (const [what, version, gap, batches] of [
-  ['scattered overdue tasks take several batches', 3, 16, 3],
-  ['neighbours take one', 3, 0, 1],
-  ['cluster version 2 counts only tasks', 2, 16, 1],
+  ['scattered overdue tasks take several batches', 6, 16, 3],
+  ['neighbours take one', 6, 0, 1],
+  ['a batch before the first version counts only tasks', 1, 16, 1],
 ] as const)
   t.test(what, async (t) => {
     const { scatter, drain } = open(version);

@@ -259,16 +259,3 @@ t.test('a task cannot be marked again once it has started', async () => {
   cluster.report('task', 'running');
   cluster.one({ type: 'cancel', taskId: taskId('task'), reason: '', unlessStarted: true }, 'stale');
 });
-
-t.test(
-  'before cluster version 5, every cancel asks the worker to stop, as for 0.7.0',
-  async (t) => {
-    const cluster = withFullNode();
-    for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-      state.version = { number: 4, release: '0.7.0', next: null };
-    t.match(withMarkedTask(cluster).task('task').status, {
-      cancelRequested: true,
-      prefetchCancel: null,
-    });
-  },
-);

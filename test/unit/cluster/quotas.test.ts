@@ -61,22 +61,18 @@ for (const [owner, limit] of Object.entries(OWNERS)) {
     t.equal(idle(HOUR).state.queues.byName.get('work')?.groups.size, 0);
   });
 
-  t.test(`an upgrade does not renew the quota of a ${owner}`, async (t) => {
-    const { fleet, starts, idle } = open(limit(5), { isUpgraded: false });
-    fleet.submit(3, ANN).run();
-    t.notMatch(fleet.replica.dump(), /"starts"|isCounted|countedSince/);
+  t.test(`a ${owner} with a quota from version 1 keeps its pace for one period`, async (t) => {
+    const { starts, idle } = open(limit(5), { isUpgraded: false });
 
-    // By now, version 1 has forgotten those starts.
-    idle(13 * MINUTE).apply(raiseVersion(2, VERSIONS));
+    idle(0).apply(raiseVersion(6, VERSIONS));
     idle(0)
-      .submit(7, ANN)
+      .submit(5, ANN)
       .run(2 * HOUR);
-    // The earlier starts are unknown, so the old pace continues.
-    t.same(starts.splice(0), [0, 720, 1440, 2220, 2940, 3660, 4380, 5100, 5820, 6540]);
+    t.same(starts.splice(0), [0, 720, 1440, 2160, 2880]);
 
     // By now a whole period has been counted, and the new pace applies.
     idle(HOUR).submit(2, ANN).run();
-    t.same(starts, [10_140, 10_152]);
+    t.same(starts, [6480, 6492]);
   });
 
   t.test(`a changed limit of a ${owner} counts the starts so far`, async (t) => {

@@ -216,7 +216,7 @@ t.test('due() returns all schedules that are due, however many', async (t) => {
   for (let at = 0; at < 500; at++) {
     // A prime factor scatters the due times.
     const dueAt = (at * 7919) % 1000;
-    schedules.put(state, { ...schedule, id: scheduleId(`s${at}`), dueAt } as unknown as Schedule);
+    schedules.put({ ...schedule, id: scheduleId(`s${at}`), dueAt } as unknown as Schedule);
     if (dueAt <= 100) expected.push(dueAt);
   }
 

@@ -125,14 +125,14 @@ t.test('texts are found after a salvage has brought back a part of a split pack'
   t.same(['t2', 't3', 't4'].map(read), ['t2', 't3', 't4'].map(toInput));
 });
 
-t.test('the switch to version 2 makes room, and fills neither limit', async (t) => {
+t.test('the texts of tasks from version 1 fill neither limit', async (t) => {
   const { replica, apply, fill, write } = open({ maxPayloadStorageBytes: MIB }, FIRST_VERSION);
   t.match(fill(800), { code: 'stateFull', of: 'tasks' });
   write();
   t.match(fill(1), { code: 'stateFull', of: 'tasks' }, 'version 1 counts dropped texts too');
 
   const onDisk = backlogBytes(replica.state);
-  apply({ type: 'setVersion', number: 2, release: '0.5.0' });
+  apply({ type: 'setVersion', number: 6, release: '0.9.0' });
   replica.restart();
   t.same([backlogBytes(replica.state), payloadStorageBytes(replica.state)], [onDisk, 0]);
   // The texts of 450 tasks fit into 1 MiB, and those of 500 do not.

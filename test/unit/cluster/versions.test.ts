@@ -69,14 +69,16 @@ t.test(
 );
 
 t.test('newer features are not written before their version takes effect', async (t) => {
-  t.same(findGatedOption({ logRetention: 5 }, 1, NEXT), { option: 'logRetention', version: 2 });
+  const gates = { options: { logRetention: 7 } };
+  t.same(findGatedOption({ logRetention: 5 }, 6, gates), { option: 'logRetention', version: 7 });
   t.equal(
-    findGatedOption({ logRetention: 0 }, 1, NEXT),
+    findGatedOption({ logRetention: 0 }, 6, gates),
     null,
     'a default value is not written, so it is allowed',
   );
-  t.equal(findGatedOption({ priority: 5 }, 1, NEXT), null);
-  t.equal(findGatedOption({ logRetention: 5 }, 2, NEXT), null);
+  t.equal(findGatedOption({ priority: 5 }, 6, gates), null);
+  t.equal(findGatedOption({ logRetention: 5 }, 7, gates), null);
+  t.equal(findGatedOption({ logRetention: 5 }, 1, NEXT), null, 'no cluster runs below version 6');
 
   const offer = { ...NODE_SPEC, metrics: 'a:1', limits: true };
   t.same(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 1), { ...offer, metrics: null });

@@ -9,13 +9,8 @@
  */
 import { EventEmitter } from 'node:events';
 import type { Handler, HandlerContext } from '../../../src/index.js';
-import type { Command } from '../../../src/model/command.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { startMemoryManager } from '../../../src/testing/memory-manager.js';
-import { TestCluster } from '../../../src/testing/test-cluster.js';
-import { VirtualClock } from '../../../src/testing/virtual-clock.js';
 import t, { type Test } from '../../exact-tap.js';
-import { hang, ONCE, START, start } from './step-cluster.js';
+import { hang, ONCE, start } from './step-cluster.js';
 
 const REFUSED = { code: 'retryRejected', message: /the step "answer" .*returned after the cancel/ };
 
@@ -171,44 +166,6 @@ t.test('a bulk retry names the task with an aborted step, and retries the others
 
   await client.retryTasks({ state: 'cancelled' }, { abortedSteps: 'repeat' });
   t.equal(await outcomeAfter('7s'), 6);
-});
-
-t.test('a script can choose keep before the upgrade is finished, but not repeat', async (t) => {
-  // The cluster is built by hand, so that the test can reach the manager's state.
-  const clock = new VirtualClock(START);
-  const manager = await startMemoryManager(clock.withLazyTimers(5000), silentLogger);
-  await clock.idle();
-  const cluster = new TestCluster(manager, clock, silentLogger, 0);
-  t.teardown(() => cluster.close());
-  const { client } = cluster;
-  const { state } = manager.replica;
-  state.version = { ...state.version, number: 5 };
-
-  for (const id of ['single', 'bulk']) {
-    await client.submit('main', null, { id });
-    await client.cancel(id);
-  }
-
-  const tooEarly = { code: 'upgradeUnfinished' };
-  await t.rejects(client.retry('single', { abortedSteps: 'repeat' }), tooEarly);
-  await t.rejects(client.retryTasks({ state: 'cancelled' }, { abortedSteps: 'repeat' }), tooEarly);
-
-  const { replica } = manager;
-  const propose = replica.propose.bind(replica);
-  const proposed: Command[] = [];
-  replica.propose = (commands, ...rest) => {
-    proposed.push(...commands);
-    return propose(commands, ...rest);
-  };
-
-  const single = await client.retry('single', { abortedSteps: 'keep' });
-  const bulk = await client.retryTasks({ state: 'cancelled' }, { abortedSteps: 'keep' });
-  t.same([single.state, bulk.changed], ['pending', 1]);
-
-  // After a rollback, release 0.8.0 must replay these commands, and it does not know the choice.
-  const logText = JSON.stringify(proposed);
-  t.equal(logText.match(/"type":"retry"/g)?.length, 2, 'both retries were proposed');
-  t.notMatch(logText, /abortedSteps/);
 });
 
 t.test('the choice reaches the members of a workflow', async (t) => {

@@ -14,14 +14,10 @@ import {
   type StepContext,
   type StreamEvent,
 } from '../../../src/index.js';
-import { silentLogger } from '../../../src/shared/logger.js';
-import { startMemoryManager } from '../../../src/testing/memory-manager.js';
-import { TestCluster } from '../../../src/testing/test-cluster.js';
-import { VirtualClock } from '../../../src/testing/virtual-clock.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import { createGate } from './contract.js';
-import { hang, ONCE, START, start } from './step-cluster.js';
+import { hang, ONCE, start } from './step-cluster.js';
 import { take } from './stream-events.js';
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, index) => index);
@@ -233,30 +229,6 @@ t.test('a chunk is copied, and a bad chunk throws an error that says why', async
 
   t.same(await take(client.stream('main')), ['a: 1', 'end failed']);
   t.match((await client.getTask('main')).result, { errors: [{ code: 'invalidChunk' }] });
-});
-
-t.test('emit fails with advice until the upgrade is finished', async (t) => {
-  // The cluster is built by hand, so that the test can reach the manager's state.
-  const clock = new VirtualClock(START);
-  const manager = await startMemoryManager(clock.withLazyTimers(5000), silentLogger);
-  await clock.idle();
-  const cluster = new TestCluster(manager, clock, silentLogger, 0);
-  t.teardown(() => cluster.close());
-  const { client } = cluster;
-  const { state } = manager.replica;
-  const main: Handler = (_, { step }) => step('a', ({ emit }) => emit(1));
-  await cluster.startWorker({ handlers: { main } });
-
-  // Streams need cluster version 6.
-  state.version = { ...state.version, number: 5 };
-  await t.rejects(client.run('main', null, { id: 'main' }), {
-    code: 'upgradeUnfinished',
-    message: /quorate upgrade finish/,
-  });
-
-  state.version = { ...state.version, number: 6 };
-  await client.retry('main');
-  t.same(await take(client.stream('main')), ['a: 1', 'end succeeded']);
 });
 
 /** A task stores at most 16 MiB, so 16 of these chunks fit. */

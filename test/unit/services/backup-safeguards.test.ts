@@ -21,7 +21,6 @@ const DB = { command: ['serve'], volumes: [{ name: 'db' }], ...QUICK };
 const WEB = { command: ['serve'], beforeRollout: { command: ['migrate'] }, ...QUICK };
 const DUMP = { dump: ['dump', '--password=hunter2'], restore: ['load'] };
 const ONLY_LAST = { ...DUMP, keep: { last: 1, hourly: 0, daily: 0 } };
-const VERSION_5 = { number: 5, release: '0.8.0', next: null };
 const LARGE_BYTES = 200 * 1024;
 
 const named = (id: string) => ({ params: { id } });
@@ -246,37 +245,6 @@ t.test('a lost volume without a backup gets no advice to restore', async (t) => 
   t.notMatch(blocked, /volumes restore/);
 });
 
-t.test('under cluster version 5, the records get nothing that 0.8.0 would not write', async (t) => {
-  const cluster = await open({ db: ONLY_LAST });
-  await cluster.setVersion(VERSION_5);
-
-  const tooEarly = { code: 'upgradeUnfinished' };
-  await t.rejects(apply(cluster, { db: { ...DUMP, mayShrink: true } }), tooEarly);
-  await t.rejects(apply(cluster, { db: { ...DUMP, idleTimeout: '2h' } }), tooEarly);
-  await t.rejects(
-    cluster.call('restartService', { ...named('shop.db'), body: { migrate: true } }),
-    tooEarly,
-  );
-
-  const full = await backUp(cluster, LARGE_BYTES);
-  const empty = await backUp(cluster);
-  await apply(cluster, { db: { ...ONLY_LAST, dump: ['other'] } }, { db: DB, web: WEB });
-  await finishMigration(cluster);
-
-  t.same(Object.keys(cluster.state.volumes.backups.get('shop.db')?.last ?? {}), [
-    'id',
-    'createdAt',
-    'bytes',
-    'volumeId',
-    'store',
-  ]);
-  t.equal(cluster.state.services.byId.get('shop.web')?.lastMigration, undefined);
-  t.same(await listBackupIds(cluster), [empty, full], 'the protection needs no record');
-  t.match((await planRestore(cluster, { backup: full })).warnings, [
-    /has run its migration.*apply a new version/,
-  ]);
-});
-
 t.test('a database whose file does not declare its secret is told what to add', async (t) => {
   const cluster = await open(
     { db: DUMP },
@@ -377,33 +345,21 @@ t.test('a worker of 0.8.0 gets no test, file or reference to a volume', async (t
   await t.rejects(planRestore(cluster), { message: /cannot restore a dump as a file/ });
 });
 
-t.test(
-  'a wrong file or reference is refused, and only the check works before version 6',
-  async (t) => {
-    const cluster = await open({ db: DUMP });
-    await backUp(cluster);
+t.test('a wrong file or reference is refused, and the check can be skipped', async (t) => {
+  const cluster = await open({ db: DUMP });
+  await backUp(cluster);
 
-    for (const file of ['', '/etc/passwd', '../id', 'a/../../id', 'a/', `\${volumes.db}/a`])
-      await t.rejects(apply(cluster, { db: { ...DUMP, restore: { file } } }), {
-        message: /within the volume/,
-      });
-    await t.rejects(apply(cluster, { db: { ...DUMP, restore: [`\${volumes.bd}`] } }), {
-      message: /has only volumes\.db/,
+  for (const file of ['', '/etc/passwd', '../id', 'a/../../id', 'a/', `\${volumes.db}/a`])
+    await t.rejects(apply(cluster, { db: { ...DUMP, restore: { file } } }), {
+      message: /within the volume/,
     });
+  await t.rejects(apply(cluster, { db: { ...DUMP, restore: [`\${volumes.bd}`] } }), {
+    message: /has only volumes\.db/,
+  });
 
-    await cluster.setVersion(VERSION_5);
-    const tooEarly = { code: 'upgradeUnfinished' };
-    await t.rejects(apply(cluster, { db: { ...DUMP, restore: { file: 'a' } } }), tooEarly);
-    await t.rejects(
-      apply(cluster, { db: DUMP }, { db: { ...DB, env: { DIR: `\${volumes.db}` } } }),
-      tooEarly,
-    );
-    await t.rejects(planRestore(cluster, { test: 'true' }), tooEarly);
-
-    const checked = await beginRestore(cluster, {});
-    t.match(JSON.stringify(await checked.step('beginRestore')), /"check":/);
-    await cluster.succeed(checked.taskId);
-    const skipped = await beginRestore(cluster, {}, { skipCheck: true });
-    t.notMatch(JSON.stringify(await skipped.step('beginRestore')), /"check":/);
-  },
-);
+  const checked = await beginRestore(cluster, {});
+  t.match(JSON.stringify(await checked.step('beginRestore')), /"check":/);
+  await cluster.succeed(checked.taskId);
+  const skipped = await beginRestore(cluster, {}, { skipCheck: true });
+  t.notMatch(JSON.stringify(await skipped.step('beginRestore')), /"check":/);
+});

@@ -6,10 +6,8 @@
  */
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
-import { NEWEST_VERSION } from '../cluster/helpers.js';
 import { idsOf, ServiceCluster } from './helpers.js';
 
-const VERSION_4 = { number: 4, release: '0.7.0', next: null };
 const VARIABLE = '${cluster.managers}';
 const MOVED = 'https://new1:7101,https://new2:7101';
 
@@ -51,7 +49,6 @@ const expectedAssignment = (managers: string, literal: string) => ({
 
 t.test('a new instance gets the current managers, and apply replaces the others', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
-  await cluster.setVersion(NEWEST_VERSION);
   const old = await getAddresses(cluster);
 
   await cluster.deploy('api', define(VARIABLE, old));
@@ -71,17 +68,11 @@ t.test('a new instance gets the current managers, and apply replaces the others'
   t.match(changes, [{ action: 'update', replacesInstances: true }]);
 });
 
-t.test('a service that 0.7.0 has stored is converted without a restart', async (t) => {
+t.test('a service that was stored with addresses is converted without a restart', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
-  await cluster.setVersion(VERSION_4);
   const old = await getAddresses(cluster);
   const before = await cluster.deploy('api', define(old, ''));
-  // Until the upgrade is finished, even a service with the variable is stored in the old format.
-  await cluster.deploy('early', { env: { MANAGERS: VARIABLE } });
-  t.notMatch(JSON.stringify([...cluster.state.services.byId.values()]), /"managers"/);
-  await cluster.call('removeService', { params: { id: 'early' } });
 
-  await cluster.setVersion(NEWEST_VERSION);
   const { changes } = await cluster.apply('api', define(VARIABLE, ''));
   t.match(changes, [{ action: 'update', replacesInstances: false, fields: [{ field: VARIABLE }] }]);
   await cluster.elapse(5000);
@@ -95,7 +86,6 @@ t.test('a service that 0.7.0 has stored is converted without a restart', async (
 
 t.test('beforeRollout, and the tasks of a schedule, get the current managers', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
-  await cluster.setVersion(NEWEST_VERSION);
   // A doubled `$` escapes the variable.
   const run = { type: 'exec', argv: ['report', VARIABLE, `$${VARIABLE}`] };
   const workflow = { tasks: [{ id: 'one', run, array: { from: 1, to: 1 } }] };

@@ -1,16 +1,5 @@
-/**
- * The routes that services publish to Traefik: which service gets a host that two services ask for,
- * which routes are invalid, and the alert about a proxy that has stopped polling.
- *
- * A service's *claims* record since when it has had each route. `ServiceCluster` has a real manager
- * and fake workers (w1, w2, ...) in virtual time. `settle` waits until all replicas of a service
- * are available. `deploy` applies a service and waits for its rollout. `callerOf(role, queues)` is
- * a caller whose token is limited to those queues.
- */
-import { raiseVersion } from '../../../src/cluster/commands/versions.js';
 import type { ServiceRoute } from '../../../src/model/route.js';
 import { getVersion, type Service } from '../../../src/model/service.js';
-import { VERSIONS } from '../../../src/model/versions.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { VirtualCluster, type VirtualManager } from '../manager/helpers.js';
@@ -306,8 +295,6 @@ t.test('a single manager with default settings remembers its proxy after a resta
   t.equal(await hasAlert(), true);
 });
 
-/** In this cluster version, a host with the prefix / did not yet conflict with the bare host. */
-const VERSION_4 = { number: 4, release: '0.7.0', next: null };
 const SHOP_ROOT = { ...SHOP, pathPrefix: '/' };
 
 t.test('the path prefix / does not take a site from an older service', async (t) => {
@@ -338,19 +325,25 @@ t.test('the path prefix / does not take a site from an older service', async (t)
   for (const id of ['fallback', 'twice']) t.same(listWarnings(await cluster.get(id)), [], id);
 });
 
+/** Makes the claims look like those from a time when the prefix / won over the bare host. */
+function makeClaimsOld({ state: { services } }: ServiceCluster): void {
+  for (const service of [...services.byId.values()]) {
+    const routeClaims = service.routeClaims?.map(({ ignoresRootPrefix: _, ...claim }) => claim);
+    if (routeClaims) services.put({ ...service, routeClaims });
+  }
+}
+
 for (const hasClaims of [false, true])
   t.test(
     `a site that the prefix / has won in version 4 keeps its service (stored claims: ${hasClaims})`,
     async (t) => {
       const cluster = await ServiceCluster.withWorkers(1);
-      await cluster.setVersion(VERSION_4);
       const on = (...entryPoints: string[]) => ({ entryPoints });
       await cluster.deploy('older', web({ ...SHOP, ...on('web', 'admin') }));
       await cluster.deploy('serving', web({ ...SHOP_ROOT, ...on('web') }));
-      if (!hasClaims) removeClaims(cluster);
-      t.match(await getRouters(cluster), { older: on('web', 'admin'), serving: on('web') });
+      if (hasClaims) makeClaimsOld(cluster);
+      else removeClaims(cluster);
 
-      await cluster.sim.wait(cluster.sim.leader.replica.propose([raiseVersion(5, VERSIONS)], 100));
       const expected = { older: on('admin'), serving: on('web') };
       t.match(await getRouters(cluster), expected);
       t.same(listWarnings(await cluster.get('older')), ['routeConflict']);

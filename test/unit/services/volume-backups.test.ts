@@ -110,10 +110,6 @@ t.test('a file must say how a volume with a writer is saved', async (t) => {
   await t.rejects(apply(cluster, LIVE, { command: ['serve'] }), {
     message: /no service or schedule of this file mounts/,
   });
-
-  // This cluster version has no backups of volumes yet.
-  await cluster.setVersion({ number: 4, release: '0.7.0', next: null });
-  await t.rejects(apply(cluster, LIVE), { code: 'upgradeUnfinished' });
 });
 
 t.test(

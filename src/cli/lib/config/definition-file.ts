@@ -52,12 +52,12 @@ export class DefinitionFile {
   }
 
   /**
-   * Gives `${cluster.managers}` its value. With `leaderFills`, which needs cluster version 5, the
-   * variable stays in the fields into which the leader will fill it.
+   * Gives `${cluster.managers}` its value. The variable stays in the fields into which the leader
+   * will fill it.
    */
-  setManagers(addresses: readonly string[], leaderFills = false): void {
+  setManagers(addresses: readonly string[]): void {
     if (this.#filler === null) return;
-    this.#filler.setManagers(addresses, leaderFills);
+    this.#filler.setManagers(addresses);
     this.content = this.#filler.fill();
   }
 

@@ -71,12 +71,12 @@ export class ManifestFiller {
   }
 
   /**
-   * Takes effect at the next call of `fill`. With `leaderFills`, the variable stays in the fields
+   * Takes effect at the next call of `fill`. The variable stays in the fields
    * that the leader can fill in, and `addresses` go only into the other fields.
    */
-  setManagers(addresses: readonly string[], leaderFills: boolean): void {
+  setManagers(addresses: readonly string[]): void {
     this.#managers = formatManagers(addresses.map((api) => ({ api })));
-    this.#leaderFillsManagers = leaderFills;
+    this.#leaderFillsManagers = true;
   }
 
   /** Returns a filled copy of the template. Throws UsageError. */

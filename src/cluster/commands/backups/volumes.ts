@@ -47,7 +47,6 @@ import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
 import type { StoredOptions } from '../../../model/model.js';
 import { createSpec, withOptions } from '../../../model/spec.js';
-import { hasRule } from '../../../model/versions.js';
 import { MAX_VOLUMES } from '../../../model/volume.js';
 import { getVolumeClaims } from '../../queries/applications.js';
 import { listAttemptsOn, listTaskRecords } from '../../queries/backups.js';
@@ -88,7 +87,7 @@ export function storePolicies(
     state.recorder.record('volume', name, null, null, name);
 
     const hasNewDump = !!policy && !isSame(getDump(policy), getDump(record.policy));
-    if (hasNewDump && hasRule(state, 'changedDumpRunsAtOnce')) replaceBackup(context, name);
+    if (hasNewDump) replaceBackup(context, name);
   }
 
   forgetUnusedRecords(state);
@@ -220,8 +219,7 @@ export function restoreVolume(context: ApplyContext, command: CommandOf<'restore
   if (!state.nodes.has(nodeId)) return { code: 'nodeNotFound', nodeId };
 
   // A part that replaces a volume does not add to the number of volumes.
-  const newParts = parts.filter(({ replacedId }) => replacedId === null);
-  const addedCount = hasRule(state, 'restoreCountsNewVolumes') ? newParts.length : parts.length;
+  const addedCount = parts.filter(({ replacedId }) => replacedId === null).length;
 
   for (const { name, replacedId } of parts) {
     const restoring = checkNoRestore(state, name);

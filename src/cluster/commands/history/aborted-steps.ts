@@ -12,7 +12,6 @@ import { ABORTED_STEPS_FLAG } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
-import { hasRule } from '../../../model/versions.js';
 import { changeHeader, headerOf, putEntry, readEntry } from '../../state/history/records.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
 import { deliver } from './waits.js';
@@ -35,7 +34,7 @@ export function listAbortedSteps(
   header: HistoryHeader,
   cancelIndex: number | undefined,
 ): AbortedStep[] {
-  if (cancelIndex === undefined || !hasRule(context.state, 'abortedSteps')) return [];
+  if (cancelIndex === undefined) return [];
 
   const steps: AbortedStep[] = [];
   for (let index = cancelIndex + 1; index < header.length; index++) {

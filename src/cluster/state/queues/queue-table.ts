@@ -26,11 +26,9 @@ import {
   ALWAYS_COUNTED,
   type CountedSince,
   chargeStart,
-  NOT_COUNTED,
   rateOpensAt,
 } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { type ClusterVersion, hasRule } from '../../../model/versions.js';
 import type { QueueEntry, Queues, TaskEntry } from '../entries.js';
 import { QUEUE_BYTES } from '../sizes.js';
 import {
@@ -201,22 +199,19 @@ export function addQueueUsage(queues: Queues, task: TaskEntry, sign: 1 | -1): vo
 }
 
 /** Since when the queue's starts have been counted for its quotas (model/rate.ts). */
-export const getCountedSince = (
-  state: { readonly version: ClusterVersion },
-  queue: QueueEntry,
-): CountedSince =>
-  hasRule(state, 'quotas') ? (queue.countedSince ?? ALWAYS_COUNTED) : NOT_COUNTED;
+export const getCountedSince = (queue: QueueEntry): CountedSince =>
+  queue.countedSince ?? ALWAYS_COUNTED;
 
 /** Charges a new attempt to the rate limits. Nothing refunds it. */
 export function chargeRateLimits(
-  state: { readonly queues: Queues; readonly nowMs: ClusterTime; readonly version: ClusterVersion },
+  state: { readonly queues: Queues; readonly nowMs: ClusterTime },
   { schedulingClass, lane }: TaskEntry,
 ): void {
   const { queues, nowMs } = state;
   const queue = schedulingClass.queueEntry;
   const { rateLimit } = queue.settings;
   if (rateLimit !== null) {
-    queue.bucket = chargeStart(queue.bucket, rateLimit, nowMs, getCountedSince(state, queue));
+    queue.bucket = chargeStart(queue.bucket, rateLimit, nowMs, getCountedSince(queue));
     markQueue(queues, queue);
   }
 
@@ -224,7 +219,7 @@ export function chargeRateLimits(
   const { group } = lane;
   const groupLimit = getGroupLimits(queue.settings, group.name).rateLimit;
   if (groupLimit !== null) {
-    const bucket = chargeStart(group.bucket, groupLimit, nowMs, getCountedSince(state, queue));
+    const bucket = chargeStart(group.bucket, groupLimit, nowMs, getCountedSince(queue));
     setGroupBucket(queues, group, bucket);
   }
 }

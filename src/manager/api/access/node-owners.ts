@@ -6,15 +6,10 @@
  * An agent is a manager and a worker in one process. Its node stays reserved while it is down.
  */
 
-import {
-  type ClaimRejection,
-  checkClaim,
-  findOwningAgent,
-} from '../../../cluster/commands/node-owners.js';
+import { type ClaimRejection, findOwningAgent } from '../../../cluster/commands/node-owners.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { WorkerCredential } from '../../../model/access.js';
 import { parseWorkerId, nodeId as toNodeId } from '../../../model/ids.js';
-import { hasRule } from '../../../model/versions.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RegisterBody } from '../../../protocol/schemas/workers.js';
 import type { Replica } from '../../replica/replica.js';
@@ -49,14 +44,7 @@ export function toClaim(
   if (credential !== null) return credential;
 
   const isAgent = body.agent === true && findCallingAgent(state, caller) !== undefined;
-  if (!isAgent) return null;
-  const claim = { tokenId: caller.token, key: null };
-  if (hasRule(state, 'agentsOwnTheirNodes')) return { ...claim, isAgent: true };
-
-  // Older cluster versions know only ordinary claims. There the agent claims the name only if that
-  // will succeed, and otherwise registers without a claim, as any admin may.
-  const rejection = checkClaim(state, toNodeId(body.id), claim, state.nowMs);
-  return rejection === null ? claim : null;
+  return isAgent ? { tokenId: caller.token, key: null, isAgent } : null;
 }
 
 /**

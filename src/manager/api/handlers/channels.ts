@@ -27,15 +27,8 @@ import { requireDuration } from '../../specs/task-options.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
-import { requireRule } from './rules.js';
 
 export function channelHandlers({ replica, notifier }: HandlersOptions) {
-  /** Managers of the previous release could not apply the commands for channels. */
-  const requireChannelSupport = async (): Promise<void> => {
-    await replica.read();
-    requireRule(replica.state, 'notifications', 'a notification channel');
-  };
-
   const getChannel = (name: string): Channel => {
     const channel = replica.state.notifications.channels.get(name);
     if (channel === undefined) throw channelNotFound(name);
@@ -83,7 +76,7 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
       if (both !== undefined) throw fieldError(['exclude'], `${both} is also included`);
 
       const settings = { name, format, include, exclude };
-      await requireChannelSupport();
+      await replica.read();
       requireStorableNames(settings, replica.state.version);
 
       const command = { type: 'putChannel', settings, target } as const;
@@ -97,7 +90,7 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
     },
 
     removeChannel: async ({ params: { id } }, { caller }) => {
-      await requireChannelSupport();
+      await replica.read();
       const { revision } = await proposeOrThrow(replica, { type: 'removeChannel', id }, caller);
       return { revision };
     },
@@ -124,7 +117,7 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
 
     muteChannels: async ({ body }, { caller }) => {
       const durationMs = requireDuration('duration', body.duration);
-      await requireChannelSupport();
+      await replica.read();
       const until = durationMs === 0 ? null : Math.round(replica.dateMs() + durationMs);
       await proposeOrThrow(replica, { type: 'muteChannels', until }, caller);
       return { mutedUntil: until };

@@ -125,7 +125,7 @@ export async function submitMany(
       await replica.work.resume('submit');
     }
 
-    batcher.add(position, toCommand(replica, task, request.callerId), weight);
+    batcher.add(position, toCommand(task, request.callerId), weight);
     results[position] = toBlankResult(id);
   }
   if (!batcher.isEmpty) batcher.send();

@@ -15,7 +15,6 @@ import type { CommandOf, Rejection as CommandRejection, Outcome } from '../../..
 import { type TaskId, taskId } from '../../../model/ids.js';
 import { FINISHED, type FullSpec, NO_RESULT } from '../../../model/model.js';
 import { canSee } from '../../../model/scope.js';
-import { hasRule } from '../../../model/versions.js';
 import { countTasks } from '../../../model/workflow.js';
 import { type ErrorCode, fromProblem, QuorateError } from '../../../protocol/errors.js';
 import type { SubmitRequest, SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
@@ -55,18 +54,9 @@ export async function submitOne(
   return submitSpec(deps.replica, task, bytesOrRejection, request.callerId);
 }
 
-/**
- * `callerId` lets the cluster tell the task's creator from others who submit the same id. During an
- * upgrade it is dropped, and the result then lacks `isCreator`.
- */
-export function toCommand(
-  { state }: Replica,
-  task: FullSpec,
-  callerId: string | undefined,
-): Submit {
-  const keepsCaller = callerId !== undefined && hasRule(state, 'callerIds');
-  return keepsCaller ? { type: 'submit', task, callerId } : { type: 'submit', task };
-}
+/** `callerId` lets the cluster tell the task's creator from others who submit the same id. */
+export const toCommand = (task: FullSpec, callerId: string | undefined): Submit =>
+  callerId === undefined ? { type: 'submit', task } : { type: 'submit', task, callerId };
 
 /**
  * Submits a validated task. `bytes` is the size of its request. Throws a QuorateError if the task
@@ -79,7 +69,7 @@ export async function submitSpec(
   callerId?: string,
 ): Promise<SubmitResult> {
   const weight = weighTask(task, bytes);
-  const command = toCommand(replica, task, callerId);
+  const command = toCommand(task, callerId);
   let [outcome] = await replica.propose([command], weight + COMMAND_OVERHEAD);
   if (outcome?.code === 'taskConflict') outcome = await resolveConflict(replica, command, outcome);
 

@@ -12,7 +12,6 @@ import type { Task } from '../../../model/model.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { canSee, inScope } from '../../../model/scope.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
-import { hasRule } from '../../../model/versions.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
 import { explain } from '../../../scheduler/explain/explain.js';
@@ -22,7 +21,6 @@ import { measureValue } from '../../shared/value-size.js';
 import { TaskIds } from '../../specs/task-ids.js';
 import { requireDuration, timeMs } from '../../specs/task-options.js';
 import { type CallContext, implement } from '../api.js';
-import { parseAbortedSteps } from './aborted-steps.js';
 import { formatCursor, parseCursor, parsePosition } from './cursors.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
@@ -187,9 +185,6 @@ function explainTask(replica: Replica, task: Task, caller: CallContext['caller']
 function changeHandlers({ replica }: HandlersOptions) {
   return implement({
     cancelTask: async ({ params, body }, { caller }) => {
-      // A new leader can still show the old cluster version, and would then drop `unlessJoined`.
-      if (body.unlessJoined && !hasRule(replica.state, 'callerIds')) await replica.read();
-
       // The task's size counts for this proposal, because a cancel writes it again as a finished
       // task.
       const task = replica.state.tasks.get(toTaskId(params.id));
@@ -198,9 +193,9 @@ function changeHandlers({ replica }: HandlersOptions) {
         taskId: toTaskId(params.id),
         reason: body.reason ?? '',
         ...(body.force === true && { force: true }),
-        ...(body.unlessJoined && hasRule(replica.state, 'callerIds') && { unlessJoined: true }),
+        ...(body.unlessJoined && { unlessJoined: true }),
       };
-      const bytes = task && taskBytes(replica.state, task) + weighPackReads(replica.state)(task.id);
+      const bytes = task && taskBytes(task) + weighPackReads(replica.state)(task.id);
       const outcome = await proposeOne(replica, command, caller, bytes);
 
       const isRepeat = outcome.code === 'taskFinished' && outcome.state === 'cancelled';
@@ -213,7 +208,7 @@ function changeHandlers({ replica }: HandlersOptions) {
     retryTask: async ({ params, query }, { caller = null }) => {
       await replica.read();
       const task = requireTask(replica, params.id, caller);
-      const abortedSteps = parseAbortedSteps(replica.state, query.abortedSteps);
+      const { abortedSteps } = query;
 
       const retriesDependents = query.dependents === 'retry';
       const command: Command = {
@@ -223,7 +218,7 @@ function changeHandlers({ replica }: HandlersOptions) {
         ...(query.checkpoints === 'drop' && { fresh: true }),
         ...(abortedSteps && { abortedSteps }),
       };
-      const outcome = await proposeOne(replica, command, caller, taskBytes(replica.state, task));
+      const outcome = await proposeOne(replica, command, caller, taskBytes(task));
       const hadSucceeded = outcome.code === 'taskFinished';
       if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });
 
@@ -264,7 +259,7 @@ function changeHandlers({ replica }: HandlersOptions) {
         ...(priority !== undefined && { priority }),
         ...startTime,
       };
-      await proposeOrThrow(replica, command, caller, task && taskBytes(replica.state, task));
+      await proposeOrThrow(replica, command, caller, task && taskBytes(task));
       return getView(replica, caller, id);
     },
   });

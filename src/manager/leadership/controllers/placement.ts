@@ -9,7 +9,6 @@ import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/sta
 import type { AssignedPair, Command, CommandBatch } from '../../../model/command.js';
 import type { NodeId } from '../../../model/ids.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
-import { isBeforeOldest } from '../../../model/versions.js';
 import { Scheduler } from '../../../scheduler/scheduler.js';
 import { isAtLeast } from '../../shared/disk-space.js';
 import { MAX_BATCH_BYTES, weighPackReads } from '../../shared/pack-reads.js';
@@ -145,9 +144,6 @@ export class PlacementController implements Controller {
   /** If work is left, asks for another pass soon. */
   #runPass(maxPairs: number, nowMs: ClusterTime): Pass {
     if (this.#holds > 0) return { pairs: [], isComplete: false };
-    // A new cluster must first raise its version. An earlier assignment would look like the data of
-    // an old release, and stop every manager (replica/old-data.ts).
-    if (isBeforeOldest(this.#context.host.state.version)) return { pairs: [], isComplete: false };
 
     const pairs = this.scheduler.plan(maxPairs, nowMs);
     const isCut = this.#cutToBudget(pairs, []);

@@ -108,7 +108,7 @@ function findRunAllowance(
   const isPausedByRestore = state.paused.has(ALL_SERVICES);
   if (isPausedByRestore) return 'blocked';
 
-  const runBytes = storedBytes(state, schedule.task);
+  const runBytes = storedBytes(schedule.task);
   const maxRuns = Math.floor(freeDiskBytes / runBytes);
   if (maxRuns < 1) return 'blocked';
 

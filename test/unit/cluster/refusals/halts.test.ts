@@ -14,7 +14,7 @@ import { selectPurge } from '../../../../src/cluster/queries/retention.js';
 import type { Command } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
-import { NEWEST_VERSION, submit } from '../helpers.js';
+import { submit } from '../helpers.js';
 import {
   add,
   array,
@@ -232,16 +232,6 @@ t.test('a key that a finished task keeps blocks the retry', async (t) => {
   cluster.accepts(submit('b', { group: 'other', unique: { key: 'k', ttl: 60_000 } }));
   t.equal(cluster.drain(), 'b');
   cluster.refuses(retry('a'), { code: 'uniqueConflict', holder: 'b' });
-});
-
-t.test('before the upgrade is finished, a key behind the halt blocks the retry', async (t) => {
-  const keyed = { ...GROUPED, unique: { key: 'k' } };
-  const cluster = new HaltingCluster(submit('a', keyed));
-  t.equal(cluster.drain({ failing: 'a' }), 'a');
-
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = { ...NEWEST_VERSION, number: 3 };
-  cluster.accepts(submit('b', keyed)).refuses(retry('a'), { code: 'uniqueConflict', holder: 'b' });
 });
 
 for (const overlap of ['skip', 'replace'] as const) {

@@ -7,7 +7,6 @@
  * child `w:0`.
  */
 
-import { FIRST_VERSION } from '../../../../src/model/versions.js';
 import t from '../../../exact-tap.js';
 import { bare, submit } from '../helpers.js';
 import {
@@ -53,22 +52,12 @@ t.test('a queue with less than half may fill the state', async () => {
     .accepts(submit('a'), submit('b', MAIL));
 });
 
-t.test('elements count before they are tasks, and only from cluster version 2 on', async (t) => {
+t.test('elements count before they are tasks', async (t) => {
   const { state, apply } = bare();
   const limit = { type: 'updateSettings', settings: { maxStateBytes: 10 << 20 } } as const;
-  state.version = FIRST_VERSION;
   const arrays = times(30, (i) => add(array(`a${i}`, 400)));
 
-  // Version 1 refuses only when the whole state is full, so no refusal names a queue.
-  const first = apply(limit, submit('mail', MAIL), ...arrays, submit('last')).outcomes;
-  t.ok(
-    first.some(({ code }) => code === 'stateFull') &&
-      first.every((outcome) => !('queue' in outcome)),
-  );
+  const { outcomes } = apply(limit, submit('mail', MAIL), ...arrays);
   t.ok(state.graph.reservedBytes > 5 << 20);
-
-  t.match(
-    apply({ type: 'setVersion', number: 2, release: '0.5.0' }, submit('b')).outcomes[1],
-    QUEUE_TOO_LARGE,
-  );
+  t.match(outcomes.at(-1), QUEUE_TOO_LARGE);
 });

@@ -13,7 +13,6 @@ import { getNodeLimit } from '../../../../src/cluster/state/usage.js';
 import { MAX_RETAINED_ATTEMPTS } from '../../../../src/model/attempts.js';
 import type { Command } from '../../../../src/model/command.js';
 import { nodeId, session } from '../../../../src/model/ids.js';
-import { FIRST_VERSION } from '../../../../src/model/versions.js';
 import t from '../../../exact-tap.js';
 import { item, register, submit } from '../helpers.js';
 import { N, putToken, Story, stale, verdict } from './story.js';
@@ -106,7 +105,7 @@ t.test('a report counts only for the current attempt of its node', async (t) => 
 });
 
 t.test('only a newer session than that of a lost node may be from before a restore', async () => {
-  const [cluster, old] = [new Story(), new Story()];
+  const cluster = new Story();
   // After a restore from a backup, a worker can have a session that is `ahead` of the stored one.
   const reconnect = (ahead: number) =>
     ({
@@ -117,7 +116,5 @@ t.test('only a newer session than that of a lost node may be from before a resto
   cluster.refuses(reconnect(1), SUPERSEDED);
   cluster.accepts(cluster.lossOf()).refuses(reconnect(0), SUPERSEDED);
 
-  for (const { state } of [old.leader, old.follower, old.restarted]) state.version = FIRST_VERSION;
-  old.accepts(old.lossOf()).refuses(reconnect(1), SUPERSEDED);
   cluster.accepts(reconnect(1));
 });

@@ -401,11 +401,3 @@ t.test('the aborted step of a child needs a choice, until that child is retried'
     .end('w:0', 'succeeded');
   cluster.accepts(retry('a'));
 });
-
-t.test('before version 6, a retry keeps every step', async () => {
-  const cluster = new Story();
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = { number: 5, release: '0.8.0', next: null };
-
-  abortStep(cluster).accepts(retry('a'));
-});

@@ -61,16 +61,6 @@ t.test('a cancel that spares started tasks needs a task that has not started', a
   cluster.accepts({ ...command, taskId: prefetched.taskId });
 });
 
-t.test('before version 5, a cancel does not spare a started task', async () => {
-  const cluster = new Story();
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = { number: 4, release: '0.7.0', next: null };
-
-  const command = { ...cancel('a'), unlessStarted: true } as const;
-  cluster.start('a').accepts(command).end('a', 'cancelled');
-  cluster.refuses(command, { code: 'taskFinished', state: 'cancelled' });
-});
-
 t.test('a cancel that spares joined tasks needs a task that nobody has joined', async () => {
   const cluster = new Story();
   // A caller joins a task by submitting the id that another caller has submitted before.
@@ -84,15 +74,6 @@ t.test('a cancel that spares joined tasks needs a task that nobody has joined', 
   cluster.refuses(giveUp('a'), { code: 'taskFinished' });
 
   cluster.accepts(submitAs('b', 'ann')).accepts(submitAs('b', 'ann')).accepts(giveUp('b'));
-});
-
-t.test('before version 6, a task does not remember its caller', async (t) => {
-  const cluster = new Story();
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = { number: 5, release: '0.8.0', next: null };
-
-  const command = { ...submit('a'), callerId: 'ann' };
-  t.equal(cluster.accepts(command).task('a').status.creator, null);
 });
 
 t.test('an update neither passes a deadline nor grows a full state', async () => {

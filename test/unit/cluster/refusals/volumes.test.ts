@@ -12,7 +12,7 @@ import { epoch, nodeId } from '../../../../src/model/ids.js';
 import { FOREIGN_ID, MAX_VOLUMES } from '../../../../src/model/volume.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
-import { NEWEST_VERSION, register, submit } from '../helpers.js';
+import { register, submit } from '../helpers.js';
 import {
   A,
   add,
@@ -129,13 +129,6 @@ slow.test('a restore needs room only for the volumes that it adds', async () => 
     ],
   });
 
-  // Release 0.8.0 counts the replaced volume too, and may apply the same log.
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = { number: 5, release: '0.8.0', next: null };
-  cluster.refuses(replaceOneAndAdd('v'), conflict(/which is the limit/));
-
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = NEWEST_VERSION;
   cluster.refuses(replaceOneAndAdd('v', 'w'), conflict(/which is the limit/));
   cluster.accepts(replaceOneAndAdd('v'));
 });

@@ -9,10 +9,8 @@
 import { defineHandlers } from '../../../../src/index.js';
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/attempts.js';
 import { taskId } from '../../../../src/model/ids.js';
-import { FIRST_VERSION } from '../../../../src/model/versions.js';
 import { createTestCluster } from '../../../../src/testing/index.js';
 import t from '../../../exact-tap.js';
-import { NEWEST_VERSION } from '../../cluster/helpers.js';
 import { ServiceCluster } from '../../services/helpers.js';
 
 const run = { type: 'handler', name: 'work' };
@@ -103,14 +101,11 @@ t.test('deleting a cancelled task frees its unique key, and no key of another ta
   };
   const remove = (id: string) => cluster.call('deleteTask', { params: { id } });
 
-  // `holder` is the task that the second submit returns. In version 1, a deleted task keeps its
-  // key.
-  for (const [key, version, options, holder] of [
-    ['a', FIRST_VERSION, {}, 'a1'],
-    ['b', NEWEST_VERSION, {}, 'b2'],
-    ['c', NEWEST_VERSION, { array: { inputs: [1] } }, 'c2'],
+  // `holder` is the task that the second submit returns.
+  for (const [key, options, holder] of [
+    ['b', {}, 'b2'],
+    ['c', { array: { inputs: [1] } }, 'c2'],
   ] as const) {
-    await cluster.setVersion(version);
     await leaveCancelled(`${key}1`, key, options);
     await remove(`${key}1`);
     t.equal(await submit(`${key}2`, key, options), holder);

@@ -523,8 +523,4 @@ t.test('a page of a stream has only the new chunks, and bad chunks are refused',
   const fromOtherTimeline = cursor.replace(/^\d+\./, '99.');
   const restarted = { isRestarted: true, items: [{ values: [1, 2] }] };
   t.match(await read({ cursor: fromOtherTimeline }), restarted);
-
-  const { state } = sim.leader.replica;
-  state.version = { ...state.version, number: 5 };
-  t.equal(await emit('t0', '3'), 'tooLarge', 'a manager of 0.8.0 could not apply the write');
 });

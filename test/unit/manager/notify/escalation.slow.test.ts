@@ -298,39 +298,16 @@ t.test('a former drill that is restored with --take-over is announced', async (t
   t.same(cluster.headings(), [['PROBLEM: restoreNotResumed']]);
 });
 
-t.test(
-  'an exit with 0 is a failure if it comes at once, or before cluster version 6',
-  async (t) => {
-    const cluster = await NotifyingCluster.openWithWorker();
-    const { services } = cluster;
-    await services.deploy('jobs', {});
-    const countFailuresAfterExit = async (seconds: number): Promise<number> => {
-      await cluster.elapse(seconds);
-      await cluster.finishAll();
-      return (await services.get('jobs')).failureCount;
-    };
+t.test('an exit with 0 is a failure if it comes at once', async (t) => {
+  const cluster = await NotifyingCluster.openWithWorker();
+  const { services } = cluster;
+  await services.deploy('jobs', {});
+  const countFailuresAfterExit = async (seconds: number): Promise<number> => {
+    await cluster.elapse(seconds);
+    await cluster.finishAll();
+    return (await services.get('jobs')).failureCount;
+  };
 
-    t.equal(await countFailuresAfterExit(20), 0);
-    t.equal(await countFailuresAfterExit(5), 1);
-    await services.setVersion({ ...services.state.version, number: 5 });
-    t.equal(await countFailuresAfterExit(20), 2);
-  },
-);
-
-t.test(
-  'before cluster version 6, a stored problem has only the fields that 0.8.0 knows',
-  async (t) => {
-    const cluster = await NotifyingCluster.openWithWorker();
-    const { services } = cluster;
-    await services.setVersion({ ...services.state.version, number: 5 });
-    await cluster.add('ops', { format: 'alertmanager' });
-    await services.deploy('web', {});
-
-    services.kill('w1');
-    await cluster.skip(2);
-
-    const stored = JSON.stringify(services.state.notifications.channels.get('ops'));
-    t.match(stored, /service web/);
-    t.notMatch(stored, /"(facts|down|incident)"/);
-  },
-);
+  t.equal(await countFailuresAfterExit(20), 0);
+  t.equal(await countFailuresAfterExit(5), 1);
+});

@@ -1,13 +1,3 @@
-/**
- * When notifications are sent, with whole managers on virtual time. `elapse` takes seconds. A
- * problem is announced after a minute, and its end after five quiet minutes.
- * e2e/monitoring/notifications.long.ts uses real processes.
- *
- * Each cluster begins with the channel `ops`, and `add` adds or replaces a channel. `to` lists the
- * requests to a channel, and `headings` the headings of each accepted message, by default for
- * `ops`. `services.join` takes a worker's id, zone and slots.
- */
-import { FIRST_VERSION } from '../../../../src/model/versions.js';
 import t from '../../../exact-tap.js';
 import { NotifyingCluster } from './receivers.js';
 
@@ -322,24 +312,15 @@ t.test('an idle cluster commits nothing for its channels', async (t) => {
   t.ok([...channels.values()].every((channel, index) => channel === before[index]));
 });
 
-t.test(
-  'bad input is refused without being repeated, and so is an unfinished upgrade',
-  async (t) => {
-    const cluster = await NotifyingCluster.open();
-    for (const fields of [
-      { url: 'ftp://hidden' },
-      { url: 'https://[hidden' },
-      { authorization: 'hidden\n' },
-    ])
-      await t.rejects(cluster.add('x', fields), {
-        code: 'invalidRequest',
-        message: /^(?!.*hidden)/,
-      });
-
-    await cluster.services.setVersion({ ...FIRST_VERSION, number: 4 });
-    await t.rejects(cluster.add('x'), { code: 'upgradeUnfinished' });
-    await t.rejects(cluster.services.call('muteChannels', { body: { duration: 1 } }), {
-      code: 'upgradeUnfinished',
+t.test('bad input is refused without being repeated', async (t) => {
+  const cluster = await NotifyingCluster.open();
+  for (const fields of [
+    { url: 'ftp://hidden' },
+    { url: 'https://[hidden' },
+    { authorization: 'hidden\n' },
+  ])
+    await t.rejects(cluster.add('x', fields), {
+      code: 'invalidRequest',
+      message: /^(?!.*hidden)/,
     });
-  },
-);
+});

@@ -119,7 +119,7 @@ const assign = (...ids: string[]): Command => ({
   pairs: ids.map((id) => ({ taskId: taskId(id), nodeId: nodeId('n') })),
 });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
-const RAISE_VERSION: Command = { type: 'setVersion', number: 4, release: '0.7.0' };
+const RAISE_VERSION: Command = { type: 'setVersion', number: 6, release: '0.9.0' };
 /** Names a command by its log entry and its position in that entry. Both count from 1. */
 const commandAt = (index: number, position: number) => ({ index: logIndex(index), position });
 

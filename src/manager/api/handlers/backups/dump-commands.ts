@@ -1,9 +1,7 @@
-import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { DumpCommands } from '../../../../model/backups/volumes.js';
 import { fillReferences } from '../../../../model/parameters.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import { isInnerPath } from '../../../services/run-config.js';
-import { requireFieldRule } from '../../../shared/errors.js';
 
 /** The references to volumes in a command, such as `volumes.db`. */
 export function listVolumeReferences(command: readonly string[]): string[] {
@@ -17,14 +15,9 @@ export function listVolumeReferences(command: readonly string[]): string[] {
  * Throws for the mistakes in a volume's `backup` that would otherwise show only during a restore.
  * `known` are the references to the volumes that the commands' service mounts.
  */
-export function checkDumpCommands(
-  state: ClusterState,
-  commands: DumpCommands,
-  known: readonly string[],
-): void {
+export function checkDumpCommands(commands: DumpCommands, known: readonly string[]): void {
   if ('file' in commands.restore) {
     const path = ['backup', 'restore', 'file'];
-    requireFieldRule(state, 'fileRestores', path, 'restoring a dump as a file');
     if (!isInnerPath(commands.restore.file) || commands.restore.file.includes('${'))
       throw fieldError(
         path,
@@ -36,7 +29,6 @@ export function checkDumpCommands(
     const command = commands[field];
     if (command === null || 'file' in command) continue;
     for (const name of listVolumeReferences(command)) {
-      requireFieldRule(state, 'volumeReferences', ['backup', field], 'a reference to a volume');
       if (!known.includes(name))
         throw fieldError(
           ['backup', field],

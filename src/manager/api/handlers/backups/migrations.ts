@@ -11,7 +11,6 @@ import type { RestoreSource } from '../../../../model/backups/volumes.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
 import { getVersion, type Migration, type Service } from '../../../../model/service.js';
-import { hasRule } from '../../../../model/versions.js';
 
 /** Returns a warning for each service whose migration may be undone by restoring this backup. */
 export function describeMigrations(
@@ -36,7 +35,7 @@ export function describeMigrations(
     .filter((service) => hasMigratedSince(state, service, backup))
     .map(
       (service) =>
-        `service ${service.id} has run its migration (beforeRollout) since the backup of ${name}. The restore undoes what that migration has changed in ${name}, and nothing will repeat the migration by itself. To repeat it after the restore, ${describeRemedy(state, service)}`,
+        `service ${service.id} has run its migration (beforeRollout) since the backup of ${name}. The restore undoes what that migration has changed in ${name}, and nothing will repeat the migration by itself. To repeat it after the restore, ${describeRemedy(service)}`,
     );
 }
 
@@ -69,11 +68,11 @@ function estimateMigration({ versions, revision }: Service): Migration | null {
   return migrated === undefined ? null : { finishedAt: migrated.createdAt, revision };
 }
 
-function describeRemedy(state: ClusterState, service: Service): string {
+function describeRemedy(service: Service): string {
   const { template, hold } = getVersion(service);
   if (hold !== undefined) return "apply the service's file again";
 
-  const canRestart = hasRule(state, 'repeatedMigrations') && template.beforeRollout !== undefined;
+  const canRestart = template.beforeRollout !== undefined;
   return canRestart
     ? `run quorate services restart ${service.id} --migrate`
     : 'apply a new version of the service that has the migration';

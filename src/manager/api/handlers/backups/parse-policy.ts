@@ -1,8 +1,3 @@
-/*
- * Turns the `backup` of a volume in a file into the policy that the cluster stores. A volume is
- * saved as a dump if the file names a `dump` command, and otherwise as an archive of its files.
- */
-import type { ClusterState } from '../../../../cluster/state/state.js';
 import {
   type BackupPolicy,
   DEFAULT_VOLUME_BACKUP_EVERY_MS,
@@ -13,7 +8,6 @@ import type { VolumeDefinition } from '../../../../protocol/backups/volume-schem
 import { fieldError } from '../../../../protocol/errors.js';
 import type { FileNames } from '../../../services/names.js';
 import { requireDuration } from '../../../specs/task-options.js';
-import { requireRule } from '../rules.js';
 
 type BackupDefinition = Exclude<VolumeDefinition['backup'], false | undefined>;
 
@@ -26,14 +20,13 @@ const invalidField = (field: string, reason: string) => fieldError(['backup', fi
  * whose path is relative to the volume's definition.
  */
 export function parsePolicy(
-  state: ClusterState,
   backup: BackupDefinition,
   writers: readonly string[],
   names: FileNames,
 ): BackupPolicy {
   const { every = DEFAULT_VOLUME_BACKUP_EVERY_MS, keep = {}, live = false } = backup;
   const everyMs = requireDuration('every', every);
-  const safeguards = parseSafeguards(state, backup);
+  const safeguards = parseSafeguards(backup);
 
   const { dump, restore, ready = null } = backup;
   if (dump === undefined) {
@@ -78,14 +71,12 @@ function chooseDumpService(
   return service;
 }
 
-/** A field that the file omits is left out, so that the record is the same as in 0.8.0. */
-function parseSafeguards(
-  state: ClusterState,
-  { idleTimeout, mayShrink }: BackupDefinition,
-): Pick<BackupPolicy, 'idleTimeoutMs' | 'mayShrink'> {
+/** A field that the file omits is left out, so that an unchanged file changes no record. */
+function parseSafeguards({
+  idleTimeout,
+  mayShrink,
+}: BackupDefinition): Pick<BackupPolicy, 'idleTimeoutMs' | 'mayShrink'> {
   const hasTimeout = idleTimeout !== undefined;
-  if (hasTimeout) requireRule(state, 'backupSafeguards', 'idleTimeout');
-  if (mayShrink) requireRule(state, 'backupSafeguards', 'mayShrink');
 
   return {
     ...(hasTimeout && { idleTimeoutMs: requireDuration('idleTimeout', idleTimeout) }),

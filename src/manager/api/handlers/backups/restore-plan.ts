@@ -15,7 +15,6 @@ import { inScope } from '../../../../model/scope.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
-import { requireRule } from '../rules.js';
 import {
   checkFreeSpace,
   checkServiceFits,
@@ -56,7 +55,6 @@ export async function planRestore(
   { name, nodeId: givenNodeId, backupIds, isTest }: PlanRequest,
   caller: Caller | null,
 ): Promise<PlannedRestore> {
-  if (isTest) requireRule(replica.state, 'restoreTests', 'a test of a restore');
   const refs = store === null ? [] : await listBackups(store);
 
   // Find out what the restore affects.

@@ -36,7 +36,6 @@ import { requireDuration } from '../../../specs/task-options.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
-import { requireRule } from '../rules.js';
 
 /** A follower waits 10 s for the leader by default, and the probes must end before that. */
 const PROBE_MS = 7000;
@@ -84,7 +83,6 @@ async function setStore(
   const address = parseAddress(body);
 
   await replica.read();
-  requireRule(replica.state, 'backupStore', 'a store for backups');
   const before = replica.state.access.backupStore;
   const { credentials, everyMs, keep } = fillOmittedSettings(body, before);
 

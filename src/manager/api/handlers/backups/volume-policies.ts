@@ -29,7 +29,6 @@ import type { ApplyResult, Manifest } from '../../../../protocol/schemas/service
 import { diff } from '../../../services/diff.js';
 import type { FileNames } from '../../../services/names.js';
 import { type Caller, permissionDenied } from '../../../shared/roles.js';
-import { requireRule } from '../rules.js';
 import { checkDumpCommands } from './dump-commands.js';
 import { parsePolicy, toFileFields } from './parse-policy.js';
 
@@ -145,7 +144,7 @@ function readDeclaredPolicies(state: ClusterState, file: AppliedFile): Map<strin
   for (const [localName, definition] of Object.entries(file.manifest.volumes ?? {})) {
     try {
       const name = file.names.toId('volume', localName);
-      policies.set(name, readDefinition(state, file, name, definition));
+      policies.set(name, readDefinition(file, name, definition));
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
       const pathInFile = ['volumes', localName, ...(error.path ?? [])];
@@ -167,7 +166,6 @@ function isResponsibleFor(state: ClusterState, file: AppliedFile, name: string):
 }
 
 function readDefinition(
-  state: ClusterState,
   file: AppliedFile,
   name: string,
   { backup }: VolumeDefinition,
@@ -176,13 +174,11 @@ function readDefinition(
     throw fieldError([], 'no service or schedule of this file mounts a volume with this name');
   if (backup === undefined) return null;
 
-  requireRule(state, 'volumeBackups', 'a backup of a volume');
   if (backup === false) return false;
 
-  const policy = parsePolicy(state, backup, file.writers.get(name) ?? [], file.names);
+  const policy = parsePolicy(backup, file.writers.get(name) ?? [], file.names);
   const { commands } = policy;
-  if (commands !== null)
-    checkDumpCommands(state, commands, listKnownReferences(file, commands.service));
+  if (commands !== null) checkDumpCommands(commands, listKnownReferences(file, commands.service));
   return policy;
 }
 

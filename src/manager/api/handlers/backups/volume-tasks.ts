@@ -47,7 +47,6 @@ import { FEATURES, type Feature } from '../../../../model/features.js';
 import { must, unreachable } from '../../../../model/invariant.js';
 import { queueOf } from '../../../../model/queue.js';
 import { getVersion, isRollingOut } from '../../../../model/service.js';
-import { hasRule } from '../../../../model/versions.js';
 import type { VolumeStep } from '../../../../protocol/backups/volume-schemas.js';
 import type { Loader, StepOf, StepResults } from '../../../../protocol/backups/volume-steps.js';
 import { QuorateError } from '../../../../protocol/errors.js';
@@ -224,8 +223,7 @@ class BackupSteps {
       recipient: toRecipient(recoveryKey),
       isLive,
       commands,
-      // The idle timeout applies only from the cluster version in which users can raise it.
-      ...(hasRule(state, 'backupSafeguards') && { idleTimeoutMs }),
+      idleTimeoutMs,
       ...(service && { rollout: { version: service.version, isUnderWay: isRollingOut(service) } }),
     };
   }
@@ -272,7 +270,7 @@ class BackupSteps {
     const { state } = this.#attempt.options.replica;
     const { id, createdAt, bytes, source, recipient } = manifest;
     const hasCurrentKey = recipient === toRecipient(state.access.recoveryKey ?? '');
-    const collapse = hasRule(state, 'backupSafeguards') && findLastingCollapse(manifest);
+    const collapse = findLastingCollapse(manifest);
 
     return {
       id,

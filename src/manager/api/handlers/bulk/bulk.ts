@@ -7,7 +7,6 @@ import type { BodyOf } from '../../../../protocol/http.js';
 import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Caller } from '../../../shared/roles.js';
 import { implement } from '../../api.js';
-import { parseAbortedSteps } from '../aborted-steps.js';
 import { parseCursor } from '../cursors.js';
 import { createListSource } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
@@ -69,11 +68,7 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
       advance('cancelTasks', body, caller, planCancel(body.reason ?? '', body.force === true)),
 
     retryTasks: async ({ body }, { caller = null }) => {
-      // A new leader may not have applied the entry that has raised the cluster version yet.
-      if (body.abortedSteps) await replica.read();
-
-      const { dependents, fresh } = body;
-      const abortedSteps = parseAbortedSteps(replica.state, body.abortedSteps);
+      const { dependents, fresh, abortedSteps } = body;
 
       const planner = planRetry({
         ...(dependents && { dependents }),

@@ -43,7 +43,7 @@ export const planCancel = (reason: string, force: boolean): Planner =>
     const toTarget = (task: TaskEntry): Target => ({
       id: task.id,
       // The size limits a batch, and a read from the disk counts as extra bytes.
-      bytes: taskBytes(replica.state, task) + reason.length + weighRead(task.id),
+      bytes: taskBytes(task) + reason.length + weighRead(task.id),
       // For some tasks no order is safe, so the scheduler must start nothing between their cancels.
       holdsPlacement: order.together.has(task),
       decide() {

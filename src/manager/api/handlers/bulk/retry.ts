@@ -58,7 +58,7 @@ export const planRetry = (requested: Options): Planner =>
         id,
         revision,
         queuedSeq,
-        bytes: taskBytes(replica.state, task),
+        bytes: taskBytes(task),
         orderedGroup,
         options,
       });

@@ -17,7 +17,6 @@ import {
   matchesPendingFilter,
 } from '../../../../model/task-condition.js';
 import type { ClusterTime } from '../../../../model/time.js';
-import { hasRule } from '../../../../model/versions.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -83,12 +82,7 @@ export class Selection {
    */
   get includesPrefetched(): boolean {
     const { state, nodeId, isRetrying } = this.query;
-    return (
-      state === 'pending' &&
-      nodeId === null &&
-      !isRetrying &&
-      hasRule(this.replica.state, 'cancelUnlessStarted')
-    );
+    return state === 'pending' && nodeId === null && !isRetrying;
   }
 
   find(id: TaskId): Task | null {

@@ -32,7 +32,6 @@ import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import { listSecretIds } from '../../../../model/secret.js';
 import { getVersion, type Service, type ServiceVersion } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
-import { hasRule } from '../../../../model/versions.js';
 import { fieldError, nestError, QuorateError } from '../../../../protocol/errors.js';
 import type { QueryOf } from '../../../../protocol/http.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
@@ -471,12 +470,11 @@ type BoundService = ParsedService & Pick<ServiceVersion, 'managers'>;
 
 /** Replaces the names of secrets with their ids, and fills in the managers' addresses. */
 function bindTemplate(
-  { state, members }: Replica,
+  { members }: Replica,
   unbound: ParsedService['template'],
   secrets: FileSecrets,
 ): Omit<BoundService, 'settings'> {
   const template = secrets.bindService(unbound);
-  if (!hasRule(state, 'managersFilledAtStart')) return { template };
   return bindManagers(template, formatManagers(members.managers));
 }
 

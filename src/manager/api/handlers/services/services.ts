@@ -16,7 +16,6 @@ import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
-import { requireRule } from '../rules.js';
 import { applyManifest } from './apply.js';
 
 const REQUEST_ID_LENGTH = 16;
@@ -85,11 +84,7 @@ export function serviceHandlers(options: HandlersOptions) {
         id,
         requestId: toRequestId(body.requestId),
       } as const;
-      if (!body.migrate) return changeAndView(command, caller);
-
-      await replica.read();
-      requireRule(replica.state, 'repeatedMigrations', 'migrate');
-      return changeAndView({ ...command, migrate: true }, caller);
+      return changeAndView(body.migrate ? { ...command, migrate: true } : command, caller);
     },
 
     rollbackService: async ({ params: { id }, body }, { caller = null }) => {

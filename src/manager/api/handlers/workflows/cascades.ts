@@ -65,7 +65,7 @@ export async function listOrRetryDependents(
       const batch = tasks.splice(0, RETRIES_PER_BATCH);
       const outcomes = await replica.propose(
         batch.map((task) => withCaller({ type: 'retry', taskId: task.id }, caller)),
-        batch.reduce((bytes, task) => bytes + taskBytes(replica.state, task), 0),
+        batch.reduce((bytes, task) => bytes + taskBytes(task), 0),
       );
       for (const [index, { id }] of batch.entries()) {
         if (outcomes[index]?.code === 'ok' && ids.length < MAX_REPORTED_DEPENDENTS) ids.push(id);

@@ -19,7 +19,6 @@ import { taskId } from '../../../../model/ids.js';
 import { MAX_JSON_DEPTH, type TaskTemplate } from '../../../../model/model.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import { MAX_CHUNK_BYTES, type Segment } from '../../../../model/stream.js';
-import { hasRule } from '../../../../model/versions.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ChildRequest, ReportsBody } from '../../../../protocol/schemas/workers.js';
 import { findNextPlace } from '../../../../scheduler/order/begun-work.js';
@@ -107,10 +106,10 @@ async function prepareWrite(
   if (history?.epoch === epoch && history.seq >= given.seq)
     return { seq: given.seq, entries: [], values: [] };
 
-  const streamError = given.segments && findStreamError(deps.replica.state, given.segments);
+  const streamError = given.segments && findStreamError(given.segments);
   if (streamError) return { verdict: 'tooLarge', error: streamError };
 
-  const write = toStoredWrite(deps.replica.state, given);
+  const write = toStoredWrite(given);
   if (write === null) return { verdict: 'tooLarge', error: HISTORY_LIMITS };
 
   // An entry that starts child tasks needs them converted into a workflow.
@@ -131,8 +130,7 @@ async function prepareWrite(
 }
 
 /** Quorate's own workers make these checks in `emit`. Readers rely on every chunk being JSON. */
-function findStreamError(state: ClusterState, segments: readonly Segment[]): string | null {
-  if (!hasRule(state, 'streams')) return 'streams need a finished upgrade to release 0.9.0';
+function findStreamError(segments: readonly Segment[]): string | null {
   if (segments.every(({ chunks }) => chunks.every(isValidChunk))) return null;
   return `a chunk must be JSON of at most ${MAX_CHUNK_BYTES} bytes and ${MAX_JSON_DEPTH} levels`;
 }
@@ -147,10 +145,12 @@ function isValidChunk(json: string): boolean {
 }
 
 /** The write without its children, or null if a value is too large for any history. */
-function toStoredWrite(
-  state: ClusterState,
-  { seq, entries, values, segments }: Write,
-): HistoryWrite<TaskTemplate> | null {
+function toStoredWrite({
+  seq,
+  entries,
+  values,
+  segments,
+}: Write): HistoryWrite<TaskTemplate> | null {
   let hasOversizedValue = false;
   const toStored = (payload: SerializedValue): SerializedValue => {
     const measured = measureValue({ payload }, MAX_HISTORY_BYTES);
@@ -165,7 +165,7 @@ function toStoredWrite(
       ...entry,
       ...(totalDelay !== undefined && { totalDelay }),
       ...(isPostponed === true && { isPostponed }),
-      ...(wasAborted === true && hasRule(state, 'abortedSteps') && { wasAborted }),
+      ...(wasAborted === true && { wasAborted }),
       ...(payload !== undefined && { payload: toStored(payload) }),
     };
   };

@@ -135,15 +135,20 @@ export class PeerStore {
 
 /**
  * Records the next boot of this disk durably, and returns it. If the file cannot be read, the count
- * starts again at 1. The other managers will then reject this disk, with advice for the operator.
+ * starts again at 1, and `damage` says so. The other managers will then reject this disk.
  */
 export function recordBoot(
   directory: string,
   createNext: (previous: BootRecord | null) => BootRecord,
-): BootRecord {
+): { readonly start: BootRecord; readonly damage: string | null } {
   const path = join(directory, START);
   const before = readChecksummed(path) as BootRecord | null | undefined;
   const start = createNext(before ?? null);
   writeChecksummed(path, start);
-  return start;
+
+  const damage =
+    before === null
+      ? `${path} was damaged, so the record of this disk's earlier starts is lost`
+      : null;
+  return { start, damage };
 }

@@ -52,15 +52,17 @@ class ClientTests(unittest.TestCase):
         """Returns an address, and the bodies that it has received. The last response is repeated."""
         bodies = []
         timeouts = self.announced_timeouts = []
+        stamps = self.stamps = []
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self):
-                response = 200, {"retryWindowMs": window_ms}
+                response = 200, {"retryWindowMs": window_ms, "term": 7}
                 if self.path != "/v1/leader":
                     bodies.append(
                         json.loads(self.rfile.read(int(self.headers["content-length"] or 0)) or "0")
                     )
                     timeouts.append(int(self.headers["x-quorate-timeout-ms"]))
+                    stamps.append((self.headers["x-quorate-term"], self.headers["x-quorate-call"]))
                     response = responses[min(len(bodies), len(responses)) - 1]
                 if response is HUNG:
                     self.rfile.read()
@@ -101,6 +103,22 @@ class ClientTests(unittest.TestCase):
     def test_a_request_that_node_has_not_parsed_is_repeated(self):
         paused = problem(400, "invalidRequest", detail="this is not a valid HTTP/1.1 request")
         self.assertEqual(QuorateClient(self.serve(paused, ACCEPTED)[0], "").submit("a").id, "t")
+
+    def test_a_write_names_its_try_and_follows_the_term_even_downwards(self):
+        address, _ = self.serve(problem(409, "wrongTerm", term=2), (200, {}))
+        client = QuorateClient(address, "")
+        with mock.patch("quorate.client._managers._draw_backoff", side_effect=AssertionError("a pause")):
+            client.pause_schedule("a")
+            client.resume_schedule("a")
+
+        pause, _, resume = (call.split(".")[0] for _, call in self.stamps)
+        self.assertNotEqual(pause, resume)
+        self.assertEqual(self.stamps, [("7", f"{pause}.1"), ("2", f"{pause}.2"), ("2", f"{resume}.1")])
+
+    def test_a_wrong_term_does_not_hide_a_lost_response(self):
+        address, _ = self.serve(LOST, problem(409, "wrongTerm", term=8), problem(401, "tokenInvalid"))
+        self.assertEqual(self.refusal(address).code, "outcomeUnknown")
+        self.assertEqual([term for term, _ in self.stamps], [None, "7", "8"])
 
     def test_later_calls_stay_with_the_next_manager(self):
         (first, lost), (second, accepted) = self.serve(LOST), self.serve(ACCEPTED)

@@ -6,7 +6,7 @@
 
 import { PROXY_HINT, QuorateError } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
-import type { RequestResult } from '../protocol/transport.js';
+import type { RequestOptions, RequestResult } from '../protocol/transport.js';
 import type { Redirect } from './pool.js';
 import { HttpTransport } from './transport.js';
 
@@ -31,11 +31,12 @@ export async function fetchCa(
   fingerprint: string,
   signal: AbortSignal = new AbortController().signal,
   redirect?: Redirect,
+  isBackground = false,
 ): Promise<string> {
   const result = await callUnverified(
     address,
     'getCa',
-    { timeoutMs: TIMEOUT_MS, signal },
+    { timeoutMs: TIMEOUT_MS, signal, isBackground },
     redirect,
   );
 
@@ -73,7 +74,7 @@ export async function fetchCa(
 export async function callUnverified<Name extends 'getCa' | 'getLeader'>(
   address: string,
   name: Name,
-  limits: { readonly timeoutMs: number; readonly signal?: AbortSignal },
+  limits: Pick<RequestOptions, 'timeoutMs' | 'signal' | 'isBackground'>,
   redirect?: Redirect,
 ): Promise<RequestResult<Name>> {
   const transport = new HttpTransport(

@@ -7,7 +7,8 @@ export type { HttpTransportOptions };
 const createTransport = (options: HttpTransportOptions): HttpTransport =>
   new HttpTransport(
     options,
-    (signal) => options.trust ?? createTrust(options.token, signal, options.redirect),
+    (signal) =>
+      options.trust ?? createTrust(options.token, signal, options.redirect, { isBackground: true }),
   );
 
 /** Creates a keep-alive HTTP/1.1 Transport. Idle connections do not keep the process running. */

@@ -130,6 +130,7 @@ export class LocalTransport implements Transport {
         query: toTexts(input.query),
         body: encoded.body,
         authorization: this.#authorization,
+        stamp: options.stamp,
       },
       options,
     );

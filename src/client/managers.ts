@@ -22,11 +22,13 @@ import { DEFAULT_RETRY_WINDOW_MS } from '../protocol/routes.js';
 import type { LeaderResponse } from '../protocol/schemas/cluster.js';
 import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
 import type { RequestResult, UnaryTransport, Unreachable } from '../protocol/transport.js';
+import { UNKNOWN_TERM } from '../protocol/write-stamp.js';
 import type { Clock, Timer } from '../shared/clock.js';
 import { jitter, type Random } from '../shared/random.js';
 import { checkAddresses } from './check-addresses.js';
 import { type AddressPolicy, createAddressPolicy } from './learned-address.js';
 import { ManagerState, NEVER } from './manager-state.js';
+import { isLeaderResponse } from './response.js';
 
 /**
  * While no leader is known, all managers are asked every SEARCH_MS. After SEARCH_FAST_MS, the
@@ -73,6 +75,11 @@ export class Managers {
   target: string | null = null;
   /** The highest known term. */
   term = 0;
+  /**
+   * The term that writes name. Unlike `term`, it also follows the refusal of a write, which does
+   * not say who leads.
+   */
+  writeTerm = UNKNOWN_TERM;
   /** The cluster of these managers, or null before the first response. */
   cluster: ClusterRef | null = null;
   /** Whether any call has ever had a response from a manager, even an error. */
@@ -94,6 +101,8 @@ export class Managers {
   #busyUntil = NEVER;
   /** The round of `check` that is under way, which concurrent callers share. */
   #checking: Promise<void> | null = null;
+  /** The only request of `learnWriteTerm`. */
+  #learningTerm: Promise<void> | null = null;
 
   constructor(options: {
     readonly addresses: readonly string[];
@@ -187,6 +196,21 @@ export class Managers {
     this.#discovery = 'running';
     const isDone = await this.discover(address, timeoutMs);
     this.#discovery = isDone ? 'done' : 'needed';
+  }
+
+  /**
+   * Asks a manager for the term before the first write. If that fails, the write names
+   * UNKNOWN_TERM, and learns the term from its refusal.
+   */
+  learnWriteTerm(address: string, timeoutMs: number): Promise<void> {
+    const input = { params: {}, query: {}, body: null };
+    this.#learningTerm ??= this.#transport
+      .call(address, 'getLeader', input, { timeoutMs })
+      .then((result) => {
+        if (result.kind === 'ok' && isLeaderResponse(result.response))
+          this.writeTerm = Math.max(this.writeTerm, result.response.term);
+      });
+    return this.#learningTerm;
   }
 
   /** The shortest time for which a manager has said that it remembers a submit. */
@@ -419,14 +443,18 @@ export class Managers {
   async #askForLeader(manager: ManagerState): Promise<RequestResult<'getLeader'>> {
     const { address, probeTimeoutMs } = manager;
     const query = this.cluster === null ? {} : { cluster: this.cluster.id };
+    const input = { params: {}, query, body: null };
+    // A script must be able to end while a manager is silent. Whoever waits for a probe has a
+    // timer of its own, which keeps the process running.
     const ask = (timeoutMs: number) =>
-      this.#transport.call(address, 'getLeader', { params: {}, query, body: null }, { timeoutMs });
+      this.#transport.call(address, 'getLeader', input, { timeoutMs, isBackground: true });
     if (this.usable.length === 1) return ask(probeTimeoutMs);
 
     const reason = `no response within ${Math.round(probeTimeoutMs)} ms`;
     const timer = this.#clock.after(probeTimeoutMs, () =>
       this.#onProbeResult(manager, { kind: 'unreachable', sent: true, reason }),
     );
+    timer.unref?.();
     const result = await ask(LATE_PROBE_MS);
     timer.cancel();
     return result;
@@ -551,6 +579,7 @@ export class Managers {
     if (isDistrusted) return;
 
     this.term = term;
+    this.writeTerm = term;
     if (this.target !== manager.address) this.#setTarget(manager.address);
   }
 
@@ -589,13 +618,6 @@ export class Managers {
     return manager;
   }
 }
-
-/** A wrong address may belong to any HTTP server. */
-const isLeaderResponse = (response: Partial<LeaderResponse> | null): boolean =>
-  typeof response?.term === 'number' &&
-  typeof response.cluster?.id === 'string' &&
-  typeof response.cluster.timeline === 'string' &&
-  (response.leader === null || typeof response.leader?.address === 'string');
 
 /** The pause between two rounds of probes. After SEARCH_FAST_MS, it doubles every second. */
 function searchPauseMs(leaderlessMs: number): number {

@@ -184,6 +184,8 @@ export class ConnectionPool {
     } else {
       const timer = this.#options.clock.after(LINGER_MS, () => request.destroy());
       request.once('close', () => timer.cancel());
+      timer.unref?.();
+      request.socket.unref();
     }
   }
 
@@ -222,15 +224,24 @@ export class ConnectionPool {
       tls === null ? connect(target) : tls.connect({ ...target, ...serverName(), ...trusted });
     this.#sockets.add(socket);
     socket.setNoDelay().on('close', () => this.#sockets.delete(socket));
-    return this.#awaitHandshake(socket);
+
+    // A handshake can outlast its request, and must not keep the process running by itself. While
+    // a request is waiting, the timer of that request does so.
+    await this.#awaitHandshake(socket.unref());
+    return socket.ref();
   }
 
   /** Resolves when the socket is ready for requests. Also notes whether the manager is slow. */
   #awaitHandshake(socket: Socket): Promise<Socket> {
     const { clock, connectTimeoutMs } = this.#options;
     const usesTls = this.url.protocol === 'https:';
+    const after = (ms: number, call: () => void): Timer => {
+      const backgroundTimer = clock.after(ms, call);
+      backgroundTimer.unref?.();
+      return backgroundTimer;
+    };
     const destroyAfter = (ms: number) =>
-      clock.after(ms, () => socket.destroy(new Error(`no connection within ${ms} ms`)));
+      after(ms, () => socket.destroy(new Error(`no connection within ${ms} ms`)));
     // The timer of the current stage: connecting, the handshake, or the extra time of a slow one.
     let timer = destroyAfter(connectTimeoutMs);
 
@@ -240,7 +251,7 @@ export class ConnectionPool {
       socket.once('connect', () => {
         timer.cancel();
         const startedAt = clock.nowMs();
-        timer = clock.after(SLOW_HANDSHAKE_MS, () => {
+        timer = after(SLOW_HANDSHAKE_MS, () => {
           this.#isSlow = true;
           timer = destroyAfter(LATE_HANDSHAKE_MS);
         });

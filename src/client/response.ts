@@ -16,6 +16,7 @@ import {
 } from '../protocol/errors.js';
 import type { ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
+import type { LeaderResponse } from '../protocol/schemas/cluster.js';
 import type { RequestResult, Unreachable } from '../protocol/transport.js';
 
 /**
@@ -155,10 +156,11 @@ function readProblemDocument(text: string): Problem | null {
 export function parseProblem(label: string, status: number, text: string): Problem {
   const document = readProblemDocument(text);
   if (document !== null && Object.hasOwn(API_ERRORS, document.code)) {
-    const { code, detail, retryAfterMs, cursor, path, reason } = document;
+    const { code, detail, retryAfterMs, cursor, term, path, reason } = document;
     return {
       ...problem(code, detail, typeof retryAfterMs === 'number' ? retryAfterMs : undefined),
       ...(typeof cursor === 'string' && { cursor }),
+      ...(typeof term === 'number' && { term }),
       ...(Array.isArray(path) && typeof reason === 'string' && { path, reason }),
     };
   }
@@ -168,6 +170,13 @@ export function parseProblem(label: string, status: number, text: string): Probl
     `${label}: responded with status ${status} and no problem document. Is this a Quorate manager? Its response: ${excerpt(text)}`,
   );
 }
+
+/** A wrong address may belong to any HTTP server. */
+export const isLeaderResponse = (response: Partial<LeaderResponse> | null): boolean =>
+  typeof response?.term === 'number' &&
+  typeof response.cluster?.id === 'string' &&
+  typeof response.cluster.timeline === 'string' &&
+  (response.leader === null || typeof response.leader?.address === 'string');
 
 const excerpt = (text: string): string => (text.length > 200 ? `${text.slice(0, 200)}...` : text);
 

@@ -12,16 +12,24 @@
  *
  * - Every call of the API is safe to repeat. For a submit, that holds only within the *retry
  *   window*, which is how long the managers remember the id of a task.
+ * - An abandoned attempt may still arrive. Each attempt of a write has a stamp, so that the leader
+ *   can refuse it then (protocol/write-stamp.ts).
  * - If an ambiguous write runs out of time, it fails with `outcomeUnknown`. The codes `noLeader`
  *   and `overloaded` tell the caller that nothing has happened.
  */
 
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../protocol/http.js';
-import { isWrite, type RouteName, routes } from '../protocol/routes.js';
+import { isSubmit, isWrite, type RouteName, routes } from '../protocol/routes.js';
 import type { RequestResult, UnaryTransport, Unreachable } from '../protocol/transport.js';
+import {
+  CALL_ID_LENGTH,
+  takesStamp,
+  UNKNOWN_TERM,
+  type WriteStamp,
+} from '../protocol/write-stamp.js';
 import { type Clock, pause } from '../shared/clock.js';
-import { jitter, type Random } from '../shared/random.js';
+import { jitter, type Random, randomString, systemRandom } from '../shared/random.js';
 import { parseDurationOption } from './duration.js';
 import type { Managers } from './managers.js';
 
@@ -80,7 +88,6 @@ const NO_BACKOFF = 0;
 /** The pause of a call that needs no leader, after it has tried every manager. */
 const ROUND_PAUSE_MS = 100;
 
-const SUBMITS: ReadonlySet<RouteName> = new Set(['submitTask', 'submitTasks', 'submitWorkflow']);
 /**
  * A submit is repeated only within this share of the retry window. The rest of the window leaves
  * time for the repeated submit to reach the log.
@@ -97,6 +104,11 @@ export const RETRYABLE_CODES: ReadonlySet<string> = new Set<ErrorCode>([
   'wrongCluster',
   'staleTimeline',
 ]);
+/**
+ * After `wrongTerm`, a write is repeated at once, but only this often. Managers behind one address
+ * may disagree about the term for a while.
+ */
+const MAX_QUICK_TERM_CHANGES = 2;
 const MIN_WAIT_MS = 25;
 const MAX_BACKOFF_MS = 4000;
 
@@ -127,6 +139,10 @@ export async function execute<Name extends RouteName>(
     if (address === null && operation.needsLeader)
       address = await findLeader(managers, operation.getLeftMs());
     address ??= managers.next();
+    // A client with a single address has sent no probe before its first call.
+    const lacksTerm = managers.writeTerm === UNKNOWN_TERM && address === managers.soleAddress;
+    if (lacksTerm && needsTerm(name))
+      await managers.learnWriteTerm(address, Math.min(FIND_MS, operation.getLeftMs() / 2));
 
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
     const leftMs = operation.getLeftMs();
@@ -149,6 +165,9 @@ export async function execute<Name extends RouteName>(
   throw operation.toTimeoutError();
 }
 
+/** A submit spends no round trip on learning the term, because its task's id protects it too. */
+const needsTerm = (name: RouteName): boolean => takesStamp(name) && !isSubmit(name);
+
 /**
  * Returns null if no leader is found in time. The search takes longer if the managers are crowded,
  * because a call to any manager would need a second connection, which would wait behind the probe.
@@ -165,6 +184,7 @@ async function findLeader(managers: Managers, leftMs: number): Promise<string | 
 interface Attempt<Name extends RouteName> {
   readonly address: string;
   readonly input: RequestInput<Name>;
+  readonly stamp: WriteStamp | undefined;
   readonly sentAt: number;
   readonly timeoutMs: number;
   /** The time that the whole operation had left at `sentAt`. */
@@ -196,6 +216,9 @@ class Operation<Name extends RouteName> {
    */
   #ambiguousSince: number | undefined;
   #attempts = 0;
+  #termChanges = 0;
+  /** Set at the first attempt of a write. */
+  #callId: string | null = null;
   /** How often the operation has backed off. Each backoff doubles the next one. */
   #backoffs = 0;
   /** The code and the cause for the error, in case the time runs out. */
@@ -218,7 +241,7 @@ class Operation<Name extends RouteName> {
 
   /** For a submit that may have been carried out, the earliest time at which that happened. */
   get mayHaveSubmittedAt(): number | undefined {
-    return SUBMITS.has(this.#name) ? this.#ambiguousSince : undefined;
+    return isSubmit(this.#name) ? this.#ambiguousSince : undefined;
   }
 
   /** The first attempt is made even after the deadline, if a manager is known that can serve it. */
@@ -246,7 +269,18 @@ class Operation<Name extends RouteName> {
     const input = this.isAmbiguous
       ? shortenWait(this.#input, sentAt - this.startedAt)
       : this.#input;
-    return { address, input, sentAt, timeoutMs, leftMs };
+    const stamp = takesStamp(this.#name) ? this.#createStamp() : undefined;
+    return { address, input, stamp, sentAt, timeoutMs, leftMs };
+  }
+
+  #createStamp(): WriteStamp {
+    // The ids must differ even between clients that a test has given the same seed.
+    this.#callId ??= randomString(systemRandom, CALL_ID_LENGTH);
+    const call = { id: this.#callId, tryNumber: this.#attempts };
+
+    const { writeTerm } = this.#context.managers;
+    const omitsTerm = writeTerm === UNKNOWN_TERM && !needsTerm(this.#name);
+    return { term: omitsTerm ? null : writeTerm, call };
   }
 
   /** Also tells `Managers` what the attempt has shown about its manager. */
@@ -297,6 +331,7 @@ class Operation<Name extends RouteName> {
     const { code, detail } = problem;
     managers.hasResponded = true;
 
+    if (code === 'wrongTerm') return this.#onWrongTerm(attempt, problem);
     if (!RETRYABLE_CODES.has(code)) {
       // The manager has served the call, even though its answer is an error.
       if (this.needsLeader) {
@@ -315,11 +350,21 @@ class Operation<Name extends RouteName> {
     return this.#retryAfter(NO_BACKOFF);
   }
 
+  /** The refusal concerns only this attempt, so an ambiguous operation stays ambiguous. */
+  #onWrongTerm({ address }: Attempt<Name>, { term, detail }: Problem): Decision<Name> {
+    const { managers, random } = this.#context;
+    managers.writeTerm = term ?? UNKNOWN_TERM;
+    this.#lastFailure = `${address}: wrongTerm: ${detail}`;
+
+    const isQuick = ++this.#termChanges <= MAX_QUICK_TERM_CHANGES;
+    return this.#retryAfter(isQuick ? NO_BACKOFF : jitter(random, ROUND_PAUSE_MS));
+  }
+
   #onOverloaded({ sentAt }: Attempt<Name>, { retryAfterMs }: Problem): Decision<Name> {
     const { managers, clock, random } = this.#context;
     this.#timeoutCode = 'overloaded';
     const tookMs = clock.nowMs() - sentAt;
-    if (SUBMITS.has(this.#name) || tookMs >= MIN_OVERLOAD_REFUSAL_MS) managers.markBusy();
+    if (isSubmit(this.#name) || tookMs >= MIN_OVERLOAD_REFUSAL_MS) managers.markBusy();
 
     // A last attempt without the time for a response would turn this refusal into an unknown
     // outcome, so the call lets its time run out instead.
@@ -398,7 +443,7 @@ class Operation<Name extends RouteName> {
  * manager.
  */
 function getAttemptMs(managers: Managers, name: RouteName, { attemptMs }: RetryLimits): number {
-  const shouldWait = managers.isBusy && SUBMITS.has(name) && !managers.mayBeBalanced;
+  const shouldWait = managers.isBusy && isSubmit(name) && !managers.mayBeBalanced;
   return shouldWait ? 2 * attemptMs : attemptMs;
 }
 
@@ -447,7 +492,7 @@ type AttemptResult<Name extends RouteName> =
 function sendAttempt<Name extends RouteName>(
   context: RetryContext,
   name: Name,
-  { address, input, timeoutMs }: Attempt<Name>,
+  { address, input, stamp, timeoutMs }: Attempt<Name>,
   signal: AbortSignal | undefined,
 ): Promise<AttemptResult<Name>> {
   const { managers, clock } = context;
@@ -455,7 +500,7 @@ function sendAttempt<Name extends RouteName>(
     address,
     name,
     input,
-    signal === undefined ? { timeoutMs } : { timeoutMs, signal },
+    signal === undefined ? { timeoutMs, stamp } : { timeoutMs, stamp, signal },
   );
   if (timeoutMs <= CHECK_LEADER_MS || managers.hasNoChoice) return pending;
 

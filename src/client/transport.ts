@@ -23,6 +23,7 @@ import type {
   Transport,
   WatchOptions,
 } from '../protocol/transport.js';
+import { toStampHeaders } from '../protocol/write-stamp.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { decodeToValues } from '../shared/payload.js';
 import { parseDurationOption } from './duration.js';
@@ -220,7 +221,7 @@ export class HttpTransport implements Transport {
     openStream: ((response: IncomingMessage) => Result) | null,
   ): Promise<Result | Failure> {
     const { clock, onDate } = this.#options;
-    const { signal, timeoutMs } = options;
+    const { signal, timeoutMs, isBackground = false } = options;
     const deadlineAt = clock.nowMs() + timeoutMs;
 
     return new Promise((resolve) => {
@@ -263,6 +264,7 @@ export class HttpTransport implements Transport {
             .on('response', onResponse)
             .on('error', fail)
             .once('close', pool.release);
+          if (isBackground) request.once('socket', (socket) => socket.unref());
         } catch (error) {
           pool.release();
           fail(error);
@@ -272,6 +274,7 @@ export class HttpTransport implements Transport {
       const timer = clock.after(timeoutMs, () =>
         fail(`no response within ${Math.round(timeoutMs)} ms`, 'timeout'),
       );
+      if (isBackground) timer.unref?.();
       signal?.addEventListener('abort', onAbort);
       pool.acquire(start);
     });
@@ -339,6 +342,7 @@ export class HttpTransport implements Transport {
     if (authorization !== null) headers['authorization'] = authorization;
     if (options.forwarded === true) headers[FORWARDED_HEADER] = '1';
     if (options.getPatience !== undefined) headers[PATIENCE_HEADER] = options.getPatience();
+    if (options.stamp !== undefined) Object.assign(headers, toStampHeaders(options.stamp));
 
     return httpRequest({ agent, method, path: target, headers }).end(body);
   }

@@ -26,12 +26,13 @@ export function isManager(_host: string, certificate: PeerCertificate): Error | 
 /**
  * Trusts the CA that the token names, and gets its certificate from the first manager.
  * Without such a token, trusts the CAs of the system. `signal` ends the requests for that
- * certificate.
+ * certificate. With `isBackground`, those requests do not keep the process from ending.
  */
 export function createTrust(
   token: string | undefined,
   signal?: AbortSignal,
   redirect?: Redirect,
+  { isBackground = false } = {},
 ): Trust {
   const fingerprint = token === undefined ? null : (parseToken(token)?.caFingerprint ?? null);
   if (fingerprint === null) return () => Promise.resolve({});
@@ -41,7 +42,8 @@ export function createTrust(
   const pending = new Map<string, Promise<string>>();
   return async (address) => {
     if (caCertificate === null) {
-      const request = pending.get(address) ?? fetchCa(address, fingerprint, signal, redirect);
+      const request =
+        pending.get(address) ?? fetchCa(address, fingerprint, signal, redirect, isBackground);
       pending.set(address, request);
       try {
         caCertificate = await request;

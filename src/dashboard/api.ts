@@ -3,6 +3,7 @@ import { parseDocument, stringifyJson } from '../model/json-numbers.js';
 import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol/errors.js';
 import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.js';
 import { type JsonRoute, routes } from '../protocol/routes.js';
+import { takesStamp, toStampHeaders } from '../protocol/write-stamp.js';
 import { forgetLogin, getLoginHeaders, storeLogin } from './stored-login.js';
 
 /** `code` is `unreachable` without a response, otherwise one from protocol/errors.ts. */
@@ -32,15 +33,45 @@ export const formatQuery = (query: object): string => {
   return parameters.length === 0 ? '' : `?${new URLSearchParams(parameters)}`;
 };
 
-/** Calls the manager that served this page. Rejects with ApiError. */
+/** The tries of one call, which are numbered so that the leader can refuse a try that is late. */
+export class Tries {
+  // A page without HTTPS has no `crypto.randomUUID`.
+  readonly #id = crypto.getRandomValues(new Uint16Array(10)).join('-');
+  #count = 0;
+
+  next() {
+    return { id: this.#id, tryNumber: ++this.#count };
+  }
+}
+
+/**
+ * Calls the manager that served this page. Rejects with ApiError. To repeat a write, pass the
+ * `tries` from `callWithRetries`.
+ */
 export async function callApi<Name extends JsonRoute>(
   name: Name,
   { params, query, body }: ApiInput<Name> = {},
+  tries = new Tries(),
 ): Promise<ResponseOf<Name>> {
   const { method, path } = routes[name];
   const { id = '' } = (params ?? {}) as { readonly id?: string };
   const url = path.replace(':id', encodeURIComponent(id)) + formatQuery(query ?? {});
-  return request(method, url, body ?? undefined) as Promise<ResponseOf<Name>>;
+  const send = (headers = {}) =>
+    request(method, url, body ?? undefined, { ...getLoginHeaders(), ...headers }) as Promise<
+      ResponseOf<Name>
+    >;
+  // The proxy of `quorate dashboard` handles a logout by itself, even if no manager responds.
+  if (!takesStamp(name) || name === 'deleteLogin') return send();
+
+  // A page stays open through many elections and seldom writes, so each write asks for the term.
+  const sendWithStamp = async () => {
+    const { term } = await callApi('getLeader');
+    return send(toStampHeaders({ term, call: tries.next() }));
+  };
+  return sendWithStamp().catch((error: ApiError) => {
+    if (error.code !== 'wrongTerm') throw error;
+    return sendWithStamp();
+  });
 }
 
 export const sleep = (ms: number): Promise<void> =>
@@ -54,6 +85,7 @@ const TRANSIENT = [
   'outcomeUnknown',
   'shuttingDown',
   'overloaded',
+  'wrongTerm',
 ];
 export const isTransient = (error: ApiError | null): boolean =>
   TRANSIENT.includes(error?.code ?? '');
@@ -62,12 +94,13 @@ const RETRY_MS = 1000;
 
 /** Repeats an idempotent call through a failover, until `signal` aborts. Rejects with ApiError. */
 export async function callWithRetries<Data>(
-  call: () => Promise<Data>,
+  call: (tries: Tries) => Promise<Data>,
   signal: AbortSignal,
 ): Promise<Data> {
+  const tries = new Tries();
   for (let calls = 1; ; calls++) {
     try {
-      return await call();
+      return await call(tries);
     } catch (error) {
       if (!isTransient(error as ApiError) || calls === MAX_CALLS) throw error;
       await sleep(RETRY_MS);

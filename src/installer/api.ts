@@ -8,13 +8,20 @@
 import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server } from 'node:net';
 import { createHttpTransport, download } from '../client/http-call.js';
-import { fromProblem, QuorateError } from '../protocol/errors.js';
+import { fromProblem, type Problem, QuorateError } from '../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { ClusterView } from '../protocol/schemas/cluster.js';
 import { parseToken } from '../protocol/token.js';
 import type { RequestResult } from '../protocol/transport.js';
+import {
+  CALL_ID_LENGTH,
+  takesStamp,
+  UNKNOWN_TERM,
+  type WriteStamp,
+} from '../protocol/write-stamp.js';
 import { sleep, systemClock } from '../shared/clock.js';
+import { randomString, systemRandom } from '../shared/random.js';
 import { readContexts } from '../terminal/contexts.js';
 import type { RunningTask } from './describe.js';
 import type { ClusterFacts, Members, NodeFacts } from './facts.js';
@@ -44,6 +51,9 @@ interface ManagerAnswer {
   /** Only an agent has such an access. It has the agent's token, which every manager accepts. */
   readonly agentAccesses: readonly Access[];
 }
+
+const isRetried = ({ code, status }: Problem): boolean =>
+  code === 'wrongTerm' || RETRIED_STATUSES.includes(status);
 
 const isAccess = (found: Access | ClusterFacts): found is Access => 'url' in found;
 
@@ -109,6 +119,8 @@ export class ClusterApi {
    * The access that last reached the leader. Null makes the next call look for the leader again.
    */
   #access: Access | null = null;
+  /** The term that writes name, so that a request which was given up cannot take effect later. */
+  #term = UNKNOWN_TERM;
 
   constructor(hosts: readonly Host[]) {
     this.#machineNames = new Set(hosts.map(({ machine }) => machine.name));
@@ -149,6 +161,7 @@ export class ClusterApi {
       const result = await this.#send(access, 'listTokens', {});
       if (result.kind === 'ok') {
         this.#access = access;
+        this.#term = newest.view.term;
         return access;
       }
     }
@@ -161,11 +174,16 @@ export class ClusterApi {
     return { kind: 'leaderless', voters: [...new Set(voters.map((voter) => voter.name))] };
   }
 
-  #send<Name extends RouteName>({ url, token }: Access, name: Name, input: Input<Name>) {
+  #send<Name extends RouteName>(
+    { url, token }: Access,
+    name: Name,
+    input: Input<Name>,
+    stamp?: WriteStamp,
+  ) {
     const transport = this.#transports.get(token) ?? createHttpTransport({ token });
     this.#transports.set(token, transport);
     const request = { params: {}, query: {}, body: null, ...input } as RequestInput<Name>;
-    return transport.call(url, name, request, { timeoutMs: REQUEST_MS });
+    return transport.call(url, name, request, { timeoutMs: REQUEST_MS, stamp });
   }
 
   /** Calls the leader, and repeats the call after an election. Rejects with a QuorateError. */
@@ -175,15 +193,24 @@ export class ClusterApi {
     patienceMs = ELECTION_MS,
   ): Promise<ResponseOf<Name>> {
     const deadlineAt = systemClock.nowMs() + patienceMs;
-    for (;;) {
+    const id = randomString(systemRandom, CALL_ID_LENGTH);
+    let hasCorrectedTerm = false;
+
+    for (let tryNumber = 1; ; tryNumber++) {
       const access = await this.#findLeader();
+      const stamp = takesStamp(name) ? { term: this.#term, call: { id, tryNumber } } : undefined;
       const result: RequestResult<Name> | null = isAccess(access)
-        ? await this.#send(access, name, input)
+        ? await this.#send(access, name, input, stamp)
         : null;
       if (result?.kind === 'ok') return result.response;
 
-      if (result?.kind === 'rejected' && !RETRIED_STATUSES.includes(result.problem.status))
-        throw fromProblem(result.problem);
+      const problem = result?.kind === 'rejected' ? result.problem : null;
+      if (problem !== null && !isRetried(problem)) throw fromProblem(problem);
+      if (problem?.term !== undefined && !hasCorrectedTerm) {
+        this.#term = problem.term;
+        hasCorrectedTerm = true;
+        continue;
+      }
 
       this.#access = null;
       if (systemClock.nowMs() >= deadlineAt)

@@ -14,7 +14,7 @@ import { randomString, uuidBytes } from '../shared/random.js';
 import { type ManagerContext, RetiredError } from './lifecycle.js';
 import { hasJoined, parseAddressBook } from './members/address-book.js';
 import { type KnownBook, Members } from './members/members.js';
-import { explainRemoval } from './peers/check-peer.js';
+import { explainRemoval, HOW_TO_REJOIN } from './peers/check-peer.js';
 import { createTcpTransport, type TcpTransport } from './peers/peers.js';
 import { nextBoot } from './peers/starts.js';
 import { checkLogAge } from './replica/old-data.js';
@@ -162,24 +162,33 @@ function createPeerTransport(
   members: Members,
 ): TcpTransport {
   const { config, keyring, lifecycle, logger, clock, random } = context;
+  const { start, damage } = recordBoot(config.directory, (previous) =>
+    nextBoot(previous, peerStore.seen.get(config.serverId), randomString(random, 12)),
+  );
+  if (damage !== null) logger.log('warn', damage);
+
   return createTcpTransport({
     clusterId: config.clusterId,
     serverId: config.serverId,
     name: config.name,
-    start: recordBoot(config.directory, (previous) =>
-      nextBoot(previous, peerStore.seen.get(config.serverId), randomString(random, 12)),
-    ),
+    start,
     addresses: config.at,
     members,
     listen: config.isAlone === true ? null : config.listen.peer,
     keys: keyring,
     bootStore: peerStore,
-    onRetired: (code, text) => {
+    onRetired: (code, textOfPeer) => {
+      const isDiskRejected = code === 'diskRolledBack' || code === 'diskCopied';
+      // To a peer, a disk that has lost its record of starts looks like a copy.
+      const text =
+        isDiskRejected && damage !== null
+          ? `${damage}. Without that record, the other managers cannot tell whether the disk is up to date, and reject it. Check the disk for faults. ${HOW_TO_REJOIN}`
+          : textOfPeer;
+
       try {
         // Persist the rejection: after a restart, this disk might meet only peers that are
         // unaware of it.
-        if (code === 'diskRolledBack' || code === 'diskCopied')
-          peerStore.saveRejection({ code, text });
+        if (isDiskRejected) peerStore.saveRejection({ code, text });
       } catch (error) {
         logger.log(
           'error',

@@ -74,6 +74,7 @@ export const API_ERRORS = {
   caInUse: { status: 409, title: 'An older CA is still in use' },
   wrongCluster: { status: 409, title: 'This is another cluster' },
   staleTimeline: { status: 409, title: 'The cluster was recovered or restored' },
+  wrongTerm: { status: 409, title: 'The request is for another term' },
   cursorExpired: { status: 410, title: 'The cursor belongs to another timeline' },
   compacted: { status: 410, title: 'These events were deleted' },
   notBootstrapped: { status: 503, title: 'The cluster is not bootstrapped yet' },
@@ -144,6 +145,8 @@ export interface Problem extends Partial<FieldProblem> {
   readonly retryAfterMs?: number;
   /** The position to begin again, with `compacted`. */
   readonly cursor?: string;
+  /** The current term, with `wrongTerm`. */
+  readonly term?: number;
 }
 
 export function problem(code: ErrorCode, detail: string, retryAfterMs?: number): Problem {
@@ -211,6 +214,16 @@ export class CompactedError extends QuorateError {
 }
 shareAcrossCopies(CompactedError, 'CompactedError');
 
+/** A write has named another term than the current `term` (write-stamp.ts). */
+export class WrongTermError extends QuorateError {
+  readonly term: number;
+
+  constructor(detail: string, term: number) {
+    super('wrongTerm', detail);
+    this.term = term;
+  }
+}
+
 /** An error about one field. Its message begins with `root` and the path. */
 export const fieldError = (
   path: FieldPath,
@@ -238,9 +251,11 @@ export const errorToProblem = (error: QuorateError): Problem => ({
   ...problem(error.code, error.message, error.retryAfterMs ?? undefined),
   ...(error.path !== null && { path: error.path, reason: error.reason }),
   ...(error instanceof CompactedError && { cursor: error.cursor }),
+  ...(error instanceof WrongTermError && { term: error.term }),
 });
 
 export function fromProblem(from: Omit<Problem, 'type' | 'title' | 'status'>): QuorateError {
+  if (from.term !== undefined) return new WrongTermError(from.detail, from.term);
   return from.cursor === undefined
     ? new QuorateError(from.code, from.detail, from.retryAfterMs ?? null, from)
     : new CompactedError(from.detail, from.cursor);

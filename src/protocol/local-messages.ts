@@ -1,6 +1,7 @@
 /** Calls of the API within one process. Bodies and responses are JSON text, as over HTTP. */
 import type { Problem } from './errors.js';
 import type { RouteName } from './routes.js';
+import type { WriteStamp } from './write-stamp.js';
 
 export interface LocalCall {
   readonly type: 'call';
@@ -10,6 +11,7 @@ export interface LocalCall {
   readonly query: Record<string, string>;
   readonly body: string | null;
   readonly authorization: string | undefined;
+  readonly stamp?: WriteStamp | undefined;
 }
 
 /** `next` requests the next lines of a stream, so a slow reader is sent nothing in advance. */

@@ -26,6 +26,7 @@ import * as task from './schemas/tasks.js';
 import * as usage from './schemas/usage.js';
 import * as worker from './schemas/workers.js';
 import * as workflow from './schemas/workflows.js';
+import { CALL_HEADER, CALL_PATTERN, TERM_HEADER, takesStamp } from './write-stamp.js';
 
 /** Each export of these modules that ends in `Schema` becomes a named schema. */
 const EXPORTS = {
@@ -164,6 +165,23 @@ export function createOpenApi(version: string) {
   };
 }
 
+const STAMP_PARAMETERS = [
+  {
+    name: TERM_HEADER,
+    in: 'header',
+    required: false,
+    description: 'The write is refused with wrongTerm unless this is the current term',
+    schema: { type: 'integer', minimum: 0 },
+  },
+  {
+    name: CALL_HEADER,
+    in: 'header',
+    required: false,
+    description: 'A random id of the call, a dot, and the number of this try',
+    schema: { type: 'string', pattern: CALL_PATTERN.source },
+  },
+];
+
 function toOperation(name: RouteName, components: Components) {
   const { role, summary }: Route = routes[name];
   const { params, query, body }: Contract = contracts[name];
@@ -177,6 +195,7 @@ function toOperation(name: RouteName, components: Components) {
     parameters: [
       ...toParameters(params, 'path', components),
       ...toParameters(query, 'query', components),
+      ...(takesStamp(name) ? STAMP_PARAMETERS : []),
     ],
     ...(body && {
       requestBody: {

@@ -81,6 +81,10 @@ export const isWrite = (name: RouteName): boolean =>
 export const isLongPoll = (route: Route, query: unknown): boolean =>
   route.alwaysWaits === true || (query as { readonly wait?: unknown }).wait !== undefined;
 
+/** Whether the route creates tasks whose ids make it safe to repeat within the retry window. */
+export const isSubmit = (name: RouteName): boolean =>
+  name === 'submitTask' || name === 'submitTasks' || name === 'submitWorkflow';
+
 export const listRoutesWith = <Flag extends keyof Route>(flag: Flag): RouteWith<Flag>[] =>
   (Object.keys(routes) as RouteWith<Flag>[]).filter((name) => flag in routes[name]);
 

@@ -3,6 +3,7 @@ import type { EventLine } from './events.js';
 import type { RequestInput, ResponseOf } from './http.js';
 import type { RouteName } from './routes.js';
 import type { AssignmentUpdate } from './schemas/workers.js';
+import type { WriteStamp } from './write-stamp.js';
 
 /** The manager did not respond. */
 export interface Unreachable {
@@ -35,6 +36,10 @@ export interface RequestOptions {
    * use different connections, so that a polite caller does not wait behind a flood.
    */
   readonly getPatience?: (() => string) | undefined;
+  /** Lets the leader refuse this write if it arrives late. */
+  readonly stamp?: WriteStamp | undefined;
+  /** If true, the open request does not keep the process from ending. */
+  readonly isBackground?: boolean;
   /** The original caller's header, in a forwarded call. Default: the transport's own token. */
   readonly authorization?: string | null;
 }

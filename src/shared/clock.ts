@@ -21,6 +21,8 @@ export interface Clock {
 export interface Timer {
   /** Prevents the call. Does nothing if it has happened. */
   cancel(): void;
+  /** Lets the process end before the call. The timers of a test's clock need no such method. */
+  unref?(): void;
 }
 
 /** The longest delay of a Node.js timer (about 25 days). A longer timer would fire at once. */
@@ -42,7 +44,8 @@ export const systemClock: Clock = {
     };
     // Node.js 22 and later warn about a negative time.
     wait(Math.max(0, ms));
-    return { cancel: () => clearTimeout(handle) };
+    // Under jsdom, the handle is a plain number.
+    return { cancel: () => clearTimeout(handle), unref: () => void handle.unref?.() };
   },
   soon: (call) => {
     setImmediate(call);

@@ -30,6 +30,8 @@ export interface WorkerIdentity {
    * is not stored.
    */
   readonly instancesFile?: string;
+  /** The file with the managers that the worker has discovered. Missing if they are not stored. */
+  readonly managersFile?: string;
   /** The directory for logs of tasks, or null if they are not stored. */
   readonly logsDir: string | null;
   /**
@@ -46,6 +48,7 @@ const MAX_COPIES = 1000;
 const FILE = 'worker.json';
 const IMAGES = 'images.json';
 const INSTANCES = 'has-instances';
+const MANAGERS = 'managers.json';
 const LOGS = 'logs';
 
 /** An identity that is not stored. */
@@ -160,6 +163,7 @@ export class StoredIdentity implements WorkerIdentity {
   readonly keysFile: string;
   readonly imagesFile: string;
   readonly instancesFile: string;
+  readonly managersFile: string;
   readonly logsDir: string;
   readonly volumesDir: string | null;
   readonly #directory: string;
@@ -177,6 +181,7 @@ export class StoredIdentity implements WorkerIdentity {
     this.keysFile = join(directory, KEYS_FILE);
     this.imagesFile = join(directory, IMAGES);
     this.instancesFile = join(directory, INSTANCES);
+    this.managersFile = join(directory, MANAGERS);
     this.logsDir = join(directory, LOGS);
     this.#lock = lock;
 

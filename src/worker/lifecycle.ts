@@ -291,6 +291,7 @@ export class WorkerLifecycle {
 
   async #closeParts(): Promise<void> {
     const { parts } = this;
+    parts.knownManagers?.stopSearch();
     parts.session.close();
     const executorsClosed = parts.closeExecutors();
     // Close the connection first. Otherwise, somebody who is following the log of a container that

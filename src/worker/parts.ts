@@ -25,6 +25,7 @@ import type { Executor } from './executors/executor.js';
 import type { HandlerInfo } from './executors/handler/describe.js';
 import { type HandlerSet, HandlerSets } from './executors/handler/sets.js';
 import { createIdentity, type WorkerIdentity } from './identity.js';
+import { KnownManagers } from './known-managers.js';
 import type { MetricsServer } from './metrics.js';
 import { describeNode, type NodeFacts } from './node-spec.js';
 import { OfferedHandlers } from './offered-handlers.js';
@@ -94,6 +95,8 @@ export class WorkerParts implements NodeFacts {
 
   identity: WorkerIdentity;
   connection: ConnectionPort | null;
+  /** Null if the worker stores no addresses of managers. */
+  knownManagers: KnownManagers | null = null;
   secrets: Secrets | null = null;
   metrics: MetricsServer | null = null;
   /** Set if an agent has opened the directory for volumes after the start. Never rejects. */
@@ -196,6 +199,20 @@ export class WorkerParts implements NodeFacts {
     const open: typeof openConnections = embedded?.connect ?? openConnections;
     this.connection = open(managers, credentials, (error) => this.#lifecycle.onFatal(error));
     this.#serveRequests(this.connection);
+    this.#searchKnownManagers();
+  }
+
+  #searchKnownManagers(): void {
+    const { options, clock, logger } = this;
+    const file = this.identity.managersFile;
+    // An agent supplies the identity of its worker, and that worker has its manager beside it.
+    const belongsToAgent = options.identity !== undefined;
+    if (file === undefined || belongsToAgent) return;
+
+    this.knownManagers?.stopSearch();
+    const given = options.managers;
+    this.knownManagers = new KnownManagers({ file, given, token: this.#token, clock, logger });
+    void this.knownManagers.search((address) => this.connection?.addManagers([address]));
   }
 
   /** Only a worker that can run the instances of services needs an address. Never rejects. */
@@ -345,7 +362,9 @@ export class WorkerParts implements NodeFacts {
       logger: this.logger,
       expectsNewToken: this.options.watchToken !== undefined,
       onNodeConflict: (reason) => this.#renameNode(reason),
-      onRegistered: () => {
+      onRegistered: ({ cluster, managers }) => {
+        this.knownManagers?.stopSearch();
+        this.knownManagers?.save(cluster, managers);
         this.#lifecycle.onRegistered();
         // The machine may have had no network when the worker started, or its address may have
         // changed since then.
@@ -406,7 +425,9 @@ export class WorkerParts implements NodeFacts {
    * address can be found.
    */
   async #findAddress(): Promise<string> {
-    const address = this.options.advertise ?? (await findOwnAddress(this.options.managers));
+    // The name of a manager that has been replaced may no longer resolve.
+    const managers = [...this.options.managers, ...(this.knownManagers?.addresses ?? [])];
+    const address = this.options.advertise ?? (await findOwnAddress(managers));
     const hasChanged = address !== this.address;
     this.address = address;
     if (hasChanged) this.session.reregister();

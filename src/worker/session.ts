@@ -62,7 +62,7 @@ export interface SessionOptions extends AssignmentReaderOptions {
   readonly volumes: Pick<Volumes, 'change' | 'removeAbandoned' | 'generations' | 'originId'>;
   /** null if the worker measures nothing. */
   readonly usage: UsageReporter | null;
-  readonly onRegistered: () => void;
+  readonly onRegistered: (response: RegisterResponse) => void;
   /** Called if another worker serves this node. The callback must choose another `nodeId`. */
   readonly onNodeConflict: (reason: string) => void;
   /** Whether a rejected token will be replaced. If so, the worker does not stop at a rejection. */
@@ -503,7 +503,7 @@ export class WorkerSession {
       kept: keptEpochs.size,
       stopped,
     });
-    this.#options.onRegistered();
+    this.#options.onRegistered(response);
   }
 
   /** Stops the declared attempts that the leader has not kept, and returns their number. */

@@ -353,6 +353,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The manager at this address belongs to another cluster',
     'Check the addresses',
   ],
+  wrongTerm: [
+    'api',
+    'The header `x-quorate-term` of a write does not name the current term, so the request may be an old one that has arrived late',
+    "Send the request again with the `term` from this error. Quorate's own clients do that for you. An earlier try of the same call may have been carried out",
+  ],
   staleTimeline: [
     'api',
     'The cluster was recovered or restored, which begins a new timeline, and this process still belongs to the old timeline',
@@ -505,7 +510,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   diskRolledBack: [
     'startup',
-    "The disk holds an old copy of the manager's data",
+    "The disk holds an old copy of the manager's data, or its file `start` was damaged",
     'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`. See [alerts.md](../operations/alerts.md#managersilent)',
   ],
   diskCopied: [

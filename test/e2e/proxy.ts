@@ -3,6 +3,8 @@ import type { AddressInfo } from 'node:net';
 import type { Test } from '../exact-tap.js';
 import { type Credentials, fetchWith } from './http.js';
 
+type Deliver = () => Promise<Response>;
+
 /**
  * A proxy to one manager that can hold back requests or responses. Its clients learn no other
  * address, and need no token or TLS: the proxy adds both.
@@ -20,6 +22,11 @@ export interface FaultProxy {
    * without a response.
    */
   dropResponse(call: RegExp, meanwhile?: () => Promise<unknown>): void;
+  /**
+   * Keeps the next matching request, and closes its connection. Resolves with a function that
+   * sends the request to the manager after all.
+   */
+  captureRequest(call: RegExp): Promise<Deliver>;
   release(): void;
 }
 
@@ -34,6 +41,8 @@ export async function startProxy(
     answer: null,
   };
   let drop: { readonly call: RegExp; readonly meanwhile: () => Promise<unknown> } | null = null;
+  let capture: { readonly call: RegExp; readonly resolve: (deliver: Deliver) => void } | null =
+    null;
   let open: () => void = () => {};
   let opened = Promise.resolve();
   const hold = (next: typeof held): void => {
@@ -53,12 +62,17 @@ export async function startProxy(
     if (heldAtArrival.call?.test(call) === true) await released;
 
     const { host: _, 'content-length': __, ...headers } = incoming.headers;
+    const deliver = () =>
+      fetchWith(credentials, manager + incoming.url, { method: incoming.method, headers, body });
+    if (capture?.call.test(call) === true) {
+      capture.resolve(deliver);
+      capture = null;
+      outgoing.destroy();
+      return;
+    }
+
     try {
-      const response = await fetchWith(credentials, manager + incoming.url, {
-        method: incoming.method,
-        headers,
-        body,
-      });
+      const response = await deliver();
       const text = (await response.text()).replaceAll(manager, proxy.address);
       if (drop?.call.test(call) === true) {
         const { meanwhile } = drop;
@@ -93,6 +107,10 @@ export async function startProxy(
     dropResponse: (call, meanwhile = async () => {}) => {
       drop = { call, meanwhile };
     },
+    captureRequest: (call) =>
+      new Promise((resolve) => {
+        capture = { call, resolve };
+      }),
     release: () => open(),
   };
   return proxy;

@@ -9,6 +9,7 @@ import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
 import type { AssignmentUpdate } from '../../src/protocol/schemas/workers.js';
 import type {
+  RequestOptions,
   RequestResult,
   StreamResult,
   Transport,
@@ -86,12 +87,7 @@ export class SimCallPort implements Transport {
     address: string,
     route: Name,
     input: RequestInput<Name>,
-    options: {
-      readonly timeoutMs: number;
-      readonly signal?: AbortSignal;
-      readonly forwarded?: boolean;
-      readonly authorization?: string | null;
-    },
+    options: RequestOptions,
   ): Promise<RequestResult<Name>> {
     return new Promise((resolve) => {
       let timer: Timer | null = null;
@@ -117,6 +113,7 @@ export class SimCallPort implements Transport {
           route
         ] as AnyHandler;
         const context = connection.context(options.forwarded ?? false);
+        Object.assign(context, { stamp: options.stamp });
         if (options.authorization === TEAM.authorization) Object.assign(context, { caller: TEAM });
         callAsync(() => handler(parsed, context))
           .then(

@@ -10,11 +10,15 @@ that it is overloaded, a try gets five seconds, because a further try would only
 
 Every call can be repeated, because it carries an id. For a submit, that holds only within the managers'
 retry window, after which they may have run the task and forgotten it.
+
+A try that the client has given up may still arrive later. So each try of a write names its call, its own
+number and the cluster's term, by which the leader refuses it then (src/protocol/write-stamp.ts).
 """
 
 from __future__ import annotations
 
 import json
+import os
 import random
 import socket
 import ssl
@@ -62,6 +66,7 @@ RETRYABLE_CODES = frozenset(
         "notBootstrapped",
         "wrongCluster",
         "staleTimeline",
+        "wrongTerm",
     ]
 )
 DONE_BY_EARLIER_TRY = {
@@ -97,6 +102,10 @@ _BUSY_SECONDS = 5.0
 _MIN_BYTES_PER_SECOND = 250_000
 _MIN_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.025, 1.0
 _MAX_PAUSE_DOUBLINGS = 10
+# No leader has this term, so a write that names it is refused with the current term.
+_UNKNOWN_TERM = 0
+# Managers behind one address may disagree about the term, so only this many repeats are made at once.
+_MAX_QUICK_TERM_CHANGES = 2
 # A submit is repeated only within this share of the retry window, which leaves it time to arrive.
 _USABLE_WINDOW_SHARE = 0.9
 # A manager of 0.5.0 can refuse a valid request after a large response: findings/node-https-parser-paused.sh.
@@ -143,6 +152,18 @@ class _Call:
     try_seconds: float = _FIRST_TRY_SECONDS
     unanswered_since: float | None = None
     """When the first try was sent that may have been carried out."""
+    id: str = field(default_factory=lambda: os.urandom(12).hex())
+    stamped_tries: int = 0
+
+    @property
+    def is_write(self) -> bool:
+        method, _ = ROUTES[self.route]
+        return method != "GET" and self.route != "pollWaits"
+
+    @property
+    def needs_term(self) -> bool:
+        """A submit spends no round trip on learning the term, because its task's id protects it too."""
+        return self.is_write and not self.route.startswith("submit")
 
     def limit(self, seconds: float) -> float:
         """Shortens a duration so that it ends by the call's deadline."""
@@ -168,6 +189,7 @@ class Managers:
         """Whether the address may be that of a load balancer in front of several managers."""
         self._overlap = Overlap()
         self._retry_window: float | None = None
+        self._term = _UNKNOWN_TERM
 
     def call(
         self,
@@ -196,7 +218,7 @@ class Managers:
         """Makes tries until the call succeeds, is refused for good, or reaches its deadline."""
         failures: dict[str, Exception] = {}
         index = self._current
-        tries = slow_tries = 0
+        tries = slow_tries = term_changes = 0
 
         while True:
             url = self._urls[index]
@@ -218,6 +240,9 @@ class Managers:
                         _check_refused_repeat(call, error)
                     raise
                 failures[url] = error
+                if error.code == "wrongTerm" and term_changes < _MAX_QUICK_TERM_CHANGES:
+                    term_changes += 1
+                    continue
                 if error.code == "overloaded":
                     is_overloaded = True
                     retry_after = error.retry_after or _MIN_PAUSE_SECONDS
@@ -268,8 +293,7 @@ class Managers:
 
     def _give_up(self, call: _Call, code: str, failures: dict[str, Exception]) -> QuorateError:
         method, _ = ROUTES[call.route]
-        is_write = method != "GET" and call.route != "pollWaits"
-        if is_write and call.unanswered_since is not None:
+        if call.is_write and call.unanswered_since is not None:
             code, advice = "outcomeUnknown", "It may have been carried out: repeat it with the same id"
         elif call.waits_until is not None and self._are_all_foreign(failures):
             code, advice = "certificateUntrusted", "Check that these are the managers of the task's cluster"
@@ -292,14 +316,20 @@ class Managers:
         refusals = {getattr(failures.get(url), "refusal", None) for url in self._urls}
         return self.connections.pins_ca and refusals <= {"certificateUntrusted", "wrongScheme"}
 
+    def _ask_for_leader(self, url: str, call: _Call) -> Any:
+        """Returns the response of getLeader within the time of `call`, and remembers the term."""
+        question = _Call("getLeader", ROUTES["getLeader"][1], call.deadline, try_seconds=call.try_seconds)
+        answer = self._try(url, question)
+        self._term = answer.get("term", _UNKNOWN_TERM)
+        return answer
+
     def _check_retry_window(self, url: str, call: _Call) -> None:
         """Raises if it is too late to repeat a submit, because its task could then run twice."""
         if call.unanswered_since is None or not call.route.startswith("submit"):
             return
 
         if self._retry_window is None:
-            question = _Call("getLeader", ROUTES["getLeader"][1], call.deadline, try_seconds=call.try_seconds)
-            self._retry_window = self._try(url, question)["retryWindowMs"] / 1000
+            self._retry_window = self._ask_for_leader(url, call)["retryWindowMs"] / 1000
 
         if time.monotonic() - call.unanswered_since > _USABLE_WINDOW_SHARE * self._retry_window:
             raise _WindowPassedError(
@@ -324,6 +354,11 @@ class Managers:
 
     def _try_once(self, url: str, call: _Call, copy: Copy | None = None) -> Any:
         self._check_retry_window(url, call)
+        if call.needs_term and self._term == _UNKNOWN_TERM:
+            # If a proxy forbids this question, the write learns the term from its own refusal.
+            with suppress(QuorateError):
+                self._ask_for_leader(url, call)
+
         unanswered_before = call.unanswered_since
         status, text = self._exchange(url, call, copy)
 
@@ -343,12 +378,23 @@ class Managers:
                 return body
             call.body, body = remainder.body, remainder.problem
 
-        # Any other error proves that this try was not carried out.
+        if body["code"] == "wrongTerm":
+            self._term = body.get("term", _UNKNOWN_TERM)
+
+        # An error other than outcomeUnknown proves that this try was not carried out.
         if body["code"] != "outcomeUnknown":
             call.unanswered_since = unanswered_before
         if body["detail"] == _PARSER_PAUSED:
             raise _TryFailed(body["detail"])
         raise to_error(body)
+
+    def _stamp(self, call: _Call) -> dict[str, str]:
+        """Counts a try of a write, and returns the headers by which the leader recognizes a late try."""
+        call.stamped_tries += 1
+        headers = {"x-quorate-call": f"{call.id}.{call.stamped_tries}"}
+        if call.needs_term or self._term != _UNKNOWN_TERM:
+            headers["x-quorate-term"] = str(self._term)
+        return headers
 
     def _exchange(self, url: str, call: _Call, copy: Copy | None) -> tuple[int, bytes]:
         """Sends one HTTP request, and returns the status and the body of the response."""
@@ -370,6 +416,8 @@ class Managers:
         target = urlsplit(url).path + call.path + (f"?{urlencode(query)}" if query else "")
 
         headers = dict(self._headers)
+        if call.is_write:
+            headers.update(self._stamp(call))
         if call.body:
             headers["content-type"] = "application/json"
         headers["x-quorate-timeout-ms"] = str(round(1000 * call.limit(call.try_seconds)))

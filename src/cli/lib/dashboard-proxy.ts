@@ -15,6 +15,7 @@ import { KEY_PARAMETER, keyHeader, PAGE_ASSETS, PAGES } from '../../protocol/pag
 import type { Route } from '../../protocol/routes/route.js';
 import { routes } from '../../protocol/routes.js';
 import { bearer, loginHeader } from '../../protocol/token.js';
+import { CALL_HEADER, TERM_HEADER } from '../../protocol/write-stamp.js';
 import { systemClock } from '../../shared/clock.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import type { Credentials } from '../../terminal/token-file.js';
@@ -29,6 +30,8 @@ const FORWARDED_REQUEST_HEADERS = [
   'content-type',
   'if-none-match',
   'last-event-id',
+  CALL_HEADER,
+  TERM_HEADER,
 ];
 const DROPPED_RESPONSE_HEADERS = new Set([
   'connection',

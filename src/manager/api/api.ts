@@ -2,6 +2,7 @@ import type { EventLine } from '../../protocol/events.js';
 import type { RequestInput, ResponseOf } from '../../protocol/http.js';
 import type { JsonRoute } from '../../protocol/routes.js';
 import type { AssignmentUpdate } from '../../protocol/schemas/workers.js';
+import type { WriteStamp } from '../../protocol/write-stamp.js';
 import type { Patience } from '../overload/work-lane.js';
 import type { Caller } from '../shared/roles.js';
 
@@ -13,6 +14,8 @@ export interface CallContext {
    * the caller can still wait at an overloaded leader.
    */
   readonly beginForwarding?: (() => () => Patience) | undefined;
+  /** Lets the leader refuse this write if it arrives late. */
+  readonly stamp?: WriteStamp | undefined;
   /** Aborted when the caller has disconnected. */
   readonly signal: AbortSignal;
   /** Missing or null if the manager requires no tokens. */

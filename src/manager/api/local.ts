@@ -3,6 +3,7 @@ import { problem, QuorateError } from '../../protocol/errors.js';
 import { contracts } from '../../protocol/http.js';
 import type { LocalCall, LocalRequest, LocalResponse } from '../../protocol/local-messages.js';
 import { routes } from '../../protocol/routes.js';
+import type { WriteStamp } from '../../protocol/write-stamp.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { WorkQueue } from '../overload/work-queue.js';
 import type { Caller } from '../shared/roles.js';
@@ -49,6 +50,10 @@ class OpenCall extends EventEmitter implements CallContext {
     super();
     this.request = request;
     this.respond = respond;
+  }
+
+  get stamp(): WriteStamp | undefined {
+    return this.request.stamp;
   }
 
   /** Whether the call is a long poll or a stream. Only those calls use the signal. */

@@ -67,7 +67,10 @@ const MAX_UPDATES = 64;
 const MIN_UPDATES = 4;
 const MAX_REPORT_DELAY_MS = 100;
 
-const NEVER_SENT = { ...NO_RESULT, error: 'it was never sent to its worker' };
+const UNCONFIRMED = {
+  ...NO_RESULT,
+  error: 'its worker did not confirm that it had received the attempt',
+};
 
 /** The duties of a leader, in the order in which they run. */
 const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller> = {
@@ -382,7 +385,7 @@ export class Leadership implements ControllerContext {
   }
 
   /**
-   * Returns a report that releases the attempts which the node's worker never received, so that
+   * Returns a report that releases the attempts which the node's worker has not confirmed, so that
    * they do not count against their tasks' attempts. The report must be proposed before the node
    * loses its attempts. Attempts that an earlier leader assigned count as sent.
    */
@@ -396,7 +399,7 @@ export class Leadership implements ControllerContext {
       if (task?.status.epoch !== epoch || task.status.state !== 'assigned') continue;
       // `rejected` promises that the attempt never began, so even such a task may run again.
       const hints = isAtMostOnce(task) && { rejected: true };
-      const item = { taskId, epoch, state: 'released', result: NEVER_SENT, ...hints } as const;
+      const item = { taskId, epoch, state: 'released', result: UNCONFIRMED, ...hints } as const;
       // The worker may have the attempt, with only its confirmation missing, so the lease is held.
       items.push(task.options.exclusive ? { ...item, lease: 'held' } : item);
     }

@@ -109,12 +109,12 @@ function checkBoot({ self, members, boots }: CheckContext, handshake: Handshake)
     case 'older':
       return [
         'diskRolledBack',
-        `manager ${name} comes with start ${handshake.start.number}, but a later one was seen: its disk is an old copy, and must neither vote nor acknowledge. ${HOW_TO_REJOIN}`,
+        `manager ${name} comes with start ${handshake.start.number}, but a later one was seen: its disk is an old copy, or its file 'start' was damaged. Such a disk must neither vote nor acknowledge. ${HOW_TO_REJOIN}`,
       ];
     case 'copied':
       return [
         'diskCopied',
-        `another copy of the disk of manager ${name} has run in this cluster, so this one may lack acknowledged writes. ${HOW_TO_REJOIN}`,
+        `either another copy of the disk of manager ${name} has run in this cluster, or its file 'start' was damaged. This disk may therefore lack acknowledged writes. ${HOW_TO_REJOIN}`,
       ];
     case 'unproven':
       return [
@@ -159,4 +159,5 @@ export function explainRemoval(
   return `this disk of manager ${name} is no longer a member of the cluster: ${now}. ${HOW_TO_REJOIN}`;
 }
 
-const HOW_TO_REJOIN = 'Its data is kept; `quorate join --rejoin` lets it join as a new server';
+export const HOW_TO_REJOIN =
+  'Its data is kept; `quorate join --rejoin` lets it join as a new server';

@@ -205,6 +205,10 @@ export class Replica {
     return this.#alive && this.#raft?.isLeader === true;
   }
 
+  get term(): number {
+    return this.#raft?.term ?? 0;
+  }
+
   /** Returns NO_SERVER if no leader is known. */
   get leaderId(): ServerId {
     return this.#raft === null || !this.#alive ? NO_SERVER : this.#raft.leader;

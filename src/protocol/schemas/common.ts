@@ -94,6 +94,7 @@ export const ProblemSchema = Type.Object({
   code: Type.String(),
   detail: Type.String(),
   retryAfterMs: Type.Optional(Type.Integer()),
+  term: Type.Optional(Type.Integer({ description: 'The current term, with the code wrongTerm' })),
   ...FieldProblemFields,
 });
 

@@ -27,6 +27,9 @@ const RETRY_MS = 1000;
  */
 const OFFLINE_START_MS = 60_000;
 
+const FILE_ADVICE =
+  'If the restore command only writes a file, as cat > dump.rdb does, the running server overwrites that file: declare restore: { file: NAME } instead, apply the change, and restore again';
+
 export interface CheckedDump extends DumpCheck {
   readonly name: string;
   /** The uncompressed size of the backup. */
@@ -44,10 +47,15 @@ export async function checkRestored(
     const message = `the restored data of ${names.join(' and ')} has not passed its check: ${reason}`;
     if (context.isTest) return new Error(message);
     const flags = names.map((name) => `--skip-check ${name}`).join(' ');
-    return new AdvisedError(
-      message,
-      `No volume was replaced. If you expect this result, as for a cache whose keys have expired, restore again with ${flags}`,
+    const usesCommand = loader.dumps.some(
+      ({ name, command }) => names.includes(name) && !('file' in command),
     );
+    const advice = [
+      'No volume was replaced',
+      ...(usesCommand ? [FILE_ADVICE] : []),
+      `Only if you expect this result, as for a cache whose keys have expired, restore again with ${flags}`,
+    ];
+    return new AdvisedError(message, advice.join('. '));
   };
 
   const sizes = await measureAll(context, loader, dumps).catch((error: Error) => {

@@ -194,7 +194,10 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
   await declare({ cache: { restore: sh(`cat > ${CACHE}/dump.rdb`) } });
   t.match(
     await restore('shop.cache', id),
-    { code: 1, stderr: /a new dump has only .* --skip-check shop\.cache\n$/ },
+    {
+      code: 1,
+      stderr: /a new dump has only .* restore: \{ file: NAME \} .* --skip-check shop\.cache\n$/,
+    },
     'the server has overwritten the file',
   );
   t.equal(valkey('get', 'newest'), 'row');

@@ -11,7 +11,7 @@ import {
 } from '../../../model/task-condition.js';
 import type { BodyOf } from '../../../protocol/http.js';
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi } from '../../api.js';
+import { callApi, type Tries } from '../../api.js';
 import { type Caller, toRights } from '../../rights.js';
 import { clusterNow } from '../../text.js';
 import { isDelayed, isWorkflow, runOf } from './facts.js';
@@ -33,7 +33,7 @@ export interface TaskAction {
    * Calls the API route that changes many tasks. Only `RUN_NOW` has no such route, because the
    * order in which its tasks are changed does not matter.
    */
-  readonly callBulk: ((request: BulkRequest) => Promise<BulkProgress>) | null;
+  readonly callBulk: ((request: BulkRequest, tries: Tries) => Promise<BulkProgress>) | null;
 }
 
 /** Whether a deadline has passed that would still apply to the task after a retry. */
@@ -52,7 +52,7 @@ export const RETRY: TaskAction = {
     (task.state === 'failed' || task.state === 'cancelled') &&
     task.serviceId === undefined &&
     !isOverdue(task),
-  callBulk: (body) => callApi('retryTasks', { body }),
+  callBulk: (body, tries) => callApi('retryTasks', { body }, tries),
 };
 
 /**
@@ -63,7 +63,7 @@ export const RETRY_GROUP: TaskAction = {
   ...RETRY,
   effect:
     'The tasks will run again, with a full set of attempts. Tasks that ended because of them will run again too.',
-  callBulk: (body) => callApi('retryTasks', { body: { ...body, dependents: true } }),
+  callBulk: (body, tries) => callApi('retryTasks', { body: { ...body, dependents: true } }, tries),
 };
 
 export const RUN_NOW: TaskAction = {
@@ -79,8 +79,8 @@ export const RUN_NOW: TaskAction = {
   callBulk: null,
 };
 
-export const runNow = (id: string): Promise<TaskView> =>
-  callApi('updateTask', { params: { id }, body: { runAt: 'now' } });
+export const runNow = (id: string, tries?: Tries): Promise<TaskView> =>
+  callApi('updateTask', { params: { id }, body: { runAt: 'now' } }, tries);
 
 const reason = 'cancelled in the dashboard';
 
@@ -93,7 +93,7 @@ export const CANCEL: TaskAction = {
   effect: 'Pending tasks end at once. Running tasks are stopped by their workers.',
   lists: [{ state: 'pending' }, { state: 'assigned' }, { state: 'running' }],
   appliesTo: (task) => task.finishedAt === null && !task.cancelRequested,
-  callBulk: (body) => callApi('cancelTasks', { body: { ...body, reason } }),
+  callBulk: (body, tries) => callApi('cancelTasks', { body: { ...body, reason } }, tries),
 };
 
 /** Why the manager would not let the token change the task, or null. */

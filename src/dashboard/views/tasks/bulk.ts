@@ -61,7 +61,10 @@ async function planOnManager(
   signal: AbortSignal,
 ): Promise<Plan> {
   const call = (cursor: string | null, { dryRun }: { readonly dryRun: boolean }) =>
-    callWithRetries(() => callBulk({ ...request, dryRun, ...(cursor && { cursor }) }), signal);
+    callWithRetries(
+      (tries) => callBulk({ ...request, dryRun, ...(cursor && { cursor }) }, tries),
+      signal,
+    );
 
   let last = await call(null, { dryRun: true });
   while (last.isSearching && !signal.aborted) {
@@ -135,7 +138,7 @@ function planRunNow(ids: readonly string[], skipped: number, signal: AbortSignal
       for (const id of remaining) {
         if (signal.aborted || fatal !== null) return;
         try {
-          await callWithRetries(() => runNow(id), signal);
+          await callWithRetries((tries) => runNow(id, tries), signal);
           progress.changed++;
         } catch (thrown) {
           const error = thrown as ApiError;

@@ -5,7 +5,7 @@ import { defaultQueue } from '../../../model/queue.js';
 import { inScope } from '../../../model/scope.js';
 import { formatFieldProblem } from '../../../protocol/errors.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
-import { type ApiError, callApi, callWithRetries, isTransient } from '../../api.js';
+import { type ApiError, callApi, callWithRetries, isTransient, type Tries } from '../../api.js';
 import { TaskLink } from '../../components/common.js';
 import { Choice, Dialog, Field } from '../../components/form.js';
 import { type Caller, canRunPrograms } from '../../rights.js';
@@ -84,7 +84,7 @@ function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
     const body = { id: ownId, ...createRequest() };
     checkScope(caller, body);
 
-    const call = () => callApi('submitTask', { body });
+    const call = (tries: Tries) => callApi('submitTask', { body }, tries);
     const showTask = (id: string): void => {
       if (!controller.signal.aborted) navigate(linkTo(['tasks', id]));
     };

@@ -38,6 +38,7 @@ export async function forward<Name extends JsonRoute>(
     getPatience: context.beginForwarding?.(),
     forwarded: true,
     authorization: context.caller?.authorization ?? null,
+    stamp: context.stamp,
     // Abort a long poll when its caller disconnects. Other calls, such as writes, run to the end.
     ...(waitMs > 0 ? { signal: context.signal } : {}),
   });

@@ -19,6 +19,7 @@ import { eventHandlers } from './events.js';
 import { failureHandlers } from './failures/failures.js';
 import { forward } from './forward.js';
 import { groupHandlers } from './groups.js';
+import { LateWrites } from './late-writes.js';
 import { logHandlers } from './logs.js';
 import { managerHandlers } from './managers.js';
 import { nodeHandlers } from './nodes.js';
@@ -80,10 +81,11 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...backupStoreHandlers(options),
   };
 
+  const lateWrites = new LateWrites(options.replica);
   // Streams are never forwarded, because the reader of a stream chooses another manager itself.
   const routed = Object.entries<Route>(routes)
     .filter(([, { stream }]) => stream !== true)
-    .map(([name]) => [name, handleOrForward(options, name as JsonRoute, local)]);
+    .map(([name]) => [name, handleOrForward(options, name as JsonRoute, local, lateWrites)]);
   return { ...local, ...Object.fromEntries(routed) };
 }
 
@@ -101,6 +103,7 @@ function handleOrForward<Name extends JsonRoute>(
   options: HandlersOptions,
   name: Name,
   local: ApiHandlers,
+  lateWrites: LateWrites,
 ) {
   const handle = local[name] as (
     input: RequestInput<Name>,
@@ -123,6 +126,10 @@ function handleOrForward<Name extends JsonRoute>(
       );
 
     if (where !== 'leader') return handle(input, context);
+
+    const refusal = context.stamp === undefined ? null : lateWrites.admit(name, context.stamp);
+    if (refusal !== null) return Promise.reject(refusal);
+
     // The empty proposal serves only to wait until a batch has been applied.
     if (isWrite(name) && awaitsFirstBatch(replica))
       return replica.propose([], 0, 'internal').then(() => handle(input, context));

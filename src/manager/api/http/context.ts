@@ -1,5 +1,6 @@
 import type { ServerResponse } from 'node:http';
 import type { FastifyReply } from 'fastify';
+import type { WriteStamp } from '../../../protocol/write-stamp.js';
 import type { Caller } from '../../shared/roles.js';
 import type { CallContext } from '../api.js';
 import type { QueuedRequest } from './queueing.js';
@@ -15,6 +16,7 @@ export class RequestContext implements CallContext {
   readonly forwarded: boolean;
   readonly caller: Caller | null;
   readonly reply: FastifyReply;
+  stamp: WriteStamp | undefined;
   readonly #open: Set<RequestContext>;
   #controller: AbortController | null = null;
 

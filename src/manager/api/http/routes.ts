@@ -2,6 +2,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify';
 import { contracts, type RequestInput } from '../../../protocol/http.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { FORWARDED_HEADER, type RouteName, routes } from '../../../protocol/routes.js';
+import { parseStamp, takesStamp } from '../../../protocol/write-stamp.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { ApiHandlers, CallContext } from '../api.js';
 import { getCaller } from './admission.js';
@@ -41,6 +42,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
           reply,
           inFlight,
         );
+        if (takesStamp(name)) context.stamp = parseStamp(request.headers);
         const { params, query, body } = request;
         coerceQuery(query as { [name: string]: unknown });
         const input = getInputParser(name)({ params, query, body });

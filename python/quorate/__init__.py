@@ -11,13 +11,14 @@ test can call a handler like any function. `quorate.client` submits tasks, and `
 backend for `django.tasks`.
 """
 
-from ._context import Context, DependencyResult
+from ._context import BatchContext, Context, DependencyResult
 from ._errors import NonRetryableError, PostponeError, QuorateError, RetryAfterError, SkipError, StoppedError
-from ._registry import handler, middleware, set_process_concurrency
+from ._registry import batched, handler, middleware, set_process_concurrency
 
 __version__ = "0.10.0"
 
 __all__ = [
+    "BatchContext",
     "Context",
     "DependencyResult",
     "NonRetryableError",
@@ -26,6 +27,7 @@ __all__ = [
     "RetryAfterError",
     "SkipError",
     "StoppedError",
+    "batched",
     "handler",
     "middleware",
     "set_process_concurrency",

@@ -3,11 +3,19 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ._errors import QuorateError, StoppedError
+from ._errors import NonRetryableError, QuorateError, StoppedError, final_error
 from ._process.attempt import Attempt
 from ._process.channel import pack, unpack
+
+if TYPE_CHECKING:
+    from ._process.batch import BatchItem
+
+# After emitting this much, a handler waits for the worker, and so learns if its stream is full. This is
+# less than the largest allowed chunk, so a handler also waits for the verdict on an oversized chunk.
+_MAX_UNCONFIRMED_BYTES = 256 << 10
+_MAX_JSON_DEPTH = 64
 
 
 class DependencyResult(NamedTuple):
@@ -21,15 +29,43 @@ class DependencyResult(NamedTuple):
     error: str | None
 
 
-class Context:
+class _Stoppable:
+    """The part of a context with which a handler notices that it must stop."""
+
+    _attempt: Attempt | BatchItem
+
+    @property
+    def stop_reason(self) -> str | None:
+        """Why the attempt must stop, such as "cancelled", "timeout" or "shutdown"; or None."""
+        return self._attempt.notice_stop()
+
+    def raise_if_stopped(self) -> None:
+        """Raises StoppedError if the attempt must stop."""
+        reason = self.stop_reason
+        if reason is not None:
+            raise StoppedError(reason)
+
+    def wait_for_stop(self, seconds: float = math.inf) -> bool:
+        """Like time.sleep, but returns True as soon as the attempt must stop."""
+        deadline = time.monotonic() + seconds
+        while self.stop_reason is None:
+            remaining = deadline - time.monotonic()
+            if remaining <= 0:
+                return False
+            self._attempt.pause(remaining)
+        return True
+
+
+class Context(_Stoppable):
     """The second argument of a handler.
 
     Other threads may use the context, but only until the handler returns. Its methods block. The
     methods that wait for the cluster also have an awaitable form, such as `aresults`.
     """
 
-    def __init__(self, attempt: Attempt) -> None:
+    def __init__(self, attempt: Attempt | BatchItem) -> None:
         self._attempt = attempt
+        self._unconfirmed_bytes = 0
         run = attempt.run
         fields = run["context"]
 
@@ -58,27 +94,6 @@ class Context:
         self.workflow_member: str | None = fields["workflowMember"]
         self.parameters: dict[str, str] = fields["parameters"]
 
-    @property
-    def stop_reason(self) -> str | None:
-        """Why the attempt must stop, such as "cancelled", "timeout" or "shutdown"; or None."""
-        return self._attempt.notice_stop()
-
-    def raise_if_stopped(self) -> None:
-        """Raises StoppedError if the attempt must stop."""
-        reason = self.stop_reason
-        if reason is not None:
-            raise StoppedError(reason)
-
-    def wait_for_stop(self, seconds: float = math.inf) -> bool:
-        """Like time.sleep, but returns True as soon as the attempt must stop."""
-        deadline = time.monotonic() + seconds
-        while self.stop_reason is None:
-            remaining = deadline - time.monotonic()
-            if remaining <= 0:
-                return False
-            self._attempt.pause(remaining)
-        return True
-
     def log(self, text: object) -> None:
         """Writes a line to the task's log, as `print` does."""
         self._attempt.log("stdout", f"{text}\n")
@@ -91,6 +106,31 @@ class Context:
         if isinstance(value, float) and not math.isfinite(value):
             value = None
         self._attempt.send(self._attempt.encode("progress", "the progress", value=value, message=message))
+
+    def emit(self, chunk: Any) -> None:
+        """Adds a JSON value of at most 1 MiB to the task's stream, which `client.stream` reads.
+
+        The call does not wait for the cluster, so a coroutine calls it without `await`. All chunks
+        are stored before the task's result, and a new attempt withdraws the chunks of this attempt.
+
+        Raises a QuorateError with the code invalidChunk if the chunk is not JSON, is too large or
+        contains a secret. If the stream outgrows 16 MiB, the task fails with checkpointsTooLarge.
+        """
+        try:
+            line = self._attempt.encode("emit", "the chunk", value=chunk)
+        except NonRetryableError as error:
+            raise final_error("invalidChunk", str(error)) from None
+
+        # PERF: the worker checks every chunk, but a reply for each word would stall the event loop. So
+        # we wait for the worker's verdict only if a refusal is likely.
+        self._unconfirmed_bytes += len(line)
+        may_have_secret = any(text in line.decode() for text in self._attempt.run["secretTexts"])
+        may_be_too_deep = line.count(b"[") + line.count(b"{") > _MAX_JSON_DEPTH
+        if may_have_secret or may_be_too_deep or self._unconfirmed_bytes > _MAX_UNCONFIRMED_BYTES:
+            self._unconfirmed_bytes = 0
+            self._call(self._attempt.encode("emit", "the chunk", value=chunk, confirm=True))
+        else:
+            self._attempt.send(line)
 
     def get_checkpoint(self, name: str, default: Any = None) -> Any:
         """Returns the value that `set_checkpoint` stored last, in any attempt of this task."""
@@ -148,3 +188,21 @@ class Context:
         error = QuorateError(reply["error"]["message"], code=reply["error"]["code"])
         error._is_final = reply["nonRetryable"]
         raise error
+
+
+class BatchContext(_Stoppable):
+    """The second argument of a batched handler. It reports a stop when all of its items must stop."""
+
+    def __init__(self, attempt: Attempt, items: list[BatchItem]) -> None:
+        self._attempt = attempt
+        self.items = [Context(item) for item in items]
+        """The context of each item's task, in the order of the inputs."""
+        self.handler = self.items[0].handler
+        self.queue = self.items[0].queue
+        self.group = self.items[0].group
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name):
+            # A middleware that was written for single tasks ends up here.
+            raise AttributeError(f"a BatchContext has no {name!r}: the Context of each task is in `items`")

@@ -81,10 +81,22 @@ class QuorateError(Exception):
             self.code = code
 
 
-def _describe_delay(delay: str | float | timedelta, queue: bool, group: bool) -> dict[str, Any]:
-    if isinstance(delay, timedelta):
-        delay = delay.total_seconds()
-    elif isinstance(delay, str) and delay.replace(".", "", 1).isdigit():
+def final_error(code: str, message: str) -> QuorateError:
+    """An error of docs/reference/task-errors.md that fails the task without a retry."""
+    error = QuorateError(message, code=code)
+    error._is_final = True
+    return error
+
+
+def encode_duration(duration: str | float | timedelta) -> str | int:
+    """Returns a duration as the worker takes it: a text with a unit, or milliseconds."""
+    if isinstance(duration, timedelta):
+        duration = duration.total_seconds()
+    elif isinstance(duration, str) and duration.replace(".", "", 1).isdigit():
         # A string without a unit, such as the value of a Retry-After header, means seconds.
-        delay = float(delay)
-    return {"delay": delay if isinstance(delay, str) else round(delay * 1000), "queue": queue, "group": group}
+        duration = float(duration)
+    return duration if isinstance(duration, str) else round(duration * 1000)
+
+
+def _describe_delay(delay: str | float | timedelta, queue: bool, group: bool) -> dict[str, Any]:
+    return {"delay": encode_duration(delay), "queue": queue, "group": group}

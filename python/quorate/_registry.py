@@ -4,25 +4,30 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from datetime import timedelta
 from typing import Any, NamedTuple, TypeVar, overload
 
-from ._context import Context
+from ._context import BatchContext, Context
+from ._errors import encode_duration
 
 _Handler = TypeVar("_Handler", bound="Callable[[Any, Context], Any]")
+_BatchedHandler = TypeVar("_BatchedHandler", bound="Callable[[list[Any], BatchContext], Any]")
 _Middleware = TypeVar("_Middleware", bound="Callable[[Any, Context], Iterator[None] | AsyncIterator[None]]")
 
 MAX_PROCESS_CONCURRENCY = 10_000
 
 
 class Handler(NamedTuple):
-    function: Callable[[Any, Context], Any]
+    function: Callable[[Any, Any], Any]
     concurrency: int | None = None
     qualifies_errors: bool = False
     """Whether the name of an exception is stored with its module, as in `shop.errors.SoldOut`."""
+    batch: dict[str, Any] | None = None
+    """The `size` and `wait` of a batched handler, which the worker checks."""
 
 
 class Middleware(NamedTuple):
-    function: Callable[[Any, Context], Any]
+    function: Callable[[Any, Any], Any]
     """Returns a context manager."""
     is_async: bool
 
@@ -64,6 +69,29 @@ def handler(function: Any = None, /, *, name: str | None = None, concurrency: in
     return register if function is None else register(function)
 
 
+def batched(
+    *, size: int, wait: str | float | timedelta, name: str | None = None, concurrency: int | None = None
+) -> Callable[[_BatchedHandler], _BatchedHandler]:
+    """Registers a function of (inputs, context) that handles the inputs of several tasks in one call.
+
+    A batch is due when it has `size` items (1 to 100,000), or when its first item has waited for
+    `wait`, which is a string such as "50ms", a timedelta, or a number of seconds. `concurrency` is
+    how many items one worker holds at once. The default is two batches for each process.
+
+    The function may be `async`, and must be safe to repeat. It returns a list or an array with one
+    entry for each input, or None if the tasks have no results. An entry that is an exception fails
+    only its own task. Any other return value fails all tasks with invalidBatchResult.
+    docs/guides/batches.md says what happens if the function raises.
+    """
+    batch = {"size": size, "wait": encode_duration(wait)}
+
+    def register(function: _BatchedHandler) -> _BatchedHandler:
+        registry.add(name or function.__name__, Handler(function, concurrency, batch=batch))
+        return function
+
+    return register
+
+
 def middleware(function: _Middleware, /) -> _Middleware:
     """Registers a generator of (input, context) that wraps each attempt of a handler.
 
@@ -72,7 +100,8 @@ def middleware(function: _Middleware, /) -> _Middleware:
     swallows that exception, the task succeeds with None.
 
     The middleware that is declared first is the outermost. Middleware runs in the handler's thread
-    or asyncio task, and may be `async` if all handlers are.
+    or asyncio task, and may be `async` if all handlers are. Around a batched handler, it runs once
+    for each call, and gets the list of inputs and the BatchContext.
     """
     import inspect
 

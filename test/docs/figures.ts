@@ -145,6 +145,10 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ['tasks a second', 'Quorate', `Celery ${version}`, 'ratio'],
     ...rows.map(({ quorate, celery, ratio }) => row('four processes', quorate, celery, ratio)),
   ],
+  'python-batches': ({ version, size, rows }) => [
+    [`tasks a second, scikit-learn ${version}`, `batches of ${size}`, 'no batches', 'ratio'],
+    ...rows.map(({ model, batched, single, ratio }) => row(model, batched, single, ratio)),
+  ],
   failover: ({ kills, quorate, etcd, ratio }) => [
     ['milliseconds', 'Quorate', 'etcd', 'ratio'],
     row(`${kills} kills`, quorate, etcd, ratio),

@@ -53,6 +53,11 @@ interface Results {
   steps: { rows: ({ managers: number } & Beside<'dbos'>)[] };
   nomad: { rows: ({ shape: string } & Beside<'nomad'>)[] };
   python: { version: string; rows: Beside<'celery'>[] };
+  'python-batches': {
+    version: string;
+    size: number;
+    rows: { model: string; batched: Series; single: Series; ratio: Series }[];
+  };
   'volume-backups': Record<'mib' | 'files' | 'restoreSeconds', number> &
     Record<'seconds' | 'pipeSeconds' | 'overPipe', Series> & {
       workerPeak: Record<'idleMiB' | 'backupMiB' | 'restoreMiB', number>;

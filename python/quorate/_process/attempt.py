@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 
 _Value = TypeVar("_Value")
 
+POLL_SECONDS = 0.02
+
 current_attempt: ContextVar[Attempt | None] = ContextVar("quorate_attempt", default=None)
 
 
@@ -30,6 +32,10 @@ class Attempt(ABC):
     def __init__(self, channel: Channel, run: Message) -> None:
         self.channel = channel
         self.run = run
+        self.items = [channel.receive_or_exit() for _ in range(run.get("items", 0))]
+        """For a batch, the messages with the input and the context of each item, which follow `run`."""
+        self.stopped_items: dict[int, str] = {}
+        """Why single items of the batch must stop, by their index."""
         self.stop_reason: str | None = None
         self.has_noticed_stop = False
         """A handler that has seen the stop may have left work undone, so its result does not count."""
@@ -56,6 +62,12 @@ class Attempt(ABC):
     @abstractmethod
     def receive_reply(self) -> Message:
         """Waits for the reply to the open request. The caller must hold `receiving`."""
+
+    def on_message(self, message: Message) -> None:
+        if message["type"] == "stop":
+            self.stop(message["reason"])
+        elif message["type"] == "stopItem":
+            self.stopped_items[message["item"]] = message["reason"]
 
     def stop(self, reason: str) -> None:
         self.stop_reason = reason

@@ -8,11 +8,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, ExitStack
 from typing import Any
 
-from .._context import Context
+from .._context import BatchContext, Context
 from .._errors import StoppedError
 from .._registry import registry
 from . import databases
 from .attempt import Attempt
+from .batch import BatchItem, encode_outcomes
 from .channel import flush_output, pack, unpack
 from .failures import describe_failure
 
@@ -30,20 +31,20 @@ def is_async(name: str) -> bool:
 
 
 def call(attempt: Attempt, run_on_loop: Callable[[Awaitable[Any]], Any]) -> bytes:
-    input, context = unpack(attempt.run), Context(attempt)
+    input, context, items = _prepare(attempt)
     with databases.around_task(), databases.around_call(), ExitStack() as stack:
         for middleware in registry.middleware:
             stack.enter_context(middleware.function(input, context))
         value = registry.handlers[context.handler].function(input, context)
         # A decorator can hide that a function is `async`.
-        return _encode_result(attempt, run_on_loop(value) if isinstance(value, Awaitable) else value)
+        return _encode_result(attempt, items, run_on_loop(value) if isinstance(value, Awaitable) else value)
 
     # This is reached only if a middleware has swallowed an exception.
-    return _encode_result(attempt, None)
+    return _encode_result(attempt, items, None)
 
 
 async def call_async(attempt: Attempt) -> bytes:
-    input, context = unpack(attempt.run), Context(attempt)
+    input, context, items = _prepare(attempt)
     async with AsyncExitStack() as stack:
         stack.enter_context(databases.around_task())
         for middleware in registry.middleware:
@@ -51,13 +52,24 @@ async def call_async(attempt: Attempt) -> bytes:
                 await stack.enter_async_context(middleware.function(input, context))
             else:
                 stack.enter_context(middleware.function(input, context))
-        return _encode_result(attempt, await registry.handlers[context.handler].function(input, context))
+        return _encode_result(
+            attempt, items, await registry.handlers[context.handler].function(input, context)
+        )
 
     # This is reached only if a middleware has swallowed an exception.
-    return _encode_result(attempt, None)
+    return _encode_result(attempt, items, None)
 
 
-def _encode_result(attempt: Attempt, value: Any) -> bytes:
+def _prepare(attempt: Attempt) -> tuple[Any, Context | BatchContext, list[BatchItem]]:
+    """Returns the handler's two arguments, and the items if the call is for a batch."""
+    if not attempt.items:
+        return unpack(attempt.run), Context(attempt), []
+
+    items = [BatchItem(attempt, index) for index in range(len(attempt.items))]
+    return [unpack(item) for item in attempt.items], BatchContext(attempt, items), items
+
+
+def _encode_result(attempt: Attempt, items: list[BatchItem], value: Any) -> bytes:
     # If the handler has forked, the child returns here too. Only the parent may report a result.
     if attempt.channel.is_forked:
         flush_output()
@@ -65,6 +77,8 @@ def _encode_result(attempt: Attempt, value: Any) -> bytes:
 
     if attempt.has_noticed_stop and attempt.stop_reason is not None:
         raise StoppedError(attempt.stop_reason)
+    if items:
+        return encode_outcomes(items, value) + attempt.encode("result", "the end of the batch")
     return attempt.encode("result", "the handler's result", **pack(value))
 
 

@@ -18,6 +18,7 @@ from .._json import BYTES, encode_json
 # The file descriptors of the pipes.
 FROM_WORKER, TO_WORKER = 3, 4
 MAX_LINE_BYTES = 8 << 20
+_MAX_LOG_CHARS = 1 << 16
 
 Message = dict[str, Any]
 
@@ -74,6 +75,13 @@ class Channel:
         del self._received[: end + 1]
         return message
 
+    def receive_or_exit(self) -> Message:
+        """Like `receive`, for a message that is missing only if the worker has died."""
+        message = self.receive()
+        if message is None:
+            os._exit(1)
+        return message
+
 
 def pack(value: Any) -> Message:
     """Returns the field that carries a value in a message. Bytes are sent as base64."""
@@ -96,6 +104,11 @@ def encode_line(message: Message, subject: str) -> bytes:
     if len(line) > MAX_LINE_BYTES:
         raise NonRetryableError(f"{subject} is too large, with {len(line)} bytes: store it elsewhere")
     return line + b"\n"
+
+
+def split_log(text: str) -> list[str]:
+    """Splits output into parts that each fit into a message."""
+    return [text[start : start + _MAX_LOG_CHARS] for start in range(0, len(text), _MAX_LOG_CHARS)]
 
 
 def flush_output() -> None:

@@ -23,11 +23,10 @@ from queue import SimpleQueue
 from typing import Any
 
 from . import calls
-from .attempt import Attempt, current_attempt
-from .channel import Channel, Message, flush_output
+from .attempt import POLL_SECONDS, Attempt, current_attempt
+from .channel import Channel, Message, flush_output, split_log
 from .loop import cancel_on_stop, open_loop, run_until_stopped
 
-_MAX_LOG_CHARS = 1 << 16
 _SPARE_THREADS = 32
 
 
@@ -52,15 +51,15 @@ class _ConcurrentAttempt(Attempt):
         """Does nothing, because the reader thread keeps `stop_reason` up to date."""
 
     def pause(self, max_seconds: float) -> None:
-        self._stopped.wait(min(max_seconds, 3600))
+        # The stop of a single item does not set the event, so a batch has to poll.
+        self._stopped.wait(min(max_seconds, POLL_SECONDS if self.items else 3600))
 
     def log(self, stream: str, text: str) -> bool:
         """Returns False if the text could not be sent, so that the caller must print it."""
         if self.channel.is_forked:
             return False
 
-        for start in range(0, len(text), _MAX_LOG_CHARS):
-            part = text[start : start + _MAX_LOG_CHARS]
+        for part in split_log(text):
             if not self.send(self.encode("log", "the output", stream=stream, text=part)):
                 return False
         return True
@@ -118,10 +117,10 @@ class ConcurrentRunner:
         if message["type"] == "run":
             self._start(_ConcurrentAttempt(self._channel, message))
         elif attempt := self._attempts.get(message.get("epoch", 0)):
-            if message["type"] == "stop":
-                attempt.stop(message["reason"])
-            elif message["type"] == "reply":
+            if message["type"] == "reply":
                 attempt.replies.put(message)
+            else:
+                attempt.on_message(message)
 
     def _start(self, attempt: _ConcurrentAttempt) -> None:
         def create_task() -> None:

@@ -41,6 +41,7 @@ def serve(source: str) -> None:
         "type": "ready",
         "handlers": list(limits),
         "concurrency": {name: limit for name, limit in limits.items() if limit is not None},
+        "batches": {name: handler.batch for name, handler in registry.handlers.items() if handler.batch},
         "slots": registry.process_concurrency,
     }
     channel.send(encode_line(ready, "@handler"))

@@ -22,13 +22,12 @@ from typing import TYPE_CHECKING, Any
 from .._errors import StopTimeoutError
 from .._registry import registry
 from . import calls, databases, signals
-from .attempt import Attempt
+from .attempt import POLL_SECONDS, Attempt
 from .channel import FROM_WORKER, Channel, Message, flush_output
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
-_POLL_SECONDS = 0.02
 _STOP_ARRIVAL_SECONDS = 0.2
 
 
@@ -43,7 +42,7 @@ class _SerialAttempt(Attempt):
                 self.receiving.release()
 
     def pause(self, max_seconds: float) -> None:
-        time.sleep(min(max_seconds, _POLL_SECONDS))
+        time.sleep(min(max_seconds, POLL_SECONDS))
 
     def log(self, stream: str, text: str) -> None:
         if not self.has_ended:
@@ -55,11 +54,8 @@ class _SerialAttempt(Attempt):
         return message
 
     def _receive(self) -> Message:
-        message = self.channel.receive()
-        if message is None:
-            os._exit(1)
-        if message["type"] == "stop":
-            self.stop(message["reason"])
+        message = self.channel.receive_or_exit()
+        self.on_message(message)
         return message
 
 

@@ -6,7 +6,7 @@ import inspect
 import socket
 import sys
 import traceback
-from typing import Any
+from typing import Any, cast
 
 from django.tasks import TaskContext, TaskResultStatus, task_backends
 from django.tasks.base import TaskError
@@ -16,6 +16,7 @@ from django.utils.json import normalize_json
 
 from .._context import Context
 from .._errors import NonRetryableError, PostponeError
+from .._process.attempt import Attempt
 from .._process.failures import qualify
 from .._registry import Handler, registry
 from ._backend import QuorateBackend
@@ -87,7 +88,7 @@ class _Runner:
             raise
 
         # The work is done, so a stop that comes now must not cancel it.
-        context._attempt.on_stop = lambda: None
+        cast(Attempt, context._attempt).on_stop = lambda: None
         await task_finished.asend_robust(sender, task_result=result)
         return result.return_value
 

@@ -221,6 +221,8 @@ export interface Reservation extends Pick<Executor, 'start'> {
    * Resolves with null if the attempt may start, or with the reason why it returns to the cluster.
    */
   readonly ready: Promise<string | null>;
+  /** The attempt waits for the other items of its batch, and they all start at the same moment. */
+  readonly startsWithBatch?: boolean;
   /** Called when the attempt has ended, whether or not it was started. */
   release(): void;
 }

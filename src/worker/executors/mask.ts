@@ -57,6 +57,11 @@ export class SecretMask {
     this.#maskedTexts = [...maskedTexts].sort((a, b) => b.length - a.length);
   }
 
+  /** The texts for which `findLeak` searches. */
+  get forbiddenTexts(): string[] {
+    return [...this.#forbidden.keys()];
+  }
+
   get isEmpty(): boolean {
     return this.#maskedTexts.length === 0;
   }

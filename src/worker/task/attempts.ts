@@ -520,9 +520,11 @@ export class Attempts {
   #onReserved(attempt: Attempt, refusal: string | null): void {
     if (attempt.isStopping) return;
 
+    // The items of a batch were charged as they arrived, and are meant to start together.
+    const isInBatch = attempt.reservation?.startsWithBatch === true;
     if (refusal !== null) {
       this.#releaseUnstarted(attempt, refusal);
-    } else if (this.#tryChargeStart(attempt.assignment, this.#reservedRateGuard)) {
+    } else if (isInBatch || this.#tryChargeStart(attempt.assignment, this.#reservedRateGuard)) {
       this.#deviceQueue.add(attempt);
     } else {
       const error = 'it got its thread or process late, and would have exceeded the rate limit';

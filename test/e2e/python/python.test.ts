@@ -281,12 +281,12 @@ t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, asyn
   const port = await freePort(new Set(), null);
   const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
   /**
-   * Joins a guide's code blocks in one language. The middleware is left to django.test.ts, which
-   * has its libraries.
+   * Joins a guide's code blocks in one language. The blocks that need libraries are left to
+   * django.test.ts and fastapi.test.ts.
    */
   const read = (wanted: string, guide = 'python'): string =>
     BLOCKS.filter(({ page, language }) => page === `docs/guides/${guide}.md` && language === wanted)
-      .filter(({ heading }) => heading !== 'Middleware')
+      .filter(({ heading }) => heading !== 'Middleware' && !heading.endsWith('with FastAPI'))
       .map(({ text }) => text)
       .join('');
   terminal.addProgram('python3', `exec '${PYTHON}' "$@"`);
@@ -302,7 +302,7 @@ t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, asyn
   writeFileSync(join(terminal.home, 'calls.py'), read('python', 'python-client'));
   t.equal(
     await terminal.run(`PYTHONPATH=${PYTHONPATH} python3 calls.py`),
-    '[1, 2]\npending\ncancelled\n[[1], [2]]\nsucceeded\n',
+    '[1, 2]\npending\ncancelled\n[[1], [2]]\nsucceeded hello world\n[5, 5]\nsucceeded\n',
   );
   await terminal.stop();
 

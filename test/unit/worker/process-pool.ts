@@ -3,6 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { formatErrorChain } from '../../../src/model/error-text.js';
+import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import type { Logger } from '../../../src/shared/logger.js';
 import { decodeValue, encodeValue } from '../../../src/shared/payload.js';
 import { createHandlers } from '../../../src/worker/create-handlers.js';
@@ -63,16 +64,26 @@ export function open(
   t.teardown(() => pool.close());
 
   let epoch = 0;
-  const start = async (input: unknown, name = 'evaluate', secrets = {}) => {
+  const start = async (
+    input: unknown,
+    name = 'evaluate',
+    secrets = {},
+    fields: Partial<Assignment> = {},
+  ) => {
     await pool.handlers;
-    const reservation = pool.reserve();
+    const payload = encodeValue(input) as string;
+    const assigned: Assignment = {
+      ...assignment(++epoch),
+      run: { type: 'handler', name, input: null, payload },
+      ...fields,
+    };
+    const reservation = pool.reserve(assigned);
     const refusal = await reservation.ready;
     if (refusal !== null) throw new Error(refusal);
 
     const progress: unknown[][] = [];
-    const payload = encodeValue(input) as string;
     const attempt = reservation.start(
-      { ...assignment(++epoch), run: { type: 'handler', name, input: null, payload } },
+      assigned,
       { progress: (...values) => progress.push(values), output: new AttemptOutput() },
       { ...NO_ATTEMPT_RESOURCES, secrets },
     );

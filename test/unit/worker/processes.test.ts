@@ -15,7 +15,7 @@ import { NEEDS_LINUX } from '../../linux.js';
 import { settle } from '../../manual-clock.js';
 import { slow } from '../../slow.js';
 import { NEEDS_PYTHON } from '../../support/python.js';
-import { handler, started } from './helpers.js';
+import { assignment, handler, started } from './helpers.js';
 import { open, TASKS } from './process-pool.js';
 
 t.test('inputs and results keep their values', NEEDS_PYTHON, async (t) => {
@@ -254,7 +254,7 @@ t.test(
     // The process ends after its second task, and its replacement cannot load the file.
     writeFileSync(file, 'raise OSError("no model")');
     t.equal(await getPid(), pid);
-    const waiting = pool.reserve();
+    const waiting = pool.reserve(assignment(0));
     await waitFor('the first failure', () => errors.length === 1);
     t.equal(isAlive(pid), false);
 

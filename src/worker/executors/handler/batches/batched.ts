@@ -4,6 +4,7 @@ import { parseDurationOption } from '../../../../client/duration.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { AnySchema, HandlerContext, OutputOf } from '../../../../protocol/handlers.js';
 import { ATTEMPT } from '../code-owner.js';
+import type { BatchLimits } from './collector.js';
 
 /** The second argument of a batch's `run`. */
 export interface BatchContext {
@@ -61,9 +62,7 @@ type WithoutErrors<Entry> = Entry extends Error
   : Entry;
 
 /** The checked options of one call of `batched`. */
-export interface BatchSettings {
-  readonly size: number;
-  readonly waitMs: number;
+export interface BatchSettings extends BatchLimits {
   readonly run: (inputs: unknown[], context: BatchContext) => unknown;
 }
 
@@ -103,8 +102,9 @@ export function batched(
     concurrency: true,
   });
   const { size, wait, run, ...handlerOptions } = options;
-  const settings = { size, waitMs: parseDurationOption('batched: wait', wait), run };
-  checkSettings(settings);
+  const settings = { ...parseBatchLimits({ size, wait }), run };
+  if (typeof run !== 'function')
+    throw invalid('run must be a function that takes a list of inputs');
 
   const handler = {
     ...handlerOptions,
@@ -119,12 +119,16 @@ export function batched(
 export const getBatchSize = (handler: object): number | undefined =>
   Reflect.get(handler, BATCH_SIZE);
 
-function checkSettings({ size, waitMs, run }: BatchSettings): void {
+/** Throws `invalidRequest`. */
+export function parseBatchLimits({
+  size,
+  wait,
+}: Pick<BatchOptions<never, never>, 'size' | 'wait'>): BatchLimits {
+  const waitMs = parseDurationOption('batched: wait', wait);
   if (!Number.isInteger(size) || size < 1 || size > MAX_SIZE)
     throw invalid(`size must be a whole number from 1 to ${MAX_SIZE}, but is ${size}`);
   if (waitMs > MAX_WAIT_MS) throw invalid(`wait must be at most a day, but is ${waitMs} ms`);
-  if (typeof run !== 'function')
-    throw invalid('run must be a function that takes a list of inputs');
+  return { size, waitMs };
 }
 
 function getAttempt(context: HandlerContext): JoinsBatches {

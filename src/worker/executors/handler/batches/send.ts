@@ -8,7 +8,7 @@ import { isError } from '../../describe-thrown.js';
 import { codedError, StoppedError } from '../../errors.js';
 import { abortAndWatch } from '../abort.js';
 import { type CodeOwner, runAs } from '../code-owner.js';
-import type { BatchContext, BatchSettings } from './batched.js';
+import type { BatchSettings } from './batched.js';
 
 /** One attempt in a batch. */
 export interface BatchItem {
@@ -37,14 +37,6 @@ export interface BatchItem {
 
 type Run = BatchSettings['run'];
 
-const itemsByCall = new WeakMap<BatchContext, readonly BatchItem[]>();
-
-/** Gives each item of a call its whole timeout, for example after a wait for a free process. */
-export function restartBatchTimeouts(context: BatchContext): void {
-  const items = itemsByCall.get(context) ?? [];
-  for (const item of items) item.onCallStarted(items.length);
-}
-
 /** Resolves when every item has its outcome. If there is no item to send, `run` is not called. */
 export async function sendBatch(run: Run, items: readonly BatchItem[]): Promise<void> {
   const [first] = items;
@@ -70,8 +62,7 @@ async function callRun(run: Run, first: BatchItem, items: readonly BatchItem[]):
     items: items.map((item) => item.context),
   };
 
-  itemsByCall.set(context, items);
-  restartBatchTimeouts(context);
+  for (const item of items) item.onCallStarted(items.length);
 
   // Each call has its own scope, so that an `enterWith` in `run` cannot reach the next call.
   const scope = new AsyncResource('Batch');

@@ -8,6 +8,8 @@ import type { StackFrame } from '../../../../model/model.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import { foreignFrames } from '../../describe-thrown.js';
 import { PostponeError, RetryAfterError } from '../../errors.js';
+import { parseBatchLimits } from '../batches/batched.js';
+import type { BatchLimits } from '../batches/collector.js';
 import type { HandlerInfo } from '../describe.js';
 
 export const MAX_LINE_BYTES = 8 << 20;
@@ -85,10 +87,12 @@ export function unpackValue({ value = null, bytes }: Message): unknown {
 export interface Ready extends HandlerInfo {
   /** How many attempts the process runs at once. */
   readonly slots: number;
+  /** The batched handlers, by name. */
+  readonly batches: ReadonlyMap<string, BatchLimits>;
 }
 
 /** Parses the first message of a process. Throws unless that message is a valid `ready`. */
-export function parseReady({ type, handlers, concurrency, slots = 1 }: Message): Ready {
+export function parseReady({ type, handlers, concurrency, batches, slots = 1 }: Message): Ready {
   if (type !== 'ready') throw protocolError('another message before "ready"');
 
   if (!Array.isArray(handlers) || handlers.length === 0 || handlers.length > MAX_HANDLERS)
@@ -112,7 +116,25 @@ export function parseReady({ type, handlers, concurrency, slots = 1 }: Message):
       );
   }
 
-  return { names: [...new Set(handlers)], concurrency: limits as never, schemas: {}, slots };
+  return {
+    names: [...new Set(handlers)],
+    concurrency: limits as never,
+    schemas: {},
+    slots,
+    batches: parseBatches(isObject(batches) ? batches : {}),
+  };
+}
+
+function parseBatches(batches: Message): Ready['batches'] {
+  const parsed = new Map<string, BatchLimits>();
+  for (const [name, options] of Object.entries(batches)) {
+    try {
+      parsed.set(name, parseBatchLimits(Object(options)));
+    } catch (cause) {
+      throw new Error(`handler '${name}': ${(cause as Error).message}`, { cause });
+    }
+  }
+  return parsed;
 }
 
 /** What a handler in TypeScript would have thrown, for an `error` or a `postpone`. */

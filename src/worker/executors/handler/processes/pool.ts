@@ -1,9 +1,11 @@
 /**
  * Runs handlers that are written in another language, such as Python, in a pool of long-lived
  * processes. An attempt first reserves a slot in a process (process.ts), and then runs there
- * (attempt.ts).
+ * (attempt.ts, call.ts). The items of a batch share one slot (batches.ts).
  */
 import { isLinux } from '../../../../../system/platform.js';
+import type { Handler } from '../../../../protocol/handlers.js';
+import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { systemClock, type Timer, waitAtMost } from '../../../../shared/clock.js';
 import type { Isolation, ProcessLauncher } from '../../exec/launcher.js';
 import { ProcessGroup } from '../../exec/process-group.js';
@@ -11,7 +13,9 @@ import { ProcessReaper } from '../../exec/reaper.js';
 import { Supervisor } from '../../exec/supervisor.js';
 import { type Executor, failure, finishedAttempt, type Reservation } from '../../executor.js';
 import type { HandlerInfo } from '../describe.js';
-import { ProcessAttempt } from './attempt.js';
+import { createStart } from './attempt.js';
+import { ProcessBatches, type ProcessReservation } from './batches.js';
+import { ProcessCall } from './call.js';
 import type { Ready } from './messages.js';
 import { HandlerProcess, KILL_WAIT_MS, type ProcessOptions } from './process.js';
 
@@ -29,7 +33,7 @@ const NOT_READY = 'no process was ready for its handler';
 
 export interface PoolOptions extends Omit<ProcessOptions, 'createLauncher'> {
   readonly size: number;
-  /** After this many attempts a process is replaced. May be infinite. */
+  /** After this many calls a process is replaced. May be infinite. */
   readonly maxTasks: number;
   /**
    * null selects `tree` where that works. `namespace` is not the default, because all processes
@@ -82,6 +86,8 @@ export class ProcessPool implements Executor {
   #load!: { resolve(info: HandlerInfo): void; reject(error: Error): void };
   /** The names of the file's handlers, or null until the first process is ready. */
   #names: readonly string[] | null = null;
+  /** The batched handlers, by name. */
+  readonly #batches = new Map<string, ProcessBatches>();
   /** unused: newer handlers have replaced these, so processes start only for a reservation. */
   #phase: 'serving' | 'unused' | 'closed' = 'serving';
   /** The number of processes that the cluster knows of. */
@@ -110,7 +116,25 @@ export class ProcessPool implements Executor {
 
   readonly start = () => finishedAttempt(failure('an attempt in a process needs a reservation'));
 
-  reserve(): Reservation {
+  reserve(assignment: Assignment): Reservation {
+    const { name } = assignment.run as { readonly name: string };
+    const batches = this.#batches.get(name);
+    if (batches !== undefined) return batches.reserve(assignment);
+
+    const { ready, release, createCall } = this.#reserveProcess();
+    const start: Executor['start'] = (...values) => {
+      const call = createCall();
+      const proxy: Handler = (input, context) => call.run(input, context);
+      return createStart(call, { [name]: proxy }, this.#options.clock)(...values);
+    };
+    return { ready, release, start };
+  }
+
+  drain(): void {
+    for (const batches of this.#batches.values()) batches.drain();
+  }
+
+  #reserveProcess(): ProcessReservation {
     let granted: HandlerProcess | null = null;
     let hasStarted = false;
     let grant!: (process: HandlerProcess | null) => void;
@@ -133,10 +157,9 @@ export class ProcessPool implements Executor {
 
     return {
       ready,
-      start: (assignment, hooks, resources) => {
-        const process = granted as HandlerProcess;
+      createCall: () => {
         hasStarted = true;
-        return new ProcessAttempt(process, assignment, hooks, resources, this.#options);
+        return new ProcessCall(granted as HandlerProcess, this.#options);
       },
       release: () => {
         this.#waiting.delete(grant);
@@ -161,6 +184,7 @@ export class ProcessPool implements Executor {
   /** Resolves when the processes are gone. */
   async close(): Promise<void> {
     this.#phase = 'closed';
+    this.drain();
     this.#load.reject(new Error('was still being loaded when the worker stopped'));
     this.#withdrawalTimer?.cancel();
     for (const grant of this.#waiting) grant(null);
@@ -296,25 +320,44 @@ export class ProcessPool implements Executor {
     return ProcessGroup.start(this.#reaper, clock);
   }
 
-  #onReady({ names, concurrency, slots }: Ready): void {
-    this.#names ??= names;
-    const missing = this.#names.find((name) => !names.includes(name));
-    if (missing !== undefined)
-      throw new Error(`the file no longer has the handler '${missing}': restart the worker`);
+  #onReady(ready: Ready): void {
+    if (this.#names === null) this.#onFirstReady(ready);
 
-    const limits = new Map(Object.entries(concurrency));
-    const getLimit = (name: string) =>
-      Math.min(this.#offeredProcesses * slots, limits.get(name) ?? MAX_CONCURRENCY);
+    for (const name of this.#names ?? []) {
+      if (!ready.names.includes(name))
+        throw new Error(`the file no longer has the handler '${name}': restart the worker`);
+      if (ready.batches.has(name) !== this.#batches.has(name))
+        throw new Error(`the file has changed whether '${name}' is batched: restart the worker`);
+    }
+    this.#reconcile();
+  }
+
+  #onFirstReady(ready: Ready): void {
+    const { names, slots, batches } = ready;
+    const { size, clock } = this.#options;
+    this.#names = names;
+
+    // Waiting items get slots of their own, so that they leave room for the other handlers.
+    let extraSlots = size * (slots - 1);
+    for (const [name, limits] of batches) {
+      this.#batches.set(
+        name,
+        new ProcessBatches(name, limits, clock, () => this.#reserveProcess()),
+      );
+      extraSlots += getMaxAttempts(ready, name, size);
+    }
+
+    const getLimit = (name: string) => getMaxAttempts(ready, name, this.#offeredProcesses);
     this.#load.resolve({
       names,
       schemas: {},
-      extraSlots: this.#options.size * (slots - 1),
+      batchSizes: Object.fromEntries([...batches].map(([name, limits]) => [name, limits.size])),
+      extraSlots,
       // This is a getter, because the limits follow the offer as processes come and go.
       get concurrency() {
         return Object.fromEntries(names.map((name) => [name, getLimit(name)]));
       },
     });
-    this.#reconcile();
   }
 
   #onEnded(place: Place, process: HandlerProcess, { message }: Error): void {
@@ -358,4 +401,16 @@ export class ProcessPool implements Executor {
       this.#reconcile();
     });
   }
+}
+
+/** How many attempts of a handler a pool takes at once, if it has this number of processes. */
+function getMaxAttempts({ slots, batches, concurrency }: Ready, name: string, processes: number) {
+  if (processes === 0) return 0;
+
+  const ownLimit = Object.hasOwn(concurrency, name) ? concurrency[name] : undefined;
+  const batch = batches.get(name);
+  if (batch === undefined) return Math.min(processes * slots, ownLimit ?? MAX_CONCURRENCY);
+
+  // While a process is busy, its next batch fills up. A handler with many groups can ask for more.
+  return Math.min(ownLimit ?? processes * (slots + 1) * batch.size, MAX_CONCURRENCY);
 }

@@ -20,7 +20,7 @@ FOLDER = os.path.dirname(os.path.realpath(__file__))
 def find_package(folders):
     """Returns the spec and the (major, minor) version of the first package `quorate` in the folders.
 
-    A single file quorate.py, which users of 0.5.0 copied into their projects, is skipped.
+    A single file that happens to be called quorate.py is skipped.
     """
     specs = [importlib.machinery.PathFinder.find_spec("quorate", [folder]) for folder in folders]
     for spec in specs:

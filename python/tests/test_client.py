@@ -100,10 +100,6 @@ class ClientTests(unittest.TestCase):
                     client.submit("a")
             self.assertEqual(self.announced_timeouts, expected)
 
-    def test_a_request_that_node_has_not_parsed_is_repeated(self):
-        paused = problem(400, "invalidRequest", detail="this is not a valid HTTP/1.1 request")
-        self.assertEqual(QuorateClient(self.serve(paused, ACCEPTED)[0], "").submit("a").id, "t")
-
     def test_a_write_names_its_try_and_follows_the_term_even_downwards(self):
         address, _ = self.serve(problem(409, "wrongTerm", term=2), (200, {}))
         client = QuorateClient(address, "")

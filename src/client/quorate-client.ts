@@ -289,8 +289,7 @@ export class QuorateClient<
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
       return (task.result?.value ?? null) as ResultOf<HandlerMap, Name>;
     } catch (error) {
-      const hasGeneratedId = rest.id === undefined;
-      const giveUp = getGiveUpOptions(request, submitted, hasGeneratedId);
+      const giveUp = getGiveUpOptions(request, submitted);
       if (signal?.aborted === true && giveUp !== null) {
         const reason = 'the caller does not wait for the result any more';
         // The caller gets the reason of its abort, even if the task cannot be cancelled.

@@ -1,10 +1,9 @@
 /*
  * Sends one batch of submits, until each of its tasks has an outcome. `execute` (retry.ts) already
- * repeats a request that gets no response. This file handles the three responses after which the
+ * repeats a request that gets no response. This file handles the two responses after which the
  * client must send a different request:
  *
  * - Some tasks have failed with an error that can be retried. Only those tasks are sent again.
- * - An older manager does not know the field `callerId`. The tasks are sent again without it.
  * - The request is rejected as a whole, because one task is invalid or the body is too large. The
  *   batch is halved again and again, so that only the task at fault is rejected.
  *
@@ -16,7 +15,6 @@ import { formatFieldProblem, fromProblem, type Problem, QuorateError } from '../
 import type { SubmitRequest, SubmitResult } from '../protocol/schemas/tasks.js';
 import { type Clock, pause } from '../shared/clock.js';
 import { toRejectedResult } from './errors.js';
-import { isCallerIdUnknown, withoutCallerId } from './join.js';
 import { isConclusive, mayHaveBeenSubmitted } from './refused-repeat.js';
 import {
   execute,
@@ -155,13 +153,6 @@ export class BatchSender {
     const ambiguousSince = request.ambiguousSince ?? (ambiguous ? startedAt : undefined);
     const deadlineAt = startedAt + request.timeoutMs;
 
-    if (isCallerIdUnknown(problem) && batch.some(({ task }) => task.callerId)) {
-      const timeoutMs = deadlineAt - this.#clock.nowMs();
-      return [
-        { batch: batch.map(dropCallerId), timeoutMs, waitMs: request.waitMs, ambiguousSince },
-      ];
-    }
-
     if (ambiguous && !isConclusive(problem.code)) {
       // `asAmbiguous` turns this error into `outcomeUnknown`.
       for (const submission of batch) submission.fail(fromProblem(problem));
@@ -197,11 +188,6 @@ export class BatchSender {
     for (const submission of batch) submission.fail(new QuorateError('overloaded', detail));
   }
 }
-
-const dropCallerId = (submission: Submission): Submission => ({
-  ...submission,
-  task: withoutCallerId(submission.task),
-});
 
 /** Settles the only task of a rejected request. */
 function rejectAlone(submission: Submission, { code, detail, path, reason }: Problem): void {

@@ -224,8 +224,8 @@ export class WaitSet<Result = TaskView> {
     if (isTokenRejected) {
       for (const wait of this.#waits.values()) wait.reject(fromProblem(problem));
     } else if (problem.code !== 'waitSetNotFound') {
-      // Fall back to separate polls for a while. The cause may be an older manager, a proxy that
-      // forbids the route, or a single task that cannot be read.
+      // Fall back to separate polls for a while. The cause may be a proxy that forbids the route,
+      // or a single task that cannot be read.
       this.#availableAt = this.#caller.context.clock.nowMs() + UNAVAILABLE_MS;
       for (const wait of this.#waits.values()) wait.resolve('refused');
     }

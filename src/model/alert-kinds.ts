@@ -25,9 +25,9 @@ type Urgency =
 
 export type AlertKind = Urgency & {
   /**
-   * The cluster version from which the record of a channel may contain this code. Release 0.8.0
-   * stops with `applyFailed` if it finds a code that it does not know. Channels came with version
-   * 5, so that is the lowest value. An alert is shown and sent before its version too.
+   * The cluster version from which the record of a channel may contain this code. The previous
+   * release would drop a stored problem whose code it does not know.
+   * An alert is shown and sent before its version too.
    */
   readonly since: number;
   /** Null if the alert is always about the whole cluster. */

@@ -6,10 +6,9 @@
  * has applied the file again. So the leader fills in the variable whenever it sends an assignment.
  *
  * A schedule stores the variable itself. The template of a service stores the addresses that the
- * managers had when it was applied, exactly as release 0.7.0 did, and its version remembers where
- * they are (`ManagersUse`). This has two effects. Applying the file of a service that 0.7.0 stored
- * leaves the template unchanged, so nothing restarts. After the managers have changed, applying the
- * file gives another template, so the instances that know only the old managers are replaced.
+ * managers had when it was applied, and its version remembers where they are (`ManagersUse`).
+ * After the managers have changed, applying the file therefore gives another template, so the
+ * instances that know only the old managers are replaced.
  */
 import { COMMAND_FIELDS } from './parameters.js';
 
@@ -19,7 +18,7 @@ const VARIABLE_OR_ESCAPE = /\$?\$\{cluster\.managers\}/g;
 
 export type TextPath = readonly (string | number)[];
 
-/** Where a template has the value of `${cluster.managers}`. It needs cluster version 5. */
+/** Where a template has the value of `${cluster.managers}`. */
 export interface ManagersUse {
   /** The value at the time when the template was applied. */
   readonly addresses: string;

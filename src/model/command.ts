@@ -47,7 +47,7 @@ import type { VolumeRef } from './volume.js';
 export type Command = CommandBody & Restrictions & { readonly actor?: string };
 
 type CommandBody =
-  /** `callerId` exists from cluster version 6 on (cluster/commands/creators.ts). */
+  /** `callerId` tells the task's creator from other callers (cluster/commands/creators.ts). */
   | { readonly type: 'submit'; readonly task: FullSpec; readonly callerId?: string }
   /** With `force`, a task that is not exclusive ends at once, even if its code is still running. */
   | {
@@ -56,10 +56,10 @@ type CommandBody =
       readonly reason: string;
       readonly force?: true;
       /**
-       * A task that has started is left alone (`cancelUnlessStarted`). From cluster version 5 on.
+       * A task that has started is left alone (`cancelUnlessStarted`).
        */
       readonly unlessStarted?: true;
-      /** A task that another caller has joined is left alone. From cluster version 6 on. */
+      /** A task that another caller has joined is left alone. */
       readonly unlessJoined?: true;
     }
   /**
@@ -72,7 +72,6 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly dependents?: true;
       readonly fresh?: true;
-      /** From cluster version 6 on. */
       readonly abortedSteps?: AbortedStepsChoice;
     }
   | {

@@ -2,6 +2,9 @@
  * A worker ignores the fields of an assignment that its release does not know. So each worker
  * declares its *features* when it registers, and a task is placed only on a node whose worker has
  * declared every feature that the task needs.
+ *
+ * Every supported worker has the features up to 0.9.0. `apply` must still check them, because a
+ * leader of 0.9.0 accepts older workers, and its log may contain their nodes.
  */
 import type { ProgramOptions, ServiceRunMarks, WorkflowRun } from './model.js';
 import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
@@ -21,6 +24,14 @@ export const FEATURES = {
   volumeReferences: { release: '0.9.0', subject: 'references to the directories of volumes' },
 } as const;
 export type Feature = keyof typeof FEATURES;
+
+/**
+ * Whether a worker is older than the previous release. Workers do not send the number of their
+ * release, so this looks for a feature that came with that release. A worker without any list of
+ * features is not one of ours.
+ */
+export const isWorkerTooOld = (features: readonly string[] | undefined): boolean =>
+  features !== undefined && !features.includes('checkedRestores' satisfies Feature);
 
 /** The part of a task's `run` that matters for placement. Every stored run fits this type. */
 export type RunKind =

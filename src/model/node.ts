@@ -60,7 +60,7 @@ export interface SetAsideCopy {
   readonly setAsideAt: WallTime;
 }
 
-/** The field is undefined unless there is a copy, so that a manager of 0.7.0 never reads it. */
+/** The field is undefined unless there is a copy, so that most records leave it out. */
 type WithSetAsideCopies = { setAsideCopies?: readonly SetAsideCopy[] | undefined };
 
 /** What a worker declares about its node when it registers. */

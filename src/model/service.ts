@@ -160,10 +160,7 @@ export interface InstanceOptions
   readonly version: number;
   /** The instance has this many milliseconds after its start to become healthy. */
   readonly healthyDeadline: number;
-  /**
-   * The complete list of ports, which is set if any port has `bind`. Such ports are left out of
-   * `ports`, so a worker must prefer this list.
-   */
+  /** Only a leader of 0.9.0 sends this list, and then leaves ports with `bind` out of `ports`. */
   readonly allPorts?: readonly Port[];
   /** Whether an update may stop an instance before its replacement is healthy. Default: false. */
   readonly stopsFirst?: boolean;

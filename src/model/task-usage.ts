@@ -35,10 +35,6 @@ export const UNAVAILABLE_USAGE = {
     short: 'no figures from the engine',
     text: 'The container engine gave no figures. It may be down, or run without control groups.',
   },
-  oldWorker: {
-    short: 'worker too old',
-    text: 'The worker of this node is older than 0.7.0, and does not measure its tasks.',
-  },
   notMeasuredYet: {
     short: 'not measured yet',
     text: 'The task has not been measured yet. Workers send their figures about every five seconds.',

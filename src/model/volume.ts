@@ -61,9 +61,7 @@ export interface Volume extends VolumeRef {
 export interface VolumeChanges {
   readonly create: readonly VolumeRef[];
   readonly delete: readonly VolumeRef[];
-  /**
-   * Volumes that other data has replaced. A worker of 0.7.0 ignores this, and keeps their files.
-   */
+  /** Volumes that other data has replaced. */
   readonly setAside?: readonly VolumeRef[];
   /** Volumes whose restored directories must now take their names. */
   readonly install?: readonly VolumeRef[];

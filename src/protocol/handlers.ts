@@ -43,7 +43,7 @@ export interface StepContext {
    * end of the try are ignored.
    * @throws NonRetryableError with the code `invalidChunk` if the chunk is not JSON, is too large
    * or contains a secret; `checkpointsTooLarge` if the task's history has reached its limit of 16
-   * MiB; `upgradeUnfinished` if the cluster has not finished its upgrade to 0.9.0.
+   * MiB.
    */
   readonly emit: (chunk: unknown) => void;
 }

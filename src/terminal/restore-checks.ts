@@ -7,9 +7,7 @@ import { pluralize } from '../model/counts.js';
 export const LOST_CHANGES_CHECK =
   'Repeat the changes that you made after the backup. If you revoked a token in that time, the token is valid again. If you replaced the recovery key, new backups use the old key until you run quorate backup key again.';
 
-/**
- * Returns one paragraph for each check. `counts` is absent if an older release made the restore.
- */
+/** Returns one paragraph for each check. `counts` is absent if the tasks were not counted. */
 export function listTaskChecks(counts: AtMostOnceCounts | undefined): string[] {
   const { pending = 0, running = 0 } = counts ?? {};
   const checks = [

@@ -481,7 +481,7 @@ export class WorkerSession {
     // longer be valid.
     this.#attempts.resultCache.clear();
     // A new timeline continues from an older revision, so its updates would not prune these epochs.
-    // And if an older release has made the restore, new attempts may have the same epochs.
+    // And if the clock was wrong during the restore, new attempts may have the same epochs.
     if (response.cluster.timeline !== this.#cluster?.timeline) this.#finishedEpochs.clear();
 
     this.#heartbeatMs = response.heartbeatMs;

@@ -192,16 +192,20 @@ const NEW_FIELD: Feature = {
   body: { id: 'trial', trial: 'new', run: { type: 'exec', argv: ['true'] } },
 };
 
+/** This service needs cluster version 7. */
+export const STICKY_SERVICE = {
+  command: ['serve'],
+  replicas: 0,
+  ports: [{ name: 'http' }],
+  route: { host: 'trial.example', sticky: true },
+};
+
 /** For each earlier release, a feature that the cluster version of that release lacks. */
 const FEATURES_AFTER: { readonly [release: string]: Feature } = {
-  '0.8.0': {
-    name: 'a reference to a volume',
+  '0.9.0': {
+    name: 'a sticky route',
     path: '/v1/apply',
-    body: {
-      services: {
-        trial: { command: ['ls', `\${volumes.trial}`], replicas: 0, volumes: [{ name: 'trial' }] },
-      },
-    },
+    body: { services: { trial: STICKY_SERVICE } },
   },
 };
 

@@ -3,11 +3,9 @@ import { type LogIndex, plus } from '../../raft/ids.js';
 import { decodeMeta, META_KEY } from '../../src/cluster/codec/records.js';
 import { decodeBatch } from '../../src/cluster/commands/command-batch.js';
 import { COMMAND_TYPES } from '../../src/cluster/commands/table.js';
-import { raiseVersion } from '../../src/cluster/commands/versions.js';
 import type { Command, Outcome } from '../../src/model/command.js';
 import { epoch } from '../../src/model/ids.js';
 import { allows } from '../../src/model/permissions.js';
-import { getNewestVersion } from '../../src/model/versions.js';
 import type { VolumeRef } from '../../src/model/volume.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { type JsonRoute, routes } from '../../src/protocol/routes.js';
@@ -257,11 +255,6 @@ export async function runSeed(
   const { random, cluster } = run;
   const isNarrow = seed % 3 === 0;
   const draw = new Draw(run);
-
-  if (previous !== undefined && seed % 5 !== 0) {
-    const command = raiseVersion(getNewestVersion(previous.VERSIONS), previous.VERSIONS);
-    await cluster.wait(cluster.leader.replica.propose([command], 0));
-  }
 
   // Each seed favours other calls, which reaches states that an even mix rarely does.
   const weights = Object.fromEntries(

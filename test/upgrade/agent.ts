@@ -86,7 +86,7 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
     return clusterVersion.number === getNewestVersion(VERSIONS);
   });
 
-  // From cluster version 4 on, an agent claims the name of its node by another rule.
+  // The agent must also come back from the records of the new cluster version.
   await restart('1s');
   await work.drainAndJudge(t);
   if (!overlaps) t.same(await listNodes(), nodes, 'its node has kept its name');

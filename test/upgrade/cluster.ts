@@ -112,7 +112,7 @@ async function checkUpgrade(t: Test): Promise<void> {
     'requests to containers': repeat(t, 50, () => get(`${url}/web`).then(() => visits++)),
   };
 
-  const features = readReleaseNumber('old') === '0.8.0' ? new Features(t, deployment) : null;
+  const features = readReleaseNumber('old') === '0.9.0' ? new Features(t, deployment) : null;
   const containers = new ContainerWatch(t, deployment);
   const upgrade: Upgrade = { deployment, work, containers, features };
   const applyFiles = () =>

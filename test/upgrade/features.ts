@@ -1,5 +1,5 @@
 /**
- * Checks the table "From 0.8.0 to 0.9.0" of docs/operations/upgrade.md. At each stage of the upgrade,
+ * Checks the table "From 0.9.0 to 0.10.0" of docs/operations/upgrade.md. At each stage of the upgrade,
  * a feature must be available if it has what the table says that it needs, and must not be otherwise.
  */
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -9,6 +9,7 @@ import { ALERT_KINDS, type AlertCode } from '../../src/model/alert-kinds.js';
 import type { QuorateError } from '../../src/protocol/errors.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 import { startStore } from '../backups/stores.js';
+import { STICKY_SERVICE } from '../chaos/upgrade.js';
 import { waitFor } from '../e2e/cluster.js';
 import { startReceiver } from '../e2e/monitoring/receiver.js';
 import type { Test } from '../exact-tap.js';
@@ -25,7 +26,7 @@ export interface Stage {
 const onNode = (id: string) => [{ label: 'node.id', operator: 'in' as const, values: [id] }];
 const ON_W1 = onNode('w1');
 const NEW_CODES = (Object.keys(ALERT_KINDS) as AlertCode[]).filter(
-  (code) => ALERT_KINDS[code].since === 6,
+  (code) => ALERT_KINDS[code].since === 7,
 );
 
 /** Resolves to 'accepted', or to the code of the call's error. */
@@ -45,14 +46,13 @@ const poll = <T>(what: string, look: () => Promise<T | false | null | undefined>
   waitFor(what, () => sleep(systemClock, 250).then(look), undefined, 300_000);
 
 /** An application with one service, which mounts the volume `files`. */
-const withVolume = (name: string, backup: object, service: object = {}) => ({
+const withVolume = (name: string, backup: object) => ({
   name,
   services: {
     keeper: {
       command: ['sleep', '1h'],
       volumes: [{ name: 'files' }],
       constraints: ON_W1,
-      ...service,
     },
   },
   volumes: { files: { backup } },
@@ -93,9 +93,11 @@ export class Features {
     this.#t.comment(`the features with ${JSON.stringify(stage)}`);
     await Promise.all([this.#checkChannel(stage), this.#checkRestore()]);
     await this.#checkNewFields(stage);
-    await this.#checkSharedTask(stage);
-    await this.#checkAbortedStep(stage);
-    await this.#checkStream(stage);
+
+    // Both releases have these features, so they must work in every mix of the two.
+    await this.#checkSharedTask();
+    await this.#checkAbortedStep();
+    await this.#checkStream();
   }
 
   /** Ends the problem that `prepare` has caused. */
@@ -115,10 +117,7 @@ export class Features {
     return path;
   }
 
-  /**
-   * If 0.8.0 finds an unknown code in a channel's record, the channel falls silent, and a change of
-   * its URL stops the manager. So the channel must still announce its problem after the rollback.
-   */
+  /** The channel must still announce its open problem after every change of release. */
   async #checkChannel(stage: Stage): Promise<void> {
     const outcome = await getOutcome(this.#moveChannel(NEW_CODES));
     this.#t.equal(outcome, expectOutcome(stage), `a channel for ${NEW_CODES}: ${outcome}`);
@@ -161,26 +160,12 @@ export class Features {
   }
 
   async #checkNewFields(stage: Stage): Promise<void> {
-    const dump = { service: 'keeper', dump: ['true'], restore: ['true'] };
-    const files = {
-      mayShrink: withVolume('trial', { live: true, mayShrink: true }),
-      idleTimeout: withVolume('trial', { ...dump, idleTimeout: '2h' }),
-      'a dump as a file': withVolume('trial', { ...dump, restore: { file: 'dump' } }),
-    };
-
-    for (const [feature, file] of Object.entries(files)) {
-      const outcome = await getOutcome(this.#client.apply(file, { dryRun: true }));
-      this.#t.equal(outcome, expectOutcome(stage), `${feature}: ${outcome}`);
-    }
-
-    // 0.8.0 does not refuse a reference to a volume, because it takes the reference for plain text.
-    const file = withVolume('trial', dump, { env: { DATA: '${volumes.files}' } });
+    const file = { services: { trial: STICKY_SERVICE } };
     const outcome = await getOutcome(this.#client.apply(file, { dryRun: true }));
-    const expected = stage.managers === 'old' ? 'accepted' : expectOutcome(stage);
-    this.#t.equal(outcome, expected, `a reference to a volume: ${outcome}`);
+    this.#t.equal(outcome, expectOutcome(stage), `a sticky route: ${outcome}`);
   }
 
-  async #checkSharedTask({ isFinished }: Stage): Promise<void> {
+  async #checkSharedTask(): Promise<void> {
     const client = this.#client;
     const options = { id: `shared-${++this.#count}`, delay: '1d' };
     const first = new AbortController();
@@ -192,11 +177,11 @@ export class Features {
     await running;
 
     const { state } = await client.getTask(options.id);
-    this.#t.equal(state, isFinished ? 'pending' : 'cancelled', `a shared task is ${state}`);
+    this.#t.equal(state, 'pending', `a shared task is ${state}`);
     await this.#remove(options.id);
   }
 
-  async #checkAbortedStep({ worker, isFinished }: Stage): Promise<void> {
+  async #checkAbortedStep(): Promise<void> {
     const client = this.#client;
     const { id } = await client.submit('endsQuietly', null, { constraints: ON_W1 });
     await poll('the step to run', async () => (await client.getTask(id)).progress);
@@ -204,22 +189,18 @@ export class Features {
     await client.waitFor(id);
 
     const outcome = await getOutcome(client.retry(id));
-    const expected = isFinished && worker === 'new' ? 'retryRejected' : 'accepted';
-    this.#t.equal(outcome, expected, `the retry of an aborted step: ${outcome}`);
+    this.#t.equal(outcome, 'retryRejected', `the retry of an aborted step: ${outcome}`);
     await this.#remove(id);
   }
 
-  async #checkStream({ worker, isFinished }: Stage): Promise<void> {
-    if (worker === 'old') return;
+  async #checkStream(): Promise<void> {
     const client = this.#client;
     const { id } = await client.submit('emits', 'hello', { constraints: ON_W1, maxAttempts: 1 });
-    const { result } = await client.waitFor(id);
+    await client.waitFor(id);
 
-    if (isFinished) {
-      const events = [];
-      for await (const event of client.stream(id)) events.push(event);
-      this.#t.match(events, [{ type: 'chunk', value: 'hello' }, { type: 'end' }], 'a stream');
-    } else this.#t.match(JSON.stringify(result), /upgradeUnfinished/, 'emit is refused');
+    const events = [];
+    for await (const event of client.stream(id)) events.push(event);
+    this.#t.match(events, [{ type: 'chunk', value: 'hello' }, { type: 'end' }], 'a stream');
     await this.#remove(id);
   }
 

@@ -78,8 +78,7 @@ export default {
     const { step, sleep, waitForSignal, runChildren } = context;
     const first = await step('first', () => {
       record(context, 'first');
-      // 0.4.0 cannot store an error inside a value, but must read one.
-      const reason = release === 'new' ? new Error('no stock') : { message: 'no stock' };
+      const reason = new Error('no stock');
       return { price: new Price(), at: new Date(0), reason, id: 2n ** 63n + 1n };
     });
     const bytes = await step('bytes', () => new Uint8Array(5000).fill(7));

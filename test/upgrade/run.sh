@@ -10,5 +10,5 @@ run_tests() { node --enable-source-maps --test --test-reporter=./dist/test/repor
 SEEDS=1..20 run_tests dist/test/restarts/restarts.long.js
 # These two tests spend most of their time waiting, so they can share the machine.
 run_tests --test-concurrency=2 dist/test/upgrade/{store,stalled-queue}.js
-run_tests --test-concurrency=1 dist/test/upgrade/{backup,timelines,agent,cluster}.js
+run_tests --test-concurrency=1 dist/test/upgrade/{joining,backup,timelines,agent,cluster}.js
 node dist/test/chaos/upgrade.js --base .out/base "$@"

@@ -1,9 +1,4 @@
-/**
- * A cluster goes back to 0.8.0 while its channel has announced a stalled queue.
- *
- * Release 0.8.0 does not know the alert `queueStalled`. If that release found the code in a
- * channel's record, the channel would fall silent, and a change of its URL would stop the manager.
- */
+/** A channel keeps its open problem through an upgrade, a rollback and a second upgrade. */
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/children.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';
@@ -124,7 +119,4 @@ async function checkRollback(t: Test): Promise<void> {
   t.equal((await client.getTask('hung')).attempts.length, 1, 'one attempt has hung throughout');
 }
 
-// Later releases know the alert, so there is nothing to check for them.
-if (readReleaseNumber('old') === '0.8.0')
-  t.test('a channel survives a rollback while a queue is stalled', { timeout: 0 }, checkRollback);
-else t.pass('the previous release is not 0.8.0');
+t.test('a channel survives a rollback while a queue is stalled', { timeout: 0 }, checkRollback);

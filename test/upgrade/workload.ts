@@ -7,7 +7,7 @@ import type { Test } from '../exact-tap.js';
 import { Ledger } from './ledger.js';
 import type { Release } from './machine.js';
 
-/** By queue. Periods above a minute have another rule from cluster version 2 on. */
+/** By queue. Periods above a minute are quotas. */
 const RATE_LIMITS = {
   backlog: { max: 5, per: 1000 },
   quota: { max: 20, per: 65_000 },

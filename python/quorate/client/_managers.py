@@ -108,8 +108,6 @@ _UNKNOWN_TERM = 0
 _MAX_QUICK_TERM_CHANGES = 2
 # A submit is repeated only within this share of the retry window, which leaves it time to arrive.
 _USABLE_WINDOW_SHARE = 0.9
-# A manager of 0.5.0 can refuse a valid request after a large response: findings/node-https-parser-paused.sh.
-_PARSER_PAUSED = "this is not a valid HTTP/1.1 request"
 # The application may have seeded the global generator.
 _random = random.SystemRandom()
 
@@ -384,8 +382,6 @@ class Managers:
         # An error other than outcomeUnknown proves that this try was not carried out.
         if body["code"] != "outcomeUnknown":
             call.unanswered_since = unanswered_before
-        if body["detail"] == _PARSER_PAUSED:
-            raise _TryFailed(body["detail"])
         raise to_error(body)
 
     def _stamp(self, call: _Call) -> dict[str, str]:

@@ -3,7 +3,7 @@ import { type Command, Option } from 'commander';
 import type { Client, ErrorGroupList, FailureFilter } from '../../client/client.js';
 import { pluralize } from '../../model/counts.js';
 import type { ErrorGroup, FailureCount } from '../../model/error-groups.js';
-import { EXIT, ExitError, toErrorCode, UsageError } from '../../terminal/exit.js';
+import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import {
   formatCount,
   formatDuration,
@@ -103,16 +103,8 @@ async function fetchGroups(client: Client, filter: FailureFilter, flags: Flags) 
   const fetchRetrying = () => client.getErrorGroups({ ...filter, state: 'retrying' }, { maxTasks });
 
   const found = new Map<State, ErrorGroupList>();
-  if (flags.state === 'failed') return found.set('failed', await fetchFailed());
-  if (flags.state === 'retrying') return found.set('retrying', await fetchRetrying());
-
-  found.set('failed', await fetchFailed());
-  try {
-    found.set('retrying', await fetchRetrying());
-  } catch (error) {
-    // Managers before 0.7.0 reject `state` in a filter. Their failed tasks are still worth showing.
-    if (toErrorCode(error) !== 'invalidRequest') throw error;
-  }
+  if (flags.state !== 'retrying') found.set('failed', await fetchFailed());
+  if (flags.state !== 'failed') found.set('retrying', await fetchRetrying());
   return found;
 }
 

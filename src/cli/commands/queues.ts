@@ -247,10 +247,8 @@ async function showDetails(client: Client, name: string, flags: Flags): Promise<
   const queue = await client.queues.get(name);
   printResult(flags, queue, formatQueue);
 
-  // Managers before 0.7.0 have neither `retrying` nor a list of groups.
-  const canListGroups = queue.retrying !== undefined;
   const hasWaitingGroups = queue.groups !== 0 && queue.backlog !== 0;
-  if (flags.json === true || !canListGroups || !hasWaitingGroups) return;
+  if (flags.json === true || !hasWaitingGroups) return;
 
   const { groups } = await client.queues.getGroups(name, { limit: FIRST_GROUPS });
   if (groups.length > 0) print(`\n${formatGroups(groups)}`);

@@ -68,11 +68,11 @@ export const command = (): Command =>
     .action(run);
 
 async function run(argv: string[], flags: Flags): Promise<void> {
-  const { request, file, hasGeneratedId } = await readRequest(argv, flags);
+  const { request, file } = await readRequest(argv, flags);
   // With `own`, a failure to write to stdout does not change the exit code.
   continueOnOutputError(`'quorate logs ${request.id}' shows what it printed`, 'own');
 
-  const foreground = new ForegroundRun(request, flags, hasGeneratedId);
+  const foreground = new ForegroundRun(request, flags);
   let exitCode: number;
   try {
     exitCode = await withClient(flags, (client) => foreground.submitAndFollow(client));
@@ -101,12 +101,12 @@ async function readRequest(argv: string[], flags: Flags) {
   const taskFlags = { ...flags, maxAttempts: flags['maxAttempts'] ?? String(ATTEMPTS) };
   if (flags.file === undefined) {
     const request = buildTaskRequest(taskFlags, argv, uuidv7, 'run');
-    return { request, file: null, hasGeneratedId: flags.id === undefined };
+    return { request, file: null };
   }
 
   const { workflow, file } = await readWorkflowFile(flags.file, taskFlags, argv);
   const request = { id: uuidv7(), ...workflow };
-  return { request, file, hasGeneratedId: workflow.id === undefined };
+  return { request, file };
 }
 
 /** With `quiet`, stderr gets only errors. With `json`, only the finished task is printed. */
@@ -122,16 +122,14 @@ class ForegroundRun {
   isSubmitted = false;
   readonly #request: Submission;
   readonly #mode: OutputMode;
-  readonly #hasGeneratedId: boolean;
   /**
    * The task that is followed. With a unique key, this can be another task than the requested one.
    */
   #id: string;
 
-  constructor(request: Submission, flags: Flags, hasGeneratedId: boolean) {
+  constructor(request: Submission, flags: Flags) {
     this.#request = request;
     this.#mode = toOutputMode(flags);
-    this.#hasGeneratedId = hasGeneratedId;
     this.#id = request.id;
   }
 
@@ -170,7 +168,7 @@ class ForegroundRun {
     this.#id = submitted.id;
     this.#report(`${submitted.id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
     // This decides whether Ctrl-C may cancel the task, which other callers may be waiting for too.
-    interruption.onSubmitted(getGiveUpOptions(this.#request, submitted, this.#hasGeneratedId));
+    interruption.onSubmitted(getGiveUpOptions(this.#request, submitted));
   }
 
   /** Follows a workflow or array to its end, and resolves with the exit code. */

@@ -29,11 +29,7 @@ function setClusterClock(time: WallTime): void {
  */
 export async function fetchClusterClock(client: Client): Promise<void> {
   const { serverTime } = await client.cluster.get();
-
-  // A manager of 0.8.0 sends only the header, which may come from a proxy. By using the earlier of
-  // the two clocks, `--until` and `--ttl` never reach further than they would by the local clock.
-  if (serverTime === undefined) aheadMs = Math.min(aheadMs, 0);
-  else setClusterClock(serverTime);
+  if (serverTime !== undefined) setClusterClock(serverTime);
 }
 
 /**

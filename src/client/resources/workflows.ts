@@ -9,7 +9,6 @@ import type {
 } from '../../protocol/schemas/workflows.js';
 import type { Caller } from '../caller.js';
 import type { AnyRun, WorkflowOf } from '../handler-types.js';
-import { isCallerIdUnknown, withoutCallerId } from '../join.js';
 import type { List } from '../list.js';
 import { isConclusive, mayHaveBeenSubmitted } from '../refused-repeat.js';
 import type { GetTaskOptions } from '../wait.js';
@@ -43,18 +42,12 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
     );
   }
 
-  /** `wasAmbiguous` says that an earlier request may have committed the workflow. */
-  async #send(body: WorkflowRequest, wasAmbiguous = false): Promise<SubmittedWorkflow> {
+  async #send(body: WorkflowRequest): Promise<SubmittedWorkflow> {
     const result = await this.#caller.execute('submitWorkflow', { body });
     if (result.kind === 'ok') return result.response;
 
-    const { problem } = result;
-    const isAmbiguous = wasAmbiguous || result.ambiguous;
-    // An older manager has rejected the optional field `callerId`, so try again without it.
-    if (isCallerIdUnknown(problem) && body.callerId !== undefined)
-      return this.#send(withoutCallerId(body), isAmbiguous);
-
-    if (isAmbiguous && !isConclusive(problem.code))
+    const { problem, ambiguous } = result;
+    if (ambiguous && !isConclusive(problem.code))
       throw mayHaveBeenSubmitted(`workflow ${body.id}`, problem.detail);
     throw fromProblem(problem);
   }

@@ -298,7 +298,7 @@ export interface AccessRecord {
   readonly tokens: readonly Token[];
   readonly cas: readonly CertificateAuthority[];
   readonly recoveryKey: string | null;
-  /** These two need cluster version 5. JSON omits them while they are undefined. */
+  /** JSON omits these two while they are undefined. */
   readonly backupStore?: BackupStore | undefined;
   /** For an independent copy, the id of the cluster whose backup was restored. */
   readonly copyOf?: string | undefined;

@@ -54,8 +54,8 @@ const MAX_SEARCHED_ENTRIES = 16;
  * write without the flag `isPostponed`. It relies on the fact that a postponed try leaves the
  * step's number of tries as it was.
  *
- * Workers have sent the flag since 0.7.0. The fallback must stay for as long as logs of 0.7.0 and
- * 0.8.0 are applied, because those releases accepted older workers, and the result is stored.
+ * Our workers send the flag. The fallback must stay for as long as logs of 0.9.0 are applied,
+ * because that release accepted workers of any age, and the result is stored.
  */
 export function isPostponement(
   context: ApplyContext,

@@ -102,9 +102,7 @@ function getInstanceOptions(service: Service, template: InstanceTemplate, servic
   const staticPorts = hasDynamicPort ? services.listStaticPorts() : [];
   const stopsFirst = template.isInApplication && service.update.maxUnavailable > 0;
   return {
-    // Ports with a `bind` address appear only in `allPorts`, which older workers do not read.
-    ports: ports.filter(({ bind }) => !bind),
-    ...(ports.some(({ bind }) => bind) && { allPorts: ports }),
+    ports,
     healthCheck,
     shutdownDelay,
     ...(staticPorts.length > 0 && { staticPorts }),

@@ -32,10 +32,7 @@ const NO_HISTORY: readonly MemoryPoint[] = [];
  * only tasks that are assigned to that node count, so the running tasks bound the size.
  */
 export class TaskUsages {
-  /**
-   * Null for a node whose worker reports the usage of its machine, but is too old to measure tasks.
-   */
-  readonly #byNode = new Map<NodeId, NodeFigures | null>();
+  readonly #byNode = new Map<NodeId, NodeFigures>();
 
   record(node: NodeEntry, reported: readonly AttemptUsage[] | undefined, at: WallTime): void {
     const before = this.#byNode.get(node.id)?.tasks;
@@ -55,7 +52,7 @@ export class TaskUsages {
       tasks.set(id, { epoch, used, at, history });
     }
 
-    this.#byNode.set(node.id, reported === undefined ? null : { tasks, nearLimit });
+    this.#byNode.set(node.id, { tasks, nearLimit });
   }
 
   /** The figures of the task's current attempt, if there are any. */
@@ -64,13 +61,9 @@ export class TaskUsages {
     return measured?.epoch === epoch ? measured : undefined;
   }
 
-  hasOldWorker(nodeId: NodeId): boolean {
-    return this.#byNode.get(nodeId) === null;
-  }
-
   /** Some of these instances may have ended since their last report. */
   *listNearLimit(): Iterable<string> {
-    for (const figures of this.#byNode.values()) yield* figures?.nearLimit ?? [];
+    for (const figures of this.#byNode.values()) yield* figures.nearLimit;
   }
 
   remove(nodeId: NodeId): void {

@@ -388,7 +388,7 @@ export class Watch
   }
 }
 
-/** A preemption is sent as a drain with a flag, so that older workers understand it too. */
+/** A preemption is sent as a drain with a flag, because a worker releases the attempt alike. */
 export const toStopRequest = (
   taskId: TaskId,
   epoch: Epoch,

@@ -96,8 +96,7 @@ export interface RestorePart {
   readonly source: RestoreSource | null;
   /**
    * With `skip`, the restored dump is not checked. With `dumpChanged`, the error for a small
-   * result says that the dump command has changed since the backup. `apply` only copies this
-   * field, as a manager of 0.8.0 does.
+   * result says that the dump command has changed since the backup.
    */
   readonly check?: 'skip' | 'dumpChanged';
 }

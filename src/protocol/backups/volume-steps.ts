@@ -40,10 +40,7 @@ export interface Loader {
   readonly dumps: readonly {
     readonly name: string;
     readonly command: DumpCommands['restore'];
-    /**
-     * How the restored data is checked. Missing if the user skips the check, or if the leader is of
-     * 0.8.0.
-     */
+    /** How the restored data is checked. Missing if the user skips the check. */
     readonly check?: DumpCheck;
   }[];
 }
@@ -53,9 +50,9 @@ export interface StepResults {
     readonly backupId: string;
     /** The public key for which the worker must encrypt the backup. */
     readonly recipient: string;
-    /** For how long a dump may write nothing. Before cluster version 6 there is no limit. */
-    readonly idleTimeoutMs?: number;
-    /** The state of the service that makes the dump. A leader of 0.8.0 does not send this. */
+    /** For how long a dump may write nothing. */
+    readonly idleTimeoutMs: number;
+    /** The state of the service that makes the dump. */
     readonly rollout?: { readonly version: number; readonly isUnderWay: boolean };
   };
   /** The URL accepts only this part of this upload. The first call begins the upload. */
@@ -69,9 +66,8 @@ export interface StepResults {
   beginRestore: {
     readonly isDone: boolean;
     readonly volumes: readonly RestoredVolume[];
-    /** A leader of 0.8.0 sends neither of these two fields. */
-    readonly isTest?: boolean;
-    readonly loaders?: readonly Loader[];
+    readonly isTest: boolean;
+    readonly loaders: readonly Loader[];
   };
   signDownload: { readonly url: string };
   /** The worker repeats this step until no task is `running` on the old volumes. */

@@ -59,7 +59,7 @@ export const ClusterViewSchema = Type.Object({
   serverTime: Type.Optional(
     Type.Number({
       description:
-        'The clock of the responding manager, in milliseconds since 1970. Missing before 0.9.0, and inside of an overview',
+        'The clock of the responding manager, in milliseconds since 1970. Missing inside of an overview',
     }),
   ),
   managers: Type.Array(

@@ -29,7 +29,7 @@ export const ThroughputSchema = Type.Object(
         { succeeded: Counts, failed: Counts },
         {
           description:
-            'How many attempts ended, including failed tries and successful retries of steps. Managers before 0.7.0 omit this',
+            'How many attempts ended, including failed tries and successful retries of steps',
         },
       ),
     ),

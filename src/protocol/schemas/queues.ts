@@ -113,7 +113,7 @@ export const QueueViewSchema = Type.Object({
   retrying: Type.Optional(
     Type.Integer({
       description:
-        'Tasks that wait for the next try after a failed attempt or step. Each is also counted under its pending reason, or as running. Managers before 0.7.0 omit this',
+        'Tasks that wait for the next try after a failed attempt or step. Each is also counted under its pending reason, or as running',
     }),
   ),
   delayed: Type.Optional(

@@ -96,8 +96,7 @@ const OptionalFields = {
     description: "The prefix of the keys of the task's steps. Default: `taskId`",
   }),
   streamLength: Type.Integer({
-    description:
-      "How many chunks and resets the task's stream has had. Only set for handlers, and only if the cluster can store streams",
+    description: "How many chunks and resets the task's stream has had. Only set for handlers",
   }),
   backoff: TaskViewFields.backoff,
   hasResults: Type.Boolean({

@@ -139,7 +139,7 @@ export const CallerId = Type.Optional({
 export const IsCreator = Type.Optional(
   Type.Boolean({
     description:
-      "True if the task is unfinished, and was created with this request's `callerId`. Absent otherwise, and before cluster version 6",
+      "True if the task is unfinished, and was created with this request's `callerId`. Absent otherwise",
   }),
 );
 export const SubmitRequestSchema = Closed({ ...TaskRequestSchema.properties, callerId: CallerId });

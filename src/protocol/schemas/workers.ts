@@ -84,7 +84,7 @@ export const RegisterBodySchema = Type.Object({
   ),
   /** The volumes on the node's disk. Missing if the worker cannot keep volumes. */
   volumes: Type.Optional(DeclaredVolumes),
-  /** The directories of deleted volumes that are still on its disk. Missing before 0.7.0. */
+  /** The directories of deleted volumes that are still on its disk. */
   volumeLeftovers: Type.Optional(Type.Array(VolumeLeftoverSchema, { maxItems: MAX_LEFTOVERS })),
   /** The data of replaced volumes that the worker has set aside. Missing if there is none. */
   setAsideCopies: Type.Optional(Type.Array(SetAsideCopySchema, { maxItems: MAX_SET_ASIDE_COPIES })),
@@ -130,7 +130,7 @@ export const RegisterBodySchema = Type.Object({
   incarnation: Id,
   /**
    * Whether this is the worker of an agent. Such a node belongs to its agent even while the agent
-   * is down, and other workers are rejected (nodeConflict). Workers before 0.7.0 do not say.
+   * is down, and other workers are rejected (nodeConflict). Default: false.
    */
   agent: Type.Optional(Type.Boolean()),
   /** The attempts that the worker still has from before this registration. */
@@ -421,7 +421,7 @@ export interface Assignment extends RunOptions {
   readonly history?: HistoryPage;
   /** The prefix of the idempotency keys of the task's steps. Missing if the prefix is `taskId`. */
   readonly stepKey?: string;
-  /** The length of the task's stream so far. Missing if the cluster cannot store streams yet. */
+  /** The length of the task's stream so far. Only set for handlers. */
   readonly streamLength?: number;
   /** The backoff for the steps of a handler. Missing if the task has the default backoff. */
   readonly backoff?: TaskSpecOptions['backoff'];

@@ -54,9 +54,7 @@ export async function backUp(context: VolumeTaskContext, path: string): Promise<
       findInstance(context, volume, commands),
       commands.dump,
     );
-    const watched = idleTimeoutMs
-      ? withIdleTimeout(dump, context.leader.clock, idleTimeoutMs)
-      : dump;
+    const watched = withIdleTimeout(dump, context.leader.clock, idleTimeoutMs);
     await save(context, volume, instructions, watched);
   } catch (error) {
     // The deploy may be waiting for the dump's locks, so the dump must end first.

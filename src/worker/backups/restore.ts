@@ -43,9 +43,9 @@ const MIN_FREE_SHARE = 0.05;
 export async function restore(task: VolumeTaskContext): Promise<void> {
   const {
     isDone: areVolumesReplaced,
-    isTest = false,
+    isTest,
     volumes,
-    loaders = [],
+    loaders,
   } = await takeStep(task, { type: 'beginRestore' });
   const { staging } = await task.volumes.openDirectory();
   // `paths` stays empty until `createDirectories` has created the new directories.

@@ -34,7 +34,7 @@ export class Attempt {
   // What the attempt acquires while it is waiting.
 
   /** How many of the worker's slots the attempt uses. */
-  slots: number;
+  readonly slots: number;
   /** Only an exclusive attempt has a lease, which is its permission to run for a limited time. */
   lease: Lease | null = null;
   /** The thread or process that will run the attempt, if its executor has a pool of them. */

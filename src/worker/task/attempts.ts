@@ -294,13 +294,9 @@ export class Attempts {
   }
 
   /** Updates a running attempt with the fields of its assignment that can change. */
-  refresh({ epoch, instance, slots = 1 }: Assignment): void {
+  refresh({ epoch, instance }: Assignment): void {
     const attempt = this.#byEpoch.get(epoch);
     if (attempt === undefined) return;
-    // If a leader of an earlier release sent the assignment, it did not say how many slots it
-    // takes.
-    this.#usedSlots += slots - attempt.slots;
-    attempt.slots = slots;
     const { run } = attempt;
     if (run instanceof InstanceAttempt) run.dependsOn = instance?.dependsOn ?? [];
   }

@@ -44,8 +44,6 @@ export class TaskOptionsChecker {
   /** The finished tasks that this block retries. */
   #retried: { readonly id: string; readonly finishedSeq: number }[] = [];
   #atMs = 0;
-  /** In cluster version 1, a deleted task keeps its unique key. */
-  #deletionFreesKeys = false;
 
   constructor(ledger: Ledger) {
     this.#ledger = ledger;
@@ -109,9 +107,6 @@ export class TaskOptionsChecker {
         if (outcome.code === 'ok' && task !== undefined) this.#deleted(task);
         return;
       }
-      case 'setVersion':
-        if (outcome.code === 'ok' && command.number >= 2) this.#deletionFreesKeys = true;
-        return;
       case 'retry': {
         const task = this.#tasks.get(command.taskId);
         if (outcome.code === 'uniqueConflict')
@@ -172,7 +167,7 @@ export class TaskOptionsChecker {
     // The task may have finished in this block, and in that case it leaves no record.
     if (task.alive) this.#leave(task);
     const { id, own } = task.spec;
-    if (own.unique === null || task.hasSucceeded || !this.#deletionFreesKeys) return;
+    if (own.unique === null || task.hasSucceeded) return;
     if (this.#heldKeys.get(own.unique.key)?.id === id) this.#heldKeys.delete(own.unique.key);
   }
 

@@ -59,7 +59,7 @@ export class TimelineCluster {
   readonly client: QuorateClient;
   /** The command lines of the programs that are running and are not exclusive, by epoch. */
   readonly servers = new Map<number, string>();
-  /** Turn this off for a restore that repeats epochs, as those of 0.8.0 did. */
+  /** Turn this off for a restore that repeats epochs, as a restore with a wrong clock can. */
   checksEpochs = true;
   readonly #version: number;
   readonly #servers: ServerTable = new Map();

@@ -232,37 +232,28 @@ const REMEDIES = {
   'does nothing': async () => {},
 } satisfies Record<string, (cluster: TimelineCluster) => Promise<unknown>>;
 
-// At cluster version 5, the wait times out during the pause, so a repeated signal comes too late.
-for (const [version, remedy, state, expectedCalls] of [
-  [6, 'sends the signal again', 'succeeded', ['hold']],
-  [6, 'cancels with force', 'cancelled', ['hold']],
-  [6, 'cancels without force', 'cancelled', ['hold', 'release']],
-  [6, 'does nothing', 'failed', ['hold', 'release']],
-  [5, 'sends the signal again', 'failed', ['hold', 'release']],
-  [5, 'cancels with force', 'cancelled', ['hold']],
+for (const [remedy, state, expectedCalls] of [
+  ['sends the signal again', 'succeeded', ['hold']],
+  ['cancels with force', 'cancelled', ['hold']],
+  ['cancels without force', 'cancelled', ['hold', 'release']],
+  ['does nothing', 'failed', ['hold', 'release']],
 ] as const)
   t.test(
-    `a saga is restored after its timeout at version ${version}, and the operator ${remedy}`,
-    story(
-      async (t, cluster) => {
-        const { backup, calls } = await playSaga(cluster);
-        await cluster.restore(backup);
-        await cluster.advance(4000);
+    `a saga is restored after its timeout, and the operator ${remedy}`,
+    story(async (t, cluster) => {
+      const { backup, calls } = await playSaga(cluster);
+      await cluster.restore(backup);
+      await cluster.advance(4000);
 
-        const { revision } = cluster.replica.state;
-        await cluster.advance(1000);
-        t.ok(
-          cluster.replica.state.revision <= revision + 1,
-          'an overdue wait does not fill the log',
-        );
+      const { revision } = cluster.replica.state;
+      await cluster.advance(1000);
+      t.ok(cluster.replica.state.revision <= revision + 1, 'an overdue wait does not fill the log');
 
-        await REMEDIES[remedy](cluster);
-        await cluster.client.cluster.resume();
-        t.match(await cluster.client.waitFor('seat'), { state });
-        t.same(calls, expectedCalls);
-      },
-      { version },
-    ),
+      await REMEDIES[remedy](cluster);
+      await cluster.client.cluster.resume();
+      t.match(await cluster.client.waitFor('seat'), { state });
+      t.same(calls, expectedCalls);
+    }),
   );
 
 t.test(

@@ -5,9 +5,8 @@ import { TimelineCluster } from './cluster.js';
 /** Returns the body of a test that plays a story on a new cluster. */
 export function story(
   play: (t: Test, cluster: TimelineCluster) => Promise<void>,
-  options: { readonly version?: number } = {},
 ): (t: Test) => Promise<void> {
-  return (t) => new TimelineCluster(options).run((cluster) => play(t, cluster));
+  return (t) => new TimelineCluster().run((cluster) => play(t, cluster));
 }
 
 /** Starts a worker with the handlers `echo`, `fail` and `hang`, and returns the inputs of their runs. */

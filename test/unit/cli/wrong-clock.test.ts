@@ -15,7 +15,7 @@ const LOCAL_NOW = CLUSTER_NOW + 5 * HOUR_MS;
 
 /** What a command can learn about the time from the response's header and from its body. */
 const SOURCES = [
-  { name: 'with a manager of 0.8.0', dateMs: CLUSTER_NOW, body: {} },
+  { name: 'without a proxy', dateMs: CLUSTER_NOW, body: { serverTime: CLUSTER_NOW } },
   {
     name: 'behind a proxy with a wrong clock',
     dateMs: LOCAL_NOW,
@@ -73,13 +73,3 @@ for (const [line, offsetMs] of CASES) {
     }
   });
 }
-
-t.test('with a manager of 0.8.0, a header that is ahead selects no newer tasks', async (t) => {
-  const localNow = CLUSTER_NOW - 5 * HOUR_MS;
-  t.capture(systemClock, 'wallMs', () => localNow);
-  source = SOURCES[0];
-
-  const argv = ['delete', '--state', 'failed', '--until', '1h', '--managers', address];
-  const running = (await program(argv)).parseAsync(argv, { from: 'user' });
-  await t.rejects(running, { message: new RegExp(`\\b${localNow - HOUR_MS}\\b`) });
-});

@@ -342,7 +342,7 @@ export class FakeCluster {
           ? refuse('taskNotFound', params.id)
           : answer({ id: params.id, state: task.state });
       }
-      // As 0.5.0 does. Wait sets are tested against real managers.
+      // Wait sets are tested against real managers.
       case 'pollWaits':
         return refuse('routeNotFound', 'there is no POST /v1/waits');
       case 'cancelTask': {
@@ -417,6 +417,7 @@ export class FakeCluster {
       id,
       state: 'pending',
       existing: known !== undefined,
+      ...('callerId' in request && { isCreator: true }),
       revision: this.revision,
       error: null,
     };

@@ -9,7 +9,6 @@
 
 import { Client } from '../../../src/client/client.js';
 import { WaitTimeoutError } from '../../../src/client/index.js';
-import { errorToProblem, fieldError } from '../../../src/protocol/errors.js';
 import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { FakeCluster } from './fake-cluster.js';
@@ -188,21 +187,3 @@ t.test(
     t.same(warnings, []);
   },
 );
-
-t.test('a caller who gives up still cancels at managers that know no callerId', async (t) => {
-  const { clock, cluster, client } = setUp();
-  // Like an older manager, this rejects the newer fields of a submit and a cancel.
-  cluster.intercept = ({ input }) => {
-    const [field] = /callerId|unlessJoined/.exec(JSON.stringify(input.body)) ?? [];
-    if (field === undefined) return null;
-    return { kind: 'rejected', problem: errorToProblem(fieldError([0, field], 'unknown field')) };
-  };
-  const controller = new AbortController();
-  const running = track(client.run('work', null, { id: 'a', signal: controller.signal }));
-
-  await clock.until(() => cluster.tasks.has('a'), 'the task is submitted', 5000);
-  controller.abort();
-  await clock.until(() => running.done, 'the run has ended', 5000);
-
-  t.equal(cluster.tasks.get('a')?.state, 'cancelled');
-});

@@ -277,8 +277,6 @@ async function beginRestore(cluster: ServiceCluster, query: { test?: 'true' }, f
   return { taskId, step };
 }
 
-const OLD_WORKER = { capabilities: { programs: true, handlers: [], features: ['volumeBackups'] } };
-
 t.test('a test of a restore can stop nothing, and backups continue beside it', async (t) => {
   const cluster = await open({ db: DUMP });
   await backUp(cluster);
@@ -325,24 +323,6 @@ t.test('a test of a restore needs and reserves memory beside the live service', 
   const { taskId } = await beginRestore(cluster, { test: 'true' });
   t.match(await cluster.call('getTask', named(taskId)), { state: 'running' });
   t.equal([...cluster.state.nodes.values()][0]?.used.memoryMiB, 1200);
-});
-
-t.test('a worker of 0.8.0 gets no test, file or reference to a volume', async (t) => {
-  const cluster = await open({ db: DUMP });
-  await backUp(cluster);
-  const { step } = await beginRestore(cluster, { test: 'true' });
-
-  await cluster.joinWith('w1', OLD_WORKER);
-  await t.rejects(step('beginRestore'), { message: /need a worker of 0\.9\.0/ });
-  await t.rejects(planRestore(cluster, { test: 'true' }), { message: /cannot test a restore/ });
-  t.match((await planRestore(cluster)).warnings, [/cannot check the restored data/]);
-
-  const web = { command: ['serve', `\${volumes.db}`], volumes: [{ name: 'db', readOnly: true }] };
-  await apply(cluster, { db: { ...DUMP, restore: { file: 'dump.rdb' } } }, { db: DB, web });
-  await cluster.elapse(2000);
-  t.match(await cluster.get('shop.web'), { blocked: /references to the directories of volumes/ });
-  await cluster.call('removeService', named('shop.web'));
-  await t.rejects(planRestore(cluster), { message: /cannot restore a dump as a file/ });
 });
 
 t.test('a wrong file or reference is refused, and the check can be skipped', async (t) => {

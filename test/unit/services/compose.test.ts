@@ -152,8 +152,7 @@ t.test('bind reaches the worker, and apply names the ports that are public', asy
     [
       {
         instance: {
-          ports: [{ name: 'http' }],
-          allPorts: [{ bind: 'advertised' }, { name: 'http' }],
+          ports: [{ bind: 'advertised' }, { name: 'http' }],
         },
       },
     ],

@@ -1,4 +1,5 @@
 /** What the managers check of the options for container engines, and of `stopScope`. */
+import { isOlder } from '../../../src/installer/facts.js';
 import { FEATURES } from '../../../src/model/features.js';
 import { findMissingGrantFlags, parseGrant } from '../../../src/model/options/engine.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
@@ -25,7 +26,7 @@ const GRANTS = [
 ];
 
 /**
- * A cluster whose worker w1 is of 0.5.0. `join` registers a current worker with the given grants.
+ * A cluster whose worker w1 declares no features. `join` registers a worker with these grants.
  */
 async function open() {
   const cluster = await ServiceCluster.withWorkers(0);
@@ -57,7 +58,28 @@ async function open() {
   return { cluster, join, submit, findNode, explain };
 }
 
-t.test('an older worker gets no task whose options it would ignore', async (t) => {
+t.test('a worker from before the previous release is refused at its registration', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(0);
+  const joinAs = (release: string) => {
+    const known = Object.entries(FEATURES).filter(
+      ([, feature]) => !isOlder(release, feature.release),
+    );
+    const features = known.map(([name]) => name);
+    return cluster.joinWith('w1', { capabilities: { programs: true, handlers: [], features } });
+  };
+
+  for (const release of ['0.7.0', '0.8.0'])
+    await t.rejects(joinAs(release), {
+      code: 'invalidRequest',
+      message: /older than Quorate 0\.9\.0.*Upgrade the package/,
+    });
+  t.equal(cluster.state.nodes.size, 0);
+
+  await joinAs('0.9.0');
+  t.equal(cluster.state.nodes.size, 1);
+});
+
+t.test('a worker without features gets no task whose options it would ignore', async (t) => {
   const { cluster, join, submit, findNode, explain } = await open();
   const tasks = {
     hosts: { extraHosts: ['a:10.0.0.1'] },

@@ -343,6 +343,9 @@ for (const hasClaims of [false, true])
       await cluster.deploy('serving', web({ ...SHOP_ROOT, ...on('web') }));
       if (hasClaims) makeClaimsOld(cluster);
       else removeClaims(cluster);
+      // The old claims must be in the records, because a replay of the log would make new claims.
+      const { replica } = cluster.sim.leader;
+      await cluster.sim.wait(replica.propose([{ type: 'tick' }], 1).then(() => replica.flush()));
 
       const expected = { older: on('admin'), serving: on('web') };
       t.match(await getRouters(cluster), expected);

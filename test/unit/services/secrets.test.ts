@@ -339,10 +339,6 @@ t.test(
     await crash();
     t.same(logins(), [{ registry: 'r.example', username: 'u', password: 'two' }]);
 
-    await cluster.joinWith('w1', { capabilities: OLD_CAPABILITIES });
-    await crash();
-    t.same(logins(), [], 'an older worker gets none');
-
     await apply({ name: 'shop', services }, { prune: 'true' });
     await cluster.call('removeSecret', named('shop:A'));
   },

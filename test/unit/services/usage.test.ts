@@ -29,7 +29,7 @@ async function open() {
   });
   await cluster.elapse(500);
 
-  /** Sends a worker's report. An older worker sends no `taskUsage`. */
+  /** Sends a worker's report. */
   const send = (taskUsage?: object[], node = 'w1') => {
     const { session } = cluster.workers.get(node) as FakeWorker;
     const body = { session, items: [], usage: MACHINE, ...(taskUsage && { taskUsage }) };
@@ -82,9 +82,6 @@ t.test('a task without figures has a reason', async (t) => {
   const { cluster, send, item, get } = await open();
   const getReason = async () => (await get({ taskId: 'job' })).tasks[0]?.unavailable;
   t.equal(await getReason(), 'notMeasuredYet');
-
-  await send();
-  t.equal(await getReason(), 'oldWorker');
 
   await send([item('job')]);
   t.equal(await getReason(), 'noControlGroup');

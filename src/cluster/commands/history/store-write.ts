@@ -124,8 +124,7 @@ function toRecord(context: ApplyContext, task: TaskEntry, sent: SentEntry): Entr
   const { delay, postpone, isPostponed: isMarkedPostponed, children, ...entry } = sent;
   const at = context.state.nowMs;
 
-  // A *postponed* try is repeated later, without using up one of the step's tries. Workers before
-  // 0.7.0 did not mark such a try, so `isPostponement` infers it from the history.
+  // A *postponed* try is repeated later, without using up one of the step's tries.
   const isPostponed =
     entry.kind === 'backoff' &&
     (isMarkedPostponed === true || isPostponement(context, task, entry));

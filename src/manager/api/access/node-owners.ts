@@ -65,8 +65,7 @@ export function refuseAgentNode(
   if (hasRegisteredBefore || isCurrentWorker) return;
 
   const callingAgent = findCallingAgent(state, caller);
-  // Workers before 0.7.0 leave `agent` out, so they may or may not belong to an agent.
-  const isPlainWorker = body.agent === false;
+  const isPlainWorker = body.agent !== true;
   const mayActForAnyNode = toWorkerCredential(caller) === null;
   if (mayActForAnyNode) {
     const owner = findOwningAgent(state, nodeId);

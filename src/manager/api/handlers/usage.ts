@@ -137,7 +137,6 @@ function toTaskUsage(task: TaskEntry, usages: TaskUsages): TaskUsage {
 
 function explainAbsence(task: TaskEntry, usages: TaskUsages): UnavailableUsage {
   if (task.run.type === 'handler') return 'sharedProcess';
-  if (usages.hasOldWorker(task.status.nodeId as NodeId)) return 'oldWorker';
   if (usages.get(task) === undefined) return 'notMeasuredYet';
   return task.run.type === 'exec' ? 'noControlGroup' : 'noEngineStats';
 }

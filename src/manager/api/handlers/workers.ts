@@ -23,6 +23,7 @@ import type {
   WriteReceipt,
 } from '../../../model/command.js';
 import { formatWorkerActor } from '../../../model/event.js';
+import { isWorkerTooOld } from '../../../model/features.js';
 import {
   epoch,
   nodeId as toNodeId,
@@ -32,6 +33,7 @@ import {
 import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT } from '../../../model/model.js';
 import { NODE_SPEC } from '../../../model/node.js';
 import { USAGE_INTERVAL_MS } from '../../../model/node-usage.js';
+import { OLDEST_VERSION } from '../../../model/versions.js';
 import { toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ReportsBody, ReportsResponse } from '../../../protocol/schemas/workers.js';
@@ -77,6 +79,13 @@ import {
 const USAGE_MS_PER_NODE = 5;
 const HISTORY_PAGE_BYTES = 1 << 20;
 
+/** The code is `invalidRequest`, because an old worker would keep trying after an unknown code. */
+const workerTooOldError = (ownRelease: string): QuorateError =>
+  new QuorateError(
+    'invalidRequest',
+    `this worker is older than Quorate ${OLDEST_VERSION.release}, and managers of ${ownRelease} do not support it. Upgrade the package quorate on this machine, or in the image of this application. See docs/operations/upgrade.md#skipping-releases`,
+  );
+
 export function workerHandlers(options: HandlersOptions) {
   const { replica, config, clock, random } = options;
   const { maxTaskBytes } = config.limits;
@@ -91,6 +100,7 @@ export function workerHandlers(options: HandlersOptions) {
     registerNode: async ({ body }, { caller }) => {
       requireOwnNode(caller, body.id);
       checkWorkerCluster(options, body.cluster);
+      if (isWorkerTooOld(body.capabilities?.features)) throw workerTooOldError(options.version);
 
       // The attempts that the worker still has. An epoch identifies one run of a task.
       const held: LocalAttempt[] = body.held.map((attempt) => ({

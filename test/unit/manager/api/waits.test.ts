@@ -351,7 +351,7 @@ t.test('copies of a poll are rare, whether results come or not', async (t) => {
   t.ok(idle <= 15 && busy <= 60 + 17 && hung <= 24, `${[idle, busy, hung]}`);
 });
 
-t.test('older managers get single polls, until they are upgraded', async (t) => {
+t.test('a client uses single polls for as long as its wait sets are refused', async (t) => {
   const { sim, ids, client, proxy, cancel } = await open(5);
   proxy.isOld = true;
   const all = Promise.all(ids.map((id) => client.waitFor(id)));

@@ -89,7 +89,6 @@ export async function planRestore(
     temporaryServiceIds: temporary.serviceIds,
     testMemoryMiB: temporary.memoryMiB,
     warnings: [
-      ...temporary.warnings,
       ...names.flatMap((volume) => describeOtherCopies(state, volume)),
       ...describeHeldApplications(state, stoppedServices, node.id),
       ...volumes.flatMap((volume) => volume.warnings),

@@ -8,7 +8,7 @@
 import { getInstanceLoad } from '../../../../cluster/queries/services.js';
 import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
-import { type DumpCommands, getDumpCommands } from '../../../../model/backups/volumes.js';
+import { getDumpCommands } from '../../../../model/backups/volumes.js';
 import { NO_VOLUMES, TASK_OPTIONS } from '../../../../model/model.js';
 import { asRunning, getVersion, type Service, toInstanceSpec } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
@@ -30,37 +30,14 @@ export function planTemporaryInstances(
     .flatMap(({ name }) => getDumpCommands(state.volumes.backups.get(name)?.policy) ?? []);
   const serviceIds = [...new Set(commands.map(({ service }) => service))].sort();
 
-  const warnings = checkWorkerRelease(node, commands, isTest);
-  if (!isTest) return { serviceIds, warnings, memoryMiB: 0 };
+  if (!isTest) return { serviceIds, memoryMiB: 0 };
 
   if (volumes.every(({ source }) => source === null))
     throw cannotRestore('the volume says backup: false, so there is nothing to test');
 
   const services = serviceIds.flatMap((id) => state.services.byId.get(id) ?? []);
   const memoryMiB = Math.max(0, ...services.map((service) => requireRoom(node, service)));
-  return { serviceIds, warnings, memoryMiB };
-}
-
-/**
- * Throws if the worker is too old for this restore, and returns a warning if it only lacks
- * safeguards.
- */
-function checkWorkerRelease(
-  node: NodeEntry,
-  commands: readonly DumpCommands[],
-  isTest: boolean,
-): string[] {
-  if (node.capabilities?.features?.includes('checkedRestores')) return [];
-
-  const cannot = `the worker of node ${node.id} is older than 0.9.0, and cannot`;
-  if (isTest) throw cannotRestore(`${cannot} test a restore`);
-  if (commands.some(({ restore }) => 'file' in restore))
-    throw cannotRestore(`${cannot} restore a dump as a file`);
-
-  if (commands.length === 0) return [];
-  return [
-    `${cannot} check the restored data or protect the old directory. Upgrade that worker first, or look at the data afterwards`,
-  ];
+  return { serviceIds, memoryMiB };
 }
 
 /**

@@ -43,7 +43,6 @@ import {
 } from '../../../../model/backups/volumes.js';
 import type { Command } from '../../../../model/command.js';
 import { toWallTime } from '../../../../model/dates.js';
-import { FEATURES, type Feature } from '../../../../model/features.js';
 import { must, unreachable } from '../../../../model/invariant.js';
 import { queueOf } from '../../../../model/queue.js';
 import { getVersion, isRollingOut } from '../../../../model/service.js';
@@ -59,7 +58,6 @@ import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { COMMAND_BYTES, requireSuccess } from '../outcomes.js';
 import { requireAttempt } from '../workers.js';
-import { listVolumeReferences } from './dump-commands.js';
 
 const conflict = (reason: string): QuorateError => new QuorateError('volumeConflict', reason);
 
@@ -82,12 +80,9 @@ export function volumeTaskHandlers(options: HandlersOptions) {
 }
 
 async function takeStep(attempt: VolumeAttempt, step: VolumeStep): Promise<object> {
-  if (attempt.test !== null) {
-    // A worker of 0.8.0 would take a test for a real restore.
-    attempt.requireFeature('checkedRestores');
-    if (step.type !== 'beginRestore' && step.type !== 'signDownload')
-      throw conflict(`task ${attempt.task.id} is only a test, and may change nothing`);
-  }
+  const onlyReads = step.type === 'beginRestore' || step.type === 'signDownload';
+  if (attempt.test !== null && !onlyReads)
+    throw conflict(`task ${attempt.task.id} is only a test, and may change nothing`);
 
   const backup = new BackupSteps(attempt);
   const restore = new RestoreSteps(attempt);
@@ -135,17 +130,6 @@ class VolumeAttempt {
   get test(): NonNullable<VolumeBackups['test']> | null {
     const { test } = this.record;
     return test?.taskId === this.task.id ? test : null;
-  }
-
-  /**
-   * A worker can be replaced by an older release at any time, so a step checks what it relies on.
-   */
-  requireFeature(feature: Feature): void {
-    const { nodeId } = this.task.status;
-    const node = nodeId && this.options.replica.state.nodes.get(nodeId);
-    if (node?.capabilities?.features?.includes(feature)) return;
-    const { subject, release } = FEATURES[feature];
-    throw conflict(`${subject} need a worker of ${release} or later: upgrade node ${nodeId}`);
   }
 
   async propose(command: Command): Promise<void> {
@@ -209,8 +193,6 @@ class BackupSteps {
       throw conflict(
         `a service writes to volume ${volume}, so its backup must name a dump or say live: true`,
       );
-    if (commands !== null && listVolumeReferences(commands.dump).length > 0)
-      this.#attempt.requireFeature('volumeReferences');
 
     requireStore(state);
     const { recoveryKey } = state.access;
@@ -399,7 +381,6 @@ class RestoreSteps {
         );
 
       const { dump, restore, ready } = commands;
-      this.#requireLoadFeatures(commands);
 
       const { idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy || {};
       // The worker checks the loaded data by dumping it again, unless the user has said `skip`.
@@ -414,12 +395,6 @@ class RestoreSteps {
       });
     }
     return [...loaders.values()];
-  }
-
-  #requireLoadFeatures({ restore, ready }: NonNullable<BackupPolicy['commands']>): void {
-    if ('file' in restore) this.#attempt.requireFeature('checkedRestores');
-    else if (listVolumeReferences([...restore, ...(ready ?? [])]).length > 0)
-      this.#attempt.requireFeature('volumeReferences');
   }
 
   async advance(phase: 'loading' | 'done'): Promise<object> {

@@ -134,9 +134,7 @@ export function parseBatchLimits({
 function getAttempt(context: HandlerContext): JoinsBatches {
   const attempt: JoinsBatches | undefined = Reflect.get(Object(context), ATTEMPT);
   if (attempt === undefined)
-    throw invalid(
-      'only a worker of release 0.9.0 or newer can call this handler. In a test, use createTestCluster',
-    );
+    throw invalid('only a worker can call this handler. In a test, use createTestCluster');
   return attempt;
 }
 

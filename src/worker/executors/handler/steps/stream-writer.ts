@@ -84,12 +84,6 @@ export class StreamWriter {
   }
 
   #emit(name: string, json: string): void {
-    if (this.#host.assignment.streamLength === undefined)
-      throw codedError(
-        'upgradeUnfinished',
-        `step '${name}' cannot emit, because streams need release 0.9.0 and a finished upgrade. When all managers have that release, run quorate upgrade finish, and then retry the task`,
-      );
-
     const bytes = measureChunk(json);
     if (this.#unstoredBytes + bytes > MAX_HISTORY_BYTES || this.#sync.hasLostChunks(name))
       throw codedError(

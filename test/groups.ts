@@ -28,6 +28,7 @@ const ISOLATED_IF_SLOW = ['test/sim/', 'test/chaos/'];
 const JOINED: Readonly<Record<string, string>> = {
   scheduler: 'cluster',
   services: 'sdk',
+  deployments: 'sdk',
   errors: 'sdk',
   docs: 'cli',
   history: 'raft',

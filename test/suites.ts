@@ -39,6 +39,7 @@ const INTEGRATION = [
   'test/unit/sdk/step-',
   'test/unit/sdk/workflows.',
   'test/unit/services/',
+  'test/unit/deployments/',
   'test/unit/storage/crash.',
   'test/unit/storage/torn-tails.',
   'test/unit/worker/processes.',

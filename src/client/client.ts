@@ -603,7 +603,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /**
    * Creates or changes services, queues and schedules, and returns the differences. Either the
    * whole manifest is stored, or none of it. The call does not wait for rollouts; use
-   * `services.waitFor` for that.
+   * `applications.waitFor` for that if the result has a `deployment`, and else `services.waitFor`.
    * @throws QuorateError invalidRequest (with the path of the field), permissionDenied,
    * ownerConflict, serviceConflict, upgradeUnfinished, stateFull.
    */

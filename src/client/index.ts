@@ -17,6 +17,7 @@ export type { EventView } from '../protocol/events.js';
 export { InvalidInputError } from '../protocol/handlers.js';
 export type { ChannelDefinition, ChannelView, DeliveryView } from '../protocol/schemas/channels.js';
 export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.js';
+export type { DeploymentView } from '../protocol/schemas/deployments.js';
 export type { AuditEvent } from '../protocol/schemas/events.js';
 export type { TerminalSize } from '../protocol/schemas/exec.js';
 export type { Verification } from '../protocol/schemas/managers.js';
@@ -65,6 +66,7 @@ export type {
   TaskFilter,
   TaskPage,
 } from './client.js';
+export { DeploymentError, type DeploymentOptions } from './deployment.js';
 export { TaskFailedError, TasksRejectedError } from './errors.js';
 export type { EventOptions } from './events.js';
 export type { ExecOptions, ExecResult, ExecWriter } from './exec.js';

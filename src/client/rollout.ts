@@ -45,7 +45,7 @@ export class RolloutError extends QuorateError {
 }
 shareAcrossCopies(RolloutError, 'RolloutError');
 
-const POLL_MS = 250;
+export const POLL_MS = 250;
 /** The rollout continues after a failover, so the wait does too. */
 const TRANSIENT_CODES: readonly string[] = ['noLeader', 'overloaded'];
 
@@ -77,12 +77,9 @@ export async function waitForRollout(
   }
 }
 
-/** Reads the service again. Returns `lastSeen` while the cluster cannot respond. */
-function refresh(
-  getService: () => Promise<ServiceView>,
-  lastSeen: ServiceView,
-): Promise<ServiceView> {
-  return getService().catch((error: unknown) => {
+/** Reads a view again. Returns `lastSeen` while the cluster cannot respond. */
+export function refresh<View>(read: () => Promise<View>, lastSeen: View): Promise<View> {
+  return read().catch((error: unknown) => {
     if (error instanceof QuorateError && TRANSIENT_CODES.includes(error.code)) return lastSeen;
     throw error;
   });

@@ -10,6 +10,7 @@ import type { StoreAddress, StoredBackup, StoreSettings } from './backups/store.
 import type { DeclaredPolicy, LastBackup, RestorePart } from './backups/volumes.js';
 import type { Channel, ChannelSettings, ChannelTarget } from './channel.js';
 import type { ManagersUse } from './cluster-managers.js';
+import type { DeploymentCommand } from './deployment.js';
 import type { AbortedStepsChoice, HistoryWrite, SuspendRequest } from './history.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { AttemptResult, FullSpec, Progress, TaskState, TaskTemplate } from './model.js';
@@ -219,6 +220,7 @@ type CommandBody =
       readonly origin?: FileOrigin;
     }
   | ApplyManifest
+  | DeploymentCommand
   | { readonly type: 'scaleService'; readonly id: string; readonly replicas: number }
   | {
       readonly type: 'restartService';
@@ -406,6 +408,8 @@ interface ApplyManifest {
   /** The ids of the secrets that the file declares. Each of these secrets must have a value. */
   readonly secrets?: readonly string[];
   readonly registries?: readonly RegistryChange[];
+  /** For the history of deployments: the changed fields of each part, such as `service web`. */
+  readonly changedFields?: { readonly [part: string]: readonly string[] };
 }
 
 /** Sets an application's login for a registry or, with null, removes it. `secret` is an id. */
@@ -600,6 +604,7 @@ export type Outcome =
     }
   | { readonly code: 'serviceNotFound'; readonly id: string }
   | { readonly code: 'serviceConflict'; readonly id: string; readonly reason: string }
+  | { readonly code: 'deploymentConflict'; readonly application: string; readonly reason: string }
   | { readonly code: 'volumeNotFound'; readonly id: string }
   | { readonly code: 'volumeConflict'; readonly id: string; readonly reason: string }
   | { readonly code: 'channelNotFound'; readonly id: string }

@@ -5,6 +5,7 @@
 
 import { ROLES } from './access.js';
 import type { Command } from './command.js';
+import { DEPLOYMENT_STATES } from './deployment.js';
 import { TASK_STATES } from './model.js';
 import { HEALTH_STATES, ROLLOUT_STATES } from './service.js';
 
@@ -19,6 +20,7 @@ const STATES = {
   cluster: ['active', 'paused', 'changed'],
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
   service: [...ROLLOUT_STATES, 'changed', 'removed'],
+  deployment: [...DEPLOYMENT_STATES, 'changed'],
   instance: [...TASK_EVENTS, ...HEALTH_STATES, 'exec'],
   rollout: TASK_EVENTS,
   backupTask: TASK_EVENTS,
@@ -68,6 +70,7 @@ export const OTHER_ACTIONS = [
   'deadline',
   'workflow',
   'exec',
+  'deploy',
   'setRegistry',
   'testChannel',
 ] as const;

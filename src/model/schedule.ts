@@ -94,6 +94,8 @@ export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
    * and when the run will be submitted again.
    */
   readonly rejection?: { readonly count: number; readonly retryAt: number } | null;
+  /** Whether a deployment will remove the schedule if it succeeds. Until then, no run starts. */
+  readonly isPruned?: boolean;
   readonly createdAt: ClusterTime;
   /** The revision of the schedule's last change. A run counts as a change. */
   readonly revision: Revision;
@@ -125,7 +127,9 @@ export const isRunOf = ({ id, createdAt }: Schedule, task: Task): boolean =>
 
 /** The missed due time that may run now, if there is one. */
 export const getWaitingRun = (schedule: Schedule): number | undefined =>
-  schedule.activeTaskId === null && !schedule.paused ? schedule.waitingRuns[0] : undefined;
+  schedule.activeTaskId === null && !schedule.paused && !schedule.isPruned
+    ? schedule.waitingRuns[0]
+    : undefined;
 
 /** Whether this due time was missed, and has yet to enter `waitingRuns`. */
 export const isInMissedPeriod = (

@@ -20,6 +20,7 @@ import { type Epoch, NODE_ID_LABEL, type NodeId, type Revision, type TaskId } fr
 import type { Constraint, FullSpec, Mount, ParameterValues, TaskTemplate } from './model.js';
 import { SERVICE_ROWS } from './options/service.js';
 import type { ReplicaPlaces } from './places.js';
+import type { RolloutGate } from './rollout-gate.js';
 import type { RouteClaim, ServiceRoute } from './route.js';
 import type { SecretPins } from './secret.js';
 import { withOptions } from './spec.js';
@@ -296,25 +297,6 @@ export interface Preflight {
   readonly finishedAt: ClusterTime;
 }
 
-/**
- * What a new version waits for before its first instance starts: first its dependencies, then its
- * preflights, and finally its `beforeRollout` task.
- */
-export interface RolloutGate {
-  /** The version that keeps running in the meantime, or null. */
-  readonly previous: number | null;
-  /**
-   * The `beforeRollout` task, or null if it has not been submitted yet. A success removes the gate,
-   * so if this task is finished, it has failed.
-   */
-  readonly taskId: TaskId | null;
-  /**
-   * The versions of direct and indirect dependencies that were applied in the same file. Their
-   * rollouts must succeed first.
-   */
-  readonly appliedWith?: readonly { readonly id: string; readonly version: number }[];
-}
-
 export interface ServiceVersion {
   /** The paths that the image declares with VOLUME. Missing until an instance has reported them. */
   readonly imageVolumes?: readonly string[];
@@ -566,6 +548,10 @@ export function asRunning(service: Service): Service {
   if (version === null) return service;
   return { ...service, ...getVersion(service, version).settings, version };
 }
+
+/** Whether the version has a `beforeRollout` task that has yet to succeed. */
+export const needsMigration = ({ hold, template }: ServiceVersion): boolean =>
+  hold !== undefined && !hold.hasMigrated && template.beforeRollout !== undefined;
 
 export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
   state === 'progressing' || state === 'rollingBack';

@@ -84,6 +84,8 @@ export const RULES = {
   failureCauses: { since: 7 },
   /** A new leader records its election in the event log. */
   electionEvents: { since: 7 },
+  /** The changes of an application's file form one deployment (commands/deployments/). */
+  deployments: { since: 7 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

@@ -43,6 +43,8 @@ export const API_ERRORS = {
   backupDamaged: { status: 422, title: 'The backup is damaged' },
   recoveryKeyWrong: { status: 422, title: 'This is not the right recovery key' },
   applicationNotFound: { status: 404, title: 'There is no such application' },
+  deploymentConflict: { status: 409, title: 'The application cannot be rolled back' },
+  deploymentNotFound: { status: 404, title: 'There is no such deployment' },
   ownerConflict: { status: 409, title: 'The resource belongs to another application or file' },
   rolloutFailed: { status: 409, title: 'The rollout has failed' },
   rolloutIncomplete: { status: 409, title: 'The rollout has not ended in time' },

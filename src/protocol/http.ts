@@ -14,6 +14,7 @@ import * as alerts from './schemas/alerts.js';
 import * as channels from './schemas/channels.js';
 import * as cluster from './schemas/cluster.js';
 import { Closed, Duration, Id, Query, TargetsResponseSchema } from './schemas/common.js';
+import * as deployments from './schemas/deployments.js';
 import * as events from './schemas/events.js';
 import * as exec from './schemas/exec.js';
 import * as logs from './schemas/logs.js';
@@ -398,6 +399,11 @@ const ROWS = {
     response: services.ServiceViewSchema,
   },
   removeService: { response: RevisionSchema },
+  listDeployments: { query: ConsistencyQuery, response: deployments.DeploymentsResponseSchema },
+  rollbackApplication: {
+    body: deployments.RollbackApplicationBodySchema,
+    response: deployments.DeploymentViewSchema,
+  },
   listSecrets: {
     query: Query({ consistency: Consistency, application: secrets.ApplicationName }),
     response: secrets.SecretsResponseSchema,

@@ -11,6 +11,7 @@ import * as alerts from './schemas/alerts.js';
 import * as channels from './schemas/channels.js';
 import * as cluster from './schemas/cluster.js';
 import * as common from './schemas/common.js';
+import * as deployments from './schemas/deployments.js';
 import * as event from './schemas/events.js';
 import * as log from './schemas/logs.js';
 import * as manager from './schemas/managers.js';
@@ -42,6 +43,7 @@ const EXPORTS = {
   ...queue,
   ...schedule,
   ...channels,
+  ...deployments,
   ...secrets,
   ...common,
   ...runs,

@@ -186,6 +186,16 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The service does not allow this change. For example, you cannot scale a global service, or change the `queue` of a service. You also get this code if the cluster has too many services',
     'The message gives the exact reason, and says what to do',
   ],
+  deploymentConflict: [
+    'api',
+    'The application cannot be rolled back. For example, it has no earlier successful deployment, or its latest deployment has failed and was already taken back',
+    'The message gives the exact reason, and says what to do',
+  ],
+  deploymentNotFound: [
+    'api',
+    "The deployment that you are waiting for is not in the application's history, which has only the latest deployments",
+    'Call `applications.deployments` to list the history',
+  ],
   applicationNotFound: [
     'api',
     'No service, schedule or volume that the token can see belongs to this application',

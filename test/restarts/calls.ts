@@ -543,6 +543,13 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
       body: { requestId: newId(), ...one({}, { version: 1 }) },
     }),
   },
+  rollbackApplication: {
+    weight: 1,
+    request: (_, { one, newId }) => ({
+      ...byId('shop'),
+      body: { requestId: newId(), ...one({}, {}, { to: 1 }) },
+    }),
+  },
   removeService: { weight: 1, request: (_, { service }) => byId(service()) },
 
   setSecrets: {

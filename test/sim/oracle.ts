@@ -34,6 +34,7 @@ import { createTask, withOptions } from '../../src/model/spec.js';
 import { decodeToJson, decodeValue, expand } from '../../src/shared/payload.js';
 import { checkInvariants, checkPayloads } from '../invariants.js';
 import { checkReadable } from './builds.js';
+import { DeploymentChecker } from './checkers/deployments.js';
 import { EventChecker } from './checkers/events.js';
 import { Ledger } from './checkers/ledger.js';
 import { ManifestChecker, withParts } from './checkers/manifests.js';
@@ -75,6 +76,7 @@ export class Oracle {
   readonly services = new ServiceChecker();
   readonly versions = new VersionChecker();
   readonly rollouts = new RolloutChecker();
+  readonly deployments = new DeploymentChecker();
   readonly manifests = new ManifestChecker();
   readonly events = new EventChecker();
   /** The records that a disk must hold, including those of finished tasks. */
@@ -130,6 +132,7 @@ export class Oracle {
         );
       }
 
+      this.deployments.batch(block, outcomes, this.state);
       this.manifests.batch(block, outcomes, this.state);
       [block, outcomes] = withParts(block, outcomes);
       block = {

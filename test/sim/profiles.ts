@@ -234,6 +234,8 @@ export interface Plan {
   readonly exclusive: boolean;
   /** The first client keeps changing services. */
   readonly services: boolean;
+  /** With `services`: the first client deploys one application instead. */
+  readonly deployments: boolean;
   /** Half of the jobs are preemptible, at a low priority. */
   readonly preemption: boolean;
   /** The first client keeps a backlog of quick tasks, so that workers prefetch. */
@@ -307,6 +309,7 @@ export function getPlan(
     clockDrift: random.pick([0, 0.001, exclusive ? 0.04 : 0.01]),
     exclusive,
     services: false,
+    deployments: false,
     preemption: false,
     steps: false,
     hurried:

@@ -6,8 +6,10 @@ import { getVersion } from '../../src/model/service.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import type { Verification } from '../../src/protocol/schemas/managers.js';
 import { NEXT_BUILD } from './builds.js';
+import { SHOP } from './checkers/deployments.js';
 import { findDeviation } from './checkers/services.js';
 import { checkState } from './checkers/states.js';
+import { DeploymentWorkload } from './deployments.js';
 import { fail } from './failure.js';
 import { incomplete } from './new-disks.js';
 import { LIMITED_QUEUES } from './queue-settings.js';
@@ -75,6 +77,7 @@ export async function settle(world: World): Promise<void> {
   );
   for (const client of world.clients) client.stopped = true;
   await undrainAndResume(world, healthyAt);
+  if (world.plan.deployments) await endDeployments(world);
   await endSchedules(world);
   await until(
     world,
@@ -267,6 +270,18 @@ async function endSchedules(world: World): Promise<void> {
 
   for (const { id } of [...state.schedules.values()])
     await operate(world, (client) => client.schedules.delete(id), ['scheduleNotFound']);
+}
+
+/** Checks that a good file can be deployed, whatever has happened before, and then removes it. */
+async function endDeployments(world: World): Promise<void> {
+  const random = new SimRandom(world.plan.seed, 'last deployment');
+  const lastRelease = 1_000_000;
+  const deployAndRemove = async (client: QuorateClient): Promise<void> => {
+    await new DeploymentWorkload(client, random, lastRelease).apply('none');
+    await client.applications.waitFor(SHOP, { timeout: CONVERGENCE_LIMIT_MS });
+    await client.applications.delete(SHOP);
+  };
+  await operate(world, deployAndRemove, []);
 }
 
 /** Checks that every service converges, then removes them all so that the cluster becomes idle. */

@@ -10,6 +10,7 @@ import type { Transport } from '../../src/protocol/transport.js';
 import { sleep } from '../../src/shared/clock.js';
 import { TEAM } from './calls.js';
 import { canonical } from './checkers/ledger.js';
+import { DeploymentWorkload } from './deployments.js';
 import { fail, SimFailure } from './failure.js';
 import { GraphWorkload } from './graphs.js';
 import { exclusiveProgram } from './programs.js';
@@ -178,7 +179,10 @@ export class Workload {
     this.#keepGraphs(new GraphWorkload(this.name, this.client, random), random);
 
     const { plan, clients } = this.#world;
-    if (plan.services && clients[0] === this) {
+    if (plan.deployments && clients[0] === this) {
+      const random = new SimRandom(plan.seed, 'deployments');
+      this.#keepGraphs(new DeploymentWorkload(this.client, random), random, 300);
+    } else if (plan.services && clients[0] === this) {
       const random = new SimRandom(plan.seed, 'services');
       this.#keepServices(new ServiceWorkload(this.client, random, plan.workers), random);
       this.#keepBacklog(new SimRandom(plan.seed, 'backlog'));
@@ -306,7 +310,11 @@ export class Workload {
   }
 
   /** In the background, works on workflows until the cluster is healed. */
-  #keepGraphs(graphs: GraphWorkload | StepWorkload, random: SimRandom, everyMs = 1000): void {
+  #keepGraphs(
+    graphs: GraphWorkload | StepWorkload | DeploymentWorkload,
+    random: SimRandom,
+    everyMs = 1000,
+  ): void {
     this.process.at(random.exponential(everyMs / this.#world.plan.haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
       this.#startOperation('submit', () => graphs.operate());

@@ -1,5 +1,9 @@
 import { QuorateError } from '../../protocol/errors.js';
+import type { DeploymentView } from '../../protocol/schemas/deployments.js';
+import { randomString } from '../../shared/random.js';
 import type { Caller } from '../caller.js';
+import { checkOptions } from '../check-options.js';
+import { type DeploymentOptions, waitForDeployment } from '../deployment.js';
 import { createList, type List } from '../list.js';
 
 /** An application, with the ids of what it owns and the caller can see. */
@@ -69,6 +73,60 @@ export class ApplicationsApi {
   }
 
   /**
+   * The application's last 20 deployments, newest first (docs/reference/deployment-rules.md).
+   * @throws QuorateError applicationNotFound.
+   */
+  async deployments(name: string): Promise<DeploymentView[]> {
+    const { deployments } = await this.#caller.request('listDeployments', { params: { id: name } });
+    return deployments;
+  }
+
+  /**
+   * Begins to return the services and schedules to the previous successful deployment, or to the
+   * deployment with the number `to`. No migration runs, and a database whose code has changed is
+   * left alone. Returns the new deployment that does this, for `waitFor`. Needs the role execute.
+   * @throws QuorateError applicationNotFound; deploymentConflict if there is nothing to return to;
+   * secretUnset if an old definition uses a deleted secret; permissionDenied, upgradeUnfinished.
+   */
+  async rollback(
+    name: string,
+    options: { readonly to?: number | undefined } = {},
+  ): Promise<DeploymentView> {
+    checkOptions('applications.rollback', options, { to: true });
+    // The id keeps a retried request from going back a second time.
+    const requestId = randomString(this.#caller.context.random, 16);
+    const body = { requestId, ...(options.to !== undefined && { to: options.to }) };
+    return this.#caller.request('rollbackApplication', { params: { id: name }, body });
+  }
+
+  /**
+   * Resolves when a deployment has succeeded. If the deployment fails, this rejects once the
+   * services have gone back. The wait continues through a failover.
+   * @throws DeploymentError rolloutFailed, rolloutIncomplete; QuorateError applicationNotFound,
+   * deploymentNotFound; the signal's reason.
+   */
+  async waitFor(name: string, options: DeploymentOptions = {}): Promise<DeploymentView> {
+    checkOptions('applications.waitFor', options, {
+      deployment: true,
+      timeout: true,
+      signal: true,
+      onProgress: true,
+    });
+    const read = (number: number | undefined) => this.#getDeployment(name, number);
+    return waitForDeployment(read, this.#caller.context.clock, options);
+  }
+
+  async #getDeployment(name: string, wanted: number | undefined): Promise<DeploymentView> {
+    const all = await this.deployments(name);
+    const found = wanted === undefined ? all[0] : all.find(({ number }) => number === wanted);
+    if (found !== undefined) return found;
+
+    const subject = wanted === undefined ? 'deployment' : `deployment ${wanted}`;
+    const detail = `the history of application ${name} has no ${subject}: wait for its services instead`;
+    throw new QuorateError('deploymentNotFound', detail);
+  }
+
+  /**
    * Removes the application's schedules, and begins to remove its services. The application's
    * volumes and secrets are kept. Needs the same rights as applying the application's manifest.
    * @throws QuorateError applicationNotFound, permissionDenied.
@@ -81,7 +139,7 @@ export class ApplicationsApi {
   }
 
   /**
-   * Builds the applications from their parts. The cluster has no record of an application itself,
+   * Builds the applications from their parts. The cluster keeps no list of applications,
    * but each service, schedule and volume names the application to which it belongs.
    */
   async *#read(): AsyncIterable<ApplicationView[]> {

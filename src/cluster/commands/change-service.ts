@@ -150,7 +150,11 @@ function rollbackService(
  * Rolls a service back to `target`. The secrets that `target` used may have been revoked since. If
  * the service now runs with other values, it gets a copy of `target` that uses those values.
  */
-function returnToVersion(context: ApplyContext, service: Service, target: ServiceVersion): Service {
+export function returnToVersion(
+  context: ApplyContext,
+  service: Service,
+  target: ServiceVersion,
+): Service {
   const pins = pinSecrets(context.state, target.template, getServingPins(service));
   const restored = restoreVersion(context, service, target);
   if (isSame(pins.secrets, target.secrets)) return restored;

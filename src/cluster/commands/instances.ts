@@ -24,7 +24,7 @@ import type { ClusterTime } from '../../model/time.js';
 import { hasRule } from '../../model/versions.js';
 import { isExempt, wasStable } from '../queries/services.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
-import { failRollout, releaseVersion, withVersion } from './rollouts.js';
+import { failRollout, passMigration, withVersion } from './rollouts.js';
 
 /** A service keeps this many failures. `reconcileService` deletes the tasks of older failures. */
 export const MAX_FAILURES = 10;
@@ -284,7 +284,7 @@ export function onBeforeRolloutFinished(
   }
 
   if (service.isRemoving || getVersion(service).hold?.taskId !== id) return;
-  if (status.state === 'succeeded') releaseVersion(context, service);
+  if (status.state === 'succeeded') passMigration(context, service);
   else
     failRollout(context, service, {
       instanceId: id,

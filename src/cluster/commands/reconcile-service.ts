@@ -30,6 +30,7 @@ import { canPlace } from '../state/fit.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { hasRoomForInstance } from '../state/usage.js';
 import { setApplicationNode } from './application-node.js';
+import { completeIfReady } from './deployments/advance.js';
 import { MAX_FAILURES } from './instances.js';
 import { addTask, findFreeId } from './pending-tasks.js';
 import { updatePreflights } from './preflights.js';
@@ -62,6 +63,7 @@ export function reconcileService(
 
   if (change.applicationNodeId === undefined) applyChange(context, service, change);
   else moveApplication(context, service, change.applicationNodeId);
+  if (change.isDone) completeIfReady(context, service.application);
   return { code: 'ok', revision: index };
 }
 

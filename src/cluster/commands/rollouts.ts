@@ -35,6 +35,8 @@
  */
 
 import type { NodeId, TaskId } from '../../model/ids.js';
+import { must } from '../../model/invariant.js';
+import type { RolloutGate } from '../../model/rollout-gate.js';
 import {
   findFallback,
   getMaxReplicas,
@@ -53,6 +55,7 @@ import {
   hasWorked,
   isExempt,
   isSame,
+  mayHaveRunUnstable,
   type ObservedInstance,
   observeAll,
   runsTheSame,
@@ -228,8 +231,16 @@ export const withVersion = ({ versions }: Service, changed: ServiceVersion): Ser
 /** Records which `beforeRollout` task the desired version, which must be held, waits for. */
 export function withAwaitedTask(service: Service, taskId: TaskId | null): Service {
   const version = getVersion(service);
-  const gate = { previous: version.hold?.previous ?? null, taskId };
+  const { previous = null, migrations, removals = [] } = version.hold ?? {};
+  const gate = { previous, taskId, ...(migrations && { migrations, removals }) };
   return { ...service, versions: withVersion(service, { ...version, hold: gate }) };
+}
+
+/** Changes the gate of the desired version, which must be held. */
+export function withGate(service: Service, changes: Partial<RolloutGate>): Service {
+  const version = getVersion(service);
+  const hold = { ...must(version.hold, 'the version is held'), ...changes };
+  return { ...service, versions: withVersion(service, { ...version, hold }) };
 }
 
 /** Makes the held versions of a file wait for the rollouts of their dependencies in that file. */
@@ -287,18 +298,31 @@ export function releaseVersion(context: ApplyContext, service: Service): void {
   );
 }
 
-/** Ends the rollout, and begins its rollback if that is safe. */
+/** Called when the `beforeRollout` task of the desired version has succeeded. */
+export function passMigration(context: ApplyContext, service: Service): void {
+  const isInDeployment = getVersion(service).hold?.migrations !== undefined;
+  if (!isInDeployment) {
+    releaseVersion(context, service);
+    return;
+  }
+
+  // The version stays at its gate, because other services may have migrations too.
+  const rollout = { ...service.rollout, progressAt: context.state.nowMs };
+  const migrated = withGate({ ...service, rollout }, { taskId: null, hasMigrated: true });
+  putService(context, migrated, { isQuiet: true });
+}
+
+/**
+ * Ends the rollout, and begins its rollback if that is safe. Every rollout fails here. If it is part
+ * of a deployment, the leader will then fail that deployment with the same cause.
+ */
 export function failRollout(
   context: ApplyContext,
   service: Service,
   failure: RolloutFailure,
 ): void {
-  // An instance that is on a node may have started before its report arrives.
-  const mayHaveRun = observeAll(context.state, service.id).some(
-    ({ instance, state }) =>
-      instance.version !== service.stableVersion && state !== 'pending' && state !== 'failed',
-  );
-  const target = findFallback(mayHaveRun ? { ...service, hasUnstableRun: true } : service);
+  const hasUnstableRun = mayHaveRunUnstable(context.state, service);
+  const target = findFallback({ ...service, hasUnstableRun });
 
   const rollout = { ...service.rollout, failure, progressAt: context.state.nowMs };
   if (target === null) {

@@ -12,6 +12,7 @@ import {
   toTriggerTime,
 } from '../../model/schedule.js';
 import { sameJson } from '../codec/json.js';
+import { listPendingSchedules } from '../queries/deployments.js';
 import { getEventQueues } from '../state/event-recorder.js';
 import { scheduleBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
@@ -34,7 +35,9 @@ export function checkScheduleUpsert(
   const { state, planned = { bytes: 0 } } = context;
   const existing = state.schedules.get(spec.id);
 
-  const owner = existing?.task.options.application;
+  // A schedule that waits for its deployment already belongs to its application.
+  const pending = listPendingSchedules(state).find(({ id }) => id === spec.id);
+  const owner = (pending ?? existing)?.task.options.application;
   if (owner && owner !== spec.task.options.application) {
     const reason = `it belongs to application ${owner}: change it in the file of that application`;
     return { code: 'ownerConflict', kind: 'schedule', id: spec.id, reason };
@@ -183,7 +186,7 @@ const sameExplicitOptions = ({ options: stored }: FullSpec, { options }: FullSpe
   (options.explicitMask === (stored.explicitMask | EXPLICIT_LOST_ATTEMPTS) &&
     stored.maxLostAttempts !== TASK_OPTIONS.maxLostAttempts);
 
-const sameSchedule = (context: CheckContext, a: Schedule, b: ScheduleSpec): boolean =>
+export const sameSchedule = (context: CheckContext, a: ScheduleSpec, b: ScheduleSpec): boolean =>
   a.task.options.application === b.task.options.application &&
   a.overlap === b.overlap &&
   a.catchUp === b.catchUp &&

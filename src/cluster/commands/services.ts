@@ -178,9 +178,13 @@ export function upsertService(context: ApplyContext, command: Upsert): Outcome {
 
 /**
  * Stores a service. The command must change something, and must have passed `checkService`. This
- * function never refuses a command.
+ * function never refuses a command. With `isHeld`, a new version always begins at a gate.
  */
-export function storeService(context: ApplyContext, command: Upsert): Outcome {
+export function storeService(
+  context: ApplyContext,
+  command: Upsert,
+  { isHeld = false } = {},
+): Outcome {
   const { state, index } = context;
   const { template } = command;
   const settings = pickSettings(command.settings);
@@ -199,7 +203,7 @@ export function storeService(context: ApplyContext, command: Upsert): Outcome {
   const needsVersion = twin === undefined || !isSame(twin.settings.route, settings.route);
   if (needsVersion) {
     const contents = createContents(context, command, {
-      existing,
+      gate: twin ? twin.hold : createGate(context, command, existing, isHeld),
       twin,
       imageSource: twin ?? alike[0],
     });
@@ -243,9 +247,9 @@ const listVersionsWithTemplate = (service: Service, { template }: Upsert): Servi
     .flatMap((number) => service.versions.find((version) => version.number === number) ?? [])
     .filter((version) => isSame(version.template, template));
 
-/** What a new version may inherit from. */
-interface Predecessors {
-  readonly existing: Service | undefined;
+/** The gate of a new version, and what the version may inherit from. */
+interface VersionSources {
+  readonly gate: ServiceVersion['hold'];
   readonly twin: ServiceVersion | undefined;
   /** A version with the same template. If only secrets have changed, its image is kept. */
   readonly imageSource: ServiceVersion | undefined;
@@ -254,11 +258,10 @@ interface Predecessors {
 function createContents(
   context: ApplyContext,
   command: Upsert,
-  { existing, twin, imageSource }: Predecessors,
+  { gate, twin, imageSource }: VersionSources,
 ): VersionContents {
   const { template, tokenId } = command;
   const keptDigest = imageSource ? getKeptDigest(imageSource) : null;
-  const gate = twin ? twin.hold : createGate(context, command, existing);
   return {
     template,
     settings: pickSettings(command.settings),
@@ -292,13 +295,14 @@ function createGate(
   { state }: ApplyContext,
   { settings, template }: Upsert,
   existing: Service | undefined,
+  isHeld: boolean,
 ): ServiceVersion['hold'] {
   const isMigrating = existing !== undefined && findBeforeRollout(state, existing) !== null;
   const mustWait = settings.dependsOn?.length || findUnresolved(state, { settings, template });
   const needsPreflight =
     existing !== undefined && stopsInstanceFirst(state, existing, { settings, template });
 
-  const needsGate = mustWait || template.beforeRollout || isMigrating || needsPreflight;
+  const needsGate = isHeld || mustWait || template.beforeRollout || isMigrating || needsPreflight;
   if (!needsGate) return undefined;
 
   // `previous` is the version that keeps running while the new version waits.
@@ -381,7 +385,7 @@ const NO_HISTORY = {
   dataNodeIds: [],
 } satisfies Partial<Service>;
 
-const createService = (context: ApplyContext, settings: ServiceSettings): Service => ({
+export const createService = (context: ApplyContext, settings: ServiceSettings): Service => ({
   ...settings,
   ...NO_HISTORY,
   version: 0,

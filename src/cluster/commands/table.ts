@@ -27,10 +27,12 @@ import {
   recordVolumeBackup,
   restoreVolume,
 } from './backups/volumes.js';
-import { changeService } from './change-service.js';
 import { muteChannels, putChannel, recordChannel, removeChannel } from './channels.js';
 import { setClock } from './clock.js';
 import { isJoined } from './creators.js';
+import { advanceDeployment } from './deployments/advance.js';
+import { changeServiceByHand } from './deployments/manual-changes.js';
+import { rollbackApplication } from './deployments/roll-back.js';
 import { resumeAfter } from './halts.js';
 import { signal, wake } from './history/signals.js';
 import { applyManifest } from './manifest/apply-manifest.js';
@@ -94,6 +96,10 @@ const byId =
   (kind: string) =>
   ({ id }: { readonly id: string }): Subject => ({ kind, id });
 const only = (kind: string) => (): Subject => ({ kind, id: '' });
+const deployment = ({ application }: { readonly application: string }): Subject => ({
+  kind: 'deployment',
+  id: application,
+});
 const schedule = byId('schedule');
 const service = byId('service');
 const token = byId('token');
@@ -213,11 +219,17 @@ const COMMANDS: {
     subject: ({ settings }) => service(settings),
     permit: checkServiceUpsert,
   },
-  scaleService: { apply: changeService, subject: service, permit: checkService },
-  restartService: { apply: changeService, subject: service, permit: checkService },
-  rollbackService: { apply: changeService, subject: service, permit: checkService },
-  removeService: { apply: changeService, subject: service, permit: checkService },
+  scaleService: { apply: changeServiceByHand, subject: service, permit: checkService },
+  restartService: { apply: changeServiceByHand, subject: service, permit: checkService },
+  rollbackService: { apply: changeServiceByHand, subject: service, permit: checkService },
+  removeService: { apply: changeServiceByHand, subject: service, permit: checkService },
   reconcileService: { apply: reconcileService, subject: service },
+  advanceDeployment: { apply: advanceDeployment, subject: deployment },
+  rollbackApplication: {
+    apply: rollbackApplication,
+    subject: deployment,
+    permit: ({ state }, { scope, application }) => checkApplication(state, scope, application),
+  },
 
   createVolume: { apply: createVolume, subject: byId('volume'), permit: checkVolume },
   moveVolume: { apply: moveVolume, subject: byId('volume'), permit: checkVolume },

@@ -28,6 +28,7 @@ import { volumesOf } from '../../model/volume.js';
 import { getCapacity, getUsed, isSuitable, matches, toAmounts } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { listServiceVolumes, listTaskVolumes } from './applications.js';
+import { findPlan } from './deployments.js';
 import { findMissingFlag, isLeaving } from './services.js';
 
 /** A service of the application, in its desired version. */
@@ -40,8 +41,9 @@ export interface ApplicationParts {
   readonly tasks: Map<string, TaskSpec>;
 }
 
-/** PERF: O(services + schedules). */
-export function getParts({ services, schedules }: ClusterState, name: string): ApplicationParts {
+/** The parts as they will be after the current deployment. PERF: O(services + schedules). */
+export function getParts(state: ClusterState, name: string): ApplicationParts {
+  const { services, schedules } = state;
   const parts: ApplicationParts = { name, services: new Map(), tasks: new Map() };
   for (const service of services.byId.values()) {
     if (service.application === name && !service.isRemoving)
@@ -50,6 +52,11 @@ export function getParts({ services, schedules }: ClusterState, name: string): A
   for (const { id, task } of schedules.values()) {
     if (task.options.application === name) parts.tasks.set(id, task);
   }
+
+  const plan = findPlan(state, name);
+  for (const id of plan?.prunedServices ?? []) parts.services.delete(id);
+  for (const id of plan?.prunedSchedules ?? []) parts.tasks.delete(id);
+  for (const { schedule } of plan?.schedules ?? []) parts.tasks.set(schedule.id, schedule.task);
   return parts;
 }
 

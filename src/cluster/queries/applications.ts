@@ -6,6 +6,7 @@ import { inScope, partsOf, type Scope } from '../../model/scope.js';
 import { getVersion, type InstanceTemplate } from '../../model/service.js';
 import { volumesOf } from '../../model/volume.js';
 import type { ClusterState } from '../state/state.js';
+import { listPendingSchedules } from './deployments.js';
 
 /** The application of an unfinished task, or empty. A member has that of its workflow or array. */
 export function getApplication(state: ClusterState, { options, own }: TaskSpec): string {
@@ -42,7 +43,8 @@ export const listTaskVolumes = (task: TaskSpec): string[] =>
  * The volumes that services and schedules mount, whether the volumes exist or not. Each name maps
  * to the application that mounts the volume, or to an empty string. PERF: O(services + schedules).
  */
-export function getVolumeClaims({ services, schedules }: ClusterState): Map<string, string> {
+export function getVolumeClaims(state: ClusterState): Map<string, string> {
+  const { services, schedules } = state;
   const claims = new Map<string, string>();
   const add = (names: readonly string[], application = ''): void => {
     // The comparison makes the result independent of the order of the maps.
@@ -53,7 +55,8 @@ export function getVolumeClaims({ services, schedules }: ClusterState): Map<stri
 
   for (const service of services.byId.values())
     add(listServiceVolumes(getVersion(service).template), service.application);
-  for (const { task } of schedules.values()) add(listTaskVolumes(task), task.options.application);
+  for (const { task } of [...schedules.values(), ...listPendingSchedules(state)])
+    add(listTaskVolumes(task), task.options.application);
   return claims;
 }
 

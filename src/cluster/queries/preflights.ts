@@ -17,6 +17,7 @@ import {
   getVersion,
   isRollingOut,
   listPortKinds,
+  needsMigration,
   type Preflight,
   type Service,
   type ServiceVersion,
@@ -58,18 +59,15 @@ function listRequiredNodes(state: ClusterState, service: Service): NodeId[] {
   const { task } = version.template;
   if (service.isRemoving) return [];
   // `beforeRollout` may install the program, so a program is checked only after that task.
-  if (willMigrate(version) && task.run.type === 'exec') return [];
+  if (needsMigration(version) && task.run.type === 'exec') return [];
   const isSettled = ['complete', 'rolledBack'].includes(service.rollout.state);
   if (isSettled && !task.exclusive) return [];
 
   const instances = service.replicas === 0 ? [] : observeAll(state, service.id);
   const atStake = instances.filter((observed) => isAtStake(state, service, version, observed));
-  if (atStake.length === 0 && !willMigrate(version)) return [];
+  if (atStake.length === 0 && !needsMigration(version)) return [];
   return listReplacementNodes(state, service, atStake);
 }
-
-const willMigrate = ({ hold, template }: ServiceVersion): boolean =>
-  hold !== undefined && template.beforeRollout !== undefined;
 
 function isAtStake(
   state: ClusterState,
@@ -88,7 +86,7 @@ function isAtStake(
     return desired.template.task.exclusive === true && isDraining(state, nodeId);
 
   if (!isHealthy && isExempt(state, service, nodeId)) return false;
-  return willMigrate(desired) || stopsFirst(desired, getVersion(service, instance.version));
+  return needsMigration(desired) || stopsFirst(desired, getVersion(service, instance.version));
 }
 
 /** The nodes on which the desired version may start in place of these instances. */

@@ -5,11 +5,14 @@
  * 1. The services in its `dependsOn`, and the addresses that it refers to.
  * 2. Its preflights (preflights.ts).
  * 3. Its `beforeRollout` task, such as a migration. `hold.taskId` is null until that is submitted.
+ * 4. In a deployment, the migrations of the other services, and the end of the exclusive services
+ *    that the deployment prunes. A version without a migration has its preflights after this wait.
  */
 
-import { getVersion, type Service } from '../../model/service.js';
+import { getVersion, needsMigration, type Service } from '../../model/service.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { findUnresolved } from './addresses.js';
+import { findLiveService, findPlan, isAboutToReturn } from './deployments.js';
 import {
   describePreflight,
   findFittingNodes,
@@ -80,17 +83,46 @@ function findAwaitedRollout({ services }: ClusterState, service: Service) {
   return open.find(({ problem }) => problem !== 'is being rolled out') ?? open[0] ?? null;
 }
 
-/** Why the desired version must fail together with a dependency, or null. */
+/** A migration of another service that has failed, or else one that has yet to succeed, or null. */
+export function findAwaitedMigration(state: ClusterState, service: Service) {
+  const open = (getVersion(service).hold?.migrations ?? []).flatMap(({ id, version }) => {
+    const other = findLiveService(state, id);
+    const awaited = other?.versions.find(({ number }) => number === version);
+    if (awaited !== undefined && !needsMigration(awaited)) return [];
+    return { id, hasFailed: other?.version !== version || other.rollout.state === 'failed' };
+  });
+  return open.find(({ hasFailed }) => hasFailed) ?? open[0] ?? null;
+}
+
+/** An exclusive service that must end before the desired version starts, if there is one. */
+export const findAwaitedRemoval = (state: ClusterState, service: Service): string | undefined =>
+  getVersion(service).hold?.removals?.find((id) => {
+    const other = state.services.byId.get(id);
+    if (other === undefined) return false;
+    return other.isRemoving || findPlan(state, service.application)?.prunedServices.includes(id);
+  });
+
+/** Whether the version has no migration left to run, but waits for the rest of its deployment. */
+export const waitsForDeployment = (state: ClusterState, service: Service): boolean =>
+  !needsMigration(getVersion(service)) &&
+  (findAwaitedMigration(state, service) !== null ||
+    findAwaitedRemoval(state, service) !== undefined);
+
+/** Why the desired version must fail together with a dependency or a migration, or null. */
 export function findFailedDependency(state: ClusterState, service: Service): string | null {
   if (service.rollout.state !== 'progressing') return null;
   const awaited = findAwaitedRollout(state, service);
-  return awaited === null || awaited.problem === 'is being rolled out'
-    ? null
-    : `no successful rollout of its dependency ${awaited.id}, which was applied with it and ${awaited.problem}: apply the file again to retry both`;
+  if (awaited !== null && awaited.problem !== 'is being rolled out')
+    return `no successful rollout of its dependency ${awaited.id}, which was applied with it and ${awaited.problem}: apply the file again to retry both`;
+
+  const migration = findAwaitedMigration(state, service);
+  return migration?.hasFailed
+    ? `no successful migration of ${migration.id}, which was applied with it: apply the file again to retry both`
+    : null;
 }
 
-/** The first dependency that is not ready, or null. */
-export function findAwaitedService(state: ClusterState, service: Service) {
+/** The first service in `dependsOn` that is not ready, or null. */
+export function findAwaitedDependency(state: ClusterState, service: Service) {
   const rollout = findAwaitedRollout(state, service);
   if (rollout !== null) return rollout;
 
@@ -98,6 +130,13 @@ export function findAwaitedService(state: ClusterState, service: Service) {
     const problem = checkDependency(state, id);
     if (problem !== null) return { id, problem };
   }
+  return null;
+}
+
+/** The first dependency that is not ready or has no address, or null. */
+export function findAwaitedService(state: ClusterState, service: Service) {
+  const dependency = findAwaitedDependency(state, service);
+  if (dependency !== null) return dependency;
 
   const unknown = findUnresolved(state, getVersion(service));
   return unknown
@@ -126,7 +165,8 @@ export function findGateAction(
   state: ClusterState,
   service: Service,
 ): 'cancelTask' | 'submitTask' | 'release' | null {
-  const { hold: gate, template } = getVersion(service);
+  const version = getVersion(service);
+  const { hold: gate } = version;
   const task = findBeforeRollout(state, service);
   if (task !== null) {
     // A migration that has begun is not interrupted for another version.
@@ -135,15 +175,17 @@ export function findGateAction(
   }
 
   const isHeldWithoutTask = gate !== undefined && gate.taskId === null;
-  if (service.isRemoving || !isHeldWithoutTask) return null;
-  if (findAwaitedService(state, service) !== null) return null;
+  if (service.isRemoving || !isHeldWithoutTask || gate.isClosed) return null;
+  if (findAwaitedService(state, service) !== null || waitsForDeployment(state, service))
+    return null;
   if (listUncheckedNodes(state, service).length > 0 || lacksNode(state, service)) return null;
-  return template.beforeRollout === undefined ? 'release' : 'submitTask';
+  if (isAboutToReturn(state, service)) return null;
+  return needsMigration(version) ? 'submitTask' : 'release';
 }
 
 /** Nothing is migrated for a version that no node can run. */
 const lacksNode = (state: ClusterState, service: Service): boolean =>
-  getVersion(service).template.beforeRollout !== undefined &&
+  needsMigration(getVersion(service)) &&
   service.replicas !== 0 &&
   findFittingNodes(state, service).length === 0;
 
@@ -151,7 +193,11 @@ const lacksNode = (state: ClusterState, service: Service): boolean =>
 export function findPreflightChange(state: ClusterState, service: Service, nowMs: number) {
   const { hold: gate } = getVersion(service);
   const isWaiting =
-    gate !== undefined && (gate.taskId !== null || findAwaitedService(state, service) !== null);
+    gate !== undefined &&
+    (gate.taskId !== null ||
+      gate.isClosed === true ||
+      findAwaitedService(state, service) !== null ||
+      waitsForDeployment(state, service));
   return planPreflights(state, service, nowMs, isWaiting);
 }
 
@@ -170,8 +216,16 @@ export function describeRolloutGate(state: ClusterState, service: Service): stri
 
   if (gate.taskId !== null)
     return `the beforeRollout task ${gate.taskId} has not succeeded: apply the service again to retry it`;
+  if (gate.isClosed)
+    return `the deployment of version ${service.version} has failed: apply the file again to retry it`;
   const awaited = findAwaitedService(state, service);
   if (awaited !== null) return `${waits} service ${awaited.id}, which ${awaited.problem}`;
+  if (waitsForDeployment(state, service)) {
+    const migration = findAwaitedMigration(state, service);
+    return migration === null
+      ? `${waits} the end of the exclusive service ${findAwaitedRemoval(state, service)}`
+      : `${waits} the migration of service ${migration.id}`;
+  }
   if (lacksNode(state, service)) return null;
   return describePreflight(state, service) ?? `version ${service.version} is about to start`;
 }

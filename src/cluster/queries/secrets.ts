@@ -11,6 +11,7 @@ import {
   type ServiceVersion,
 } from '../../model/service.js';
 import type { ClusterState } from '../state/state.js';
+import { listFormerVersions, listPendingSchedules } from './deployments.js';
 import { isSame } from './services.js';
 
 /**
@@ -92,7 +93,9 @@ export function findSecretUsers(state: ClusterState): Map<string, Set<string>> {
     for (const { template } of listPinningVersions(state, service))
       add(listSecretIds(template.task), `service ${service.id}`);
   }
-  for (const { id, task } of state.schedules.values())
+  for (const { settings, template } of listFormerVersions(state))
+    add(listSecretIds(template.task), `service ${settings.id}`);
+  for (const { id, task } of [...state.schedules.values(), ...listPendingSchedules(state)])
     add(listSecretIds(task.options), `schedule ${id}`);
   for (const { options, tasks } of state.queues.classes.values()) {
     if (tasks > 0 && options.kind !== 'instance') add(listSecretIds(options), 'unfinished tasks');

@@ -218,6 +218,17 @@ export const runsTheSame = (a: ServiceVersion, b: ServiceVersion): boolean =>
   mayBeSameImage(a.imageDigest, b.imageDigest) &&
   (a.localImages ?? []).every(({ nodeId, pin }) => mayBeSameImage(findLocalImage(b, nodeId), pin));
 
+/**
+ * Whether a version other than the stable version may have run. An instance that is on a node may
+ * have started before its report arrives.
+ */
+export const mayHaveRunUnstable = (state: ClusterState, service: Service): boolean =>
+  service.hasUnstableRun ||
+  observeAll(state, service.id).some(
+    ({ instance, state: phase }) =>
+      instance.version !== service.stableVersion && phase !== 'pending' && phase !== 'failed',
+  );
+
 /** Two images differ only if both are known. */
 const mayBeSameImage = (a: string | null, b: string | null): boolean =>
   a === null || b === null || a === b;

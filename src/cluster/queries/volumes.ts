@@ -28,6 +28,7 @@ import { fromTemplate } from '../../model/workflow.js';
 import type { Requirements } from '../state/entries.js';
 import { canEverFit } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
+import { listFormerVersions, listPendingSchedules } from './deployments.js';
 
 export const mounts = (task: Parameters<typeof volumesOf>[0], name: string): boolean =>
   volumesOf(task).some((use) => use.name === name);
@@ -165,8 +166,11 @@ export function listVolumeUsers(state: ClusterState, name: string, scope: Scope)
   for (const service of state.services.byId.values()) {
     if (serviceMounts(service, name)) add(inScope(scope, service.queue), `service ${service.id}`);
   }
+  for (const { settings, template } of listFormerVersions(state)) {
+    if (mounts(template.task, name)) add(inScope(scope, settings.queue), `service ${settings.id}`);
+  }
 
-  for (const { id, task } of state.schedules.values()) {
+  for (const { id, task } of [...state.schedules.values(), ...listPendingSchedules(state)]) {
     if (partsOf(task).some((part) => part.volumes?.includes(name)))
       add(canSee(scope, task), `schedule ${id}`);
   }

@@ -5,6 +5,7 @@
  * rebuilding records from other records.
  */
 
+import type { DeploymentHistory } from '../../model/deployment.js';
 import type { Event } from '../../model/event.js';
 import { type NodeId, type Revision, session, type TaskId } from '../../model/ids.js';
 import { isTaskEvent } from '../../model/kind.js';
@@ -55,6 +56,7 @@ interface Context {
 /** The prefixes of the records' keys, as in state/entities.ts. */
 const PREFIX = {
   attemptLogs: 'tl',
+  deployments: 'vd',
   earlyEnds: 'ge',
   instances: 'vi',
   nodes: 'n',
@@ -105,6 +107,7 @@ export function reconcile(
   dropAttemptLogs(context);
   addNodes(context);
   updateSchedules(context);
+  releasePrunedSchedules(context);
 
   tasks.write();
   records.set(META_KEY, encodeMeta(counters));
@@ -391,5 +394,18 @@ function updateSchedules({ records, counters, tasks }: Context): void {
     counters.nowMs = Math.max(counters.nowMs, schedule.exhaustedAt ?? 0);
     if (schedule.activeTaskId !== null && !tasks.unfinished.has(schedule.activeTaskId))
       records.setEntity(key, { ...schedule, activeTaskId: null });
+  }
+}
+
+/** A schedule would never run again if the deployment that holds it back were lost. */
+function releasePrunedSchedules({ records, findings }: Context): void {
+  const histories = records.entities<DeploymentHistory>(PREFIX.deployments);
+  const pruned = new Set(histories.flatMap(([, { plan }]) => plan?.prunedSchedules ?? []));
+  for (const [key, schedule] of records.entities<Schedule>(PREFIX.schedules)) {
+    if (!schedule.isPruned || pruned.has(schedule.id)) continue;
+    records.setEntity(key, { ...schedule, isPruned: false });
+    findings.push(
+      `the deployment that prunes schedule ${schedule.id} is missing: apply its file again`,
+    );
   }
 }

@@ -9,6 +9,7 @@
 import type { NodeOwner } from '../../model/access.js';
 import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { Channel } from '../../model/channel.js';
+import type { DeploymentHistory } from '../../model/deployment.js';
 import { invariant } from '../../model/invariant.js';
 import type { RetainedKey, Submission } from '../../model/model.js';
 import { addTo } from '../../model/multimap.js';
@@ -49,6 +50,7 @@ import {
   omitDefaults,
   readFinishedSlots,
   toCanonicalJson,
+  toLogicalDeployments,
   toLogicalSchedule,
   toLogicalTask,
 } from './logical.js';
@@ -351,6 +353,13 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     load: ({ attemptLogs }, [id, log]) => attemptLogs.add(id, log),
   }),
   SERVICES,
+  collection<DeploymentHistory>({
+    prefix: 'vd',
+    dirty: ({ deployments }) => deployments.dirty,
+    entries: ({ deployments }) => deployments.byApplication,
+    load: ({ deployments }, history) => deployments.put(history),
+    logical: toLogicalDeployments,
+  }),
   collection<Instance>({
     prefix: 'vi',
     dirty: ({ services }) => services.dirtyInstances,

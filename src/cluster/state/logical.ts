@@ -6,6 +6,7 @@
  * Every key and every field counts, unless the row of its kind in entities.ts says otherwise.
  */
 
+import type { DeploymentHistory } from '../../model/deployment.js';
 import {
   type FullSpec,
   type FullTask,
@@ -19,6 +20,7 @@ import { completeSchedule, NEW_SCHEDULE, type Schedule } from '../../model/sched
 import { optionsOf } from '../../model/spec.js';
 import { sameJson } from '../codec/json.js';
 import * as codec from '../codec/records.js';
+import { splitSchedules } from './deployments.js';
 import { FinishedPack } from './finished-pack.js';
 import { getSlot } from './pack-header.js';
 
@@ -39,6 +41,14 @@ export const kindOfKey = (key: string): string => key.split('/', 1)[0] as string
 export function toLogicalSchedule(stored: Schedule): unknown[] {
   const { task, ...schedule } = completeSchedule(stored);
   return [omitDefaults(NEW_SCHEDULE, schedule), toLogicalSpec(task)];
+}
+
+export function toLogicalDeployments(stored: DeploymentHistory): unknown[] {
+  const [rest, specs] = splitSchedules(stored);
+  const schedules = specs
+    .map(completeSchedule)
+    .map(({ task, ...spec }) => [spec, toLogicalSpec(task)]);
+  return [rest, schedules];
 }
 
 /**

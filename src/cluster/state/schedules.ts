@@ -40,6 +40,7 @@ const soonerFirst = (a: Entry, b: Entry): boolean =>
  * deferred schedule waits for a resume or for its missed runs, and not for a time.
  */
 const getWakeTime = (schedule: Schedule): number => {
+  if (schedule.isPruned) return Number.POSITIVE_INFINITY;
   if (getWaitingRun(schedule) !== undefined) return 0;
   if (isDeferred(schedule)) return Number.POSITIVE_INFINITY;
   const { dueAt, exhaustedAt, waitingRuns } = schedule;

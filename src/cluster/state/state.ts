@@ -31,6 +31,7 @@ import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js'
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
 import { Deadlines } from './deadlines.js';
+import { Deployments } from './deployments.js';
 import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
 import type { Retention } from './event-log.js';
 import { EventRecorder } from './event-recorder.js';
@@ -118,6 +119,7 @@ export interface ClusterState {
   readonly graph: TaskGraph;
   readonly schedules: Schedules;
   readonly services: Services;
+  readonly deployments: Deployments;
   readonly volumes: Volumes;
   readonly secrets: Secrets;
   readonly notifications: NotificationState;
@@ -337,6 +339,7 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     graph: new TaskGraph(),
     schedules: new Schedules(),
     services: new Services(),
+    deployments: new Deployments(),
     volumes: new Volumes(),
     secrets: new Secrets(),
     notifications: { channels: new Map(), mutedUntil: null },

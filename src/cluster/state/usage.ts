@@ -97,6 +97,7 @@ const bytesWithTexts = ({
   queues,
   schedules,
   services,
+  deployments,
   uniqueKeys,
   graph,
   attemptLogs,
@@ -111,6 +112,7 @@ const bytesWithTexts = ({
   queues.bytes +
   schedules.bytes +
   services.bytes +
+  deployments.bytes +
   uniqueKeys.retainedBytes;
 
 /** Roughly the bytes written if all unfinished tasks finish, without their results. */
@@ -202,7 +204,7 @@ const MAX_FILL_BY_LARGE_QUEUE = 0.9;
  * open waits, is divided among the queues in proportion to the sizes of their tasks.
  */
 function queueBytes(state: ClusterState, queue: string): number {
-  const { usage, queueUsage, graph, schedules, services, uniqueKeys } = state;
+  const { usage, queueUsage, graph, schedules, services, deployments, uniqueKeys } = state;
   const total = stateBytes(state);
 
   // The texts beyond the budget do not count. Each queue gets its part of that discount.
@@ -215,7 +217,12 @@ function queueBytes(state: ClusterState, queue: string): number {
   const share = ownTaskBytes / (allTaskBytes || 1);
 
   const bytesToDivide =
-    total - graph.reservedBytes - schedules.bytes - services.bytes - uniqueKeys.retainedBytes;
+    total -
+    graph.reservedBytes -
+    schedules.bytes -
+    services.bytes -
+    deployments.bytes -
+    uniqueKeys.retainedBytes;
   return share * bytesToDivide + (graph.reservedBytesByQueue.get(queue) ?? 0);
 }
 

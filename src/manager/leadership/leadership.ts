@@ -21,6 +21,7 @@ import { ClusterClock } from './cluster-clock.js';
 import { agentTokenController } from './controllers/agent-tokens.js';
 import { dateController, timerController } from './controllers/clocks.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controllers/controller.js';
+import { deploymentController } from './controllers/deployments.js';
 import { diskController } from './controllers/disks.js';
 import { electionEventController } from './controllers/election-event.js';
 import { revocationController } from './controllers/exclusive.js';
@@ -84,6 +85,7 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   workflows: workflowController,
   schedules: scheduleController,
   services: serviceController,
+  deployments: deploymentController,
   preemption: preemptionController,
   volumes: volumeController,
   'volume-backups': volumeBackupController,

@@ -6,7 +6,12 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import type { CommandOf } from '../../model/command.js';
 import { allows } from '../../model/permissions.js';
 import { findOutOfScope, inScope } from '../../model/scope.js';
-import { type Service, type ServiceVersion, toInstanceSpec } from '../../model/service.js';
+import {
+  type Service,
+  type ServiceSettings,
+  type ServiceVersion,
+  toInstanceSpec,
+} from '../../model/service.js';
 import { fieldError, QuorateError } from '../../protocol/errors.js';
 import type { Replica } from '../replica/replica.js';
 import { serviceNotFound } from '../shared/errors.js';
@@ -33,7 +38,7 @@ export function requireVisibleService(
 /** Throws unless the caller may use the route, labels and volumes of a stored version. */
 export function checkVersionRights(
   replica: Replica,
-  service: Service,
+  service: ServiceSettings,
   version: ServiceVersion,
   caller: Caller | null,
 ): void {

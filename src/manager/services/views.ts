@@ -69,7 +69,7 @@ export function toSummary(
   };
 }
 
-const describeRun = ({ template: { task } }: ServiceVersion): string =>
+export const describeRun = ({ template: { task } }: ServiceVersion): string =>
   task.run.type === 'exec' ? task.run.argv.join(' ') : (task.run as { image: string }).image;
 
 /** How two stored versions differ, apart from their numbers of replicas. */

@@ -11,6 +11,18 @@ export const serviceRoutes = {
     summary:
       'Create or change services, queues and schedules together. Services need the role execute, and queues need the role operate. The request is safe to repeat',
   },
+  listDeployments: {
+    ...READ,
+    path: '/v1/applications/:id/deployments',
+    summary: 'The recent deployments of an application, newest first',
+  },
+  rollbackApplication: {
+    ...EXECUTE,
+    method: 'POST',
+    path: '/v1/applications/:id/rollback',
+    summary:
+      'Return the services and schedules of an application to an earlier successful deployment, without running migrations',
+  },
   listServices: {
     ...READ,
     path: '/v1/services',

@@ -389,6 +389,12 @@ const ChangeSchema = Type.Object({
 });
 export const ApplyResultSchema = Type.Object({
   changes: Type.Array(ChangeSchema),
+  deployment: Type.Optional(
+    Type.Integer({
+      description:
+        'The number of the deployment that carries out these changes. Missing for a dry run, a file without a name, and a file that changes no service or schedule',
+    }),
+  ),
   revision: Type.Integer(),
 });
 /** What `apply` has changed, or would change. */

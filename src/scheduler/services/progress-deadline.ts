@@ -5,10 +5,12 @@
  */
 
 import { isPreflightRunning } from '../../cluster/queries/preflights.js';
+import { listPrunedInTheWay } from '../../cluster/queries/pruned-services.js';
 import {
   findAwaitedService,
   findBeforeRollout,
   isInCycle,
+  waitsForDeployment,
 } from '../../cluster/queries/rollout-gates.js';
 import type { ObservedInstance } from '../../cluster/queries/services.js';
 import { listOtherMembers } from '../../cluster/queries/update-groups.js';
@@ -43,6 +45,7 @@ export function isGateOverdue(context: ServiceContext, service: Service): boolea
 
   const status = findBeforeRollout(state, service)?.status;
   if (status === undefined) {
+    if (waitsForDeployment(state, service)) return false;
     const waitsForOtherRollout =
       findAwaitedService(state, service)?.problem === 'is being rolled out';
     return !waitsForOtherRollout || isInCycle(state, service);
@@ -66,8 +69,13 @@ function isPastDeadline(context: ServiceContext, service: Service): boolean {
   const { state, nowMs, outageEndedAt, pausedAt } = context;
   if (isPreflightRunning(state, service)) return false;
 
-  const since = Math.max(service.rollout.progressAt, outageEndedAt, pausedAt);
-  return hasRolloutWork(service) && nowMs - since >= service.update.progressDeadline;
+  const migratedAt = (getVersion(service).hold?.migrations ?? []).map(
+    ({ id }) => state.services.byId.get(id)?.lastMigration?.finishedAt ?? 0,
+  );
+  const since = Math.max(service.rollout.progressAt, outageEndedAt, pausedAt, ...migratedAt);
+  if (!hasRolloutWork(service) || nowMs - since < service.update.progressDeadline) return false;
+  // The time will start again when the leader stops a pruned service that is in the way.
+  return listPrunedInTheWay(state, service, nowMs).length === 0;
 }
 
 /** Whether this service is overdue, leaving its update group aside. */

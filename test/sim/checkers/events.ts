@@ -23,7 +23,9 @@ export class EventChecker {
       before: JSON.stringify(event.preemptedBy),
       after: 'preempted',
     };
-    const text = getText({ ...event, before: event.reason ?? event.before, ...preempted });
+    // The log stores the reason of a skip, and the version of a secret, in place of a former state.
+    const before = event.reason ?? event.version?.toString() ?? event.before;
+    const text = getText({ ...event, before, ...preempted });
     if (text !== this.#texts[at]) {
       const what = describeMisplaced(this.#texts.lastIndexOf(text), at);
       fail(

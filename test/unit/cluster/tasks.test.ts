@@ -1101,6 +1101,7 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'orderConflict'
       | 'serviceNotFound'
       | 'serviceConflict'
+      | 'deploymentConflict'
       | 'ownerConflict'
       | 'manifestRejected'
       | 'channelNotFound'

@@ -91,8 +91,11 @@ t.test(
     const workflow = { tasks: [{ id: 'a', run, array: { from: 0, to: 0 } }] };
     await apply({
       name: 'shop',
-      services: { api: { ...base, beforeRollout: { command: ['migrate'] } } },
       schedules: { one: { every: '1h', task: { run } }, many: { every: '1h', workflow } },
+    });
+    await apply({
+      name: 'shop',
+      services: { api: { ...base, beforeRollout: { command: ['migrate'] } } },
     });
 
     for (const id of ['shop.one', 'shop.many'])

@@ -167,6 +167,7 @@ t.test(
     const { cluster, set, apply, values } = await open();
     // The pause holds back the migration and the job until the value has changed.
     await cluster.pauseAsRestored();
+    await apply(toFile({}, { services: {}, schedules: { job: JOB } }));
     await apply(toFile({ beforeRollout: { command: ['migrate'] } }, { schedules: { job: JOB } }));
     const { taskId } = await cluster.call('triggerSchedule', named('shop.job'));
 
@@ -298,6 +299,7 @@ t.test('what uses a secret needs execute for the whole application', async (t) =
     await t.rejects(cluster.call('apply', { body }, callerOf('submit')), denied);
 
   await apply(toFile({}, file));
+  await cluster.settle(API);
   // The first caller's token covers one service of shop, and the second covers all of shop.
   const [partialCaller, fullCaller] = [
     callerOf('execute', [API, 'work']),

@@ -38,6 +38,8 @@ t.test('an application waits for a node that fits all of it, and runs there', as
     flow: { every: '1h', workflow: { tasks: [{ id: 'first', run }] } },
   };
 
+  // Schedules that came with the services would not exist until the services run.
+  await cluster.call('apply', { body: { name: 'app', schedules } });
   const { changes } = await apply(cluster, { db, api }, { schedules });
   t.match(changes[0]?.fit, { fits: false, detail: /^no node can run all of application app/ });
 

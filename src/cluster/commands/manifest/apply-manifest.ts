@@ -2,6 +2,8 @@
  * Applies the file of `quorate apply`, whose *parts* each store or remove one queue, service or
  * schedule. A file is stored completely or not at all, and nothing can be undone. So everything
  * that can reject a part belongs in check-part.ts, and storing a part must never fail.
+ *
+ * The services and schedules of an application are stored by a deployment (../deployments/).
  */
 
 import type { ManifestPart, Outcome } from '../../../model/command.js';
@@ -10,6 +12,7 @@ import type { ApplyContext } from '../../state/state.js';
 import { setApplicationNode } from '../application-node.js';
 import { storePolicies } from '../backups/volumes.js';
 import { changeService } from '../change-service.js';
+import { beginDeployment, isDeployed, overrideDeployment } from '../deployments/begin.js';
 import { storeQueue } from '../queues.js';
 import { linkVersions } from '../rollouts.js';
 import { removeSchedule, storeSchedule } from '../schedules.js';
@@ -48,13 +51,18 @@ function storeManifest(context: ApplyContext, manifest: Manifest): void {
   // An application's node is stored in its services, so read the node before the parts change them.
   const previousNode = state.services.applicationNodes.get(application) ?? UNCHOSEN_NODE;
 
+  const isDeployment = isDeployed(state, manifest);
+  if (!isDeployment) overrideDeployment(context, manifest);
+
   storeLogins(context, manifest);
   for (const part of parts) {
     // The event log shows each part as a command of its own.
     state.recorder.beginCommand(part);
-    if (!isAlreadyStored(context, part)) applyPart(context, part);
+    const isStoredAtOnce = !isDeployment || part.type === 'upsertQueue';
+    if (isStoredAtOnce && !isAlreadyStored(context, part)) applyPart(context, part);
     adoptVolumes(context, application, part);
   }
+  if (isDeployment) beginDeployment(context, manifest);
 
   // The backup policies, the order of rollouts and the node refer to what the parts have stored.
   const serviceIds = parts.flatMap((part) =>

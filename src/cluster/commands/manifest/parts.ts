@@ -14,6 +14,11 @@ import { isServiceStored } from '../services.js';
 
 export type Manifest = CommandOf<'applyManifest'>;
 
+export const listParts = <Type extends ManifestPart['type']>({ parts }: Manifest, type: Type) =>
+  parts.filter(
+    (part): part is Extract<ManifestPart, { readonly type: Type }> => part.type === type,
+  );
+
 /** Whether the part defines something that is already stored in just this form. */
 export function isAlreadyStored(context: CheckContext, part: ManifestPart): boolean {
   const { state } = context;

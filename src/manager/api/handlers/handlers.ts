@@ -31,6 +31,7 @@ import { purgeHandlers } from './purge.js';
 import { queueHandlers } from './queues.js';
 import { scheduleHandlers } from './schedules.js';
 import { secretHandlers } from './secrets.js';
+import { deploymentHandlers } from './services/deployments.js';
 import { discoveryHandlers } from './services/discovery.js';
 import { execHandlers } from './services/exec.js';
 import { serviceHandlers } from './services/services.js';
@@ -53,6 +54,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...logHandlers(options),
     ...scheduleHandlers(options),
     ...serviceHandlers(options),
+    ...deploymentHandlers(options),
     ...discoveryHandlers(options),
     ...execHandlers(options),
     ...volumeHandlers(options),

@@ -171,6 +171,10 @@ const REJECTIONS: {
   scheduleNotFound: ({ id }) => scheduleNotFound(id),
   serviceNotFound: ({ id }) => serviceNotFound(id),
   serviceConflict: ({ code, id, reason }) => ({ code, message: `service ${id}: ${reason}` }),
+  deploymentConflict: ({ code, application, reason }) => ({
+    code,
+    message: `application ${application}: ${reason}`,
+  }),
   volumeNotFound: ({ id }) => volumeNotFound(id),
   volumeConflict: ({ code, id, reason }) => ({ code, message: `volume ${id}: ${reason}` }),
   channelNotFound: ({ id }) => channelNotFound(id),

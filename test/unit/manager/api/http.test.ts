@@ -63,6 +63,7 @@ t.test(
         createExec: { command: ['true'] },
         continueExec: { instanceId: 'i' },
         rollbackService: {},
+        rollbackApplication: {},
         setSecrets: { application: 'a', values: {} },
         putChannel: { name: 'ops', format: 'slack', url: 'http://127.0.0.1:1' },
         muteChannels: { duration: 0 },

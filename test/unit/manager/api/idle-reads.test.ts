@@ -61,6 +61,9 @@ const getRequests = (
       }),
   ],
   listServices: eachConsistency((query) => sim.call(manager, 'listServices', { query })),
+  listDeployments: eachConsistency((query) =>
+    sim.call(manager, 'listDeployments', { params: { id: 'never' }, query }),
+  ),
   getService: eachConsistency((query) =>
     sim.call(manager, 'getService', { params: { id: 'never' }, query }),
   ),
@@ -158,6 +161,7 @@ async function assertPromptReads(
     listBackups: 'storeNotSet',
     listVolumeBackups: 'storeNotSet',
     planVolumeRestore: 'storeNotSet',
+    listDeployments: 'applicationNotFound',
     getService: 'serviceNotFound',
     listEndpoints: 'serviceNotFound',
     getVerification: 'verificationNotFound',

@@ -113,6 +113,10 @@ const listOperations: (tokenId: () => string) => Record<ByPeople, Operation> = (
     event: 'rollbackService service.changed api',
   },
   removeService: { input: named('api'), event: 'removeService service.changed api' },
+  rollbackApplication: {
+    input: { ...named('blog'), body: {} },
+    event: 'rollbackApplication deployment.progressing blog:3',
+  },
   setSecrets: {
     input: { body: { application: 'shop', values: { A: 'a' } } },
     event: 'setSecrets secret.set shop:A',
@@ -229,6 +233,13 @@ t.test('each route that changes something is recorded with its caller', async (t
   await sim.wait(leader.replica.propose([{ type: 'addCa', ca, after: null }], 1));
   sim.bucket.set(`virtual/1.a/state/${BACKUP_ID}.json`, new Uint8Array());
 
+  // Two deployments. What the second adds is removed again, so that its rollback has only one event.
+  for (const name of ['daily', 'extra']) {
+    const schedules = { [name]: { every: '1d', task: { run: { type: 'handler', name } } } };
+    await sim.wait(sim.call(leader, 'apply', { body: { name: 'blog', schedules } }));
+  }
+  await sim.wait(sim.call(leader, 'removeSchedule', named('blog.extra')));
+
   const operations = listOperations(
     () => [...leader.replica.state.access.tokens.keys()][0] as string,
   );
@@ -248,7 +259,12 @@ t.test('each route that changes something is recorded with its caller', async (t
   }
 
   const { events } = await sim.wait(
-    sim.call(leader, 'listAuditEvents', { query: { of: 'users' } }, { caller: boss }),
+    sim.call(
+      leader,
+      'listAuditEvents',
+      { query: { of: 'users', actor: 'boss' } },
+      { caller: boss },
+    ),
   );
   for (const { type, action } of events)
     t.ok(

@@ -10,10 +10,12 @@
  * 4. Store: the command is proposed, unless nothing would change.
  */
 
+import { isDeployed } from '../../../../cluster/commands/deployments/begin.js';
 import { createPartCheck } from '../../../../cluster/commands/manifest/check-part.js';
 import { resolveSettings } from '../../../../cluster/commands/queues.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
 import { checkApplication } from '../../../../cluster/queries/applications.js';
+import { findPlan } from '../../../../cluster/queries/deployments.js';
 import { isUpToDate, pinSecrets } from '../../../../cluster/queries/secrets.js';
 import { isSame, observeAll } from '../../../../cluster/queries/services.js';
 import type { NodeLoad } from '../../../../cluster/state/entries.js';
@@ -32,6 +34,7 @@ import { QUEUE_SETTINGS } from '../../../../model/queue.js';
 import { listSecretIds } from '../../../../model/secret.js';
 import { getVersion, type Service, type ServiceVersion } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
+import { hasRule } from '../../../../model/versions.js';
 import { fieldError, nestError, QuorateError } from '../../../../protocol/errors.js';
 import type { QueryOf } from '../../../../protocol/http.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
@@ -84,6 +87,7 @@ import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedule-sp
 
 /** The size of a manifest is limited, because the whole file goes into one log entry. */
 const MAX_MANIFEST_BYTES = 4 << 20;
+const MAX_RECORDED_FIELDS = 8;
 
 /** A queue, service or schedule: the change that the user sees, and the command that makes it. */
 interface Item {
@@ -132,6 +136,8 @@ export async function applyManifest(
     ...(policies.updates.length > 0 && { backups: policies.updates }),
     ...(secrets.ids.length > 0 && { secrets: secrets.ids }),
     ...(registries.updates.length > 0 && { registries: registries.updates }),
+    ...(application !== '' &&
+      hasRule(replica.state, 'deployments') && { changedFields: listChangedFields(items) }),
     ...(caller?.queues && { scope: caller.queues }),
   };
 
@@ -156,13 +162,40 @@ export async function applyManifest(
   if (query.dryRun === 'true') return { changes, revision: replica.state.revision };
 
   // 4. Store.
-  if (mustStore(replica.state, command.parts, changes)) {
-    const [outcome] = await replica.propose([command], bytes);
-    if (outcome?.code === 'manifestRejected') throw locate(outcome.position, outcome.rejection);
-    requireSuccess(outcome, { replica, command, caller });
-    resendDependencies(replica, changes);
-  }
-  return toResult(replica.state, changes);
+  if (!mustStore(replica.state, command, changes)) return toResult(replica.state, changes);
+  const [outcome] = await replica.propose([command], bytes);
+  if (outcome?.code === 'manifestRejected') throw locate(outcome.position, outcome.rejection);
+  const { revision } = requireSuccess(outcome, { replica, command, caller });
+  resendDependencies(replica, changes);
+
+  const deployment = findDeployment(replica.state, command, revision);
+  return {
+    ...toResult(replica.state, changes),
+    ...(deployment && { deployment: deployment.number }),
+  };
+}
+
+/** The history of deployments has only the names of fields, because a value can be large. */
+function listChangedFields(items: readonly Item[]): Record<string, string[]> {
+  const updates = items.map(({ change }) => change).filter(({ action }) => action === 'update');
+  return Object.fromEntries(
+    updates.map(({ kind, id, fields }) => [
+      `${kind} ${id}`,
+      fields.slice(0, MAX_RECORDED_FIELDS).map(({ field }) => field),
+    ]),
+  );
+}
+
+/** The deployment that the file has begun at `revision`, or that the same file had begun before. */
+function findDeployment(
+  state: ClusterState,
+  command: CommandOf<'applyManifest'>,
+  revision: number,
+) {
+  const { deployments = [] } = state.deployments.byApplication.get(command.application) ?? {};
+  const latest = deployments.findLast((deployment) => deployment.revision <= revision);
+  const isJoined = latest?.state === 'progressing' && isDeployed(state, command);
+  return latest?.revision === revision || isJoined ? latest : undefined;
 }
 
 /** Returns the size of the command in bytes, or throws if the command is too large. */
@@ -197,15 +230,18 @@ function listChanges(
 }
 
 function mustStore(
-  { services }: ClusterState,
-  parts: readonly ManifestPart[],
+  state: ClusterState,
+  { application, parts }: CommandOf<'applyManifest'>,
   changes: readonly Change[],
 ): boolean {
+  // The file may differ from the schedules and removals that a deployment has yet to carry out.
+  if (findPlan(state, application) !== null) return true;
+
   // A version whose rollout is on hold waits for the dependencies in the file that last applied the
   // version. So the file must be stored even if nothing else has changed.
   const hasHeldVersion = parts.some((part) => {
     if (part.type !== 'upsertService') return false;
-    const service = services.byId.get(part.settings.id);
+    const service = state.services.byId.get(part.settings.id);
     // A hold has no `taskId` until the version's `beforeRollout` task has been submitted.
     return service !== undefined && getVersion(service).hold?.taskId === null;
   });

@@ -18,7 +18,7 @@ import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
 import { applyManifest } from './apply.js';
 
-const REQUEST_ID_LENGTH = 16;
+export const REQUEST_ID_LENGTH = 16;
 
 export function serviceHandlers(options: HandlersOptions) {
   const { replica, random } = options;

@@ -1,0 +1,75 @@
+/** Shows the deployments of an application, without the parts that are outside a token's scope. */
+
+import { findLiveService } from '../../cluster/queries/deployments.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { Deployment, DeploymentChange, KeptReason } from '../../model/deployment.js';
+import type { ScheduleId } from '../../model/ids.js';
+import { canSee, inScope, type Scope } from '../../model/scope.js';
+import { asRunning, getVersion } from '../../model/service.js';
+import { formatRun } from '../../protocol/run-text.js';
+import type { DeploymentView } from '../../protocol/schemas/deployments.js';
+import type { Replica } from '../replica/replica.js';
+import { failureView, toDate } from '../summaries/services.js';
+import { describeRun } from './views.js';
+
+/** Each deployment in a list repeats what its parts run, and a command can be very long. */
+const MAX_RUN_CHARS = 200;
+
+const KEPT_TEXTS: Record<KeptReason, string> = {
+  singleWriter:
+    'it was not taken back, because it is the only writer of its data, and its new code may have changed that data',
+  dataTakenOver:
+    'it was not taken back, because a service with other code has taken over its data, and may have changed that data',
+  noEarlierVersion: 'it has no earlier version that has worked',
+  changedByUser: 'it was left alone, because somebody has changed it in the meantime',
+  timePassed: 'it was left alone, because the only time at which it was to run has passed',
+};
+
+export function toDeploymentView(
+  replica: Replica,
+  application: string,
+  deployment: Deployment,
+  scope: Scope,
+): DeploymentView {
+  const { number, state, rollbackTo, author, startedAt, finishedAt, failure } = deployment;
+  const changes = deployment.changes.filter(({ queues }) =>
+    queues.every((queue) => inScope(scope, queue)),
+  );
+  const seesFailure = changes.some(
+    ({ kind, id }) => kind === 'service' && id === failure?.serviceId,
+  );
+
+  return {
+    application,
+    number,
+    state,
+    rollbackTo,
+    author,
+    startedAt: toDate(replica, startedAt),
+    finishedAt: finishedAt === null ? null : toDate(replica, finishedAt),
+    changes: changes.map((change) => ({
+      kind: change.kind,
+      id: change.id,
+      action: change.action,
+      fields: [...change.fields],
+      version: change.version,
+      kept: change.kept && { code: change.kept, text: KEPT_TEXTS[change.kept] },
+      now: describeNow(replica.state, change, scope),
+    })),
+    failure: failure && seesFailure ? failureView(replica, failure) : null,
+  };
+}
+
+function describeNow(state: ClusterState, { kind, id }: DeploymentChange, scope: Scope) {
+  if (kind === 'schedule') {
+    const task = state.schedules.get(id as ScheduleId)?.task;
+    if (task === undefined || !canSee(scope, task)) return null;
+    return { version: null, runs: formatRun(task.run).slice(0, MAX_RUN_CHARS) };
+  }
+
+  const service = findLiveService(state, id);
+  if (service === null || !inScope(scope, service.queue)) return null;
+  const version = getVersion(asRunning(service));
+  if (version.hold !== undefined) return null;
+  return { version: version.number, runs: describeRun(version).slice(0, MAX_RUN_CHARS) };
+}

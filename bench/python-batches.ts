@@ -1,7 +1,7 @@
 /**
  * Two models of scikit-learn recognize handwritten digits, with one call for each task and in
  * batches. An embedded agent with one Python process drains a backlog, and the two ways alternate.
- * `node dist/bench/python-batches.js [--rounds 5] [--warm 1] [--tasks 1280]`
+ * `node dist/bench/python-batches.js [--rounds 5] [--warm 1] [--tasks 384]`
  * Needs Debian's python3-sklearn.
  */
 import { deepStrictEqual } from 'node:assert';
@@ -25,13 +25,20 @@ const { values } = parseArgs({
   options: {
     rounds: { type: 'string', default: '5' },
     warm: { type: 'string', default: '1' },
-    tasks: { type: 'string', default: '1280' },
+    tasks: { type: 'string', default: '384' },
   },
 });
 const SIZE = 64;
 const MODELS = { forest: 'a random forest of 100 trees', linear: 'a logistic regression' };
 
-const TASKS = `import sklearn
+/** The Python code that registers `model` under `name`. */
+const WAYS = {
+  single: 'handler(name=name)(lambda image, context: model.predict([image])[0])',
+  batched: `batched(name=name, size=${SIZE}, wait="10ms")(lambda images, context: model.predict(images))`,
+};
+type Way = keyof typeof WAYS;
+
+const toSource = (way: Way): string => `import sklearn
 from quorate import batched, handler
 from sklearn.datasets import load_digits
 from sklearn.ensemble import RandomForestClassifier
@@ -45,8 +52,7 @@ def describe(input, context):
 
 def offer(name, model):
     model.fit(digits.data, digits.target)
-    handler(name=f"{name}.single")(lambda image, context: model.predict([image])[0])
-    batched(name=f"{name}.batched", size=${SIZE}, wait="10ms")(lambda images, context: model.predict(images))
+    ${WAYS[way]}
 
 offer("forest", RandomForestClassifier(random_state=0))
 offer("linear", LogisticRegression(solver="liblinear"))
@@ -59,15 +65,21 @@ if (python === null) {
 }
 
 const folder = temporary('python-batches');
-writeFileSync(join(folder, 'tasks.py'), TASKS);
-const { client, close } = await startAgent({
-  dataDir: join(folder, 'data'),
-  handlers: pathToFileURL(join(folder, 'tasks.py')),
-  worker: { python, processes: 1 },
-});
+const start = (way: Way) => {
+  const file = join(folder, `${way}.py`);
+  writeFileSync(file, toSource(way));
+  return startAgent({
+    dataDir: join(folder, way),
+    handlers: pathToFileURL(file),
+    worker: { python, processes: 1 },
+  });
+};
+// Each way has its own agent. Beside the free slots of a batch, single tasks would not be prefetched.
+const agents = { single: await start('single'), batched: await start('batched') };
 
 /** The time ends when the client has all results. */
-async function drainBacklog(handler: string, inputs: readonly unknown[]) {
+async function drainBacklog(way: Way, handler: string, inputs: readonly unknown[]) {
+  const { client } = agents[way];
   await client.cluster.pause();
   const submitted = await Promise.all(inputs.map((input) => client.submit(handler, input)));
 
@@ -84,8 +96,8 @@ async function compare(name: string, inputs: readonly unknown[]) {
   const [single, batched]: [number[], number[]] = [[], []];
   for (let round = 1 - Number(values.warm); round <= Number(values.rounds); round++) {
     progress(`${name}, round ${round}/${values.rounds}`);
-    const alone = await drainBacklog(`${name}.single`, inputs);
-    const together = await drainBacklog(`${name}.batched`, inputs);
+    const alone = await drainBacklog('single', name, inputs);
+    const together = await drainBacklog('batched', name, inputs);
     deepStrictEqual(together.digits, alone.digits);
     if (round <= 0) continue;
     single.push(alone.rate);
@@ -95,7 +107,7 @@ async function compare(name: string, inputs: readonly unknown[]) {
 }
 
 try {
-  const { version, images } = (await client.run('describe', null)) as {
+  const { version, images } = (await agents.single.client.run('describe', null)) as {
     version: string;
     images: number[][];
   };
@@ -113,6 +125,6 @@ try {
   );
   writeResult('python-batches', { ...values, version, size: SIZE, rows });
 } finally {
-  await close();
+  await Promise.all([agents.single.close(), agents.batched.close()]);
   remove(folder);
 }

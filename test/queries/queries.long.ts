@@ -190,7 +190,7 @@ situation('a damaged manager reaches no peer', THREE, async (cluster, recording,
 });
 
 for (const [wrong, alerts] of [
-  [1, ['critical stateDiverged', 'warning noFailureTolerance']],
+  [1, ['critical stateDiverged', ...AT_RISK]],
   [2, ['critical stateMismatch']],
 ] as const)
   situation(`the state is wrong on ${wrong} of three`, THREE, async (cluster, recording) => {
@@ -519,7 +519,7 @@ situation(
   },
 );
 
-for (const minutes of [1, 3, 4])
+for (const minutes of [2, 3, 4])
   situation(`a service crashes every ${minutes} min`, {}, async (cluster, recording) => {
     await cluster.join('w1', 'a');
     await cluster.deploy('web', {});

@@ -57,7 +57,7 @@ export function computeSilentManagerAlerts(replica: Replica): Alert[] {
 
     const text = isConnected
       ? `Manager ${name} is unreachable: it does not respond to the leader.`
-      : `Manager ${name} has been unreachable for ${Math.ceil(silentMs / 1000)} s: start it again, or replace its disk.`;
+      : `Manager ${name} has been unreachable for ${Math.ceil(silentMs / 1000)} s: check its network, start it again, or replace its disk.`;
     byName.set(name, createAlert('managerSilent', name, text + risk));
   }
   return [...byName.values()];

@@ -166,7 +166,7 @@ t.test('the warning about a silent manager gives its name', async (t) => {
 
   t.match(
     (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts.map(({ text }) => text).join(),
-    containing(`Manager ${faulty.config.name} does not respond`),
+    containing(`Manager ${faulty.config.name} is unreachable`),
   );
 });
 

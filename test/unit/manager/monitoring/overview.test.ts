@@ -1,5 +1,6 @@
 /** The parts of the overview. queue-figures.test.ts has the whole list of alerts in a cluster. */
 import { readFileSync } from 'node:fs';
+import { getNodeLimit } from '../../../../src/cluster/state/usage.js';
 import { computeServiceAlerts } from '../../../../src/manager/alerts/services.js';
 import {
   computeFailureAlerts,
@@ -10,6 +11,7 @@ import { ALERT_KINDS } from '../../../../src/model/alert-kinds.js';
 import t from '../../../exact-tap.js';
 import { plan } from '../../../plan.js';
 import { bare, register, submit } from '../../cluster/helpers.js';
+import { ServiceCluster } from '../../services/helpers.js';
 
 t.test('the documentation lists every code of an alert with its level', async (t) => {
   const rows = readFileSync('docs/operations/alerts.md', 'utf8').matchAll(
@@ -167,4 +169,12 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
 
   applyAt(nowMs, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
   t.match(computeUnschedulableAlerts(state), [large], 'paused tasks are not stuck');
+});
+
+t.test('a registry of nodes that is nearly full raises an alert', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(1);
+  cluster.state.usage.nodeBytes = 0.9 * getNodeLimit(cluster.state);
+
+  const { alerts } = await cluster.call('getAlerts');
+  t.match(alerts, [{ code: 'stateNearlyFull', text: /registry of nodes/ }]);
 });

@@ -3,12 +3,13 @@
  * declares its *features* when it registers, and a task is placed only on a node whose worker has
  * declared every feature that the task needs.
  *
- * Every supported worker has the features up to 0.9.0. `apply` must still check them, because a
- * leader of 0.9.0 accepts older workers, and its log may contain their nodes.
+ * Our own supported workers have all features up to 0.9.0. The checks remain for third-party
+ * workers, and because a log of 0.9.0 can contain the nodes of older workers.
  */
 import type { ProgramOptions, ServiceRunMarks, WorkflowRun } from './model.js';
 import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
 import { isSecretId } from './secret.js';
+import { VERSIONS } from './versions.js';
 
 /** The features of this build. `subject` is the wording that `explain` uses for the feature. */
 export const FEATURES = {
@@ -25,13 +26,18 @@ export const FEATURES = {
 } as const;
 export type Feature = keyof typeof FEATURES;
 
+/** A worker declares this beside its features, so that later managers can tell how old it is. */
+export const RELEASE_MARK = `release-${VERSIONS.releases.at(-1)}`;
+
 /**
- * Whether a worker is older than the previous release. Workers do not send the number of their
- * release, so this looks for a feature that came with that release. A worker without any list of
- * features is not one of ours.
+ * Whether a worker is older than the previous release. Workers of 0.9.0 have no RELEASE_MARK
+ * yet, so this looks for a feature that came with that release. A third-party worker that declares
+ * none of FEATURES is accepted (docs/reference/worker-protocol.md).
  */
-export const isWorkerTooOld = (features: readonly string[] | undefined): boolean =>
-  features !== undefined && !features.includes('checkedRestores' satisfies Feature);
+export function isWorkerTooOld(features: readonly string[] = []): boolean {
+  const isOurWorker = features.some((name) => Object.hasOwn(FEATURES, name));
+  return isOurWorker && !features.includes('checkedRestores' satisfies Feature);
+}
 
 /** The part of a task's `run` that matters for placement. Every stored run fits this type. */
 export type RunKind =

@@ -161,7 +161,10 @@ export interface InstanceOptions
   readonly version: number;
   /** The instance has this many milliseconds after its start to become healthy. */
   readonly healthyDeadline: number;
-  /** Only a leader of 0.9.0 sends this list, and then leaves ports with `bind` out of `ports`. */
+  /**
+   * The complete list of ports, which is set if any port has `bind`. Such ports are left out of
+   * `ports`, so a worker must prefer this list.
+   */
   readonly allPorts?: readonly Port[];
   /** Whether an update may stop an instance before its replacement is healthy. Default: false. */
   readonly stopsFirst?: boolean;

@@ -26,4 +26,20 @@ export const UPGRADE: readonly Mutant[] = [
     '',
     unit('a newer version takes effect a day after all managers support it'),
   ),
+  mutant(
+    'request-before-first-version',
+    'a request that has waited for the first leader is applied at cluster version 1',
+    'src/manager/replica/proposals.ts',
+    'this.#queue.unshift({ ...this.#leaderProposal(command), deadline });',
+    'this.#queue.push({ ...this.#leaderProposal(command), deadline });',
+    unit('a request that has waited for the first leader comes after the version'),
+  ),
+  mutant(
+    'old-log-is-replayed',
+    'entries of an unsupported cluster version are applied under the rules of this build',
+    'src/manager/replica/old-data.ts',
+    'raise.number < OLDEST_VERSION.number',
+    'raise.number < 0',
+    unit('the first version decides, even if the log raises it later'),
+  ),
 ];

@@ -1,4 +1,5 @@
 import type { ClusterState } from '../../cluster/state/state.js';
+import type { NodeId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { findValue, listSecretIds, type SecretPins } from '../../model/secret.js';
 import { getRegistry } from '../../protocol/image-name.js';
@@ -10,12 +11,15 @@ import type { Assignment } from '../../protocol/schemas/workers.js';
  */
 export function withSecrets(
   assignment: Assignment,
-  { options }: Task,
-  { secrets }: ClusterState,
+  { options, status }: Task,
+  { secrets, nodes }: ClusterState,
   pins: SecretPins = {},
 ): Assignment {
   // Secrets belong to applications, so a task outside of an application has none.
   if (options.application === '') return assignment;
+  // A third-party worker gets secrets only if it has declared that it can handle them.
+  const features = nodes.get(status.nodeId as NodeId)?.capabilities?.features;
+  if (!features?.includes('applicationSecrets')) return assignment;
 
   const values = listSecretIds(options).flatMap((id) => {
     const value = findValue(secrets.byId.get(id), pins[id]);

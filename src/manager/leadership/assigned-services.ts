@@ -102,7 +102,10 @@ function getInstanceOptions(service: Service, template: InstanceTemplate, servic
   const staticPorts = hasDynamicPort ? services.listStaticPorts() : [];
   const stopsFirst = template.isInApplication && service.update.maxUnavailable > 0;
   return {
-    ports,
+    // Ports with a `bind` address appear only in `allPorts`, so that a third-party worker
+    // which ignores `bind` does not open them to everybody.
+    ports: ports.filter(({ bind }) => !bind),
+    ...(ports.some(({ bind }) => bind) && { allPorts: ports }),
     healthCheck,
     shutdownDelay,
     ...(staticPorts.length > 0 && { staticPorts }),

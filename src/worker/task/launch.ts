@@ -155,7 +155,7 @@ function execute(
     if (!attempt.isSuperseded)
       outbox.health(taskId, epoch, { ...status, message: masked }, onAccepted);
   };
-  // A leader of 0.9.0 lists the ports that have a `bind` address only in `allPorts`.
+  // `ports` leaves out the ports that have a `bind` address.
   const ports = instance.allPorts ?? instance.ports;
   const instanceLaunch = {
     assignment,

@@ -152,7 +152,8 @@ t.test('bind reaches the worker, and apply names the ports that are public', asy
     [
       {
         instance: {
-          ports: [{ bind: 'advertised' }, { name: 'http' }],
+          ports: [{ name: 'http' }],
+          allPorts: [{ bind: 'advertised' }, { name: 'http' }],
         },
       },
     ],

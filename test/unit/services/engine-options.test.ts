@@ -76,7 +76,9 @@ t.test('a worker from before the previous release is refused at its registration
   t.equal(cluster.state.nodes.size, 0);
 
   await joinAs('0.9.0');
-  t.equal(cluster.state.nodes.size, 1);
+  const capabilities = { programs: true, handlers: [], features: ['prefetch'] };
+  await cluster.joinWith('third-party', { capabilities });
+  t.equal(cluster.state.nodes.size, 2);
 });
 
 t.test('a worker without features gets no task whose options it would ignore', async (t) => {

@@ -411,7 +411,7 @@ function toHealthReport(
   digest?: string,
 ) {
   const ports = Object.fromEntries(
-    (instance?.ports ?? []).map(({ name }) => [name, 20_000 + epoch]),
+    (instance?.allPorts ?? instance?.ports ?? []).map(({ name }) => [name, 20_000 + epoch]),
   );
   const status = {
     health,

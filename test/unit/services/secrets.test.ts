@@ -341,12 +341,16 @@ t.test(
     await crash();
     t.same(logins(), [{ registry: 'r.example', username: 'u', password: 'two' }]);
 
+    await cluster.joinWith('w1', { capabilities: OLD_CAPABILITIES });
+    await crash();
+    t.same(logins(), [], 'a worker without the feature gets none');
+
     await apply({ name: 'shop', services }, { prune: 'true' });
     await cluster.call('removeSecret', named('shop:A'));
   },
 );
 
-t.test('older workers get no work that needs a stored secret', async (t) => {
+t.test('workers without the feature get no work that needs a stored secret', async (t) => {
   const { cluster, apply, settle } = await open();
   await cluster.joinWith('old', { capabilities: OLD_CAPABILITIES, secrets: ['A'] });
   t.same(nodesOf(await settle(apply(toFile({ replicas: 2 })))), ['w1', 'w1']);

@@ -46,6 +46,8 @@ export function checkWorker(node: NodeEntry, names: readonly string[]): void {
     throw cannotRestore(
       `the worker of node ${node.id} cannot keep ${names.join(' and ')}, so choose another node`,
     );
+  if (!node.capabilities?.features?.includes('volumeBackups'))
+    throw cannotRestore(`the worker of node ${node.id} cannot restore volumes`);
 
   // The node may have a directory with the same name that belongs to another cluster.
   const foreign = names.find((name) => hasForeign(node, name));

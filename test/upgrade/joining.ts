@@ -21,7 +21,7 @@ async function found(t: Test, main: string, managerArgs: string[] = []) {
   const cluster = await LocalCluster.start({
     managers: MANAGERS.length,
     workers: [],
-    managerArgs,
+    managerArgs: ['--replace-after', '2s', ...managerArgs],
     directory: temporary(t),
     mainOf: () => main,
     plainText: 'the managers join again without tokens',

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 import os
-from collections.abc import Iterator
+from collections.abc import AsyncGenerator, Generator, Iterator
 from typing import Any
 
 BYTES = (bytes, bytearray, memoryview)
@@ -66,6 +66,8 @@ def _to_json(value: Any) -> Any:
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, (decimal.Decimal, uuid.UUID, os.PathLike)):
         return str(value)
+    if isinstance(value, (Generator, AsyncGenerator)):
+        raise TypeError("Quorate does not run a generator: use a list, or context.emit in place of yield")
     raise TypeError(f"it contains a value of the type {type(value).__name__}")
 
 

@@ -212,22 +212,25 @@ const PLACEHOLDER = Number.MIN_VALUE;
 
 /**
  * Like JSON.stringify, but writes a RawNumber exactly, and also a bigint beyond the safe integers.
- * A smaller bigint throws as usual, because it would be read as a number.
+ * A smaller bigint throws as usual, because it would be read as a number. `convert` can replace
+ * each part of the value before that part is written.
  */
-export function stringifyJson(value: unknown, indent?: number): string {
+export function stringifyJson(value: unknown, indent?: number, convert?: Converter): string {
   const wasWriting = isWritingRawTexts;
   isWritingRawTexts = true;
   try {
-    return stringifyExactly(value, indent);
+    return stringifyExactly(value, indent, convert);
   } finally {
     isWritingRawTexts = wasWriting;
   }
 }
 
-function stringifyExactly(value: unknown, indent: number | undefined): string {
+type Converter = (part: unknown) => unknown;
+
+function stringifyExactly(value: unknown, indent?: number, convert?: Converter): string {
   const before = rawTextsWritten;
   try {
-    const text = JSON.stringify(value, null, indent);
+    const text = JSON.stringify(value, convert && ((_, part) => convert(part)), indent);
     if (rawTextsWritten === before) return text;
   } catch {
     // Perhaps a bigint. Any other error is thrown again below.
@@ -240,7 +243,7 @@ function stringifyExactly(value: unknown, indent: number | undefined): string {
     const original = this[key];
     if (original instanceof RawNumber) texts.push(original.text);
     else if (item === PLACEHOLDER || isLargeBigInt(item)) texts.push(String(item));
-    else return item;
+    else return convert ? convert(item) : item;
     return PLACEHOLDER;
   }
 

@@ -86,6 +86,8 @@ export const RULES = {
   electionEvents: { since: 7 },
   /** The changes of an application's file form one deployment (commands/deployments/). */
   deployments: { since: 7 },
+  /** A submit with `ignore` never joins a cancelled task (commands/unique-keys.ts). */
+  cancelledTasksAreNotJoined: { since: 7 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

@@ -354,7 +354,8 @@ type Unserializable = ((...args: never[]) => unknown) | symbol;
 /**
  * The type of a value after a JSON round trip: a Date is a string, and undefined is null. The cases
  * are, in order: `any`, `unknown`, primitives, what JSON cannot write, objects with `toJSON`,
- * objects that become `{}`, arrays, and other objects, which lose their functions and symbols.
+ * objects that become `{}`, typed arrays, arrays, and other objects, which lose their functions and
+ * symbols.
  */
 export type AsJson<Value> = 0 extends 1 & Value
   ? Value
@@ -368,15 +369,17 @@ export type AsJson<Value> = 0 extends 1 & Value
           ? AsJson<Written>
           : Value extends Opaque
             ? Record<string, never>
-            : Value extends readonly unknown[]
-              ? ArrayAsJson<Value>
-              : Value extends object
-                ? {
-                    [Key in keyof Value as Value[Key] extends Unserializable ? never : Key]:
-                      | AsJson<Exclude<Value[Key], undefined>>
-                      | Extract<Value[Key], undefined>;
-                  }
-                : never;
+            : Value extends ArrayBufferView & ArrayLike<infer Item>
+              ? Item[]
+              : Value extends readonly unknown[]
+                ? ArrayAsJson<Value>
+                : Value extends object
+                  ? {
+                      [Key in keyof Value as Value[Key] extends Unserializable ? never : Key]:
+                        | AsJson<Exclude<Value[Key], undefined>>
+                        | Extract<Value[Key], undefined>;
+                    }
+                  : never;
 
 /**
  * The compiler expands a mapped array type at once, which never ends for a recursive type such as

@@ -103,13 +103,24 @@ export const limitedBytes = (payload: SerializedValue): number =>
 
 /**
  * Like `encodeText`, for a value or bytes. Returns or throws what JSON.stringify does if it fails.
+ * Any other typed array becomes an array of numbers. An empty typed array leaves no trace in the
+ * text, so it is converted only if the caller passes `hasTypedArray`.
  */
-export function encodeValue(value: unknown): SerializedValue | undefined {
+export function encodeValue(
+  value: unknown,
+  { hasTypedArray = false } = {},
+): SerializedValue | undefined {
   if (types.isUint8Array(value))
     return encodeBytes('bytes', Buffer.from(value.buffer, value.byteOffset, value.length));
   const text: string | undefined = stringifyJson(value);
-  return text === undefined ? text : encodeText(text);
+  if (text === undefined) return text;
+
+  // PERF: a converter makes JSON.stringify much slower, so first look for what a typed array becomes.
+  const needsConversion = hasTypedArray || text.includes('{"0":');
+  return encodeText(needsConversion ? stringifyJson(value, undefined, toPlainArray) : text);
 }
+
+const toPlainArray = (part: unknown): unknown => (types.isTypedArray(part) ? [...part] : part);
 
 /** Returns the plain bytes, and never allocates more than `length`. Throws InvalidPayloadError. */
 export function expand(payload: SerializedValue): Buffer {

@@ -57,7 +57,8 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
     replacesOthers(unique) && state.uniqueKeys.findLaterSubmit(task, scopedKey(task, unique.key));
   const rival = findRival(context, task);
   // A retried task may find its own key, which its `ttl` has kept.
-  const refusal = rival === null || rival.taskId === task.id ? null : checkRival(task, rival);
+  const refusal =
+    rival === null || rival.taskId === task.id ? null : checkRival(context, task, rival);
 
   if (rival !== null && refusal?.code === 'uniqueConflict') refuse(context, task, rival.taskId, '');
   else if (newerTaskId) replace(context, task, newerTaskId);

@@ -81,7 +81,7 @@ function submitSingle(context: ApplyContext, spec: FullSpec): Outcome {
     spaceError?.code === 'queueFull';
   // The rival's outcome takes precedence over a lack of space. For example, a duplicate with
   // `onConflict: 'ignore'` adds nothing, so it succeeds with `existing` even in a full queue.
-  const refusal = (rival && checkRival(spec, rival)) ?? (makesRoom ? null : spaceError);
+  const refusal = (rival && checkRival(context, spec, rival)) ?? (makesRoom ? null : spaceError);
   if (refusal !== null) return refusal;
 
   addInPlaceOf(context, spec, rival);
@@ -120,7 +120,7 @@ function answerRepeat(
 function submitLinked(context: ApplyContext, requested: FullSpec): Outcome {
   const { state, index } = context;
   const rival = findRival(context, requested);
-  const refusal = rival && checkRival(requested, rival);
+  const refusal = rival && checkRival(context, requested, rival);
   if (refusal !== null) return refusal;
 
   const specs = planLinkedTasks(context, requested, (spec) => checkDeadlines(context, spec));

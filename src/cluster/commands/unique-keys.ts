@@ -8,7 +8,8 @@
  * the new task's *rival*. There are four ways to resolve the conflict:
  *
  * - `reject`: The new task is refused with `uniqueConflict`.
- * - `ignore`: The new task is dropped, and the caller gets the rival instead.
+ * - `ignore`: The new task is dropped, and the caller gets the rival instead. But a cancelled rival
+ *   will not do the caller's work, so the new task then starts when the holder has ended.
  * - `replace`: The holder and the waiter are cancelled. The new task starts when the holder has
  *   ended.
  * - `coalesce`: The rival is cancelled, unless it is running or has begun its steps. In those cases
@@ -45,8 +46,10 @@ import { findOutOfScope } from '../../model/scope.js';
 import { listSecretIds, toSecretOwner } from '../../model/secret.js';
 import { withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
-import { workflowOf } from '../../model/workflow.js';
+import { hasRule } from '../../model/versions.js';
+import { getEnding, workflowOf } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
+import { isBeingCancelled } from '../queries/cancellation.js';
 import { changeTask, findEnded } from '../state/change-task.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
@@ -122,13 +125,28 @@ function isAlikeWorkflow(spec: TaskSpec, other: TaskSpec): boolean {
   return own.array !== undefined && others.array !== undefined && sameJson(own.uses, others.uses);
 }
 
-/** Returns the outcome for a task that cannot replace its rival, else null. */
-export function checkRival(spec: TaskSpec, rival: Rival): Outcome | null {
+/** Returns the outcome for a task that cannot replace or follow its rival, else null. */
+export function checkRival(context: ApplyContext, spec: TaskSpec, rival: Rival): Outcome | null {
   const { key, onConflict } = spec.own.unique as Unique;
   const { taskId, state, revision } = rival;
   if (onConflict === 'reject' || !rival.isAlike)
     return { code: 'uniqueConflict', taskId: spec.id, key, holder: taskId };
-  return onConflict === 'ignore' ? { code: 'existing', taskId, state, revision } : null;
+
+  const joinsRival = onConflict === 'ignore' && !isCancelled(context, rival);
+  return joinsRival ? { code: 'existing', taskId, state, revision } : null;
+}
+
+/** Whether the rival is being cancelled, or was cancelled and has kept its key for a `ttl`. */
+function isCancelled(context: ApplyContext, { task, taskId, state, revision }: Rival): boolean {
+  if (!hasRule(context.state, 'cancelledTasksAreNotJoined')) return false;
+  if (task !== null) return isBeingCancelled(context.state, task);
+  if (state !== 'cancelled') return false;
+
+  // A skipped task has the same state, but has done all that there was to do.
+  const ended = findEnded(context, taskId);
+  const wasSkipped =
+    ended?.submitted.revision === revision && getEnding(ended).outcome === 'skipped';
+  return !wasSkipped;
 }
 
 /** Cancels the tasks that `spec` replaces, and returns what it inherits from them, or null. */
@@ -138,6 +156,12 @@ export function replaceRival(
   { task, taskId, holderId, state }: Rival,
 ): CarriedOver | null {
   if (task === null) return null;
+  if (spec.own.unique?.onConflict === 'ignore') {
+    // The rival is already being cancelled. If it is the waiter, it must give up that place now.
+    if (taskId !== holderId) cancel(context, taskId, 'its workflow has stopped');
+    return null;
+  }
+
   const { tasks, nowMs } = context.state;
   const isCoalesced = spec.own.unique?.onConflict === 'coalesce';
   const isWorkflow = spec.options.kind === 'workflow';

@@ -104,7 +104,7 @@ export class Ledger {
   readonly #prefetched = new Set<number>();
   readonly #cancelledEpochs = new Set<number>();
   readonly accounts = new Map<string, Account>();
-  /** For each task that has failed or was cancelled, the log index at which it came back. */
+  /** For each task that has failed or was asked to cancel, the log index at which it came back. */
   readonly unsuccessfulUntil = new Map<string, number>();
   readonly stats: LedgerStats = {
     submitted: 0,
@@ -630,7 +630,9 @@ export class Ledger {
     this.#checkTransition(account, task, index);
     this.#checkResult(account, task, index);
 
-    if (task.status.state === 'failed' || task.status.state === 'cancelled')
+    const { state, cancelRequested, prefetchCancel } = task.status;
+    const isBeingCancelled = !FINISHED.has(state) && (cancelRequested || prefetchCancel !== null);
+    if (state === 'failed' || state === 'cancelled' || isBeingCancelled)
       this.unsuccessfulUntil.set(id, NEVER);
     else if (this.unsuccessfulUntil.get(id) === NEVER) this.unsuccessfulUntil.set(id, index);
     account.state = task.status.state;

@@ -15,6 +15,7 @@ interface TrackedTask {
   cancelRequested: boolean;
   /** Only a task that has not succeeded gives up its unique key when the task is deleted. */
   hasSucceeded: boolean;
+  wasCancelled: boolean;
   /** The finishedSeq of its latest completion, or 0. */
   finishedSeq: number;
 }
@@ -149,13 +150,17 @@ export class TaskOptionsChecker {
       alive: true,
       cancelRequested: false,
       hasSucceeded: false,
+      wasCancelled: false,
       finishedSeq: 0,
     };
     this.#tasks.set(id, task);
     if (unique === null) return;
 
     const kept = this.#heldKeys.get(unique.key);
-    if (kept !== undefined && kept.untilMs > this.#atMs && /reject|ignore/.test(unique.onConflict))
+    const wasCancelled = kept !== undefined && this.#tasks.get(kept.id)?.wasCancelled;
+    const mustYield =
+      unique.onConflict === 'reject' || (unique.onConflict === 'ignore' && !wasCancelled);
+    if (kept !== undefined && kept.untilMs > this.#atMs && mustYield)
       fail(
         'unique',
         `block ${index} accepts ${id}, although ${kept.id} holds the unique key ${unique.key} until ${kept.untilMs}`,
@@ -254,6 +259,7 @@ export class TaskOptionsChecker {
     const { unique, maxAttempts } = optionsOf(task.spec);
     task.cancelRequested = record.status.cancelRequested;
     task.hasSucceeded = record.status.state === 'succeeded';
+    task.wasCancelled = record.status.state === 'cancelled';
 
     const alive = !FINISHED.has(record.status.state);
     const ended = !alive && record.status.finishedSeq !== task.finishedSeq;

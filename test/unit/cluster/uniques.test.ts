@@ -11,6 +11,7 @@ import type { Unique } from '../../../src/model/model.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';
 import { Cluster, submit } from './helpers.js';
+import { add, job, workflow } from './refusals/story.js';
 
 const unique = (
   onConflict: Unique['onConflict'] = 'reject',
@@ -187,4 +188,69 @@ t.test('handlers neither block nor replace programs, nor the other way round', a
         holder: 'a',
       });
     }
+});
+
+for (const ttl of [0, 60_000])
+  t.test(`ignore: a task waits for a holder that is being cancelled (ttl ${ttl})`, async (t) => {
+    const cluster = new Cluster();
+    cluster.register('n');
+    cluster.submit('a', unique('ignore', ttl));
+    cluster.place();
+    cluster.one(cancel('a'), 'ok');
+
+    cluster.one(submit('b', unique('ignore', ttl)), 'submitted');
+    t.match(cluster.one(submit('c', unique('ignore', ttl)), 'existing'), { taskId: 'b' });
+    t.same(cluster.place(), {});
+
+    // The second caller gives up too.
+    cluster.one(cancel('b'), 'ok');
+    cluster.one(submit('d', unique('ignore', ttl)), 'submitted');
+    cluster.report('a', 'cancelled');
+    t.same(cluster.place(), { d: 'n' });
+  });
+
+t.test('the ttl of a cancelled task stops reject, but not ignore', async () => {
+  const cluster = new Cluster();
+  cluster.submit('a', unique('ignore', 60_000));
+  cluster.one(cancel('a'), 'ok');
+
+  cluster.one(submit('b', unique('reject')), 'uniqueConflict');
+  cluster.one(submit('b', unique('ignore')), 'submitted');
+});
+
+for (const role of ['holds', 'waits for'])
+  t.test(
+    `ignore: a member that ${role} the key is not joined once its workflow is cancelled`,
+    async (t) => {
+      const cluster = new Cluster();
+      cluster.register('n');
+      if (role === 'waits for') cluster.submit('holder', unique());
+      cluster.place();
+      cluster.apply(add(workflow('w', job('member', unique('coalesce')))));
+      t.match(cluster.one(submit('b', unique('ignore')), 'existing'), { taskId: 'w:member' });
+
+      // Within one batch, the cancel has not reached the member yet.
+      cluster.apply(cancel('w'), submit('b', unique('ignore')));
+      t.same(
+        ['w', 'w:member'].map((id) => cluster.stateOf(id)),
+        ['cancelled', 'cancelled'],
+      );
+
+      if (role === 'waits for') cluster.report('holder', 'succeeded');
+      t.same(cluster.place(), { b: 'n' });
+    },
+  );
+
+t.test('before cluster version 7, ignore joins a cancelled task', async () => {
+  const cluster = new Cluster();
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    state.version = { number: 6, release: '0.9.0', next: null };
+  cluster.register('n');
+  cluster.submit('a', unique('ignore', 60_000));
+  cluster.place();
+
+  cluster.one(cancel('a'), 'ok');
+  cluster.one(submit('b', unique('ignore')), 'existing');
+  cluster.report('a', 'cancelled');
+  cluster.one(submit('b', unique('ignore')), 'existing');
 });

@@ -68,7 +68,10 @@ t.test('a lost part is harmless until it is read, also through another step', as
     json: [new Response('sent'), (value) => value.json()],
     'rows.1.label': [{ rows: [new Row(), new Row()] }, (value) => value.rows[1].label],
     'child.parent': [cycle, (value) => value.child.parent],
-    'bytes.Symbol(Symbol.iterator)': [{ bytes: Uint8Array.of(1) }, (value) => [...value.bytes]],
+    'query.Symbol(Symbol.iterator)': [
+      { query: new URLSearchParams('a=1') },
+      (value) => [...value.query],
+    ],
     'late.then': [{ late: Promise.resolve(1) }, (value) => value.late],
     groups: [/(?<a>.)/.exec('a'), (value) => value.groups],
     config: [{ request: new PassThrough(), config: { key: 'k' } }, (value) => value.config],

@@ -45,6 +45,8 @@ return [{Int64(): {datetime.date(2020, 1, 2): enum.Enum("Color", {"RED": "red"})
 
   for (const [code, error] of [
     ['return {(1, 2): 3}', /cannot be written as JSON: keys must be/],
+    ['yield 1', /does not run a generator: .*context\.emit/],
+    ['async def chunks(): yield 1\nreturn chunks()', /does not run a generator/],
     ['return {1}', /cannot be written as JSON: it contains a value of the type set/],
     ['return float("nan")', /cannot be written as JSON/],
     ['return {"a": [1, {"b": float("nan")}]}', /JSON: value\.a\[1\]\.b is NaN/],

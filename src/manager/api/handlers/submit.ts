@@ -10,6 +10,7 @@
  */
 
 import { isCreator } from '../../../cluster/commands/creators.js';
+import { isBeingCancelled } from '../../../cluster/queries/cancellation.js';
 import { findTask, resultView } from '../../../cluster/queries/views.js';
 import type { CommandOf, Rejection as CommandRejection, Outcome } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
@@ -170,7 +171,10 @@ export function toResult(
     return { id: outcome.taskId, state, existing: true, revision, error: null };
 
   // Reject a repeated submit of a failed or cancelled task, or the caller would expect it to run.
-  if (state === 'failed' || state === 'cancelled') {
+  const { replica, command } = proposal;
+  const unfinished = outcome.code === 'existing' ? replica.state.tasks.get(id) : undefined;
+  const isStopping = unfinished !== undefined && isBeingCancelled(replica.state, unfinished);
+  if (state === 'failed' || state === 'cancelled' || isStopping) {
     const ending = state === 'failed' ? 'has failed' : 'was cancelled';
     return toRejectedResult(id, {
       code: 'taskFinished',
@@ -179,6 +183,5 @@ export function toResult(
   }
 
   const result = { id, state, existing: outcome.code === 'existing', revision, error: null };
-  const { replica, command } = proposal;
   return isCreator(replica.state, id, command.callerId) ? { ...result, isCreator: true } : result;
 }

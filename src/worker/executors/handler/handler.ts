@@ -85,7 +85,12 @@ import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './ste
 import { isChild, withDetails } from './steps/failed-children.js';
 import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
 import { followsBackoff } from './steps/limiter-waits.js';
-import { captureInput, type ParsedInput, restoreInput } from './steps/parsed-input.js';
+import {
+  captureInput,
+  type ParsedInput,
+  type ResumedInput,
+  resumeInput,
+} from './steps/parsed-input.js';
 import { Steps } from './steps/steps.js';
 import { isSuspension } from './steps/unanswered.js';
 
@@ -336,7 +341,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     }
   }
 
-  /** Like `withInput`, but a task that has begun its steps reuses the input from its first run. */
+  /** Like `withInput`, but a task that has begun its steps keeps the values that it has seen. */
   withParsedInput(
     name: string,
     schema: AnySchema,
@@ -344,7 +349,14 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     next: (input: unknown) => unknown,
   ) {
     const stored = this.#steps?.storedInput;
-    if (stored) return next(restoreInput(raw, stored));
+    if (stored) {
+      const resume = ({ input, update }: ResumedInput): unknown => {
+        if (update !== null) this.#steps?.storeInput(update);
+        return next(input);
+      };
+      const resumed = resumeInput(schema, raw, stored);
+      return 'then' in resumed ? resumed.then(resume) : resume(resumed);
+    }
 
     const capture = (input: unknown): unknown => {
       this.#parsedInput = captureInput(raw, input);

@@ -10,7 +10,19 @@ type Filter = (part: unknown) => boolean;
  * has been done.
  */
 export const isCollection: Filter = (part) =>
-  types.isMap(part) || types.isSet(part) || types.isAnyArrayBuffer(part);
+  types.isMap(part) ||
+  types.isSet(part) ||
+  types.isAnyArrayBuffer(part) ||
+  types.isDataView(part) ||
+  isIterator(part);
+
+/** Goes by the shape, because a compiler may have turned a generator into an ordinary object. */
+const isIterator = (part: unknown): boolean =>
+  typeof part === 'object' &&
+  part !== null &&
+  'next' in part &&
+  (Symbol.asyncIterator in part || Symbol.iterator in part) &&
+  typeof part.next === 'function';
 
 /** Throws a TypeError if JSON would lose a part of `value`. `matters` can excuse some losses. */
 export function checkJsonLoss(value: unknown, matters: Filter = () => true): void {
@@ -18,10 +30,18 @@ export function checkJsonLoss(value: unknown, matters: Filter = () => true): voi
   if (loss !== null) throw toLossError(loss);
 }
 
-export const toLossError = (loss: string): TypeError =>
-  new TypeError(
-    `value${loss.slice(-200)}, which JSON would lose: convert it to a string, number, array or plain object`,
-  );
+const IS_ITERATOR = ' is a generator or an iterator';
+
+/** Continues the path of a part that JSON would lose. */
+export const describeLostPart = (part: object): string =>
+  isIterator(part) ? IS_ITERATOR : ` is an instance of ${part.constructor?.name}`;
+
+export function toLossError(loss: string): TypeError {
+  const advice = loss.endsWith(IS_ITERATOR)
+    ? 'which Quorate does not run: use an ordinary function, and call emit for each chunk, or return an array'
+    : 'which JSON would lose: convert it to a string, number, array or plain object';
+  return new TypeError(`value${loss.slice(-200)}, ${advice}`);
+}
 
 /** Describes the first part whose content JSON drops, such as `.ids is an instance of Set`. */
 function findLoss(value: unknown, levels: number, matters: Filter): string | null {
@@ -32,8 +52,7 @@ function findLoss(value: unknown, levels: number, matters: Filter): string | nul
 
   const isArray = Array.isArray(value);
   const hasHiddenContent = !isArray && Object.prototype.toString.call(value) !== '[object Object]';
-  if (hasHiddenContent)
-    return matters(value) ? ` is an instance of ${value.constructor?.name}` : null;
+  if (hasHiddenContent || isIterator(value)) return matters(value) ? describeLostPart(value) : null;
 
   for (const key of isArray ? value.keys() : Object.keys(value)) {
     const loss = findLoss((value as Record<string, unknown>)[key], levels - 1, matters);

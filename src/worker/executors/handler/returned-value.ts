@@ -1,4 +1,5 @@
 /** Turns the value that a handler has returned into the outcome of its attempt. */
+import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../../../model/model.js';
 import { encodeValue, isBytes, nestsDeeper, receivedBytes } from '../../../shared/payload.js';
 import { createOutcome, type ExecutionOutcome, MAX_VALUE_BYTES, safeString } from '../executor.js';
@@ -13,8 +14,7 @@ export function valueToOutcome(value: unknown): ExecutionOutcome {
 
   let encoded: ReturnType<typeof encodeValue>;
   try {
-    encoded = encodeValue(value);
-    checkJsonLoss(value, isCollection);
+    encoded = encodeResult(value);
   } catch (error) {
     return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);
   }
@@ -33,6 +33,17 @@ export function valueToOutcome(value: unknown): ExecutionOutcome {
     );
   }
   return createOutcome('succeeded', { payload: encoded }, receivedBytes(encoded));
+}
+
+function encodeResult(value: unknown): ReturnType<typeof encodeValue> {
+  const encoded = encodeValue(value);
+
+  let hasEmptyTypedArray = false;
+  checkJsonLoss(value, (part) => {
+    hasEmptyTypedArray ||= types.isTypedArray(part) && part.length === 0;
+    return isCollection(part);
+  });
+  return hasEmptyTypedArray ? encodeValue(value, { hasTypedArray: true }) : encoded;
 }
 
 /** Clients that read plain JSON would reject a value that nests too deeply. */

@@ -11,7 +11,7 @@ import type { ErrorClass } from '../../../../protocol/handlers.js';
 import { isError } from '../../describe-thrown.js';
 import { codedError } from '../../errors.js';
 import type { SecretMask } from '../../mask.js';
-import { isCollection, toLossError } from '../json-loss.js';
+import { describeLostPart, isCollection, toLossError } from '../json-loss.js';
 import {
   listClassMembers,
   listPrototypes,
@@ -60,7 +60,7 @@ const SYMBOLS = new Map<string, symbol>(
  */
 const marked = new WeakMap<object, Loss>();
 
-/** Throws a TypeError for a Map, Set or ArrayBuffer, and for a value that is too deep or large. */
+/** Throws a TypeError for what `isCollection` selects, and for a value that is too deep or large. */
 export function splitValue(
   step: string,
   value: unknown,
@@ -110,9 +110,9 @@ class ValueSplitter {
 
     if (isError(value)) return this.#copyError(value);
     if (hasToJson(value)) return this.#copyByToJson(value);
+    if (types.isTypedArray(value)) return this.copy([...value]);
 
-    if (isCollection(value))
-      throw toLossError(`${formatPath(this.#path)} is an instance of ${value.constructor?.name}`);
+    if (isCollection(value)) throw toLossError(formatPath(this.#path) + describeLostPart(value));
     if (this.#parents.length === MAX_JSON_DEPTH)
       throw toLossError(`${formatPath(this.#path)} nests deeper than ${MAX_JSON_DEPTH} levels`);
     return this.#copyObject(value as Fields);

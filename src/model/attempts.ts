@@ -216,6 +216,8 @@ export function pickHints({ rejected, postpone, lease }: RetryHints): RetryHints
  * Managers recognise this text, so it must stay the same in later releases.
  */
 export const STOPPED_IN_BATCH = 'stopped while its batch was still running';
+/** Like STOPPED_IN_BATCH, for an item whose timeout has started again with the call of its batch. */
+export const LATE_CALL_IN_BATCH = 'its timeout counts from the call of its batch';
 
 /**
  * Whether users should be told that a task is stuck. A stopped item of a long batch gets a

@@ -226,7 +226,7 @@ for (const role of ['holds', 'waits for'])
       cluster.register('n');
       if (role === 'waits for') cluster.submit('holder', unique());
       cluster.place();
-      cluster.apply(add(workflow('w', job('member', unique('coalesce')))));
+      cluster.apply(add(workflow('w', job(':member', unique('coalesce')))));
       t.match(cluster.one(submit('b', unique('ignore')), 'existing'), { taskId: 'w:member' });
 
       // Within one batch, the cancel has not reached the member yet.

@@ -102,10 +102,10 @@ t.test('a call has the whole timeout after its items have waited', async (t) => 
   const { cluster, submit, listSucceeded } = await start(t, 4, async (): Promise<undefined> => {
     await cluster.sleep('19s');
   });
-  await submit(2, { timeout: '20s', maxAttempts: 1 });
+  await submit(2, { timeout: '20s', stopTimeout: '1s', maxAttempts: 1 });
   await cluster.advance('30s');
 
-  t.equal((await listSucceeded()).length, 2);
+  t.match(await listSucceeded(), Array(2).fill({ progress: { message: null } }));
 });
 
 t.test('items with many attempts run alone after three failures', async (t) => {

@@ -6,7 +6,7 @@
  */
 import { Heap } from '../../../cluster/state/heap.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { getStopCause } from '../../../model/attempts.js';
+import { getStopCause, LATE_CALL_IN_BATCH } from '../../../model/attempts.js';
 import { MAX_WAIT_IN_SLOT_MS } from '../../../model/history.js';
 import type { Epoch, TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
@@ -110,6 +110,8 @@ export class AttemptTimeouts {
   #sweepThreshold = MIN_SWEEP_SIZE;
   /** The tasks whose worker may have restarted the timeout since their deadline was set. */
   readonly #renewed = new WeakSet<Task>();
+  /** For each item of a batch, the attempt that has been given more time for its call. */
+  readonly #lateCalls = new WeakMap<Task, Epoch>();
 
   get size(): number {
     return this.#heap.items.length;
@@ -168,7 +170,16 @@ export class AttemptTimeouts {
   #takeExtension(task: Task, state: ClusterState): boolean {
     if (getStopCause(task) !== null) return false;
     const wasRenewed = this.#renewed.delete(task);
-    return wasRenewed || mayAwaitRetry(task, state);
+    return wasRenewed || mayAwaitRetry(task, state) || this.#takeLateCall(task);
+  }
+
+  /** An item waits at most half of its timeout for its batch, so one extension is enough. */
+  #takeLateCall(task: Task): boolean {
+    const { progress, epoch } = task.status;
+    if (progress?.message !== LATE_CALL_IN_BATCH || this.#lateCalls.get(task) === epoch)
+      return false;
+    this.#lateCalls.set(task, epoch);
+    return true;
   }
 
   #sweep(state: ClusterState): void {

@@ -67,7 +67,8 @@ import { collectResults, requireKept, streamResults } from '../results.js';
 import { abortAndWatch, peekReason } from './abort.js';
 import { type BatchSettings, getBatchSize } from './batches/batched.js';
 import { Batcher } from './batches/batcher.js';
-import { mustRunAlone, toItemOutcome } from './batches/isolation.js';
+import { mustRunAlone } from './batches/isolation.js';
+import { ItemCall } from './batches/item-call.js';
 import { SingleCalls } from './batches/single-calls.js';
 import { ATTEMPT, type CodeOwner, runAs } from './code-owner.js';
 import { checkHandlers } from './describe.js';
@@ -271,8 +272,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #nonCancellableController: AbortController | null = null;
   /** Tells the attempt's batch about a stop. It is null unless the handler is batched. */
   #batchController: AbortController | null = null;
-  /** Null unless the attempt has been passed to a batched handler together with other items. */
-  #sharedCall: 'started' | 'failed' | null = null;
+  #itemCall: ItemCall | null = null;
 
   readonly #handler: PreparedHandler;
   #steps: Steps | null = null;
@@ -377,6 +377,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const onStopNoticed = (): void => {
       this.#noticedStop = true;
     };
+    this.#itemCall ??= new ItemCall(this.#assignment, this.#hooks, this.#clock);
     this.#awaitsBatch = true;
     return new Promise((resolve, reject) => {
       const item = {
@@ -386,12 +387,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         runsAlone: mustRunAlone(this.#assignment),
         stopped,
         onCallStarted: (size: number) => {
-          if (size > 1) this.#sharedCall = 'started';
+          this.#itemCall?.onStarted(size, this.#timeoutAt);
           this.#restartTimeout();
         },
-        onCallFailed: () => {
-          if (this.#sharedCall !== null) this.#sharedCall = 'failed';
-        },
+        onCallFailed: () => this.#itemCall?.onFailed(),
         onStopNoticed,
         onCallStopped: () => this.#endBatchWait(),
         resolve,
@@ -588,8 +587,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #progress(value: unknown = null, message: string | null = null): void {
     if (!this.#admitOutput()) return;
-    // The handler must not replace the message STOPPED_IN_BATCH.
-    if (this.#deferredGraceMs !== null) return;
+    // The handler must not replace a message that tells the leader about the item's batch.
+    if (this.#deferredGraceMs !== null || this.#itemCall?.hasAnnouncedDelay) return;
     reportProgress(this.#hooks, value, message, this.#resources.secrets);
   }
 
@@ -604,6 +603,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
     if (this.#stopReason === null) {
       this.#stopReason = reason;
+      this.#itemCall?.withdrawDelay();
       this.#abort(this.#stoppedError(reason));
     } else if (reason === 'preempted') {
       // A preemption must not soften an earlier stop.
@@ -760,16 +760,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
     this.#hasOutcome = true;
     this.#grace?.cancel();
-    const reported = this.#batchController === null ? outcome : this.#toItemOutcome(outcome);
+    this.#itemCall?.withdrawDelay();
+    const reported = this.#itemCall?.toReported(outcome, this.#stopReason) ?? outcome;
     this.#resolve(withOutput(reported, this.#hooks.output));
-  }
-
-  #toItemOutcome(outcome: ExecutionOutcome): ExecutionOutcome {
-    const hasFailedWithOthers =
-      this.#stopReason === null
-        ? this.#sharedCall === 'failed'
-        : this.#stopReason === 'timeout' && this.#sharedCall !== null;
-    return toItemOutcome(this.#assignment, outcome, hasFailedWithOthers);
   }
 
   #stoppedOutcome(): ExecutionOutcome {

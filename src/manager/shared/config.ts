@@ -166,6 +166,7 @@ export const CONTROLLER_NAMES = [
   'workflows',
   'schedules',
   'services',
+  'deployments',
   'preemption',
   'volumes',
   'volume-backups',

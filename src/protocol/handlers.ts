@@ -294,27 +294,45 @@ export type NameOf<HandlerMap extends Handlers> = Extract<keyof HandlerMap, stri
 export type InputOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = BytesOrJson<
   HandlerInput<HandlerMap[Name]>
 >;
-type BytesOrJson<Value> = Value extends Uint8Array ? Uint8Array : OnlyJson<Value>;
+type BytesOrJson<Value> =
+  (Value extends Uint8Array ? Uint8Array : WithJsonParts<Value>) | UncheckedUnion<Value>;
 /** No value has this type. Its name appears in the compiler's message. */
 interface InputMustBeJson {
   readonly 'use a string, number, array or plain object': never;
 }
 
-/**
- * Replaces the types that JSON would change or lose, at any depth, so that passing a Date or a Map
- * as an input is a compile error. `Item[] extends Value` tells an array from a tuple.
- */
-type OnlyJson<Value> = unknown extends Value
+/** The types that JSON would change or lose. */
+type NotJson = bigint | Unserializable | Opaque | ArrayBufferView | { toJSON(): unknown };
+
+/** Makes it a compile error to pass a Date or a Map in an input, at any depth. */
+type OnlyJson<Value> = WithJsonParts<Value> | UncheckedUnion<Value>;
+
+/** `Item[] extends Value` tells an array from a tuple. */
+type WithJsonParts<Value> = unknown extends Value
   ? Value
   : Value extends string | number | boolean | null | Nothing
     ? Value
-    : Value extends bigint | Unserializable | Opaque | ArrayBufferView | { toJSON(): unknown }
+    : Value extends NotJson
       ? InputMustBeJson
       : Value extends readonly (infer Item)[]
         ? Item[] extends Value
           ? readonly OnlyJson<Item>[]
           : { [At in keyof Value]: OnlyJson<Value[At]> }
         : { [Key in keyof Value]: OnlyJson<Value[Key]> };
+
+/**
+ * A value of a union such as `string | Uint8Array` may well be JSON, so only the check at run time
+ * can refuse it. The messages of the `ai` package have such types. `Date | null` does not count as
+ * such a union, because it would fail whenever it has a value.
+ */
+type UncheckedUnion<Value, Present = Exclude<Value, null | Nothing>> = [Present] extends [NotJson]
+  ? never
+  : OnlyIfUnion<Present>;
+type OnlyIfUnion<Member, Union = Member> = Member extends unknown
+  ? [Union] extends [Member]
+    ? never
+    : Union
+  : never;
 
 /** The input of a handler's schema if it has a schema, and otherwise its first parameter. */
 type HandlerInput<Entry> = Entry extends { readonly input: infer Schema extends AnySchema }

@@ -14,7 +14,7 @@ import { packageRoot } from '../../support/package-root.js';
  */
 const SNIPPETS = `
 import { batched, defineHandlers, withMiddleware, QuorateClient, type HandlerContext, type TypedTaskRequest, type TaskRequest } from 'quorate';
-import type { UIMessage } from 'ai';
+import type { ModelMessage, UIMessage } from 'ai';
 import * as v from 'valibot';
 import { z } from 'zod';
 
@@ -122,6 +122,22 @@ await odd.submit('big', { list: [1n] }); // TS2322
 await odd.submit('parsed', '2030-01-01T00:00:00Z', { runAt: new Date(), deadline: new Date() });
 await odd.submit('tree', {} as Tree);
 await odd.submit('json', { a: [1] });
+
+type Content = { type: 'text'; text: string } | { type: 'link'; url: URL };
+interface Upload { data?: string | Uint8Array | ArrayBuffer; parts: Content[] }
+const mixed = new QuorateClient({ managers: [], handlers: defineHandlers({
+  upload: (_: Upload[]) => {},
+  content: (_: Content) => {},
+  model: (_: ModelMessage[]) => {},
+  optional: (_: { at?: Date | null }) => {},
+  bytes: (_: { data: Uint8Array | ArrayBuffer }) => {},
+}) });
+await mixed.submit('upload', [] as Upload[]);
+await mixed.submit('content', {} as Content);
+await mixed.submit('model', [] as ModelMessage[]);
+await mixed.submit('upload', [{ data: 1, parts: [] }]); // TS2322
+await mixed.submit('optional', { at: new Date() }); // TS2741
+await mixed.submit('bytes', { data: new Uint8Array() }); // TS2741
 
 type Json = string | Json[] | { [key: string]: Json };
 type FrozenJson = string | readonly FrozenJson[] | { readonly [key: string]: FrozenJson };

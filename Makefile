@@ -49,6 +49,12 @@ build: $(DIST) ## compile to dist/
 demo: build ## hash 5,000 files on a cluster while its leader and a worker are killed
 	node dist/bench/demo/demo.js
 
+chat: build ## install and start the chat of examples/ai-agent, in .out/chat
+	mkdir -p .out/chat
+	cp examples/ai-agent/*.* .out/chat
+	cd .out/chat && npm install --no-audit --no-fund --loglevel=error "./$$(npm pack --ignore-scripts --silent ../..)"
+	cd .out/chat && npm start
+
 test: build ## run the quick tests (FILES='dist/test/unit/raft/*.test.js' selects files)
 	@$(if $(FILES),$(RUN_TESTS) --test-concurrency=3 --test-timeout=900000 $(FILES),TAP_TIMEOUT=400 node --enable-source-maps dist/test/run-groups.js dist/groups/*.test.js)
 

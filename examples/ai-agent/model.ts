@@ -1,4 +1,4 @@
-// The mock model of the `ai` package, which needs no account. Any provider's model can replace it.
+// A model that needs no account. Whatever you ask, it finds a lost parcel and offers a refund.
 import { simulateReadableStream } from 'ai';
 import { MockLanguageModelV4 } from 'ai/test';
 
@@ -10,7 +10,8 @@ const NO_USAGE = {
 };
 
 function decide(prompt: Prompt): { text: string; toolNames: string[] } {
-  const results = prompt.filter((message) => message.role === 'tool');
+  const questionIndex = prompt.findLastIndex((message) => message.role === 'user');
+  const results = prompt.slice(questionIndex).filter((message) => message.role === 'tool');
   if (results.length === 0)
     return { text: 'Let me look at your order.', toolNames: ['findOrder', 'trackParcel'] };
   if (results.length === 1)
@@ -41,7 +42,7 @@ function* respond(prompt: Prompt) {
   } as const;
 }
 
-export const model = new MockLanguageModelV4({
+export const scriptedModel = new MockLanguageModelV4({
   doStream: async ({ prompt }) => ({
     stream: simulateReadableStream({ chunks: [...respond(prompt)], chunkDelayInMs: 150 }),
   }),

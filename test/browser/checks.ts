@@ -36,10 +36,11 @@ export const listParts: ListParts = () => [
   },
   {
     name: 'ai-agent',
-    what: 'examples/ai-agent repeats no finished call and no text through a reload, a killed worker and a failover, and copes with a faulty model. It needs the npm registry.',
-    tier: 'rotation',
+    what: 'The chat of examples/ai-agent, behind nginx, repeats no finished call and no text through a reload, Stop, a faulty model, a killed server or worker and a failover. It needs the npm registry.',
+    tier: 'gate',
     guards: [
       'examples/ai-agent',
+      'docs/guides/ai-agents.md',
       'docs/guides/streams.md',
       'src/client/stream.ts',
       'src/cli/lib/print-stream.ts',
@@ -48,6 +49,7 @@ export const listParts: ListParts = () => [
     ],
     command: runTests(['browser/ai-agent.long']),
     tools: ['chromium'],
+    toolsOfSomeTests: ['nginx'],
   },
   {
     name: 'site',

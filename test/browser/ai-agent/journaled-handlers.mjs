@@ -2,7 +2,7 @@
 import { appendFileSync, existsSync, readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
 import handlers, { tools } from './handlers.ts';
-import { model } from './model.ts';
+import { scriptedModel as model } from './model.ts';
 
 const forever = new Promise(() => {});
 
@@ -21,7 +21,7 @@ for (const [name, tool] of Object.entries(tools)) {
 
 const { doStream } = model;
 model.doStream = async (options) => {
-  const isFirst = record(`model ${(options.prompt.length - 1) / 2}`);
+  const isFirst = record(`model ${options.prompt.filter(({ role }) => role === 'tool').length}`);
   const stall = new TransformStream({
     async transform(chunk, output) {
       if (isFirst && chunk.delta === ' so') await forever;

@@ -7,11 +7,11 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { test } from 'node:test';
 import { createOpenAICompatible } from '@ai-sdk/openai-compatible';
-import { readUIMessageStream, simulateReadableStream } from 'ai';
+import { DefaultChatTransport, readUIMessageStream, simulateReadableStream } from 'ai';
 import { MockLanguageModelV4 } from 'ai/test';
 import { createTestCluster } from 'quorate/testing';
-import { createHandlers } from './agent.ts';
-import { sendStream, toUiChunks } from './guide.ts';
+import { createChatHandlers, createChatRoutes } from './durable-chat.ts';
+import { sendStream } from './guide.ts';
 import { tools } from './handlers.ts';
 
 async function listen(t, onRequest) {
@@ -27,6 +27,7 @@ const answer = (delta, finishReason) => (response) =>
     .end(`data: ${JSON.stringify({ choices: [{ delta, finish_reason: finishReason }] })}\n\n`);
 const refuse = (status, headers) => (response) =>
   response.writeHead(status, headers).end('{"error":{"message":"refused"}}');
+const QUESTION = { id: 'q', role: 'user', parts: [{ type: 'text', text: 'Hello' }] };
 const COMPLETE = answer({ content: 'complete' }, 'stop');
 
 function askForRefund(euros) {
@@ -36,12 +37,12 @@ function askForRefund(euros) {
 
 /** Returns the result or the state of the agent's task after a minute. */
 async function runAgent(t, model, onCluster) {
-  const handlers = createHandlers(model, tools);
+  const handlers = createChatHandlers({ model, tools });
   const cluster = await createTestCluster({ handlers, handlerWait: '1m' });
   t.after(() => cluster.close());
   onCluster?.(cluster);
 
-  const { id } = await cluster.client.submit('agent', 'Hello');
+  const { id } = await cluster.client.submit('chat', [QUESTION]);
   await cluster.advance('1m');
   const { state, result } = await cluster.client.getTask(id);
   return result?.value ?? state;
@@ -81,23 +82,92 @@ test('a cut that the provider does not report is no answer', async (t) => {
   assert.deepEqual([await runAgent(t, model), model.doStreamCalls.length], ['failed', 3]);
 });
 
-test("the guide's translation removes the text of a failed try, and no other text", async () => {
-  const events = [
-    { type: 'chunk', step: 'a', value: 'kept' },
-    { type: 'chunk', step: 'b', value: 'first try' },
-    { type: 'reset', step: 'b' },
-    { type: 'chunk', step: 'b', value: 'second try' },
-    { type: 'reset', step: 'b' },
-    { type: 'chunk', step: 'b', value: 'third' },
-    { type: 'chunk', step: 'b', value: ' try' },
-    { type: 'end', task: { state: 'succeeded' } },
-  ];
+/** Returns the message that a page would build from the response of a route. */
+async function readMessage(response) {
+  const stream = await new DefaultChatTransport({ fetch: () => response }).reconnectToStream({ chatId: 'chat' });
+  return (await Array.fromAsync(readUIMessageStream({ stream, terminateOnError: true }))).at(-1);
+}
 
-  const stream = ReadableStream.from(toUiChunks(events));
-  const messages = await Array.fromAsync(readUIMessageStream({ stream, terminateOnError: true }));
+const write = (step, delta) =>
+  [{ type: 'start-step' }, { type: 'text-start', id: 't' }, { type: 'text-delta', id: 't', delta }].map((value) => ({ type: 'chunk', step, value }));
+const reset = (step) => ({ type: 'reset', step });
 
-  const texts = messages.at(-1).parts.filter(({ type }) => type === 'text');
-  assert.deepEqual(texts.map(({ text, state }) => `${text}: ${state}`), ['kept: done', 'third try: done']);
+for (const [name, events, expected] of [
+  [
+    'a reset removes the text of a failed try, and no other text',
+    [write('a', 'kept'), write('b', 'first'), reset('b'), write('b', 'second'), reset('b'), write('spare', 'third')],
+    ['succeeded', 'kept', 'third'],
+  ],
+  [
+    'a reset of an earlier step leaves the answer running, so that the page reconnects',
+    [write('a', 'old'), write('b', 'kept'), reset('a'), write('a', 'new')],
+    ['running', 'old', 'kept'],
+  ],
+])
+  test(name, async () => {
+    const stream = () => [...events.flat(), { type: 'end', task: { state: 'succeeded' } }];
+    const routes = createChatRoutes({ getTaskByKey: () => ({ id: 'task' }), stream });
+
+    const { metadata, parts } = await readMessage(routes.resume('ann', 'chat'));
+
+    assert.deepEqual([metadata.state, ...parts.flatMap(({ text }) => text ?? [])], expected);
+  });
+
+/** Starts a chat whose model first asks for a small refund, which `execute` carries out. */
+async function startChat(t, execute) {
+  const responses = [askForRefund(5)];
+  const baseURL = await listen(t, (_, response) => (responses.shift() ?? COMPLETE)(response));
+  const model = createOpenAICompatible({ name: 'local', baseURL })('model');
+  const handlers = createChatHandlers({ model, tools: { refund: { ...tools.refund, execute } } });
+  const cluster = await createTestCluster({ handlers, handlerWait: '1m' });
+  t.after(() => cluster.close());
+
+  const routes = createChatRoutes(cluster.client);
+  const send = (fields) => routes.send('ann', { id: 'chat', messages: [QUESTION], ...fields });
+  return { cluster, routes, send };
+}
+const findRefund = ({ parts }) => parts.find(({ type }) => type === 'tool-refund');
+
+test('a repeated request gets the same answer, and regenerate gets a new answer', async (t) => {
+  const { routes, send } = await startChat(t, (_, { context }) => ({ user: context.user, at: new Date(0) }));
+
+  const first = await readMessage(send());
+  assert.deepEqual(findRefund(first).output, { user: 'ann', at: '1970-01-01T00:00:00.000Z' });
+  assert.deepEqual(await readMessage(send()), first);
+
+  const second = await readMessage(send({ trigger: 'regenerate-message' }));
+  assert.notEqual(second.id, first.id);
+  assert.deepEqual(await readMessage(routes.resume('ann', 'chat')), second);
+});
+
+test('a refund that is paid during Stop appears in the answer', async (t) => {
+  const { cluster, routes, send } = await startChat(t, async () => {
+    const [{ id }] = await cluster.client.listTasks();
+    await routes.stop('ann', { messageId: id });
+    return 'paid';
+  });
+
+  const message = await readMessage(send());
+
+  assert.deepEqual([message.metadata.state, findRefund(message).output], ['cancelled', 'paid']);
+});
+
+test('the answer goes on after a tool has failed, and does not reveal the error', async (t) => {
+  const { cluster, send } = await startChat(t, () => Promise.reject(new Error('internal details')));
+
+  const response = await send();
+  await cluster.advance('1m');
+  const message = await readMessage(response);
+
+  assert.deepEqual([message.metadata.state, findRefund(message).errorText], ['succeeded', 'The tool has failed.']);
+});
+
+test('an invalid conversation starts no task', async (t) => {
+  const { cluster, send } = await startChat(t);
+
+  for (const messages of [undefined, [], ['Hello'], [{ ...QUESTION, role: 'assistant' }], [{ ...QUESTION, role: 'system' }, QUESTION]])
+    assert.equal((await send({ messages })).status, 400);
+  assert.deepEqual(await cluster.client.listTasks(), []);
 });
 
 test("the guide's route serves only the task's user", async (t) => {

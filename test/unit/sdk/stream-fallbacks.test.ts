@@ -129,3 +129,23 @@ t.test('a failed step that succeeds after a retry of its task keeps its new text
 
   t.same(await take(client.stream('main')), ['main: whole', 'next: whole', 'end succeeded']);
 });
+
+t.test('later runs do not reset a failed step again', async (t) => {
+  const { client, submit, outcomeAfter } = await start(t);
+  await submit(async (_, { step, sleep }) => {
+    await step('main', breakOff).catch(() => step('spare', answer));
+    await sleep('pause', '1s');
+    await step('next', answer);
+  });
+  await outcomeAfter('2s');
+
+  // `client.stream` would hide a needless reset, so read the page itself.
+  const { items } = await client['caller'].request('getStream', {
+    params: { id: 'main' },
+    query: {},
+  });
+  t.same(
+    items.map(({ type, step }) => `${type} ${step}`),
+    ['reset main', 'chunks spare', 'chunks next'],
+  );
+});

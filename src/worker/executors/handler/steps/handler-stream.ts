@@ -31,10 +31,8 @@ export class HandlerStream {
     return this.#isUsed;
   }
 
-  /** Withdraws what the handler has emitted so far, in this attempt or in an earlier attempt. */
+  /** Withdraws what earlier attempts have emitted. Call this before the handler runs. */
   restart(): void {
-    if (this.#hasEnded) return;
-    this.#try?.end();
     this.#try = this.#writer.beginTry(HANDLER_STEP);
   }
 

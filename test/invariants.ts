@@ -153,7 +153,7 @@ function checkUsage(state: ClusterState): void {
   check('finished packs', finished.headBytes, finished.heads, headBytes);
 }
 
-function checkSchedules({ schedules, nowMs }: ClusterState): void {
+function checkSchedules({ schedules, deployments, nowMs }: ClusterState): void {
   const waking = new Set(
     [...schedules.due(Number.MAX_VALUE, Number.MAX_VALUE)].map(({ id }) => id),
   );
@@ -184,10 +184,17 @@ function checkSchedules({ schedules, nowMs }: ClusterState): void {
       dueAt,
       lastDueAt,
     );
+    const { plan } = deployments.byApplication.get(schedule.task.options.application) ?? {};
+    invariant(
+      !schedule.isPruned || plan?.prunedSchedules.includes(id) === true,
+      'only a deployment holds a schedule back',
+      id,
+    );
     invariant(
       waking.delete(id) ===
-        ((dueAt === null ? waitingRuns.length === 0 : !isDeferred(schedule)) ||
-          getWaitingRun(schedule) !== undefined),
+        (!schedule.isPruned &&
+          ((dueAt === null ? waitingRuns.length === 0 : !isDeferred(schedule)) ||
+            getWaitingRun(schedule) !== undefined)),
       'the leader finds each schedule that has something left to do',
       id,
     );

@@ -8,6 +8,30 @@ const SIMULATION = unit('services keep their limits');
 /** Bugs that let an update drop requests. */
 export const SERVICES: readonly Mutant[] = [
   mutant(
+    'deployment-not-taken-back',
+    'the other services keep their new versions when one service fails',
+    'src/cluster/commands/deployments/advance.ts',
+    'of planned.restored)',
+    'of planned.restored.slice(0, 0))',
+    unit('an application runs one whole file', 'test/sim/deployments.test.ts'),
+  ),
+  mutant(
+    'deployment-takes-database-back',
+    'old code returns to the data of a database',
+    'src/cluster/commands/deployments/return-services.ts',
+    '!isSingleWriter(running) && !isSingleWriter(target)',
+    'isSingleWriter(running) || !isSingleWriter(target)',
+    unit('an application runs one whole file', 'test/sim/deployments.test.ts'),
+  ),
+  mutant(
+    'deployment-ignores-migration',
+    'a worker starts before the migration of another service',
+    'src/cluster/commands/deployments/begin.ts',
+    'isNeeded ? [] : migrating.filter((other) => other !== service)',
+    'migrating.slice(0, 0)',
+    unit('an application runs one whole file', 'test/sim/deployments.test.ts'),
+  ),
+  mutant(
     'room-not-kept',
     'a job takes the room of a replica between two of its instances',
     'src/cluster/commands/attempts.ts',

@@ -2,13 +2,19 @@
 
 import { findLiveService } from '../../cluster/queries/deployments.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import type { Deployment, DeploymentChange, KeptReason } from '../../model/deployment.js';
+import type {
+  Deployment,
+  DeploymentChange,
+  DeploymentFailure,
+  KeptReason,
+} from '../../model/deployment.js';
 import type { ScheduleId } from '../../model/ids.js';
 import { canSee, inScope, type Scope } from '../../model/scope.js';
 import { asRunning, getVersion } from '../../model/service.js';
 import { formatRun } from '../../protocol/run-text.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
 import type { Replica } from '../replica/replica.js';
+import { describeSecretFailure } from '../summaries/secret-notes.js';
 import { failureView, toDate } from '../summaries/services.js';
 import { describeRun } from './views.js';
 
@@ -56,7 +62,18 @@ export function toDeploymentView(
       kept: change.kept && { code: change.kept, text: KEPT_TEXTS[change.kept] },
       now: describeNow(replica.state, change, scope),
     })),
-    failure: failure && seesFailure ? failureView(replica, failure) : null,
+    failure: failure && seesFailure ? describeFailure(replica, failure) : null,
+  };
+}
+
+/** Adds the advice about changed secrets, for as long as the service still has this failure. */
+function describeFailure(replica: Replica, failure: DeploymentFailure) {
+  const view = failureView(replica, failure);
+  const service = findLiveService(replica.state, failure.serviceId);
+  if (service?.rollout.failure?.at !== failure.at) return view;
+  return {
+    ...view,
+    reason: [view.reason, ...describeSecretFailure(replica.state, service)].join('. '),
   };
 }
 

@@ -1,8 +1,22 @@
 /** What runs after a deployment has failed, or was disturbed. shop.ts explains the helpers. */
 
+import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
+import { Records } from '../../../src/cluster/salvage/records.js';
+import type { Schedule } from '../../../src/model/schedule.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
-import { allAt, DATA, keptOf, MIGRATES, PRUNE, release, runs, Shop, scheduled } from './shop.js';
+import {
+  allAt,
+  DATA,
+  keptOf,
+  MIGRATES,
+  PRUNE,
+  release,
+  runs,
+  Shop,
+  scheduled,
+  UPDATE,
+} from './shop.js';
 
 const USES_KEY = { secrets: ['KEY'] };
 const crashesAfter = (name: string): ServiceDefinition => runs('crash', { dependsOn: [name] });
@@ -94,7 +108,7 @@ t.test('11: only the service that has failed returns to the old value of a secre
   await shop.setSecret('new');
   const worker = runs('crash', { ...USES_KEY, dependsOn: ['web', 'api'] });
   await shop.apply({ ...USES_KEY, services: { web: runs('v2', USES_KEY), api: v1, worker } });
-  await shop.until('failed');
+  t.match(await shop.until('failed'), { failure: { reason: /secrets revert shop KEY/ } });
 
   t.same(shop.running(), { web: 'v1', api: 'v1', worker: 'v1' });
   t.same(
@@ -198,6 +212,54 @@ t.test('17, 18: the old file ends a deployment that hangs on a new service', asy
   t.equal(shop.report.isPruned, false);
 });
 
+t.test('17: a fix that reverts a service does not wait for its hanging migration', async (t) => {
+  const shop = await Shop.open(release('v1'));
+  await shop.apply(release('v2', { web: runs('v2', MIGRATES) }));
+  await shop.untilMigrating('web');
+
+  await shop.deploy(release('v3', { web: runs('v1') }));
+  t.same(shop.running(), { ...allAt('v3'), web: 'v1' });
+});
+
+t.test('17: a corrected migration runs once the hanging migration is cancelled', async (t) => {
+  const shop = await Shop.open(release('v1'));
+  await shop.apply(release('v2', { web: runs('v2', MIGRATES) }));
+  const id = await shop.untilMigrating('web');
+  t.match(await shop.cluster.call('getTask', { params: { id } }), { timeout: 3_600_000 });
+
+  await shop.apply(release('v3', { web: runs('v3', MIGRATES) }));
+  await shop.cluster.elapse(UPDATE.progressDeadline + 2000);
+  await shop.cluster.call('cancelTask', { params: { id }, body: {} });
+  await shop.cluster.elapse(500);
+  await shop.cluster.succeed(await shop.untilMigrating('web'));
+  await shop.until('succeeded');
+  t.same(shop.running(), allAt('v3'));
+});
+
+t.test('18: a fix of another service alone does not wait for a hanging migration', async (t) => {
+  const shop = await Shop.open(release('v1'));
+  await shop.apply(release('v2', { web: runs('v2', MIGRATES) }));
+  await shop.untilMigrating('web');
+
+  await shop.deploy({ services: { worker: runs('v3') } });
+  t.same(shop.running(), { ...allAt('v1'), worker: 'v3' });
+});
+
+t.test(
+  '17: a shorter minHealthyTime finishes the release without a second migration',
+  async (t) => {
+    const shop = await Shop.open(release('v1'));
+    await shop.apply(
+      release('v2', { web: runs('v2', { ...MIGRATES, update: { minHealthyTime: '1h' } }) }),
+    );
+    await shop.cluster.succeed(await shop.untilMigrating('web'));
+    await shop.untilRunning('web', 'v1 v2');
+
+    await shop.deploy(release('v2', { web: runs('v2', MIGRATES) }));
+    t.same(shop.running(), allAt('v2'));
+  },
+);
+
 t.test('19: a file with only a schedule wins, and leaves the deployment running', async (t) => {
   const shop = await Shop.open(release('v1'));
   await shop.apply(release('v2', { web: runs('v2', MIGRATES) }));
@@ -264,4 +326,21 @@ t.test('23: removing the application does not wait for its deployment', async (t
   t.same(shop.running(), {});
   t.equal(shop.cluster.state.deployments.bytes, 0);
   await t.rejects(shop.history(), { code: 'applicationNotFound' });
+});
+
+t.test('a pruned schedule runs again if a salvage has lost its deployment', async (t) => {
+  const shop = await Shop.open(release('v1'));
+  await shop.apply({ services: { web: runs('slow') } }, PRUNE);
+  const { sim, state } = shop.cluster;
+  await sim.wait(sim.leader.replica.flush());
+
+  const records = new Records();
+  const allKeys = { gte: '', lt: '~', limit: 1e9, reverse: false };
+  for await (const [key, value] of sim.leader.replica.storagePort.scanState(allKeys))
+    records.set(key, value);
+  t.same(reconcile(records, state.revision).findings, []);
+
+  records.set('vd/shop', null);
+  t.match(reconcile(records, state.revision).findings, [/prunes schedule shop.report is missing/]);
+  t.match(records.entities<Schedule>('s'), [['s/shop.report', { isPruned: false }]]);
 });

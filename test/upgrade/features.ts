@@ -93,6 +93,7 @@ export class Features {
     this.#t.comment(`the features with ${JSON.stringify(stage)}`);
     await Promise.all([this.#checkChannel(stage), this.#checkRestore()]);
     await this.#checkNewFields(stage);
+    await this.#checkDeployments(stage);
 
     // Both releases have these features, so they must work in every mix of the two.
     await this.#checkSharedTask();
@@ -163,6 +164,18 @@ export class Features {
     const file = { services: { trial: STICKY_SERVICE } };
     const outcome = await getOutcome(this.#client.apply(file, { dryRun: true }));
     this.#t.equal(outcome, expectOutcome(stage), `a sticky route: ${outcome}`);
+  }
+
+  /** The application `wiki` exists from the first stage on, so it is older than its deployments. */
+  async #checkDeployments({ managers, isFinished }: Stage): Promise<void> {
+    for (const version of ['1', '2']) {
+      const web = { command: ['serve', version], replicas: 0 };
+      await this.#deployment.apply({ name: 'wiki', services: { web } });
+    }
+
+    const outcome = await getOutcome(this.#client.applications.rollback('wiki'));
+    const refusal = managers === 'new' ? 'upgradeUnfinished' : 'routeNotFound';
+    this.#t.equal(outcome, isFinished ? 'accepted' : refusal, `a rollback: ${outcome}`);
   }
 
   async #checkSharedTask(): Promise<void> {

@@ -3,8 +3,8 @@
 import type { GatedOption } from '../../cluster/commands/versions.js';
 import type { NodeEntry } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';
-import { type ClusterVersion, hasRule, RULES, type Rule } from '../../model/versions.js';
-import { type FieldPath, fieldError, QuorateError } from '../../protocol/errors.js';
+import type { ClusterVersion } from '../../model/versions.js';
+import { QuorateError } from '../../protocol/errors.js';
 
 export const taskNotFound = (id: string | TaskId): QuorateError =>
   new QuorateError(
@@ -47,18 +47,3 @@ export const formatTooEarly = (
   { number }: ClusterVersion,
 ): string =>
   `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when that will happen, and quorate upgrade finish finishes it now`;
-
-/**
- * Throws upgradeUnfinished for the field at `path`, unless `rule` is in effect. A rule is a
- * behaviour that begins with a certain cluster version.
- */
-export function requireFieldRule(
-  state: { readonly version: ClusterVersion },
-  rule: Rule,
-  path: FieldPath,
-  subject: string,
-): void {
-  if (hasRule(state, rule)) return;
-  const reason = formatTooEarly({ option: subject, version: RULES[rule].since }, state.version);
-  throw fieldError(path, reason, 'body', 'upgradeUnfinished');
-}

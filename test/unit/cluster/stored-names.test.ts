@@ -17,47 +17,47 @@ import t from '../../exact-tap.js';
 
 interface StoredNames {
   readonly list: readonly string[];
-  /** The names that release 0.8.0 knows. Never change this text. */
-  readonly version5: string;
+  /** The names that release 0.9.0 knows. Never change this text. */
+  readonly version6: string;
   /** Each later name, with the rule that keeps the name out of the log during an upgrade. */
   readonly later?: Readonly<Record<string, Rule>>;
 }
 
 const STORED_NAMES: readonly StoredNames[] = [
-  { list: ROLES, version5: 'metrics read submit execute operate admin worker manager' },
-  { list: APPENDED_KINDS, version5: 'begin step failure backoff sleep wait children note' },
-  { list: TASK_KINDS, version5: 'job workflow instance rollout backup' },
+  { list: ROLES, version6: 'metrics read submit execute operate admin worker manager' },
+  { list: APPENDED_KINDS, version6: 'begin step failure backoff sleep wait children note' },
+  { list: TASK_KINDS, version6: 'job workflow instance rollout backup' },
   {
     list: CONDITIONS,
-    version5: 'succeeded succeededOrSkipped failed ranAndFailed finished always',
+    version6: 'succeeded succeededOrSkipped failed ranAndFailed finished always',
   },
-  { list: TASK_STATES, version5: 'pending assigned running succeeded failed cancelled' },
+  { list: TASK_STATES, version6: 'pending assigned running succeeded failed cancelled' },
   {
     list: ATTEMPT_OUTCOMES,
-    version5:
+    version6:
       'succeeded failed timedOut cancelled released postponed suspended skipped rejected lost',
   },
   {
     list: RUN_OUTCOMES,
-    version5: 'succeeded failed cancelled overlap paused missed expired rejected changed',
+    version6: 'succeeded failed cancelled overlap paused missed expired rejected changed',
   },
-  { list: HEALTH_STATES, version5: 'waiting starting healthy unhealthy restarting stopping' },
-  { list: ROLLOUT_STATES, version5: 'progressing complete rollingBack rolledBack failed' },
-  { list: VOLUME_CONTENTS, version5: 'tar.gz dump.gz' },
+  { list: HEALTH_STATES, version6: 'waiting starting healthy unhealthy restarting stopping' },
+  { list: ROLLOUT_STATES, version6: 'progressing complete rollingBack rolledBack failed' },
+  { list: VOLUME_CONTENTS, version6: 'tar.gz dump.gz' },
 ];
 
-t.test('each stored name is known to 0.8.0, or has a rule', async (t) => {
-  for (const { list, version5, later = {} } of STORED_NAMES)
+t.test('each stored name is known to 0.9.0, or has a rule', async (t) => {
+  for (const { list, version6, later = {} } of STORED_NAMES)
     t.same(
       list.filter((name) => !(name in later)),
-      version5.split(' '),
+      version6.split(' '),
     );
 });
 
-t.test('no new alert code or format claims to be known to 0.8.0', async (t) => {
+t.test('no new alert code or format claims to be known to 0.9.0', async (t) => {
   const countOld = (table: Record<string, { since: number }>): number =>
-    Object.values(table).filter(({ since }) => since <= 5).length;
+    Object.values(table).filter(({ since }) => since <= 6).length;
 
-  t.equal(countOld(ALERT_KINDS), 54);
+  t.equal(countOld(ALERT_KINDS), 57);
   t.equal(countOld(FORMAT_VERSIONS), 5);
 });

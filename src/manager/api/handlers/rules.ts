@@ -1,1 +1,0 @@
-export { requireRule } from '../../shared/rules.js';

@@ -187,7 +187,7 @@ t.test('a manager has diverged', async (t) => {
   t.match(await getMetrics(), /^quorate_state_diverged 1$/m, 'also after a restart');
   t.equal((await cluster.fetch(`${third.address}/readyz`)).status, 503);
   t.equal((await cluster.fetch(`${third.address}/v1/tasks/odd?consistency=stale`)).status, 503);
-  t.match((await cluster.cli('status')).stdout, /m3 .* diverged .*Replace it/s);
+  t.match((await cluster.cli('status')).stdout, /m3 .* diverged .*alerts.md#statediverged/s);
   const viaDiverged = await startCli(t, ['tasks', 'odd', '--json'], {
     managers: [third.address, first.address],
   }).done;

@@ -21,6 +21,12 @@ export const SEARCH_WORDS = {
   'guides/containers': 'Docker, Podman, Docker driver, task driver',
   'guides/containers#provide-the-image':
     'ImagePullBackOff, ErrImagePull, imagePullSecrets, imagePullPolicy',
+  'guides/deploying': 'deployment, deploy a service, release, atomic, canary, sidecar',
+  'guides/deploying#migrations-and-start-order':
+    'init container, prestart, lifecycle hook, database migration',
+  'guides/deploying#rollback': 'rollback, rollout undo, revert, auto_revert',
+  'guides/deploying#zero-downtime-deploys':
+    'rolling update, rolling deploy, rollout, update strategy, update stanza',
   'guides/exclusive': 'singleton, mutex, distributed lock',
   'guides/exec':
     'kubectl exec, docker exec, alloc exec, nomad alloc exec, shell into a container',
@@ -54,7 +60,7 @@ export const SEARCH_WORDS = {
   'guides/scheduling#why-a-task-waits':
     'pending pod, unschedulable, FailedScheduling, placement failure, blocked evaluation',
   'guides/secrets': 'secrets, Vault, passwords',
-  'guides/services': 'ReplicaSet, service job, long running, deployment, deploy a service',
+  'guides/services': 'ReplicaSet, service job, long running',
   'guides/services#choosing-nodes':
     'anti-affinity, topology spread, distinct_hosts, DaemonSet, system job, global service, run on every node',
   'guides/services#does-my-service-leak-memory': 'kubectl top, memory leak',
@@ -62,15 +68,10 @@ export const SEARCH_WORDS = {
     'ConfigMap, template, env vars, environment variables',
   'guides/services#health-checks':
     'health check, probe, liveness, readiness, liveness probe, livenessProbe, readiness probe, readinessProbe, startup probe',
-  'guides/services#migrations-and-start-order':
-    'init container, prestart, lifecycle hook, database migration',
   'guides/services#ports': 'NodePort, hostPort, port mapping, dynamic port',
   'guides/services#restarts-and-extra-instances': 'CrashLoopBackOff, crash loop, restart policy',
-  'guides/services#rollback': 'rollback, rollout undo, revert, auto_revert',
   'guides/services#scale':
     'replicas, scale a service, kubectl scale, HPA, horizontal pod autoscaler',
-  'guides/services#zero-downtime-deploys':
-    'rolling update, rolling deploy, rollout, update strategy, update stanza',
   'guides/steps': 'durable execution, durable functions, Temporal, Inngest',
   'guides/tasks': 'enqueue, add a job, dispatch, parameterized job',
   'guides/tasks#choose-when-it-runs': 'delayed job, delay a job',

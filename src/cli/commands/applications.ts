@@ -1,6 +1,18 @@
 import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
 import type { ApplicationView } from '../../client/resources/applications.js';
-import { printList, printResult } from '../../terminal/output.js';
+import { describeChanges, describeTarget } from '../../protocol/deployment-text.js';
+import { QuorateError } from '../../protocol/errors.js';
+import type { DeploymentView } from '../../protocol/schemas/deployments.js';
+import { EXIT, ExitError, formatError } from '../../terminal/exit.js';
+import {
+  formatTime,
+  printJson,
+  printList,
+  printResult,
+  printStderr,
+} from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -8,8 +20,12 @@ import {
   forEachId,
   withClient,
 } from '../lib/command.js';
-import { parseId } from '../lib/parse.js';
+import { parseId, parseInteger, parseOptional } from '../lib/parse.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
+import { followDeployment, printSummary } from './deployment.js';
+import { addRolloutOptions, parseRolloutFlags, type RolloutFlags } from './rollout.js';
+
+type RollbackFlags = ClusterFlags & RolloutFlags & { readonly to?: string };
 
 const PARTS = ['services', 'schedules', 'volumes'] as const;
 
@@ -18,18 +34,23 @@ export const command = (): Command =>
     'applications',
     'To create an application, run quorate apply on a file that has a name.',
   )
-    .argument('[name]', 'show what this application owns')
+    .argument('[name]', 'show what this application owns, and its recent deployments')
     .action((name: string | undefined, flags: ClusterFlags) =>
-      withClient(flags, async ({ applications }) => {
+      withClient(flags, async (client) => {
         if (name === undefined)
-          printList(flags, await applications.list(), formatApplications, 'no applications');
-        else
-          printResult(
-            flags,
-            await applications.get(parseId(name, 'application')),
-            formatApplication,
-          );
+          printList(flags, await client.applications.list(), formatApplications, 'no applications');
+        else await show(client, parseId(name, 'application'), flags);
       }),
+    )
+    .addCommand(
+      addRolloutOptions(
+        createClusterCommand(
+          'rollback',
+          'Return the services and schedules of an application to its previous successful deployment. No migration runs, and a database whose code has changed is left alone.',
+        )
+          .argument('<name>', 'the application')
+          .option('--to <deployment>', 'return to the deployment with this number instead'),
+      ).action(rollBack),
     )
     .addCommand(
       createClusterCommand(
@@ -39,6 +60,51 @@ export const command = (): Command =>
         .argument('<name...>', 'the applications')
         .action(remove),
     );
+
+async function show({ applications }: Client, name: string, flags: ClusterFlags): Promise<void> {
+  const application = await applications.get(name);
+  const deployments = await applications.deployments(name).catch((error: unknown) => {
+    // A token that covers only a part of the application can see that part, but not the history.
+    if (isOldManager(error) || hasCode(error, 'applicationNotFound')) return [];
+    throw error;
+  });
+
+  const sections = [formatApplication(application)];
+  if (deployments.length > 0) sections.push(formatDeployments(deployments));
+  printResult(flags, { ...application, deployments }, sections.join('\n\n'));
+}
+
+const hasCode = (error: unknown, code: QuorateError['code']): boolean =>
+  error instanceof QuorateError && error.code === code;
+
+/** Managers of 0.9.0 lack the routes for deployments. */
+const isOldManager = (error: unknown): boolean => hasCode(error, 'routeNotFound');
+
+function rollBack(given: string, flags: RollbackFlags): Promise<void> {
+  const name = parseId(given, 'application');
+  const to = parseOptional(parseInteger, flags.to, '--to', 0, 2 ** 31);
+  const timeoutMs = parseRolloutFlags(flags);
+
+  return withClient(flags, async (client) => {
+    const begun = await client.applications.rollback(name, { to }).catch((error: unknown) => {
+      if (!isOldManager(error)) throw error;
+      throw new QuorateError(
+        'upgradeUnfinished',
+        'the rollback of an application needs managers of 0.10.0 or later: until you have upgraded them, run quorate services rollback for each service',
+      );
+    });
+    const { number, rollbackTo } = begun;
+    const announcement = `deployment ${number} returns ${name} to ${describeTarget(rollbackTo ?? 0)}`;
+    if (timeoutMs === null) return printResult(flags, begun, announcement);
+
+    printStderr(announcement);
+    const { deployment, error } = await followDeployment(client, name, number, timeoutMs);
+    if (error !== null) printStderr(formatError(error));
+    await printSummary(client, deployment);
+    if (flags.json === true) printJson(deployment);
+    if (error !== null) throw new ExitError(EXIT.failed);
+  });
+}
 
 function remove(names: readonly string[], flags: ClusterFlags): Promise<void> {
   const requested = names.map((name) => parseId(name, 'application'));
@@ -69,3 +135,19 @@ const formatApplication = (application: ApplicationView): string =>
     ['application', application.name],
     ...PARTS.map((part): [string, string] => [part, application[part].join(', ') || 'none']),
   ]);
+
+function formatDeployments(deployments: readonly DeploymentView[]): string {
+  const table = formatItems(deployments, [
+    numberColumn('DEPLOYMENT', ({ number }) => String(number)),
+    column('BEGUN', ({ startedAt }) => formatTime(startedAt)),
+    column('AUTHOR', ({ author }) => sanitize(author) || '-'),
+    column('OUTCOME', ({ state }) => state),
+    column('CHANGES', (deployment) => sanitize(describeChanges(deployment)), { shrinks: true }),
+  ]);
+  const causes = deployments.flatMap(({ number, failure }) =>
+    failure
+      ? sanitize(`deployment ${number} failed in ${failure.serviceId}: ${failure.reason}`)
+      : [],
+  );
+  return causes.length === 0 ? table : [table, '', ...causes].join('\n');
+}

@@ -1,15 +1,19 @@
 import { realpathSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
 import { toLocalName } from '../../model/application.js';
 import { formatDifference, formatValue } from '../../model/differences.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
-import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
+import { systemClock } from '../../shared/clock.js';
+import { EXIT, ExitError, formatError, UsageError } from '../../terminal/exit.js';
 import { print, printJson, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../lib/command.js';
 import type { DefinitionFile } from '../lib/config/definition-file.js';
+import { followDeployment, type Part, printSummary } from './deployment.js';
 import {
   addRolloutOptions,
+  createProgressPrinter,
   followRollout,
   parseRolloutFlags,
   type RolloutFlags,
@@ -30,7 +34,7 @@ export const command = (): Command =>
   addRolloutOptions(
     createClusterCommand(
       'apply',
-      'The command then follows the rollouts. A file with a name is an application, which owns its services, volumes and schedules.',
+      'The command waits for the outcome, and exits with 1 after a failure. A file with a name is an application, which owns its services, volumes and schedules, and is deployed as a whole or not at all.',
     )
       .argument('[file]', 'the file to apply, in YAML or JSON; use - to read stdin')
       .option(
@@ -78,9 +82,11 @@ async function apply(path: string, flags: Flags): Promise<void> {
     // The leader fills `cluster.managers` into most fields. The others get the addresses here.
     if (file.needsManagers) file.setManagers((await client.managers.list()).map(({ api }) => api));
 
-    const { changes } = await client.apply(file.content, options).catch((error: unknown) => {
-      throw file.locate(error);
-    });
+    const { changes, deployment } = await client
+      .apply(file.content, options)
+      .catch((error: unknown) => {
+        throw file.locate(error);
+      });
     for (const change of changes) {
       if (flags.json === true) printJson(change);
       else for (const line of formatChange(change, file)) print(sanitize(line));
@@ -92,6 +98,10 @@ async function apply(path: string, flags: Flags): Promise<void> {
       return;
     }
 
+    const application = file.content['name'] as string;
+    if (deployment !== undefined)
+      printStderr(`deployment ${deployment} of ${application} has begun`);
+
     const isDetached = timeoutMs === null;
     if (isDetached) {
       if (changes.some(changesImage))
@@ -101,13 +111,67 @@ async function apply(path: string, flags: Flags): Promise<void> {
       return;
     }
 
-    const services = changes.filter(({ version }) => version !== undefined);
-    const versions = new Map(services.map(({ id, version }) => [id, version]));
-    await forEachId([...versions.keys()], async (id) => {
-      await followRollout(client, id, versions.get(id), timeoutMs);
-    });
+    if (deployment === undefined) await waitForServices(client, changes, timeoutMs);
+    else await waitForApplication(client, application, deployment, changes, timeoutMs);
   });
 }
+
+/** The version that the file has given to each of these services, by id. */
+const toVersions = (changes: readonly Change[]): Map<string, number> =>
+  new Map(changes.flatMap(({ id, version }) => (version === undefined ? [] : [[id, version]])));
+
+/**
+ * There is no deployment if the file has no name or no changes, or if the cluster version is below
+ * 7. Each service then has an outcome of its own.
+ */
+function waitForServices(client: Client, changes: readonly Change[], timeoutMs: number) {
+  const versions = toVersions(changes);
+  return forEachId([...versions.keys()], async (id) => {
+    await followRollout(client, id, versions.get(id), timeoutMs);
+  });
+}
+
+/** Waits for a deployment. Whatever its outcome, the output ends with what each part now runs. */
+async function waitForApplication(
+  client: Client,
+  application: string,
+  number: number,
+  changes: readonly Change[],
+  timeoutMs: number,
+): Promise<void> {
+  const deadlineAt = systemClock.nowMs() + timeoutMs;
+  const onProgress = createProgressPrinter();
+  const { deployment, error } = await followDeployment(
+    client,
+    application,
+    number,
+    timeoutMs,
+    onProgress,
+  );
+
+  try {
+    if (error !== null) {
+      printStderr(formatError(error));
+      throw new ExitError(EXIT.failed);
+    }
+
+    // A deployment can succeed before added replicas have started, but CI needs to know of those too.
+    const versions = toVersions(changes.filter(({ action }) => action !== 'none'));
+    await forEachId([...versions.keys()], async (id) => {
+      const { version } = await client.services.get(id, { maxInstances: 1 });
+      const hasLaterRollout = version !== versions.get(id);
+      if (hasLaterRollout) return;
+
+      const timeout = Math.max(0, Math.ceil(deadlineAt - systemClock.nowMs()));
+      await client.services.waitFor(id, { version, timeout, onProgress });
+    });
+  } finally {
+    await printSummary(client, deployment, changes.filter(isPart));
+  }
+}
+
+const isPart = (change: Change): change is Change & Part =>
+  change.kind === 'service' || change.kind === 'schedule';
 
 const changesImage = ({ kind, fields }: Change): boolean =>
   kind === 'service' && fields.some(({ field }) => field === 'image');

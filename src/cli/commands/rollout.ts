@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { RolloutError } from '../../client/rollout.js';
-import type { ServiceView } from '../../protocol/schemas/services.js';
+import type { ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
 import { printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { parseDurationFlag } from '../lib/parse.js';
@@ -28,6 +28,30 @@ export const addRolloutOptions = (command: Command): Command =>
 export const parseRolloutFlags = ({ detach, timeout }: RolloutFlags): number | null =>
   detach === true ? null : parseDurationFlag(timeout, '--timeout');
 
+/** Returns a function that prints the progress of a service to stderr, if the progress is news. */
+export function createProgressPrinter(): (service: ServiceSummary) => void {
+  const lastLines = new Map<string, string>();
+  return (service) => {
+    const line = sanitize(`${service.id}: ${describeProgress(service)}`);
+    if (line !== lastLines.get(service.id)) printStderr(line);
+    lastLines.set(service.id, line);
+  };
+}
+
+function describeProgress({ state, counts, rollout, blocked, version }: ServiceSummary): string {
+  if (state === 'removing') return 'it is being removed';
+
+  const mayHaveOld = version > 1 || counts.healthy > counts.updated;
+  const others = mayHaveOld ? 'more are old, starting or stopping' : 'starting or stopping';
+  const parts = [
+    `${counts.updated} of ${counts.desired} instances of version ${version} are healthy`,
+    counts.total > counts.updated && `${counts.total - counts.updated} ${others}`,
+    rollout.state === 'rollingBack' && 'rolling back',
+    blocked,
+  ];
+  return parts.filter(Boolean).join('; ');
+}
+
 /** Prints each change of the rollout to stderr, and after a failure the instance's last output. */
 export async function followRollout(
   client: Client,
@@ -35,40 +59,35 @@ export async function followRollout(
   version: number | undefined,
   timeout: number,
 ): Promise<ServiceView> {
-  let last = '';
-  const onProgress = ({ counts, rollout, blocked, version: wanted }: ServiceView): void => {
-    const others = wanted === 1 ? 'starting or stopping' : 'more are old, starting or stopping';
-    const parts = [
-      `${counts.updated} of ${counts.desired} instances of version ${wanted} are healthy`,
-      counts.total > counts.updated && `${counts.total - counts.updated} ${others}`,
-      rollout.state === 'rollingBack' && 'rolling back',
-      blocked,
-    ];
-    const line = sanitize(`${id}: ${parts.filter(Boolean).join('; ')}`);
-    if (line !== last) printStderr(line);
-    last = line;
-  };
-
   try {
+    const onProgress = createProgressPrinter();
     const service = await client.services.waitFor(id, { version, timeout, onProgress });
-    for (const { code, text } of service.warnings ?? [])
-      printStderr(sanitize(`${id}: warning [${code}]: ${text}`));
-    for (const instance of service.instances.filter(({ draining }) => draining))
-      printStderr(
-        sanitize(
-          `${id}: instance ${instance.id} of version ${instance.version} is still draining on node ${instance.nodeId}`,
-        ),
-      );
+    for (const remark of listRemarks(service)) printStderr(sanitize(`${id}: ${remark}`));
     return service;
   } catch (error) {
-    if (error instanceof RolloutError) printLastOutput(error);
+    if (error instanceof RolloutError) {
+      const { failure } = error.service.rollout;
+      if (failure?.instanceId === error.instanceId) printOutput(failure);
+    }
     throw error;
   }
 }
 
-function printLastOutput({ service, instanceId }: RolloutError): void {
-  const { failure } = service.rollout;
-  if (!failure?.output || failure.instanceId !== instanceId) return;
+/** What a user should know about a service even after a successful rollout. */
+export function listRemarks({ warnings = [], instances }: ServiceView): string[] {
+  const draining = instances.filter((instance) => instance.draining);
+  return [
+    ...warnings.map(({ code, text }) => `warning [${code}]: ${text}`),
+    ...draining.map(
+      ({ id, version, nodeId }) =>
+        `instance ${id} of version ${version} is still draining on node ${nodeId}`,
+    ),
+  ];
+}
+
+/** Prints the last output of the instance or migration that has failed, if there was any. */
+export function printOutput(failure: { instanceId: string | null; output: string }): void {
+  if (failure.output === '') return;
 
   printStderr(`the last output of ${failure.instanceId}:`);
   for (const line of failure.output.trimEnd().split('\n')) printStderr(`  ${sanitize(line)}`);

@@ -8,6 +8,7 @@ import { Ago, ConfirmButton, ErrorMessage, Section, State } from '../components/
 import { FactList } from '../components/fact-list.js';
 import { Form } from '../components/form.js';
 import { Changes } from '../components/service/changes.js';
+import { Deployments } from '../components/service/deployments.js';
 import { History } from '../components/service/history.js';
 import { Instances } from '../components/service/instances.js';
 import { Rollout } from '../components/service/rollout.js';
@@ -71,6 +72,7 @@ export function Service({ id, role, scope }: DetailProps) {
         filter={({ name }) => service.definition.volumes?.some((use) => use.name === name) === true}
         showsNodes={scope === undefined}
       />
+      {service.application && <Deployments applications={[service.application]} />}
       <div class="beside service-beside">
         <History service={service} />
         <div>

@@ -4,6 +4,7 @@ import { summarizeError } from '../../model/error-text.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { Ago, ErrorMessage, PageLink, State } from '../components/common.js';
 import { Field } from '../components/form.js';
+import { Deployments } from '../components/service/deployments.js';
 import { describeRollout } from '../components/service/status.js';
 import { byApplication, type Column, Table } from '../components/table.js';
 import { usageColumns, useUsage } from '../components/usage.js';
@@ -34,6 +35,7 @@ export function Services({ scope }: ViewProps) {
   const services = all
     .filter(({ application, id }) => matches(qualify(application, id)))
     .sort((a, b) => rank(a) - rank(b));
+  const applications = new Set(services.flatMap(({ application }) => application || []));
   const scopeNote = scope === undefined ? '' : ' in your queues';
 
   return (
@@ -63,6 +65,7 @@ export function Services({ scope }: ViewProps) {
           problems. Find others by their name.
         </p>
       )}
+      <Deployments applications={[...applications].sort()} />
       <Volumes
         filter={(volume) =>
           matches(qualify(volume.application, volume.name)) || matches(volume.nodeId)

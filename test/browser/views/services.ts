@@ -128,14 +128,34 @@ async function checkApplications(t: Test, demo: Demo): Promise<void> {
   const group = page.getByRole('rowgroup').filter({ hasText: 'Application blog' });
   await group.waitFor();
   t.same(await group.getByRole('link').allInnerTexts(), ['blog.db', 'blog.web']);
+  await checkDeployments(t, demo, page);
   await demo.inspect(t, page, 'services-applications');
 
   await group.getByRole('link', { name: 'blog.db' }).click();
   await page.reload();
   await page.getByRole('heading', { level: 1, name: 'blog.db' }).waitFor();
+  await region(page, 'Deployments').getByText('Deployment 2').waitFor();
   await page.close();
 
   await demo.client.apply({ name: 'blog' }, { prune: true });
+}
+
+async function checkDeployments(t: Test, { client }: Demo, page: Page): Promise<void> {
+  await client.applications.waitFor('blog');
+  const web = { ...service('1.0.0'), replicas: 0, beforeRollout: { command: ['false'] } };
+  await client.apply({ name: 'blog', services: { web } });
+
+  const deployments = region(page, 'Deployments');
+  await deployments.getByText('failed', { exact: true }).waitFor();
+  t.match(await deployments.getByRole('listitem').allTextContents(), [
+    /^Deployment 2 failed .+ by .+change web \(beforeRollout.*blog\.web: beforeRollout failed/,
+    /^Deployment 1 succeeded .+ by .+add db, add web$/,
+  ]);
+
+  await deployments.getByLabel('Application').selectOption('storefront');
+  await deployments.getByText(/add search/).waitFor();
+  await deployments.getByLabel('Application').selectOption('blog');
+  await deployments.getByText('Deployment 2').waitFor();
 }
 
 async function checkActions(t: Test, demo: Demo): Promise<void> {

@@ -32,6 +32,20 @@ export const listParts: ListParts = () => [
     tools: [...DOCKER, 'gitea', 'postgres'],
   },
   {
+    name: 'deployments',
+    what: 'examples/shop is deployed as a whole or not at all, and is rolled back, while no order fails. Both recipes of the guide work.',
+    tier: 'gate',
+    guards: [
+      'examples/shop',
+      'src/cluster/commands/deployments',
+      'src/scheduler/services',
+      'src/cli/commands/deployment.ts',
+      'docs/guides/deploying.md',
+    ],
+    command: runTests(['e2e/applications/deployments.long']),
+    tools: ['root', 'ip', 'traefik', 'postgres'],
+  },
+  {
     name: 'shop',
     what: 'examples/shop, with a real PostgreSQL, loses no order in updates, a cut, a reboot and a failover.',
     tier: 'rotation',

@@ -4,64 +4,34 @@
  * Jobs that never end wait for every free slot, so a replica that lost its room would stay down.
  */
 
-import { execFileSync, spawnSync } from 'node:child_process';
-import {
-  chmodSync,
-  copyFileSync,
-  cpSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  writeFileSync,
-} from 'node:fs';
+import { chmodSync, cpSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import type { ServiceView } from '../../../src/protocol/schemas/services.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
-import { packageRoot } from '../../support/package-root.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { addStore } from '../backups/volume-setup.js';
 import { CLI, cli, TestCluster, temporary, waitFor } from '../cluster.js';
 import { readCommandLines } from '../traefik.js';
+import {
+  EXAMPLE,
+  install,
+  MISSING_PROGRAM,
+  queryDatabase,
+  ROOT,
+  SHOP_PATH,
+  startCustomers,
+  writeSecrets,
+} from './shop.js';
 
 t.setTimeout(0);
 
-const POSTGRES = '/usr/lib/postgresql/15/bin';
-const EXAMPLE = join(packageRoot(), 'examples/shop');
-/** The test mounts a file system over it, which must not hide the package. */
-const ROOT = packageRoot().startsWith('/srv/') ? '/mnt' : '/srv';
 const SERVICES = ['db', 'api', 'receipts', 'traefik'];
 const SLOTS = 4;
 const BACKLOG = 20;
 const POLL_MS = 200;
-const PASSWORD = 'correct-horse';
-const TRAEFIK = spawnSync('sh', ['-c', 'command -v traefik'], { encoding: 'utf8' }).stdout.trim();
-
-/** All processes of a server inherit its lock, so a second server cannot get it while one is left. */
-const WATCHED_POSTGRES = `#!/bin/sh
-exec 9>> starts
-if flock -n 9; then echo alone; else echo BESIDE ANOTHER; fi >> starts
-if [ -e slow ]; then sleep 6; fi
-exec ${POSTGRES}/postgres "$@"
-`;
-
-/** Installs the shop in a private ROOT. Unlike the originals, every user can reach these files. */
-function install(): void {
-  execFileSync('mount', ['-t', 'tmpfs', '-o', 'mode=755', 'tmpfs', ROOT]);
-  const [bin, library] = [`${ROOT}/bin`, `${ROOT}/shop/node_modules/quorate`];
-  cpSync(EXAMPLE, `${ROOT}/shop`, { recursive: true });
-  for (const path of [bin, library]) mkdirSync(path, { recursive: true });
-  execFileSync('mount', ['--bind', '-o', 'ro', packageRoot(), library]);
-  for (const [name, source] of Object.entries({ node: process.execPath, traefik: TRAEFIK })) {
-    writeFileSync(join(bin, name), '');
-    execFileSync('mount', ['--bind', '-o', 'ro', source, join(bin, name)]);
-  }
-  writeFileSync(join(bin, 'postgres'), WATCHED_POSTGRES, { mode: 0o755 });
-}
-
 /**
  * Enables the lines that the example has commented out with `#>`, as its README says. The image has
  * only a shell, so the rest is mounted.
@@ -73,70 +43,6 @@ function toContainers(file: string): string {
   return file
     .replace(/^( +)#> image.*$/gm, `$&\n$1mounts: ${JSON.stringify(mounts)}`)
     .replaceAll('#> ', '');
-}
-
-async function writeSecrets(t: Test, cluster: TestCluster): Promise<string> {
-  const [secrets, prometheus] = [temporary(t), temporary(t)];
-  t.match(await cluster.cli('prometheus', prometheus), { code: 0 });
-  copyFileSync(join(prometheus, 'quorate-token'), join(secrets, 'SHOP_METRICS_TOKEN'));
-  copyFileSync(join(prometheus, 'quorate.pem'), join(secrets, 'SHOP_CA'));
-  copyFileSync(cluster.local.tokenFile('worker'), join(secrets, 'SHOP_WORKER_TOKEN'));
-  const { stdout } = await cluster.cli('tokens', 'create', 'shop', '--role', 'submit');
-  writeFileSync(join(secrets, 'SHOP_SUBMIT_TOKEN'), stdout);
-  writeFileSync(join(secrets, 'SHOP_DB_PASSWORD'), PASSWORD);
-  return secrets;
-}
-
-/** Places orders until the test ends. */
-function startCustomers(t: Test, host: string) {
-  const acknowledged: string[] = [];
-  const failures: { readonly number: number; readonly answer: string }[] = [];
-  let [count, isRunning, lastAnswer] = [0, true, 'none'];
-
-  const place = async (number: number): Promise<boolean> => {
-    const id = `order-${number}`;
-    const request = { method: 'PUT', signal: AbortSignal.timeout(5000) };
-    lastAnswer = await fetch(`http://${host}/orders/${id}`, request).then(
-      async (response) => `${response.status} ${await response.text()}`.trim(),
-      (error: Error) => error.message,
-    );
-    const isStored = lastAnswer === '201';
-    if (isStored) acknowledged.push(id);
-    else failures.push({ number, answer: lastAnswer });
-    return isStored;
-  };
-
-  const customers = [1, 2].map(async () => {
-    for (; isRunning; await sleep(systemClock, 500)) await place(++count);
-  });
-  const stop = async (): Promise<void> => {
-    isRunning = false;
-    await Promise.all(customers);
-  };
-  t.teardown(stop);
-
-  const untilServed = async (event: string): Promise<void> => {
-    const goal = acknowledged.length + 3;
-    await waitFor(
-      `orders ${event}`,
-      () => acknowledged.length >= goal,
-      () => `the last answer was ${lastAnswer}`,
-    );
-    t.comment(`${process.uptime().toFixed()} s, ${acknowledged.length} of ${count}: ${event}`);
-  };
-
-  const requireNoFailure = async (event: string, cause: () => Promise<void>): Promise<void> => {
-    const before = count;
-    await cause();
-    await untilServed(`after ${event}`);
-    t.strictSame(
-      failures.filter(({ number }) => number > before),
-      [],
-      `no request fails in ${event}`,
-    );
-  };
-
-  return { acknowledged, stop, untilServed, requireNoFailure };
 }
 
 /** Anyone who may deploy a service can name a middleware in a route, so none may add the token. */
@@ -233,7 +139,7 @@ async function checkShop(t: Test, { hasContainers }: { hasContainers: boolean })
     IMAGE,
     IMAGE_USER: 'worker',
     WEB_NODE: webNode.name,
-    SHOP_PATH: `${ROOT}/bin:${POSTGRES}:/usr/bin:/bin`,
+    SHOP_PATH,
   };
   const apply = () =>
     cli(t, ['apply', join(folder, 'shop.yaml'), '--timeout', '3m'], {
@@ -245,12 +151,7 @@ async function checkShop(t: Test, { hasContainers }: { hasContainers: boolean })
     if (code !== 0) throw new Error(`apply has failed: ${stderr}`);
   };
 
-  const query = (sql: string): string[] =>
-    execFileSync(
-      `${POSTGRES}/psql`,
-      [`postgres://shop:${PASSWORD}@${dbNode.address}/postgres`, '-qAtXc', sql],
-      { encoding: 'utf8', timeout: 60_000, stdio: 'pipe' },
-    ).match(/.+/g) ?? [];
+  const query = (sql: string): string[] => queryDatabase(dbNode.address, sql);
   const listInstances = async (id: string): Promise<string[]> =>
     (await client.services.get(`shop.${id}`)).instances.map((instance) => instance.id);
 
@@ -403,7 +304,7 @@ async function checkShop(t: Test, { hasContainers }: { hasContainers: boolean })
   for (const id of acknowledged) await client.waitFor(`receipt-${id}`, { timeout: '3m' });
   t.strictSame(findMissing(query('select id from orders where receipt_sent_at is not null')), []);
 
-  // WATCHED_POSTGRES has noted at each start whether the server was alone.
+  // WATCHED_POSTGRES (shop.ts) has noted at each start whether the server was alone.
   const files = readdirSync(volumes, { recursive: true, encoding: 'utf8' });
   const readAll = (pattern: RegExp): string[] =>
     files
@@ -427,10 +328,7 @@ async function checkShop(t: Test, { hasContainers }: { hasContainers: boolean })
   t.strictSame(findMissing(query('select id from orders')), [], 'the backup has every order');
 }
 
-const skip =
-  (!existsSync(POSTGRES) && "NOT CHECKED: Debian's package postgresql-15 is not installed") ||
-  (TRAEFIK === '' && "NOT CHECKED: conda-forge's package traefik is not installed") ||
-  (PrivateEngine.missing() ?? false);
+const skip = MISSING_PROGRAM || (PrivateEngine.missing() ?? false);
 // The file runs itself again in a private network, and only that second run has the tests.
 if (skip || !(await rerunInOwnNetwork(import.meta.filename))) {
   if (!skip) install();

@@ -1,10 +1,11 @@
 import type { ClusterState } from '../../src/cluster/state/state.js';
 import { createCa } from '../../src/manager/keys/certificates.js';
-import type { Command, CommandOf } from '../../src/model/command.js';
-import { epoch, nodeId, taskId } from '../../src/model/ids.js';
+import type { Command, CommandOf, ManifestPart } from '../../src/model/command.js';
+import { epoch, nodeId, type Revision, taskId } from '../../src/model/ids.js';
 import { STORE, toStoredBackup } from '../backups/examples.js';
 import { SimRandom } from '../sim/random.js';
 import { register, submit } from '../unit/cluster/helpers.js';
+import { putService } from '../unit/cluster/refusals/story.js';
 import type { Draw } from './calls.js';
 
 type Propose<Type extends Command['type']> = (
@@ -82,6 +83,26 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
     const run = { type: 'handler', name: 'b', input: null } as const;
     const prelude: Command[] = [submit(id, { run }), { type: 'assign', pairs }];
     return { prelude, taskId: id, reason: 'emptied', unlessStarted: true };
+  },
+  // Random files rarely succeed twice. These do so at once, because their service has no replicas.
+  rollbackApplication(state, { newId }) {
+    const application = `app${state.revision}`;
+    const prelude = [1, 2].map((shutdownDelay): Command => {
+      const part = putService(
+        `${application}.idle`,
+        { application, replicas: 0 },
+        { shutdownDelay },
+      );
+      return {
+        type: 'applyManifest',
+        application,
+        parts: [part as ManifestPart],
+        adopts: [],
+        replace: false,
+      };
+    });
+    const latest = (state.revision + 1) as Revision;
+    return { prelude, application, to: 1, latest, requestId: newId() };
   },
   updateSettings: () => ({ settings: { hasProxy: true } }),
   recordChannel({ notifications }, { one, date }) {

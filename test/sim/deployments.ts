@@ -12,7 +12,6 @@ const EXPECTED_ERRORS =
 const UPDATE = {
   minHealthyTime: 400,
   healthyDeadline: 2000,
-  progressDeadline: 8000,
   maxFailures: 1,
 };
 
@@ -59,13 +58,13 @@ export class DeploymentWorkload {
     }
   }
 
-  async apply(fault: Fault): Promise<void> {
+  async apply(fault: Fault, progressDeadline = 8000): Promise<void> {
     if (!this.#hasSucceeded || this.#random.chance(0.3))
       await this.#client.secrets.set(SHOP, { KEY: `value ${this.#release}` });
-    await this.#client.apply(this.#draw(fault), { prune: true });
+    await this.#client.apply(this.#draw(fault, progressDeadline), { prune: true });
   }
 
-  #draw(fault: Fault): Manifest {
+  #draw(fault: Fault, progressDeadline: number): Manifest {
     const random = this.#random;
     const release = this.#release++;
     if (random.chance(0.3)) this.#databaseRelease = release;
@@ -80,7 +79,7 @@ export class DeploymentWorkload {
       secrets: ['KEY'],
       resources: { slots: 0 },
       stopTimeout: 100,
-      update: UPDATE,
+      update: { ...UPDATE, progressDeadline },
     });
     const { argv } = exclusiveProgram(`${SHOP} migration`, random.pick([50, 1000]), 0).run;
     const beforeRollout = { command: fault === 'migration' ? ['serve', 'crash'] : argv };

@@ -277,7 +277,8 @@ async function endDeployments(world: World): Promise<void> {
   const random = new SimRandom(world.plan.seed, 'last deployment');
   const lastRelease = 1_000_000;
   const deployAndRemove = async (client: QuorateClient): Promise<void> => {
-    await new DeploymentWorkload(client, random, lastRelease).apply('none');
+    // The deadline is long, because the worker with the database may still be on its way back.
+    await new DeploymentWorkload(client, random, lastRelease).apply('none', CONVERGENCE_LIMIT_MS);
     await client.applications.waitFor(SHOP, { timeout: CONVERGENCE_LIMIT_MS });
     await client.applications.delete(SHOP);
   };

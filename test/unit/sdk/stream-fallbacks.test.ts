@@ -102,9 +102,10 @@ t.test('a cancelled step keeps its text, although the steps that clean up emit',
   await submit((_, { step, nonCancellable }) =>
     step('main', async ({ emit, signal }) => {
       emit('half');
-      await hang(signal);
-      signal.throwIfAborted();
-    }).finally(() => nonCancellable(() => step('undo', breakOff).catch(() => step('bye', answer)))),
+      await hang(signal).catch(ignore);
+      // Only such an error is stored as a failure. Any other error would begin a backoff.
+      throw new NonRetryableError('aborted');
+    }).catch(() => nonCancellable(() => step('undo', breakOff).catch(() => step('bye', answer)))),
   );
   await take(client.stream('main'), 1);
 

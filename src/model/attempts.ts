@@ -125,14 +125,24 @@ export function awaitsRetry({ status }: Task): boolean {
 /** The name under which a RetryAfterError is stored among the `errors` of an attempt. */
 export const RETRY_AFTER_ERROR = 'RetryAfterError';
 
-/** Whether the handler threw a RetryAfterError in its latest run that was not interrupted. */
+export const hasRetryAfter = ({ errors }: Pick<Attempt, 'errors'>): boolean =>
+  errors.some(({ name }) => name === RETRY_AFTER_ERROR);
+
+/**
+ * Whether the handler threw a RetryAfterError in its latest run that was not interrupted, so that
+ * the item of a batched handler should return to a batch.
+ *
+ * A refused single call is postponed, and that returns the item to a batch only once in an attempt.
+ * Otherwise a batch with a bad item could use up the receiver's limit again and again.
+ */
 export function followsRetryAfter({ status }: Task): boolean {
-  const previous = status.attempts.findLast(
-    ({ outcome }) => outcome === 'failed' || outcome === 'timedOut' || outcome === 'postponed',
-  );
-  return (
-    previous?.outcome === 'failed' && previous.errors.some(({ name }) => name === RETRY_AFTER_ERROR)
-  );
+  const [latest, earlier] = status.attempts
+    .filter(
+      ({ outcome }) => outcome === 'failed' || outcome === 'timedOut' || outcome === 'postponed',
+    )
+    .reverse();
+  const wasPostponedTwice = latest?.outcome === 'postponed' && earlier?.outcome === 'postponed';
+  return latest !== undefined && hasRetryAfter(latest) && !wasPostponedTwice;
 }
 
 /** A task keeps at most this many runs in `attempts`. */

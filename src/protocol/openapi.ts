@@ -156,6 +156,7 @@ export function createOpenApi(version: string) {
             'From `quorate tokens create`, if the managers require tokens. With TLS, workers and managers use a client certificate instead',
         },
       },
+      parameters: STAMP_PARAMETERS,
       responses: {
         Problem: {
           description: 'Why the request has failed, with a stable code (docs/reference/errors.md)',
@@ -167,22 +168,25 @@ export function createOpenApi(version: string) {
   };
 }
 
-const STAMP_PARAMETERS = [
-  {
+const STAMP_PARAMETERS = {
+  Term: {
     name: TERM_HEADER,
     in: 'header',
     required: false,
     description: 'The write is refused with wrongTerm unless this is the current term',
     schema: { type: 'integer', minimum: 0 },
   },
-  {
+  Call: {
     name: CALL_HEADER,
     in: 'header',
     required: false,
     description: 'A random id of the call, a dot, and the number of this try',
     schema: { type: 'string', pattern: CALL_PATTERN.source },
   },
-];
+};
+const STAMP_REFERENCES = Object.keys(STAMP_PARAMETERS).map((name) => ({
+  $ref: `#/components/parameters/${name}`,
+}));
 
 function toOperation(name: RouteName, components: Components) {
   const { role, summary }: Route = routes[name];
@@ -197,7 +201,7 @@ function toOperation(name: RouteName, components: Components) {
     parameters: [
       ...toParameters(params, 'path', components),
       ...toParameters(query, 'query', components),
-      ...(takesStamp(name) ? STAMP_PARAMETERS : []),
+      ...(takesStamp(name) ? STAMP_REFERENCES : []),
     ],
     ...(body && {
       requestBody: {

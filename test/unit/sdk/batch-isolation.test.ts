@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import {
   batched,
   NonRetryableError,
+  RetryAfterError,
   type TaskRequest,
   withMiddleware,
 } from '../../../src/index.js';
@@ -116,6 +117,36 @@ t.test('items with many attempts run alone after three failures', async (t) => {
   await cluster.advance('5m');
 
   t.same(sizes, [4, 4, 4, 1, 1, 1, 1]);
+});
+
+for (const maxAttempts of [3, 5])
+  t.test(`a limit of requests fails no good item with ${maxAttempts} attempts`, async (t) => {
+    let allowedCalls = 0;
+    const { cluster, sizes, submit, listSucceeded } = await start(t, 100, async (rows) => {
+      if (allowedCalls-- <= 0) throw new RetryAfterError('429', '1m');
+      if (rows.some(({ id }) => id === 99)) throw new NonRetryableError('bad row');
+      return rows.map(({ price }) => price);
+    });
+    await submit(100, { maxAttempts, delay: '1s' });
+    for (let minute = 0; minute < 12; minute++) {
+      allowedCalls = 20;
+      await cluster.advance('1m');
+    }
+
+    t.equal((await listSucceeded()).length, 99);
+    t.ok(sizes.length <= 150, `${sizes.length} calls: at most 8 are refused in each minute`);
+  });
+
+t.test('items fail if the receiver refuses their single calls and then their batch', async (t) => {
+  const { cluster, sizes, submit } = await start(t, 20, async (): Promise<undefined> => {
+    await cluster.sleep('1s');
+    throw sizes.length <= 2 ? new Error('500') : new RetryAfterError('429', '5s');
+  });
+  await submit(20);
+  await cluster.advance('5m');
+
+  t.same(sizes, [20, 20, ...Array(8).fill(1), 20]);
+  t.equal((await cluster.client.listTasks({ state: 'failed' })).length, 20);
 });
 
 t.test('items that are cancelled while they wait for a turn use up no turn', async (t) => {

@@ -48,6 +48,12 @@ const CASES: Record<string, [input: unknown, before: z.ZodType, after: z.ZodType
       z.array(NEW).transform((lines) => lines.toReversed()),
       [{ net: 100 }, { net: 5 }],
     ],
+    'a new order is also noticed by a nested field': [
+      [{ price: ORDER }, { price: { net: 5 } }],
+      z.array(z.object({ price: OLD })),
+      z.array(z.object({ price: NEW })).transform((lines) => lines.toReversed()),
+      [{ price: { net: 100 } }, { price: { net: 5 } }],
+    ],
     'a schema that rejects adds nothing': [
       ORDER,
       OLD,
@@ -96,3 +102,16 @@ t.test(
     t.same(fourth, { id: 1, added: 3 }, 'only the function could not be stored');
   },
 );
+
+t.test('an object whose keys the schema generates does not grow with each run', async (t) => {
+  let count = 0;
+  const before = z.object({ lines: OLD.transform((line) => ({ [`id${++count}`]: line })) });
+  const after = before.extend({ tax: z.number().default(0) });
+
+  const lines = { id1: { net: 100 } };
+  t.same(await listInputs(t, { lines: ORDER }, before, before, after), [
+    { lines },
+    { lines },
+    { lines, tax: 0 },
+  ]);
+});

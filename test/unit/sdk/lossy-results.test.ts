@@ -29,7 +29,7 @@ for (const [title, body] of Object.entries(ITERATORS))
   t.test(`${title} is refused, with advice`, async (t) => {
     const client = await start(t, body);
     const message = /is a generator or an iterator.*call emit/;
-    await t.rejects(client.run('plain', undefined), { message });
+    await t.rejects(client.run('plain', undefined), { code: 'invalidValue', message });
     await t.rejects(client.run('withStep', null), { code: 'invalidStep', message });
   });
 
@@ -37,6 +37,10 @@ t.test('typed arrays become arrays of numbers', async (t) => {
   const cases = [
     [Float32Array.of(0.5), [0.5]],
     [{ rows: [Int16Array.of(-1), Uint8Array.of(7)] }, { rows: [[-1], [7]] }],
+    [
+      { file: Buffer.of(7), row: Int8Array.of(1) },
+      { file: { type: 'Buffer', data: [7] }, row: [1] },
+    ],
     [{ empty: new Float64Array() }, { empty: [] }],
     [{ toJSON: () => ({ vector: Float32Array.of(1) }) }, { vector: [1] }],
     [BigInt64Array.of(2n ** 60n + 1n), [2n ** 60n + 1n]],
@@ -62,4 +66,15 @@ t.test("the result's type says that a typed array has become an array", async (t
   const client = await start(t, () => Float32Array.of(0.5));
   const vector: number[] = await client.run('plain', undefined);
   t.same(vector, [0.5]);
+});
+
+t.test('a page of results is stored, although it can also fetch the next page', async (t) => {
+  class Page {
+    readonly items = [1, 2];
+    next() {}
+    [Symbol.asyncIterator]() {}
+  }
+  const client = await start(t, (): unknown => new Page());
+  t.same(await client.run('plain', undefined), { items: [1, 2] });
+  t.same(await client.run('withStep', null), { items: [1, 2] });
 });

@@ -16,13 +16,17 @@ export const isCollection: Filter = (part) =>
   types.isDataView(part) ||
   isIterator(part);
 
-/** Goes by the shape, because a compiler may have turned a generator into an ordinary object. */
+/**
+ * Goes by the shape, because a compiler may have turned a generator into an ordinary object. An
+ * object with data of its own is no mere iterator: a page from an API may have `items` and `next()`.
+ */
 const isIterator = (part: unknown): boolean =>
   typeof part === 'object' &&
   part !== null &&
   'next' in part &&
   (Symbol.asyncIterator in part || Symbol.iterator in part) &&
-  typeof part.next === 'function';
+  typeof part.next === 'function' &&
+  Object.values(part).every((field) => typeof field === 'function');
 
 /** Throws a TypeError if JSON would lose a part of `value`. `matters` can excuse some losses. */
 export function checkJsonLoss(value: unknown, matters: Filter = () => true): void {

@@ -2,12 +2,18 @@
 import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../../../model/model.js';
 import { encodeValue, isBytes, nestsDeeper, receivedBytes } from '../../../shared/payload.js';
-import { createOutcome, type ExecutionOutcome, MAX_VALUE_BYTES, safeString } from '../executor.js';
+import {
+  codedFailure,
+  createOutcome,
+  type ExecutionOutcome,
+  MAX_VALUE_BYTES,
+  safeString,
+} from '../executor.js';
 import { checkJsonLoss, isCollection } from './json-loss.js';
 
 /** The failure for a result that cannot be stored. The work is done, so the task is not retried. */
-const invalidResult = (error: string): ExecutionOutcome =>
-  createOutcome('failed', { error, nonRetryable: true });
+const invalidResult = (message: string): ExecutionOutcome =>
+  codedFailure('invalidValue', message, { nonRetryable: true });
 
 export function valueToOutcome(value: unknown): ExecutionOutcome {
   if (value === undefined || value === null) return createOutcome('succeeded', {});

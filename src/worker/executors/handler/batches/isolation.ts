@@ -9,8 +9,10 @@
  *   so it has a fresh input and a new timeout.
  * - A call with several items never fails an item for good, unless the item has `maxAttempts: 1` or
  *   the error is a RetryAfterError.
+ * - The single calls may be too many for the receiver. That is not the fault of an item, so a
+ *   RetryAfterError from such a call uses up no attempt.
  */
-import { RETRY_AFTER_ERROR } from '../../../../model/attempts.js';
+import { hasRetryAfter, RETRY_AFTER_ERROR } from '../../../../model/attempts.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { MAX_CHAIN_LENGTH } from '../../describe-thrown.js';
 import type { ExecutionOutcome } from '../../executor.js';
@@ -37,19 +39,26 @@ export function mustRunAlone(assignment: Assignment): boolean {
 }
 
 /**
- * Returns the outcome to report for an item. `hasFailedWithOthers` means that the item's call had
- * several items, and has thrown or timed out. Another item may then be to blame.
+ * Returns the outcome to report for an item. `hasFailed` means that the item's whole call has
+ * thrown or timed out. If that call `isShared`, another item may be to blame.
  */
 export function toItemOutcome(
   assignment: Assignment,
   outcome: ExecutionOutcome,
-  hasFailedWithOthers: boolean,
+  call: { readonly isShared: boolean; readonly hasFailed: boolean },
 ): ExecutionOutcome {
   if (outcome.state !== 'failed' && outcome.state !== 'timedOut') return outcome;
-  if (outcome.postpone !== undefined) return nameRetryAfter(outcome);
 
-  const { allowed, isLast } = countAttempts(assignment);
-  if (!hasFailedWithOthers || allowed === 1) return outcome;
+  const { allowed, losses, isLast } = countAttempts(assignment);
+  const mayRepeatCall = call.hasFailed && allowed > 1;
+
+  if (outcome.postpone !== undefined) {
+    const refused = nameRetryAfter(outcome);
+    // An item that runs alone after crashes never returns to a batch, so its attempts must count.
+    const isFree = mayRepeatCall && mustRunAlone(assignment) && losses < MAX_LOSSES_IN_BATCHES;
+    return isFree ? { ...refused, state: 'released' } : refused;
+  }
+  if (!mayRepeatCall || !call.isShared) return outcome;
 
   const retryable = { ...outcome, result: { ...outcome.result, nonRetryable: false } };
   if (!isLast) return retryable;
@@ -58,9 +67,9 @@ export function toItemOutcome(
 }
 
 /** The leader recognises a RetryAfterError by its name, which a subclass may have replaced. */
-function nameRetryAfter(outcome: ExecutionOutcome): ExecutionOutcome {
+export function nameRetryAfter(outcome: ExecutionOutcome): ExecutionOutcome {
   const { result } = outcome;
-  if (result.errors.some(({ name }) => name === RETRY_AFTER_ERROR)) return outcome;
+  if (hasRetryAfter(result)) return outcome;
 
   const cause = {
     name: RETRY_AFTER_ERROR,

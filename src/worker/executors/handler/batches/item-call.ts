@@ -55,7 +55,7 @@ export class ItemCall {
   }
 
   toReported(outcome: ExecutionOutcome, stopReason: StopReason | null): ExecutionOutcome {
-    const hasCallFailed = stopReason === null ? this.#hasFailed : stopReason === 'timeout';
-    return toItemOutcome(this.#assignment, outcome, this.#isShared && hasCallFailed);
+    const hasFailed = stopReason === null ? this.#hasFailed : stopReason === 'timeout';
+    return toItemOutcome(this.#assignment, outcome, { isShared: this.#isShared, hasFailed });
   }
 }

@@ -73,10 +73,11 @@ export class ProcessBatches {
     });
     const start: Executor['start'] = (...values) => (item.start as Executor['start'])(...values);
 
-    const release = mustRunAlone(assignment)
-      ? this.#joinAlone(assignment, item, this.#singleCalls.reserve(start))
+    const turn = mustRunAlone(assignment) ? this.#singleCalls.reserve(start) : null;
+    const release = turn
+      ? this.#joinAlone(assignment, item, turn)
       : this.#join(assignment, item, this.#limits);
-    return { ready, start, release, startsWithBatch: true };
+    return { ready, start: turn?.start ?? start, release, startsWithBatch: true };
   }
 
   drain(): void {

@@ -38,6 +38,8 @@ export interface ResumedInput {
   readonly update: ParsedInput | null;
 }
 
+type Resuming = ResumedInput | Promise<ResumedInput>;
+
 /**
  * Returns the input of a task that has begun its steps. A deploy may have changed the schema since
  * then, so the schema parses the original input again, but can only add fields. For example, the
@@ -46,53 +48,72 @@ export interface ResumedInput {
  * If the schema rejects the input or throws, the stored input is used, because the task's work is
  * half done. The result is a promise only if the schema is asynchronous.
  */
-export function resumeInput(
-  schema: AnySchema,
-  raw: unknown,
-  stored: ParsedInput,
-): ResumedInput | Promise<ResumedInput> {
+export function resumeInput(schema: AnySchema, raw: unknown, stored: ParsedInput): Resuming {
   const seen = restoreInput(raw, stored);
   const unchanged = { input: seen, update: null };
 
-  const merge = (result: { readonly value?: unknown; readonly issues?: unknown }): ResumedInput => {
-    if (result.issues !== undefined) return unchanged;
-    const input = addFields(seen, result.value, () => true);
-    if (input === seen) return unchanged;
-
-    // A new field that cannot be stored must not keep the other new fields from being stored.
-    const storable = addFields(seen, result.value, (field) => captureInput(null, field) !== null);
-    return { input, update: storable === seen ? null : captureInput(raw, storable) };
+  const parse = (next: (parsed: unknown) => Resuming): Resuming => {
+    const onResult = (result: { readonly value?: unknown; readonly issues?: unknown }) =>
+      result.issues === undefined ? next(result.value) : unchanged;
+    try {
+      // A schema may change its argument, which can be the very object that the handler will get.
+      const result = schema['~standard'].validate(
+        Buffer.isBuffer(raw) ? Buffer.from(raw) : structuredClone(raw),
+      );
+      if (!('then' in result)) return onResult(result);
+      return Promise.resolve(result)
+        .then(onResult)
+        .catch(() => unchanged);
+    } catch {
+      return unchanged;
+    }
   };
 
-  try {
-    // A schema may change its argument, which can be the very object that the handler will get.
-    const result = schema['~standard'].validate(seen === raw ? structuredClone(raw) : raw);
-    if (!('then' in result)) return merge(result);
-    return Promise.resolve(result)
-      .then(merge)
-      .catch(() => unchanged);
-  } catch {
-    return unchanged;
-  }
+  return parse((parsed) => {
+    const hasNewFields = addFields(seen, parsed, parsed) !== seen;
+    if (!hasNewFields) return unchanged;
+
+    // A schema can generate keys, as when it indexes the lines of an order by random ids. Those
+    // keys are not new fields, and would double the lines. A second parse tells the two apart.
+    return parse((again) => {
+      const input = addFields(seen, parsed, again);
+      // A new field that cannot be stored must not keep the other new fields from being stored.
+      const storable = addFields(
+        seen,
+        parsed,
+        again,
+        (field) => captureInput(null, field) !== null,
+      );
+      return { input, update: storable === seen ? null : captureInput(raw, storable) };
+    });
+  });
 }
 
 type Fields = Record<string, unknown>;
 
-/** Adds the fields that only `parsed` has, at any depth. Returns `seen` itself if there are none. */
-function addFields(seen: unknown, parsed: unknown, accepts: (field: unknown) => boolean): unknown {
-  if (Array.isArray(seen) && Array.isArray(parsed)) {
+/**
+ * Adds the fields of `parsed` that `seen` lacks, at any depth, if `again` has fields of those names
+ * too. Returns `seen` itself if there are none.
+ */
+function addFields(
+  seen: unknown,
+  parsed: unknown,
+  again: unknown,
+  accepts = (_field: unknown) => true,
+): unknown {
+  if (Array.isArray(seen) && Array.isArray(parsed) && Array.isArray(again)) {
     if (seen.length !== parsed.length || isReordered(seen, parsed)) return seen;
-    const items = seen.map((item, index) => addFields(item, parsed[index], accepts));
+    const items = seen.map((item, index) => addFields(item, parsed[index], again[index], accepts));
     return items.every((item, index) => Object.is(item, seen[index])) ? seen : items;
   }
-  if (!hasFields(seen) || !hasFields(parsed)) return seen;
+  if (!hasFields(seen) || !hasFields(parsed) || !hasFields(again)) return seen;
 
   const changes: [string, unknown][] = [];
   for (const [name, field] of Object.entries(parsed)) {
     if (Object.hasOwn(seen, name)) {
-      const merged = addFields(seen[name], field, accepts);
+      const merged = addFields(seen[name], field, again[name], accepts);
       if (!Object.is(merged, seen[name])) changes.push([name, merged]);
-    } else if (accepts(field)) {
+    } else if (Object.hasOwn(again, name) && accepts(field)) {
       changes.push([name, field]);
     }
   }
@@ -108,11 +129,12 @@ const hasFields = (value: unknown): value is Fields =>
  */
 function isReordered(seen: readonly unknown[], parsed: readonly unknown[]): boolean {
   const [first] = seen;
-  if (!hasFields(first)) return false;
+  if (hasFields(first))
+    return Object.keys(first).some((name) => {
+      const read = (item: unknown) => (hasFields(item) ? item[name] : undefined);
+      return isReordered(seen.map(read), parsed.map(read));
+    });
 
-  return Object.keys(first).some((name) => {
-    const read = (item: unknown) => (hasFields(item) ? String(item[name]) : '');
-    const [before, after] = [seen.map(read), parsed.map(read)];
-    return !isDeepStrictEqual(before, after) && isDeepStrictEqual(before.sort(), after.sort());
-  });
+  const [before, after] = [seen.map(String), parsed.map(String)];
+  return !isDeepStrictEqual(before, after) && isDeepStrictEqual(before.sort(), after.sort());
 }

@@ -75,6 +75,8 @@ export type FromManager =
   | { readonly id: number; readonly update: AssignmentUpdate }
   | { readonly id: number; readonly end: true }
   | { readonly leader: LeaderInfo }
+  /** The base URLs of all managers, if they have changed since the worker registered. */
+  | { readonly managers: readonly string[] }
   | ManagerRequest;
 
 /** Who leads, as this manager knows it. Sent as the response to `hello`, and after each change. */

@@ -83,6 +83,11 @@ export class KnownManagers {
     }
   }
 
+  /** Stores the managers of the same cluster, after some have joined or left. */
+  update(discovered: readonly string[]): void {
+    if (this.#stored !== null) this.save(this.#stored.cluster, discovered);
+  }
+
   /** Calls `onFound` with each stored address that is safe to use, until `stopSearch`. */
   async search(onFound: (address: string) => void): Promise<void> {
     if (this.#stored === null) return;

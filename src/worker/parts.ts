@@ -212,6 +212,7 @@ export class WorkerParts implements NodeFacts {
     this.knownManagers?.stopSearch();
     const given = options.managers;
     this.knownManagers = new KnownManagers({ file, given, token: this.#token, clock, logger });
+    this.connection?.onManagers?.((addresses) => this.knownManagers?.update(addresses));
     void this.knownManagers.search((address) => this.connection?.addManagers([address]));
   }
 

@@ -45,6 +45,7 @@ export class ConnectionClient implements ConnectionPort {
   #readLog: (request: LogRequest) => Promise<LogResponse> = () => Promise.resolve(null);
   #handleExec: (request: ExecRequest) => Promise<ExecResponse> = () =>
     Promise.resolve({ code: 'execNotAllowed', detail: 'this worker runs no commands' });
+  #onManagers: (addresses: readonly string[]) => void = () => {};
   #lastId = 0;
   #closed = false;
 
@@ -91,6 +92,9 @@ export class ConnectionClient implements ConnectionPort {
         if (requested !== undefined) this.#clock.soon(requested.onAcquired);
         return;
       }
+      case 'managers':
+        this.#onManagers(event.addresses);
+        return;
       case 'request':
         void this.#respond(event.address, event.request);
         return;
@@ -160,6 +164,10 @@ export class ConnectionClient implements ConnectionPort {
     this.#flush();
     // `claimThrough` returns the highest epoch that was claimed before.
     return this.#claims.claimThrough(epoch) < epoch;
+  }
+
+  onManagers(listener: (addresses: readonly string[]) => void): void {
+    this.#onManagers = listener;
   }
 
   onLog(readLog: (request: LogRequest) => Promise<LogResponse>): void {

@@ -376,7 +376,9 @@ export class ManagerConnections {
     }
 
     const message = JSON.parse(text) as Partial<
-      Extract<FromManager, { readonly leader: unknown }> & ManagerRequest
+      Extract<FromManager, { readonly leader: unknown }> &
+        Extract<FromManager, { readonly managers: unknown }> &
+        ManagerRequest
     >;
     if (message.requestId !== undefined)
       this.#emit({
@@ -385,6 +387,10 @@ export class ManagerConnections {
         request: message as ManagerRequest,
       });
     if (message.leader !== undefined) this.#onLeaderInfo(connection, message.leader);
+    if (message.managers !== undefined) {
+      this.#addManagers(message.managers);
+      this.#emit({ type: 'managers', addresses: message.managers });
+    }
   }
 
   #onResponse(connection: Connection, id: number, kind: string, text: string): void {

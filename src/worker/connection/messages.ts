@@ -54,6 +54,8 @@ export type ConnectionEvent =
       readonly reason: string;
     }
   | { readonly type: 'leaseAcquired'; readonly epoch: number }
+  /** Managers have joined, left or moved since the registration. */
+  | { readonly type: 'managers'; readonly addresses: readonly string[] }
   /** A request of a manager. */
   | { readonly type: 'request'; readonly address: string; readonly request: ManagerRequest }
   /**

@@ -38,6 +38,8 @@ export interface ConnectionPort extends Transport {
   claimPrefetched?(epoch: number, unsent: readonly ReportedItem[]): boolean;
   /** Replaces the token for later connections and certificates. */
   setToken?(token: string): void;
+  /** Sets the listener that gets all managers whenever they change after a registration. */
+  onManagers?(listener: (addresses: readonly string[]) => void): void;
   /** Sets the handler for log requests from managers. It must not reject. */
   onLog?(readLog: (request: LogRequest) => Promise<LogResponse>): void;
   /** Sets the handler for requests to run commands in instances. The handler must not reject. */

@@ -266,3 +266,36 @@ t.test('--rejoin moves damaged data aside, unless it is in use or not of a manag
     );
   }
 });
+
+t.test('a worker learns of managers that join later, and outlives its first manager', async (t) => {
+  const operator = await Operator.of(t, ['m1', 'm2', 'm3']);
+  const [first = ''] = operator.addresses;
+  await operator.run('init', '--data-dir', operator.dataOf('m1'), '--out', operator.tokenFile);
+  operator.start('m1');
+  await operator.waitForRoles({ m1: 'leader' });
+
+  const directory = operator.dataOf('worker');
+  const worker = startCli(t, ['worker', '--node', 'w', '--data-dir', directory], {
+    managers: [first],
+    env: { QUORATE_TOKEN_FILE: operator.tokenFile },
+  });
+  const countRegistrations = () => worker.stderr().match(/\bregistered\b/g)?.length ?? 0;
+  await waitFor('the registration', () => countRegistrations() > 0, worker.stderr);
+
+  for (const name of ['m2', 'm3']) {
+    await operator.run('join', new URL(first).host, '--data-dir', operator.dataOf(name));
+    operator.start(name);
+  }
+  await operator.waitForRoles({ m1: 'leader', m2: 'follower', m3: 'follower' });
+
+  const files = readdirSync(directory, { recursive: true, encoding: 'utf8' });
+  const file = join(directory, files.find((name) => name.endsWith('managers.json')) ?? '');
+  await waitFor('the stored addresses', () =>
+    operator.addresses.every((address) => readFileSync(file, 'utf8').includes(address)),
+  );
+
+  const before = countRegistrations();
+  operator.process('m1').kill('SIGKILL');
+  await waitFor('the next registration', () => countRegistrations() > before, worker.stderr);
+  t.pass('the worker has found the new leader');
+});

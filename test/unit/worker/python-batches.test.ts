@@ -96,6 +96,17 @@ t.test('an item that misses its call returns to the cluster', NEEDS, async (t) =
   t.equal(outcomes[2]?.rejected, true);
 });
 
+t.test('a refused single call pauses the next one, and frees its process', NEEDS, async (t) => {
+  const { start, clock } = await openBatched(t);
+  const runAlone = async (code: string) =>
+    summarize(await (await start(code, 'script', {}, { attempt: 3, maxAttempts: 3 })).attempt.done);
+
+  t.equal(await runAlone('raise RetryAfterError("429", 5)'), 'released');
+  t.equal(await runAlone('return [1]'), 'released');
+  clock.jump(5000);
+  t.equal(await runAlone('return [1]'), 1);
+});
+
 t.test('each item gets its own entry', NEEDS, async (t) => {
   const { runScript, value } = await openBatched(t);
   const invalid = Array(3).fill('invalidBatchResult');

@@ -52,6 +52,8 @@ export interface GatewayOptions {
   readonly onHeartbeats: (heartbeats: readonly WorkerHeartbeat[]) => void;
   /** The current leader. `ready` means that this manager leads and accepts registrations. */
   readonly leader: () => LeaderInfo;
+  /** The base URLs of all managers. */
+  readonly managers: () => readonly string[];
   /** Calls `listener` whenever `leader` may have changed. */
   readonly onLeaderChange: (listener: () => void) => void;
   /**
@@ -117,6 +119,8 @@ interface Connection {
   openCalls: number;
   /** The term in which a worker registered over this connection, or null if none has. */
   registeredTerm: number | null;
+  /** The addresses that the worker has been told, joined by commas. */
+  knownManagers: string;
   /** The node that this connection's worker serves, or null until the worker names the node. */
   node: string | null;
 }
@@ -206,6 +210,7 @@ export class WorkerGateway {
       acknowledgedCount: 0,
       openCalls: 0,
       registeredTerm: null,
+      knownManagers: '',
       node: null,
     };
     if (this.#isClosed) socket.close();
@@ -389,6 +394,7 @@ export class WorkerGateway {
 
     if (typeof ack === 'number') acknowledge(connection, ack);
     requireOwnNode(connection.peer.caller, heartbeat.nodeId);
+    this.#announceManagers(connection);
     if (this.#leader.ready) {
       this.#options.onHeartbeats([heartbeat]);
       return;
@@ -471,7 +477,23 @@ export class WorkerGateway {
     }
   }
 
+  /**
+   * A worker may have registered while the cluster had a single manager. It must learn of the other
+   * managers before that manager dies. Doing so at heartbeats spreads out the new connections.
+   */
+  #announceManagers(connection: Connection): void {
+    const servesWorker = this.#leader.ready || connection.registeredTerm === this.#leader.term;
+    if (!servesWorker) return;
+
+    const managers = this.#options.managers();
+    if (managers.join() === connection.knownManagers) return;
+
+    connection.knownManagers = managers.join();
+    connection.socket.send(JSON.stringify({ managers }));
+  }
+
   #onRegistered(connection: Connection): void {
+    connection.knownManagers = this.#options.managers().join();
     connection.registeredTerm = this.#leader.term;
     // The worker registered uninvited, and may still believe that this leader is not ready.
     const wasWaiting = this.#waiting.delete(connection);

@@ -32,6 +32,7 @@ export function createGatewaySource(
         ready: replica.isLeader && replica.leadership !== null && !replica.isStopping,
       };
     },
+    managers: () => replica.members.managers.map(({ api }) => api),
     onLeaderChange: (listener) => replica.onLeaderChange(listener),
     onWaiting: (nodeId) => replica.leadership?.deferLease(toNodeId(nodeId)),
     onHeartbeats: (heartbeats) => replica.routeHeartbeats(heartbeats),

@@ -28,6 +28,7 @@ async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> 
       ...overrides,
     } as unknown as ApiHandlers,
     checkCluster: () => {},
+    managers: () => [],
     onLeaderChange: () => {},
     leader: () => ({ term: 3, address: 'http://a:1', ready: false }),
     onWaiting: () => {},

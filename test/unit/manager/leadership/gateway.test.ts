@@ -40,6 +40,7 @@ function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
     work: new WorkQueue(clock),
     checkCluster: () => {},
     leader: () => leader,
+    managers: () => [],
     onLeaderChange: (listener) => {
       onChange = listener;
     },

@@ -91,7 +91,7 @@ t.test(
 t.test('deleting a cancelled task frees its unique key, and no key of another task', async (t) => {
   const cluster = await ServiceCluster.open([]);
   const submit = async (id: string, key: string, options = {}) => {
-    const unique = { key, ttl: '10s', onConflict: 'ignore' };
+    const unique = { key, ttl: '10s', onConflict: 'reject' };
     return (await cluster.call('submitTask', { body: { id, run, unique, ...options } })).id;
   };
   const leaveCancelled = async (id: string, key: string, options = {}) => {
@@ -116,5 +116,5 @@ t.test('deleting a cancelled task frees its unique key, and no key of another ta
   await cluster.elapse(11_000);
   await leaveCancelled('d2', 'd');
   await remove('d1');
-  t.equal(await submit('d3', 'd'), 'd2');
+  await t.rejects(submit('d3', 'd'), { code: 'uniqueConflict', message: /d2/ });
 });

@@ -201,8 +201,16 @@ class BatchContext(_Stoppable):
         self.queue = self.items[0].queue
         self.group = self.items[0].group
 
+        # With these fields, a middleware that was written for single tasks can report on a batch. There
+        # are no `headers` or `labels`, because the first task's tenant must not apply to the other tasks.
+        first = self.items[0]
+        self.task_id = first.task_id
+        """The first task's id, for logs. It is no idempotency key, because a retry can have other items."""
+        self.attempt = first.attempt
+        self.max_attempts = first.max_attempts
+        self.log = first.log
+
     if not TYPE_CHECKING:
 
         def __getattr__(self, name):
-            # A middleware that was written for single tasks ends up here.
             raise AttributeError(f"a BatchContext has no {name!r}: the Context of each task is in `items`")

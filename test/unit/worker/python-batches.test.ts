@@ -152,6 +152,19 @@ t.test('middleware wraps the call, and prints to the log of the first item', NEE
   );
 });
 
+t.test('middleware gets the id of the first task, but not its headers', NEEDS, async (t) => {
+  const middleware = `@middleware
+def report(inputs, context):
+    context.log([context.task_id == context.items[0].task_id, context.attempt, hasattr(context, "headers")])
+    yield`;
+  const { runScript } = await openBatched(t, middleware);
+
+  const outcomes = await runScript('return [1, 2, 3]');
+
+  t.same(outcomes.map(summarize), [1, 2, 3]);
+  t.equal(outcomes[0]?.result.output, '[True, 1, False]\n');
+});
+
 for (const concurrency of [1, 2])
   t.test(
     `a call goes on after one item has stopped, with ${concurrency} at once`,

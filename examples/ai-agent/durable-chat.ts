@@ -17,7 +17,9 @@ import {
   isToolUIPart,
   type JSONValue,
   type LanguageModel,
+  type LanguageModelCallOptions,
   type ModelMessage,
+  type ProviderMetadata,
   safeValidateUIMessages,
   streamText,
   type Tool,
@@ -52,10 +54,12 @@ const KEEP_ALIVE_MS = 15_000;
 /** If a response ends while its message is still `running`, the page must reconnect. */
 export type ChatMessage = UIMessage<{ state: TaskView['state'] }>;
 
-export interface Assistant {
+/** Settings such as `temperature` are passed to `streamText`. */
+export interface Assistant extends LanguageModelCallOptions {
   model: LanguageModel;
   instructions?: string;
-  /** Each tool needs an `execute`, whose `context` has the `user` and an `idempotencyKey`. */
+  providerOptions?: ProviderMetadata;
+  /** The `context` of each tool's `execute` has the `user` and an `idempotencyKey`. */
   tools: ToolSet;
 }
 
@@ -71,20 +75,27 @@ interface ToolUse {
 }
 
 /** Returns the handler `chat`, whose result is the text of the model's last response. */
-export const createChatHandlers = (assistant: Assistant) =>
-  defineHandlers({
+export function createChatHandlers(assistant: Assistant) {
+  const { tools } = assistant;
+  for (const [name, { execute, isProviderExecuted }] of Object.entries(tools)) {
+    if (!execute && !isProviderExecuted)
+      throw new Error(`the tool '${name}' needs an execute function, because the worker runs it`);
+  }
+
+  return defineHandlers({
     async chat(conversation: UIMessage[], context) {
-      const messages = await convertToModelMessages(conversation.map(withoutUnfinishedTools));
+      const finished = conversation.map(withoutUnfinishedTools).map(withoutUnfinishedResponse);
+      const messages = await convertToModelMessages(finished, { tools });
 
       for (let turn = 0; turn < MAX_TURNS; turn++) {
         const response = await context.step(`model ${turn}`, (stepContext) =>
           askModel(assistant, messages, stepContext),
         );
-        if (response.calls.length === 0) return response.text;
+        if (response.calls.length === 0 && !response.hasInvalidCall) return response.text;
 
         const results = response.calls.map(async ({ toolCallId, toolName, input }, index) => {
           const name = `${toolName} ${turn}.${index}`;
-          const use = { name, toolCallId, tool: assistant.tools[toolName], input, messages };
+          const use = { name, toolCallId, tool: tools[toolName], input, messages };
           const output = await useTool(use, context);
           return { type: 'tool-result', toolCallId, toolName, output } as const;
         });
@@ -92,12 +103,14 @@ export const createChatHandlers = (assistant: Assistant) =>
         await Promise.allSettled(results);
         const content = await Promise.all(results);
 
-        messages.push(...(response.messages as ModelMessage[]), { role: 'tool', content });
+        messages.push(...(response.messages as ModelMessage[]));
+        if (content.length > 0) messages.push({ role: 'tool', content });
       }
 
       throw new NonRetryableError(`the model has no answer after ${MAX_TURNS} turns`);
     },
   });
+}
 
 /** An answer that was stopped can have a call without a result, which providers refuse. */
 function withoutUnfinishedTools(message: UIMessage): UIMessage {
@@ -107,15 +120,34 @@ function withoutUnfinishedTools(message: UIMessage): UIMessage {
   return { ...message, parts };
 }
 
+/**
+ * Keeps only the plain text of a response that was cut off. Providers refuse reasoning that nothing
+ * follows, and the ids of parts that they never stored. Every later question would then fail too.
+ */
+function withoutUnfinishedResponse(message: UIMessage): UIMessage {
+  const { parts, metadata } = message as ChatMessage;
+  const state = metadata?.state ?? 'succeeded';
+  const start = parts.findLastIndex(({ type }) => type === 'step-start') + 1;
+  const lastResponse = parts.slice(start);
+
+  // Tools run only after the model has completed its response.
+  const hasRunTool = lastResponse.some((part) => isToolUIPart(part) && !part.providerExecuted);
+  if (state === 'succeeded' || hasRunTool) return message;
+
+  const texts = lastResponse.flatMap((part) =>
+    part.type === 'text' && part.text.trim() !== '' ? { type: part.type, text: part.text } : [],
+  );
+  return { ...message, parts: [...parts.slice(0, start), ...texts] };
+}
+
 /** Emits the response while the model writes it, and returns the complete response as plain data. */
 async function askModel(
-  { model, instructions, tools }: Assistant,
+  { tools, ...settings }: Assistant,
   messages: ModelMessage[],
   { emit, signal }: StepContext,
 ) {
   const response = streamText({
-    model,
-    instructions,
+    ...settings,
     messages,
     tools: describeTools(tools),
     abortSignal: signal,
@@ -125,13 +157,15 @@ async function askModel(
   });
 
   const calls = [];
+  let hasInvalidCall = false;
   for await (const part of response.stream) {
     // The package reports most errors as a part of the stream, instead of throwing them.
     if (part.type === 'error') throw toStepError(part.error);
     if (part.type === 'abort') break;
-    if (part.type === 'tool-call') {
-      if (part.invalid) throw part.error;
-      calls.push({ toolCallId: part.toolCallId, toolName: part.toolName, input: part.input });
+    if (part.type === 'tool-call' && !part.providerExecuted) {
+      // The response's messages explain an invalid call, so the model can correct it in its next turn.
+      if (part.invalid) hasInvalidCall = true;
+      else calls.push({ toolCallId: part.toolCallId, toolName: part.toolName, input: part.input });
     }
 
     const chunk = toUIMessageChunk(part, { sendStart: false, sendFinish: false });
@@ -141,7 +175,8 @@ async function askModel(
   signal.throwIfAborted();
   checkComplete(await response.finishReason);
 
-  return { text: await response.text, calls, messages: await response.responseMessages };
+  const text = await response.text;
+  return { text, calls, hasInvalidCall, messages: await response.responseMessages };
 }
 
 /** The input or the result of a tool may contain a Date, which `emit` would refuse. */
@@ -149,9 +184,9 @@ const toJson = (value: unknown) => JSON.parse(JSON.stringify(value ?? null));
 
 /** Without `execute`, the package only reports the calls, so that each call can become a step. */
 function describeTools(tools: ToolSet): ToolSet {
-  const described = Object.entries(tools).map(([name, { description, inputSchema }]) => [
+  const described = Object.entries(tools).map(([name, tool]) => [
     name,
-    { description, inputSchema },
+    { ...tool, execute: undefined, needsApproval: undefined, contextSchema: undefined },
   ]);
   return Object.fromEntries(described);
 }
@@ -196,7 +231,7 @@ async function useTool(use: ToolUse, context: HandlerContext): Promise<ToolResul
   let output: JSONValue;
   try {
     output = await context.step(name, async (stepContext) =>
-      toJson(await tool.execute?.(input, toToolOptions(use, context, stepContext))),
+      toJson(await awaitOutput(tool.execute?.(input, toToolOptions(use, context, stepContext)))),
     );
   } catch (error) {
     if (error instanceof SuspendedError || error instanceof StoppedError) throw error;
@@ -208,7 +243,16 @@ async function useTool(use: ToolUse, context: HandlerContext): Promise<ToolResul
   }
 
   await showOutcome({ type: 'tool-output-available', toolCallId, output });
-  return { type: 'json', value: output };
+  return tool.toModelOutput?.({ toolCallId, input, output }) ?? { type: 'json', value: output };
+}
+
+/** If `execute` is a generator, it runs only while we read it, and its last value is the output. */
+async function awaitOutput(returned: unknown): Promise<unknown> {
+  if (!(Symbol.asyncIterator in Object(returned))) return returned;
+
+  let output: unknown;
+  for await (const value of returned as AsyncIterable<unknown>) output = value;
+  return output;
 }
 
 const toToolOptions = (

@@ -5,11 +5,13 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
+import { json } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { createOpenAICompatible } from '@ai-sdk/openai-compatible';
 import { DefaultChatTransport, readUIMessageStream, simulateReadableStream } from 'ai';
 import { MockLanguageModelV4 } from 'ai/test';
 import { createTestCluster } from 'quorate/testing';
+import { z } from 'zod';
 import { createChatHandlers, createChatRoutes } from './durable-chat.ts';
 import { sendStream } from './guide.ts';
 import { tools } from './handlers.ts';
@@ -114,17 +116,20 @@ for (const [name, events, expected] of [
   });
 
 /** Starts a chat whose model first asks for a small refund, which `execute` carries out. */
-async function startChat(t, execute) {
-  const responses = [askForRefund(5)];
-  const baseURL = await listen(t, (_, response) => (responses.shift() ?? COMPLETE)(response));
+async function startChat(t, execute, { responses = [askForRefund(5)], refund, ...settings } = {}) {
+  const requests = [];
+  const baseURL = await listen(t, async (request, response) => {
+    requests.push(await json(request));
+    (responses.shift() ?? COMPLETE)(response);
+  });
   const model = createOpenAICompatible({ name: 'local', baseURL })('model');
-  const handlers = createChatHandlers({ model, tools: { refund: { ...tools.refund, execute } } });
+  const handlers = createChatHandlers({ model, tools: { refund: { ...tools.refund, execute, ...refund } }, ...settings });
   const cluster = await createTestCluster({ handlers, handlerWait: '1m' });
   t.after(() => cluster.close());
 
   const routes = createChatRoutes(cluster.client);
   const send = (fields) => routes.send('ann', { id: 'chat', messages: [QUESTION], ...fields });
-  return { cluster, routes, send };
+  return { cluster, routes, send, requests };
 }
 const findRefund = ({ parts }) => parts.find(({ type }) => type === 'tool-refund');
 
@@ -162,8 +167,89 @@ test('the answer goes on after a tool has failed, and does not reveal the error'
   assert.deepEqual([message.metadata.state, findRefund(message).errorText], ['succeeded', 'The tool has failed.']);
 });
 
+const followUp = (message) => ({ messages: [QUESTION, message, { ...QUESTION, id: 'next' }] });
+const listToolResults = ({ messages }) => messages.flatMap(({ role, content }) => (role === 'tool' ? content : []));
+
+test('the model is told about its invalid call, and can correct the call', async (t) => {
+  const responses = [askForRefund('five'), askForRefund(5)];
+  const execute = t.mock.fn(() => 'paid');
+  const { cluster, send, requests } = await startChat(t, execute, { responses });
+
+  const response = await send();
+  await cluster.advance('1m');
+  const next = await readMessage(send(followUp(await readMessage(response))));
+
+  assert.match(listToolResults(requests[1]).join(), /Invalid input.*euros/s);
+  assert.deepEqual([execute.mock.callCount(), next.metadata.state], [1, 'succeeded']);
+});
+
+test('a tool that is a generator runs to its end', async (t) => {
+  const { send } = await startChat(t, async function* () {
+    yield 'paying';
+    yield 'paid';
+  });
+
+  assert.equal(findRefund(await readMessage(send())).output, 'paid');
+});
+
+test('the model sees only what toModelOutput returns, also in later answers', async (t) => {
+  const refund = { toModelOutput: ({ output }) => ({ type: 'text', value: output.state }) };
+  const { send, requests } = await startChat(t, () => ({ state: 'paid', card: '4242' }), { refund });
+
+  await readMessage(send(followUp(await readMessage(send()))));
+
+  assert.deepEqual(requests.map(listToolResults), [[], ['paid'], ['paid']]);
+});
+
+test('the settings of the model and of a tool reach the provider', async (t) => {
+  const { send, requests } = await startChat(t, () => 'paid', { temperature: 0.5, refund: { strict: true } });
+
+  await readMessage(send());
+
+  assert.deepEqual([requests[0].temperature, requests[0].tools[0].function.strict], [0.5, true]);
+});
+
+test('a tool that the provider has run is not run again', async (t) => {
+  const call = { toolCallId: 'call', toolName: 'search', providerExecuted: true };
+  const chunks = [
+    { type: 'tool-call', ...call, input: '{}' },
+    { type: 'tool-result', ...call, result: 'found' },
+    { type: 'finish', finishReason: { unified: 'stop' }, usage: { inputTokens: {}, outputTokens: {} } },
+  ];
+  const model = new MockLanguageModelV4({ doStream: async () => ({ stream: ReadableStream.from(chunks) }) });
+  const search = { type: 'provider', id: 'mock.search', args: {}, isProviderExecuted: true, inputSchema: z.object({}) };
+  const { send } = await startChat(t, null, { model, tools: { search } });
+
+  const { parts } = await readMessage(send());
+
+  assert.equal(parts.at(-1).output, 'found');
+  assert.deepEqual(model.doStreamCalls.map(({ tools }) => tools[0].type), ['provider']);
+});
+
+test('a tool that nobody would run is refused at the start', async (t) => {
+  await assert.rejects(startChat(t, undefined), /'refund' needs an execute/);
+});
+
+test('an answer that was stopped early leaves nothing that a provider would refuse', async (t) => {
+  const { send, requests } = await startChat(t, () => 'paid', { responses: [] });
+  const start = { type: 'step-start' };
+  const thought = { type: 'reasoning', text: 'Hmm', state: 'done' };
+  const providerMetadata = { openaiCompatible: { itemId: 'never stored' } };
+
+  for (const [parts, expected] of [
+    [[], []],
+    [[start, { ...thought, state: 'streaming' }], []],
+    [[start, thought, { type: 'text', text: '', state: 'streaming' }], []],
+    [[start, thought, { type: 'tool-refund', toolCallId: 'call', state: 'input-available', input: {} }], []],
+    [[start, thought, { type: 'text', text: 'Half', state: 'streaming', providerMetadata }], [{ role: 'assistant', content: 'Half' }]],
+  ]) {
+    await readMessage(send(followUp({ id: 'a', role: 'assistant', metadata: { state: 'cancelled' }, parts })));
+    assert.deepEqual(requests.at(-1).messages.slice(1, -1), expected);
+  }
+});
+
 test('an invalid conversation starts no task', async (t) => {
-  const { cluster, send } = await startChat(t);
+  const { cluster, send } = await startChat(t, () => 'paid');
 
   for (const messages of [undefined, [], ['Hello'], [{ ...QUESTION, role: 'assistant' }], [{ ...QUESTION, role: 'system' }, QUESTION]])
     assert.equal((await send({ messages })).status, 400);

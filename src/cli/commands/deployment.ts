@@ -113,12 +113,15 @@ function describeOutcome(
 ): string {
   if (change === undefined) return 'unchanged';
   const { kind, action, kept } = change;
-  if (kept !== null) return 'NOT taken back';
+  const isGoingBack = rollbackTo !== null || state === 'rollingBack' || state === 'failed';
+  if (kept !== null) return isGoingBack ? 'NOT taken back' : 'left alone';
 
   if (state === 'succeeded')
     return rollbackTo !== null && action === 'update' ? 'rolled back' : DONE[action];
   if (state === 'progressing') return `to be ${DONE[action]}`;
   if (state === 'superseded') return 'left to the later deployment';
+
+  if (rollbackTo !== null) return 'not rolled back';
 
   // A failed deployment never stores its schedules, and takes back its additions and removals.
   if (kind === 'schedule' || action !== 'update') return `not ${DONE[action]}`;

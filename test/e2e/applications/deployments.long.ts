@@ -202,7 +202,7 @@ async function failRollback(t: Test, shop: Shop): Promise<void> {
   t.comment(result.stderr);
   rmSync(toSickFile(1));
 
-  t.match(result, { code: 1, stderr: /rolloutFailed.*unhealthy/ });
+  t.match(result, { code: 1, stderr: /rolloutFailed.*unhealthy.*api \(not rolled back\)/s });
   await checkRelease(t, shop, 5);
 }
 
@@ -272,8 +272,9 @@ async function checkDeployments(t: Test): Promise<void> {
 
   const { stdout } = await shop.succeed('applications', 'shop');
   t.comment(stdout);
-  t.match(stdout, /^ +2 .* admin +failed +change api/m);
-  t.match(stdout, /^ +6 .* admin +succeeded +back to deployment 1/m);
+  // The token that `quorate init` creates is named `first`.
+  t.match(stdout, /^ +2 .* first +failed +change api/m);
+  t.match(stdout, /^ +6 .* first +succeeded +back to deployment 1/m);
 }
 
 const lacksNamespaces = spawnSync('unshare', ['--net', '--mount', 'true']).status !== 0;

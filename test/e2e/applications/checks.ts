@@ -42,7 +42,10 @@ export const listParts: ListParts = () => [
       'src/cli/commands/deployment.ts',
       'docs/guides/deploying.md',
     ],
-    command: runTests(['e2e/applications/deployments.long']),
+    command: runTests([
+      'e2e/applications/deployments.long',
+      'e2e/applications/deployment-commands.long',
+    ]),
     tools: ['root', 'ip', 'traefik', 'postgres'],
   },
   {

@@ -1,6 +1,6 @@
 /**
  * The exit codes and the last words of `apply` and `applications rollback`. The subtests continue
- * with one application. applications/deployments.long.ts adds a database, a proxy and a failover.
+ * with one application. deployments.long.ts adds a database, a proxy and a failover.
  */
 import t from '../../exact-tap.js';
 import { startCli, TestCluster, waitFor } from '../cluster.js';

@@ -24,9 +24,17 @@ groups:
           or cluster_code_subject_severity:quorate_alerts:held
             and on (cluster, code, subject, severity) ALERTS{alertname="QuorateProblem", alertstate="firing"}
             and on (cluster) changes(quorate_raft_term[2m]) > 0
+      # If a worker is lost for one minute in every three, its alert never lasts long enough to fire. So the gaps of an
+      # alert are bridged once it has appeared six times within half an hour, for five minutes in all (20 steps of 15 s).
+      # A rolling restart of five agents stays below that.
+      - record: cluster_code_subject_severity:quorate_alerts:flapping
+        expr: >-
+          max_over_time(cluster_code_subject_severity:quorate_alerts:held[5m])
+          and count_over_time((cluster_code_subject_severity:quorate_alerts:held unless cluster_code_subject_severity:quorate_alerts:held offset 15s)[30m:15s]) >= 6
+          and count_over_time(cluster_code_subject_severity:quorate_alerts:held[30m:15s]) >= 20
       # The label `severity` comes from the managers.
       - alert: QuorateProblem
-        expr: cluster_code_subject_severity:quorate_alerts:held
+        expr: cluster_code_subject_severity:quorate_alerts:held or cluster_code_subject_severity:quorate_alerts:flapping
         for: 2m
         annotations:
           summary: 'Cluster {{ $labels.cluster }} has the alert {{ $labels.code }}{{ if $labels.subject }} for {{ $labels.subject }}{{ end }}: run quorate status for the details'

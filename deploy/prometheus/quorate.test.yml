@@ -460,3 +460,22 @@ tests:
             exp_annotations:
               summary: 'Cluster c has the alert somethingNew: run quorate status for the details'
               runbook_url: docs/operations/alerts.md#somethingnew
+
+  - name: an alert that keeps returning fires without interruption, although it never lasts two minutes
+    interval: 30s
+    input_series:
+      - *healthy
+      - series: 'quorate_alerts{cluster="c", code="nodeLost", subject="w1", severity="critical", notify="true"}'
+        values: '1x2 stale 1x2 stale 1x2 stale 1x2 stale 1x2 stale 1x2 stale 1x2 stale 1x2 stale'
+      # Five agents restart in turn, and each restart affects the same service.
+      - series: 'quorate_alerts{cluster="c", code="serviceDegraded", subject="web", severity="critical", notify="true"}'
+        values: '1x2 stale 1x2 stale 1x2 stale 1x2 stale 1x2 stale'
+      # These moments do not add up to five minutes.
+      - series: 'quorate_alerts{cluster="c", code="queueFull", subject="mail", severity="warning", notify="true"}'
+        values: '1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale 1 stale'
+    promql_expr_test:
+      # From minute 12 to minute 20.
+      - expr: count_over_time(ALERTS{alertstate="firing"}[19m45s])
+        eval_time: 19m45s
+        exp_samples: [{ labels: '{alertname="QuorateProblem", alertstate="firing", severity="critical", cluster="c", code="nodeLost", subject="w1"}', value: 16 }]
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 21m, exp_samples: [] }

@@ -56,9 +56,7 @@ export class PatienceTracker {
   classify(request: IncomingMessage, isLongPoll: boolean, nowMs: MonotonicTime): Patience {
     const { headers, socket } = request;
 
-    // A follower of release 0.9.0 names no patience.
-    if (headers[FORWARDED_HEADER] === '1')
-      return PATIENCES.find((patience) => patience === headers[PATIENCE_HEADER]) ?? 'short';
+    if (headers[FORWARDED_HEADER] === '1') return classifyForwarded(request, isLongPoll);
 
     const byTimeout = classifyByTimeout(request, isLongPoll, 0);
     if (byTimeout !== null) return byTimeout;
@@ -81,6 +79,21 @@ export class PatienceTracker {
     rejection.isIgnored ||= nowMs - rejection.at < MIN_PAUSE_MS;
     return rejection.isIgnored;
   }
+}
+
+/**
+ * The patience that the follower has named, unless the follower itself will give up sooner. That
+ * happens with a short `--write-timeout`, or after a long wait for a connection. The caller would
+ * then get `outcomeUnknown` instead of a rejection.
+ */
+function classifyForwarded(request: IncomingMessage, isLongPoll: boolean): Patience {
+  // A follower of release 0.9.0 names no patience.
+  const named = request.headers[PATIENCE_HEADER];
+  const ofCaller = PATIENCES.find((patience) => patience === named) ?? 'short';
+  if (ofCaller !== 'long' && ofCaller !== 'veryLong') return ofCaller;
+
+  const ofFollower = classifyByTimeout(request, isLongPoll, 0) ?? 'short';
+  return ofFollower === 'veryLong' ? ofCaller : ofFollower;
 }
 
 /** The patience that is left after `elapsedMs`, or null if the caller has announced no timeout. */

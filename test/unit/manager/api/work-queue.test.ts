@@ -36,7 +36,11 @@ import {
   WorkQueue,
 } from '../../../../src/manager/overload/work-queue.js';
 import { QuorateError } from '../../../../src/protocol/errors.js';
-import { FORWARDED_HEADER, TIMEOUT_HEADER } from '../../../../src/protocol/routes.js';
+import {
+  FORWARDED_HEADER,
+  PATIENCE_HEADER,
+  TIMEOUT_HEADER,
+} from '../../../../src/protocol/routes.js';
 import { systemClock } from '../../../../src/shared/clock.js';
 import t from '../../../exact-tap.js';
 import { ManualClock, settle } from '../../../manual-clock.js';
@@ -323,6 +327,19 @@ t.test('over HTTP, the timeout and the conduct of a caller decide how long it wa
   t.equal(await classify({ [TIMEOUT_HEADER]: '5000' }), 'long');
   t.equal(await classify({ [TIMEOUT_HEADER]: '8000' }), 'veryLong');
   t.equal(await classify({ [TIMEOUT_HEADER]: '5000', [FORWARDED_HEADER]: '1' }), 'short');
+
+  // A follower gives up after its own timeout, however long its caller would wait.
+  const classifyForwarded = (patience: string, followerTimeoutMs: string) =>
+    classify({
+      [FORWARDED_HEADER]: '1',
+      [PATIENCE_HEADER]: patience,
+      [TIMEOUT_HEADER]: followerTimeoutMs,
+    });
+  t.equal(await classifyForwarded('veryLong', '10000'), 'veryLong');
+  t.equal(await classifyForwarded('long', '10000'), 'long');
+  t.equal(await classifyForwarded('veryLong', '5000'), 'long');
+  t.equal(await classifyForwarded('long', '2000'), 'short');
+  t.equal(await classifyForwarded('insistent', '2000'), 'insistent', 'a flood keeps its queue');
 });
 
 t.test('a flood leaves the queue of polite callers without any rejection', async (t) => {

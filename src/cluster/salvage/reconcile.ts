@@ -69,6 +69,9 @@ const PREFIX = {
 
 const UNREADABLE = 'its record is unreadable';
 
+export const hasDeployments = (records: Records): boolean =>
+  records.entities(PREFIX.deployments).length > 0;
+
 /** Replaces a lost meta record. */
 export const encodeDefaultMeta = (version: ClusterVersion): Uint8Array =>
   encodeMeta({ ...createState(), version });

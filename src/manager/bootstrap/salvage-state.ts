@@ -24,6 +24,7 @@ import { decodeBatch } from '../../cluster/commands/command-batch.js';
 import { listMissingSecrets } from '../../cluster/queries/secrets.js';
 import {
   encodeDefaultMeta,
+  hasDeployments,
   type Reconciliation,
   reconcile,
 } from '../../cluster/salvage/reconcile.js';
@@ -33,7 +34,13 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import type { Command } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { describeUnset } from '../../model/secret.js';
-import { type ClusterVersion, isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
+import {
+  type ClusterVersion,
+  isBeforeOldest,
+  OLDEST_VERSION,
+  RULES,
+  VERSIONS,
+} from '../../model/versions.js';
 import { parseAddressBook } from '../members/address-book.js';
 import { isLogTooOld } from '../replica/old-data.js';
 import { replay, replayLog, type StoredState } from './replay.js';
@@ -68,17 +75,20 @@ interface Merged {
 export async function salvageState(remains: Remains): Promise<SalvagedState> {
   const merged = await mergeBatches(remains);
   const { records, appliedIndex, findings } = merged;
+  const lastIndex = Math.max(remains.lastIndex, appliedIndex);
+  const { entries, gaps } = readEntries(remains, appliedIndex, lastIndex);
+
   const hasMeta = records.get(META_KEY) !== undefined;
-  const assumedVersion = hasMeta ? undefined : inferVersion(remains, appliedIndex);
+  const assumedVersion = hasMeta
+    ? undefined
+    : (inferVersionFromDeployments(records, entries) ?? inferVersion(remains, appliedIndex));
   const reconciled = merged.needsReconciling
     ? reconcile(records, revision(appliedIndex), assumedVersion)
     : { losses: [], returned: [], findings: [] };
 
-  const lastIndex = Math.max(remains.lastIndex, appliedIndex);
-  const { entries, gaps } = readEntries(remains, appliedIndex, lastIndex);
   // The meta record holds the cluster's version, without which the replay would reject the log.
   if (records.get(META_KEY) === undefined && mayHaveLostInitialVersion(entries, gaps[0]?.from))
-    records.set(META_KEY, encodeDefaultMeta(OLDEST_VERSION));
+    records.set(META_KEY, encodeDefaultMeta(assumedVersion ?? OLDEST_VERSION));
 
   const { state, changes, failure } = await replayLog(
     toStoredState(records, appliedIndex),
@@ -151,6 +161,28 @@ function inferVersion(remains: Remains, appliedIndex: number): ClusterVersion {
   const mayHaveLostUpgrade =
     isBeforeOldest(last.version) && gaps.some(({ from }) => from > last.index);
   return mayHaveLostUpgrade ? OLDEST_VERSION : last.version;
+}
+
+/**
+ * The entry that has set the version is usually compacted, but a deployment shows that version too.
+ * Under the previous version, the replay of a deployment would prune and update everything at once.
+ * `entries` are those that will be replayed. Returns null if nothing is known.
+ */
+function inferVersionFromDeployments(
+  records: Records,
+  entries: readonly Entry[],
+): ClusterVersion | null {
+  const isUpgradeAhead = findLastVersion(entries) !== null;
+  if (isUpgradeAhead) return null;
+
+  const isDeployment = (command: Command): boolean =>
+    command.type === 'applyManifest' && command.changedFields !== undefined;
+  const hasDeployed =
+    hasDeployments(records) || entries.some((entry) => tryReadCommands(entry).some(isDeployment));
+  if (!hasDeployed) return null;
+
+  const number = RULES.deployments.since;
+  return { number, release: VERSIONS.releases[number - 1] as string, next: null };
 }
 
 /** The last version that these entries set, with the index of its entry, or null. */

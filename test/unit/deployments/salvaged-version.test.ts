@@ -1,0 +1,61 @@
+/** A salvage that has lost the cluster's version must not replay a deployment as a plain apply. */
+import { logIndex } from '../../../raft/ids.js';
+import { META_KEY } from '../../../src/cluster/codec/records.js';
+import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
+import { salvageState } from '../../../src/manager/bootstrap/salvage-state.js';
+import type { Remains } from '../../../storage/salvage.js';
+import t from '../../exact-tap.js';
+import { PRUNE, release, runs, Shop } from './shop.js';
+
+/** The disk of a leader whose unfinished deployment will prune the schedule `shop.report`. */
+async function readDisk() {
+  const shop = await Shop.open(release('v1'));
+  await shop.apply({ services: { web: runs('slow') } }, PRUNE);
+  const { sim, state } = shop.cluster;
+  await sim.wait(sim.leader.replica.flush());
+
+  const storage = sim.leader.replica.storagePort;
+  const lastIndex = state.revision;
+  const log = await sim.wait(storage.readEntries(logIndex(1), logIndex(lastIndex + 1), 1e9));
+  const records: Remains['records'] = new Map();
+  const allKeys = { gte: '', lt: '~', limit: 1e9, reverse: false };
+  for await (const [key, value] of storage.scanState(allKeys)) records.set(key, () => value);
+
+  return { log, records, lastIndex, version: state.version };
+}
+
+const salvage = (remains: Pick<Remains, 'lastIndex'> & Partial<Remains>) =>
+  salvageState({
+    identity: null,
+    records: new Map(),
+    head: null,
+    batches: [],
+    entries: new Map(),
+    hasUnknownEnd: false,
+    term: 1,
+    hasLostRecords: () => false,
+    findings: [],
+    ...remains,
+  });
+
+t.test('the records of deployments show the version, if the log was compacted', async (t) => {
+  const { records, lastIndex, version } = await readDisk();
+  records.delete(META_KEY);
+
+  const { state } = await salvage({ records, lastIndex, hasLostRecords: () => true });
+
+  t.same(state.version, version);
+});
+
+t.test('a deployment in the log shows the version, if the first command is lost', async (t) => {
+  const { log, lastIndex, version } = await readDisk();
+  const surviving = log.filter(
+    ({ kind, data }) => kind !== 'command' || decodeBatch(data).commands[0]?.type !== 'setVersion',
+  );
+  const entries = new Map(surviving.map((entry) => [entry.index, () => entry]));
+
+  const { state } = await salvage({ entries, lastIndex });
+
+  t.same(state.version, version);
+  t.ok(state.schedules.get('shop.report'), 'the schedule stays until the deployment has succeeded');
+});

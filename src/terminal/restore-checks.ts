@@ -16,7 +16,7 @@ export function listTaskChecks(counts: AtMostOnceCounts | undefined): string[] {
       `The backup has ${pluralize(pending, 'pending task')} with maxAttempts: 1. Even such a task will run a second time if it ran after the backup. List them with: quorate tasks --at-most-once --state pending --limit 0`,
     running > 0 &&
       `The backup has ${pluralize(running, 'running task')} with maxAttempts: 1. Such a task now fails, although it may have succeeded, so check its work before you retry it. List them with: quorate tasks --at-most-once --text '${RESTORE_REASON}' --limit 0`,
-    'Signals that were sent after the backup are lost. Send them again with quorate signal before you resume, or their waits may time out. If quorate tasks ID shows that a wait has already timed out, see "Lost signals" in docs/operations/restore.md.',
+    'Signals that were sent after the backup are lost. Send them again with quorate signal before you resume, or their waits may time out.',
   ];
   return checks.filter((check) => check !== false);
 }

@@ -61,7 +61,7 @@ export class BackupsApi {
    * new store gets its first backup at once. A call that changes nothing does not contact the
    * store.
    * @throws QuorateError recoveryKeyWrong if the key is missing or is not the cluster's key;
-   * invalidRequest; upgradeUnfinished.
+   * invalidRequest.
    */
   async setStore({ recoveryKey, ...settings }: BackupStoreOptions): Promise<SetBackupStoreResult> {
     // This throws for temporary credentials, which would expire while the cluster still needs them.

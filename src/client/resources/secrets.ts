@@ -25,7 +25,7 @@ export class SecretsApi {
    * Sets the values of secrets by name. Either all values are set or none. Each value is a text of
    * at most 64 KiB. The application does not have to exist yet. Services keep their old values
    * until they are next applied or restarted.
-   * @throws QuorateError invalidRequest, permissionDenied, upgradeUnfinished; secretConflict if the
+   * @throws QuorateError invalidRequest, permissionDenied; secretConflict if the
    * secrets would take too much space.
    */
   async set(

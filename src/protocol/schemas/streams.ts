@@ -42,10 +42,6 @@ const OptionalFields = {
     description:
       'Set if the previous attempt threw a `RetryAfterError`. The item of a batched handler then stays in a batch, instead of running alone',
   }),
-  pacesRetries: Type.Boolean({
-    description:
-      'Only for handlers. If set, a backoff with `totalDelay` does not end until rate limits and holds allow the next try, and the worker may pause the timeout until then',
-  }),
   rateLimits: Type.Array(
     Type.Object({
       key: Type.String(),

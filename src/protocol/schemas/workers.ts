@@ -380,11 +380,6 @@ export interface Assignment extends RunOptions {
   readonly maxStepAttempts?: number;
   /** Set if the previous attempt threw a RetryAfterError. Managers of 0.9.0 never set this field. */
   readonly followsRetryAfter?: boolean;
-  /**
-   * Set if the managers apply rate limits and holds to a step that is retried while its task keeps
-   * the slot. The worker may pause the attempt's timeout while the retry is held back.
-   */
-  readonly pacesRetries?: boolean;
   /** The rate limits of its queue and group, if any (worker/task/rate-guard.ts). */
   readonly rateLimits?: readonly KeyedRateLimit[];
   /** Missing if the task needs no devices. */

@@ -89,6 +89,8 @@ export interface FormerService {
    */
   readonly before: ServiceVersion | null;
   readonly dataNodeIds: readonly NodeId[];
+  /** Set if the deployment has pruned a single writer. `before` has then last written its data. */
+  readonly isPrunedWriter?: true;
 }
 
 /** What a schedule was before a deployment. `before` is null if the schedule did not exist. */

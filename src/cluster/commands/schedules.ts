@@ -12,7 +12,7 @@ import {
   toTriggerTime,
 } from '../../model/schedule.js';
 import { sameJson } from '../codec/json.js';
-import { listPendingSchedules } from '../queries/deployments.js';
+import { findPendingSchedule } from '../queries/deployments.js';
 import { getEventQueues } from '../state/event-recorder.js';
 import { scheduleBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
@@ -35,9 +35,7 @@ export function checkScheduleUpsert(
   const { state, planned = { bytes: 0 } } = context;
   const existing = state.schedules.get(spec.id);
 
-  // A schedule that waits for its deployment already belongs to its application.
-  const pending = listPendingSchedules(state).find(({ id }) => id === spec.id);
-  const owner = (pending ?? existing)?.task.options.application;
+  const owner = (findPendingSchedule(state, spec.id) ?? existing)?.task.options.application;
   if (owner && owner !== spec.task.options.application) {
     const reason = `it belongs to application ${owner}: change it in the file of that application`;
     return { code: 'ownerConflict', kind: 'schedule', id: spec.id, reason };
@@ -59,7 +57,9 @@ export function checkScheduleUpsert(
  */
 export function upsertSchedule(context: ApplyContext, command: Upsert): Outcome {
   const existing = context.state.schedules.get(command.schedule.id);
-  if (existing !== undefined && isScheduleStored(context, command.schedule))
+  const pending = findPendingSchedule(context.state, command.schedule.id);
+  // If a deployment is about to replace the schedule, even the stored definition needs the check.
+  if (existing !== undefined && !pending && isScheduleStored(context, command.schedule))
     return { code: 'ok', revision: existing.revision };
   return checkScheduleUpsert(context, command) ?? storeSchedule(context, command);
 }

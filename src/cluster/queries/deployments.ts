@@ -32,6 +32,10 @@ export const listPendingSchedules = ({ deployments }: ClusterState): ScheduleSpe
     ({ plan }) => plan?.schedules.map(({ schedule }) => schedule) ?? [],
   );
 
+/** A schedule that waits for its deployment already belongs to its application. */
+export const findPendingSchedule = (state: ClusterState, id: string): ScheduleSpec | undefined =>
+  listPendingSchedules(state).find((schedule) => schedule.id === id);
+
 /** The versions to which services will return if their deployments fail. */
 export const listFormerVersions = ({ deployments }: ClusterState) =>
   [...deployments.open.values()].flatMap(

@@ -2,16 +2,14 @@
  * Decides which services of a deployment must not wait for its migrations. Suppose that a file adds
  * a database, and gives the web server a migration. If the database waited for that migration, the
  * file could never be deployed. The file may say so with `dependsOn`, but the database's address
- * can also be hidden in a secret or an image. So this file also has to guess
+ * can also be hidden in a secret or an image. So migration-servers.ts has to guess
  * (docs/reference/deployment-rules.md#what-a-migration-needs).
  */
 
-import type { FormerService } from '../../model/deployment.js';
 import { hasAmounts, scaleAmounts, subtractAmounts } from '../../model/places.js';
 import {
   getVersion,
   isSingleWriter,
-  listPortKinds,
   type Service,
   type ServiceVersion,
   toInstanceSpec,
@@ -19,11 +17,9 @@ import {
 import { toAmounts } from '../state/fit.js';
 import type { ClusterState } from '../state/state.js';
 import { writeSameData } from './deployments.js';
+import { type ChangedService, gatherClues, mayServeMigration } from './migration-servers.js';
 import { findFittingNodes } from './preflights.js';
-import { isSame, observeAll } from './services.js';
-
-/** A service that has its new version, together with what it was before. */
-export type ChangedService = FormerService & { readonly service: Service };
+import { isSame } from './services.js';
 
 /** The ids of the services without which the migrations of `migrating` may be unable to succeed. */
 export function findMigrationNeeds(
@@ -33,8 +29,13 @@ export function findMigrationNeeds(
 ): Set<string> {
   if (migrating.length === 0) return new Set();
 
-  const images = new Set(migrating.map((service) => getImage(getVersion(service))));
-  const servers = changed.filter((candidate) => mayBeMissingServer(state, candidate, images));
+  const migrations = migrating.map(gatherClues);
+  const servers = changed.filter((candidate) => {
+    // A proxy in front of the web server starts after that server, so it cannot help its migration.
+    const earlier = withDependencies(state, [candidate.id]);
+    const clients = migrations.filter(({ serviceId }) => !earlier.has(serviceId));
+    return mayServeMigration(state, candidate, clients);
+  });
   const needed = withDependencies(state, [
     ...migrating.flatMap(listDependencies),
     ...servers.map(({ id }) => id),
@@ -64,30 +65,6 @@ function withDependencies({ services }: ClusterState, ids: readonly string[]): S
     for (const next of service ? listDependencies(service) : []) reached.add(next);
   }
   return reached;
-}
-
-const getImage = ({ template: { task } }: ServiceVersion): string | null =>
-  task.run.type === 'container' ? task.run.image : null;
-
-/** Whether a migration might connect to this service, and cannot use what is running now. */
-function mayBeMissingServer(
-  state: ClusterState,
-  { service, before, isNew }: ChangedService,
-  migrationImages: ReadonlySet<string | null>,
-): boolean {
-  const hasNeverWorked = before === null && !isNew;
-  if (hasNeverWorked) return true;
-
-  const version = getVersion(service);
-  const image = getImage(version);
-  const hasPrivatePort = version.template.ports.length > 0 && service.route === null;
-  const hasOwnImage = image !== null && !migrationImages.has(image);
-  if (!isSingleWriter(version) && !hasPrivatePort && !hasOwnImage) return false;
-
-  const isUp = observeAll(state, service.id).some((observed) => observed.state === 'healthy');
-  const keepsPorts =
-    before !== null && isSame(listPortKinds(before.template), listPortKinds(version.template));
-  return !isUp || !keepsPorts;
 }
 
 /** The room of a version includes its static ports. */

@@ -4,10 +4,12 @@
  * must stop first. It stops as late as possible, so that a failed migration causes no outage.
  */
 
+import { joinsNetwork } from '../../model/addresses.js';
 import type { DeploymentPlan } from '../../model/deployment.js';
 import {
   getVersion,
   listPortKinds,
+  mustRunAlone,
   needsMigration,
   type Service,
   toInstanceSpec,
@@ -33,7 +35,10 @@ export function listPrunedInTheWay(state: ClusterState, service: Service, nowMs:
 
   const pruned = plan.prunedServices.flatMap((id) => findLiveService(state, id) ?? []);
   const rivals = pruned.filter(
-    (other) => sharesPortOrData(service, other) || mustNotOverlap(state, plan, service, other),
+    (other) =>
+      sharesPortOrData(service, other) ||
+      mayShareUndeclaredPort(service, other) ||
+      mustNotOverlap(state, plan, service, other),
   );
   if (rivals.length > 0) return rivals.map(({ id }) => id);
 
@@ -59,6 +64,22 @@ function sharesPortOrData(service: Service, pruned: Service): boolean {
   const other = getVersion(pruned).template;
   const sharesPort = listPortKinds(template).some((kind) => listPortKinds(other).includes(kind));
   return sharesPort || writeSameData(template, other);
+}
+
+/**
+ * A program can listen on a fixed port without declaring the port, if it has `maxSurge: 0`. When
+ * such a program is renamed, the new service cannot start beside the pruned service.
+ */
+function mayShareUndeclaredPort(service: Service, pruned: Service): boolean {
+  const isNewAndMigrated = service.stableVersion === null && getVersion(service).hold === undefined;
+  return isNewAndMigrated && mayHaveUndeclaredPort(service) && mayHaveUndeclaredPort(pruned);
+}
+
+function mayHaveUndeclaredPort(service: Service): boolean {
+  const version = getVersion(service);
+  const { task, ports } = version.template;
+  const hasOtherReason = ports.length > 0 || mustRunAlone(version);
+  return service.update.maxSurge === 0 && !hasOtherReason && !joinsNetwork(task.run);
 }
 
 /** Any changed service may take over the work of an exclusive service, once it has been migrated. */

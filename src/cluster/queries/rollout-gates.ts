@@ -211,7 +211,8 @@ export function describeRolloutGate(state: ClusterState, service: Service): stri
   if (task !== null) {
     const whose = task.id === gate.taskId ? 'its' : 'an earlier';
     const advice = task.status.state === 'pending' ? 'explain' : 'logs';
-    return `${waits} ${whose} beforeRollout task, which is ${task.status.state}: quorate ${advice} ${task.id}`;
+    const wayOut = task.id === gate.taskId ? '' : `. If it hangs, run quorate cancel ${task.id}`;
+    return `${waits} ${whose} beforeRollout task, which is ${task.status.state}: quorate ${advice} ${task.id}${wayOut}`;
   }
 
   if (gate.taskId !== null)

@@ -229,6 +229,7 @@ t.test('17: a corrected migration runs once the hanging migration is cancelled',
 
   await shop.apply(release('v3', { web: runs('v3', MIGRATES) }));
   await shop.cluster.elapse(UPDATE.progressDeadline + 2000);
+  t.match(await shop.cluster.get('shop.web'), { blocked: new RegExp(`quorate cancel ${id}$`) });
   await shop.cluster.call('cancelTask', { params: { id }, body: {} });
   await shop.cluster.elapse(500);
   await shop.cluster.succeed(await shop.untilMigrating('web'));

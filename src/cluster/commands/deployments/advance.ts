@@ -17,7 +17,7 @@ import {
 import type { ScheduleId } from '../../../model/ids.js';
 import { unreachable } from '../../../model/invariant.js';
 import { toTriggerTime } from '../../../model/schedule.js';
-import type { Service } from '../../../model/service.js';
+import { isSingleWriter, type Service } from '../../../model/service.js';
 import { withOptions } from '../../../model/spec.js';
 import {
   findFailure,
@@ -135,9 +135,11 @@ function removeServices(
     if (service?.application !== history.application) continue;
 
     // A database that a superseded deployment has updated may only return with its newer code.
-    const before = former.get(id)?.before;
-    if (before === undefined || (before !== null && mayHaveChangedData(state, service, before)))
-      former.set(id, toFormer(state, history.application, id));
+    let entry = former.get(id);
+    if (entry === undefined || (entry.before && mayHaveChangedData(state, service, entry.before)))
+      entry = toFormer(state, history.application, id);
+    const isWriter = entry.before !== null && isSingleWriter(entry.before);
+    former.set(id, isWriter ? { ...entry, isPrunedWriter: true } : entry);
 
     state.recorder.beginCommand({ type: 'removeService', id, actor: getLatest(history).author });
     putService(context, { ...service, isRemoving: true });

@@ -169,6 +169,8 @@ function listMembers(
     running === null &&
     (hasFailedFirst ? onlyRepairs : changed.size === 0 && !hasDeferred(deferred));
 
+  const culpritId = findRetriedCulprit(state, manifest.application, [...changed], deferred);
+
   const isMember = (part: Upsert): boolean => {
     if (changed.has(part)) return true;
 
@@ -178,10 +180,38 @@ function listMembers(
 
     const version = getVersion(service);
     if (service.rollout.state !== 'failed') return version.hold !== undefined;
+    if (service.id === culpritId) return true;
     // The other services must wait for a migration, and a closed gate was not this service's fault.
     return isRetry || needsMigration(version) || version.hold?.isClosed === true;
   };
   return parts.filter(isMember).map(({ settings }) => settings.id);
+}
+
+/**
+ * If the file repeats the changes of the latest deployment, and that deployment has failed, returns
+ * the service that was at fault. A single writer keeps its bad version, so it looks unchanged in
+ * the second try, which would otherwise succeed without that service.
+ */
+function findRetriedCulprit(
+  state: ClusterState,
+  application: string,
+  changed: readonly Upsert[],
+  { schedules }: Deferred,
+) {
+  const latest = state.deployments.byApplication.get(application)?.deployments.at(-1);
+  if (!latest?.failure) return null;
+
+  const wasTried = ({ settings, template }: Upsert): boolean => {
+    const change = latest.changes.find(({ kind, id }) => kind === 'service' && id === settings.id);
+    const service = findLiveService(state, settings.id);
+    if (service === null) return change !== undefined;
+    const tried = service.versions.find(({ number }) => number === change?.version);
+    return tried?.number !== service.version && isSame(tried?.template, template);
+  };
+  const hasOtherSchedule = schedules.some(
+    ({ schedule }) => !latest.changes.some(({ id }) => id === schedule.id),
+  );
+  return changed.every(wasTried) && !hasOtherSchedule ? latest.failure.serviceId : null;
 }
 
 /** Adds the services that `inherited` lacks, as they are now. */

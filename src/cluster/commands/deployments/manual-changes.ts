@@ -2,28 +2,32 @@
 
 import type { Outcome } from '../../../model/command.js';
 import type { DeploymentHistory, FormerService } from '../../../model/deployment.js';
-import { getMaxReplicas } from '../../../model/service.js';
+import { getMaxReplicas, type Service } from '../../../model/service.js';
 import type { ApplyContext } from '../../state/state.js';
 import { changeService } from '../change-service.js';
 import { putHistory } from './history.js';
 
+type Command = Parameters<typeof changeService>[1];
+
 /** Like `changeService`, but also updates the deployments of the service's application. */
-export function changeServiceByHand(
-  context: ApplyContext,
-  command: Parameters<typeof changeService>[1],
-): Outcome {
+export function changeServiceByHand(context: ApplyContext, command: Command): Outcome {
+  const before = context.state.services.byId.get(command.id);
+  const outcome = changeService(context, command);
+  if (outcome.code === 'ok' && before) recordChange(context, command, before);
+  return outcome;
+}
+
+function recordChange(context: ApplyContext, command: Command, before: Service): void {
   const { services, deployments } = context.state;
   const { id } = command;
-  const before = services.byId.get(id);
-  const outcome = changeService(context, command);
   const after = services.byId.get(id);
-  const history = deployments.byApplication.get(before?.application ?? '');
-  if (outcome.code !== 'ok' || !history || !before || !after) return outcome;
+  const history = deployments.byApplication.get(before.application ?? '');
+  if (!history || !after) return;
 
   const { plan } = history;
   if (command.type === 'scaleService')
     putHistory(context, withReplicas(history, id, command.replicas));
-  else if (plan === null || after === before) return outcome;
+  else if (plan === null || after === before) return;
   else if (command.type === 'restartService') {
     // The restart's version runs the same code, so the deployment waits for that version instead.
     const rollouts = plan.rollouts.map((rollout) =>
@@ -36,7 +40,6 @@ export function changeServiceByHand(
     const former = plan.former.filter((entry) => entry.id !== id);
     putHistory(context, { ...history, plan: { ...plan, former } });
   }
-  return outcome;
 }
 
 function withReplicas(history: DeploymentHistory, id: string, count: number): DeploymentHistory {

@@ -5,6 +5,7 @@
  */
 
 import type { FormerService, KeptReason } from '../../../model/deployment.js';
+import type { NodeId } from '../../../model/ids.js';
 import {
   asRunning,
   findFallback,
@@ -15,7 +16,7 @@ import {
   type ServiceVersion,
 } from '../../../model/service.js';
 import { findLiveService, writeSameData } from '../../queries/deployments.js';
-import { getServingPins, listLostPins, pinSecrets } from '../../queries/secrets.js';
+import { getServingPins, listLostPins, listServicesOf, pinSecrets } from '../../queries/secrets.js';
 import { isSame, mayHaveRunUnstable, runsTheSame } from '../../queries/services.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 import { returnToVersion } from '../change-service.js';
@@ -70,10 +71,12 @@ export interface ReturnPlan {
   readonly kept: ReadonlyMap<string, KeptReason>;
 }
 
+/** `newestFirst` has the entries of all deployments that are taken back, if there are several. */
 export function planReturn(
   state: ClusterState,
   application: string,
   former: readonly FormerService[],
+  newestFirst = former,
 ): ReturnPlan {
   const kept = new Map<string, KeptReason>();
   const returning: ReturningService[] = [];
@@ -85,6 +88,8 @@ export function planReturn(
     else if (isNew) added.push(...(service && !service.isRemoving ? [service] : []));
     else if (before === null) kept.set(id, 'noEarlierVersion');
     else if (service && mayHaveChangedData(state, service, before)) kept.set(id, 'singleWriter');
+    else if (!service && !mayRecreate({ ...entry, before }, newestFirst))
+      kept.set(id, 'singleWriter');
     else returning.push({ ...entry, before });
   }
 
@@ -92,7 +97,11 @@ export function planReturn(
     if (mustKeepNewWriter(state, service, returning)) kept.set(service.id, 'singleWriter');
   }
 
-  const staying = [...kept.keys()].flatMap((id) => findLiveService(state, id) ?? []);
+  // A writer that an earlier failure or rollback has left alone is not among the former services.
+  const formerIds = new Set(former.map(({ id }) => id));
+  const staying = listServicesOf(state, application).filter(
+    ({ id, isRemoving }) => !isRemoving && (kept.has(id) || !formerIds.has(id)),
+  );
   for (const entry of returning) {
     if (staying.some((service) => hasTakenData(state, service, entry)))
       kept.set(entry.id, 'dataTakenOver');
@@ -102,8 +111,33 @@ export function planReturn(
   return { restored: returning.filter(isAffected), removed: added.filter(isAffected), kept };
 }
 
+/**
+ * A single writer that is gone may return only with the code that has last written its data. That
+ * code is unknown if a user has removed the service, because its versions were removed with it.
+ */
+function mayRecreate(entry: ReturningService, newestFirst: readonly FormerService[]): boolean {
+  if (!isSingleWriter(entry.before)) return true;
+
+  const lastWriter = newestFirst.find(({ isPrunedWriter, before, dataNodeIds }) => {
+    if (!isPrunedWriter || before === null || areApart(dataNodeIds, entry.dataNodeIds))
+      return false;
+    return writeSameData(before.template, entry.before.template);
+  })?.before;
+  return lastWriter != null && runsTheSame(lastWriter, entry.before);
+}
+
+/** Whether two services have the data of their mounts on different nodes. */
+const areApart = (a: readonly NodeId[], b: readonly NodeId[]): boolean =>
+  a.length > 0 && b.length > 0 && !a.some((nodeId) => b.includes(nodeId));
+
 /** Whether `taker` writes to data that the other service has given up. */
-function hasTakenData(state: ClusterState, taker: Service, { id, before }: ReturningService) {
+function hasTakenData(
+  state: ClusterState,
+  taker: Service,
+  { id, before, dataNodeIds }: ReturningService,
+) {
+  if (areApart(taker.dataNodeIds, dataNodeIds)) return false;
+
   const { template } = getVersion(taker);
   const giver = findLiveService(state, id);
   // The members of a cluster such as etcd may use the same path, each on its own node.

@@ -62,7 +62,7 @@ export function planRollback(
   const schedules = newestFirst.flatMap((step) => step.schedules);
   const oldestSchedules = [...new Map(schedules.map((entry) => [entry.id, entry])).values()];
   return {
-    ...planReturn(state, history.application, services),
+    ...planReturn(state, history.application, services, entries),
     services,
     schedules: oldestSchedules,
   };

@@ -17,6 +17,7 @@ import type { CommandOf, ManifestPart, Rejection } from '../../../model/command.
 import type { ScheduleId } from '../../../model/ids.js';
 import { getVersion, type Service } from '../../../model/service.js';
 import { listServiceVolumes, listTaskVolumes } from '../../queries/applications.js';
+import { findPendingSchedule } from '../../queries/deployments.js';
 import { isSame } from '../../queries/services.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 import { putVolume } from '../declared-volumes.js';
@@ -104,8 +105,11 @@ function findServiceTarget({ services }: ClusterState, id: string): Target | nul
   return { kind: 'service', id, owner: service.application ?? NO_APPLICATION, mountedVolumes };
 }
 
-function findScheduleTarget({ schedules }: ClusterState, id: ScheduleId): Target | null {
-  const schedule = schedules.get(id);
+function findScheduleTarget(state: ClusterState, id: ScheduleId): Target | null {
+  const stored = state.schedules.get(id);
+  const schedule = stored?.task.options.application
+    ? stored
+    : (findPendingSchedule(state, id) ?? stored);
   if (schedule === undefined) return null;
 
   const mountedVolumes = listTaskVolumes(schedule.task);

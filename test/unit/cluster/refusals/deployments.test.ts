@@ -24,6 +24,17 @@ const file = (...parts: Command[]): Command => ({
 const idle = (template: Partial<InstanceTemplate> = {}, id = 'shop.a'): Command =>
   putService(id, { application, replicas: 0 }, template);
 
+function report(options: Parameters<typeof withOptions>[1] = {}): Command {
+  const schedule = {
+    id: scheduleId('shop.report'),
+    trigger: { type: 'every', everyMs: 1000 },
+    overlap: 'allow',
+    catchUp: 'latest',
+    task: withOptions({ ...job('report'), id: '' as TaskId }, { application, ...options }),
+  } as const;
+  return { type: 'upsertSchedule', schedule, dueAt: 1e12 };
+}
+
 function rollback({ state }: Story) {
   const history = must(state.deployments.byApplication.get(application), 'shop has a history');
   const latest = getLatest(history).revision;
@@ -57,17 +68,40 @@ t.test('a rollback to a secret or a volume that does not exist', async () => {
 });
 
 t.test('a rollback that would remove the schedule of another team', async () => {
-  const schedule = {
-    id: scheduleId('shop.report'),
-    trigger: { type: 'every', everyMs: 1000 },
-    overlap: 'allow',
-    catchUp: 'latest',
-    task: withOptions({ ...job('report'), id: '' as TaskId }, { application }),
-  } as const;
+  const cluster = new Story().accepts(file(idle())).accepts(file(report()));
+  cluster.refuses({ ...rollback(cluster), scope: ['shop.*'] }, { code: 'scheduleNotFound' });
+});
+
+t.test('a rollback to a schedule whose secret does not exist', async () => {
+  const cluster = new Story()
+    .accepts(file(report({ secrets: ['shop:A'] })))
+    .accepts(file(report()));
+  cluster.refuses(rollback(cluster), { code: 'secretUnset' });
+});
+
+t.test('a rollback and its steps need their application and their deployment', async () => {
   const cluster = new Story()
     .accepts(file(idle()))
-    .accepts(file({ type: 'upsertSchedule', schedule, dueAt: 1e12 }));
-  cluster.refuses({ ...rollback(cluster), scope: ['shop.*'] }, { code: 'scheduleNotFound' });
+    .accepts(file(idle({ shutdownDelay: 1 }), report()));
+  cluster.refuses({ ...rollback(cluster), application: 'blog' }, { code: 'deploymentConflict' });
+  cluster.refuses({ ...rollback(cluster), to: 2 }, { code: 'deploymentConflict' });
+  cluster.accepts(rollback(cluster));
+
+  const step = { type: 'advanceDeployment', application, step: 'complete', dueTimes: [] } as const;
+  cluster.refuses({ ...step, number: 2 }, { code: 'stale' });
+  cluster.accepts({ ...step, number: 3 }).refuses({ ...step, number: 3 }, { code: 'stale' });
+});
+
+slow.test('a rollback of a service that has too many versions with instances', async () => {
+  const id = 'shop.a';
+  const cluster = new Story().accepts(file(idle())).accepts(file(putService(id, { application })));
+  cluster.addInstance(id);
+  for (let version = 2; version <= 64; version++)
+    cluster
+      .accepts({ type: 'restartService', id, requestId: `r${version}` })
+      .addInstance(id, version);
+
+  cluster.refuses(rollback(cluster), { code: 'serviceConflict', reason: /64 of its versions/ });
 });
 
 slow.test('a pruned service cannot return to a cluster with too many services', async () => {

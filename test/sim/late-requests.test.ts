@@ -119,13 +119,13 @@ function isLinearizable(seed: number, removed: Partial<WriteStamp> = {}): Promis
   });
 }
 
-await t.test('P4: a request that arrives late undoes no acknowledged call', async (t) => {
+t.test('P4: a request that arrives late undoes no acknowledged call', async (t) => {
   for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++)
     t.ok(await isLinearizable(seed), `FIRST_SEED=${seed} LATE_SEEDS=1`);
 });
 
 for (const part of ['term', 'call'] as const) {
-  await t.test(`the check fails if writes do not name their ${part}`, async (t) => {
+  void t.test(`the check fails if writes do not name their ${part}`, async (t) => {
     let isCaught = false;
     for (let seed = 1; seed <= 20 && !isCaught; seed++)
       isCaught = !(await isLinearizable(seed, { [part]: null }));

@@ -241,7 +241,7 @@ t.test('a version that breaks one member reaches no other, and can be repaired',
   await apply(cluster, members({ image: 'crash' }));
   const [broken, ...rest] = await listChanging(cluster, MEMBERS, 15_000);
   t.same(rest, []);
-  const reason = new RegExp(`waits for service shop.${broken} of its updateGroup`);
+  const reason = new RegExp(`no successful rollout of shop.${broken}, so all of deployment 2`);
   for (const name of MEMBERS.filter((each) => each !== broken))
     t.match(await cluster.get(`shop.${name}`), {
       rollout: { state: 'rolledBack', failure: { reason } },

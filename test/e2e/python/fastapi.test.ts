@@ -1,6 +1,6 @@
 /** examples/fastapi-stream, with real uvicorn and three managers. */
 
-import { spawn } from 'node:child_process';
+import { execFileSync, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { freePort } from '../../../src/cli/lib/children.js';
@@ -31,6 +31,38 @@ t.test('the guide shows the routes of the example', async (t) => {
   const block = BLOCKS.find(({ heading }) => heading === 'Send a stream to a browser with FastAPI');
   t.ok(block && readFileSync(join(FOLDER, 'server.py'), 'utf8').includes(block.text));
 });
+
+/** Prints the number of events in the first write, the next write, and whether the reader ends. */
+const READ_AND_LEAVE = `import asyncio, server
+from quorate.client import ChunkEvent
+
+async def main():
+    has_ended = asyncio.Event()
+    async def stream(id):
+        try:
+            for word in "abc": yield ChunkEvent("step", word)
+            await asyncio.Future()
+        finally: has_ended.set()
+    server.client.stream = stream
+
+    writes = server.write_events("id")
+    print((await writes.__anext__()).count("data: "))
+    server.KEEP_ALIVE_SECONDS = 0
+    print((await writes.__anext__()).strip())
+    await writes.aclose()
+    print(await asyncio.wait_for(has_ended.wait(), 60))
+
+asyncio.run(main())`;
+
+t.test(
+  'a page gets few writes, and a comment in a silence',
+  needsPackages('fastapi'),
+  async (t) => {
+    const env = { ...process.env, PYTHONPATH: join(packageRoot(), 'dist/python') };
+    const output = execFileSync(PYTHON, ['-Bc', READ_AND_LEAVE], { cwd: FOLDER, env });
+    t.equal(String(output), '3\n: keep-alive\nTrue\n');
+  },
+);
 
 t.test(
   'one process serves 200 pages, through a failover',

@@ -27,7 +27,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/e2e/proxies/hosting.long.ts': /^docs\/operations\/hosting.md,/,
   'run by test/e2e/proxies/https.long.ts': /^docs\/guides\/load-balancing.md,/,
   'run by test/machines/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
-    /^docs\/(guides\/first-deployment.md,|operations\/deploy.md, Deploying a cluster:)/,
+    /^docs\/(guides\/first-deployment.md,|operations\/deploy.md, Setting up machines:)/,
   'run by test/e2e/agent/agent.test.ts': /^docs\/operations\/agent.md,/,
   'run by test/e2e/backups/guide.long.ts':
     /^docs\/operations\/(backup|restore-by-hand).md, (Set the store|Change the settings|Watch the backups|Decrypt a backup with age|Restore from the store):/,

@@ -3,6 +3,7 @@ import { logIndex } from '../../../raft/ids.js';
 import { META_KEY } from '../../../src/cluster/codec/records.js';
 import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { salvageState } from '../../../src/manager/bootstrap/salvage-state.js';
+import { scheduleId } from '../../../src/model/ids.js';
 import type { Remains } from '../../../storage/salvage.js';
 import t from '../../exact-tap.js';
 import { PRUNE, release, runs, Shop } from './shop.js';
@@ -57,5 +58,8 @@ t.test('a deployment in the log shows the version, if the first command is lost'
   const { state } = await salvage({ entries, lastIndex });
 
   t.same(state.version, version);
-  t.ok(state.schedules.get('shop.report'), 'the schedule stays until the deployment has succeeded');
+  t.ok(
+    state.schedules.get(scheduleId('shop.report')),
+    'the schedule stays until the deployment has succeeded',
+  );
 });

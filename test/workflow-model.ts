@@ -158,8 +158,9 @@ export class Model {
 
     const root = create(definition, null);
     if (definition.unique) {
-      if (this.#claimants(root).length > 0 && (!replaces(root) || this.#isRefused(root)))
-        return false;
+      const newest = this.#claimants(root).at(-1);
+      const joins = newest !== undefined && !replaces(root) && !this.#isBeingCancelled(newest);
+      if (joins || this.#isRefused(root)) return false;
       this.#takeKey(root);
     }
 
@@ -338,6 +339,13 @@ export class Model {
       .filter(({ life, definition }) => life.hasKey && definition.unique?.key === unique?.key)
       .sort((a, b) => a.submittedAt - b.submittedAt);
 
+  /** A submit with `ignore` follows such a task instead of joining it. */
+  #isBeingCancelled(task: Task): boolean {
+    const { isCancelled, stop } = task.life;
+    const isCancelledWorkflow = stop?.outcome === 'cancelled' && stop.reach !== 'failFast';
+    return isCancelled || isCancelledWorkflow || this.#stopOf(task) !== null;
+  }
+
   #isRefused = (task: Task): boolean =>
     this.#claimants(task).some(
       (rival) => task.definition.unique?.onConflict === 'reject' || kindOf(rival) !== kindOf(task),
@@ -373,7 +381,8 @@ export class Model {
     const { unique } = task.definition;
     const [holder, waiter] = isRetry ? [] : this.#claimants(task);
     const hasBegun = holder?.life.isRunning || holder?.members;
-    const keepsHolder = unique?.onConflict === 'coalesce' && (hasBegun || waiter);
+    const keepsHolder =
+      !replaces(task) || (unique?.onConflict === 'coalesce' && (hasBegun || waiter));
     for (const rival of [waiter, keepsHolder ? undefined : holder]) {
       task.life.isInBackoff ||= rival?.life.isInBackoff === true;
       if (rival) this.#cancel(rival, false);

@@ -298,6 +298,11 @@ function rebuildWorkflowRecords({ records, tasks }: Context): void {
       if (!isUnfinishedMember) countEndedMember(tasks, record, member);
     }
 
+    // A retry can clear the cause, so a record without a cause is not always out of date.
+    const knowsAllFailures =
+      stored?.failed === record.failed && stored.cancelled === record.cancelled;
+    if (knowsAllFailures) record.causedBy = stored.causedBy;
+
     records.setEntity(`${PREFIX.workflows}/${id}`, record);
   }
 }

@@ -87,6 +87,10 @@ export async function startCluster(
       for (const pid of pids) limitCpu(pid, cores);
     },
 
+    limitLeaderCpu(cores: number): void {
+      limitCpu(pids[managers.indexOf(leader.address)] as number, cores);
+    },
+
     /** Lets V8 compile the hot paths. */
     async warmUp(tasks: number): Promise<void> {
       while ((await read()).completed < tasks) await sleep(POLL_MS);

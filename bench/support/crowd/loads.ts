@@ -117,7 +117,9 @@ async function flood(
 
   const stop = repeat(FEW_CALLERS, () => flooding.record(submit()));
   await cluster.warmUp(trial.warmTasks);
-  cluster.limitCpu(trial.managerCpu);
+  // A follower that is as slow as the leader would hold the flood back in its own work queue.
+  if (target === 'followerAddress') cluster.limitLeaderCpu(trial.managerCpu);
+  else cluster.limitCpu(trial.managerCpu);
   const capacity = await cluster.measureRate(trial.windowMs / 2);
   await stop();
 

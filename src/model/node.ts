@@ -3,7 +3,7 @@
  * declared (NODE_SPEC), and what the cluster has observed, such as how often tasks fail there.
  */
 
-import type { Epoch, NodeId, Revision, Session } from './ids.js';
+import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
 import type { Values } from './options/option.js';
 import type { TASK_ROWS } from './options/task.js';
 import type { ClusterTime, WallTime } from './time.js';
@@ -63,6 +63,17 @@ export interface SetAsideCopy {
 /** The field is undefined unless there is a copy, so that most records leave it out. */
 type WithSetAsideCopies = { setAsideCopies?: readonly SetAsideCopy[] | undefined };
 
+/**
+ * The instance of a service in which the worker runs. It is undefined if the worker has named no
+ * instance, and null if the worker could not prove its claim.
+ */
+type WithInstance = {
+  instance?: { readonly taskId: TaskId; readonly epoch: Epoch } | null | undefined;
+};
+
+/** The environment variable with which the worker in an instance proves that it runs there. */
+export const INSTANCE_PROOF_VARIABLE = 'QUORATE_INSTANCE_PROOF';
+
 /** What a worker declares about its node when it registers. */
 export const NODE_SPEC = {
   /** This is null if the worker declared no capabilities. The node then gets tasks of all kinds. */
@@ -78,6 +89,7 @@ export const NODE_SPEC = {
     | readonly { readonly name: string; readonly id: string; readonly generation?: number }[]
     | null,
   ...({ setAsideCopies: undefined } as WithSetAsideCopies),
+  ...({ instance: undefined } as WithInstance),
   /** Whether the node enforces the memory and CPU time of programs. */
   limits: false,
   /** The address at which others can reach the node's instances, or null if none was declared. */

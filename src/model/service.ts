@@ -478,6 +478,8 @@ export interface Instance extends InstancePlacement {
   readonly failure: string | null;
   /** When the controller told the instance to stop, if it has. */
   readonly stopRequestedAt?: ClusterTime;
+  /** The nodes of the workers that have registered from inside this instance, if any. */
+  readonly workerIds?: readonly NodeId[];
   /** When its task ended in a failure, or 0. */
   readonly failedAt: ClusterTime;
 }

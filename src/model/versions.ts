@@ -33,7 +33,7 @@ export const VERSIONS: Versions = {
     ...versionsOf(PROGRAM_ROWS, 'run.'),
     ...versionsOf(CONTAINER_ROWS, 'run.'),
   },
-  nodeSpecs: {},
+  nodeSpecs: { instance: 7 },
   results: {},
 };
 

@@ -10,7 +10,7 @@ import type { WorkerIdentity } from './identity.js';
 import type { MetricsServer } from './metrics.js';
 import type { OfferedHandlers } from './offered-handlers.js';
 import type { WorkerOptions } from './options.js';
-import { isInTemporaryInstance } from './own-instance.js';
+import { describeOwnInstance, isInTemporaryInstance } from './own-instance.js';
 import type { Devices } from './resources/devices.js';
 import type { Secrets } from './resources/secrets.js';
 import type { NodeSpec } from './session.js';
@@ -58,6 +58,7 @@ export function describeNode(node: NodeFacts): NodeSpec {
     ...containers?.problems,
     limits: node.executorSet.limits,
     incarnation,
+    ...describeOwnInstance(),
     agent: options.isAgent === true,
     ...(metrics && { metrics: metrics.advertisedAddress }),
     ...(address !== null && { address }),

@@ -1,3 +1,4 @@
+import { INSTANCE_PROOF_VARIABLE } from '../model/node.js';
 import { TEMPORARY_VARIABLE } from './executors/executor.js';
 
 /**
@@ -32,4 +33,12 @@ export function findOwnInstance(): OwnInstance | null {
   if (id === undefined || !(limitMs >= 0)) return null;
   const reserveMs = Math.min(RESERVE_MS, Math.floor(limitMs / 2));
   return { nodeId: id.replace(':', '-'), timeout: limitMs - reserveMs, stopTimeout: reserveMs / 2 };
+}
+
+/** The field of a registration that names the instance, or null outside of an instance. */
+export function describeOwnInstance() {
+  const { QUORATE_TASK_ID: taskId, [INSTANCE_PROOF_VARIABLE]: proof } = process.env;
+  const epoch = Number(process.env['QUORATE_EPOCH']);
+  if (findOwnInstance() === null || !taskId || !(epoch >= 1)) return null;
+  return { instance: { taskId, epoch, ...(proof && { proof }) } };
 }

@@ -24,6 +24,7 @@ import { checkNodeSpace } from '../state/usage.js';
 import { requestStop } from './attempts.js';
 import { applyDeclaredVolumes } from './declared-volumes.js';
 import { advanceRates, removeRates } from './health.js';
+import { onWorkerRegistered } from './instance-workers.js';
 import { markChanged } from './node-changes.js';
 import { admitWorker, ownsNode, releaseName } from './node-owners.js';
 import { type LossCause, loseTasks } from './quarantine.js';
@@ -80,6 +81,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   if (node.incarnation !== command.incarnation) removeRates(context, node);
   node.incarnation = command.incarnation;
   node.session = state.session;
+  onWorkerRegistered(state, node);
   markChanged(context, node);
   context.placeable = true;
   return { code: 'registered', session: node.session, keep, revision: index };

@@ -218,7 +218,13 @@ export function scheduledTaskView(
 export interface NodeSnapshot
   extends Omit<
     Node,
-    'queues' | 'draining' | 'failureRates' | 'recoveries' | 'volumes' | 'setAsideCopies'
+    | 'queues'
+    | 'draining'
+    | 'failureRates'
+    | 'recoveries'
+    | 'volumes'
+    | 'setAsideCopies'
+    | 'instance'
   > {
   /** `slowed` and `degraded` list the kinds of work that fail on this node (state/health.ts). */
   slowed: string[];
@@ -234,7 +240,12 @@ export interface NodeSnapshot
 }
 
 export function nodeView(node: NodeEntry): NodeSnapshot {
-  const { volumes: _, setAsideCopies: _copies, ...spec } = pickFields(NODE_SPEC, node);
+  const {
+    volumes: _,
+    setAsideCopies: _copies,
+    instance: _instance,
+    ...spec
+  } = pickFields(NODE_SPEC, node);
   const prefetched = countPrefetched(node);
   return {
     id: node.id,

@@ -11,6 +11,7 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import { findLocalImage } from '../../model/local-images.js';
 import { TASK_OPTIONS, type Task } from '../../model/model.js';
+import { INSTANCE_PROOF_VARIABLE } from '../../model/node.js';
 import type { PayloadReader } from '../../model/payload.js';
 import {
   asRunning,
@@ -26,6 +27,7 @@ import {
 } from '../../model/service.js';
 import { volumesOf } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import { createInstanceProof } from '../keys/instance-proof.js';
 import { withSecrets } from './assigned-secrets.js';
 import { withVolumes } from './assigned-volumes.js';
 
@@ -79,7 +81,7 @@ export function withInstance(
   const healthyDeadline = getStartDeadline(service, version);
 
   return {
-    ...withSecrets(assignment, spec, state, secrets),
+    ...withSecrets(withProof(assignment, state), spec, state, secrets),
     ...(task.devices && { devices: task.devices }),
     config: getRunConfig(state, version, status.nodeId),
     // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
@@ -93,6 +95,14 @@ export function withInstance(
       imageDigest,
     },
   };
+}
+
+/** The proof is an ordinary variable of the run, so that a node of any release passes it on. */
+function withProof(assignment: Assignment, state: ClusterState): Assignment {
+  const { run } = assignment;
+  const proof = createInstanceProof(state, assignment);
+  if (proof === null || run.type === 'handler') return assignment;
+  return { ...assignment, run: { ...run, env: { ...run.env, [INSTANCE_PROOF_VARIABLE]: proof } } };
 }
 
 function getInstanceOptions(service: Service, template: InstanceTemplate, services: Services) {

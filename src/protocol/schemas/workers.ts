@@ -88,6 +88,16 @@ export const RegisterBodySchema = Type.Object({
   volumeLeftovers: Type.Optional(Type.Array(VolumeLeftoverSchema, { maxItems: MAX_LEFTOVERS })),
   /** The data of replaced volumes that the worker has set aside. Missing if there is none. */
   setAsideCopies: Type.Optional(Type.Array(SetAsideCopySchema, { maxItems: MAX_SET_ASIDE_COPIES })),
+  /**
+   * The instance of a service in which the worker runs, from the variables QUORATE_TASK_ID,
+   * QUORATE_EPOCH and QUORATE_INSTANCE_PROOF. A false claim is ignored.
+   */
+  instance: Type.Optional(
+    Type.Object({
+      ...HeldAttemptSchema.properties,
+      proof: Type.Optional(Type.String({ maxLength: 128 })),
+    }),
+  ),
   /** Whether its container engine enforces memory limits. Default: true. */
   limitsContainerMemory: Type.Optional(Type.Boolean()),
   /** The socket of a container engine that has worked before, and has been silent for a while. */

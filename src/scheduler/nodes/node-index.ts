@@ -483,6 +483,7 @@ export class NodeIndex {
       devices: Object.entries(node.devices).map(([kind, ids]) => [kind, ids.length]),
       // Group by approximate memory per core, so that packing can choose between node shapes.
       capacity: Math.round(Math.log2(node.capacity.memoryMiB / node.capacity.cpuMillis)),
+      instance: undefined,
       metrics: null,
       volumes: null,
     });

@@ -10,13 +10,15 @@
 import { pickFields } from '../../../cluster/codec/fields.js';
 import { checkClaim } from '../../../cluster/commands/node-owners.js';
 import { resumeSession } from '../../../cluster/commands/nodes.js';
-import type { NodeEntry } from '../../../cluster/state/state.js';
+import { isSame } from '../../../cluster/queries/services.js';
+import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import type { Command, Outcome } from '../../../model/command.js';
-import { parseWorkerId, nodeId as toNodeId } from '../../../model/ids.js';
+import { epoch, parseWorkerId, taskId, nodeId as toNodeId } from '../../../model/ids.js';
 import { NODE_SPEC } from '../../../model/node.js';
 import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RegisterBody, RegisterResponse } from '../../../protocol/schemas/workers.js';
+import { verifyInstanceProof } from '../../keys/instance-proof.js';
 import { signTimeline } from '../../keys/timeline-proof.js';
 import type { Replica } from '../../replica/replica.js';
 import { requireSize } from '../../shared/json-size.js';
@@ -31,8 +33,8 @@ const MAX_NODE_BYTES = 4 << 20;
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 
 /** What the state stores about the node. `originId` is the mark of this cluster's own volumes. */
-export function toNodeSpec(body: RegisterBody, originId: string) {
-  const spec = pickFields(NODE_SPEC, body);
+export function toNodeSpec(state: ClusterState, body: RegisterBody, originId: string) {
+  const spec = pickFields(NODE_SPEC, { ...body, instance: checkInstance(state, body) });
   const volumes = body.volumes?.map((volume) => {
     // A volume of another cluster loses its id, so that it cannot pass for a volume of this one.
     const isForeign = volume.cluster != null && volume.cluster !== originId;
@@ -42,6 +44,20 @@ export function toNodeSpec(body: RegisterBody, originId: string) {
 
   requireSize(spec, MAX_NODE_BYTES, `node ${body.id}`, 'declare fewer handlers, devices or mounts');
   return spec;
+}
+
+/**
+ * A false claim does not fail the registration, because the worker may run in an instance of
+ * another cluster.
+ */
+function checkInstance(state: ClusterState, { id, instance, incarnation }: RegisterBody) {
+  if (instance === undefined) return undefined;
+  const claim = { taskId: taskId(instance.taskId), epoch: epoch(instance.epoch) };
+
+  // The key of the proof may have been rotated since the worker's first registration.
+  const node = state.nodes.get(toNodeId(id));
+  const wasAccepted = node?.incarnation === incarnation && isSame(node.instance, claim);
+  return wasAccepted || verifyInstanceProof(state, claim, instance.proof) ? claim : null;
 }
 
 /**

@@ -109,9 +109,11 @@ export function workerHandlers(options: HandlersOptions) {
       }));
 
       // Volumes are checked against `originId`, which a restore of the cluster sets. A manager that
-      // has only just been elected may not have applied that restore yet.
-      if (body.volumes?.length && replica.leadership === null) await replica.read('worker');
-      const spec = toNodeSpec(body, replica.state.originId ?? config.clusterId);
+      // has only just been elected may not have applied that restore yet. The same goes for the
+      // keys with which the proof of an instance is checked.
+      const needsLatestState = Boolean(body.volumes?.length || body.instance);
+      if (needsLatestState && replica.leadership === null) await replica.read('worker');
+      const spec = toNodeSpec(replica.state, body, replica.state.originId ?? config.clusterId);
 
       refuseAgentNode(replica.state, body, caller);
       const credential = toClaim(replica.state, body, caller);

@@ -91,7 +91,7 @@ export function hasBegun({ startedAt, outcome }: Pick<Attempt, 'startedAt' | 'ou
 /**
  * Whether a handler has stored work from which it would continue, even from before a manual retry.
  */
-export const hasHistory = ({ status }: Task): boolean =>
+export const hasHistory = ({ status }: Pick<Task, 'status'>): boolean =>
   status.history !== null && status.history.length > 0;
 
 /** Whether an attempt with this outcome is not counted at all. */

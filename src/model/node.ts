@@ -181,3 +181,5 @@ export interface Node extends NodeSpec {
   updatedAt: ClusterTime;
   revision: Revision;
 }
+
+export const variantOf = (node: Node): string => node.capabilities?.variant ?? '';

@@ -20,6 +20,7 @@ import { type Epoch, NODE_ID_LABEL, type NodeId, type Revision, type TaskId } fr
 import type { Constraint, FullSpec, Mount, ParameterValues, TaskTemplate } from './model.js';
 import { SERVICE_ROWS } from './options/service.js';
 import type { ReplicaPlaces } from './places.js';
+import type { Probation } from './probation.js';
 import type { RolloutGate } from './rollout-gate.js';
 import type { RouteClaim, ServiceRoute } from './route.js';
 import type { SecretPins } from './secret.js';
@@ -238,7 +239,9 @@ export interface InstanceStatus {
 export const isAdoptable = (run: { readonly type: string }, exclusive: boolean): boolean =>
   run.type === 'container' && !exclusive;
 
-export const DEFAULT_UPDATE = SERVICE_ROWS.update.default;
+// `probation` is stored only if it is false, because the records of 0.9.0 lack the field.
+const { probation: _probation, ...storedUpdate } = SERVICE_ROWS.update.default;
+export const DEFAULT_UPDATE = storedUpdate;
 
 /** The first mount to which only one instance at a time may write, if there is one. */
 export const findSingleWriterMount = ({ run }: Pick<TaskTemplate, 'run'>): Mount | undefined =>
@@ -277,7 +280,7 @@ export interface ServiceSettings {
   readonly replicas: number | null;
   /** The label over whose values instances are spread, or null. */
   readonly spreadBy: string | null;
-  readonly update: Readonly<typeof DEFAULT_UPDATE>;
+  readonly update: Readonly<typeof DEFAULT_UPDATE> & { readonly probation?: false };
   /** Services of one application that have the same update group are updated one at a time. */
   readonly updateGroup?: string | null;
   readonly route: ServiceRoute | null;
@@ -376,6 +379,8 @@ export interface Rollout {
    * The nodes on which a global service was already broken. Failures there do not fail a rollout.
    */
   readonly brokenNodeIds: readonly NodeId[];
+  /** Set if the rollout returns to an earlier version on request. Its state is `progressing`. */
+  readonly isRollback?: true;
 }
 
 /**
@@ -420,6 +425,8 @@ export interface Service extends ServiceSettings {
   /** Oldest first. The newest is always kept, so that no number is used twice. */
   readonly versions: readonly ServiceVersion[];
   readonly rollout: Rollout;
+  /** Missing unless the service has had an update whose instances served handlers. */
+  readonly probation?: Probation;
   /** The latest `beforeRollout` task. The next is submitted only after it has finished. */
   readonly beforeRolloutTaskId?: TaskId;
   /** Missing if no migration has succeeded since the upgrade to cluster version 6. */
@@ -560,6 +567,18 @@ export const needsMigration = ({ hold, template }: ServiceVersion): boolean =>
 
 export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
   state === 'progressing' || state === 'rollingBack';
+
+/** Whether the service is in an update whose workers must prove themselves. A rollback never is. */
+export function isJudged({ rollout, update, version, stableVersion }: Service): boolean {
+  const isUpdate = rollout.state === 'progressing' && !rollout.isRollback;
+  return isUpdate && version !== stableVersion && update.probation !== false;
+}
+
+/** The probation that can still fail the rollout in progress, or null. */
+export function findCurrentProbation(service: Service): Probation | null {
+  const { probation, version } = service;
+  return probation?.version === version && isJudged(service) ? probation : null;
+}
 
 export const isSingleWriter = ({ template }: ServiceVersion): boolean =>
   findSingleWriterData(template.task) !== undefined;

@@ -88,6 +88,8 @@ export const RULES = {
   deployments: { since: 7 },
   /** A submit with `ignore` never joins a cancelled task (commands/unique-keys.ts). */
   cancelledTasksAreNotJoined: { since: 7 },
+  /** A service can have `update.probation`, and a rollout stores whether it is a rollback. */
+  probation: { since: 7 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

@@ -6,6 +6,8 @@
  * - An *outlier* is a node on which a kind of task fails more often than elsewhere, for example
  *   because its disk is full. Such tasks prefer other nodes. An outlier still gets one of them now
  *   and then, so that the cluster notices when the node has recovered.
+ * - During a rollout of workers, a few tasks prefer the new version, and others may exclude that
+ *   version (cluster/queries/probation.ts).
  *
  * A *class* consists of the tasks of one queue with the same requirements. A class or task that has
  * found no node is *parked*: it remembers the value of a clock that rises whenever a node gains
@@ -28,6 +30,7 @@ import type { IndexedNode } from './nodes/node-group.js';
 import type { NodeQuery } from './nodes/node-index.js';
 import { parkedAt } from './order/class-index.js';
 import type { PassContext } from './pass-context.js';
+import { RolloutSearch } from './rollout-search.js';
 
 export const hasAttempts = (task: WaitingTask): task is Task =>
   ((task as Partial<Task>).status?.attempts.length ?? 0) > 0;
@@ -37,9 +40,13 @@ export class NodeSearch {
   readonly #classQueries = new Map<Requirements, NodeQuery>();
   /** The tasks that this pass has placed on nodes that are outliers for them. */
   readonly #placedOnOutliers = new Map<NodeEntry, TaskSpec[]>();
+  /** Null unless some service is on probation. */
+  readonly #rollouts: RolloutSearch | null;
 
   constructor(context: PassContext) {
     this.#context = context;
+    this.#rollouts =
+      context.state.services.onProbation.size > 0 ? new RolloutSearch(context) : null;
   }
 
   /**
@@ -69,6 +76,7 @@ export class NodeSearch {
 
   /** Whether the task may avoid some of the nodes on which its class fits. */
   isSelective(task: WaitingTask): boolean {
+    if (this.#rollouts?.concerns(task)) return true;
     return hasAttempts(task) || this.#context.state.health.outliers.size > 0;
   }
 
@@ -97,6 +105,9 @@ export class NodeSearch {
 
   /** Like `find`, but first tries the nodes that a selective task prefers. */
   findPreferred(task: WaitingTask, query: NodeQuery): IndexedNode | null {
+    const inRollout = this.#rollouts?.findPreferred(task, query);
+    if (inRollout) return inRollout;
+
     const outlier = hasAttempts(task) ? null : this.#findOutlierToTry(task, query);
     if (outlier !== null) return outlier;
 
@@ -108,6 +119,7 @@ export class NodeSearch {
    * Remembers a placement on an outlier, which is the only case in which `hasBetterNode` is true.
    */
   onPlaced(task: WaitingTask, node: NodeEntry): void {
+    this.#rollouts?.onPlaced(task, node);
     if (!hasBetterNode(this.#context.state, task, node)) return;
     const earlier = this.#placedOnOutliers.get(node) ?? [];
     this.#placedOnOutliers.set(node, [...earlier, task]);
@@ -127,6 +139,7 @@ export class NodeSearch {
 
   #accepts(task: WaitingTask, node: NodeEntry): boolean {
     const { state } = this.#context;
+    if (this.#rollouts?.excludes(task, node)) return false;
     if (excludesNode(state, task, node)) {
       if (hasAttempts(task)) this.watchLastAttempt(task, node);
       return false;

@@ -43,6 +43,7 @@ import {
   lacksOnlySlots,
   survivesLoss,
 } from '../cluster/queries/prefetch.js';
+import { isUnprovenFor } from '../cluster/queries/probation.js';
 import type {
   NodeEntry,
   NodeLoad,
@@ -312,7 +313,8 @@ export class Prefetcher {
     // The task's position among those that wait on the node, which `quickSlots` work off together.
     const position = load.used.slots - node.capacity.slots + 1;
     const wouldStartInTime = runMs !== null && position * runMs <= TARGET_WAIT_MS * quickSlots;
-    return wouldStartInTime && canPrefetchOn(node, next.requirements, load);
+    if (!wouldStartInTime || isUnprovenFor(this.#context.state, next.task, node)) return false;
+    return canPrefetchOn(node, next.requirements, load);
   }
 
   /** Returns null unless the handler has recently succeeded quickly on the node. */

@@ -12,7 +12,7 @@ import { volumesOf } from '../../model/volume.js';
 import { getServingPins, pinSecrets } from '../queries/secrets.js';
 import { isSame, runsTheSame } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
-import { putService, restoreVersion } from './rollouts.js';
+import { asRollback, putService, restoreVersion } from './rollouts.js';
 import { checkSecrets } from './secrets.js';
 import {
   addVersion,
@@ -157,15 +157,16 @@ export function returnToVersion(
 ): Service {
   const pins = pinSecrets(context.state, target.template, getServingPins(service));
   const restored = restoreVersion(context, service, target);
-  if (isSame(pins.secrets, target.secrets)) return restored;
+  if (isSame(pins.secrets, target.secrets)) return asRollback(context.state, restored);
 
   const current = getVersion(service);
   // A twin runs exactly what the copy will run, so its instances are kept instead of replaced.
   const isTwin = runsTheSame(current, target) && isSame(current.secrets, pins.secrets);
-  return addVersion(
+  const withCopy = addVersion(
     context,
     restored,
     { ...getVersion(restored), ...pins },
     isTwin ? current : undefined,
   );
+  return asRollback(context.state, withCopy);
 }

@@ -27,6 +27,7 @@ import { advanceRates, removeRates } from './health.js';
 import { onWorkerRegistered } from './instance-workers.js';
 import { markChanged } from './node-changes.js';
 import { admitWorker, ownsNode, releaseName } from './node-owners.js';
+import { beginProbation } from './probation.js';
 import { type LossCause, loseTasks } from './quarantine.js';
 import { abandonAttempt } from './tasks.js';
 
@@ -82,6 +83,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   node.incarnation = command.incarnation;
   node.session = state.session;
   onWorkerRegistered(state, node);
+  beginProbation(context, node);
   markChanged(context, node);
   context.placeable = true;
   return { code: 'registered', session: node.session, keep, revision: index };

@@ -24,18 +24,14 @@ import type {
 import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
 import { isJob } from '../../model/kind.js';
-import type {
-  AttemptOutcome,
-  AttemptResult,
-  Progress,
-  Task,
-  TaskStatus,
-} from '../../model/model.js';
+import type { AttemptOutcome, AttemptResult, Progress, Task } from '../../model/model.js';
+import { variantOf } from '../../model/node.js';
 import { withStatus } from '../../model/spec.js';
 import type { VolumeRef } from '../../model/volume.js';
 import { ENDING_CODES } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
-import { hasUntriedNode, variantOf } from '../queries/avoid.js';
+import { hasUntriedNode } from '../queries/avoid.js';
+import { findRollingService, isOutgoing } from '../queries/probation.js';
 import { changeTask } from '../state/change-task.js';
 import { findFinished } from '../state/finished.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
@@ -47,6 +43,7 @@ import { writeHistory } from './history/write.js';
 import { onInstanceReleased, reportInstance } from './instances.js';
 import { applyDelay } from './next-attempt.js';
 import { PREEMPTED } from './preemption.js';
+import { type FailedRun, isStepMismatch, judgeFailedRun, judgeGoodRun } from './probation.js';
 import { retryChildren } from './retry.js';
 import { abandonAttempt, endAttempt } from './tasks.js';
 
@@ -154,6 +151,7 @@ function applyToCurrent(
       break;
     case 'succeeded':
       recordSuccess(context, task, node);
+      judgeGoodRun(context, task, node, 'succeeded');
       endAttempt(context, task, 'succeeded', null, item.result);
       break;
     case 'failed':
@@ -164,7 +162,11 @@ function applyToCurrent(
     case 'released': {
       const mustEnd = getStopCause(task) === 'cancelled' || task.status.deadlineMissed;
       if (item.suspend === undefined || mustEnd) applyRelease(context, task, item);
-      else suspend(context, task, item.suspend, item.result, item.place);
+      else {
+        // A run that has timed out in a step is suspended too, but with an error.
+        if (item.result.error === null) judgeGoodRun(context, task, node, 'suspended');
+        suspend(context, task, item.suspend, item.result, item.place);
+      }
       break;
     }
     default:
@@ -201,21 +203,43 @@ function applyFailure(
     result.nonRetryable ||
     (state === 'failed' && task.options.nonRetryableExitCodes.includes(result.exitCode ?? 0));
 
-  let moves = false;
-  if (!wasStopped) {
-    // A non-retryable error is the task's own, so it is not recorded against the node's health.
-    const blamesNode = nonRetryable ? false : recordFailure(context, task, node);
-    // If the worker has refused the task, or the node is at fault, the task moves without using up
-    // an attempt. A refusal also counts against all workers of the same variant (queries/avoid.ts).
-    if (rejected)
-      moves = addRejection(context, task, { nodeId: node.id, variant: variantOf(node) });
-    else if (blamesNode && task.options.maxAttempts > 1)
-      moves = addRejection(context, task, { nodeId: node.id, variant: null });
-  }
+  const failure = {
+    result,
+    nonRetryable,
+    isRejected: rejected === true,
+    hasDelay: postpone !== undefined,
+  };
+  const moves = !wasStopped && assignBlame(context, node, task, failure);
 
   const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
   const outcome = moves ? 'rejected' : state;
   endAttempt(context, task, outcome, formatReason(result), result, { nonRetryable, delayMs });
+}
+
+/**
+ * Records a failure against the node or its version. Returns whether the task moves to another node
+ * without using up an attempt.
+ */
+function assignBlame(
+  context: ApplyContext,
+  node: NodeEntry,
+  task: TaskEntry,
+  failure: FailedRun,
+): boolean {
+  const onProbation = judgeFailedRun(context, task, node, failure);
+  if (onProbation !== null) return onProbation === 'moves';
+
+  // A non-retryable error is the task's own, so it is not recorded against the node's health.
+  const blamesNode = failure.nonRetryable ? false : recordFailure(context, task, node);
+  const mayRepeat = task.options.maxAttempts > 1;
+  // During a rollout, the version that has written a history may still be able to continue it.
+  const needsOtherVersion =
+    mayRepeat && isStepMismatch(failure.result) && findRollingService(context.state, node) !== null;
+
+  // A refusal also counts against all workers of the same variant (queries/avoid.ts).
+  if (failure.isRejected || needsOtherVersion)
+    return addRejection(context, task, node, variantOf(node));
+  return blamesNode && mayRepeat && addRejection(context, task, node, null);
 }
 
 /** The result with the code `skipped`, if its error or exit code asks for a skip; else null. */
@@ -236,14 +260,16 @@ function toSkip(task: TaskEntry, result: AttemptResult): AttemptResult | null {
 function addRejection(
   context: ApplyContext,
   task: TaskEntry,
-  rejection: TaskStatus['rejections'][number],
+  node: NodeEntry,
+  variant: string | null,
 ): boolean {
-  const rejections = [...task.status.rejections, rejection];
-  if (
-    rejections.length > MAX_REJECTIONS ||
-    !hasUntriedNode(context.state, withStatus(task, { rejections }))
-  )
-    return false;
+  const { state } = context;
+  const rejections = [...task.status.rejections, { nodeId: node.id, variant }];
+  if (rejections.length > MAX_REJECTIONS) return false;
+
+  const awaitsNewVersion =
+    variant !== null && task.run.type === 'handler' && isOutgoing(state, node);
+  if (!awaitsNewVersion && !hasUntriedNode(state, withStatus(task, { rejections }))) return false;
   changeTask(context, task, { rejections });
   return true;
 }

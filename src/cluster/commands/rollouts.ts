@@ -62,6 +62,7 @@ import {
 } from '../queries/services.js';
 import { updateKeptRoom } from '../state/kept-room.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
+import { reviewExclusions } from './probation.js';
 
 /**
  * Stores a change of a service, and records an event. With `isQuiet`, there is an event only if the
@@ -78,6 +79,7 @@ export function putService(
   // other services that it uses, and its places.
   const claimed = hasRule(state, 'afterFirstVersion') ? withRouteClaims(state, service) : service;
   putWithPlaces(context, { ...followReferences(state, claimed, state.nowMs), revision: index });
+  if (before === 'progressing' || before === 'rollingBack') reviewExclusions(context);
   if (!isQuiet || before !== service.rollout.state)
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
 }
@@ -224,6 +226,12 @@ export function restoreVersion(
       : servedVersions.filter((served) => served !== service.version),
   };
 }
+
+/** Marks the rollout that has just begun as a rollback, which probation does not judge. */
+export const asRollback = (state: ClusterState, service: Service): Service =>
+  hasRule(state, 'probation')
+    ? { ...service, rollout: { ...service.rollout, isRollback: true } }
+    : service;
 
 export const withVersion = ({ versions }: Service, changed: ServiceVersion): ServiceVersion[] =>
   versions.map((version) => (version.number === changed.number ? changed : version));

@@ -11,7 +11,7 @@
  */
 
 import { PLACEMENT_OPTIONS, type Resources, type Task, type TaskSpec } from '../../model/model.js';
-import type { FailureRate } from '../../model/node.js';
+import { type FailureRate, variantOf } from '../../model/node.js';
 import type { Requirements } from '../state/entries.js';
 import { canPlace, isSuitable, NO_LOAD } from '../state/fit.js';
 import {
@@ -27,6 +27,7 @@ import {
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { getLastAttemptHold } from './last-attempts.js';
+import { findRolloutExclusion } from './probation.js';
 import { getInstanceLoad } from './services.js';
 
 /** Penalties of a node, as bits. Each is larger than the sum of those before it. */
@@ -45,7 +46,9 @@ const TRIAL_SUCCESSES = 8;
 
 type AnyTask = Task | TaskSpec | Requirements;
 
-export const variantOf = (node: NodeEntry): string => node.capabilities?.variant ?? '';
+/** A rollout can keep a task off a node too (probation.ts). Such a node is never a better node. */
+const isClosedByRollout = (state: ClusterState, task: AnyTask, node: NodeEntry): boolean =>
+  node.instance != null && 'status' in task && findRolloutExclusion(state, task, node) !== null;
 
 /** Whether the task has failed on this node, and so uses it only if no other node is free. */
 export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
@@ -53,6 +56,7 @@ export const avoidsNode = (task: Task, node: NodeEntry): boolean =>
 
 /** Whether the task waits for a better node, even if this one is free. */
 export function excludesNode(state: ClusterState, task: TaskSpec, node: NodeEntry): boolean {
+  if (isClosedByRollout(state, task, node)) return true;
   const penalty = getPenalty(task, node);
   if (penalty === 0) return false;
 
@@ -180,7 +184,13 @@ const hasNodeBelow = (state: ClusterState, task: AnyTask, penalty: number): bool
   getCandidates(state, task).some(
     (nodes) =>
       (getPenalty(task, anyOf(nodes)) & ~HAS_REJECTED) < penalty &&
-      someNode(nodes, (node) => getPenalty(task, node) < penalty && couldRun(state, node, task)),
+      someNode(
+        nodes,
+        (node) =>
+          getPenalty(task, node) < penalty &&
+          couldRun(state, node, task) &&
+          !isClosedByRollout(state, task, node),
+      ),
   );
 
 /** Whether the task fits once the node's jobs have ended. Its instances stay. */

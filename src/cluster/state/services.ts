@@ -7,7 +7,7 @@ import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import { DEVICE_PREFIX, type ReplicaPlaces } from '../../model/places.js';
 import type { Instance, Service } from '../../model/service.js';
-import { parsePortKind } from '../../model/service.js';
+import { isRollingOut, parsePortKind } from '../../model/service.js';
 
 /** The size of an instance, including its status, whose size the API bounds. */
 const INSTANCE_BYTES = 2048;
@@ -19,10 +19,18 @@ const NO_INSTANCES: ReadonlyMap<TaskId, Instance> = new Map();
 export const serviceBytes = (value: object): number =>
   SERVICE_BYTES + 2 * JSON.stringify(value).length;
 
+function hasUnprovenWorkers(service: Service): boolean {
+  const { probation, stableVersion, update, replicas } = service;
+  if (probation === undefined || probation.version === stableVersion) return false;
+  return isRollingOut(service) && update.probation !== false && replicas !== 0;
+}
+
 /** All services and their instances. The objects are immutable: a change replaces them. */
 export class Services {
   readonly byId = new Map<string, Service>();
   readonly instances = new Map<TaskId, Instance>();
+  /** The services in a rollout that may have workers of an unproven version (model/probation.ts). */
+  readonly onProbation = new Map<string, Service>();
   readonly #byService = new Map<string, Map<TaskId, Instance>>();
   /** The node of each application with `singleNode`, or null until one is chosen. */
   readonly applicationNodes = new Map<string, NodeId | null>();
@@ -113,6 +121,8 @@ export class Services {
     this.#serviceBytes += bytes - (this.#sizes.get(service.id) ?? 0);
     this.#sizes.set(service.id, bytes);
     this.byId.set(service.id, service);
+    if (hasUnprovenWorkers(service)) this.onProbation.set(service.id, service);
+    else this.onProbation.delete(service.id);
     this.dirty.set(service.id, service);
     this.#changeCount++;
   }
@@ -124,6 +134,7 @@ export class Services {
     this.#sizes.delete(id);
     const { application = '' } = this.byId.get(id) ?? {};
     this.byId.delete(id);
+    this.onProbation.delete(id);
 
     const hasSiblings = [...this.byId.values()].some((other) => other.application === application);
     if (!hasSiblings) this.applicationNodes.delete(application);

@@ -10,6 +10,8 @@
  * serves the worker's connection. It iterates over the watch, and confirms what the worker
  * received.
  */
+
+import { movesFailingSteps } from '../../cluster/queries/probation.js';
 import { toAssignment } from '../../cluster/queries/views.js';
 import { getVolumeChanges } from '../../cluster/queries/volumes.js';
 import type { ClusterState, NodeEntry, RecordLookup } from '../../cluster/state/state.js';
@@ -355,6 +357,10 @@ export class Watch
   #toAssignment(assigned: Task): Assignment {
     const task = this.#source.readTexts(assigned);
     const assignment = toAssignment(task, this.#source.readPayload);
+    const { state } = this.#source;
+    const node = state.services.onProbation.size > 0 && state.nodes.get(this.nodeId);
+    if (node && movesFailingSteps(state, task, node))
+      Object.assign(assignment, { onProbation: true });
     return withManagers(withContext(assignment, task, this.#source), task, this.#source);
   }
 

@@ -2,7 +2,7 @@
 import { having, option } from './option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './run.js';
 import { TASK_ROWS } from './task.js';
-import { adjust, duration, integer, map, object, sortedKeys, text } from './types.js';
+import { adjust, boolean, duration, integer, map, object, sortedKeys, text } from './types.js';
 
 export const MAX_REPLICAS = 10_000;
 const INSTANCES = integer(0, MAX_REPLICAS);
@@ -40,6 +40,11 @@ export const UPDATE_ROWS = {
   maxFailures: option(INSTANCES, {
     default: 1,
     description: 'An update is rolled back when more than this many of its instances have failed',
+  }),
+  probation: option(boolean, {
+    default: true,
+    description:
+      'Whether an update of workers is rolled back if tasks fail on the new version and then succeed on the old version',
   }),
 };
 

@@ -42,6 +42,10 @@ const OptionalFields = {
     description:
       'Set if the previous attempt threw a `RetryAfterError`. The item of a batched handler then stays in a batch, instead of running alone',
   }),
+  onProbation: Type.Boolean({
+    description:
+      "Set if the worker's version is on probation. Instead of starting the third try or the last retry of a step, the worker fails the attempt with the error code `stepMoved`, and the task continues on the old version",
+  }),
   rateLimits: Type.Array(
     Type.Object({
       key: Type.String(),

@@ -41,6 +41,7 @@ export type ReasonCode =
   | 'nodePaused'
   | 'nodeSlowed'
   | 'nodeAvoided'
+  | 'rolloutInProgress'
   | 'handlerBusy'
   | 'noCapacity'
   | 'labelMismatch'

@@ -176,6 +176,10 @@ function describeBestNodes(
   const free = verdicts.filter(fitsNow).length;
   if (free > 0) return `${countOf(free, 'node')} of ${verdicts.length} could run it now.`;
 
+  const inRollout = verdicts.find(hasOnly('rolloutInProgress'));
+  if (inRollout !== undefined)
+    return `Node ${inRollout.node.id} has room, but ${inRollout.reasons[0]?.detail}.`;
+
   const slowed = verdicts.find(hasOnly('nodeSlowed'));
   if (slowed?.reasons.includes(KEEPS_LAST_ATTEMPT))
     return `Node ${slowed.node.id} has room, but fails most such tasks, so this task keeps its last attempt for another node.`;

@@ -5,6 +5,7 @@
  */
 
 import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/avoid.js';
+import { findRolloutExclusion, type RolloutExclusion } from '../../cluster/queries/probation.js';
 import type { Requirements } from '../../cluster/state/entries.js';
 import { listMissingFiles } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
@@ -49,6 +50,17 @@ const AVOIDED: Reason = {
     'this node or a similar node rejected the task, so the task is waiting for a more suitable node',
 };
 
+const ROLLOUT_DETAILS: Record<RolloutExclusion['cause'], string> = {
+  awaitsNewVersion:
+    'its version has rejected the task, so the task is waiting for the version that is being rolled out',
+  moved:
+    'its version is on probation and the task has already failed, so the task is waiting for a worker of the old version',
+  abandoned:
+    'its version has not passed its probation and is being replaced, so the task is waiting for another worker',
+  noTrial:
+    'its version is on probation for this handler, so it gets only a few tasks at a time, and none with maxAttempts: 1',
+};
+
 /** Returns a verdict for every node, beginning with the nodes that have the fewest obstacles. */
 export function judgeNodes(
   state: ClusterState,
@@ -79,7 +91,11 @@ function judge(
 
   const obstacle = findQuarantineObstacle(node, task, nowMs);
   if (obstacle !== null) reasons.push(obstacle);
-  if (keepsLastAttempt(state, task, node)) reasons.push(KEEPS_LAST_ATTEMPT);
+
+  const exclusion = findRolloutExclusion(state, task, node);
+  if (exclusion !== null)
+    reasons.push({ code: 'rolloutInProgress', detail: ROLLOUT_DETAILS[exclusion.cause] });
+  else if (keepsLastAttempt(state, task, node)) reasons.push(KEEPS_LAST_ATTEMPT);
   else if (excludesNode(state, task, node))
     reasons.push(isPaced(state, task, node) ? SLOWED : AVOIDED);
   return { node, reasons };

@@ -11,6 +11,7 @@
 
 import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
 import { listUncheckedNodes } from '../../cluster/queries/preflights.js';
+import { isKeptForProbation } from '../../cluster/queries/probation.js';
 import type { ObservedInstance } from '../../cluster/queries/services.js';
 import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
@@ -139,6 +140,8 @@ export class Plan extends ServiceFacts {
     if (state.paused.has(ALL_SERVICES)) return true;
     if (observed.state !== 'healthy') return false;
     if (this.#waitsForGate(observed)) return true;
+    const isKept = isKeptForProbation(state, this.service, observed.instance.version, nowMs);
+    if (isKept && !this.mustLeaveNode(observed)) return true;
 
     // The services of an update group take turns, so that only one of them is disturbed at a time.
     const waitsForUpdateGroup = findAwaitedMember(state, this.service.id, nowMs) !== undefined;

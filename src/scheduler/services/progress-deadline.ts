@@ -15,7 +15,13 @@ import {
 import type { ObservedInstance } from '../../cluster/queries/services.js';
 import { listOtherMembers } from '../../cluster/queries/update-groups.js';
 import { formatExactDuration } from '../../model/durations.js';
-import { getVersion, isRollingOut, type Service } from '../../model/service.js';
+import { getComparisonEnd } from '../../model/probation.js';
+import {
+  findCurrentProbation,
+  getVersion,
+  isRollingOut,
+  type Service,
+} from '../../model/service.js';
 import { ServiceFacts } from './facts.js';
 import { findObstacle } from './obstacles.js';
 import { Room } from './room.js';
@@ -72,7 +78,16 @@ function isPastDeadline(context: ServiceContext, service: Service): boolean {
   const migratedAt = (getVersion(service).hold?.migrations ?? []).map(
     ({ id }) => state.services.byId.get(id)?.lastMigration?.finishedAt ?? 0,
   );
-  const since = Math.max(service.rollout.progressAt, outageEndedAt, pausedAt, ...migratedAt);
+  const comparedAt = (findCurrentProbation(service)?.handlers ?? []).flatMap(({ comparisons }) =>
+    comparisons.map(getComparisonEnd),
+  );
+  const since = Math.max(
+    service.rollout.progressAt,
+    outageEndedAt,
+    pausedAt,
+    ...migratedAt,
+    ...comparedAt,
+  );
   if (!hasRolloutWork(service) || nowMs - since < service.update.progressDeadline) return false;
   // The time will start again when the leader stops a pruned service that is in the way.
   return listPrunedInTheWay(state, service, nowMs).length === 0;

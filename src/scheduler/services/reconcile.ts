@@ -24,7 +24,14 @@ import {
 } from '../../cluster/queries/rollout-gates.js';
 import { isSame, type ObservedInstance } from '../../cluster/queries/services.js';
 import type { NodeId } from '../../model/ids.js';
-import { asRunning, getVersion, type Service, type ServiceChange } from '../../model/service.js';
+import { findVerdict } from '../../model/probation.js';
+import {
+  asRunning,
+  findCurrentProbation,
+  getVersion,
+  type Service,
+  type ServiceChange,
+} from '../../model/service.js';
 import { planGlobal } from './global.js';
 import { planPlaces } from './places.js';
 import { Plan } from './plan.js';
@@ -150,6 +157,10 @@ function planRemoval(plan: Plan): Outcome {
 /** Keeps the desired instances running, and decides whether that ends a rollout. */
 function planRollout(plan: Plan): Outcome {
   const { replicas, rollout, version, stableVersion } = plan.service;
+  const probation = plan.isAtGate ? null : findCurrentProbation(plan.service);
+  const verdict = probation && findVerdict(probation, plan.context.nowMs);
+  if (verdict !== null) return { isDone: false, failure: verdict };
+
   const unhealthy = replaceUnhealthy(plan);
   const isAtGoal = replicas === null ? planGlobal(plan) : planReplicated(plan, replicas, unhealthy);
   if (plan.isAtGate) return NO_OUTCOME;

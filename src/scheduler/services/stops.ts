@@ -7,6 +7,7 @@
  * replacement, so it can be stopped whether or not there is room.
  */
 
+import { getRole } from '../../cluster/queries/probation.js';
 import type { ObservedInstance } from '../../cluster/queries/services.js';
 import type { NodeId } from '../../model/ids.js';
 import { createSpread } from './placer.js';
@@ -127,6 +128,15 @@ function foreseeRoom(plan: Plan, { desired }: Targets): Room {
   return room;
 }
 
+/** If v3 is applied while v2 is on probation, v2 must stop first, because only v1 is known to work. */
+function preferAbandoned({ service }: Plan, candidates: readonly ObservedInstance[]) {
+  if (service.probation === undefined) return candidates;
+  const abandoned = candidates.filter(
+    ({ instance }) => getRole(service, instance.version) === 'abandoned',
+  );
+  return abandoned.length > 0 ? abandoned : candidates;
+}
+
 /** Stops and returns a candidate, preferably one whose end makes room for the next new instance. */
 function stopSurplus(
   plan: Plan,
@@ -135,7 +145,7 @@ function stopSurplus(
   spread: Spread,
 ): ObservedInstance {
   const rank = (candidate: ObservedInstance): number => (room.fitsReplacementOf(candidate) ? 0 : 1);
-  const old = takeFromSpread(candidates, spread, rank);
+  const old = takeFromSpread(preferAbandoned(plan, candidates), spread, rank);
   plan.stopOutdated(old);
   room.assumeEnded(old);
   return old;
@@ -156,7 +166,7 @@ function stopReplaceable(
   const replaceable = candidates.filter(hasReplacement);
   if (replaceable.length === 0) return null;
 
-  const old = takeFromSpread(replaceable, spread);
+  const old = takeFromSpread(preferAbandoned(plan, replaceable), spread);
   const nextNodeId = room.fitsInPlaceOf(old) ? undefined : findNextNode(plan, room, spread);
   plan.stopOutdated(old, nextNodeId);
   room.assumeEnded(old);

@@ -20,7 +20,7 @@ import { getServingPins, listLostPins, listServicesOf, pinSecrets } from '../../
 import { isSame, mayHaveRunUnstable, runsTheSame } from '../../queries/services.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 import { returnToVersion } from '../change-service.js';
-import { beginRollout, failRollout, putService, withGate } from '../rollouts.js';
+import { asRollback, beginRollout, failRollout, putService, withGate } from '../rollouts.js';
 import { addVersion, createService, withSettings } from '../services.js';
 
 /** Notes what a service of the application is now, before a deployment changes it. */
@@ -197,7 +197,7 @@ export function restoreService(
     const scaled = { ...service, replicas: settings.replicas };
     return returnToVersion(context, scaled, { ...stored, settings });
   }
-  const withCopy = addVersion(context, service, { ...before, ...pins });
+  const withCopy = asRollback(state, addVersion(context, service, { ...before, ...pins }));
   return withSettings(context, withCopy, settings, { isScale: false });
 }
 

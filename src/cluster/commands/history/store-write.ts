@@ -25,6 +25,7 @@ import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js'
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { applyDelay } from '../next-attempt.js';
 import { recordSavedWork } from '../preemption.js';
+import { judgeStepTry } from '../probation.js';
 import { cancel } from '../tasks.js';
 import { countStepTry, isPostponement } from '../tries.js';
 import { noteAbortedChild } from './aborted-steps.js';
@@ -110,7 +111,10 @@ function storeEntry(context: ApplyContext, task: TaskEntry, sent: SentEntry): En
   const headerBefore = headerOf(task);
   const record = toRecord(context, task, sent);
 
-  if (!record.isPostponed) countStepTry(context, task, record.entry);
+  if (!record.isPostponed) {
+    countStepTry(context, task, record.entry);
+    judgeStepTry(context, task, record.entry);
+  }
   append(context, task, record);
   if (sent.wasAborted) noteAbortedChild(context, task);
   applyEntryEffects(context, task, sent, headerBefore);

@@ -14,6 +14,8 @@
  * A *note* is an entry that records a fact for later runs. A step's `beginsAt` is the position in
  * the history that a `begin` entry must name to cover the step. Consecutive steps share it.
  */
+
+import { MAX_STEP_TRIES_ON_PROBATION } from '../../../../model/probation.js';
 import { isPostponement } from '../../errors.js';
 import { formatStopReason } from '../../executor.js';
 import type { SecretMask } from '../../mask.js';
@@ -97,18 +99,24 @@ export class Bodies {
     return !this.isRunning && this.backoffs.keepsSlot;
   }
 
-  /** Whether a step is due whose last retry is left to another worker. */
+  /** Whether a step is due whose retry is left to another worker. */
   get leavesRetry(): boolean {
-    return this.#isWorkerClosing && [...this.due].some((call) => this.#isLeftToOthers(call));
+    return this.#mayLeaveRetries && [...this.due].some((call) => this.#isLeftToOthers(call));
+  }
+
+  get #mayLeaveRetries(): boolean {
+    return this.#isWorkerClosing || this.#host.assignment.onProbation === true;
   }
 
   /**
    * What a step needs may be shutting down together with its worker, such as a proxy in the same
    * pod. The last retry would then fail the step for good, although another worker could finish it.
+   * The same is true if the worker's version is on probation, and so may be broken.
    */
   #isLeftToOthers(call: Call): boolean {
-    if (!this.#isWorkerClosing || this.#replay.timedOutSteps.has(call.name)) return false;
+    if (!this.#mayLeaveRetries || this.#replay.timedOutSteps.has(call.name)) return false;
     const { attempt, policy } = this.#getTry(call);
+    if (this.#host.assignment.onProbation && attempt > MAX_STEP_TRIES_ON_PROBATION) return true;
     return attempt > 1 && attempt >= policy.maxAttempts;
   }
 

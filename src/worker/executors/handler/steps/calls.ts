@@ -6,6 +6,7 @@
 import { AsyncLocalStorage, type AsyncResource } from 'node:async_hooks';
 import type { HistoryWrite, SuspendRequest } from '../../../../model/history.js';
 import type { SerializedValue } from '../../../../model/payload.js';
+import { STEP_MOVED } from '../../../../model/probation.js';
 import type { ErrorClass, StepContext } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
@@ -125,6 +126,12 @@ export const toInterruption = ({ name }: Call): Error =>
   codedError(
     'stepInterrupted',
     `step '${name}' was interrupted, and has maxAttempts: 1: find out whether its work was done, and retry the task if not`,
+  );
+
+export const createMoveError = (): Error =>
+  codedError(
+    STEP_MOVED,
+    'a step has failed on a version that is on probation, so the old version gets its next try',
   );
 
 /** Makes an error of the step machinery, such as a value that cannot be stored, fail the task. */

@@ -32,7 +32,8 @@
  * - When a run has ended, its open steps reject, so that the locks around them are released
  *   (unanswered.ts). On a worker that is closing they stay open, and nothing is thrown.
  * - A worker that is closing does not start the last retry of a step. As soon as no other body
- *   runs, the run stops itself, and the task continues on another worker.
+ *   runs, the run stops itself, and the task continues on another worker. A worker on probation
+ *   does the same, but ends the run with an error that sends the task to the old version.
  *
  * Rules: docs/reference/step-rules.md. Reasons: docs/decisions/steps.md.
  */
@@ -56,6 +57,7 @@ import { Bodies } from './bodies.js';
 import {
   type Call,
   createAnswer,
+  createMoveError,
   describeEnd,
   forever,
   type HandlerEnd,
@@ -689,7 +691,8 @@ export class Steps {
     if (end.type === 'suspended') {
       if (this.#bodies.leavesRetry) {
         // Stop now, so that the task can continue on another worker before the drain has ended.
-        this.stop('shutdown');
+        if (this.#host.assignment.onProbation) this.#abort(createMoveError());
+        else this.stop('shutdown');
         return;
       }
       if (this.#bodies.isInBackoff) {

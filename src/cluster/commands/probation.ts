@@ -1,0 +1,236 @@
+/*
+ * Records in a service's probation (model/probation.ts) what happens to tasks during its rollout.
+ * The record is part of the service, so a new leader continues with the same evidence. The service
+ * controller reads the verdict from the record (scheduler/services/reconcile.ts).
+ *
+ * Only workers that have named their instance take part. They cannot do so before cluster version 7.
+ */
+
+import { attemptLimit, hasHistory } from '../../model/attempts.js';
+import type { HistoryEntry } from '../../model/history.js';
+import type { AttemptResult } from '../../model/model.js';
+import {
+  type Comparison,
+  findTrial,
+  getHandler,
+  type HandlerProbation,
+  hasPartPassed,
+  isOnProbation,
+  listOpenComparisons,
+  type Probation,
+  STEP_MOVED,
+  toStepPart,
+  withFailureOnNew,
+  withOutcomeOnOld,
+  withoutTrial,
+  withSuccessOnNew,
+} from '../../model/probation.js';
+import { findCurrentProbation, type Service } from '../../model/service.js';
+import { findInstanceOf, listOfferedHandlers } from '../queries/instance-workers.js';
+import {
+  countFreeTrials,
+  findRolloutWorker,
+  getRole,
+  hasMoved,
+  hasOldWorker,
+  isRetry,
+  listOldWorkers,
+  listUnfinishedTrials,
+  type RolloutWorker,
+} from '../queries/probation.js';
+import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
+
+/** Called when a worker has registered. The first worker of a new version begins its probation. */
+export function beginProbation(context: ApplyContext, node: NodeEntry): void {
+  const { state } = context;
+  const instance = findInstanceOf(state, node);
+  const service = instance && state.services.byId.get(instance.serviceId);
+  if (instance === undefined || service === undefined || service.stableVersion === null) return;
+  if (getRole(service, instance.version) !== 'new' || findCurrentProbation(service)) return;
+  if (listOfferedHandlers(node).length === 0) return;
+
+  putProbation(context, service, {
+    version: instance.version,
+    startedAt: state.nowMs,
+    hadOldWorker: !listOldWorkers(state, service).next().done,
+    handlers: [],
+  });
+}
+
+function putProbation(context: ApplyContext, service: Service, probation: Probation): void {
+  context.state.services.put({ ...service, probation });
+  reviewExclusions(context);
+}
+
+/** Has the scheduler look again at the tasks that a rollout has kept off some nodes. */
+export function reviewExclusions(context: ApplyContext): void {
+  context.state.queues.observer?.exclusionsChanged();
+  context.placeable = true;
+}
+
+/** Stores a handler's record. After the rollout has ended, the evidence stays as it was. */
+function putRecord(context: ApplyContext, service: Service, record: HandlerProbation): void {
+  const probation = findCurrentProbation(service);
+  if (probation === null) return;
+
+  // A new revision voids a plan that was about to stop an old worker, or to fail the rollout. Other
+  // changes keep the revision, because under heavy load they would void every plan.
+  const before = getHandler(probation, record.handler);
+  const affectsPlan = listOpenComparisons(before).length !== listOpenComparisons(record).length;
+  const revision = affectsPlan ? context.index : service.revision;
+
+  const others = probation.handlers.filter(({ handler }) => handler !== record.handler);
+  putProbation(context, { ...service, revision }, { ...probation, handlers: [...others, record] });
+}
+
+/** Makes the task a trial if there is room for another trial. Otherwise returns `record`. */
+function withTrial(state: ClusterState, record: HandlerProbation, task: TaskEntry) {
+  if (findTrial(record, task.id) || countFreeTrials(state, record, task) <= 0) return record;
+  const isResumed = hasHistory(task);
+  const trial = { taskId: task.id, isResumed, startedAt: state.nowMs, failedPart: null };
+  return { ...record, trials: [...listUnfinishedTrials(state, record), trial] };
+}
+
+/** Called before a task is assigned. A trial ends if it runs where it can show nothing. */
+export function updateTrials(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  const { state } = context;
+  if (state.services.onProbation.size === 0 || task.run.type !== 'handler') return;
+
+  const worker = findRolloutWorker(state, task, node);
+  for (const service of state.services.onProbation.values()) {
+    const probation = findCurrentProbation(service);
+    if (probation === null) continue;
+    const record = getHandler(probation, task.run.name);
+    const role = worker?.service === service ? worker.role : null;
+
+    if (findTrial(record, task.id) !== undefined) {
+      const expectedRole = hasMoved(task) ? 'old' : 'new';
+      if (role !== expectedRole) putRecord(context, service, withoutTrial(record, task.id));
+    } else if (role === 'new' && isOnProbation(record)) {
+      const changed = withTrial(state, record, task);
+      if (changed !== record) putRecord(context, service, changed);
+    }
+  }
+}
+
+/** Called before a run ends without an error, because its task has succeeded or is suspended. */
+export function judgeGoodRun(
+  context: ApplyContext,
+  task: TaskEntry,
+  node: NodeEntry,
+  outcome: 'succeeded' | 'suspended',
+): void {
+  const { state } = context;
+  const worker = findRolloutWorker(state, task, node);
+  if (worker === null) return;
+  const { service, role, record } = worker;
+  const trial = findTrial(record, task.id);
+
+  if (role === 'old') {
+    const isCompared = trial?.failedPart === 'handler' || trial?.failedPart === 'replay';
+    if (isCompared) putRecord(context, service, withOutcomeOnOld(record, trial, true, state.nowMs));
+  } else if (role === 'new') {
+    let changed = withSuccessOnNew(record, 'handler');
+    if (outcome === 'succeeded' && !record.hasPassed && !mayHaveSkippedSteps(state, task))
+      changed = { ...changed, hasPassed: true };
+    // A new task stays a trial while it sleeps, so that few histories come from unproven code.
+    if (trial?.isResumed && trial.failedPart === null) changed = withoutTrial(changed, task.id);
+    if (changed !== record) putRecord(context, service, changed);
+  }
+}
+
+/** A task that has done its first steps elsewhere does not show that those steps still work. */
+function mayHaveSkippedSteps(state: ClusterState, task: TaskEntry): boolean {
+  if (!hasHistory(task)) return false;
+  return task.status.attempts.some(({ nodeId }) => {
+    const node = state.nodes.get(nodeId);
+    return node === undefined || findRolloutWorker(state, task, node)?.role !== 'new';
+  });
+}
+
+/** Called for each entry that an attempt appends, except for the backoff of a postponed step. */
+export function judgeStepTry(context: ApplyContext, task: TaskEntry, entry: HistoryEntry): void {
+  const { state } = context;
+  if (state.services.onProbation.size === 0) return;
+  const { kind, name, error = '' } = entry;
+  const node = task.status.nodeId && state.nodes.get(task.status.nodeId);
+  const worker = node ? findRolloutWorker(state, task, node) : null;
+  if (worker === null || (kind !== 'step' && kind !== 'backoff' && kind !== 'failure')) return;
+
+  const { service, role, record } = worker;
+  const part = toStepPart(name);
+  const trial = findTrial(record, task.id);
+  if (role === 'old' && trial?.failedPart === part) {
+    putRecord(context, service, withOutcomeOnOld(record, trial, kind === 'step', state.nowMs));
+  } else if (role === 'new' && kind === 'step') {
+    const changed = withSuccessOnNew(record, part);
+    if (changed !== record) putRecord(context, service, changed);
+  } else if (role === 'new') recordFailureOnNew(context, worker, task, { part, error });
+}
+
+function recordFailureOnNew(
+  context: ApplyContext,
+  { service, record }: RolloutWorker,
+  task: TaskEntry,
+  failure: Pick<Comparison, 'part' | 'error'>,
+): void {
+  const { state } = context;
+  if (hasPartPassed(record, failure.part)) return;
+  const enlisted = withTrial(state, record, task);
+  if (findTrial(enlisted, task.id) === undefined) return;
+  putRecord(context, service, withFailureOnNew(enlisted, task.id, failure, state.nowMs));
+}
+
+export interface FailedRun {
+  readonly result: AttemptResult;
+  readonly nonRetryable: boolean;
+  /** The worker has refused the task, for example because its input does not fit the schema. */
+  readonly isRejected: boolean;
+  /** The handler has thrown a RetryAfterError. */
+  readonly hasDelay: boolean;
+}
+
+export const isStepMismatch = ({ errors }: AttemptResult): boolean =>
+  errors[0]?.code === 'stepMismatch';
+
+/**
+ * Called before a failed run ends. The result says what probation does with the failure:
+ *
+ * - moves: The task goes to an old worker, and this run uses up no attempt.
+ * - retries: The task is retried as usual, but the failure does not count against the node.
+ * - null: The failure is none of probation's business.
+ */
+export function judgeFailedRun(
+  context: ApplyContext,
+  task: TaskEntry,
+  node: NodeEntry,
+  { result, nonRetryable, isRejected, hasDelay }: FailedRun,
+): 'moves' | 'retries' | null {
+  const { state } = context;
+  // The step has a try left, so it continues even if the rollout has ended in the meantime.
+  if (node.instance && result.errors[0]?.code === STEP_MOVED) return 'moves';
+  const worker = findRolloutWorker(state, task, node);
+  if (worker === null) return null;
+
+  const { service, role, record } = worker;
+  if (role === 'old') {
+    const trial = findTrial(record, task.id);
+    if (trial) putRecord(context, service, withOutcomeOnOld(record, trial, false, state.nowMs));
+    return null;
+  }
+
+  // After the delay that a receiver has asked for, any version would succeed.
+  if (hasDelay) return null;
+  const part = isStepMismatch(result) ? 'replay' : 'handler';
+  if (role === 'new') {
+    if (hasPartPassed(record, part)) return null;
+    recordFailureOnNew(context, worker, task, { part, error: result.error ?? '' });
+  }
+  if (task.options.maxAttempts === 1 || !hasOldWorker(state, service, task)) return null;
+
+  // The same version would refuse the same history or input again, so a second try is pointless.
+  if (part === 'replay' || isRejected) return 'moves';
+  if (nonRetryable) return null;
+  const isLastAttempt = task.status.attempt >= attemptLimit(task);
+  return role === 'abandoned' || isRetry(task) || isLastAttempt ? 'moves' : 'retries';
+}

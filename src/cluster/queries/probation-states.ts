@@ -1,0 +1,74 @@
+/** What users see of a probation (model/probation.ts), during its rollout and afterwards. */
+
+import type { TaskId } from '../../model/ids.js';
+import { getHandler, isConclusive, listOpenComparisons } from '../../model/probation.js';
+import { isJudged, type Service } from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { ClusterState } from '../state/state.js';
+import { listOfferedHandlers, listServiceWorkers } from './instance-workers.js';
+import { isComparing } from './probation.js';
+
+/**
+ * - untried: No task has succeeded or failed on the new version.
+ * - comparing: Tasks have failed there, and the rollout waits to see how the old version does.
+ * - inconclusive: Tasks have failed there, but they failed on the old version too, or were too few.
+ * - notCompared: No task has succeeded there, and no old worker ran beside the new version.
+ */
+export const HANDLER_STATES = [
+  'untried',
+  'passed',
+  'comparing',
+  'failed',
+  'inconclusive',
+  'notCompared',
+] as const;
+
+export interface HandlerState {
+  readonly handler: string;
+  readonly state: (typeof HANDLER_STATES)[number];
+  /** The latest error on the new version, unless that code has worked since. */
+  readonly error: string | null;
+  /** A few tasks that have failed on the new version, and then succeeded on the old version. */
+  readonly taskIds: readonly TaskId[];
+}
+
+export interface ProbationState {
+  readonly version: number;
+  readonly hadOldWorker: boolean;
+  /** Sorted by name. */
+  readonly handlers: readonly HandlerState[];
+}
+
+/** Returns null if the latest rollout is not judged, or if none of its workers has registered. */
+export function describeProbation(
+  state: ClusterState,
+  service: Service,
+  nowMs: ClusterTime,
+): ProbationState | null {
+  const { probation, rollout } = service;
+  if (probation === undefined) return null;
+  const { version, hadOldWorker, startedAt } = probation;
+  const failure = rollout.failure?.version === version ? rollout.failure : null;
+  if (failure === null && startedAt < rollout.startedAt) return null;
+
+  const describe = (handler: string): HandlerState => {
+    const record = getHandler(probation, handler);
+    const open = listOpenComparisons(record);
+    const conclusive = open.find((comparison) => failure && isConclusive(comparison, failure.at));
+    const { error = null, taskIds = [] } = conclusive ?? open[0] ?? {};
+    const details = { handler, error, taskIds };
+
+    if (conclusive !== undefined) return { ...details, state: 'failed' };
+    if (record.hasPassed && open.length === 0) return { ...details, state: 'passed' };
+    if (!hadOldWorker) return { ...details, state: 'notCompared' };
+    if (open.length === 0) return { ...details, state: 'untried' };
+    const isWaiting = isJudged(service) && isComparing(state, record, nowMs);
+    return { ...details, state: isWaiting ? 'comparing' : 'inconclusive' };
+  };
+
+  const offered = listServiceWorkers(state, service.id).flatMap(({ node, instance }) =>
+    instance.version === version ? listOfferedHandlers(node) : [],
+  );
+  const names = new Set([...offered, ...probation.handlers.map(({ handler }) => handler)]);
+  return { version, hadOldWorker, handlers: [...names].sort().map(describe) };
+}

@@ -1,0 +1,271 @@
+/*
+ * Where the tasks of handlers may run while their workers are being replaced (model/probation.ts).
+ * During a rollout, each worker in an instance of the service has a role:
+ *
+ * - old: The worker runs the stable version, or the version to which a rollback returns.
+ * - new: The worker runs the version that is being judged.
+ * - abandoned: The worker's version has failed, or a later `apply` has superseded that version.
+ *
+ * Probation keeps a task off a worker only while an old worker of the same service could run the
+ * task, so probation never leaves a task without a node.
+ *
+ * PERF: outside a rollout, `services.onProbation` is empty, and no function here looks further.
+ */
+
+import { hasHistory, isFailure } from '../../model/attempts.js';
+import { handlerOf, type Task, type TaskSpec } from '../../model/model.js';
+import { variantOf } from '../../model/node.js';
+import {
+  findTrial,
+  getComparisonEnd,
+  getHandler,
+  getTrialLimitEnd,
+  type HandlerProbation,
+  isOnProbation,
+  listOpenComparisons,
+  MAX_PROBATION_WAIT_MS,
+  MAX_TRIALS,
+  type Probation,
+  type Trial,
+} from '../../model/probation.js';
+import { findCurrentProbation, isJudged, isRollingOut, type Service } from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
+import { canEverFit } from '../state/fit.js';
+import type { ClusterState, NodeEntry } from '../state/state.js';
+import { findInstanceOf, listWorkersOf } from './instance-workers.js';
+import { observe } from './services.js';
+
+/** The scheduler also plans tasks whose submit has yet to be applied. */
+type PlannedTask = TaskSpec & Pick<Task, 'status'>;
+
+export type WorkerRole = 'old' | 'new' | 'abandoned';
+
+/** A worker in a rollout, with the record of the handler that a task needs. */
+export interface RolloutWorker {
+  readonly service: Service;
+  readonly version: number;
+  readonly role: WorkerRole;
+  readonly probation: Probation;
+  readonly record: HandlerProbation;
+}
+
+export function getRole(service: Service, version: number): WorkerRole {
+  if (version === service.stableVersion) return 'old';
+  if (version !== service.version) return 'abandoned';
+  return isJudged(service) ? 'new' : 'old';
+}
+
+/** Returns null unless the task runs a handler, and the node's service is on probation. */
+export function findRolloutWorker(
+  state: ClusterState,
+  { run }: Pick<TaskSpec, 'run'>,
+  node: NodeEntry,
+): RolloutWorker | null {
+  const { onProbation } = state.services;
+  if (onProbation.size === 0) return null;
+
+  const handler = handlerOf(run);
+  const instance = findInstanceOf(state, node);
+  const service = instance && onProbation.get(instance.serviceId);
+  if (handler === null || instance === undefined || !service?.probation) return null;
+
+  const { probation } = service;
+  const { version } = instance;
+  const role = getRole(service, version);
+  if (role === 'new' && findCurrentProbation(service) === null) return null;
+  return { service, version, role, probation, record: getHandler(probation, handler) };
+}
+
+/** The old workers that still take tasks. No outcome may depend on their order. */
+export function* listOldWorkers(state: ClusterState, service: Service): Generator<NodeEntry> {
+  for (const instance of state.services.instancesOf(service.id).values()) {
+    if (getRole(service, instance.version) !== 'old') continue;
+    if (observe(state, instance).state === 'stopping') continue;
+    yield* listWorkersOf(state, instance).filter(({ stopping }) => !stopping);
+  }
+}
+
+export const wasRejectedBy = ({ status }: PlannedTask, node: NodeEntry): boolean =>
+  status.rejections.some(({ variant }) => variant === variantOf(node));
+
+/** Whether an old worker of the service could run the task, now or when a slot becomes free. */
+export function hasOldWorker(state: ClusterState, service: Service, task: PlannedTask): boolean {
+  for (const node of listOldWorkers(state, service)) {
+    if (canEverFit(node, task) && !wasRejectedBy(task, node)) return true;
+  }
+  return false;
+}
+
+/** A move ends its run as `rejected`. The task then stays with the old version if it can. */
+export const hasMoved = ({ status }: PlannedTask): boolean =>
+  status.attempts.some(({ outcome }) => outcome === 'rejected');
+
+const getLastOutcome = ({ status }: PlannedTask) =>
+  status.attempts.findLast(({ outcome }) => outcome !== null)?.outcome ?? null;
+
+export const isRetry = (task: PlannedTask): boolean => isFailure(getLastOutcome(task));
+
+/** A task that has just failed elsewhere probably has a bad input, so it would be a poor test. */
+export const mayBeTrial = (task: PlannedTask): boolean =>
+  task.options.maxAttempts > 1 && !isRetry(task) && !hasMoved(task);
+
+export const listUnfinishedTrials = (state: ClusterState, { trials }: HandlerProbation): Trial[] =>
+  trials.filter(({ taskId }) => state.tasks.has(taskId));
+
+/** How many more trials like this task the handler may have now. */
+export function countFreeTrials(state: ClusterState, record: HandlerProbation, task: PlannedTask) {
+  if (!mayBeTrial(task)) return 0;
+  const trials = listUnfinishedTrials(state, record);
+  return MAX_TRIALS - trials.filter(({ isResumed }) => isResumed === hasHistory(task)).length;
+}
+
+/** Whether the task is a trial, or can become a trial beside `planned` starts of its handler. */
+function isWantedAsTrial(
+  state: ClusterState,
+  record: HandlerProbation,
+  task: PlannedTask,
+  planned: number,
+): boolean {
+  if (findTrial(record, task.id) === undefined)
+    return countFreeTrials(state, record, task) > planned;
+  // A second crash in a row would put the task into quarantine.
+  return !hasMoved(task) && getLastOutcome(task) !== 'lost';
+}
+
+/**
+ * Whether the task goes to this node first, if the node has room. `planned` counts the tasks of the
+ * same handler that the scheduler has given to new workers, and that the state does not show yet.
+ */
+export function isPreferredInRollout(
+  state: ClusterState,
+  task: PlannedTask,
+  node: NodeEntry,
+  planned: number,
+): boolean {
+  const worker = findRolloutWorker(state, task, node);
+  if (worker === null || worker.role === 'abandoned') return false;
+  const { record, role, service } = worker;
+  if (role === 'old') return hasMoved(task) && findTrial(record, task.id) !== undefined;
+
+  // Even after a handler has passed, only the tasks that wake can reveal a `stepMismatch`.
+  const isWanted = isOnProbation(record)
+    ? isWantedAsTrial(state, record, task, planned)
+    : hasHistory(task) && mayBeTrial(task);
+  return isWanted && hasOldWorker(state, service, task);
+}
+
+/** False if the service's rollout certainly neither attracts the task nor keeps it away. */
+export function needsRouting({ probation }: Service, task: PlannedTask): boolean {
+  const handler = handlerOf(task.run);
+  if (probation === undefined || handler === null) return false;
+  return isOnProbation(getHandler(probation, handler)) || hasHistory(task) || !mayBeTrial(task);
+}
+
+/** Whether the task's handler has yet to prove itself in the version that the node runs. */
+export function isUnprovenFor(state: ClusterState, task: TaskSpec, node: NodeEntry): boolean {
+  const worker = findRolloutWorker(state, task, node);
+  if (worker === null || worker.role === 'old') return false;
+  return worker.version !== worker.probation.version || isOnProbation(worker.record);
+}
+
+/** Why a task stays off a node. The exclusion ends at `until`, or else with a change of the state. */
+export interface RolloutExclusion {
+  readonly cause: 'awaitsNewVersion' | 'moved' | 'abandoned' | 'noTrial';
+  readonly until?: ClusterTime;
+}
+
+/** Returns null if no rollout keeps the task off the node. `planned` is explained above. */
+export function findRolloutExclusion(
+  state: ClusterState,
+  task: PlannedTask,
+  node: NodeEntry,
+  planned = 0,
+): RolloutExclusion | null {
+  const hasRejections = task.status.rejections.length > 0;
+  if (hasRejections && wasRejectedBy(task, node) && isOutgoing(state, node))
+    return { cause: 'awaitsNewVersion' };
+
+  const worker = findRolloutWorker(state, task, node);
+  if (worker === null || worker.role === 'old') return null;
+  const exclusion = findProbationExclusion(state, worker, task, planned);
+  return exclusion !== null && hasOldWorker(state, worker.service, task) ? exclusion : null;
+}
+
+function findProbationExclusion(
+  state: ClusterState,
+  { service, role, version, probation, record }: RolloutWorker,
+  task: PlannedTask,
+  planned: number,
+): RolloutExclusion | null {
+  if (hasMoved(task)) return { cause: 'moved' };
+
+  if (role === 'abandoned') {
+    // Most workers may have this version, so it keeps the tasks that can move after a failure.
+    if (version !== probation.version) return mayBeTrial(task) ? null : { cause: 'abandoned' };
+    const isSuspect = !isJudged(service) || listOpenComparisons(record).length > 0;
+    const isRisky = isOnProbation(record) && (isSuspect || !mayBeTrial(task));
+    return isRisky ? { cause: 'abandoned' } : null;
+  }
+
+  const until = getTrialLimitEnd(probation, record);
+  if (until <= state.nowMs || isWantedAsTrial(state, record, task, planned)) return null;
+  return { cause: 'noTrial', until };
+}
+
+/** The service in which the node's worker runs, if that service is replacing its instances. */
+export function findRollingService(state: ClusterState, node: NodeEntry): Service | null {
+  const instance = findInstanceOf(state, node);
+  const service = instance && state.services.byId.get(instance.serviceId);
+  if (service === undefined || service.isRemoving || service.replicas === 0) return null;
+  return isRollingOut(service) ? service : null;
+}
+
+/** Whether another version is on its way to replace the node's worker, even if still at its gate. */
+export function isOutgoing(state: ClusterState, node: NodeEntry): boolean {
+  const service = findRollingService(state, node);
+  return service !== null && service.version !== findInstanceOf(state, node)?.version;
+}
+
+/** Whether the node's worker should leave a step of this task to an old worker if the step fails. */
+export function movesFailingSteps(state: ClusterState, task: Task, node: NodeEntry): boolean {
+  if (task.options.maxAttempts === 1 || !isUnprovenFor(state, task, node)) return false;
+  const service = findRollingService(state, node);
+  return service !== null && hasOldWorker(state, service, task);
+}
+
+/** Whether the handler's comparisons still need the old workers. */
+export function isComparing(state: ClusterState, record: HandlerProbation, nowMs: number): boolean {
+  return listOpenComparisons(record).some((comparison) => {
+    const endsAt = getComparisonEnd(comparison);
+    const isUnderWay = ({ taskId, failedPart }: Trial): boolean => {
+      const status = state.tasks.get(taskId)?.status;
+      return failedPart === comparison.part && status !== undefined && status.backoffUntil < endsAt;
+    };
+    return nowMs < endsAt && (comparison.oldWorkedAt !== null || record.trials.some(isUnderWay));
+  });
+}
+
+/** Whether a rollout must not stop the instances of this outdated version yet. */
+export function isKeptForProbation(
+  state: ClusterState,
+  service: Service,
+  version: number,
+  nowMs: ClusterTime,
+): boolean {
+  const current = findCurrentProbation(service);
+  if (current !== null) {
+    const isOld = getRole(service, version) === 'old';
+    return isOld && current.handlers.some((record) => isComparing(state, record, nowMs));
+  }
+
+  // If the failed version cannot continue the old version's histories, the reverse is probably true
+  // too. So the trials that have begun on the failed version get some time to finish there.
+  const { probation, rollout } = service;
+  const failedAt = rollout.failure?.at ?? 0;
+  if (probation?.version !== version || nowMs >= failedAt + MAX_PROBATION_WAIT_MS) return false;
+  return probation.handlers.some(
+    (record) =>
+      record.comparisons.some(({ part }) => part === 'replay') &&
+      listUnfinishedTrials(state, record).some(({ isResumed }) => !isResumed),
+  );
+}

@@ -1,0 +1,210 @@
+/*
+ * Decides whether the new version of a worker service is broken. Suppose that v2 of a mailer throws
+ * on every job, and that its first worker has just registered beside the workers of v1:
+ *
+ * 1. A few tasks at a time are sent to v2 as *trials*. One success there would end the probation.
+ * 2. The first failure opens a *comparison*, which keeps the old workers running for a while.
+ * 3. A trial that fails twice moves to v1. A success there counts against v2, and a failure there
+ *    shows only that the input is bad or that something else is down.
+ * 4. Once enough trials have succeeded on v1, `findVerdict` fails the rollout.
+ *
+ * A handler that sleeps for a day cannot succeed during a rollout. So each comparison is about one
+ * *part* of a handler, such as a step, and ends as soon as that part has worked on v2.
+ *
+ * This file has the record and all rules about evidence. cluster/commands/probation.ts feeds the
+ * record, and cluster/queries/probation.ts derives from the record where a task may run.
+ * Rules: docs/reference/probation-rules.md. Reasons: docs/decisions/probation.md.
+ */
+
+import type { TaskId } from './ids.js';
+import type { ClusterTime } from './time.js';
+
+/** A handler can have this many trials that are new tasks, and as many that continue a history. */
+export const MAX_TRIALS = 3;
+/** The longest time for which a comparison delays a rollout, or new workers get only trials. */
+export const MAX_PROBATION_WAIT_MS = 30_000;
+/** A step moves to the old version after this many failed tries, or before its last try. */
+export const MAX_STEP_TRIES_ON_PROBATION = 2;
+/** The code of the error with which a worker leaves the next try of a step to the old version. */
+export const STEP_MOVED = 'stepMoved';
+
+/** No rollout fails before this many trials have succeeded on the old version. */
+const MIN_COMPARED = 3;
+/** With this many confirmations, a verdict need not wait for the end of the comparison. */
+const MIN_CONFIRMED = 5;
+/** These two limits bound the record. Step names can be computed, so a handler may have many. */
+const MAX_COMPARISONS = 8;
+const MAX_ERROR_CHARS = 500;
+
+/** `handler` is the code outside any step, and `replay` is continuing an older version's history. */
+export type HandlerPart = 'handler' | 'replay' | `step '${string}'`;
+export const toStepPart = (name: string): HandlerPart => `step '${name}'`;
+
+export interface Trial {
+  readonly taskId: TaskId;
+  /** Whether the task already had a history when the trial began. */
+  readonly isResumed: boolean;
+  readonly startedAt: ClusterTime;
+  /** What has failed on the new version, or null. */
+  readonly failedPart: HandlerPart | null;
+}
+
+export interface Comparison {
+  readonly part: HandlerPart;
+  /** Whether the part has worked on the new version after all. That is final. */
+  readonly hasPassed: boolean;
+  /** The latest error on the new version. */
+  readonly error: string;
+  readonly firstFailedAt: ClusterTime;
+  readonly lastFailedAt: ClusterTime;
+  /** The first few trials that have succeeded on the old version. */
+  readonly taskIds: readonly TaskId[];
+  /** When the first of those trials succeeded, or null. */
+  readonly oldWorkedAt: ClusterTime | null;
+  /** How many such trials began after `oldWorkedAt`. The end of an outage cannot explain those. */
+  readonly confirmations: number;
+  readonly hasFailedOnOld: boolean;
+}
+
+export interface HandlerProbation {
+  readonly handler: string;
+  /** Whether a task has succeeded that ran only on the new version. */
+  readonly hasPassed: boolean;
+  /** May include tasks that have been cancelled since. */
+  readonly trials: readonly Trial[];
+  readonly comparisons: readonly Comparison[];
+}
+
+/** What is known about a version. It stays until a worker of a later version registers. */
+export interface Probation {
+  readonly version: number;
+  /** When the first worker of the version registered, and whether an old worker ran at that time. */
+  readonly startedAt: ClusterTime;
+  readonly hadOldWorker: boolean;
+  /** Only the handlers whose tasks have reached the version. */
+  readonly handlers: readonly HandlerProbation[];
+}
+
+export const getHandler = ({ handlers }: Probation, handler: string): HandlerProbation =>
+  handlers.find((record) => record.handler === handler) ?? {
+    handler,
+    hasPassed: false,
+    trials: [],
+    comparisons: [],
+  };
+
+export const findTrial = ({ trials }: HandlerProbation, id: TaskId): Trial | undefined =>
+  trials.find(({ taskId }) => taskId === id);
+
+export const withoutTrial = (record: HandlerProbation, id: TaskId): HandlerProbation => ({
+  ...record,
+  trials: record.trials.filter(({ taskId }) => taskId !== id),
+});
+
+const findComparison = ({ comparisons }: HandlerProbation, part: HandlerPart | null) =>
+  comparisons.find((comparison) => comparison.part === part);
+
+function withComparison(record: HandlerProbation, changed: Comparison): HandlerProbation {
+  const others = record.comparisons.filter(({ part }) => part !== changed.part);
+  if (others.length >= MAX_COMPARISONS) return record;
+  return { ...record, comparisons: [...others, changed] };
+}
+
+/** A success says nothing about the histories of other tasks, so a replay never passes. */
+export function hasPartPassed(record: HandlerProbation, part: HandlerPart): boolean {
+  if (part === 'replay') return false;
+  return record.hasPassed || findComparison(record, part)?.hasPassed === true;
+}
+
+export const listOpenComparisons = (record: HandlerProbation): Comparison[] =>
+  record.comparisons.filter(({ part }) => !hasPartPassed(record, part));
+
+export const isOnProbation = (record: HandlerProbation): boolean =>
+  !record.hasPassed || listOpenComparisons(record).length > 0;
+
+export const getComparisonEnd = ({ firstFailedAt }: Comparison): ClusterTime =>
+  firstFailedAt + MAX_PROBATION_WAIT_MS;
+
+/** Until when the new workers get only the trials of this handler. The time may have passed. */
+export function getTrialLimitEnd({ startedAt }: Probation, record: HandlerProbation): ClusterTime {
+  const initialEnd = record.hasPassed ? 0 : startedAt + MAX_PROBATION_WAIT_MS;
+  return Math.max(initialEnd, ...listOpenComparisons(record).map(getComparisonEnd));
+}
+
+/** A part of a trial has failed on the new version. */
+export function withFailureOnNew(
+  record: HandlerProbation,
+  id: TaskId,
+  { part, error }: Pick<Comparison, 'part' | 'error'>,
+  nowMs: ClusterTime,
+): HandlerProbation {
+  const trials = record.trials.map((trial) =>
+    trial.taskId === id ? { ...trial, failedPart: part } : trial,
+  );
+  const before = findComparison(record, part) ?? {
+    part,
+    hasPassed: false,
+    firstFailedAt: nowMs,
+    taskIds: [],
+    oldWorkedAt: null,
+    confirmations: 0,
+    hasFailedOnOld: false,
+  };
+  const comparison = { ...before, error: error.slice(0, MAX_ERROR_CHARS), lastFailedAt: nowMs };
+  return withComparison({ ...record, trials }, comparison);
+}
+
+/** A part has worked on the new version, in any task. Returns `record` if that changes nothing. */
+export function withSuccessOnNew(record: HandlerProbation, part: HandlerPart): HandlerProbation {
+  const comparison = findComparison(record, part);
+  if (comparison === undefined || hasPartPassed(record, part)) return record;
+  return withComparison(record, { ...comparison, hasPassed: true });
+}
+
+/** The old version has run the part that had failed on the new version. That ends the trial. */
+export function withOutcomeOnOld(
+  record: HandlerProbation,
+  { taskId, failedPart, startedAt }: Trial,
+  hasSucceeded: boolean,
+  nowMs: ClusterTime,
+): HandlerProbation {
+  const ended = withoutTrial(record, taskId);
+  const comparison = findComparison(record, failedPart);
+  if (comparison === undefined) return ended;
+  if (!hasSucceeded) return withComparison(ended, { ...comparison, hasFailedOnOld: true });
+
+  const { taskIds, oldWorkedAt, confirmations } = comparison;
+  const isConfirmation = oldWorkedAt !== null && startedAt >= oldWorkedAt;
+  return withComparison(ended, {
+    ...comparison,
+    taskIds: [...taskIds, taskId].slice(0, MIN_COMPARED),
+    oldWorkedAt: oldWorkedAt ?? nowMs,
+    confirmations: confirmations + (isConfirmation ? 1 : 0),
+  });
+}
+
+/** Whether an open comparison shows that the new version is broken. */
+export function isConclusive(comparison: Comparison, nowMs: ClusterTime): boolean {
+  const { part, taskIds, oldWorkedAt, confirmations, hasFailedOnOld, lastFailedAt } = comparison;
+  if (oldWorkedAt === null || taskIds.length < MIN_COMPARED) return false;
+  // A mismatch depends only on the code and the history, so it cannot be bad luck.
+  if (part === 'replay' || confirmations >= MIN_CONFIRMED) return true;
+
+  // With few or slow jobs, the time runs out first. The evidence must then be unanimous, and the new
+  // version must have had the chance to show that an outage has ended.
+  if (nowMs < getComparisonEnd(comparison) || hasFailedOnOld) return false;
+  return lastFailedAt > oldWorkedAt || nowMs - oldWorkedAt >= MAX_PROBATION_WAIT_MS / 2;
+}
+
+/** Why the rollout must fail, or null. The text continues the words "There was". */
+export function findVerdict({ version, handlers }: Probation, nowMs: ClusterTime): string | null {
+  for (const record of handlers) {
+    const comparison = listOpenComparisons(record).find((open) => isConclusive(open, nowMs));
+    if (comparison === undefined) continue;
+
+    const { part, taskIds, error } = comparison;
+    const place = part === 'handler' ? '' : `the ${part} of `;
+    return `an error in ${place}the handler ${record.handler}, whose tasks failed on version ${version} and then succeeded on the old version (${taskIds.join(', ')}): ${error}`;
+  }
+  return null;
+}

@@ -1,0 +1,87 @@
+/*
+ * The part of a pass's search for nodes (node-search.ts) that follows the rollouts of workers. The
+ * rules are in cluster/queries/probation.ts. They allow only a few trials at a time, so this class
+ * also counts the tasks that are on their way to new workers, and that the state does not show yet.
+ */
+
+import { listServiceWorkers } from '../cluster/queries/instance-workers.js';
+import {
+  findRolloutExclusion,
+  getRole,
+  isPreferredInRollout,
+  needsRouting,
+} from '../cluster/queries/probation.js';
+import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
+import { handlerOf } from '../model/model.js';
+import { addTo, addToSum } from '../model/multimap.js';
+import type { Service } from '../model/service.js';
+import type { WaitingTask } from './in-flight/new-tasks.js';
+import type { IndexedNode } from './nodes/node-group.js';
+import type { NodeQuery } from './nodes/node-index.js';
+import type { PassContext } from './pass-context.js';
+
+export class RolloutSearch {
+  readonly #context: PassContext;
+  /** The workers of all services on probation. */
+  readonly #workers: NodeEntry[] = [];
+  readonly #newWorkers = new Set<NodeEntry>();
+  /** The services whose unproven workers have each handler. */
+  readonly #services = new Map<string, Set<Service>>();
+  /** For each handler, the tasks that this pass or a batch in flight gives to new workers. */
+  readonly #planned = new Map<string, number>();
+
+  constructor(context: PassContext) {
+    this.#context = context;
+    const { state, inFlight } = context;
+    for (const service of state.services.onProbation.values()) {
+      for (const { node, instance } of listServiceWorkers(state, service.id)) {
+        const role = getRole(service, instance.version);
+        this.#workers.push(node);
+        if (role === 'old') continue;
+
+        if (role === 'new') this.#newWorkers.add(node);
+        for (const name of node.capabilities?.handlers ?? []) addTo(this.#services, name, service);
+        for (const task of inFlight.assignedTo(node)) this.onPlaced(task, node);
+      }
+    }
+  }
+
+  /** PERF: once a handler has passed, its ordinary tasks are placed as if there were no rollout. */
+  concerns(task: WaitingTask): boolean {
+    for (const service of this.#services.get(nameOf(task)) ?? []) {
+      if (needsRouting(service, task)) return true;
+    }
+    return false;
+  }
+
+  findPreferred(task: WaitingTask, query: NodeQuery): IndexedNode | null {
+    if (!this.concerns(task)) return null;
+
+    const { state, nodes } = this.#context;
+    const planned = this.#planned.get(nameOf(task)) ?? 0;
+    const preferred = new Set(
+      this.#workers.filter((node) => isPreferredInRollout(state, task, node, planned)),
+    );
+    if (preferred.size === 0) return null;
+
+    const accepts = (node: NodeEntry): boolean =>
+      preferred.has(node) && (query.accepts?.(node) ?? true);
+    return nodes.findBest({ ...query, accepts });
+  }
+
+  /** Also records when the scheduler must look at the task again. */
+  excludes(task: WaitingTask, node: NodeEntry): boolean {
+    const context = this.#context;
+    const planned = this.#planned.get(nameOf(task));
+    const exclusion = findRolloutExclusion(context.state, task, node, planned);
+    if (exclusion?.until !== undefined)
+      context.exclusionEndsAt = Math.min(context.exclusionEndsAt, exclusion.until);
+    return exclusion !== null;
+  }
+
+  onPlaced(task: Requirements, node: NodeEntry): void {
+    if (this.#newWorkers.has(node)) addToSum(this.#planned, nameOf(task), 1);
+  }
+}
+
+const nameOf = ({ run }: Requirements): string => handlerOf(run) ?? '';

@@ -40,6 +40,7 @@ const INTEGRATION = [
   'test/unit/sdk/workflows.',
   'test/unit/services/',
   'test/unit/deployments/',
+  'test/unit/probation/',
   'test/unit/storage/crash.',
   'test/unit/storage/torn-tails.',
   'test/unit/worker/processes.',

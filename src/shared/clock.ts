@@ -11,6 +11,12 @@ export interface Clock {
   /** Calls after the event loop's current work, before timers. The real clock uses setImmediate. */
   soon(call: () => void): void;
   /**
+   * Like `soon`, but returns a function that tells whether `call` is still the last immediate that
+   * any code has queued. In case of doubt, that function returns false. Only a clock that runs all
+   * promise callbacks between two calls of `soon` may have this method.
+   */
+  soonWatched?(call: () => void): () => boolean;
+  /**
    * The clock of a test may let long timers fire late. It then has a punctual clock here, which is
    * used for the timeouts that a caller has asked for.
    */
@@ -49,6 +55,12 @@ export const systemClock: Clock = {
   },
   soon: (call) => {
     setImmediate(call);
+  },
+  soonWatched: (call) => {
+    // Node.js links its immediates through a private field. The public ways to notice an immediate
+    // are too costly (docs/decisions/steps.md#replays-run-in-bursts). Deno only imitates that list.
+    const immediate = setImmediate(call) as unknown as { readonly _idleNext?: unknown };
+    return () => immediate._idleNext === null && !('Deno' in globalThis);
   },
 };
 

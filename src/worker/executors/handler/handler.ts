@@ -86,6 +86,7 @@ import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './ste
 import { isChild, withDetails } from './steps/failed-children.js';
 import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
 import { followsBackoff } from './steps/limiter-waits.js';
+import { Pacer } from './steps/pacer.js';
 import {
   captureInput,
   type ParsedInput,
@@ -310,9 +311,12 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   /** Runs a task that has run before, as soon as the rest of its history has been fetched. */
   #runWithHistory(firstPage: NonNullable<Assignment['history']>, input: unknown): void {
     loadHistory(firstPage, this.#openHistory())
-      .then((history) => {
+      .then(async (history) => {
+        const pacer = new Pacer(this.#clock);
+        await pacer.beginReplay(history.entries);
+
         // After `continueAsNew`, the input of that call replaces the task's own.
-        const { continuedWith } = this.#getSteps(history);
+        const { continuedWith } = this.#getSteps(history, pacer);
         if (this.#stopReason === null)
           this.#run(continuedWith === null ? input : decodeValue(continuedWith));
         else this.#onRunEnd({ type: 'stopped', reason: this.#stopReason });
@@ -505,9 +509,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     return port;
   }
 
-  #getSteps(history: StoredHistory = NO_HISTORY): Steps {
+  #getSteps(history: StoredHistory = NO_HISTORY, pacer?: Pacer): Steps {
     if (this.#steps !== null) return this.#steps;
-    this.#steps = new Steps(this.#createStepsHost(), history);
+    this.#steps = new Steps(this.#createStepsHost(), history, pacer ?? new Pacer(this.#clock));
 
     // The steps are created on first use, so tell them what has happened before.
     if (this.#contextController !== null)

@@ -4,7 +4,7 @@
  *
  * Suppose that a handler calls the steps A and B in parallel, and that the history has the result
  * of B at index 1 and that of A at index 2. `follow` queues both answers. The run (steps.ts) then
- * calls `deliverNext` once in each turn of the event loop, so the handler gets B and then A, in
+ * calls `deliverNext` whenever the handler has reacted, so the handler gets B and then A, in
  * every run. A cancel is an entry too, and is delivered when its index comes up.
  */
 import type { HistoryEntry } from '../../../../model/history.js';

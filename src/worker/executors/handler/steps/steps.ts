@@ -6,8 +6,8 @@
  *
  * A call such as `step` or `sleep` only appends entries to the task's history, and the handler gets
  * its answers only from that history. So a first run and a replay are the same code. Whenever the
- * handler has reacted to its last answer, `#advance` gives it the next one (answers.ts). If there
- * is no answer to give, `#advance` starts the steps' functions, called bodies, that are due
+ * handler has reacted to its last answer, run-loop.ts gives it the next one (answers.ts). If there
+ * is no answer to give, the loop starts the steps' functions, called bodies, that are due
  * (bodies.ts). Then it checks whether the run can end (run-end.ts).
  *
  * A run is in one of these phases (phase.ts):
@@ -27,7 +27,7 @@
  * an error, and may run more steps to undo its work. A *stop* comes from the worker, for example at
  * a timeout or a shutdown: no further body starts, and a run that would wait ends instead.
  *
- * - The handler gets one answer in each turn of the event loop, in the order of the history.
+ * - The handler gets one answer at a time (pacer.ts), in the order of the history.
  * - A run ends exactly once, and only when no body runs and no write is under way.
  * - When a run has ended, its open steps reject, so that the locks around them are released
  *   (unanswered.ts). On a worker that is closing they stay open, and nothing is thrown.
@@ -50,19 +50,15 @@ import type {
 } from '../../../../protocol/handlers.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import { codedError, StoppedError } from '../../errors.js';
-import { type StopReason, safeString, stoppedState } from '../../executor.js';
+import { type StopReason, stoppedState } from '../../executor.js';
 import { SecretMask } from '../../mask.js';
 import { Answers } from './answers.js';
 import { Bodies } from './bodies.js';
 import {
   type Call,
   createAnswer,
-  createMoveError,
-  describeEnd,
   forever,
   type HandlerEnd,
-  NO_SCOPE,
-  type RunEnd,
   type Scope,
   type StepsHost,
   scopes,
@@ -76,6 +72,7 @@ import { createMixedEmitError, HandlerStream } from './handler-stream.js';
 import { HistorySync, type StoredHistory } from './history.js';
 import { LastNotes } from './last-notes.js';
 import { Linger } from './linger.js';
+import type { Pacer } from './pacer.js';
 import type { ParsedInput } from './parsed-input.js';
 import { Phase } from './phase.js';
 import { type CallKind, Replay, toKey } from './replay.js';
@@ -88,7 +85,7 @@ import {
   toDelay,
 } from './requests.js';
 import { describeFailure, toRetryPolicy } from './retries.js';
-import { findRunEnd } from './run-end.js';
+import { RunLoop } from './run-loop.js';
 import { listWrappedErrors } from './stored-errors.js';
 import { StreamWriter } from './stream-writer.js';
 import { UnansweredSteps } from './unanswered.js';
@@ -117,9 +114,9 @@ export class Steps {
   /** The calls that have no answer yet, by key. */
   readonly #open = new Map<string, Call>();
   readonly #phase = new Phase();
-  #isScheduled = false;
+  readonly #loop: RunLoop;
 
-  constructor(host: StepsHost, { entries, values }: StoredHistory) {
+  constructor(host: StepsHost, { entries, values }: StoredHistory, pacer: Pacer) {
     this.#host = host;
     this.#mask = new SecretMask(host.secrets);
     this.#replay = new Replay(entries);
@@ -133,9 +130,9 @@ export class Steps {
         const changed = this.#replay.add(entry, index);
         const call = changed && this.#open.get(changed.key);
         if (call) this.#answers.follow(call);
-        this.#schedule();
+        this.#loop.schedule();
       },
-      onIdle: () => this.#schedule(),
+      onIdle: () => this.#loop.schedule(),
       onRefused: (error) => this.#abort(error),
       onSuperseded: () => this.stop('superseded'),
     });
@@ -155,7 +152,7 @@ export class Steps {
       abort: (error) => this.#abort(error),
       onChange: () => {
         // While a write is under way, `onIdle` will schedule the next turn.
-        if (!this.#sync.isBusy) this.#schedule();
+        if (!this.#sync.isBusy) this.#loop.schedule();
       },
     });
 
@@ -165,13 +162,26 @@ export class Steps {
       unanswered: this.#unanswered,
       open: this.#open,
       calledNames: this.#calledNames,
-      schedule: () => this.#schedule(),
+      schedule: () => this.#loop.schedule(),
       abort: (error) => this.#abort(error),
       onLostPartRead: (step, error) => this.#onLostPartRead(step, error),
     });
     this.#lastNotes = new LastNotes(this.#replay, this.#bodies, this.#checkpoints, (note) =>
       this.#writer.note(note),
     );
+    this.#loop = new RunLoop(host, pacer, {
+      phase: this.#phase,
+      replay: this.#replay,
+      sync: this.#sync,
+      answers: this.#answers,
+      bodies: this.#bodies,
+      linger: this.#linger,
+      lastNotes: this.#lastNotes,
+      unanswered: this.#unanswered,
+      open: this.#open,
+      stop: (reason) => this.stop(reason),
+      abort: (error) => this.#abort(error),
+    });
 
     // If an earlier run has ended in `#onLostPartRead`, this run fails with the same error.
     const { lostPartError } = this.#replay;
@@ -280,7 +290,7 @@ export class Steps {
 
       this.#writer.append({ name, isCancellable: true }, toEntry({ type: 'nextInput', payload }));
       this.#phase.finish({ type: 'continued' });
-      this.#schedule();
+      this.#loop.schedule();
       return forever();
     } catch (error) {
       return this.#refuse(name, error);
@@ -326,7 +336,7 @@ export class Steps {
 
       // Code that reacts to an answer always runs while the next turn is scheduled. If no turn is
       // scheduled, the handler has moved on by itself, after awaiting something outside its steps.
-      const hasMovedOn = !this.#isInBody && !this.#isScheduled && !this.#answers.hasQueued;
+      const hasMovedOn = !this.#isInBody && !this.#loop.isScheduled && !this.#answers.hasQueued;
       if (toWrite !== null && hasMovedOn) this.#checkpoints.onSetAfterAwait(name, seen);
 
       // The first step writes its `begin` entry only later. Write the notes now, because the value
@@ -352,7 +362,7 @@ export class Steps {
           reject(new StoppedError('superseded', message));
         } else {
           this.#phase.abort({ type: 'stopped', reason: 'superseded' });
-          this.#schedule();
+          this.#loop.schedule();
         }
       });
     });
@@ -425,7 +435,7 @@ export class Steps {
   stop(reason: StopReason): void {
     if (this.#phase.stop === null) this.#onFirstStop(reason);
     if (reason === 'superseded') this.#sync.close();
-    this.#schedule();
+    this.#loop.schedule();
   }
 
   /** Records the stop. A stop that must not cost the task an attempt becomes a suspension. */
@@ -480,7 +490,7 @@ export class Steps {
     if (this.#phase.isCancelled && (end.type === 'returned' || isCancel))
       this.#phase.finish({ type: 'stopped', reason: 'cancelled' });
     else this.#phase.finish(end.type === 'threw' ? { ...end, isFinal } : end);
-    this.#schedule();
+    this.#loop.schedule();
   }
 
   /**
@@ -562,7 +572,7 @@ export class Steps {
         this.#answers.follow(call);
       }
 
-      this.#schedule();
+      this.#loop.schedule();
       return call.answer;
     } catch (error) {
       return this.#refuse(name, error, leaveUnanswered);
@@ -632,103 +642,6 @@ export class Steps {
     this.#phase.abort({ type: 'aborted', error });
     this.#sync.dropChildren();
     this.#handlerStream.flush();
-    this.#schedule();
-  }
-
-  // Moving the run forward.
-
-  /** Schedules `#advance` for when the handler has reacted to all the answers that it has got. */
-  #schedule(): void {
-    if (this.#isScheduled || this.#phase.hasEnded) return;
-    this.#isScheduled = true;
-    this.#bodies.backoffs.wake();
-
-    this.#host.clock.soon(() => {
-      this.#isScheduled = false;
-      try {
-        scopes.run(NO_SCOPE, () => this.#advance());
-      } catch (error) {
-        // The managers never look inside payloads, so a signal's payload may be invalid.
-        this.#abort(
-          codedError('invalidPayload', `a stored value cannot be read: ${safeString(error)}`),
-        );
-      }
-    });
-  }
-
-  #advance(): void {
-    if (this.#phase.hasEnded) return;
-    if (this.#phase.isAborted) {
-      this.#endIfIdle();
-      return;
-    }
-
-    // The handler may still be on its way to a call whose stored answer comes first.
-    if (this.#answers.wouldSkipOutcome() && this.#tryLinger()) return;
-
-    const isCancelDelayed = this.#answers.delayCancel();
-    if (!isCancelDelayed) {
-      const wasAnswered = this.#answers.deliverNext();
-      if (wasAnswered) {
-        this.#linger.onActivity();
-        this.#schedule();
-        return;
-      }
-
-      const isAnswerBeingFetched = this.#answers.hasQueued;
-      if (isAnswerBeingFetched && this.#phase.isRunning) return;
-    }
-
-    this.#bodies.start(isCancelDelayed);
-    this.#endIfIdle();
-  }
-
-  #endIfIdle(): void {
-    if (this.#bodies.isRunning || this.#sync.isBusy) return;
-    const end = findRunEnd(this.#phase, this.#open, this.#sync.length, this.#replay.nextInputIndex);
-    if (end === null) return;
-
-    if (end.type === 'suspended') {
-      if (this.#bodies.leavesRetry) {
-        // Stop now, so that the task can continue on another worker before the drain has ended.
-        if (this.#host.assignment.onProbation) this.#abort(createMoveError());
-        else this.stop('shutdown');
-        return;
-      }
-      if (this.#bodies.isInBackoff) {
-        this.#bodies.backoffs.rest(this.#sync.length);
-        return;
-      }
-      if (this.#tryLinger()) return;
-    }
-
-    // If there are notes to write, the run comes back here when they are stored.
-    this.#lastNotes.write(end, this.#phase.stop);
-    if (!this.#sync.isBusy) this.#end(end);
-  }
-
-  #end(end: RunEnd): void {
-    const steps = [...this.#open.values()].filter(({ kind }) => kind === 'step');
-    // Open steps are rejected below, which makes the handler continue. That must not be mistaken
-    // for a suspension that came too early, so only a run without open steps may resume its task.
-    const mayResume = end.type === 'suspended' && this.#phase.isRunning && steps.length === 0;
-
-    this.#phase.end(mayResume ? 'suspending' : 'ended');
-    this.#sync.close();
-    this.#linger.onRunEnd();
-    if (mayResume)
-      this.#host.clock.soon(() => {
-        if (this.#phase.name === 'suspending') this.#phase.end('suspended');
-      });
-
-    this.#host.onEnd(end);
-    if (!this.#host.isWorkerClosing() && !this.#bodies.leavesRetry)
-      this.#unanswered.reject(steps, describeEnd(end));
-  }
-
-  /** Returns true if the run now waits a while for the handler to go on by itself (linger.ts). */
-  #tryLinger(): boolean {
-    const mayGoOn = this.#phase.isRunning && this.#phase.stop === null;
-    return mayGoOn && this.#linger.wait(() => this.#schedule());
+    this.#loop.schedule();
   }
 }

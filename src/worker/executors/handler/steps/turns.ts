@@ -6,7 +6,7 @@ interface Outcome {
 }
 
 /**
- * Decides the order in which a handler gets its answers, one per turn of the event loop. The order
+ * Decides the order in which a handler gets its answers, one at a time (pacer.ts). The order
  * depends only on the history and on the handler's own calls, so it is the same in every run.
  * Answers that have no entry in the history come first, in the order of their calls, however long
  * they take.

@@ -1,0 +1,169 @@
+/*
+ * Moves one run of a handler forward. steps.ts describes the run and its phases. Whenever something
+ * has changed, such as a new call or a stored entry, the run schedules an *advance*, which does the
+ * first of these things that is possible:
+ *
+ * 1. It gives the handler its next answer, and schedules another advance.
+ * 2. It starts the bodies of the steps that are due.
+ * 3. It ends the run, if no body is running and no write is under way.
+ */
+import { codedError } from '../../errors.js';
+import { type StopReason, safeString } from '../../executor.js';
+import type { Answers } from './answers.js';
+import type { Bodies } from './bodies.js';
+import {
+  type Call,
+  createMoveError,
+  describeEnd,
+  NO_SCOPE,
+  type RunEnd,
+  type StepsHost,
+  scopes,
+} from './calls.js';
+import type { HistorySync } from './history.js';
+import type { LastNotes } from './last-notes.js';
+import type { Linger } from './linger.js';
+import type { Pacer } from './pacer.js';
+import type { Phase } from './phase.js';
+import type { Replay } from './replay.js';
+import { findRunEnd } from './run-end.js';
+import type { UnansweredSteps } from './unanswered.js';
+
+/** What the loop needs of its run. */
+interface Run {
+  readonly phase: Phase;
+  readonly replay: Replay;
+  readonly sync: HistorySync;
+  readonly answers: Answers;
+  readonly bodies: Bodies;
+  readonly linger: Linger;
+  readonly lastNotes: LastNotes;
+  readonly unanswered: UnansweredSteps;
+  /** The calls that have no answer yet, by key. */
+  readonly open: ReadonlyMap<string, Call>;
+  stop(reason: StopReason): void;
+  abort(error: unknown): void;
+}
+
+export class RunLoop {
+  readonly #host: StepsHost;
+  readonly #pacer: Pacer;
+  readonly #run: Run;
+  #isScheduled = false;
+
+  constructor(host: StepsHost, pacer: Pacer, run: Run) {
+    this.#host = host;
+    this.#pacer = pacer;
+    this.#run = run;
+  }
+
+  get isScheduled(): boolean {
+    return this.#isScheduled;
+  }
+
+  /** Schedules `#advance` for when the handler has reacted to all the answers that it has got. */
+  schedule(): void {
+    const { phase, bodies, answers } = this.#run;
+    if (this.#isScheduled || phase.hasEnded) return;
+    this.#isScheduled = true;
+    bodies.backoffs.wake();
+
+    this.#pacer.schedule(() => {
+      this.#isScheduled = false;
+      try {
+        scopes.run(NO_SCOPE, () => this.#advance());
+      } catch (error) {
+        // The managers never look inside payloads, so a signal's payload may be invalid.
+        this.#run.abort(
+          codedError('invalidPayload', `a stored value cannot be read: ${safeString(error)}`),
+        );
+      }
+    }, answers.seen);
+  }
+
+  #advance(): void {
+    const { phase, answers, linger, bodies } = this.#run;
+    if (phase.hasEnded) return;
+    if (phase.isAborted) {
+      this.#endIfIdle();
+      return;
+    }
+
+    // The handler may still be on its way to a call whose stored answer comes first.
+    if (answers.wouldSkipOutcome()) {
+      if (this.#tryLinger()) return;
+      if (this.#pacer.giveBackTurn()) {
+        this.schedule();
+        return;
+      }
+    }
+
+    const isCancelDelayed = answers.delayCancel();
+    if (!isCancelDelayed) {
+      const wasAnswered = answers.deliverNext();
+      if (wasAnswered) {
+        linger.onActivity();
+        this.schedule();
+        return;
+      }
+
+      const isAnswerBeingFetched = answers.hasQueued;
+      if (isAnswerBeingFetched && phase.isRunning) return;
+    }
+
+    bodies.start(isCancelDelayed);
+    this.#endIfIdle();
+  }
+
+  #endIfIdle(): void {
+    const { bodies, sync, phase, open, replay, lastNotes } = this.#run;
+    if (bodies.isRunning || sync.isBusy) return;
+    const end = findRunEnd(phase, open, sync.length, replay.nextInputIndex);
+    if (end === null) return;
+
+    if (end.type === 'suspended') {
+      if (bodies.leavesRetry) {
+        // Stop now, so that the task can continue on another worker before the drain has ended.
+        if (this.#host.assignment.onProbation) this.#run.abort(createMoveError());
+        else this.#run.stop('shutdown');
+        return;
+      }
+      if (bodies.isInBackoff) {
+        bodies.backoffs.rest(sync.length);
+        return;
+      }
+      if (this.#tryLinger()) return;
+    }
+
+    // If there are notes to write, the run comes back here when they are stored.
+    lastNotes.write(end, phase.stop);
+    if (!sync.isBusy) this.#end(end);
+  }
+
+  #end(end: RunEnd): void {
+    const { open, phase, sync, linger, bodies, unanswered } = this.#run;
+    const steps = [...open.values()].filter(({ kind }) => kind === 'step');
+    // Open steps are rejected below, which makes the handler continue. That must not be mistaken
+    // for a suspension that came too early, so only a run without open steps may resume its task.
+    const mayResume = end.type === 'suspended' && phase.isRunning && steps.length === 0;
+
+    phase.end(mayResume ? 'suspending' : 'ended');
+    sync.close();
+    linger.onRunEnd();
+    if (mayResume)
+      this.#host.clock.soon(() => {
+        if (phase.name === 'suspending') phase.end('suspended');
+      });
+
+    this.#host.onEnd(end);
+    if (!this.#host.isWorkerClosing() && !bodies.leavesRetry)
+      unanswered.reject(steps, describeEnd(end));
+  }
+
+  /** Returns true if the run now waits a while for the handler to go on by itself (linger.ts). */
+  #tryLinger(): boolean {
+    const { phase, linger } = this.#run;
+    const mayGoOn = phase.isRunning && phase.stop === null;
+    return mayGoOn && linger.wait(() => this.schedule());
+  }
+}

@@ -10,11 +10,15 @@ const SEGMENT_OVERHEAD_BYTES = 40;
 export const measureChunk = (json: string): number =>
   Buffer.byteLength(json) + CHUNK_OVERHEAD_BYTES;
 
+export function measureChunks(chunks: readonly string[]): number {
+  let bytes = 0;
+  for (const chunk of chunks) bytes += measureChunk(chunk);
+  return bytes;
+}
+
 export function measureSegments(segments: readonly Segment[]): number {
   let bytes = 0;
-  for (const { name, chunks } of segments) {
-    bytes += Buffer.byteLength(name) + SEGMENT_OVERHEAD_BYTES;
-    for (const chunk of chunks) bytes += measureChunk(chunk);
-  }
+  for (const { name, chunks } of segments)
+    bytes += Buffer.byteLength(name) + SEGMENT_OVERHEAD_BYTES + measureChunks(chunks);
   return bytes;
 }

@@ -14,7 +14,8 @@ import {
   type StoredSegment,
 } from '../../model/stream.js';
 import { measureSegments } from '../../model/stream-size.js';
-import { countRows, findRow } from '../state/history/records.js';
+import { countRows, findRow, rowKey } from '../state/history/records.js';
+import type { Decoded } from '../state/payloads.js';
 import type { Reader } from './workflows.js';
 
 /** What reading a part counts towards a limit of work, even if the part is empty. */
@@ -36,6 +37,21 @@ export const getStreamEnd = (header: HistoryHeader): StreamOffset => ({
 
 export const readPart = (reader: Reader, header: HistoryHeader, index: number) =>
   findRow(reader, header, 'streamPart', String(index)) ?? [];
+
+type MeasuredPart = Decoded<readonly StoredSegment[]>;
+
+/** A part with its exact size. PERF: a part that is still growing is neither parsed nor measured. */
+export function readMeasuredPart(
+  reader: Reader,
+  header: HistoryHeader,
+  index: number,
+): MeasuredPart {
+  const growing = reader.state.payloads.getDecoded(rowKey(header, 'streamPart', String(index)));
+  if (growing !== undefined) return growing as MeasuredPart;
+
+  const value = readPart(reader, header, index);
+  return { value, bytes: measureSegments(value) };
+}
 
 /** Returns a function that tells whether a segment belongs to the latest try of its step. */
 export function createLatestTryTest(reader: Reader, header: HistoryHeader) {
@@ -68,9 +84,9 @@ export function readSegments(
   for (let index = from.part; index <= end.part; index++) {
     if (bytes >= maxBytes) return { segments, next: { ...from, part: index }, hasMore: true };
 
-    const part = readPart(reader, header, index);
-    bytes += PART_READ_BYTES + measureSegments(part);
-    for (const segment of part) {
+    const part = readMeasuredPart(reader, header, index);
+    bytes += PART_READ_BYTES + part.bytes;
+    for (const segment of part.value) {
       const alreadyRead = Math.max(0, from.position - segment.start);
       if (alreadyRead < countPositions(segment) && isOfLatestTry(segment))
         segments.push({ name: segment.name, chunks: segment.chunks.slice(alreadyRead) });

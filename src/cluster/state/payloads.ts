@@ -7,7 +7,7 @@ import { invariant } from '../../model/invariant.js';
 import type { AttemptResult, FullSpec, Task } from '../../model/model.js';
 import type { EncodedPayload, Payload } from '../../model/payload.js';
 import { toBytes, toEncodedPayload, toReference } from '../codec/payload.js';
-import { payloadKey, type RecordChange } from '../codec/records.js';
+import { encodeRecord, payloadKey, type RecordChange } from '../codec/records.js';
 import type { RecordLookup } from './finished.js';
 
 const NOT_TAKEN = Number.POSITIVE_INFINITY;
@@ -18,6 +18,12 @@ const NO_RECORD = 0;
 interface PayloadState {
   readonly payloads: PayloadStore;
   payloadSeq: number;
+}
+
+/** The value of a record that has not been encoded. `bytes` is roughly the size of the record. */
+export interface Decoded<Value = unknown> {
+  readonly value: Value;
+  readonly bytes: number;
 }
 
 /**
@@ -38,6 +44,10 @@ export class PayloadStore {
    * record, and is NOT_TAKEN until `takeDirty` passes the record to a write.
    */
   readonly #unflushed = new Map<string, { readonly record: Uint8Array; writeSeq: number }>();
+  /** The values from `putDecoded` that the next write will encode. They hide any older record. */
+  readonly #decoded = new Map<string, Decoded>();
+  /** The values that the last write has encoded. Most of them are about to change again. */
+  #lastDecoded = new Map<string, Decoded>();
 
   /** Like `put`, for a key that has never been used. */
   add(key: string, record: Uint8Array): void {
@@ -46,28 +56,50 @@ export class PayloadStore {
   }
 
   put(key: string, record: Uint8Array): void {
+    this.#forgetDecoded(key);
     this.#release(key);
     this.#dirty.set(key, record);
     this.#unflushed.set(key, { record, writeSeq: NOT_TAKEN });
     this.unflushedBytes += record.length;
   }
 
+  /**
+   * Like `put`, for a record that changes many times between two writes, such as the end of a
+   * stream. The value must be plain JSON, and nobody may modify it afterwards.
+   */
+  putDecoded(key: string, decoded: Decoded): void {
+    this.unflushedBytes += decoded.bytes - (this.#decoded.get(key)?.bytes ?? 0);
+    this.#decoded.set(key, decoded);
+  }
+
+  /** Returns what `putDecoded` was given, if that is still in memory. Otherwise, use `get`. */
+  getDecoded(key: string): Decoded | undefined {
+    return this.#decoded.get(key) ?? this.#lastDecoded.get(key);
+  }
+
   get(key: string, lookup: RecordLookup): Uint8Array | undefined {
+    const decoded = this.#decoded.get(key);
+    if (decoded !== undefined) return encodeRecord(decoded.value);
     return this.#unflushed.get(key)?.record ?? lookup(key);
   }
 
   delete(key: string): void {
     if (this.#unwritten.delete(key)) this.#dirty.delete(key);
     else this.#dirty.set(key, null);
+    this.#forgetDecoded(key);
     this.#release(key);
   }
 
   /** The number of records in the next write. */
   get dirtyCount(): number {
-    return this.#dirty.size;
+    return this.#dirty.size + this.#decoded.size;
   }
 
   takeDirty(writeSeq: number): RecordChange[] {
+    const decoded = new Map(this.#decoded);
+    for (const [key, { value }] of decoded) this.put(key, encodeRecord(value));
+    this.#lastDecoded = decoded;
+
     const changes = Array.from(this.#dirty, ([key, value]) => ({ key, value }));
     this.#dirty.clear();
     this.#unwritten.clear();
@@ -82,6 +114,12 @@ export class PayloadStore {
     for (const [key, entry] of this.#unflushed) {
       if (entry.writeSeq <= writeSeq) this.#release(key);
     }
+  }
+
+  #forgetDecoded(key: string): void {
+    this.unflushedBytes -= this.#decoded.get(key)?.bytes ?? 0;
+    this.#decoded.delete(key);
+    this.#lastDecoded.delete(key);
   }
 
   #release(key: string): void {

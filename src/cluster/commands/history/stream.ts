@@ -7,6 +7,7 @@
  * row `streamedTry` says where a step's latest try begins, and how large it is.
  */
 import { MAX_EXPANDED_BYTES, MAX_STEPS } from '../../../model/history.js';
+import { HISTORY_RECORD_BYTES } from '../../../model/stored-history.js';
 import {
   countPositions,
   isReset,
@@ -16,18 +17,27 @@ import {
   type StreamedTry,
   type StreamHeader,
 } from '../../../model/stream.js';
-import { measureSegments } from '../../../model/stream-size.js';
+import { measureChunks, measureSegments } from '../../../model/stream-size.js';
 import {
   createLatestTryTest,
   getStreamEnd,
   PART_READ_BYTES,
+  readMeasuredPart,
   readPart,
   streamOf,
 } from '../../queries/stream.js';
-import { changeHeader, countRows, findRow, headerOf, putRow } from '../../state/history/records.js';
+import {
+  addRowName,
+  changeHeader,
+  countRows,
+  findRow,
+  headerOf,
+  putRow,
+  rowKey,
+} from '../../state/history/records.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 
-/** Each write stores the last part again, so a new part begins when the last part has this size. */
+/** The last part is stored again as it grows, so a new part begins when it has this size. */
 const FULL_PART_BYTES = 2048;
 /** Even the smallest write looks through this much of the stream for obsolete segments. */
 const MIN_SWEEP_BYTES = 32 << 10;
@@ -49,6 +59,8 @@ export function measureStreamGrowth(
   if (isFull) return null;
 
   let bytes = measureSegments(segments);
+  if (!segments.some(isReset)) return bytes;
+
   for (const name of new Set(segments.filter(isReset).map((reset) => reset.name)))
     bytes -= findRow(context, header, 'streamedTry', name)?.bytes ?? 0;
   return bytes;
@@ -61,16 +73,20 @@ export function storeSegments(
 ): void {
   for (const segment of segments) {
     const latestTry = findRow(context, headerOf(task), 'streamedTry', segment.name);
-    if (!isReset(segment)) appendSegment(context, task, segment, latestTry);
-    // Workers do not know which steps have emitted in earlier runs, so many resets are unnecessary.
-    else if (latestTry !== undefined) {
+    if (isReset(segment)) {
+      // Workers do not know which steps have emitted in earlier runs, so many resets are unnecessary.
+      if (latestTry === undefined) continue;
       markObsolete(context, task, latestTry);
       appendSegment(context, task, segment);
+    } else {
+      appendSegment(context, task, segment, latestTry);
+      if (latestTry === undefined) addRowName(context, task, 'streamedTry', segment.name);
     }
   }
 
   // A new try deletes the chunks of the old try faster than it adds its own chunks.
-  deleteObsolete(context, task, MIN_SWEEP_BYTES + 2 * measureSegments(segments));
+  if (streamOf(headerOf(task)).obsoleteBytes > 0)
+    deleteObsolete(context, task, MIN_SWEEP_BYTES + 2 * measureSegments(segments));
   context.events.push({ type: 'streamed', taskId: task.id });
 }
 
@@ -81,30 +97,42 @@ function appendSegment(
   segment: Segment,
   continuedTry?: StreamedTry,
 ): void {
-  const end = getStreamEnd(headerOf(task));
-  const lastPart = readPart(context, headerOf(task), end.part);
-  const isFull = measureSegments(lastPart) >= FULL_PART_BYTES;
+  const { payloads } = context.state;
+  const header = headerOf(task);
+  const end = getStreamEnd(header);
+  const lastPart = readMeasuredPart(context, header, end.part);
+  const isFull = lastPart.bytes >= FULL_PART_BYTES;
   const index = isFull ? end.part + 1 : end.part;
+  const isNewPart = index === countRows(header, 'streamPart');
+  if (isNewPart) addRowName(context, task, 'streamPart', String(index));
 
-  const before = isFull ? [] : lastPart;
-  const after = withSegment(before, { ...segment, start: end.position });
-  const growthBytes = measureSegments(after) - measureSegments(before);
-  putRow(context, task, 'streamPart', String(index), after);
+  const before = isFull ? { value: [], bytes: 0 } : lastPart;
+  const { after, growthBytes } = withSegment(before.value, segment, end.position);
+  const partKey = rowKey(header, 'streamPart', String(index));
+  payloads.putDecoded(partKey, { value: after, bytes: before.bytes + growthBytes });
 
   const { start = end.position, firstPart = index, bytes = 0 } = continuedTry ?? {};
-  const latestTry = { start, firstPart, bytes: bytes + growthBytes };
-  putRow(context, task, 'streamedTry', segment.name, latestTry);
+  const latestTry: StreamedTry = { start, firstPart, bytes: bytes + growthBytes };
+  const tryKey = rowKey(header, 'streamedTry', segment.name);
+  payloads.putDecoded(tryKey, { value: latestTry, bytes: HISTORY_RECORD_BYTES });
 
   changeStream(context, task, { length: end.position + countPositions(segment) }, growthBytes);
 }
 
 /** Chunks that continue the part's last segment join that segment, which saves its overhead. */
-function withSegment(part: readonly StoredSegment[], segment: StoredSegment): StoredSegment[] {
+function withSegment(
+  part: readonly StoredSegment[],
+  segment: Segment,
+  start: number,
+): { after: StoredSegment[]; growthBytes: number } {
+  const { name, chunks } = segment;
   const last = part.at(-1);
-  const continuesLast = last?.name === segment.name && !isReset(last) && !isReset(segment);
-  if (!continuesLast) return [...part, segment];
+  const continuesLast = last?.name === name && !isReset(last) && !isReset(segment);
+  if (!continuesLast)
+    return { after: [...part, { name, chunks, start }], growthBytes: measureSegments([segment]) };
 
-  return part.with(-1, { ...last, chunks: last.chunks.concat(segment.chunks) });
+  const joined = { name, chunks: last.chunks.concat(chunks), start: last.start };
+  return { after: part.with(-1, joined), growthBytes: measureChunks(chunks) };
 }
 
 /** The old try stops counting towards the task's limit at once, so that the new try has room. */
@@ -123,7 +151,6 @@ function markObsolete(context: ApplyContext, task: TaskEntry, oldTry: StreamedTr
 function deleteObsolete(context: ApplyContext, task: TaskEntry, maxBytes: number): void {
   const header = headerOf(task);
   let { obsoleteBytes, firstObsoletePart: index } = streamOf(header);
-  if (obsoleteBytes === 0) return;
 
   const isOfLatestTry = createLatestTryTest(context, header);
   for (let readBytes = 0; obsoleteBytes > 0 && readBytes < maxBytes; index++) {

@@ -37,6 +37,9 @@ export const rowKey = ({ id }: Ref, table: HistoryTable, name: string): string =
   `${payloadKey(id)}/${table}:${Buffer.from(JSON.stringify(name)).toString('base64url')}`;
 
 function find<Value>({ state, lookup }: Source, key: string): Value | undefined {
+  const decoded = state.payloads.getDecoded(key);
+  if (decoded !== undefined) return decoded.value as Value;
+
   const record = state.payloads.get(key, lookup);
   return record && decodeRecord<Value>(record, key);
 }
@@ -111,14 +114,22 @@ export function putRow<Table extends HistoryTable>(
   name: string,
   row: HistoryTables[Table],
 ): void {
-  const { payloads } = context.state;
-  if (findRow(context, task.status.history, table, name) === undefined) {
-    const { counts } = headerOf(task);
-    const position = countRows({ counts }, table);
-    changeHeader(context, task, { counts: { ...counts, [table]: position + 1 } });
-    payloads.put(positionKey(headerOf(task), table, position), encodeRecord(name));
-  }
-  payloads.put(rowKey(headerOf(task), table, name), encodeRecord(row));
+  const isNew = findRow(context, task.status.history, table, name) === undefined;
+  if (isNew) addRowName(context, task, table, name);
+  context.state.payloads.put(rowKey(headerOf(task), table, name), encodeRecord(row));
+}
+
+/** Gives a new row its position in the table. The caller must store the row itself. */
+export function addRowName(
+  context: ApplyContext,
+  task: TaskEntry,
+  table: HistoryTable,
+  name: string,
+): void {
+  const { counts } = headerOf(task);
+  const position = countRows({ counts }, table);
+  changeHeader(context, task, { counts: { ...counts, [table]: position + 1 } });
+  context.state.payloads.put(positionKey(headerOf(task), table, position), encodeRecord(name));
 }
 
 /** All tables. A new header has no counts for the two tables of streams, so they are added here. */

@@ -10,3 +10,10 @@ export const formatCount = (value: number): string =>
 /** `1 task`, `2 tasks` */
 export const pluralize = (value: number, singular: string, plural = `${singular}s`): string =>
   `${formatCount(value)} ${value === 1 ? singular : plural}`;
+
+/** For example `node a`, or `nodes a, b, c and 2 more`. */
+export function formatNames(noun: string, names: readonly string[], maxNamed = 3): string {
+  const named = names.toSorted().slice(0, maxNamed).join(', ');
+  const more = names.length - maxNamed;
+  return `${noun}${names.length > 1 ? 's' : ''} ${named}${more > 0 ? ` and ${more} more` : ''}`;
+}

@@ -370,6 +370,8 @@ export type FailureCause = (typeof FAILURE_CAUSES)[number];
 export interface Rollout {
   readonly state: RolloutState;
   readonly startedAt: ClusterTime;
+  /** The handlers that the service served before this rollout, if any (awaited-workers.ts). */
+  readonly previousHandlers?: readonly string[];
   /** How many instances of the new version have failed. */
   readonly failures: number;
   readonly failure: RolloutFailure | null;
@@ -487,6 +489,8 @@ export interface Instance extends InstancePlacement {
   readonly stopRequestedAt?: ClusterTime;
   /** The nodes of the workers that have registered from inside this instance, if any. */
   readonly workerIds?: readonly NodeId[];
+  /** When the first worker of this instance registered, if any has. */
+  readonly registeredAt?: ClusterTime;
   /** When its task ended in a failure, or 0. */
   readonly failedAt: ClusterTime;
 }

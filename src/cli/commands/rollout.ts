@@ -46,6 +46,7 @@ function describeProgress({ state, counts, rollout, blocked, version }: ServiceS
   const parts = [
     `${counts.updated} of ${counts.desired} instances of version ${version} are healthy`,
     counts.total > counts.updated && `${counts.total - counts.updated} ${others}`,
+    counts.unregistered && blocked === null && 'waiting for a new worker to register',
     rollout.state === 'rollingBack' && 'rolling back',
     blocked,
   ];

@@ -137,7 +137,7 @@ function withRun(
 }
 
 /** Notes progress of a running rollout, from which its progress deadline counts anew. */
-const withProgress = (service: Service, progressAt: ClusterTime): Service =>
+export const withProgress = (service: Service, progressAt: ClusterTime): Service =>
   isRollingOut(service) && progressAt > service.rollout.progressAt
     ? { ...service, rollout: { ...service.rollout, progressAt } }
     : service;

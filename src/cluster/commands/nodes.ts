@@ -82,7 +82,7 @@ export function registerNode(context: ApplyContext, command: RegisterCommand): O
   if (node.incarnation !== command.incarnation) removeRates(context, node);
   node.incarnation = command.incarnation;
   node.session = state.session;
-  onWorkerRegistered(state, node);
+  onWorkerRegistered(state, node, { isNewProcess: command.session === undefined });
   beginProbation(context, node);
   markChanged(context, node);
   context.placeable = true;

@@ -49,6 +49,7 @@ import {
 } from '../../model/service.js';
 import { hasRule } from '../../model/versions.js';
 import { followReferences } from '../queries/addresses.js';
+import { listPreviousHandlers } from '../queries/awaited-workers.js';
 import { findPlaces } from '../queries/places.js';
 import { withRouteClaims } from '../queries/routes.js';
 import {
@@ -110,14 +111,19 @@ export function putWithPlaces(
   if (changed.size > 0) context.placeable = true;
 }
 
-export const beginRollout = ({ state }: ApplyContext, id: string): Rollout => ({
-  state: 'progressing',
-  startedAt: state.nowMs,
-  failures: 0,
-  failure: null,
-  progressAt: state.nowMs,
-  brokenNodeIds: listBrokenNodes(state, id),
-});
+export function beginRollout({ state }: ApplyContext, id: string): Rollout {
+  // The list is empty before cluster version 7, because no node names an instance until then.
+  const previousHandlers = listPreviousHandlers(state, id);
+  return {
+    state: 'progressing',
+    startedAt: state.nowMs,
+    failures: 0,
+    failure: null,
+    progressAt: state.nowMs,
+    brokenNodeIds: listBrokenNodes(state, id),
+    ...(previousHandlers.length > 0 && { previousHandlers }),
+  };
+}
 
 /** The nodes on which a global service does not work now. They cannot fail its next rollout. */
 function listBrokenNodes(state: ClusterState, id: string): NodeId[] {

@@ -5,7 +5,7 @@
  */
 import type { Node } from '../../model/node.js';
 import { inScope } from '../../model/scope.js';
-import type { Instance } from '../../model/service.js';
+import type { Instance, Service } from '../../model/service.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
 /** The instance in which the node's worker runs, unless that instance has ended. PERF: O(1). */
@@ -32,3 +32,11 @@ export const listServiceWorkers = (state: ClusterState, serviceId: string) =>
 /** The handlers that the node has declared, and that its token allows it to run. Sorted. */
 export const listOfferedHandlers = ({ capabilities, queues }: Node): string[] =>
   (capabilities?.handlers ?? []).filter((name) => inScope(queues, name));
+
+/** The handlers that the workers of the service's desired version offer. Sorted. */
+export function listVersionHandlers(state: ClusterState, { id, version }: Service): string[] {
+  const workers = listServiceWorkers(state, id).filter(
+    ({ instance }) => instance.version === version,
+  );
+  return [...new Set(workers.flatMap(({ node }) => listOfferedHandlers(node)))].sort();
+}

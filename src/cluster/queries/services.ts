@@ -34,6 +34,7 @@ import {
   isSuitable,
 } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
+import { awaitsWorker, expectsWorker } from './awaited-workers.js';
 
 /** An instance with what follows from its task. */
 export interface ObservedInstance {
@@ -270,16 +271,27 @@ export const getRestartTime = ({
 }: Pick<Instance, 'failedAt' | 'restarts'>): ClusterTime =>
   failedAt + Math.min(MIN_BACKOFF_MS * 2 ** Math.min(restarts, MAX_DOUBLINGS), MAX_BACKOFF_MS);
 
-/** Whether the instance has been healthy for the `minHealthyTime` of its service. */
-export const isAvailable = (
-  { update }: Service,
-  { state, instance }: ObservedInstance,
+/**
+ * Whether the instance has been healthy for the `minHealthyTime` of its service. If the rollout
+ * expects a worker, that worker must have been registered for half of this time. The worker is thus
+ * tried on some jobs even after a slow start, and an ordinary start adds no delay.
+ */
+export function isAvailable(
+  state: ClusterState,
+  service: Service,
+  { state: phase, instance }: ObservedInstance,
   nowMs: number,
-): boolean => state === 'healthy' && nowMs - (instance.status?.since ?? 0) >= update.minHealthyTime;
+): boolean {
+  const { minHealthyTime } = service.update;
+  if (phase !== 'healthy' || nowMs - (instance.status?.since ?? 0) < minHealthyTime) return false;
+
+  if (instance.registeredAt === undefined) return !awaitsWorker(state, service, instance);
+  return !expectsWorker(service, instance) || nowMs - instance.registeredAt >= minHealthyTime / 2;
+}
 
 /** Whether the service has as many available instances as it should. */
 export const isFullyAvailable = (state: ClusterState, service: Service, nowMs: number): boolean =>
-  observeAll(state, service.id).filter((observed) => isAvailable(service, observed, nowMs))
+  observeAll(state, service.id).filter((observed) => isAvailable(state, service, observed, nowMs))
     .length >= countDesired(state, asRunning(service));
 
 /**

@@ -14,6 +14,7 @@ import type { QueueView } from '../../protocol/schemas/queues.js';
 import { formatHalts } from '../leadership/queues/bottleneck.js';
 import type { Replica } from '../replica/replica.js';
 import { listPauses } from '../summaries/pauses.js';
+import { describeRecentDeployment } from './recent-deployment.js';
 
 const MAX_NAMED_QUEUES = 3;
 const MAX_SAMPLED_GROUPS = 100;
@@ -32,11 +33,13 @@ export function computeFailingQueueAlerts(
   const { state, recorder } = replica;
   const nowMs = replica.clusterMs();
   const failing = recorder.listFailing(state, nowMs).filter(({ name }) => inScope(scope, name));
-  const alerts = failing.slice(0, maxNamed).map(({ name, since }): DetailedAlert => {
+  const alerts = failing.slice(0, maxNamed).map((queue): DetailedAlert => {
+    const { name, since } = queue;
+    const deployment = describeRecentDeployment(state, queue, nowMs, scope);
     const retrying = state.queues.byName.get(name)?.retrying.size ?? 0;
     const waiting =
       retrying === 0 ? '' : `, and ${count(retrying, 'task is', 'tasks are')} waiting for a retry`;
-    const text = `Nearly all attempts in queue ${name} are failing. The failures began ${formatDuration(nowMs - since)} ago${waiting}. See the errors with: quorate failures --queue ${name}`;
+    const text = `Nearly all attempts in queue ${name} are failing. The failures began ${formatDuration(nowMs - since)} ago${waiting}.${deployment} See the errors with: quorate failures --queue ${name}`;
     const about = `failures?queue=${encodeURIComponent(name)}`;
     return { ...createAlert('queueFailing', name, text, about), facts: { isDown: true } };
   });

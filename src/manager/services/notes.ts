@@ -3,6 +3,7 @@
 import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
 import { findEligibleNodes, type ObservedInstance } from '../../cluster/queries/services.js';
 import { isWildcardAddress } from '../../model/addresses.js';
+import { formatNames } from '../../model/counts.js';
 import type { NodeId } from '../../model/ids.js';
 import { MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
 import { getVersion, type Service, toInstanceSpec, toPortKind } from '../../model/service.js';
@@ -13,14 +14,7 @@ import type { ParsedService } from './definition.js';
 
 type Remarks = Required<Pick<ApplyResult['changes'][number], 'notes' | 'warnings'>>;
 
-const MAX_NODES_NAMED = 3;
-
-function formatNodes(ids: readonly NodeId[]): string {
-  const named = ids.toSorted().slice(0, MAX_NODES_NAMED).join(', ');
-  const more = ids.length - MAX_NODES_NAMED;
-  const noun = ids.length > 1 ? 'nodes' : 'node';
-  return more > 0 ? `${noun} ${named} and ${more} more` : `${noun} ${named}`;
-}
+const formatNodes = (ids: readonly NodeId[]): string => formatNames('node', ids);
 
 /** The nodes that have the service, or may get it. PERF: O(nodes). */
 function listPossibleNodes({ state }: Replica, { settings, template }: ParsedService): NodeId[] {

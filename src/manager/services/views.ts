@@ -30,6 +30,7 @@ import { diffPins, listSecretWarnings } from '../summaries/secret-notes.js';
 import { failureView, getServiceStatus, toDate } from '../summaries/services.js';
 import { toDefinition } from './definition.js';
 import { diff, diffServices } from './diff.js';
+import { listHandlerWarnings } from './handler-warnings.js';
 import { describeDependencies } from './notes.js';
 import { listRouteWarnings } from './routes.js';
 
@@ -101,8 +102,15 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       definition.files = files.map((file) => (file.secret ? file : { ...file, content: HIDDEN }));
   }
 
+  const summary = toSummary(replica, service, caller?.queues, all);
+  const warnings = [
+    ...(summary.warnings ?? []),
+    ...listHandlerWarnings(replica.state, service, caller?.queues),
+  ];
+
   return {
-    ...toSummary(replica, service, caller?.queues, all),
+    ...summary,
+    ...(warnings.length > 0 && { warnings }),
     definition,
     versions: service.versions.map((version, index) => ({
       number: version.number,

@@ -38,6 +38,13 @@ const FAILING: Range = { intervalMs: SAMPLE_MS, intervals: FAILING_WINDOW_MS / S
 /** A rate over a shorter time would be mostly chance. */
 const MIN_RATE_WINDOW_MS = 5000;
 
+export interface FailingQueue {
+  readonly name: string;
+  readonly since: ClusterTime;
+  /** The handler of the task that has last failed for good, if any. */
+  readonly handler: string | null;
+}
+
 /** Every interval has room for this many queues. */
 export const QUEUES_PER_INTERVAL = 250;
 /** The intervals of a range share room for this many more queues. Newer intervals get it first. */
@@ -110,9 +117,15 @@ export class QueueRecorder {
         figures.ran++;
         figures.ranMs += event.ranMs;
         if (event.outcome === 'succeeded') this.#countTry(figures, event, 'succeeded');
+        else if (event.outcome === 'failed') this.#noteFailedHandler(event.queue, event.handler);
       } else if (event.type === 'tried')
         this.#countTry(this.#open.getOrCreate(event.queue), event, event.outcome);
     }
+  }
+
+  #noteFailedHandler(queue: string, handler: string | null): void {
+    const trend = this.#trends.get(queue);
+    if (trend !== undefined) trend.lastFailedHandler = handler;
   }
 
   #countTry(
@@ -155,11 +168,11 @@ export class QueueRecorder {
   }
 
   /** The failing queues. The queue that has failed for longest comes first. PERF: O(queues). */
-  listFailing(state: ClusterState, nowMs: ClusterTime): { name: string; since: ClusterTime }[] {
-    const failing: { name: string; since: ClusterTime }[] = [];
-    for (const name of this.#trends.keys()) {
+  listFailing(state: ClusterState, nowMs: ClusterTime): FailingQueue[] {
+    const failing: FailingQueue[] = [];
+    for (const [name, trend] of this.#trends) {
       const since = this.findFailingSince(state, name, nowMs);
-      if (since !== null) failing.push({ name, since });
+      if (since !== null) failing.push({ name, since, handler: trend.lastFailedHandler });
     }
     return failing.sort((a, b) => a.since - b.since);
   }

@@ -1,3 +1,4 @@
+import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
 import { findDraining } from '../../cluster/queries/draining.js';
 import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services.js';
 import { toWallTime } from '../../model/dates.js';
@@ -36,8 +37,13 @@ export function getServiceStatus(
   const healthy = instances.filter(({ state }) => state === 'healthy');
   const nowMs = replica.clusterMs();
   // These instances have not been healthy for long enough to count as available.
-  const unproven = healthy.filter((observed) => !isAvailable(service, observed, nowMs));
+  const unproven = healthy.filter(
+    (observed) => !isAvailable(replica.state, service, observed, nowMs),
+  );
   const draining = findDraining(replica.state, service, instances, nowMs).size;
+  const unregistered = unproven.filter(({ instance }) =>
+    awaitsWorker(replica.state, service, instance),
+  ).length;
   const counts = {
     desired: countDesired(replica.state, service),
     healthy: healthy.length,
@@ -45,6 +51,7 @@ export function getServiceStatus(
     updated: healthy.filter(({ instance }) => instance.version === version).length,
     total: instances.filter(({ state }) => state !== 'failed' && state !== 'unknown').length,
     ...(draining > 0 && { draining }),
+    ...(unregistered > 0 && { unregistered }),
   };
 
   const hasWork = counts.desired + counts.total > 0 || awaitsBeforeRollout(service);

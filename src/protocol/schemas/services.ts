@@ -344,6 +344,8 @@ const Warnings = Type.Optional(
         'memoryLimitUnenforced',
         'backupStoreMissing',
         'backupKept',
+        'handlerMissing',
+        'handlerShared',
       ]),
       text: Type.String(),
     }),
@@ -480,6 +482,12 @@ const ServiceSummarySchema = Type.Object({
     available: Type.Integer({
       description: 'How many instances have been healthy for at least `update.minHealthyTime`',
     }),
+    unregistered: Type.Optional(
+      Type.Integer({
+        description:
+          'How many healthy instances are not available, because the rollout is waiting for their workers to register. Missing if there are none',
+      }),
+    ),
     updated: Type.Integer({
       description: 'How many instances are healthy and have the desired version',
     }),

@@ -111,7 +111,7 @@ export class ServiceFacts {
   }
 
   isAvailable(observed: ObservedInstance): boolean {
-    return isAvailable(this.service, observed, this.context.nowMs);
+    return isAvailable(this.context.state, this.service, observed, this.context.nowMs);
   }
 
   /**

@@ -6,6 +6,7 @@
  */
 
 import { findApplicationMove } from '../../cluster/queries/application-node.js';
+import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
 import { findDraining } from '../../cluster/queries/draining.js';
 import { describeRolloutGate } from '../../cluster/queries/rollout-gates.js';
 import { listLostPins } from '../../cluster/queries/secrets.js';
@@ -133,6 +134,7 @@ const SERVICE_CHECKS = [
   versionAtGate,
   awaitedMember,
   waitingInstance,
+  unregisteredWorker,
   missingVolume,
   absentDataNode,
 ];
@@ -240,6 +242,17 @@ function waitingInstance({ all }: Situation): string | null {
     (observed) => observed.state === 'starting' && observed.instance.status?.health === 'waiting',
   )?.instance;
   return waiting === undefined ? null : `instance ${waiting.id} waits: ${waiting.status?.message}`;
+}
+
+function unregisteredWorker({ state, service, nowMs, current }: Situation): string | null {
+  const late = current.find(
+    ({ state: phase, instance }) =>
+      phase === 'healthy' &&
+      nowMs - (instance.status?.since ?? 0) >= service.update.healthyDeadline &&
+      awaitsWorker(state, service, instance),
+  )?.instance;
+  if (late === undefined) return null;
+  return `the new worker has not registered with the managers: see quorate logs ${late.id}. If this version runs no worker on purpose, set update.probation to false`;
 }
 
 function missingVolume({ state, service, spec, current }: Situation): string | null {

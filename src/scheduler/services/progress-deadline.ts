@@ -4,6 +4,7 @@
  * rollout is not overdue while it waits for something that has a deadline of its own.
  */
 
+import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
 import { isPreflightRunning } from '../../cluster/queries/preflights.js';
 import { listPrunedInTheWay } from '../../cluster/queries/pruned-services.js';
 import {
@@ -119,6 +120,12 @@ function isStartingOrStopping(facts: ServiceFacts, observed: ObservedInstance): 
   const { id, status, restarts } = observed.instance;
   if (observed.state === 'stopping') return facts.context.state.tasks.get(id)?.status.stuckAt === 0;
 
-  const isStarting = observed.state === 'starting' && status?.health !== 'waiting';
+  const { context, service } = facts;
+  const isWorkerStarting =
+    observed.state === 'healthy' &&
+    context.nowMs - (status?.since ?? 0) < service.update.healthyDeadline &&
+    awaitsWorker(context.state, service, observed.instance);
+  const isStarting =
+    isWorkerStarting || (observed.state === 'starting' && status?.health !== 'waiting');
   return isStarting && facts.isCurrent(observed) && restarts <= facts.service.update.maxFailures;
 }

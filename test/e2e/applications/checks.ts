@@ -49,6 +49,19 @@ export const listParts: ListParts = () => [
     tools: ['root', 'ip', 'traefik', 'postgres'],
   },
   {
+    name: 'broken-workers',
+    what: 'Broken workers in TypeScript and Python are rolled back before they fail a job, as programs, as containers and in a failover.',
+    tier: 'gate',
+    guards: [
+      'src/cluster/commands',
+      'src/cluster/queries',
+      'src/scheduler',
+      'src/worker/executors/handler',
+    ],
+    command: runTests(['e2e/applications/broken-workers.long']),
+    tools: [...DOCKER, 'python3', 'traefik', 'postgres'],
+  },
+  {
     name: 'shop',
     what: 'examples/shop, with a real PostgreSQL, loses no order in updates, a cut, a reboot and a failover.',
     tier: 'rotation',

@@ -23,6 +23,7 @@ export type { TerminalSize } from '../protocol/schemas/exec.js';
 export type { Verification } from '../protocol/schemas/managers.js';
 export type { NodeView } from '../protocol/schemas/nodes.js';
 export type { QueueHistory, Throughput } from '../protocol/schemas/overview.js';
+export type { ProbationView } from '../protocol/schemas/probation.js';
 export type { GroupView, QueueOptions, QueueView } from '../protocol/schemas/queues.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
 export type { SecretView, SetSecretsResult } from '../protocol/schemas/secrets.js';

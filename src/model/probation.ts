@@ -40,6 +40,21 @@ const MAX_ERROR_CHARS = 500;
 export type HandlerPart = 'handler' | 'replay' | `step '${string}'`;
 export const toStepPart = (name: string): HandlerPart => `step '${name}'`;
 
+/**
+ * - untried: No task has succeeded or failed on the new version.
+ * - comparing: Tasks have failed there, and the rollout waits to see how the old version does.
+ * - inconclusive: Tasks have failed there, but they failed on the old version too, or were too few.
+ * - notCompared: No task has succeeded there, and no old worker ran beside the new version.
+ */
+export const HANDLER_STATES = [
+  'untried',
+  'passed',
+  'comparing',
+  'failed',
+  'inconclusive',
+  'notCompared',
+] as const;
+
 export interface Trial {
   readonly taskId: TaskId;
   /** Whether the task already had a history when the trial began. */

@@ -12,7 +12,12 @@ import type { ServiceView } from '../../protocol/schemas/services.js';
 import { systemClock } from '../../shared/clock.js';
 import { printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
-import { createProgressPrinter, listRemarks, printOutput } from './rollout.js';
+import {
+  createProgressPrinter,
+  listProbationRemarks,
+  listRemarks,
+  printOutput,
+} from './rollout.js';
 
 type Change = DeploymentView['changes'][number];
 /** A service or a schedule. */
@@ -95,6 +100,8 @@ export async function printSummary(
 
       const heading = `  ${title} (${describeOutcome(deployment, change)})`;
       const remarks = [change?.kept?.text ?? [], isKnown ? listProblems(service) : []].flat();
+      if (isKnown && service.probation?.version === change?.version)
+        remarks.unshift(...listProbationRemarks(service));
       return [runs ? `${heading}: ${runs}` : heading, ...remarks.map((text) => `      ${text}`)];
     }),
   );

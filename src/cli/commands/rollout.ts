@@ -2,6 +2,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { RolloutError } from '../../client/rollout.js';
+import { formatProbation } from '../../protocol/probation-text.js';
 import type { ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
 import { printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
@@ -63,7 +64,8 @@ export async function followRollout(
   try {
     const onProgress = createProgressPrinter();
     const service = await client.services.waitFor(id, { version, timeout, onProgress });
-    for (const remark of listRemarks(service)) printStderr(sanitize(`${id}: ${remark}`));
+    for (const remark of [...listProbationRemarks(service), ...listRemarks(service)])
+      printStderr(sanitize(`${id}: ${remark}`));
     return service;
   } catch (error) {
     if (error instanceof RolloutError) {
@@ -73,6 +75,11 @@ export async function followRollout(
     throw error;
   }
 }
+
+export const listProbationRemarks = ({ probation }: ServiceView): string[] =>
+  probation
+    ? formatProbation(probation).map((line) => `version ${probation.version}: ${line}`)
+    : [];
 
 /** What a user should know about a service even after a successful rollout. */
 export function listRemarks({ warnings = [], instances }: ServiceView): string[] {

@@ -33,6 +33,7 @@ import { createExecCommand } from './exec.js';
 import {
   addRolloutOptions,
   followRollout,
+  listProbationRemarks,
   parseRolloutFlags,
   type RolloutFlags,
 } from './rollout.js';
@@ -206,6 +207,9 @@ function formatService(service: ServiceView, usage: Usage | null): string {
     ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
   ];
   if (blocked !== null) rows.push(['blocked', blocked]);
+  // The failures of instances are listed below.
+  if (rollout.failure?.instanceId === null) rows.push(['cause', rollout.failure.reason]);
+  for (const text of listProbationRemarks(service)) rows.push(['probation', text]);
   for (const { text } of service.warnings ?? []) rows.push(['warning', text]);
   if (usage !== null) rows.push(...describeMemory(usage));
   if (taskId !== undefined) rows.push(['beforeRollout', `quorate logs ${taskId}`]);

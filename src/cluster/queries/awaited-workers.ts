@@ -6,10 +6,9 @@
  *
  * Reasons: docs/decisions/services.md#waiting-for-a-worker.
  */
-import { getVersion, type Instance, type Service } from '../../model/service.js';
+import { getVersion, type Instance, isJudged, type Service } from '../../model/service.js';
 import type { ClusterState } from '../state/state.js';
 import { listVersionHandlers } from './instance-workers.js';
-import { isJudged } from './probation.js';
 
 /** Bounds the record of a service. Further handlers are not remembered. */
 const MAX_PREVIOUS_HANDLERS = 1000;
@@ -38,10 +37,14 @@ export function listPreviousHandlers(state: ClusterState, id: string): readonly 
 }
 
 /** Whether the rollout expects a worker in this instance, be it registered or not. */
-export const expectsWorker = (service: Service, { version }: Instance): boolean =>
-  service.rollout.previousHandlers !== undefined &&
-  version === service.version &&
-  isJudged(service);
+export function expectsWorker(service: Service, { version }: Instance): boolean {
+  const { rollout, update } = service;
+  if (rollout.previousHandlers === undefined || version !== service.version) return false;
+
+  // A rollout that could not be rolled back completes as soon as its instances are available.
+  const mayRecover = rollout.state === 'failed' && !rollout.isRollback;
+  return isJudged(service) || (mayRecover && update.probation !== false);
+}
 
 export const awaitsWorker = (state: ClusterState, service: Service, instance: Instance): boolean =>
   instance.registeredAt === undefined &&

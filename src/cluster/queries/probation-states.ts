@@ -1,27 +1,17 @@
 /** What users see of a probation (model/probation.ts), during its rollout and afterwards. */
 
 import type { TaskId } from '../../model/ids.js';
-import { getHandler, isConclusive, listOpenComparisons } from '../../model/probation.js';
+import {
+  getHandler,
+  type HANDLER_STATES,
+  isConclusive,
+  listOpenComparisons,
+} from '../../model/probation.js';
 import { isJudged, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { ClusterState } from '../state/state.js';
 import { listOfferedHandlers, listServiceWorkers } from './instance-workers.js';
 import { isComparing } from './probation.js';
-
-/**
- * - untried: No task has succeeded or failed on the new version.
- * - comparing: Tasks have failed there, and the rollout waits to see how the old version does.
- * - inconclusive: Tasks have failed there, but they failed on the old version too, or were too few.
- * - notCompared: No task has succeeded there, and no old worker ran beside the new version.
- */
-export const HANDLER_STATES = [
-  'untried',
-  'passed',
-  'comparing',
-  'failed',
-  'inconclusive',
-  'notCompared',
-] as const;
 
 export interface HandlerState {
   readonly handler: string;

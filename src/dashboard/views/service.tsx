@@ -11,6 +11,7 @@ import { Changes } from '../components/service/changes.js';
 import { Deployments } from '../components/service/deployments.js';
 import { History } from '../components/service/history.js';
 import { Instances } from '../components/service/instances.js';
+import { Probation } from '../components/service/probation.js';
 import { Rollout } from '../components/service/rollout.js';
 import { MemoryTrends, useUsage } from '../components/usage.js';
 import { Volumes } from '../components/volumes.js';
@@ -66,6 +67,7 @@ export function Service({ id, role, scope }: DetailProps) {
       </div>
       <ErrorMessage error={action.error} />
       <Rollout service={service} />
+      {service.probation && <Probation {...service.probation} />}
       <Instances service={service} usage={usage?.tasks} showsNodes={scope === undefined} />
       <MemoryTrends tasks={usage?.tasks} />
       <Volumes

@@ -1,6 +1,7 @@
 /** Converts stored services and their instances into what the API shows. */
 
 import { findDraining } from '../../cluster/queries/draining.js';
+import { describeProbation } from '../../cluster/queries/probation-states.js';
 import {
   getRestartTime,
   type ObservedInstance,
@@ -111,6 +112,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
   return {
     ...summary,
     ...(warnings.length > 0 && { warnings }),
+    ...toProbationField(replica, service),
     definition,
     versions: service.versions.map((version, index) => ({
       number: version.number,
@@ -126,6 +128,13 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
     })),
     failures: service.failures.map((failure) => failureView(replica, failure)),
   };
+}
+
+function toProbationField(replica: Replica, service: Service): Pick<ServiceView, 'probation'> {
+  const probation = describeProbation(replica.state, service, replica.clusterMs());
+  if (probation === null) return {};
+  const handlers = probation.handlers.map((each) => ({ ...each, taskIds: [...each.taskIds] }));
+  return { probation: { ...probation, handlers } };
 }
 
 function listLoopbackPorts({ state }: Replica, { serviceId, version }: Instance): string[] {

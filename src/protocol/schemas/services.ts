@@ -42,6 +42,7 @@ import {
   SecretName,
 } from './common.js';
 import { requestFields } from './options.js';
+import { ProbationViewSchema } from './probation.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
 import { ApplicationSecretName } from './secrets.js';
@@ -519,7 +520,7 @@ const ServiceSummarySchema = Type.Object({
         instanceId: Nullable(
           Type.String({
             description:
-              'The instance or `beforeRollout` task that has failed. It is null if the rollout has missed its progress deadline',
+              'The instance or `beforeRollout` task that has failed. It is null if the rollout has missed its progress deadline, or if a handler has failed its probation',
           }),
         ),
         output: Type.String(),
@@ -567,6 +568,7 @@ export const ServiceViewSchema = Type.Object({
     }),
   ),
   instances: Type.Array(InstanceViewSchema),
+  probation: Type.Optional(ProbationViewSchema),
   failures: Type.Array(Type.Object(FailureFields), {
     description: 'The most recent failures of instances, oldest first',
   }),

@@ -1,6 +1,7 @@
 import type { Page } from 'playwright-core';
 import { BROKEN_NODE } from '../../../src/cli/lib/demo/machines.js';
 import { service } from '../../../src/cli/lib/demo/workload.js';
+import { HANDLER_STATES } from '../../../src/model/probation.js';
 import type { VolumeBackupStatus } from '../../../src/protocol/backups/volume-schemas.js';
 import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
@@ -15,6 +16,7 @@ const countActions = (page: Page) =>
 /** The list of services and the page of one service. */
 export default async (t: Test, demo: Demo): Promise<void> => {
   await checkFailedRollout(t, demo);
+  await checkProbation(t, demo);
   await checkActions(t, demo);
   await checkVolumesAndVersions(t, demo);
   await checkApplications(t, demo);
@@ -56,6 +58,27 @@ async function checkFailedRollout(t: Test, demo: Demo): Promise<void> {
     'trouble first',
   );
   await demo.inspect(t, page, 'services');
+}
+
+/** No real rollout has all states at once, so the test adds them to a real response. */
+async function checkProbation(t: Test, demo: Demo): Promise<void> {
+  const error = "TypeError: Cannot read properties of undefined (reading 'email')";
+  const handlers = HANDLER_STATES.map((state, index) => ({
+    handler: `sendReceipt${index}`,
+    state,
+    error: ['comparing', 'failed', 'inconclusive'].includes(state) ? error : null,
+    taskIds: state === 'failed' ? ['order-1', 'order-2'] : [],
+  }));
+  const probation = { version: 2, hadOldWorker: true, handlers };
+  const json = { ...(await demo.client.services.get('checkout')), probation };
+
+  const page = await demo.open('read', '/services');
+  await page.route(/v1\/services\/checkout\?/, (route) => route.fulfill({ json }));
+  await page.goto(`${demo.address}/services/checkout`);
+
+  const failed = region(page, 'Handlers').getByRole('row', { name: /failed TypeError/ });
+  t.equal(await failed.getByRole('link').first().getAttribute('href'), '/tasks/order-1');
+  await demo.inspect(t, page, 'service-probation');
 }
 
 async function checkVolumesAndVersions(t: Test, demo: Demo): Promise<void> {

@@ -1,4 +1,6 @@
 /** A rollout waits for the workers in its instances, and warns about their handlers. */
+
+import { listProbationRemarks } from '../../../src/cli/commands/rollout.js';
 import {
   findInstanceOf,
   listServiceWorkers,
@@ -11,7 +13,7 @@ import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import t from '../../exact-tap.js';
 import { callerOf } from '../services/helpers.js';
-import { runs, Shop, UPDATE } from './shop.js';
+import { DATA, runs, Shop, UPDATE } from './shop.js';
 
 const SHORT = { ...UPDATE, healthyDeadline: 2000, progressDeadline: 6000 };
 
@@ -73,6 +75,21 @@ t.test('the wait outlives the old worker, and a superseded rollout', async (t) =
 
   await shop.until('failed');
   t.same(shop.running(), { worker: 'v1' });
+});
+
+t.test('a version that cannot go back stays failed until its worker registers', async (t) => {
+  const withData = (program: string) => ({
+    services: { worker: runs(program, { ...DATA, update: SHORT }) },
+  });
+  const shop = await Shop.open(withData('v1'));
+  await startWorker(shop, 'v1');
+  await shop.apply(withData('v2'));
+  await shop.until('failed');
+  await shop.cluster.elapse(2000);
+  t.match(await shop.cluster.get('shop.worker'), { rollout: { state: 'failed' } });
+
+  await startWorker(shop, 'v2');
+  await shop.cluster.settle('shop.worker');
 });
 
 t.test('a slow worker has the longer of the two deadlines', async (t) => {
@@ -253,8 +270,8 @@ async function failQueue(shop: Shop): Promise<void> {
   }
 }
 
-async function deployWorker(shop: Shop, program: string): Promise<void> {
-  await shop.apply(file(program));
+async function deployWorker(shop: Shop, program: string, update = {}): Promise<void> {
+  await shop.apply(file(program, update));
   await startWorker(shop, program);
   await shop.until('succeeded');
 }
@@ -275,4 +292,17 @@ t.test('queueFailing names the deployment that came before the failures', async 
 
   await deployWorker(shop, 'v3');
   t.match(getText(), /ago\. See the errors/, 'a later version is not to blame');
+});
+
+t.test('the command line says what was not tried or not compared', async (t) => {
+  const shop = await Shop.open();
+  const getRemarks = async () => listProbationRemarks(await shop.cluster.get('shop.worker'));
+  await deployWorker(shop, 'v1', { minHealthyTime: 2000 });
+  t.same(await getRemarks(), [], 'a first version has no probation');
+
+  await deployWorker(shop, 'v2');
+  t.same(await getRemarks(), ['version 2: not tried by a complete job: handler mail']);
+
+  await deployWorker(shop, 'v3', { maxSurge: 0 });
+  t.match(await getRemarks(), [/nothing was compared.*maxSurge/, /not compared: handler mail/]);
 });

@@ -83,6 +83,8 @@ function HealthyInstances({ service }: { readonly service: ServiceView }) {
         {count(updated)} of {pluralize(desired, 'instance')} of version {service.version}{' '}
         {updated === 1 ? 'is' : 'are'} healthy
         {healthy > updated && `, and ${count(healthy - updated)} of other versions`}.
+        {service.counts.unregistered !== undefined &&
+          ' The rollout is waiting for a new worker to register.'}
       </p>
     </div>
   );

@@ -1,0 +1,48 @@
+import { HANDLER_STATE_TEXTS, NOTHING_COMPARED } from '../../../protocol/probation-text.js';
+import type { ProbationView } from '../../../protocol/schemas/probation.js';
+import { Section, State, TaskLink } from '../common.js';
+import { type Column, Table } from '../table.js';
+
+type Row = ProbationView['handlers'][number];
+
+/** The classes of states.css. */
+const TONES = {
+  failed: 'bad',
+  comparing: 'warn',
+  inconclusive: 'warn',
+  untried: 'idle',
+  notCompared: 'idle',
+  passed: 'good',
+} satisfies Record<Row['state'], string>;
+
+const COLUMNS: Column<Row>[] = [
+  { title: 'Handler', cellClass: 'id', cell: ({ handler }) => handler },
+  {
+    title: 'State',
+    cell: ({ state }) => <State of={TONES[state]}>{HANDLER_STATE_TEXTS[state]}</State>,
+  },
+  { title: 'Latest error', cellClass: 'full', cell: ({ error }) => error },
+  {
+    title: 'Succeeded on the old version',
+    cellClass: 'full',
+    cell: ({ taskIds }) =>
+      taskIds.map((id) => (
+        <div key={id}>
+          <TaskLink id={id} />
+        </div>
+      )),
+  },
+];
+
+/** How each handler has done on the new version, during the rollout and afterwards. */
+export const Probation = ({ version, hadOldWorker, handlers }: ProbationView) => (
+  <Section title="Handlers" aside={`probation of version ${version}`}>
+    {!hadOldWorker && <p class="quiet">In this update, {NOTHING_COMPARED}.</p>}
+    <Table
+      class="service-handlers stacked"
+      columns={COLUMNS}
+      rows={handlers}
+      keyOf={({ handler }) => handler}
+    />
+  </Section>
+);

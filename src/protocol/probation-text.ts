@@ -1,0 +1,33 @@
+/** The words in which the command line and the dashboard describe a probation. */
+import { formatNames } from '../model/counts.js';
+import { summarizeError } from '../model/error-text.js';
+import type { ProbationView } from './schemas/probation.js';
+
+const MAX_NAMED_HANDLERS = 50;
+
+export const HANDLER_STATE_TEXTS = {
+  failed: 'failed',
+  comparing: 'being compared with the old version',
+  inconclusive: 'had errors, but the comparison was inconclusive',
+  untried: 'not tried by a complete job',
+  notCompared: 'not compared',
+  passed: 'passed',
+} satisfies Record<ProbationView['handlers'][number]['state'], string>;
+
+export const NOTHING_COMPARED =
+  'nothing was compared, because no old worker with an SDK of 0.10.0 or later ran beside the new version. To keep an old worker during an update, run at least two replicas, or set update.maxSurge to 1 and update.maxUnavailable to 0. An exclusive service or the only writer of a volume can do neither';
+
+/** One line for each state that a handler has, such as `passed: handlers mail, report`. */
+export function formatProbation({ hadOldWorker, handlers }: ProbationView): string[] {
+  const lines = Object.entries(HANDLER_STATE_TEXTS).flatMap(([state, text]) => {
+    const inState = handlers.filter((each) => each.state === state);
+    if (inState.length === 0) return [];
+
+    const names = inState.map(({ handler }) => handler);
+    // The error of a handler that has failed is already in the failure of the rollout.
+    const error = state === 'failed' ? null : inState[0]?.error;
+    const example = error ? ` (${summarizeError(error)})` : '';
+    return `${text}: ${formatNames('handler', names, MAX_NAMED_HANDLERS)}${example}`;
+  });
+  return hadOldWorker ? lines : [NOTHING_COMPARED, ...lines];
+}

@@ -1,4 +1,4 @@
-# A shop with its database, as programs. For containers, remove each "#>". See README.md.
+# A shop with its database, as programs. For containers, remove each "#>" and stopScope. See README.md.
 name: shop
 services:
   db:
@@ -42,6 +42,8 @@ services:
     route: { pathPrefix: /orders/ }
     # Traefik polls every second.
     shutdownDelay: 3s
+    # By default, the stop signal would also reach a psql that is still storing an order.
+    stopScope: main
     update: *update
 
   receipts:

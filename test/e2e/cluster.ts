@@ -90,6 +90,8 @@ export interface CliCall {
 }
 
 export interface CliOptions {
+  /** The CLI script of another build. */
+  readonly main?: string;
   readonly managers?: readonly string[];
   readonly input?: string;
   readonly env?: Record<string, string>;
@@ -118,7 +120,7 @@ export function startCli(t: Test, args: readonly string[], options: CliOptions =
   const files = [options.stdout, options.stderr].map((path) =>
     path === undefined ? null : openSync(path, 'w'),
   );
-  const child = spawn(process.execPath, [CLI, ...args], {
+  const child = spawn(process.execPath, [options.main ?? CLI, ...args], {
     stdio: ['pipe', files[0] ?? 'pipe', files[1] ?? 'pipe'],
     env: {
       ...process.env,
@@ -218,6 +220,7 @@ export class TestCluster {
         | 'workers'
         | 'workerArgs'
         | 'onLog'
+        | 'mainOf'
         | 'wire'
         | 'plainText'
         | 'env'
@@ -232,6 +235,7 @@ export class TestCluster {
       managers: options.managers ?? 3,
       ...(options.managerArgs === undefined ? {} : { managerArgs: options.managerArgs }),
       ...(options.onLog === undefined ? {} : { onLog: options.onLog }),
+      ...(options.mainOf === undefined ? {} : { mainOf: options.mainOf }),
       ...(options.wire === undefined ? {} : { wire: options.wire }),
       ...(options.plainText === undefined ? {} : { plainText: options.plainText }),
       workers: options.workers ?? ['w1', 'w2'],

@@ -62,6 +62,21 @@ export const listParts: ListParts = () => [
     tools: [...DOCKER, 'python3', 'traefik', 'postgres'],
   },
   {
+    name: 'day',
+    what: 'examples/shop goes through a day of good and bad deploys with two failovers. Every order gets one receipt, no job fails, and every exit code is true.',
+    tier: 'gate',
+    guards: [
+      'examples/shop',
+      'src/cluster/commands',
+      'src/scheduler',
+      'src/cli/commands/deployment.ts',
+      'test/e2e/applications/day-releases.ts',
+    ],
+    command: runTests(['e2e/applications/day.long']),
+    tools: ['root', 'ip', 'traefik', 'postgres'],
+    variables: ['TESTED_BUILD'],
+  },
+  {
     name: 'shop',
     what: 'examples/shop, with a real PostgreSQL, loses no order in updates, a cut, a reboot and a failover.',
     tier: 'rotation',

@@ -4,7 +4,6 @@
  * come from what the programs have done, and the output of the commands must agree with that.
  */
 
-import { spawnSync } from 'node:child_process';
 import { chmodSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse } from 'yaml';
@@ -12,8 +11,8 @@ import { rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { type CliResult, startCli, TestCluster, temporary, waitFor } from '../cluster.js';
 import {
+  CANNOT_RUN_PROGRAMS,
   install,
-  MISSING_PROGRAM,
   queryDatabase,
   ROOT,
   SHOP_PATH,
@@ -277,8 +276,10 @@ async function checkDeployments(t: Test): Promise<void> {
   t.match(stdout, /^ +6 .* first +succeeded +back to deployment 1/m);
 }
 
-const lacksNamespaces = spawnSync('unshare', ['--net', '--mount', 'true']).status !== 0;
-const skip = MISSING_PROGRAM || (lacksNamespaces && 'NOT CHECKED: namespaces need root on Linux');
 // The file runs itself again in a private network, and only that second run has the test.
-if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
-  t.test('the deployments of the shop', { skip, timeout: 0 }, checkDeployments);
+if (CANNOT_RUN_PROGRAMS || !(await rerunInOwnNetwork(import.meta.filename)))
+  t.test(
+    'the deployments of the shop',
+    { skip: CANNOT_RUN_PROGRAMS, timeout: 0 },
+    checkDeployments,
+  );

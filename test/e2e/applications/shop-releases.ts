@@ -14,7 +14,7 @@ import { parse } from 'yaml';
 import { BLOCKS } from '../pages.js';
 import { EXAMPLE, ROOT } from './shop.js';
 
-const JOURNAL = `${ROOT}/journal`;
+export const JOURNAL = `${ROOT}/journal`;
 /** The long job ends when this file exists. */
 export const JOB_END = `${ROOT}/job-end`;
 /** A worker with the fault `crash` stays in its start until this file exists. */
@@ -46,13 +46,19 @@ export interface ReleaseOptions {
   readonly update?: object;
 }
 
-/** Installs a release, and returns the path of the file that deploys it. */
-export function writeRelease(release: number, { fault, update }: ReleaseOptions = {}): string {
+/** Copies the example to the folder of a release. `edit` changes a file in that folder. */
+export function copyExample(release: number) {
   const folder = `${ROOT}/releases/${release}`;
   cpSync(EXAMPLE, folder, { recursive: true });
   symlinkSync(`${ROOT}/shop/node_modules`, join(folder, 'node_modules'));
   const edit = (name: string, change: (text: string) => string): void =>
     writeFileSync(join(folder, name), change(readFileSync(join(folder, name), 'utf8')));
+  return { folder, edit };
+}
+
+/** Installs a release, and returns the path of the file that deploys it. */
+export function writeRelease(release: number, { fault, update }: ReleaseOptions = {}): string {
+  const { folder, edit } = copyExample(release);
 
   edit('api.mjs', (text) => toPreamble(`api ${release}`) + withPage(text, release));
   edit('handlers.mjs', (text) => {

@@ -42,7 +42,8 @@ function toContainers(file: string): string {
     .map((path) => ({ source: path, target: path, readOnly: true }));
   return file
     .replace(/^( +)#> image.*$/gm, `$&\n$1mounts: ${JSON.stringify(mounts)}`)
-    .replaceAll('#> ', '');
+    .replaceAll('#> ', '')
+    .replace('stopScope: main', '');
 }
 
 /** Anyone who may deploy a service can name a middleware in a route, so none may add the token. */

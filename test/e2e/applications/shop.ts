@@ -20,6 +20,11 @@ export const MISSING_PROGRAM =
   (!existsSync(POSTGRES) && "NOT CHECKED: Debian's package postgresql-15 is not installed") ||
   (TRAEFIK === '' && "NOT CHECKED: conda-forge's package traefik is not installed");
 
+const lacksNamespaces = spawnSync('unshare', ['--net', '--mount', 'true']).status !== 0;
+/** Why this machine cannot run the shop as programs, or false if it can. */
+export const CANNOT_RUN_PROGRAMS =
+  MISSING_PROGRAM || (lacksNamespaces && 'NOT CHECKED: namespaces need root on Linux');
+
 /** All processes of a server inherit its lock, so a second server cannot get it while one is left. */
 const WATCHED_POSTGRES = `#!/bin/sh
 exec 9>> starts
@@ -29,12 +34,12 @@ exec ${POSTGRES}/postgres "$@"
 `;
 
 /** Installs the shop in a private ROOT. Unlike the originals, every user can reach these files. */
-export function install(): void {
+export function install(build = packageRoot()): void {
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'mode=755', 'tmpfs', ROOT]);
   const [bin, library] = [`${ROOT}/bin`, `${ROOT}/shop/node_modules/quorate`];
   cpSync(EXAMPLE, `${ROOT}/shop`, { recursive: true });
   for (const path of [bin, library]) mkdirSync(path, { recursive: true });
-  execFileSync('mount', ['--bind', '-o', 'ro', packageRoot(), library]);
+  execFileSync('mount', ['--bind', '-o', 'ro', build, library]);
   for (const [name, source] of Object.entries({ node: process.execPath, traefik: TRAEFIK })) {
     writeFileSync(join(bin, name), '');
     execFileSync('mount', ['--bind', '-o', 'ro', source, join(bin, name)]);
@@ -55,14 +60,14 @@ export async function writeSecrets(t: Test, cluster: TestCluster): Promise<strin
 }
 
 /** Places orders until the test ends. */
-export function startCustomers(t: Test, host: string) {
+export function startCustomers(t: Test, host: string, { timeoutMs = 5000 } = {}) {
   const acknowledged: string[] = [];
   const failures: { readonly number: number; readonly answer: string }[] = [];
   let [count, isRunning, lastAnswer] = [0, true, 'none'];
 
   const place = async (number: number): Promise<boolean> => {
     const id = `order-${number}`;
-    const request = { method: 'PUT', signal: AbortSignal.timeout(5000) };
+    const request = { method: 'PUT', signal: AbortSignal.timeout(timeoutMs) };
     lastAnswer = await fetch(`http://${host}/orders/${id}`, request).then(
       async (response) => `${response.status} ${await response.text()}`.trim(),
       (error: Error) => error.message,

@@ -536,7 +536,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   dataTooOld: [
     'startup',
     "The data directory, the backup or the leader's log was written at a cluster version from before release 0.9.0. The data has not been changed",
-    '[Upgrade through 0.9.0](../operations/upgrade.md#skipping-releases)',
+    '[Upgrade through 0.9.0](../operations/upgrade.md#skipping-releases). If the manager was joining under a leader of 0.9.0, [start that manager with 0.9.0 first](../operations/upgrade.md#from-090-to-0100)',
   ],
   applyFailed: [
     'startup',

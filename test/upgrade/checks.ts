@@ -9,6 +9,6 @@ export const listParts: ListParts = () => [
     guards: [...REPLICATION, 'test/upgrade', 'bench/baseline'],
     command: ['bash', 'test/upgrade/run.sh'],
     tools: [...DOCKER, 'traefik', 'pebble', 'minio', 'git'],
-    variables: ['BASE', 'BASE_BUILD'],
+    variables: ['BASE', 'BASE_BUILD', 'FOUNDER_BUILD'],
   },
 ];

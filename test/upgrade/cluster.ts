@@ -34,8 +34,9 @@ interface Upgrade {
 }
 
 /** Runs after every step. */
-async function verify(t: Test, { deployment, containers }: Upgrade, stage: string): Promise<void> {
-  const { outcome } = JSON.parse(await deployment.run('m1', 'verify', '--json'));
+async function verify(t: Test, upgrade: Upgrade, stage: string): Promise<void> {
+  const { deployment, work, containers } = upgrade;
+  const { outcome } = JSON.parse(await work.easeDuring(deployment.run('m1', 'verify', '--json')));
   t.equal(outcome, 'consistent', `at ${process.uptime().toFixed()} s the managers agree: ${stage}`);
   await containers.check(t, stage);
 }

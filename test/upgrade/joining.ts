@@ -4,18 +4,13 @@ import type { Child, LocalManager } from '../../src/cli/lib/children.js';
 import { CLI, cli, temporary, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { LocalCluster } from '../support/local-cluster.js';
-import type { Founding } from './founder.js';
-import { BUILDS } from './machine.js';
+import { BUILDS, getFounderBuild, toMain } from './machine.js';
 
 t.setTimeout(0);
 
-const OLD = join(BUILDS.old, 'dist/bin/quorate.js');
+const OLD = toMain(BUILDS.old);
+const JOIN_ADVICE = /start this manager with 0\.9\.0, run quorate verify/;
 const MANAGERS = [1, 2, 3];
-
-function useOldFounder(founding: Founding): string {
-  process.env['FOUNDING'] = founding;
-  return join(import.meta.dirname, 'founder.js');
-}
 
 async function found(t: Test, main: string, managerArgs: string[] = []) {
   const cluster = await LocalCluster.start({
@@ -60,7 +55,7 @@ async function expectAgreement(t: Test, { client }: LocalCluster, what: string):
 }
 
 t.test('a log of the previous release begins with requests', { timeout: 0 }, async (t) => {
-  const cluster = await found(t, useOldFounder('earlyRequests'));
+  const cluster = await found(t, join(import.meta.dirname, 'founder.js'));
   t.match(await cluster.client.getTask('early'), { state: 'pending' });
 
   await (await rejoin(t, cluster, CLI)).child.ready;
@@ -72,13 +67,19 @@ t.test('a log of the previous release begins with requests', { timeout: 0 }, asy
 });
 
 t.test('a log begins at a version whose rules are gone', { timeout: 0 }, async (t) => {
-  const cluster = await found(t, useOldFounder('oldVersion'));
+  const cluster = await found(t, toMain(getFounderBuild()));
+  await restartAll(cluster, OLD);
+  await expectAgreement(t, cluster, 'the previous release has taken over');
   await cluster.client.cluster.finishUpgrade();
   await expectAgreement(t, cluster, 'the previous release has finished its upgrade');
 
   const { id, child } = await rejoin(t, cluster, CLI);
   t.match(await cluster.stopsItself(child), { code: 78 }, 'this build refuses the old entries');
-  t.match(child.lastLines(), /Upgrade through 0\.9\.0/);
+  t.match(child.lastLines(), JOIN_ADVICE);
+  const restarted = cluster.startManager(id, CLI);
+  t.match(await cluster.stopsItself(restarted), { code: 78 });
+  t.match(restarted.lastLines(), JOIN_ADVICE, 'a second start gives the same advice');
+
   await cluster.startManager(id, OLD).ready;
   await expectAgreement(t, cluster, 'the previous release continues on that disk');
 

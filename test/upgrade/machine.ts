@@ -4,11 +4,20 @@ import { packageRoot } from '../support/package-root.js';
 
 export type Release = 'old' | 'new';
 
-const base = process.env['BASE_BUILD'];
-if (base === undefined)
-  throw new Error('set BASE_BUILD to a built clone, or run make check ONLY=upgrade-baseline');
+function getBuild(variable: string): string {
+  const folder = process.env[variable];
+  if (folder === undefined)
+    throw new Error(`set ${variable} to a built clone, or run make check ONLY=upgrade-baseline`);
+  return resolve(folder);
+}
 
-export const BUILDS: Record<Release, string> = { old: resolve(base), new: packageRoot() };
+export const BUILDS: Record<Release, string> = { old: getBuild('BASE_BUILD'), new: packageRoot() };
+
+/** The folder of the release before the previous release. Only some tests need that build. */
+export const getFounderBuild = (): string => getBuild('FOUNDER_BUILD');
+
+/** The script of a build's `quorate` command. */
+export const toMain = (build: string): string => join(build, 'dist/bin/quorate.js');
 
 export const readReleaseNumber = (release: Release): string =>
   JSON.parse(readFileSync(join(BUILDS[release], 'package.json'), 'utf8')).version;

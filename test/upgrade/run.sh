@@ -1,14 +1,20 @@
 #!/usr/bin/env bash
 # Builds the revision BASE, and runs every test of an upgrade from that build. Arguments, such as
-# `--seed 7`, go to the test of linearizability.
+# `--seed 7`, go to the test of linearizability. BASE_BUILD and FOUNDER_BUILD can name built clones of
+# the previous release and of the release before it, which then are not built again.
 set -euo pipefail
-trap 'rm -rf .out/base' EXIT
-bash test/support/build-revision.sh "${BASE:-baseline}"
-export BASE_BUILD=.out/base TAP_TIMEOUT=400
+builds=.out/upgrade-builds
+trap 'rm -rf $builds' EXIT
+build() { bash test/support/build-revision.sh "$@"; }
+
+[[ -n ${BASE_BUILD:-} ]] || build "${BASE:-baseline}" $builds/base
+export BASE_BUILD=${BASE_BUILD:-$builds/base}
+[[ -n ${FOUNDER_BUILD:-} ]] || build "$(cat "$BASE_BUILD/bench/baseline")" $builds/founder
+export FOUNDER_BUILD=${FOUNDER_BUILD:-$builds/founder} TAP_TIMEOUT=400
 run_tests() { node --enable-source-maps --test --test-reporter=./dist/test/reporter.js "$@"; }
 
 SEEDS=1..20 run_tests dist/test/restarts/restarts.long.js
 # These two tests spend most of their time waiting, so they can share the machine.
 run_tests --test-concurrency=2 dist/test/upgrade/{store,stalled-queue}.js
-run_tests --test-concurrency=1 dist/test/upgrade/{joining,backup,timelines,agent,cluster}.js
-node dist/test/chaos/upgrade.js --base .out/base "$@"
+run_tests --test-concurrency=1 dist/test/upgrade/{joining,backup,timelines,agent,rollout,cluster}.js
+node dist/test/chaos/upgrade.js --base "$BASE_BUILD" "$@"

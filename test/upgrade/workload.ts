@@ -16,6 +16,7 @@ const RATE_LIMITS = {
 /** With this limit, inputs leave memory once a backlog has 1 MiB of them. */
 const MAX_STATE_BYTES = 64 << 20;
 const BACKLOG_PER_STAGE = 1500;
+const EASED_PAUSE_MS = 5000;
 /** What the handler `order` of handlers.ts returns and records. */
 const EXPECTED_ORDER = {
   value: [1250, new Date(0).toJSON(), 'no stock', '9223372036854775809', 7, 402, 'word', 'child'],
@@ -60,6 +61,7 @@ export class Workload {
   readonly ledger: Ledger;
   client: QuorateClient;
   readonly #stages: Stage[] = [];
+  #verification: Promise<unknown> | null = null;
   #count = 0;
   #endlessCount = 0;
 
@@ -81,6 +83,20 @@ export class Workload {
   async addLoad(): Promise<void> {
     const [id] = await Promise.all([this.#submitOrder('5s'), this.#submitEchoes('echo', 5)]);
     await this.client.signal(id, 'go', 'word');
+    if (this.#verification !== null)
+      await Promise.race([this.#verification, sleep(systemClock, EASED_PAUSE_MS)]);
+  }
+
+  /**
+   * Slows `addLoad` down until a `quorate verify` has ended. That command hashes every task. At full
+   * load, the tasks that arrived during one verification would make all later verifications longer,
+   * so the duration of the test would grow exponentially with its number of steps.
+   */
+  easeDuring<T>(verification: Promise<T>): Promise<T> {
+    this.#verification = verification;
+    return verification.finally(() => {
+      this.#verification = null;
+    });
   }
 
   async #submitEchoes(queue: string, length: number): Promise<string[]> {

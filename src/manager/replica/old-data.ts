@@ -23,7 +23,7 @@ import { type ClusterState, createState } from '../../cluster/state/state.js';
 import type { Command, Outcome } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { FIRST_VERSION, isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
-import { DataTooOldError } from '../shared/too-old.js';
+import { DataTooOldError, LogTooOldError } from '../shared/too-old.js';
 
 const READ_BYTES = 64 << 10;
 
@@ -47,14 +47,14 @@ export const applySupportedBatch: typeof applyBatch = (state, batch, index, look
   const early = raise === undefined ? commands : commands.slice(0, commands.indexOf(raise));
   const setsOldVersion = raise !== undefined && raise.number < OLDEST_VERSION.number;
   if (setsOldVersion || early.some(({ type }) => CHANGED_COMMANDS.has(type)))
-    throw new DataTooOldError();
+    throw new LogTooOldError();
 
   // Version 1 counted fewer bytes. So it may have accepted a command that has no room now, and may
   // have created more elements of an array of containers at the end of each batch.
   const result = applyBatch(state, batch, index, lookup, progress);
   const hasReachedLimit = result.outcomes.slice(0, early.length).some(lacksRoom);
   if (hasReachedLimit || (raise === undefined && hasContainerArray(state)))
-    throw new DataTooOldError();
+    throw new LogTooOldError();
   return result;
 };
 
@@ -118,6 +118,6 @@ export async function checkLogAge(storage: Storage): Promise<{ beginsWithOldEntr
   if (hasSupportedRecords && wasCompacted) return { beginsWithOldEntries: false };
 
   const beginsWithOldEntries = await isLogTooOld(readLog(storage));
-  if (beginsWithOldEntries && !hasSupportedRecords) throw new DataTooOldError();
+  if (beginsWithOldEntries && !hasSupportedRecords) throw new LogTooOldError();
   return { beginsWithOldEntries };
 }

@@ -20,6 +20,15 @@ export class DataTooOldError extends Error {
   }
 }
 
+/** The old entries may be the manager's own, or may have come from a leader of the previous release. */
+export class LogTooOldError extends DataTooOldError {
+  constructor() {
+    super();
+    const { release } = OLDEST_VERSION;
+    this.message += ` for the steps. If this manager is joining a cluster that has already finished its upgrade to ${release}, the leader has sent it the old beginning of the log. In that case, start this manager with ${release}, run quorate verify, and then upgrade it like the other managers`;
+  }
+}
+
 /** Maps an unknown version or command to a TooOldError. Returns other errors unchanged. */
 export function asTooOld(error: unknown): unknown {
   if (!(error instanceof CodecError)) return error;

@@ -25,7 +25,7 @@ export interface DetailedAlert extends Alert {
 export interface AlertFacts {
   /** The subject has stopped working altogether, like a service without any healthy instance. */
   readonly isDown?: true;
-  /** The queue of the task that is the alert's subject. */
+  /** The queue of the task or workflow that is the alert's subject. */
   readonly queue?: string;
   /** The dead node that has caused the problem. */
   readonly lostNode?: string;

@@ -43,7 +43,7 @@ import { computeStallAlerts } from './stalls.js';
 import { computeFailureAlerts, computeNoNodeAlerts, computeUnschedulableAlerts } from './tasks.js';
 import { listTrouble } from './trouble.js';
 import { computeVolumeBackupAlerts } from './volume-backups.js';
-import { computeWorkflowAlerts } from './workflows.js';
+import { computeWorkflowAlerts, computeWorkflowAlertsByQueue } from './workflows.js';
 
 /** Notifications track up to this many nodes, services or queues with the same alert separately. */
 const MAX_TRACKED = 1000;
@@ -103,6 +103,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     });
   const lastWrite = scope === undefined && sources.lastWriteAlert?.();
   const hasReadyNode = [...state.nodes.values()].some((node) => node.state === 'ready');
+  const isForPerson = maxNamed === undefined;
 
   return [
     ...computeQuorumAlerts(sources),
@@ -116,7 +117,9 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     ...computeNodeProblemAlerts(replica, scope, maxNamed),
     ...listTrouble(state, scope, maxNamed),
     ...computeScheduleAlerts(state, scope, maxNamed),
-    ...computeWorkflowAlerts(state, replica.finished, scope, nowMs),
+    ...(isForPerson
+      ? computeWorkflowAlerts(state, replica.finished, scope, nowMs)
+      : computeWorkflowAlertsByQueue(state, replica.finished, scope, nowMs)),
     ...computeServiceAlerts(services, replica.dateMs(), maxNamed),
     ...computeCrashLoopAlerts(state, services, nowMs, maxNamed),
     ...computeProxyAlerts(replica, scope),

@@ -1,7 +1,7 @@
 import { type RecordLookup, readPack } from '../../cluster/state/finished.js';
 import { getSlot, type PackSummary, type SlotGroup } from '../../cluster/state/pack-header.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import { type Alert, createAlert } from '../../model/alert.js';
+import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { formatDuration } from '../../model/durations.js';
 import { canSee, inScope, type Scope } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -10,6 +10,12 @@ const MAX_NAMED_WORKFLOWS = 3;
 const HOUR_MS = 3_600_000;
 /** The most workflows and packs (records with several finished tasks) that one search decodes. */
 const MAX_READS = 250;
+
+interface FailedWorkflow {
+  readonly id: string;
+  readonly queue: string;
+  readonly failedAt: ClusterTime;
+}
 
 /**
  * The workflows and arrays that failed in the last hour, newest first. A workflow that is retried
@@ -22,15 +28,39 @@ export function computeWorkflowAlerts(
   nowMs: ClusterTime,
 ): Alert[] {
   const alerts: Alert[] = [];
-  for (const { id, failedAt } of findFailed(state, lookup, scope, nowMs - HOUR_MS)) {
+  for (const workflow of findFailed(state, lookup, scope, nowMs - HOUR_MS)) {
     if (alerts.length === MAX_NAMED_WORKFLOWS) {
       const text = 'More workflows failed in the last hour.';
       return [...alerts, createAlert('workflowFailed', null, text, 'workflows?state=failed')];
     }
-    const text = `Workflow ${id} failed ${formatDuration(nowMs - failedAt)} ago.`;
-    alerts.push(createAlert('workflowFailed', id, text, `workflows/${encodeURIComponent(id)}`));
+    alerts.push(describeFailure(workflow, nowMs));
   }
   return alerts;
+}
+
+/**
+ * The newest failed workflow of each queue, for notifications and metrics. A queue in which
+ * workflows fail all day must not hide the one failure in another queue.
+ */
+export function computeWorkflowAlertsByQueue(
+  state: ClusterState,
+  lookup: RecordLookup,
+  scope: Scope,
+  nowMs: ClusterTime,
+): DetailedAlert[] {
+  const alerts = new Map<string, DetailedAlert>();
+  const hasAlert = (queue: string): boolean => alerts.has(queue);
+
+  for (const workflow of findFailed(state, lookup, scope, nowMs - HOUR_MS, hasAlert)) {
+    const { queue } = workflow;
+    alerts.set(queue, { ...describeFailure(workflow, nowMs), facts: { queue } });
+  }
+  return [...alerts.values()];
+}
+
+function describeFailure({ id, failedAt }: FailedWorkflow, nowMs: ClusterTime): Alert {
+  const text = `Workflow ${id} failed ${formatDuration(nowMs - failedAt)} ago.`;
+  return createAlert('workflowFailed', id, text, `workflows/${encodeURIComponent(id)}`);
 }
 
 /**
@@ -46,9 +76,10 @@ function* findFailed(
   lookup: RecordLookup,
   scope: Scope,
   sinceMs: ClusterTime,
-) {
+  skipsQueue: (queue: string) => boolean = () => false,
+): Generator<FailedWorkflow> {
   const isFailedWorkflow = ({ kind, state, queue }: SlotGroup): boolean =>
-    kind === 'workflow' && state === 'failed' && inScope(scope, queue);
+    kind === 'workflow' && state === 'failed' && inScope(scope, queue) && !skipsQueue(queue);
 
   let reads = 0;
   for (let index = finished.heads.length - 1; index >= 0 && reads < MAX_READS; index--) {
@@ -69,7 +100,7 @@ function* findFailed(
         reads++;
         if (!canSee(scope, pack.getTask(offset))) continue;
       }
-      yield { id: header.ids[offset] as string, failedAt: slot.finishedAt };
+      yield { id: header.ids[offset] as string, queue: slot.queue, failedAt: slot.finishedAt };
     }
   }
 }

@@ -291,6 +291,8 @@ function isHidden(
     const standsForAllQueues = key === code;
     return keysAndCodes.has('noNodeReady') || (standsForAllQueues && keysAndCodes.has(code));
   }
+  // Release 0.9.0 had one problem for all failed workflows, which must not look solved either.
+  if (code === 'workflowFailed') return key === code && keysAndCodes.has(code);
 
   const kind = ALERT_KINDS[code].subject;
   // A silent manager reports nothing about itself. Failing backups are a problem of the whole

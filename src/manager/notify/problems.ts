@@ -64,6 +64,7 @@ export function toProblemKey(alert: AlertIdentity): string {
   // A stray task can stay in its queue for weeks, and must not hide that the other tasks there
   // fail.
   if (code === 'taskUnschedulable') return `no node for queue ${subject}`;
+  if (code === 'workflowFailed') return `failed workflows in queue ${subject}`;
 
   const kind = ALERT_KINDS[code].subject;
   const isOneProblem =

@@ -5,6 +5,7 @@ import { formatRequest } from './formats.js';
 import { assignIncidents, selectOneIncident } from './incidents.js';
 import type { Message } from './message.js';
 import {
+  adaptKeys,
   listReports,
   markDelivered,
   type Observation,
@@ -49,7 +50,8 @@ export class Outbox {
     // stay open for months. So in Alertmanager's format, warnings and outages never share a
     // message.
     const separatesLevels = channel.format === 'alertmanager';
-    this.problems = updateProblems(accepted, { ...observation, alerts }, { separatesLevels });
+    const known = adaptKeys(accepted, separatesLevels);
+    this.problems = updateProblems(known, { ...observation, alerts }, { separatesLevels });
     if (separatesLevels) this.problems = assignIncidents(this.problems);
 
     const due = observation.isMuted ? [] : listReports(this.problems, nowMs);

@@ -39,6 +39,7 @@ const FLAPPING = { appearances: 3, withinMs: 10 * MINUTE_MS, totalMs: 5 * MINUTE
 /** Problems beyond this number share one entry. */
 export const MAX_PROBLEMS = 2000;
 export const OVERFLOW_KEY = 'further problems';
+const WARNING_PREFIX = 'warning: ';
 const DOWN_PREFIX = 'down: ';
 /** Changes beyond this number wait for the next message. */
 const MAX_CHANGES = 500;
@@ -113,6 +114,30 @@ export function updateProblems(
   return updated.map((problem) => withDowntime(problem, observation.nowMs));
 }
 
+const getLevelPrefix = ({ level }: Alert, separatesLevels: boolean): string =>
+  separatesLevels && level === 'warn' ? WARNING_PREFIX : '';
+
+/**
+ * A channel keeps its problems when it gets another format, but the keys depend on the format. Under
+ * its old key, a problem would be announced twice, and then be resolved although its alert goes on.
+ */
+export function adaptKeys(problems: readonly Problem[], separatesLevels: boolean): Problem[] {
+  const byKey = new Map<string, Problem>();
+  for (const problem of problems) {
+    // A receiver that has been told of a problem must hear of its end under the same key.
+    const key = problem.announced === null ? adaptKey(problem, separatesLevels) : problem.key;
+    const isTakenByAnnounced = byKey.get(key)?.announced != null;
+    if (!isTakenByAnnounced) byKey.set(key, { ...problem, key });
+  }
+  return [...byKey.values()];
+}
+
+function adaptKey({ key, alert }: Problem, separatesLevels: boolean): string {
+  const prefix = [WARNING_PREFIX, DOWN_PREFIX].find((known) => key.startsWith(known));
+  if (prefix === undefined) return getLevelPrefix(alert, separatesLevels) + key;
+  return separatesLevels ? key : key.slice(prefix.length);
+}
+
 function withDowntime(problem: Problem, nowMs: ClusterTime): Problem {
   const { down: _, ...rest } = problem;
   const down = updateDowntime(problem, nowMs);
@@ -131,7 +156,7 @@ function pickWorstAlerts(
   const known = new Set(problems.map(({ key }) => key));
   const alerts = new Map<string, DetailedAlert>();
   for (const alert of worstFirst) {
-    const prefix = separatesLevels && alert.level === 'warn' ? 'warning: ' : '';
+    const prefix = getLevelPrefix(alert, separatesLevels);
     let key = prefix + toProblemKey(alert);
     if (!known.has(key) && known.size >= MAX_PROBLEMS) key = prefix + OVERFLOW_KEY;
     known.add(key);

@@ -162,6 +162,23 @@ t.test("a machine's death is one incident, and a later outage is another inciden
   t.same(takePages(cluster), ['2 resolved taskUnschedulable']);
 });
 
+t.test('after a change of format, an open warning is sent once and stays open', async (t) => {
+  const cluster = await NotifyingCluster.openWithWorker();
+  await cluster.add('pager');
+  await cluster.setQueue({ maxPending: 1 });
+  await cluster.submit(1, { delay: '1d' });
+  await cluster.skip(2);
+  cluster.requests.length = 0;
+
+  await cluster.add('pager', { format: 'alertmanager' });
+  await cluster.skip(7);
+  t.same(takePages(cluster), ['1 firing queueFull']);
+
+  await cluster.add('pager', { format: 'ntfy' });
+  await cluster.skip(7);
+  t.same(cluster.headings('pager'), [['WARNING: queue work']]);
+});
+
 t.test('a global service is not reported as repaired when its dead node is removed', async (t) => {
   const cluster = await NotifyingCluster.openWithWorker();
   await cluster.services.deploy('logs', { mode: 'global' });

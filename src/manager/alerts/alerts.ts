@@ -128,7 +128,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     ...computeVolumeBackupAlerts(replica, scope, maxNamed),
     ...computeImageVolumeAlerts(state, scope, nowMs, maxNamed),
     ...(hasReadyNode
-      ? computeUnschedulableAlerts(state, scope, maxNamed)
+      ? computeUnschedulableAlerts(state, scope, maxNamed, nowMs)
       : computeNoNodeAlerts(countTasks(state, scope).pending)),
     ...computeRestorePauseAlerts(state, nowMs),
     ...computeStallAlerts(replica, scope, maxNamed),

@@ -10,9 +10,12 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import { firstWaiting } from '../../cluster/state/walk.js';
 import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isJob } from '../../model/kind.js';
+import type { Task } from '../../model/model.js';
 import { inScope, type Scope } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
 import type { Throughput } from '../../protocol/schemas/overview.js';
 import { explain } from '../../scheduler/explain/explain.js';
+import { ServiceRoom } from './service-room.js';
 
 /** PERF: each kind of task is compared with every node, so a large cluster looks at fewer kinds. */
 const MAX_COMPARISONS = 100_000;
@@ -24,14 +27,15 @@ const KINDS = { exec: 'programs', container: 'containers', workflow: 'workflows'
 
 /**
  * The jobs that would not fit on any node even if that node were empty, and the jobs that need a
- * volume which a service holds. The most numerous kinds of job come first.
+ * volume or room which services hold. The most numerous kinds of job come first.
  */
 export function computeUnschedulableAlerts(
   state: ClusterState,
   scope?: Scope,
   maxNamed = MAX_NAMED_CLASSES,
+  nowMs = state.nowMs,
 ): DetailedAlert[] {
-  const stuck = listUnschedulable(state, scope);
+  const stuck = listUnschedulable(state, scope, nowMs);
   const alerts = stuck
     .slice(0, maxNamed)
     .flatMap(
@@ -48,10 +52,18 @@ export function computeUnschedulableAlerts(
 }
 
 /** The classes that no node can run, largest first. */
-function listUnschedulable(state: ClusterState, scope: Scope): SchedulingClass[] {
+function listUnschedulable(
+  state: ClusterState,
+  scope: Scope,
+  nowMs: ClusterTime,
+): SchedulingClass[] {
   const nodes = [...state.nodes.values()];
+  const services = new ServiceRoom(state, nowMs);
   const fitsAnyNode = (schedulingClass: SchedulingClass) =>
-    nodes.some((node) => canEverRun(state, node, schedulingClass));
+    nodes.some(
+      (node) =>
+        canEverRun(state, node, schedulingClass) && !services.crowdsOut(schedulingClass, node),
+    );
 
   const waiting = [...state.queues.active].filter(
     ({ options, queue }) =>
@@ -76,7 +88,7 @@ function describeUnschedulable(
   const kind = run.type === 'handler' ? run.name : KINDS[run.type];
   const tasks =
     placeable === 1 ? `Task ${first.id}` : `${placeable.toLocaleString('en')} tasks of ${kind}`;
-  const advice = isExplained ? explain(state, first).unblock[0] : undefined;
+  const advice = isExplained ? advise(state, schedulingClass, first) : undefined;
   const text = `${tasks} cannot run on any node. ${advice ?? ''}`;
   const alert = createAlert(
     'taskUnschedulable',
@@ -90,6 +102,14 @@ function describeUnschedulable(
     .filter((node) => node.state === 'lost' && isSuitable(node, schedulingClass))
     .sort((a, b) => b.updatedAt - a.updatedAt);
   return { ...alert, facts: { queue, ...(lastLost && { lostNode: lastLost.id }) } };
+}
+
+function advise(state: ClusterState, waiting: SchedulingClass, first: Task): string | undefined {
+  const fitsEmptyNode = [...state.nodes.values()].some((node) => canEverRun(state, node, waiting));
+  // An explanation would suggest waiting for the busy nodes.
+  if (fitsEmptyNode && findKeptVolume(state, waiting) === undefined)
+    return 'Services leave too little room on every suitable node. Add a node, or let the services or the tasks request less.';
+  return explain(state, first).unblock[0];
 }
 
 export function computeNoNodeAlerts(pending: number): Alert[] {

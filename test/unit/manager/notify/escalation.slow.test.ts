@@ -194,6 +194,15 @@ t.test('a global service is not reported as repaired when its dead node is remov
   ]);
 });
 
+t.test('a task that services crowd out is announced with its cause', async (t) => {
+  const cluster = await NotifyingCluster.openWithWorker();
+  await cluster.services.deploy('web', { resources: { slots: 1 } });
+  await cluster.submit(1, { resources: { slots: 2 } });
+  await cluster.skip(32);
+
+  t.match(cluster.requests, [{ body: /Services leave too little room/ }]);
+});
+
 t.test('the heartbeat stops while no channel can deliver a message that it owes', async (t) => {
   const cluster = await NotifyingCluster.openWithWorker();
   const { services } = cluster;

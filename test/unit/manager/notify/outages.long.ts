@@ -29,6 +29,10 @@ const OUTAGES: Record<string, Story> = {
   },
   'No worker has the handler': (cluster) =>
     cluster.submit(1, { run: { type: 'handler', name: 'pay' } }),
+  'Services take all the room that a task needs': async (cluster) => {
+    await cluster.services.deploy('web', { replicas: 2, resources: { slots: 1 } });
+    await cluster.submit(1);
+  },
   'Handlers hang in every slot': (cluster) => cluster.submit(3),
   'Handlers of another queue hang in every slot': async (cluster) => {
     await cluster.submit(2, { queue: 'other' });
@@ -129,6 +133,18 @@ const ORDINARY_DAYS: Record<string, Story> = {
     await cluster.skip(1);
     await cluster.restartLeader();
     await cluster.skip(85);
+  },
+  'A deploy borrows the slot of an old backlog': async (cluster) => {
+    const { services } = cluster;
+    const resources = { slots: 1 };
+    await services.deploy('web', { resources });
+    await cluster.submit(3, { timeout: '3h' });
+    await cluster.skip(35);
+
+    const update = { maxSurge: 1, healthyDeadline: '1h' };
+    await services.apply('web', { resources, command: ['slow'], update });
+    await cluster.skip(1);
+    await cluster.reportAll({ state: 'succeeded', result: {} });
   },
   'A queue is paused': async (cluster) => {
     await cluster.submit(3);

@@ -9,6 +9,7 @@ import {
 } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 
 interface Row {
   readonly id: number;
@@ -148,6 +149,42 @@ t.test('items fail if the receiver refuses their single calls and then their bat
   t.same(sizes, [20, 20, ...Array(8).fill(1), 20]);
   t.equal((await cluster.client.listTasks({ state: 'failed' })).length, 20);
 });
+
+slow.test('items fail in the end if the receiver refuses every single call', async (t) => {
+  const { cluster, submit } = await start(t, 4, async (rows): Promise<undefined> => {
+    throw rows.length > 1 ? new Error('bad row') : new RetryAfterError('429', '2m');
+  });
+  await submit(4);
+
+  await cluster.advance('55m');
+  t.same(await cluster.client.listTasks({ state: 'failed' }), []);
+
+  await cluster.advance('20m');
+  const failed = await cluster.client.listTasks({ state: 'failed' });
+  t.equal(failed.length, 4);
+});
+
+slow.test(
+  'refusals stay free for hours while the receiver accepts some single calls',
+  async (t) => {
+    let allowedCalls = 0;
+    const { cluster, submit, listSucceeded } = await start(
+      t,
+      6,
+      async (rows): Promise<undefined> => {
+        if (rows.length > 1) throw new Error('too large');
+        if (allowedCalls-- <= 0) throw new RetryAfterError('429', '2m');
+      },
+    );
+    await submit(6);
+    for (let round = 0; round < 6; round++) {
+      allowedCalls = 1;
+      await cluster.advance('30m');
+    }
+
+    t.equal((await listSucceeded()).length, 6);
+  },
+);
 
 t.test('items that are cancelled while they wait for a turn use up no turn', async (t) => {
   const { cluster, sizes, submit, listSucceeded } = await start(

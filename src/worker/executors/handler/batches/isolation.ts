@@ -10,7 +10,7 @@
  * - A call with several items never fails an item for good, unless the item has `maxAttempts: 1` or
  *   the error is a RetryAfterError.
  * - The single calls may be too many for the receiver. That is not the fault of an item, so a
- *   RetryAfterError from such a call uses up no attempt.
+ *   RetryAfterError from such a call uses up no attempt, within the limit of single-calls.ts.
  */
 import { hasRetryAfter, RETRY_AFTER_ERROR } from '../../../../model/attempts.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';

@@ -641,4 +641,6 @@ export type Rejection = Exclude<Outcome, Success | { readonly code: 'assigned' }
 export interface CommandBatch {
   readonly at: ClusterTime;
   readonly commands: readonly Command[];
+  /** The proposer's cluster version, from version 7 on. Only a salvage reads this field. */
+  readonly version?: number;
 }

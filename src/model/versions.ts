@@ -78,6 +78,8 @@ export const RULES = {
   afterFirstVersion: { since: 6 },
   /** A rollout can complete while old instances are still stopping (queries/draining.ts). */
   drainingInstances: { since: 7 },
+  /** A log entry names the cluster version under which it was proposed, for a salvage. */
+  versionedEntries: { since: 7 },
   /** A route can have `sticky`. */
   stickyRoutes: { since: 7 },
   /** The failure of an instance stores its `cause`. */

@@ -2,7 +2,7 @@
  * Encodes a batch of commands as the data of a log entry, which has these parts:
  *
  * 1. A byte with BATCH_VERSION.
- * 2. The JSON text `[time, commands]`.
+ * 2. The JSON text `[time, commands]` or `[time, commands, cluster version]`.
  * 3. The small inputs of the submits, as texts separated by tabs, which need no parsing.
  * 4. If there are payloads (inputs and results that are stored apart), END_OF_TEXT and their bytes.
  */
@@ -54,7 +54,7 @@ function listPayloads(commands: readonly Command[]): Payload[] {
 
 /** Throws CodecError `unwritable` for a value that managers could not decode or encode again. */
 export function encodeBatch(batch: CommandBatch): Uint8Array {
-  const { commands } = batch;
+  const { at, commands, version } = batch;
   let inputs = '';
   for (const command of commands) {
     if (command.type === 'submit') inputs += tabbedInput(command.task);
@@ -64,10 +64,9 @@ export function encodeBatch(batch: CommandBatch): Uint8Array {
     return toBytes(data);
   });
 
-  const text = encodeVersioned(
-    BATCH_VERSION,
-    jsonWithTexts([batch.at, commands.map(packCommand)], inputs),
-  );
+  const packed = [at, commands.map(packCommand)];
+  if (version !== undefined) packed.push(version);
+  const text = encodeVersioned(BATCH_VERSION, jsonWithTexts(packed, inputs));
   return payloads.length === 0
     ? text
     : Buffer.concat([text, Uint8Array.of(END_OF_TEXT), ...payloads]);
@@ -104,7 +103,8 @@ export function decodeBatch(bytes: Uint8Array): CommandBatch {
       `The inputs and results in a batch of ${bytes.length} bytes do not match its commands: the data is damaged`,
     );
 
-  return { at: value[0], commands };
+  const [at, , version] = value;
+  return typeof version === 'number' ? { at, commands, version } : { at, commands };
 }
 
 /** The frequent commands are compact arrays that begin with these tags. The others stay objects. */

@@ -20,7 +20,8 @@ import {
   META_KEY,
   USER_EVENTS_PREFIX,
 } from '../../cluster/codec/records.js';
-import { decodeBatch } from '../../cluster/commands/command-batch.js';
+import { decodeBatch, encodeBatch } from '../../cluster/commands/command-batch.js';
+import { raiseVersion } from '../../cluster/commands/versions.js';
 import { listMissingSecrets } from '../../cluster/queries/secrets.js';
 import {
   encodeDefaultMeta,
@@ -31,7 +32,7 @@ import {
 import { Records } from '../../cluster/salvage/records.js';
 import { NODE_OWNERS } from '../../cluster/state/entities.js';
 import type { ClusterState } from '../../cluster/state/state.js';
-import type { Command } from '../../model/command.js';
+import type { CommandBatch } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { describeUnset } from '../../model/secret.js';
 import {
@@ -92,7 +93,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
 
   const { state, changes, failure } = await replayLog(
     toStoredState(records, appliedIndex),
-    entries,
+    restoreLostUpgrades(records, entries),
   );
   records.write(changes);
 
@@ -164,47 +165,67 @@ function inferVersion(remains: Remains, appliedIndex: number): ClusterVersion {
 }
 
 /**
- * The entry that has set the version is usually compacted, but a deployment shows that version too.
- * Under the previous version, the replay of a deployment would prune and update everything at once.
+ * The whole log may have been compacted, but the record of a deployment shows the version too.
  * `entries` are those that will be replayed. Returns null if nothing is known.
  */
 function inferVersionFromDeployments(
   records: Records,
   entries: readonly Entry[],
 ): ClusterVersion | null {
-  const isUpgradeAhead = findLastVersion(entries) !== null;
-  if (isUpgradeAhead) return null;
-
-  const isDeployment = (command: Command): boolean =>
-    command.type === 'applyManifest' && command.changedFields !== undefined;
-  const hasDeployed =
-    hasDeployments(records) || entries.some((entry) => tryReadCommands(entry).some(isDeployment));
-  if (!hasDeployed) return null;
-
-  const number = RULES.deployments.since;
-  return { number, release: VERSIONS.releases[number - 1] as string, next: null };
+  const isUpgradeAhead = entries.some((entry) => findUpgrade(tryReadBatch(entry)) !== undefined);
+  return hasDeployments(records) && !isUpgradeAhead ? toVersion(RULES.deployments.since) : null;
 }
 
-/** The last version that these entries set, with the index of its entry, or null. */
+/**
+ * If an entry names a higher version than the replay would have reached, the command or record with
+ * that version is lost. The entry then gets a command that raises the version first.
+ */
+function restoreLostUpgrades(records: Records, entries: readonly Entry[]): Entry[] {
+  const meta = records.get(META_KEY);
+  let reached = meta === undefined ? 0 : decodeMeta(meta).version.number;
+
+  return entries.map((entry) => {
+    const batch = tryReadBatch(entry);
+    if (batch === null) return entry;
+
+    const { version = 0 } = batch;
+    const hasLostUpgrade = version > reached;
+    reached = Math.max(reached, version, findUpgrade(batch)?.number ?? 0);
+    if (!hasLostUpgrade) return entry;
+
+    const commands = [raiseVersion(version, VERSIONS), ...batch.commands];
+    return { ...entry, data: encodeBatch({ ...batch, commands }) };
+  });
+}
+
+/** The last version that these entries set or name, with the index of its entry, or null. */
 function findLastVersion(
   entries: readonly Entry[],
 ): { index: number; version: ClusterVersion } | null {
   for (const entry of entries.toReversed()) {
-    const raise = tryReadCommands(entry).findLast((command) => command.type === 'setVersion');
-    if (raise === undefined) continue;
-
-    const { number, release } = raise;
-    return { index: entry.index, version: { number, release, next: null } };
+    const batch = tryReadBatch(entry);
+    const upgrade = findUpgrade(batch);
+    const number = upgrade?.number ?? batch?.version;
+    if (number !== undefined)
+      return { index: entry.index, version: toVersion(number, upgrade?.release) };
   }
   return null;
 }
 
-function tryReadCommands({ kind, data }: Entry): readonly Command[] {
+const toVersion = (
+  number: number,
+  release = VERSIONS.releases[number - 1] ?? 'unknown',
+): ClusterVersion => ({ number, release, next: null });
+
+const findUpgrade = (batch: CommandBatch | null) =>
+  batch?.commands.findLast((command) => command.type === 'setVersion');
+
+function tryReadBatch({ kind, data }: Entry): CommandBatch | null {
   try {
-    return kind === 'command' ? decodeBatch(data).commands : [];
+    return kind === 'command' ? decodeBatch(data) : null;
   } catch {
     // The replay will report an entry that it needs and cannot decode.
-    return [];
+    return null;
   }
 }
 

@@ -6,10 +6,10 @@ import { encodeBatch } from '../../cluster/commands/command-batch.js';
 import { chooseFirstVersion, raiseVersion } from '../../cluster/commands/versions.js';
 import type { TextReader } from '../../cluster/state/texts.js';
 import { formatManagers } from '../../model/cluster-managers.js';
-import type { Command, Outcome } from '../../model/command.js';
+import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
+import { hasRule, isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -165,10 +165,16 @@ export class LeaderRole {
     if (this.#owesFirstVersion) this.#queueFirstVersion();
     return proposals.pack(
       () => leadership.time.nowMs(),
-      encodeBatch,
+      (batch) => this.#encode(batch),
       (data) => this.#appendToLog(raft, data),
       (batch, maxBytes) => leadership.completeBatch(batch, maxBytes),
     );
+  }
+
+  #encode(batch: CommandBatch): Uint8Array {
+    const { state } = this.#options.machine;
+    if (!hasRule(state, 'versionedEntries')) return encodeBatch(batch);
+    return encodeBatch({ at: batch.at, commands: batch.commands, version: state.version.number });
   }
 
   /**

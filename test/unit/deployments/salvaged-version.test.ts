@@ -1,4 +1,4 @@
-/** A salvage that has lost the cluster's version must not replay a deployment as a plain apply. */
+/** A salvage that has lost the cluster's version must not replay the log under older rules. */
 import { logIndex } from '../../../raft/ids.js';
 import { META_KEY } from '../../../src/cluster/codec/records.js';
 import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
@@ -6,13 +6,18 @@ import { salvageState } from '../../../src/manager/bootstrap/salvage-state.js';
 import { scheduleId } from '../../../src/model/ids.js';
 import type { Remains } from '../../../storage/salvage.js';
 import t from '../../exact-tap.js';
+import { VirtualCluster } from '../manager/helpers.js';
 import { PRUNE, release, runs, Shop } from './shop.js';
 
 /** The disk of a leader whose unfinished deployment will prune the schedule `shop.report`. */
 async function readDisk() {
   const shop = await Shop.open(release('v1'));
   await shop.apply({ services: { web: runs('slow') } }, PRUNE);
-  const { sim, state } = shop.cluster;
+  return readLeaderDisk(shop.cluster.sim);
+}
+
+async function readLeaderDisk(sim: VirtualCluster) {
+  const { state } = sim.leader.replica;
   await sim.wait(sim.leader.replica.flush());
 
   const storage = sim.leader.replica.storagePort;
@@ -62,4 +67,19 @@ t.test('a deployment in the log shows the version, if the first command is lost'
     state.schedules.get(scheduleId('shop.report')),
     'the schedule stays until the deployment has succeeded',
   );
+});
+
+t.test('any later entry shows the version, in a cluster without deployments', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 1 });
+  for (const id of ['first', 'last']) await sim.wait(sim.submit(sim.leader, { id }));
+  const { log, records, lastIndex, version } = await readLeaderDisk(sim);
+  const entries = new Map(log.slice(-1).map((entry) => [entry.index, () => entry]));
+
+  const replayed = await salvage({ entries, lastIndex });
+  t.same(replayed.state.version, version, 'the entry is replayed');
+  t.equal(replayed.state.tasks.size, 1);
+
+  records.delete(META_KEY);
+  const applied = await salvage({ records, entries, lastIndex, hasLostRecords: () => true });
+  t.same(applied.state.version, version, 'the records already include the entry');
 });

@@ -79,6 +79,12 @@ export interface Comparison {
   /** How many such trials began after `oldWorkedAt`. The end of an outage cannot explain those. */
   readonly confirmations: number;
   readonly hasFailedOnOld: boolean;
+  /**
+   * Whether any other task has got through the part at its first try on the old version, or null
+   * if no task has tried. Code that always needs a third try would otherwise look like a broken
+   * version, because the old version gets the third try of every trial.
+   */
+  readonly worksAtFirstTry: boolean | null;
 }
 
 export interface HandlerProbation {
@@ -164,6 +170,7 @@ export function withFailureOnNew(
     oldWorkedAt: null,
     confirmations: 0,
     hasFailedOnOld: false,
+    worksAtFirstTry: null,
   };
   const comparison = { ...before, error: error.slice(0, MAX_ERROR_CHARS), lastFailedAt: nowMs };
   return withComparison({ ...record, trials }, comparison);
@@ -198,12 +205,33 @@ export function withOutcomeOnOld(
   });
 }
 
+/** The old version has had the first try of a part. Returns `record` if that changes nothing. */
+export function withFirstTryOnOld(
+  record: HandlerProbation,
+  part: HandlerPart,
+  hasSucceeded: boolean,
+): HandlerProbation {
+  const comparison = findComparison(record, part);
+  if (comparison === undefined) return record;
+  const worksAtFirstTry = comparison.worksAtFirstTry || hasSucceeded;
+  if (worksAtFirstTry === comparison.worksAtFirstTry) return record;
+  return withComparison(record, { ...comparison, worksAtFirstTry });
+}
+
+/** Under light load every task becomes a trial, so trials must pause to learn `worksAtFirstTry`. */
+export const needsFirstTryOnOld = (record: HandlerProbation): boolean =>
+  listOpenComparisons(record).some(
+    ({ taskIds, worksAtFirstTry }) => taskIds.length >= MIN_COMPARED && !worksAtFirstTry,
+  );
+
 /** Whether an open comparison shows that the new version is broken. */
 export function isConclusive(comparison: Comparison, nowMs: ClusterTime): boolean {
   const { part, taskIds, oldWorkedAt, confirmations, hasFailedOnOld, lastFailedAt } = comparison;
   if (oldWorkedAt === null || taskIds.length < MIN_COMPARED) return false;
   // A mismatch depends only on the code and the history, so it cannot be bad luck.
-  if (part === 'replay' || confirmations >= MIN_CONFIRMED) return true;
+  if (part === 'replay') return true;
+  if (comparison.worksAtFirstTry === false) return false;
+  if (confirmations >= MIN_CONFIRMED) return true;
 
   // With few or slow jobs, the time runs out first. The evidence must then be unanimous, and the new
   // version must have had the chance to show that an outage has ended.

@@ -580,8 +580,9 @@ export function isJudged({ rollout, update, version, stableVersion }: Service): 
 
 /** The probation that can still fail the rollout in progress, or null. */
 export function findCurrentProbation(service: Service): Probation | null {
-  const { probation, version } = service;
-  return probation?.version === version && isJudged(service) ? probation : null;
+  const { probation, version, rollout } = service;
+  if (probation?.version !== version) return null;
+  return probation.startedAt >= rollout.startedAt && isJudged(service) ? probation : null;
 }
 
 export const isSingleWriter = ({ template }: ServiceVersion): boolean =>

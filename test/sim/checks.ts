@@ -56,6 +56,17 @@ export const listParts: ListParts = (size) => [
     command: runProgram('sim/main', ...UPGRADES),
     seeds: firstSeeds(size, 50, 50),
   },
+  {
+    name: 'sim-probation',
+    what: 'Probation rolls back at most one of 1,000 good releases, and most broken releases.',
+    tier: 'gate',
+    guards: [
+      'src/model/probation.ts',
+      'src/cluster/commands/probation.ts',
+      'src/cluster/queries/probation.ts',
+    ],
+    command: runProgram('sim/probation'),
+  },
   fuzz('short', SHORT, 20),
   fuzz('long', [], 3),
   fuzz('disks', DISKS, 20),

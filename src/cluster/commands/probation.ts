@@ -13,6 +13,7 @@ import {
   type Comparison,
   findTrial,
   getHandler,
+  type HandlerPart,
   type HandlerProbation,
   hasPartPassed,
   isOnProbation,
@@ -21,6 +22,7 @@ import {
   STEP_MOVED,
   toStepPart,
   withFailureOnNew,
+  withFirstTryOnOld,
   withOutcomeOnOld,
   withoutTrial,
   withSuccessOnNew,
@@ -62,8 +64,14 @@ function putProbation(context: ApplyContext, service: Service, probation: Probat
   reviewExclusions(context);
 }
 
+/** A new version, or the end of a rollout, changes which tasks the service's workers may get. */
+export function onServiceChanged(context: ApplyContext, { id }: Service): void {
+  const instances = [...context.state.services.instancesOf(id).values()];
+  if (instances.some(({ workerIds }) => workerIds !== undefined)) reviewExclusions(context);
+}
+
 /** Has the scheduler look again at the tasks that a rollout has kept off some nodes. */
-export function reviewExclusions(context: ApplyContext): void {
+function reviewExclusions(context: ApplyContext): void {
   context.state.queues.observer?.exclusionsChanged();
   context.placeable = true;
 }
@@ -129,6 +137,7 @@ export function judgeGoodRun(
   if (role === 'old') {
     const isCompared = trial?.failedPart === 'handler' || trial?.failedPart === 'replay';
     if (isCompared) putRecord(context, service, withOutcomeOnOld(record, trial, true, state.nowMs));
+    else if (!isRetry(task)) recordFirstTryOnOld(context, worker, 'handler', true);
   } else if (role === 'new') {
     let changed = withSuccessOnNew(record, 'handler');
     if (outcome === 'succeeded' && !record.hasPassed && !mayHaveSkippedSteps(state, task))
@@ -152,7 +161,7 @@ function mayHaveSkippedSteps(state: ClusterState, task: TaskEntry): boolean {
 export function judgeStepTry(context: ApplyContext, task: TaskEntry, entry: HistoryEntry): void {
   const { state } = context;
   if (state.services.onProbation.size === 0) return;
-  const { kind, name, error = '' } = entry;
+  const { kind, name, error = '', tries = 1 } = entry;
   const node = task.status.nodeId && state.nodes.get(task.status.nodeId);
   const worker = node ? findRolloutWorker(state, task, node) : null;
   if (worker === null || (kind !== 'step' && kind !== 'backoff' && kind !== 'failure')) return;
@@ -162,10 +171,22 @@ export function judgeStepTry(context: ApplyContext, task: TaskEntry, entry: Hist
   const trial = findTrial(record, task.id);
   if (role === 'old' && trial?.failedPart === part) {
     putRecord(context, service, withOutcomeOnOld(record, trial, kind === 'step', state.nowMs));
+  } else if (role === 'old' && tries === 1) {
+    recordFirstTryOnOld(context, worker, part, kind === 'step');
   } else if (role === 'new' && kind === 'step') {
     const changed = withSuccessOnNew(record, part);
     if (changed !== record) putRecord(context, service, changed);
   } else if (role === 'new') recordFailureOnNew(context, worker, task, { part, error });
+}
+
+function recordFirstTryOnOld(
+  context: ApplyContext,
+  { service, record }: RolloutWorker,
+  part: HandlerPart,
+  hasSucceeded: boolean,
+): void {
+  const changed = withFirstTryOnOld(record, part, hasSucceeded);
+  if (changed !== record) putRecord(context, service, changed);
 }
 
 function recordFailureOnNew(
@@ -216,6 +237,7 @@ export function judgeFailedRun(
   if (role === 'old') {
     const trial = findTrial(record, task.id);
     if (trial) putRecord(context, service, withOutcomeOnOld(record, trial, false, state.nowMs));
+    else if (!isRetry(task)) recordFirstTryOnOld(context, worker, 'handler', false);
     return null;
   }
 

@@ -31,7 +31,7 @@ import type { VolumeRef } from '../../model/volume.js';
 import { ENDING_CODES } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
 import { hasUntriedNode } from '../queries/avoid.js';
-import { findRollingService, isOutgoing } from '../queries/probation.js';
+import { awaitsNewVersion, findRollingService } from '../queries/probation.js';
 import { changeTask } from '../state/change-task.js';
 import { findFinished } from '../state/finished.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
@@ -267,9 +267,8 @@ function addRejection(
   const rejections = [...task.status.rejections, { nodeId: node.id, variant }];
   if (rejections.length > MAX_REJECTIONS) return false;
 
-  const awaitsNewVersion =
-    variant !== null && task.run.type === 'handler' && isOutgoing(state, node);
-  if (!awaitsNewVersion && !hasUntriedNode(state, withStatus(task, { rejections }))) return false;
+  const rejected = withStatus(task, { rejections });
+  if (!awaitsNewVersion(state, rejected, node) && !hasUntriedNode(state, rejected)) return false;
   changeTask(context, task, { rejections });
   return true;
 }

@@ -63,7 +63,7 @@ import {
 } from '../queries/services.js';
 import { updateKeptRoom } from '../state/kept-room.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
-import { reviewExclusions } from './probation.js';
+import { onServiceChanged } from './probation.js';
 
 /**
  * Stores a change of a service, and records an event. With `isQuiet`, there is an event only if the
@@ -80,7 +80,7 @@ export function putService(
   // other services that it uses, and its places.
   const claimed = hasRule(state, 'afterFirstVersion') ? withRouteClaims(state, service) : service;
   putWithPlaces(context, { ...followReferences(state, claimed, state.nowMs), revision: index });
-  if (before === 'progressing' || before === 'rollingBack') reviewExclusions(context);
+  onServiceChanged(context, service);
   if (!isQuiet || before !== service.rollout.state)
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
 }

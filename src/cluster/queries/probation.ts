@@ -13,6 +13,7 @@
  */
 
 import { hasHistory, isFailure } from '../../model/attempts.js';
+import type { NodeId } from '../../model/ids.js';
 import { handlerOf, type Task, type TaskSpec } from '../../model/model.js';
 import { variantOf } from '../../model/node.js';
 import {
@@ -25,6 +26,7 @@ import {
   listOpenComparisons,
   MAX_PROBATION_WAIT_MS,
   MAX_TRIALS,
+  needsFirstTryOnOld,
   type Probation,
   type Trial,
 } from '../../model/probation.js';
@@ -85,7 +87,7 @@ export function* listOldWorkers(state: ClusterState, service: Service): Generato
   }
 }
 
-export const wasRejectedBy = ({ status }: PlannedTask, node: NodeEntry): boolean =>
+const wasRejectedBy = ({ status }: PlannedTask, node: NodeEntry): boolean =>
   status.rejections.some(({ variant }) => variant === variantOf(node));
 
 /** Whether an old worker of the service could run the task, now or when a slot becomes free. */
@@ -106,7 +108,7 @@ const getLastOutcome = ({ status }: PlannedTask) =>
 export const isRetry = (task: PlannedTask): boolean => isFailure(getLastOutcome(task));
 
 /** A task that has just failed elsewhere probably has a bad input, so it would be a poor test. */
-export const mayBeTrial = (task: PlannedTask): boolean =>
+const mayBeTrial = (task: PlannedTask): boolean =>
   task.options.maxAttempts > 1 && !isRetry(task) && !hasMoved(task);
 
 export const listUnfinishedTrials = (state: ClusterState, { trials }: HandlerProbation): Trial[] =>
@@ -114,7 +116,7 @@ export const listUnfinishedTrials = (state: ClusterState, { trials }: HandlerPro
 
 /** How many more trials like this task the handler may have now. */
 export function countFreeTrials(state: ClusterState, record: HandlerProbation, task: PlannedTask) {
-  if (!mayBeTrial(task)) return 0;
+  if (!mayBeTrial(task) || needsFirstTryOnOld(record)) return 0;
   const trials = listUnfinishedTrials(state, record);
   return MAX_TRIALS - trials.filter(({ isResumed }) => isResumed === hasHistory(task)).length;
 }
@@ -181,8 +183,7 @@ export function findRolloutExclusion(
   node: NodeEntry,
   planned = 0,
 ): RolloutExclusion | null {
-  const hasRejections = task.status.rejections.length > 0;
-  if (hasRejections && wasRejectedBy(task, node) && isOutgoing(state, node))
+  if (task.status.rejections.length > 0 && awaitsNewVersion(state, task, node))
     return { cause: 'awaitsNewVersion' };
 
   const worker = findRolloutWorker(state, task, node);
@@ -220,10 +221,21 @@ export function findRollingService(state: ClusterState, node: NodeEntry): Servic
   return isRollingOut(service) ? service : null;
 }
 
-/** Whether another version is on its way to replace the node's worker, even if still at its gate. */
-export function isOutgoing(state: ClusterState, node: NodeEntry): boolean {
+/**
+ * Whether the node's version has rejected the task, and another version is on its way that has not.
+ * That version may still be waiting at its gate.
+ */
+export function awaitsNewVersion(state: ClusterState, task: PlannedTask, node: NodeEntry): boolean {
   const service = findRollingService(state, node);
-  return service !== null && service.version !== findInstanceOf(state, node)?.version;
+  if (service === null || task.run.type !== 'handler' || !wasRejectedBy(task, node)) return false;
+
+  const runsDesiredVersion = (id: string): boolean => {
+    const worker = state.nodes.get(id as NodeId);
+    const instance = worker && findInstanceOf(state, worker);
+    return instance?.serviceId === service.id && instance.version === service.version;
+  };
+  if (runsDesiredVersion(node.id)) return false;
+  return !task.status.rejections.some(({ nodeId }) => runsDesiredVersion(nodeId));
 }
 
 /** Whether the node's worker should leave a step of this task to an old worker if the step fails. */

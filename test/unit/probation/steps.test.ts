@@ -88,6 +88,18 @@ t.test('a step that fails on both versions keeps its tries, and blames no versio
   t.equal(tries, 3 * fleet.jobIds.length);
 });
 
+for (const perSecond of [0.3, 2]) {
+  t.test(`a step that always needs three tries blames no version (${perSecond}/s)`, async (t) => {
+    const order = (_: unknown, { step }: HandlerContext) =>
+      step('poll', ({ attempt }) => (attempt < 3 ? throws() : works()));
+    const fleet = await openFleet(t, { v1: { order }, v2: { order } });
+    fleet.addLoad(perSecond, 'order');
+
+    t.equal(await fleet.rollOut('v2'), 'complete');
+    t.same(await fleet.finish(), []);
+  });
+}
+
 /** The name `pause` is a sleep in v1 and a step in v2, so neither version can replay the other. */
 const incompatible = (newSleepMs: number) => ({
   v1: { order: (_: unknown, { sleep }: HandlerContext) => sleep('pause', 8000) },

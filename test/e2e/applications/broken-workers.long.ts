@@ -5,11 +5,13 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
+import { must } from '../../../src/model/invariant.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
 import { NetworkNode, rerunInOwnNetwork } from '../../engine/network-node.js';
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { CLI, TestCluster, temporary, waitFor } from '../cluster.js';
+import { BLOCKS } from '../pages.js';
 import { install, MISSING_PROGRAM, ROOT, SHOP_PATH } from './shop.js';
 
 t.setTimeout(0);
@@ -84,7 +86,8 @@ async function startApplication(t: Test, cluster: TestCluster, setup: Setup, fir
     const worker = {
       ...(isContainer && CONTAINER),
       run: ['node', command, 'worker', '--handlers', module],
-      env: { PATH: SHOP_PATH, QUORATE_MANAGERS: managers.join() },
+      // A worker with Python handlers needs a temporary directory, and the image has none.
+      env: { PATH: SHOP_PATH, TMPDIR: '/dev/shm', QUORATE_MANAGERS: managers.join() },
       secrets: ['QUORATE_TOKEN'],
       replicas: 2,
       update,
@@ -131,11 +134,20 @@ async function startApplication(t: Test, cluster: TestCluster, setup: Setup, fir
   return { apply, applyUnderLoad, expectRollback, untilWorkers };
 }
 
+/** The README wraps the long line of the error, and shortens its output with dots. */
+function readShownOutput(): RegExp {
+  const block = BLOCKS.find(
+    ({ page, heading }) => page === 'README.md' && heading === 'A bad deploy',
+  );
+  const escaped = must(block, 'the README shows a bad deploy').text.replace(/[[\]()]/g, '\\$&');
+  return new RegExp(escaped.replaceAll('...', '.*').replace(/\s+/g, '\\s+'));
+}
+
 async function throwInTypeScript(t: Test, cluster: TestCluster): Promise<void> {
   const good = "return 'sent';";
   const shop = await startApplication(t, cluster, { name: 'shop', handler: 'sendReceipt' }, good);
 
-  await shop.expectRollback(/sendReceipt.*TypeError/s, 'return order.customer.email;', {});
+  await shop.expectRollback(readShownOutput(), 'return order.customer.email;', {});
   t.match(await shop.apply(good, QUICK), { code: 0, stderr: /not tried.*sendReceipt/ });
   t.match(await shop.applyUnderLoad(good, {}), { code: 0, stderr: /passed.*sendReceipt/ });
 }

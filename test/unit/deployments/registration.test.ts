@@ -25,7 +25,7 @@ const file = (program: string, update: object = {}, others: object = {}) => ({
 async function findInstance({ cluster }: Shop, program: string): Promise<Assignment> {
   await cluster.elapse(500);
   const runsIt = ({ run }: Assignment) => run.type === 'exec' && run.argv[0] === program;
-  return must(cluster.listAssignments().findLast(runsIt), 'the instance runs', program);
+  return must(cluster.listAssignments().findLast(runsIt), `an instance runs ${program}`);
 }
 
 const toClaim = ({ taskId, epoch, run }: Assignment) => ({

@@ -165,8 +165,10 @@ type Owner = Pick<LevelStorageOptions, 'serverId' | 'isAlone'>;
 /** For an empty database that is opened only to take a lock. Its sizes do not matter. */
 const LOCK_HOLDER: Owner = { serverId: 1 as ServerId };
 
-const SYNCED = { sync: true } as const;
-const UNSYNCED = { sync: false } as const;
+// PERF: `level` spreads these options into every operation of a batch. Unless they are frozen,
+// Node.js 20 gives each copy a hidden class of its own (findings/level-batch-options.sh).
+const SYNCED = Object.freeze({ sync: true });
+const UNSYNCED = Object.freeze({ sync: false });
 
 const OPEN_OPTIONS = {
   keyEncoding: 'buffer',

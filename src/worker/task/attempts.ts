@@ -550,7 +550,10 @@ export class Attempts {
     attempt.startedAt = this.#clock.nowMs() - attempt.ranBeforeMs;
     // Report `running` before the attempt starts. Otherwise this report could overwrite progress
     // that a handler reports straight away.
-    this.#outbox.running(taskId, epoch, null);
+    const isReplay = (attempt.assignment.history?.length ?? 0) > 0;
+    // The leader would recall a prefetched task whose start it hears of too late.
+    if (isReplay && !prefetched) this.#outbox.resumed(taskId, epoch);
+    else this.#outbox.running(taskId, epoch, null);
 
     // A handler runs up to its first `await` inside `launch`, and may close its own worker there.
     // The attempt must already count as started, or it would be released while its code runs on.

@@ -63,7 +63,7 @@ export class ReportSender {
     this.#options = options;
     this.#finishedEpochs = finishedEpochs;
     this.#stats = stats;
-    options.outbox.onItem = (urgent) => this.#onItem(urgent);
+    options.outbox.onItem = (urgent, expectsWrite) => this.#onItem(urgent, expectsWrite);
   }
 
   /** Runs until `signal` is aborted, or until this manager does not accept reports any more. */
@@ -244,13 +244,14 @@ export class ReportSender {
     });
   }
 
-  /** Sends urgent items on the next iteration. PERF: only progress needs a timer. */
-  #onItem(urgent: boolean): void {
+  /** Sends urgent items on the next iteration. PERF: only the other items need a timer. */
+  #onItem(urgent: boolean, expectsWrite = false): void {
     if (this.#endWait === null) return;
     const { clock, connection } = this.#options;
+    const waitsFrom = expectsWrite ? clock.nowMs() : this.#sentAt;
     const waitMs = urgent
       ? 0
-      : this.#sentAt + (connection.progressIntervalMs ?? PROGRESS_MS) - clock.nowMs();
+      : waitsFrom + (connection.progressIntervalMs ?? PROGRESS_MS) - clock.nowMs();
     if (waitMs <= 0) this.#wakeSoon();
     else this.#progressTimer ??= clock.after(waitMs, () => this.#wakeSoon());
   }

@@ -40,8 +40,11 @@ const toProgressKey = (epoch: number): Key => `progress ${epoch}`;
  * failover. PERF: a few map operations per task.
  */
 export class Outbox {
-  /** Called for each new item. An item that is not urgent can wait for the next report. */
-  onItem: (urgent: boolean) => void = () => {};
+  /**
+   * Called for each new item. An item that is not urgent can wait for the next report.
+   * `expectsWrite` says that an urgent item will probably follow in a moment.
+   */
+  onItem: (urgent: boolean, expectsWrite?: boolean) => void = () => {};
   #pending = new TransientMap<Key, Entry>();
   /** Sent and not acknowledged yet. */
   #inFlight: Entry[] = [];
@@ -82,6 +85,18 @@ export class Outbox {
       bytes: RUNNING_BYTES + (progress === null ? 0 : JSON.stringify(progress).length),
     });
     this.onItem(progress === null);
+  }
+
+  /**
+   * Reports the start of an attempt that replays a history. Its first write would have to wait for
+   * the commit of this report, so both share one report, unless the write takes long to come.
+   */
+  resumed(taskId: string, epoch: number): void {
+    this.#pending.set(epoch, {
+      item: { taskId, epoch, state: 'running', progress: null },
+      bytes: RUNNING_BYTES,
+    });
+    this.onItem(false, true);
   }
 
   /** Returns the report of an attempt's progress if that report has not been sent yet, or null. */
@@ -181,8 +196,8 @@ export class Outbox {
     const resultsByEpoch = writes && new Map(writes.map((result) => [result.epoch, result]));
     this.#inFlight.forEach(({ item, onDecided, write }, index) => {
       write?.resolve({
-        ...resultsByEpoch?.get(item.epoch),
         verdict: verdicts[index] as ReportVerdict,
+        ...resultsByEpoch?.get(item.epoch),
       });
       if (isOutcome(item)) this.#outcomes.delete(item.epoch);
       if (onDecided && verdicts[index] === 'accepted') {

@@ -33,8 +33,29 @@ export const positionKey = ({ id }: Ref, table: HistoryTable, position: number):
  * Keys must be ASCII, so the name is encoded. It is first turned into JSON, because UTF-8 would
  * give the same bytes for names that differ only in an unpaired surrogate.
  */
-export const rowKey = ({ id }: Ref, table: HistoryTable, name: string): string =>
+const formatRowKey = ({ id }: Ref, table: HistoryTable, name: string): string =>
   `${payloadKey(id)}/${table}:${Buffer.from(JSON.stringify(name)).toString('base64url')}`;
+
+/**
+ * PERF: a stream uses the same two rows for many writes in a row. Building and hashing their keys
+ * took a quarter of `apply`, so the last key of each table is remembered by the id of its history.
+ */
+const lastRowKeys: { [Table in HistoryTable]?: Map<number, { name: string; key: string }> } = {
+  streamPart: new Map(),
+  streamedTry: new Map(),
+};
+const MAX_LAST_ROW_KEYS = 4096;
+
+export function rowKey(header: Ref, table: HistoryTable, name: string): string {
+  const lastKeys = lastRowKeys[table];
+  const last = lastKeys?.get(header.id);
+  if (last?.name === name) return last.key;
+
+  const key = formatRowKey(header, table, name);
+  if (lastKeys?.size === MAX_LAST_ROW_KEYS) lastKeys.clear();
+  lastKeys?.set(header.id, { name, key });
+  return key;
+}
 
 function find<Value>({ state, lookup }: Source, key: string): Value | undefined {
   const decoded = state.payloads.getDecoded(key);

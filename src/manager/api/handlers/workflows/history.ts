@@ -55,9 +55,9 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
       continue;
     }
 
-    const { write: given, ...running } = item;
+    const given = item.write;
     if (given === undefined) {
-      prepared.push(running);
+      prepared.push(item as Omit<Running, 'write'>);
       continue;
     }
 
@@ -66,7 +66,7 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
       task ?? findResumable(state, node, { taskId: taskId(item.taskId), epoch }, given);
     const write = writer ? await prepareWrite(deps, node, writer, given) : SUPERSEDED;
     const isAccepted = 'seq' in write;
-    if (isAccepted) prepared.push({ ...running, write });
+    if (isAccepted) prepared.push({ ...item, write });
     else refused.push({ ...write, position, epoch, length: task?.status.history?.length ?? 0 });
   }
   return { prepared, refused };

@@ -1,9 +1,13 @@
 /**
  * Streams on three managers, beside the polling of progress and checkpoints that they replace. One
  * worker produces 50 chunks a second for each page, and one process reads for all pages. The polling
- * runs on the base if there is one. Exits with 1 if streams miss a goal.
- * `node dist/bench/streams.js [--base BUILD] [--rounds 3] [--seconds 3] [--crowds 200,500]`
+ * runs on the base if there is one. A second table, `chats`, compares this build with the base: in
+ * streams, in replays on a busy worker, and in sleeps. Exits with 1 if streams miss a goal.
+ * `node dist/bench/streams.js [--base BUILD] [--only streams|chats] [--rounds 3] [--seconds 3]
+ * [--crowds 200,500,1000]`
  */
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { cpuMs } from '../test/support/cpu-time.js';
@@ -26,11 +30,16 @@ const { values } = parseArgs({
     base: { type: 'string' },
     rounds: { type: 'string', default: '3' },
     seconds: { type: 'string', default: '3' },
-    crowds: { type: 'string', default: '200,500' },
+    crowds: { type: 'string', default: '200,500,1000' },
+    only: { type: 'string' },
   },
 });
 const windowMs = Number(values.seconds) * 1000;
-const samples = new Map<string, Record<Method, number[]>>();
+const baseBuild = resolve(values.base ?? packageRoot());
+
+const LOCKSTEP = { pages: 200, writes: 100, chunksPerWrite: 2 };
+const CHAT_STEPS = 200;
+const SLEEPS = 100;
 
 async function startSide(method: Method, build: string) {
   const support = await import(join(build, 'dist/bench/support/quorate.js'));
@@ -43,17 +52,21 @@ async function startSide(method: Method, build: string) {
   await worker.ask({ type: 'startWorker' });
   await server.ask({ type: 'measureTasks', ms: windowMs, callers: 32 });
 
+  const managerPids = [1, 2, 3].map((id) => cluster.pid(id));
   const pids = [
-    ...[1, 2, 3].map((id) => cluster.pid(id)),
+    ...managerPids,
     ...[worker, server].map(({ started }) => started.child.pid as number),
   ];
+  const samples = new Map<string, number[]>();
   return {
+    worker,
     server,
+    startLoad,
+    samples,
+    getManagersCpuMs: () => managerPids.reduce((sum, pid) => sum + cpuMs(pid), 0),
     getCpuMs: () => pids.reduce((sum, pid) => sum + cpuMs(pid), 0),
     record(figure: string, value: number): void {
-      const sides = samples.get(figure) ?? { streams: [], polling: [] };
-      sides[method].push(value);
-      samples.set(figure, sides);
+      samples.set(figure, [...(samples.get(figure) ?? []), value]);
     },
     async stop(): Promise<void> {
       await Promise.all([worker.end(), server.end()]);
@@ -96,7 +109,7 @@ async function measureOtherTasks({ server, record }: Side, name: string): Promis
 
 async function measurePages(side: Side, pages: number, { isIdle = false, hasOthers = false } = {}) {
   const name = `${pages} ${isIdle ? 'idle readers' : 'streams'}`;
-  await side.server.ask({ type: 'openPages', pages, isIdle });
+  await side.server.ask({ type: 'openPages', pages, pace: isIdle ? 'idle' : 'steady' });
 
   await measureChunks(side, name);
   if (hasOthers) await measureOtherTasks(side, name);
@@ -104,41 +117,114 @@ async function measurePages(side: Side, pages: number, { isIdle = false, hasOthe
   await side.server.ask({ type: 'closePages' });
 }
 
-const streams = await startSide('streams', packageRoot());
-const polling = await startSide('polling', resolve(values.base ?? packageRoot()));
-for (let round = 0; round < Number(values.rounds); round++) {
-  for (const side of [streams, polling]) {
-    await measurePages(side, 20);
-    await measurePages(side, 100, { isIdle: true });
+/**
+ * A slow build saves CPU by sending more chunks in each write. So here the next chunks are emitted
+ * only when all pages have the previous chunks, and both builds make the same writes.
+ */
+async function measureLockstep({ worker, server, getManagersCpuMs, record }: Side): Promise<void> {
+  const { pages, writes, chunksPerWrite } = LOCKSTEP;
+  await server.ask({ type: 'openPages', pages, pace: 'lockstep' });
+
+  const cpuBefore = getManagersCpuMs();
+  for (let write = 1; write <= writes; write++) {
+    await worker.ask({ type: 'emit', chunks: chunksPerWrite });
+    await server.ask({ type: 'awaitChunks', chunks: pages * (1 + write * chunksPerWrite) });
   }
+  const micros = (1000 * (getManagersCpuMs() - cpuBefore)) / (pages * writes * chunksPerWrite);
+  record(`${pages} streams in lockstep: the managers' CPU for a chunk, µs`, micros);
 
-  await measureOtherTasks(streams, 'no streams');
-  for (const pages of values.crowds.split(','))
-    await measurePages(streams, Number(pages), { hasOthers: true });
+  await server.ask({ type: 'closePages' });
 }
-await Promise.all([streams.stop(), polling.stop()]);
 
-const rows = Array.from(samples, ([figure, { streams: ours, polling: base }]) => ({
-  figure,
-  ours: series(ours),
-  base: base.length === 0 ? null : series(base),
-  ratio: base.length === 0 ? null : ratios(ours, base),
-}));
-printTable(
-  'Streams of 50 chunks a second, on three managers',
-  ['', 'streams', 'polling', 'ratio'],
-  rows.map(({ figure, ours, base, ratio }) => [
-    figure,
-    ...[ours, base, ratio].map((cell) => (cell === null ? '-' : spread(cell))),
-  ]),
-);
-writeResult('streams', { rows });
+async function measureReplies({ server, record }: Side): Promise<void> {
+  const delays = await server.ask({ type: 'measureReplies', steps: CHAT_STEPS });
+  const figure = `${CHAT_STEPS} past steps, busy worker: from a message to its first chunk, ms`;
+  record(figure, percentile(delays, 0.5));
+}
+
+async function measureSleeps({ startLoad, record }: Side): Promise<void> {
+  const dataDir = mkdtempSync(join(tmpdir(), 'quorate-sleeps-'));
+  const agent = startLoad();
+  const pid = agent.started.child.pid as number;
+  try {
+    await agent.ask({ type: 'startAgent', dataDir });
+    // The first task only warms up.
+    await agent.ask({ type: 'runSleeps', steps: SLEEPS });
+
+    const cpuBefore = cpuMs(pid);
+    await agent.ask({ type: 'runSleeps', steps: SLEEPS });
+    const figure = `${SLEEPS} sleeps, embedded: CPU for a step with a sleep, ms`;
+    record(figure, (cpuMs(pid) - cpuBefore) / SLEEPS);
+  } finally {
+    await agent.end();
+    rmSync(dataDir, { recursive: true, force: true });
+  }
+}
+
+/** Prints and stores the figures of two sides. `titles` has the table's title and the sides' names. */
+function report(name: string, [title, ...names]: [string, string, string], own: Side, other: Side) {
+  const rows = Array.from(own.samples, ([figure, ours]) => {
+    const base = other.samples.get(figure);
+    return {
+      figure,
+      ours: series(ours),
+      base: base ? series(base) : null,
+      ratio: base ? ratios(ours, base) : null,
+    };
+  });
+
+  printTable(
+    title,
+    ['', ...names, 'ratio'],
+    rows.map(({ figure, ours, base, ratio }) => [
+      figure,
+      ...[ours, base, ratio].map((cell) => (cell === null ? '-' : spread(cell))),
+    ]),
+  );
+  writeResult(name, { rows });
+  return rows;
+}
 
 const MAX_RATIOS = {
   '20 streams: median delay, ms': 0.5,
   '100 idle readers: CPU, % of a core': 0.1,
 };
-for (const [name, most] of Object.entries(MAX_RATIOS)) {
-  const row = rows.find(({ figure }) => figure === name);
-  requireAtMost(`the ratio of "${name}"`, row?.ratio?.median, most);
+
+async function compareWithPolling(): Promise<void> {
+  const streams = await startSide('streams', packageRoot());
+  const polling = await startSide('polling', baseBuild);
+  for (let round = 0; round < Number(values.rounds); round++) {
+    for (const side of [streams, polling]) {
+      await measurePages(side, 20);
+      await measurePages(side, 100, { isIdle: true });
+    }
+
+    await measureOtherTasks(streams, 'no streams');
+    for (const pages of values.crowds.split(','))
+      await measurePages(streams, Number(pages), { hasOthers: true });
+  }
+  await Promise.all([streams.stop(), polling.stop()]);
+
+  const title = 'Streams of 50 chunks a second, on three managers';
+  const rows = report('streams', [title, 'streams', 'polling'], streams, polling);
+  for (const [name, most] of Object.entries(MAX_RATIOS)) {
+    const row = rows.find(({ figure }) => figure === name);
+    requireAtMost(`the ratio of "${name}"`, row?.ratio?.median, most);
+  }
 }
+
+async function compareWithBase(): Promise<void> {
+  const own = await startSide('streams', packageRoot());
+  const base = await startSide('streams', baseBuild);
+  const measureCrowd = (side: Side) => measurePages(side, 1000);
+  for (const measure of [measureSleeps, measureReplies, measureLockstep, measureCrowd]) {
+    for (let round = 0; round < Number(values.rounds); round++)
+      for (const side of round % 2 === 0 ? [own, base] : [base, own]) await measure(side);
+  }
+  await Promise.all([own.stop(), base.stop()]);
+
+  report('chats', ['Streams, replays and sleeps', 'this build', 'base'], own, base);
+}
+
+if (values.only !== 'chats') await compareWithPolling();
+if (values.only !== 'streams') await compareWithBase();

@@ -2,19 +2,31 @@
  * The worker or the web server of bench/streams.ts. Arguments: a Method, a build, and the addresses
  * of the managers. A chunk is the time at which it was produced, which is about as long as a word.
  */
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { EventEmitter, once } from 'node:events';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises';
 import type * as Quorate from '../../src/index.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { serve, waitFor } from '../../test/support/processes.js';
 
 /** `polling` is what examples/ai-agent did in 0.8.0. */
 export type Method = 'streams' | 'polling';
+/** After its first chunk, an answer emits nothing, a chunk every 20 ms, or chunks on request. */
+export type Pace = 'idle' | 'steady' | 'lockstep';
 export type Request =
   | { readonly type: 'startWorker' }
-  | { readonly type: 'openPages'; readonly pages: number; readonly isIdle: boolean }
+  | { readonly type: 'openPages'; readonly pages: number; readonly pace: Pace }
   | { readonly type: 'closePages' }
+  /** Makes each answer in lockstep emit this many chunks. */
+  | { readonly type: 'emit'; readonly chunks: number }
+  /** Is answered when the open pages have got this many chunks in all. */
+  | { readonly type: 'awaitChunks'; readonly chunks: number }
+  | { readonly type: 'startAgent'; readonly dataDir: string }
+  | { readonly type: 'runSleeps'; readonly steps: number }
   /** These are answered with a delay in milliseconds for each chunk or task. */
+  | { readonly type: 'measureReplies'; readonly steps: number }
   | { readonly type: 'measureChunks'; readonly ms: number }
   | { readonly type: 'measureTasks'; readonly ms: number; readonly callers: number };
 
@@ -27,16 +39,23 @@ const CHUNK_MS = 20;
 const POLL_MS = 200;
 /** The draft of the polling example had 2,500 characters. */
 const MAX_DRAFT_CHUNKS = 180;
+const CHAT_MESSAGES = 3;
+const COMPUTE_SLICE_MS = 5;
 
 const [method, build, ...managers] = process.argv.slice(2) as [Method, string, ...string[]];
 const quorate: typeof Quorate = await import(join(build, 'dist/src/index.js'));
-const client = new quorate.QuorateClient({ managers });
+let client = new quorate.QuorateClient({ managers });
 let delays: number[] = [];
 let readers: Promise<void>[] = [];
+const pageEvents = new EventEmitter();
+const lockstepEmitters = new Set<(chunk: number) => void>();
+
+/** The value of a step, with about 1 KiB. */
+const createValue = (): string => Array.from({ length: 28 }, () => randomUUID()).join();
 
 const handlers = quorate.defineHandlers({
   echo: () => null,
-  async answer(isIdle: boolean, { step, progress, waitForSignal }) {
+  async answer(pace: Pace, { step, progress, waitForSignal }) {
     await step('model', async ({ emit, signal }) => {
       const startedAt = Date.now();
       const times: number[] = [];
@@ -45,9 +64,38 @@ const handlers = quorate.defineHandlers({
         if (method === 'streams') emit(times.at(-1));
         else progress({ count: times.length, times: times.slice(-MAX_DRAFT_CHUNKS) });
         await sleep(Math.max(0, startedAt + times.length * CHUNK_MS - Date.now()));
-      } while (!isIdle && !signal.aborted);
+      } while (pace === 'steady' && !signal.aborted);
     });
     await waitForSignal('approval');
+  },
+  lockstep: (_: Pace, { step }) =>
+    step('model', async ({ emit, signal }) => {
+      emit(Date.now());
+      lockstepEmitters.add(emit);
+      await once(signal, 'abort');
+      lockstepEmitters.delete(emit);
+    }),
+  async chat(steps: number, { step, waitForSignal }) {
+    // These steps are parallel only to get a long history quickly.
+    await Promise.all(Array.from({ length: steps }, (_, at) => step(`step ${at}`, createValue)));
+    await step('greet', ({ emit }) => emit(0));
+    for (let at = 0; at < CHAT_MESSAGES; at++) {
+      const message = await waitForSignal<number>('message');
+      await step(`reply ${at}`, ({ emit }) => emit(message));
+    }
+  },
+  async compute(_: null, { signal }) {
+    while (!signal.aborted) {
+      const yieldAt = performance.now() + COMPUTE_SLICE_MS;
+      while (performance.now() < yieldAt);
+      await nextTurn();
+    }
+  },
+  async sleeps(steps: number, context) {
+    for (let at = 0; at < steps; at++) {
+      await context.step(`step ${at}`, createValue);
+      await context.sleep(`sleep ${at}`, 1);
+    }
   },
 });
 
@@ -70,15 +118,17 @@ async function* poll(id: string): AsyncGenerator<number> {
 }
 
 /** Resolves when every page has had its first chunk. */
-async function openPages(pages: number, isIdle: boolean): Promise<void> {
+async function openPages(pages: number, pace: Pace): Promise<void> {
+  delays = [];
   const begun = new Set<string>();
   readers = Array.from({ length: pages }, async (_, index) => {
     // Real pages do not poll in step with each other.
     await sleep((index * POLL_MS) / pages);
-    const { id } = await client.submit('answer', isIdle);
+    const { id } = await client.submit(pace === 'lockstep' ? 'lockstep' : 'answer', pace);
     for await (const time of method === 'streams' ? readStream(id) : poll(id)) {
       begun.add(id);
       delays.push(Date.now() - time);
+      pageEvents.emit('chunk');
     }
   });
 
@@ -100,20 +150,59 @@ async function measureTasks(ms: number, callers: number): Promise<number[]> {
   return durations;
 }
 
+/** The times from a message to the first chunk of its reply, while another job computes. */
+async function measureReplies(steps: number): Promise<number[]> {
+  const { id } = await client.submit('chat', steps);
+  const chunks = readStream(id);
+  await chunks.next();
+  const other = await client.submit('compute', null);
+
+  const isSuspended = async () => (await client.getTask(id)).state === 'pending' || null;
+  const durations: number[] = [];
+  for (let message = 1; message <= CHAT_MESSAGES; message++) {
+    await waitFor('the suspension of the chat', isSuspended, 60_000, () => 'it is not pending');
+    const sentAt = performance.now();
+    await client.signal(id, 'message', message);
+    assert.equal((await chunks.next()).value, message);
+    durations.push(performance.now() - sentAt);
+  }
+
+  await client.cancel(other.id);
+  await Promise.all([client.waitFor(other.id), chunks.next()]);
+  return durations;
+}
+
 serve<Request, number[]>(async (request) => {
   switch (request.type) {
     case 'startWorker': {
-      const options = { nodeId: 'w', capacity: { slots: 1000 }, dataDir: null };
+      const options = { nodeId: 'w', capacity: { slots: 2000 }, dataDir: null };
       await new quorate.Worker({ ...options, managers, handlers, logger: silentLogger }).start();
       return [];
     }
     case 'openPages':
-      await openPages(request.pages, request.isIdle);
+      await openPages(request.pages, request.pace);
       return [];
     case 'closePages':
       await client.cancelTasks({ state: 'unfinished' });
       await Promise.all(readers);
       return [];
+    case 'emit':
+      for (const emit of lockstepEmitters)
+        for (let count = 0; count < request.chunks; count++) emit(Date.now());
+      return [];
+    case 'awaitChunks':
+      while (delays.length < request.chunks) await once(pageEvents, 'chunk');
+      return [];
+    case 'startAgent': {
+      const { startAgent } = await import(join(build, 'dist/lib/agent.js'));
+      ({ client } = await startAgent({ dataDir: request.dataDir, handlers }));
+      return [];
+    }
+    case 'runSleeps':
+      await client.run('sleeps', request.steps);
+      return [];
+    case 'measureReplies':
+      return measureReplies(request.steps);
     case 'measureChunks':
       delays = [];
       await sleep(request.ms);

@@ -6,6 +6,7 @@
  * Segments are stored in records called *parts*. A *salvage* rebuilds the state from the records of
  * a damaged disk, and must accept a history only if its records fit together.
  */
+import { createHash } from 'node:crypto';
 import { readPart, readSegments } from '../../../src/cluster/queries/stream.js';
 import { readHistory } from '../../../src/cluster/salvage/histories.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
@@ -145,4 +146,32 @@ t.test('a salvage notices if it has only an older version of a record of the str
     t.equal(canSalvage(records), false, key);
   }
   t.equal(canSalvage(copyRecords(), oldTask), false, 'positions would be given out twice');
+});
+
+t.test('a stream has the records of 0.9.0, whenever the state is written', async (t) => {
+  const random = seededRandom(7);
+  const pick = (count: number): number => random.uint32() % count;
+  const createChunk = () => JSON.stringify('é"\n😀\ud800'.repeat(pick(40)));
+  const createSegment = (): Segment => ({
+    name: `stép ${pick(2)}`,
+    chunks: pick(15) === 0 ? [] : Array.from({ length: 1 + pick(3) }, createChunk),
+  });
+
+  const { cluster, getHeader, write } = start();
+  const hash = createHash('sha256');
+  for (let round = 0; round < 40; round++) {
+    write(...Array.from({ length: 1 + pick(3) }, createSegment));
+
+    const { counts, bytes, stream } = getHeader();
+    hash.update(JSON.stringify([counts, bytes, stream]));
+    const keys = [...cluster.restarted.records.keys()].filter((key) => key.startsWith('i/'));
+    for (const key of keys.sort()) {
+      // One replica is written and restarted after every command, while the leader keeps running.
+      hash.update(key).update(cluster.restarted.records.get(key) ?? '');
+      hash.update(cluster.state.payloads.get(key, cluster.leader.finished) ?? '');
+    }
+  }
+
+  // This is the result of the same test on release 0.9.0.
+  t.equal(hash.digest('base64'), 'SL6a/7o8tnQkWO28sf3IehDP3Dwc8AUYZD/1bVAoO+k=');
 });

@@ -65,7 +65,7 @@ t.test('a long history is replayed in a few turns of the event loop', async (t) 
   }
 });
 
-t.test('all replays together take 5 ms of a turn, and one answer each', async (t) => {
+t.test('all replays together take 10 ms of a turn, and one answer each', async (t) => {
   let nowMs = 0;
   const clock = { ...systemClock, nowMs: () => nowMs };
   const names = range(50).map(String);
@@ -81,7 +81,7 @@ t.test('all replays together take 5 ms of a turn, and one answer each', async (t
   await runBeside(replays, () => turnEnds.push(nowMs));
 
   const longestMs = Math.max(...turnEnds.map((end, at) => end - (turnEnds[at - 1] ?? 0)));
-  t.ok(longestMs <= 5 + 10, `the longest turn took ${longestMs} ms`);
+  t.ok(longestMs <= 10 + 10, `the longest turn took ${longestMs} ms`);
 });
 
 t.test('branches see the same order in bursts, whatever they await between steps', async (t) => {

@@ -567,3 +567,34 @@ t.test('an outcome is reported even if the manager rejects the progress before i
 
   t.match(cluster.ends('a'), [{ state: 'succeeded' }]);
 });
+
+t.test(
+  'the start of a replay shares the report of its first write, if that comes soon',
+  async (t) => {
+    const { clock, cluster } = await started(t, {
+      handlers: {
+        writes: (_, { step }) => step('old', () => 1).then(() => step('new', () => 2)),
+        hangs: (_, { signal }) =>
+          new Promise((resolve) => signal.addEventListener('abort', resolve)),
+      },
+    });
+    const reports: string[] = [];
+    cluster.intercept = ({ name, input }) => {
+      if (name === 'reportNode') reports.push(JSON.stringify(input.body));
+      return null;
+    };
+
+    const getFirstReport = async (name: string): Promise<string | undefined> => {
+      const entries = [{ kind: 'step', name: 'old', payload: '1' }] as const;
+      const history = { entries: [...entries], length: 1, values: [], valueCount: 0 };
+      cluster.assign('n1', name, handler(name), { history });
+
+      const find = () => reports.find((report) => report.includes(`"${name}"`));
+      await clock.until(() => find() !== undefined, `the start of ${name} is reported`, 300);
+      return find();
+    };
+
+    t.match(await getFirstReport('hangs'), /"running"/);
+    t.match(await getFirstReport('writes'), /"begin"/);
+  },
+);

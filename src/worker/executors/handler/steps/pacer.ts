@@ -20,7 +20,7 @@ import type { Clock } from '../../../../shared/clock.js';
 
 const MAX_BURST_LENGTH = 256;
 /** The bursts of all runs share this time in each turn, so that replays cannot block the worker. */
-const MAX_MS_PER_TURN = 5;
+const MAX_MS_PER_TURN = 10;
 
 /** How long the bursts have taken in the current turn of a clock's event loop. */
 const turns = new WeakMap<Clock, { spentMs: number }>();
@@ -167,6 +167,6 @@ export class Pacer {
 
     turn.spentMs = MAX_MS_PER_TURN - (endsAt - this.#clock.nowMs());
     // A handler that awaits a query after each step must not waste 256 immediates every time.
-    this.#maxBurstLength = Math.min(MAX_BURST_LENGTH, 8 * advances);
+    this.#maxBurstLength = Math.min(MAX_BURST_LENGTH, 32 * advances);
   }
 }

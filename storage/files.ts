@@ -8,7 +8,6 @@
  * storage/, because workers and short commands load it.
  */
 import * as fs from 'node:fs';
-import * as fsp from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { renameOverSync } from '../system/entries.js';
 import { syncDirectorySync, syncPath, writeAndSync, writeAndSyncSync } from '../system/sync.js';
@@ -40,7 +39,7 @@ export async function replaceFile(
 ): Promise<void> {
   try {
     await writeAndSync(temporary, chunks, mode);
-    await fsp.rename(temporary, path);
+    await fs.promises.rename(temporary, path);
   } catch (error) {
     discard(temporary);
     throw error;

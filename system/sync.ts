@@ -1,16 +1,17 @@
 /**
  * All syncs to disk go through this file, except for those that LevelDB makes itself. All functions
  * throw the errors of the file system.
+ *
+ * PERF: every short command loads this file, so `node:fs/promises` and `node:child_process` are
+ * loaded only when they are used.
  */
-import { execFile } from 'node:child_process';
 import * as fs from 'node:fs';
-import * as fsp from 'node:fs/promises';
 import { hasCode, isWindows } from './platform.js';
 
 /** Syncs a file or a directory. On Windows it syncs only files, which must be writable. */
 export async function syncPath(path: string): Promise<void> {
-  if (isWindows && (await fsp.stat(path)).isDirectory()) return;
-  const handle = await fsp.open(path, isWindows ? 'r+' : 'r');
+  if (isWindows && (await fs.promises.stat(path)).isDirectory()) return;
+  const handle = await fs.promises.open(path, isWindows ? 'r+' : 'r');
   await handle.sync().finally(() => handle.close());
 }
 
@@ -37,9 +38,9 @@ export async function writeAndSync(
   content: string | Uint8Array | AsyncIterable<Uint8Array>,
   mode = 0o666,
 ): Promise<void> {
-  const file = await fsp.open(path, 'w', mode);
+  const file = await fs.promises.open(path, 'w', mode);
   try {
-    await fsp.writeFile(file, content);
+    await fs.promises.writeFile(file, content);
     await file.sync();
   } finally {
     await file.close();
@@ -99,4 +100,6 @@ export class SyncedFile {
  * supports that. Errors are ignored.
  */
 export const syncFileSystem = (path: string): Promise<void> =>
-  new Promise((resolve) => execFile('sync', ['-f', path], () => resolve()));
+  new Promise((resolve) =>
+    process.getBuiltinModule('node:child_process').execFile('sync', ['-f', path], () => resolve()),
+  );

@@ -60,6 +60,7 @@ const SCRIPT_TEXTS = SCRIPTS.map(
 );
 
 const TABLE_MODULE = 'dist/src/cli/lib/table.js';
+const COMMANDER_MODULE = 'node_modules/commander/lib/command.js';
 const ABSENT = 'throw new Error("not part of this build");';
 const ABSENT_FUNCTION = `module.exports = () => { ${ABSENT} };`;
 /** Modules that an application's bundler would stumble over, and their replacements. */
@@ -72,6 +73,9 @@ const REPLACED: Record<string, string> = {
   // The store for backups always gets its credentials from us, and never from SSO or an instance's
   // role.
   'node_modules/@aws-sdk/credential-provider-node/dist-cjs/index.js': `exports.defaultProvider = () => () => { ${ABSENT} };`,
+  // Commander starts processes only for subcommands in other files, which we do not have. Loading
+  // the module for that would slow down every command.
+  [COMMANDER_MODULE]: read(COMMANDER_MODULE).replace("require('node:child_process')", 'null'),
   // This module makes its own `require` to load wide-text lazily. The bundle already has `require`.
   [TABLE_MODULE]: read(TABLE_MODULE)
     .replace(/^const require = .*$/m, '')

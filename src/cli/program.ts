@@ -28,10 +28,14 @@ export async function program(argv: readonly string[]): Promise<Command> {
     .showSuggestionAfterError();
 
   const requested = argv[0] === 'help' ? argv[1] : argv[0];
+  // PERF: the other commands are needed only for the help, and to suggest a name after a typo.
+  const beginsWithCommand = isCommandName(argv[0] ?? '');
   for (const [title, entries] of Object.entries(GROUPS)) {
     for (const entry of entries) {
       const { name, aliases = [], summary } = entry;
       const isRequested = [name, ...aliases].some((word) => word === requested);
+      if (beginsWithCommand && !isRequested) continue;
+
       const command = isRequested
         ? await loadCommand(entry)
         : new Command(name).description(summary);

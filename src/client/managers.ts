@@ -96,8 +96,11 @@ export class Managers {
   #isSearchRunning = false;
   /** The progress of `discoverOnce`. */
   #discovery: 'needed' | 'running' | 'done' = 'needed';
-  /** The position of `next`. It starts at random, so that clients spread over the managers. */
-  #nextIndex = 0;
+  /**
+   * The position of `next`. It starts at random, so that clients spread over the managers. PERF: the
+   * start is chosen at the first use, because a random number makes Node.js load its cryptography.
+   */
+  #nextIndex: number | null = null;
   #busyUntil = NEVER;
   /** The round of `check` that is under way, which concurrent callers share. */
   #checking: Promise<void> | null = null;
@@ -117,7 +120,6 @@ export class Managers {
     checkAddresses(options.addresses);
     this.#policy = createAddressPolicy(options.addresses, options.transport.usesSystemCas === true);
     for (const address of options.addresses) this.#findOrAdd(address, 'given');
-    this.#nextIndex = options.random.uint32() % this.#managers.size;
   }
 
   get addresses(): string[] {
@@ -364,6 +366,7 @@ export class Managers {
   next(): string {
     this.#probeLearned();
     const addresses = this.usable;
+    this.#nextIndex ??= this.#random.uint32() % addresses.length;
     return addresses[this.#nextIndex++ % addresses.length] as string;
   }
 

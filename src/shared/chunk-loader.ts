@@ -9,7 +9,7 @@
  */
 import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import Module, { createRequire } from 'node:module';
-import { join } from 'node:path';
+import { join, sep } from 'node:path';
 import { Script } from 'node:vm';
 import { crc32 } from 'node:zlib';
 
@@ -22,6 +22,9 @@ const HEADER_BYTES = 8;
 const CHUNK_ID = /^\.\/[\w.-]+\.cjs$/;
 /** Code that comes from the cache cannot use `import()`. */
 const DYNAMIC_IMPORT = 'import(';
+
+/** PERF: chunks require each other hundreds of times, and `join` would normalize each path. */
+const toPath = (folder: string, id: string): string => folder + sep + id.slice('./'.length);
 
 export class CodeCache {
   readonly #folder: string;
@@ -43,7 +46,7 @@ export class CodeCache {
 
   /** Compiles a chunk to the function that CommonJS calls. */
   compile(id: string, filename: string, source: Buffer): (...args: unknown[]) => void {
-    const path = join(this.#folder, `${id}.${this.#suffix}`);
+    const path = `${toPath(this.#folder, id)}.${this.#suffix}`;
     const sourceChecksum = crc32(source);
     const cachedData = readBytecode(path, sourceChecksum);
     const script = new Script(Module.wrap(source.toString()), { filename, cachedData });
@@ -147,7 +150,7 @@ export function installChunkLoader(entry: string, options: ChunkLoaderOptions): 
     if (this.path !== folder) return requireFile.call(this, id);
     if (!CHUNK_ID.test(id)) return requireFile.call(this, findPackage(id));
 
-    const filename = join(folder, id);
+    const filename = toPath(folder, id);
     const loaded = modules[filename];
     if (loaded !== undefined) return loaded.exports;
 
@@ -174,5 +177,5 @@ export function cacheChunksOfCommand(entry: string): void {
   const folder = join(entry, '..');
   const cache = openCodeCache(folder, 'command');
   if (cache !== null)
-    installChunkLoader(entry, { cache, readSource: (id) => readFileSync(join(folder, id)) });
+    installChunkLoader(entry, { cache, readSource: (id) => readFileSync(toPath(folder, id)) });
 }

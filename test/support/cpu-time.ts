@@ -2,14 +2,20 @@
 import { readdirSync, readFileSync } from 'node:fs';
 
 /** Milliseconds of CPU so far, all threads, user and system; in steps of 10. */
-export function cpuMs(pid: number): number {
+export const cpuMs = (pid: number): number => readTimes(pid, 11);
+
+/** The same for those children of a process that have ended. */
+export const endedChildrenCpuMs = (pid: number): number => readTimes(pid, 13);
+
+/** Adds the user time in the field with this index, and the system time that follows it. */
+function readTimes(pid: number, index: number): number {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
   // Skip the process name, which may contain anything. utime and stime are in ticks of 10 ms.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-  return (Number(fields[11]) + Number(fields[12])) * 10;
+  return (Number(fields[index]) + Number(fields[index + 1])) * 10;
 }
 
-/** The same for a process and its children, including those that have ended. */
+/** Like `cpuMs`, for a process and its children, including those that have ended. */
 export function treeCpuMs(pid: number): number {
   let ticks = 0;
   for (const name of readdirSync('/proc').filter(Number))

@@ -1,11 +1,9 @@
 /** `quorate status` asks each manager separately, so that it also works without a leader. */
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { type Alert, compareAlerts, getRunbookPath, isSameAlert } from '../../model/alert.js';
+import { type Alert, compareAlerts, isSameAlert } from '../../model/alert.js';
 import { isPermanent } from '../../protocol/errors.js';
-import { formatFailureTolerance, formatManagerRole } from '../../protocol/manager-text.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
-import type { ManagerView } from '../../protocol/schemas/managers.js';
 import { updateContextManagers } from '../../terminal/contexts.js';
 import {
   describeError,
@@ -14,15 +12,7 @@ import {
   formatErrorMessage,
   toErrorCode,
 } from '../../terminal/exit.js';
-import {
-  colorize,
-  colorizeState,
-  formatCount,
-  formatMemory,
-  print,
-  printJson,
-  printStderr,
-} from '../../terminal/output.js';
+import { print, printJson, printStderr } from '../../terminal/output.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -30,21 +20,11 @@ import {
   resolveTarget,
   withClient,
 } from '../lib/command.js';
-import { formatAlert, formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
 import { findOtherManagers } from '../lib/other-managers.js';
-import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
-import { formatLastBackup } from './backups/text.js';
-import { formatClusterVersion } from './upgrade.js';
+import type { ManagerStatus } from './status-text.js';
 
 interface Flags extends ClusterFlags {
   readonly check?: boolean;
-}
-
-/** What one manager has answered. It has either a view of the cluster, or an error. */
-interface ManagerStatus {
-  readonly address: string;
-  readonly view: ClusterView | null;
-  readonly error: string | null;
 }
 
 /** `cause` is what the request has thrown, and `error` is its text. Both are null on success. */
@@ -81,6 +61,8 @@ async function showStatus(client: Client, flags: Flags): Promise<void> {
     const managers = statuses.map(({ address, view, error }) => ({ address, view, error }));
     printJson({ cluster: best, managers, alerts });
   } else if (best !== null) {
+    // PERF: the text needs a dozen files, which a script that reads JSON or gets an error does not.
+    const { formatStatus } = await import('./status-text.js');
     print(formatStatus(best, statuses, alerts, forwarded?.members ?? []));
   }
 
@@ -223,86 +205,4 @@ function collectAlerts(best: ClusterView | null, statuses: readonly StatusResult
   return all
     .filter((alert, index) => all.findIndex((other) => isSameAlert(other, alert)) === index)
     .sort(compareAlerts);
-}
-
-function formatStatus(
-  best: ClusterView,
-  statuses: readonly ManagerStatus[],
-  alerts: readonly Alert[],
-  members: readonly ManagerView[],
-): string {
-  const leader =
-    best.managers.find(({ serverId }) => serverId === best.leader)?.name ??
-    colorize(process.stdout, 'red', 'none');
-  const tolerance = best.failureTolerance;
-  const reached = new Map(statuses.map(({ view }) => [view?.serverId, view]));
-  const rows = best.managers.map((manager) => ({
-    ...manager,
-    view: reached.get(manager.serverId),
-  }));
-  const viewColumn = (title: string, format: (view: ClusterView) => string) =>
-    numberColumn<(typeof rows)[number]>(title, ({ view }) => (view ? format(view) : '-'));
-
-  const parts = [
-    formatFields([
-      ['cluster', best.clusterName ? `${best.clusterName} (${best.clusterId})` : best.clusterId],
-      ['leader', leader],
-      ...(tolerance === undefined ? [] : [['quorum', formatFailureTolerance(tolerance)] as const]),
-      ['tasks', formatTaskCounts(best.tasks)],
-      ['nodes', formatNodeCounts(best.nodes)],
-      ...(best.backupStore ? [['backup', formatLastBackup(best.backupStore)] as const] : []),
-      ['version', formatReleases(best, statuses)],
-      ['upgrade', formatClusterVersion(best.clusterVersion)],
-    ]),
-    formatItems(rows, [
-      column('MANAGER', ({ name }) => name),
-      column('ADDRESS', ({ address }) => address, { shrinks: true }),
-      column('ROLE', (row) => colorizeState(formatRole(row, row.view, members))),
-      viewColumn('TERM', ({ term }) => formatCount(term)),
-      viewColumn('COMMIT', ({ commit }) => formatCount(commit)),
-      viewColumn('REVISION', ({ revision }) => formatCount(revision)),
-      viewColumn('LAG', ({ revision }) => formatCount(Math.max(0, best.revision - revision))),
-      viewColumn('DISK FREE', ({ disk }) =>
-        disk === null ? '-' : formatMemory(Math.floor(disk.freeBytes / 1_048_576)),
-      ),
-    ]),
-  ];
-
-  if (alerts.length > 0) parts.push(alerts.map(formatWithRunbook).join('\n'));
-  return parts.join('\n\n');
-}
-
-function formatRole(
-  { serverId, active }: ClusterView['managers'][number],
-  ownView: ClusterView | null | undefined,
-  members: readonly ManagerView[],
-): string {
-  if (ownView) {
-    // A manager that is cut off from the leader may still answer this command.
-    const isCutOff = active === false && ownView.role !== 'diverged';
-    return isCutOff ? 'unreachable' : ownView.role;
-  }
-
-  // A manager that has not answered this command may still be connected to the leader.
-  const member = members.find((other) => other.serverId === serverId);
-  return member === undefined ? 'unreachable' : formatManagerRole(member);
-}
-
-const formatWithRunbook = (alert: Alert): string =>
-  `${formatAlert(alert)} (${getRunbookPath(alert.code)})`;
-
-/** While managers are upgraded one by one they run different releases. */
-function formatReleases({ version }: ClusterView, statuses: readonly ManagerStatus[]): string {
-  const releases = new Map<string, string[]>();
-  for (const { view } of statuses) {
-    if (view === null) continue;
-    const name =
-      view.managers.find(({ serverId }) => serverId === view.serverId)?.name ??
-      String(view.serverId);
-    releases.set(view.version, [...(releases.get(view.version) ?? []), name]);
-  }
-
-  return releases.size < 2
-    ? version
-    : [...releases].map(([release, names]) => `${release} (${names.join(', ')})`).join(', ');
 }

@@ -3,8 +3,8 @@
  * limit would hold only on a quiet machine. Node lists every loaded script in the NODE_V8_COVERAGE
  * directory.
  */
-import { spawn } from 'node:child_process';
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { spawn, spawnSync } from 'node:child_process';
+import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -117,6 +117,53 @@ t.test(
       );
   },
 );
+
+/**
+ * Runs before the bundled command, and prints what the command has loaded and how often it has
+ * connected. Every connection goes to the discard port, so a cluster on this machine is not found.
+ */
+const OBSERVER = `
+  require('node:http');
+  const before = new Set(process.moduleLoadList);
+  const { Socket } = require('node:net');
+  const { connect } = Socket.prototype;
+  let connections = 0;
+  Socket.prototype.connect = function () {
+    connections++;
+    return connect.call(this, 9, '127.0.0.1');
+  };
+  process.on('exit', () => {
+    const builtins = process.moduleLoadList.filter((name) => !before.has(name));
+    console.log(JSON.stringify({ connections, builtins, files: Object.keys(require.cache) }));
+  });`;
+
+/** Before you raise one of these limits, check the goal with `make bench NAME=command`. */
+const STATUS_LIMITS = { files: 40, bytes: 580_000, connections: 9 };
+
+t.test('without a cluster, the bundled status stays within its budget of work', async (t) => {
+  const home = t.testdir({ 'observer.cjs': OBSERVER });
+  const args = ['--require', './observer.cjs', join(root, 'dist/bin/quorate.js'), 'status'];
+  const { stdout, stderr } = spawnSync(process.execPath, args, {
+    cwd: home,
+    env: { HOME: home },
+    encoding: 'utf8',
+  });
+  t.match(stderr, /no manager responded/);
+
+  const { connections, builtins, files } = JSON.parse(stdout) as {
+    connections: number;
+    builtins: string[];
+    files: string[];
+  };
+  const bytes = files.reduce((sum, file) => sum + statSync(file).size, 0);
+  t.ok(files.length <= STATUS_LIMITS.files, `${files.length} files`);
+  t.ok(bytes <= STATUS_LIMITS.bytes, `${bytes} bytes of code`);
+  t.ok(connections <= STATUS_LIMITS.connections, `${connections} connections`);
+  t.strictSame(
+    builtins.filter((name) => /crypto|tls|child_process|fs\/promises|undici/.test(name)),
+    [],
+  );
+});
 
 t.test('the text of --help matches what commander would print', async (t) => {
   const top = await program([]);

@@ -29,6 +29,8 @@ import { printStderr } from '../../../terminal/output.js';
 /** How long a new process of `quorate agent` may take to register itself. */
 const REGISTRATION_MS = 1000;
 const POLL_MS = 50;
+/** PERF: twenty refused connections would make up a fifth of a command's CPU time. */
+const PROBE_MS = 250;
 
 /**
  * This folder has a link for each `quorate agent` of this user. The link's name identifies the
@@ -95,10 +97,14 @@ export function registerAgent(dataDir: string): void {
 
 /** The data directories of this user's agents. Those that are still starting come last. */
 export function findAgents(): string[] {
+  const registry = getRegistryFolder();
+  // PERF: most users have no registry, and an exception costs more than this test.
+  if (!existsSync(registry)) return [];
+
   try {
-    return readdirSync(getRegistryFolder())
+    return readdirSync(registry)
       .filter(isRunning)
-      .map((name) => readLinkText(join(getRegistryFolder(), name)))
+      .map((name) => readLinkText(join(registry, name)))
       .sort((a, b) => Number(isServing(b)) - Number(isServing(a)));
   } catch {
     return [];
@@ -138,7 +144,7 @@ export function findLocalAgents(folder = '.'): string[] {
 
 function hasOwnAgent(dataDir: string): boolean {
   const agentFolder = getAgentFolder(dataDir);
-  if (!existsSync(join(agentFolder, 'address'))) return false;
+  if (!existsSync(`${agentFolder}/address`)) return false;
 
   // Windows has no user ids, and reports 0 as the owner of every file.
   const uid = process.getuid?.() ?? 0;
@@ -196,17 +202,21 @@ export async function waitForAgent(
   const isStarting = (dataDir: string): boolean =>
     !isServing(dataDir) && readAccess(dataDir)?.address.startsWith('https:') !== true;
 
-  const mustWait = async (waitedMs: number): Promise<boolean> => {
+  /** Returns the time until the next check, or null if there is nothing to wait for. */
+  const choosePauseMs = async (waitedMs: number): Promise<number | null> => {
     const starting = findAgents().filter(isStarting);
-    if (managers !== defaultAddress) return starting.includes(resolve(managers));
-    if (starting.length > 0) return true;
+    if (managers !== defaultAddress) return starting.includes(resolve(managers)) ? POLL_MS : null;
+    if (starting.length > 0) return POLL_MS;
     // An agent that was started a moment ago may not have registered itself yet.
-    return waitedMs < REGISTRATION_MS && !(await isListening(managers));
+    return waitedMs < REGISTRATION_MS && !(await isListening(managers)) ? PROBE_MS : null;
   };
 
-  for (let waitedMs = 0; waitedMs < timeoutMs; waitedMs += POLL_MS) {
-    if (!(await mustWait(waitedMs))) return;
-    await sleep(systemClock, POLL_MS);
+  let waitedMs = 0;
+  while (waitedMs < timeoutMs) {
+    const pauseMs = await choosePauseMs(waitedMs);
+    if (pauseMs === null) return;
+    await sleep(systemClock, Math.min(pauseMs, timeoutMs - waitedMs));
+    waitedMs += pauseMs;
   }
 }
 

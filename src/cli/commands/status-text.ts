@@ -1,0 +1,99 @@
+/** The text that `quorate status` prints for people. */
+import { type Alert, getRunbookPath } from '../../model/alert.js';
+import { formatFailureTolerance, formatManagerRole } from '../../protocol/manager-text.js';
+import type { ClusterView } from '../../protocol/schemas/cluster.js';
+import type { ManagerView } from '../../protocol/schemas/managers.js';
+import { colorize, colorizeState, formatCount, formatMemory } from '../../terminal/output.js';
+import { formatAlert, formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
+import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
+import { formatLastBackup } from './backups/text.js';
+import { formatClusterVersion } from './upgrade.js';
+
+/** What one manager has answered. It has either a view of the cluster, or an error. */
+export interface ManagerStatus {
+  readonly address: string;
+  readonly view: ClusterView | null;
+  readonly error: string | null;
+}
+
+export function formatStatus(
+  best: ClusterView,
+  statuses: readonly ManagerStatus[],
+  alerts: readonly Alert[],
+  members: readonly ManagerView[],
+): string {
+  const leader =
+    best.managers.find(({ serverId }) => serverId === best.leader)?.name ??
+    colorize(process.stdout, 'red', 'none');
+  const tolerance = best.failureTolerance;
+  const reached = new Map(statuses.map(({ view }) => [view?.serverId, view]));
+  const rows = best.managers.map((manager) => ({
+    ...manager,
+    view: reached.get(manager.serverId),
+  }));
+  const viewColumn = (title: string, format: (view: ClusterView) => string) =>
+    numberColumn<(typeof rows)[number]>(title, ({ view }) => (view ? format(view) : '-'));
+
+  const parts = [
+    formatFields([
+      ['cluster', best.clusterName ? `${best.clusterName} (${best.clusterId})` : best.clusterId],
+      ['leader', leader],
+      ...(tolerance === undefined ? [] : [['quorum', formatFailureTolerance(tolerance)] as const]),
+      ['tasks', formatTaskCounts(best.tasks)],
+      ['nodes', formatNodeCounts(best.nodes)],
+      ...(best.backupStore ? [['backup', formatLastBackup(best.backupStore)] as const] : []),
+      ['version', formatReleases(best, statuses)],
+      ['upgrade', formatClusterVersion(best.clusterVersion)],
+    ]),
+    formatItems(rows, [
+      column('MANAGER', ({ name }) => name),
+      column('ADDRESS', ({ address }) => address, { shrinks: true }),
+      column('ROLE', (row) => colorizeState(formatRole(row, row.view, members))),
+      viewColumn('TERM', ({ term }) => formatCount(term)),
+      viewColumn('COMMIT', ({ commit }) => formatCount(commit)),
+      viewColumn('REVISION', ({ revision }) => formatCount(revision)),
+      viewColumn('LAG', ({ revision }) => formatCount(Math.max(0, best.revision - revision))),
+      viewColumn('DISK FREE', ({ disk }) =>
+        disk === null ? '-' : formatMemory(Math.floor(disk.freeBytes / 1_048_576)),
+      ),
+    ]),
+  ];
+
+  if (alerts.length > 0) parts.push(alerts.map(formatWithRunbook).join('\n'));
+  return parts.join('\n\n');
+}
+
+function formatRole(
+  { serverId, active }: ClusterView['managers'][number],
+  ownView: ClusterView | null | undefined,
+  members: readonly ManagerView[],
+): string {
+  if (ownView) {
+    // A manager that is cut off from the leader may still answer this command.
+    const isCutOff = active === false && ownView.role !== 'diverged';
+    return isCutOff ? 'unreachable' : ownView.role;
+  }
+
+  // A manager that has not answered this command may still be connected to the leader.
+  const member = members.find((other) => other.serverId === serverId);
+  return member === undefined ? 'unreachable' : formatManagerRole(member);
+}
+
+const formatWithRunbook = (alert: Alert): string =>
+  `${formatAlert(alert)} (${getRunbookPath(alert.code)})`;
+
+/** While managers are upgraded one by one they run different releases. */
+function formatReleases({ version }: ClusterView, statuses: readonly ManagerStatus[]): string {
+  const releases = new Map<string, string[]>();
+  for (const { view } of statuses) {
+    if (view === null) continue;
+    const name =
+      view.managers.find(({ serverId }) => serverId === view.serverId)?.name ??
+      String(view.serverId);
+    releases.set(view.version, [...(releases.get(view.version) ?? []), name]);
+  }
+
+  return releases.size < 2
+    ? version
+    : [...releases].map(([release, names]) => `${release} (${names.join(', ')})`).join(', ');
+}

@@ -2,10 +2,13 @@
  * What finished tasks cost an embedded agent: memory, its start, and the search for error groups.
  * Each build fills a directory once, and then the builds take turns to start on theirs.
  * Exits with 1 if the agent takes too much memory after its start.
- * `node dist/bench/aged.js [--base BUILD] [--tasks 1000000] [--rounds 5]`
+ *
+ * With `--load lists`, the tasks are small, and are listed by text, group and node. This build then
+ * also starts on a copy of the base's directory, as after an upgrade.
+ * `node dist/bench/aged.js [--base BUILD] [--load lists] [--tasks 1000000] [--rounds 5]`
  */
 import { execFileSync } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { cpSync, lstatSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -26,27 +29,49 @@ const MAX_START_MIB = 220;
 const { values } = parseArgs({
   options: {
     base: { type: 'string' },
+    load: { type: 'string', default: 'aged' },
     tasks: { type: 'string', default: '1000000' },
     rounds: { type: 'string', default: '5' },
   },
 });
-const application = join(packageRoot(), 'dist/bench/support/aged-application.js');
+if (!['aged', 'lists'].includes(values.load)) throw new Error('--load must be aged or lists');
+const application = join(packageRoot(), `dist/bench/support/${values.load}-application.js`);
+const measuresUpgrade = values.load === 'lists' && values.base !== undefined;
 const builds = [packageRoot(), ...(values.base === undefined ? [] : [resolve(values.base)])];
 const folder = mkdtempSync(join(tmpdir(), 'quorate-aged-'));
 /** For each figure, the samples of each build. */
 const samples = new Map<string, number[][]>();
 
-function runEach(mode: 'fill' | 'use'): void {
-  for (const [side, build] of builds.entries()) {
-    progress(`${mode}: ${build}`);
-    const args = [application, mode, build, join(folder, String(side)), values.tasks];
-    const output = execFileSync(process.execPath, args, { encoding: 'utf8' });
-    for (const [figure, value] of Object.entries<number>(JSON.parse(output))) {
-      const sides = samples.get(figure) ?? [[], []];
+type Mode = 'fill' | 'use';
+type Figures = Record<string, number>;
+
+function run(mode: Mode, build: string, directory: string): Figures {
+  progress(`${mode}: ${build}`);
+  const args = [application, mode, build, join(folder, directory), values.tasks];
+  return JSON.parse(execFileSync(process.execPath, args, { encoding: 'utf8' }));
+}
+
+function addSamples(ofBuilds: readonly Figures[], prefix = ''): void {
+  for (const [side, figures] of ofBuilds.entries()) {
+    for (const [figure, value] of Object.entries(figures)) {
+      const sides = samples.get(prefix + figure) ?? [[], []];
       sides[side]?.push(value);
-      samples.set(figure, sides);
+      samples.set(prefix + figure, sides);
     }
   }
+}
+
+function runEach(mode: Mode): void {
+  const ofBuilds = builds.map((build, side) => run(mode, build, String(side)));
+  addSamples(ofBuilds);
+  if (!measuresUpgrade) return;
+
+  if (mode === 'fill')
+    cpSync(join(folder, '1'), join(folder, 'upgraded'), {
+      recursive: true,
+      filter: (path) => !lstatSync(path).isSocket(),
+    });
+  else addSamples(ofBuilds.with(0, run(mode, packageRoot(), 'upgraded')), 'stored by `baseline`: ');
 }
 
 // The signal also ends the application, whose failure then removes the folder.
@@ -72,6 +97,6 @@ printTable(
     ...[ours, base, ratio].map((cell) => (cell === null ? '-' : spread(cell))),
   ]),
 );
-if (values.base !== undefined) writeResult('aged', { tasks: Number(values.tasks), rows });
+if (values.base !== undefined) writeResult(values.load, { tasks: Number(values.tasks), rows });
 const startMiB = rows.find(({ figure }) => figure === 'after the start, MiB')?.ours.median;
 requireAtMost('MiB after the start', startMiB, MAX_START_MIB);

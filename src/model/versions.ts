@@ -80,6 +80,8 @@ export const RULES = {
   drainingInstances: { since: 7 },
   /** A log entry names the cluster version under which it was proposed, for a salvage. */
   versionedEntries: { since: 7 },
+  /** A record of finished tasks has hashes of their groups and nodes (state/pack-header.ts). */
+  groupAndNodeHashes: { since: 7 },
   /** A route can have `sticky`. */
   stickyRoutes: { since: 7 },
   /** The failure of an instance stores its `cause`. */

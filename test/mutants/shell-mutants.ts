@@ -434,8 +434,8 @@ const manager: readonly Mutant[] = [
     'list-forgets-the-unwritten',
     'a finished task that is not yet in a record is missing from lists',
     'src/manager/api/handlers/list-tasks.ts',
-    'packMayMatch(head',
-    '!finished.unflushed.has(first) && packMayMatch(head',
+    'if (pack !== null) {',
+    'if (pack !== null && !finished.unflushed.has(first)) {',
     unit('a task that finishes during a listing appears exactly once'),
   ),
   mutant(

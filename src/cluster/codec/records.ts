@@ -107,7 +107,18 @@ export function encodeUnfinishedPack(tasks: readonly FullTask[]): Uint8Array {
 
 /** Encodes an `f/` record. Each task has a *slot* in the header, and one line in `lines`. */
 export function encodeFinishedPack(
-  { first, ids, states, kinds, queues, finishedAt, heldUntil, members, hashes }: FinishedHeader,
+  {
+    first,
+    ids,
+    states,
+    kinds,
+    queues,
+    finishedAt,
+    heldUntil,
+    members,
+    hashes,
+    shortHashes,
+  }: FinishedHeader,
   lines: Uint8Array,
 ): Uint8Array {
   const since = finishedAt[0] ?? 0;
@@ -123,6 +134,7 @@ export function encodeFinishedPack(
     kinds.some((kind) => kind !== 'job') ? kinds : 0,
     members,
   ];
+  if (shortHashes !== null) header.push(shortHashes);
   return Buffer.concat([encodeRecord(header), Uint8Array.of(LINE_FEED), lines]);
 }
 
@@ -170,6 +182,8 @@ export interface FinishedHeader {
   readonly members: number[];
   /** Hashes by which lists find the tasks (state/pack-header.ts). */
   readonly hashes: number[];
+  /** The same for groups and nodes. Null if the pack was begun before cluster version 7. */
+  shortHashes: string | null;
 }
 
 /**
@@ -188,11 +202,23 @@ type PackedHeader = [
   heldUntil: number[] | 0,
   kinds: TaskKind[] | 0,
   members: number[],
+  shortHashes?: string,
 ];
 
 export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
-  const [first, ids, letters, since, times, hashes, queues, heldUntil, kinds, members] =
-    parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of finished tasks') as PackedHeader;
+  const [
+    first,
+    ids,
+    letters,
+    since,
+    times,
+    hashes,
+    queues,
+    heldUntil,
+    kinds,
+    members,
+    shortHashes,
+  ] = parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of finished tasks') as PackedHeader;
   for (let offset = 1; offset < queues.length; offset++) {
     if (queues[offset] === 0) queues[offset] = queues[offset - 1] as string;
   }
@@ -207,6 +233,7 @@ export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
     heldUntil: heldUntil === 0 ? ids.map(() => 0) : heldUntil,
     members,
     hashes,
+    shortHashes: shortHashes ?? null,
   };
 }
 

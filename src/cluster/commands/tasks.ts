@@ -30,6 +30,7 @@ import {
   type TaskStatus,
 } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
 import { STOP_LEVELS, type Stop, workflowOf } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
 import { changeTask, removeEntry } from '../state/change-task.js';
@@ -458,7 +459,7 @@ function archiveTask(
     state.uniqueKeys.getExpiry(task),
     getMembersExpiry(context, task, finalState),
   );
-  addFinished(state.finished, finished, keepUntil);
+  addFinished(state.finished, finished, keepUntil, hasRule(state, 'groupAndNodeHashes'));
   if (
     nextKeyHolder !== null &&
     enqueueUnlessBlocked(state, state.tasks.get(nextKeyHolder) as TaskEntry)

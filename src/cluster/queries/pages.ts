@@ -1,6 +1,6 @@
 /*
  * Filters and pages for lists of tasks. Most tasks are on disk, in *packs* of several tasks. So a
- * list first tries an index in memory, and otherwise skips the packs whose summary cannot match.
+ * list first tries an index in memory, and skips the packs that cannot match (finished-search.ts).
  */
 
 import { isAtMostOnce } from '../../model/attempts.js';
@@ -12,14 +12,6 @@ import type { Payload, StoredValue } from '../../model/payload.js';
 import { queueOf } from '../../model/queue.js';
 import { canSee, inScope, type Scope } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
-import {
-  handlerHash,
-  hasHash,
-  hasState,
-  labelHash,
-  type PackSummary,
-  uniqueKeyHash,
-} from '../state/pack-header.js';
 import type { ClusterState } from '../state/state.js';
 import { readTexts, type TextReader } from '../state/texts.js';
 
@@ -100,7 +92,10 @@ export function compactJson(text: string): string {
   return head + text.slice(head.length).replace(/("(?:[^"\\]|\\.)*"?)|\s+/g, '$1');
 }
 
-/** Does not search the environment, which may hold secrets that the caller may not read. */
+/**
+ * Does not search the environment, which may hold secrets that the caller may not read. If you add a
+ * text that is not stored in one piece, also teach `TextSearch` about it (finished-search.ts).
+ */
 export function containsText(
   task: FullTask,
   text: string,
@@ -127,29 +122,6 @@ export function containsText(
     has(reason) || (errors.length > 0 && has(formatErrorChain({ error: reason, errors })));
   if (attempts.some(isInError) || has(revocation?.reason)) return true;
   return result !== null && (has(result.error) || has(result.output) || isInValue(result.payload));
-}
-
-/** Whether a pack of finished tasks may have one that matches. `hashes` is filterHashes(filter). */
-export function packMayMatch(
-  head: PackSummary,
-  { kind, state, queue, sinceMs, untilMs }: TaskQuery,
-  hashes: readonly number[],
-): boolean {
-  if (head.untilMs < sinceMs || head.fromMs > untilMs) return false;
-  if (state !== null && !hasState(head, state)) return false;
-  const hasKindAndQueue = head.groups.some(
-    (group) => matchesKind(kind, group.kind) && (queue === null || group.queue === queue),
-  );
-  return hasKindAndQueue && hashes.every((hash) => hasHash(head, hash));
-}
-
-/** A pack's summary has the hashes of its handlers, keys and labels. These must be among them. */
-export function filterHashes({ handler, key, label }: TaskQuery): number[] {
-  const hashes: number[] = [];
-  if (handler !== null) hashes.push(handlerHash(handler));
-  if (key !== null) hashes.push(uniqueKeyHash(key));
-  if (label !== null) hashes.push(labelHash(label.name, label.value));
-  return hashes;
 }
 
 /**

@@ -6,7 +6,7 @@
  */
 
 import type { TaskId } from '../../model/ids.js';
-import type { FinishedState, FullTask, TaskState } from '../../model/model.js';
+import type { FinishedState, FullTask } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import { asBuffer } from '../codec/bytes.js';
 import { REFERENCE_MARK } from '../codec/payload.js';
@@ -45,6 +45,12 @@ export interface Tombstone {
   readonly task: FullTask | null;
 }
 
+/** The part of a pack's record that follows the header. */
+export function getLines(record: Uint8Array): Buffer {
+  const bytes = asBuffer(record);
+  return bytes.subarray(bytes.indexOf(LINE_FEED) + 1);
+}
+
 /** A pack of finished tasks in memory. Its tasks stay encoded. */
 export class FinishedPack {
   readonly header: FinishedHeader;
@@ -63,7 +69,7 @@ export class FinishedPack {
   }
 
   /** `first` is the number of the pack's first task, in the order in which tasks have finished. */
-  static create(first: number): FinishedPack {
+  static create(first: number, hasShortHashes: boolean): FinishedPack {
     return new FinishedPack(
       {
         first,
@@ -75,6 +81,7 @@ export class FinishedPack {
         heldUntil: [],
         members: [],
         hashes: [],
+        shortHashes: hasShortHashes ? '' : null,
       },
       // The last task may cross the limit, so the buffer has some spare room.
       Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10)),
@@ -84,7 +91,7 @@ export class FinishedPack {
 
   /** Throws CodecError. */
   static decode(record: Uint8Array): FinishedPack {
-    const lines = asBuffer(record).subarray(record.indexOf(LINE_FEED) + 1);
+    const lines = getLines(record);
     return new FinishedPack(decodeFinishedHeader(record), lines, lines.length);
   }
 
@@ -122,7 +129,7 @@ export class FinishedPack {
     header.queues.push(queue);
     header.finishedAt.push(task.status.finishedAt as ClusterTime);
     header.heldUntil.push(heldUntil);
-    addHashes(header.hashes, task);
+    addHashes(header, task);
 
     // PERF: trim the buffer of a full pack, which stays in memory until it is written. V8 runs a
     // major collection for each 64 MiB of long-lived buffers.
@@ -135,18 +142,14 @@ export class FinishedPack {
     return decodeTask(this.#bytes, start, this.#findLineEnd(start));
   }
 
-  /**
-   * The tasks by offset. A slot gives null if it has no task, or if its task is not in state
-   * `only`.
-   */
-  getTasks(only: TaskState | null = null): (FullTask | null)[] {
+  /** The tasks by offset. A slot gives null if it has no task, or if it is not wanted. */
+  getTasks(isWanted: (offset: number) => boolean = () => true): (FullTask | null)[] {
     // PERF: the lines are scanned only once, and only up to the last wanted slot. The line with the
     // number `line` begins at the byte `start`.
     let start = 0;
     let line = 0;
     return this.header.states.map((state, offset) => {
-      const isWanted = holdsTask(state) && (only === null || state === only);
-      if (!isWanted) return null;
+      if (!holdsTask(state) || !isWanted(offset)) return null;
 
       for (; line < offset; line++) start = this.#findLineEnd(start) + 1;
       const end = this.#findLineEnd(start);

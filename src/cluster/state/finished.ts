@@ -39,7 +39,7 @@ import {
   type SlotState,
 } from '../codec/records.js';
 import { FinishedIndex } from './finished-index.js';
-import { FinishedPack, type Tombstone } from './finished-pack.js';
+import { FinishedPack, getLines, type Tombstone } from './finished-pack.js';
 import {
   addToSummary,
   headBytes,
@@ -186,11 +186,17 @@ export const createFinishedTasks = (): FinishedTasks => ({
 
 /**
  * Adds a task to the open pack. The task will not be purged before `keepUntil`. PERF: the task is
- * encoded at once, so that its objects are freed while they are young.
+ * encoded at once, so that its objects are freed while they are young. `hasShortHashes` says
+ * whether the cluster version allows a new pack to store the hashes of groups and nodes.
  */
-export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: ClusterTime): void {
+export function addFinished(
+  finished: FinishedTasks,
+  task: FullTask,
+  keepUntil: ClusterTime,
+  hasShortHashes = false,
+): void {
   if (finished.open === null || finished.open.full) {
-    finished.open = FinishedPack.create(task.status.finishedSeq);
+    finished.open = FinishedPack.create(task.status.finishedSeq, hasShortHashes);
     markPack(finished, finished.open);
   }
 
@@ -387,17 +393,34 @@ export function readPack(
   const pack = finished.unflushed.get(first) ?? cache?.get(first);
   if (pack !== undefined) return pack;
 
+  const decoded = FinishedPack.decode(readRecord(first, lookup));
+  if (cache?.size === MAX_CACHED_PACKS) cache.clear();
+  cache?.set(first, decoded);
+  return decoded;
+}
+
+/** Like `readPack`, but returns null without parsing anything if the lines are not wanted. */
+export function readPackIf(
+  finished: FinishedTasks,
+  first: number,
+  lookup: RecordLookup,
+  isWanted: (lines: Buffer) => boolean,
+): FinishedPack | null {
+  const pack = finished.unflushed.get(first);
+  if (pack !== undefined) return isWanted(pack.lines) ? pack : null;
+
+  const record = readRecord(first, lookup);
+  return isWanted(getLines(record)) ? FinishedPack.decode(record) : null;
+}
+
+function readRecord(first: number, lookup: RecordLookup): Uint8Array {
   const record = lookup(finishedKey(first));
   invariant(
     record !== undefined,
     'a pack of finished tasks has a record: its first finishedSeq',
     first,
   );
-
-  const decoded = FinishedPack.decode(record);
-  if (cache?.size === MAX_CACHED_PACKS) cache.clear();
-  cache?.set(first, decoded);
-  return decoded;
+  return record;
 }
 
 /** Returns the records to write. Tasks that finish later go into a new pack. */

@@ -23,6 +23,8 @@ export interface PackSummary {
   groups: readonly SlotGroup[];
   /** Hashes of the handlers, unique keys, labels and root causes that occur or occurred. */
   hashes: readonly number[] | Uint32Array;
+  /** The short hashes of the tasks' groups and nodes, joined. Null if they are unknown. */
+  shortHashes: string | null;
 }
 
 /**
@@ -49,17 +51,48 @@ export const causeHash = (id: string): number => hashString(`c ${id}`);
 export const labelHash = (label: string, value: string): number =>
   hashString(`l ${label} ${value}`);
 
+/** A short hash uses the printable ASCII characters after the quotation mark. */
+const FIRST_CHARACTER = 0x23;
+const CHARACTERS = 92;
+
+/**
+ * Hashes the name of a group or a node to two characters. PERF: each task may have another group and
+ * node, and full hashes of those would take too much memory. The price is that a pack with 64 groups
+ * is read in vain by one search in 70.
+ */
+export function toShortHash(name: string): string {
+  const hash = hashString(name);
+  return String.fromCharCode(
+    FIRST_CHARACTER + (hash % CHARACTERS),
+    FIRST_CHARACTER + ((hash >>> 16) % CHARACTERS),
+  );
+}
+
+/** False only if no task of the pack has a group or a node with this hash. */
+export const hasShortHash = ({ shortHashes }: PackSummary, hash: string): boolean =>
+  shortHashes === null || shortHashes.includes(hash);
+
 /** The approximate heap size of a head. */
-export const headBytes = ({ groups, hashes }: PackSummary): number =>
-  groups.length === 0 ? 0 : 256 + 160 * groups.length + 12 * hashes.length;
+export const headBytes = ({ groups, hashes, shortHashes }: PackSummary): number =>
+  groups.length === 0
+    ? 0
+    : 256 + 160 * groups.length + 12 * hashes.length + (shortHashes?.length ?? 0);
 
 /**
  * The summary shares its list `hashes` with the header, so it sees the hashes of later tasks too.
  */
 export function toPackSummary(header: FinishedHeader): PackSummary {
-  const { first, ids, finishedAt, hashes } = header;
+  const { first, ids, finishedAt, hashes, shortHashes } = header;
   const fromMs = finishedAt[0] ?? 0;
-  const summary: PackSummary = { first, last: first, fromMs, untilMs: fromMs, groups: [], hashes };
+  const summary: PackSummary = {
+    first,
+    last: first,
+    fromMs,
+    untilMs: fromMs,
+    groups: [],
+    hashes,
+    shortHashes,
+  };
   for (let offset = 0; offset < ids.length; offset++) addToSummary(summary, header, offset);
   return summary;
 }
@@ -80,6 +113,7 @@ export function addToSummary(summary: PackSummary, header: FinishedHeader, offse
   const state = header.states[offset] as SlotState;
   summary.last = header.first + offset;
   summary.untilMs = header.finishedAt[offset] as ClusterTime;
+  summary.shortHashes = header.shortHashes;
   if (state === 'empty') return;
 
   for (const group of summary.groups) {
@@ -106,7 +140,8 @@ export const getSlot = (header: FinishedHeader, offset: number): SlotGroup => ({
 let cached = { name: '', hash: handlerHash('') };
 
 /** Adds the hashes of everything by which a search can find the task. */
-export function addHashes(hashes: number[], task: FullTask): void {
+export function addHashes(header: FinishedHeader, task: FullTask): void {
+  const { hashes } = header;
   const { run } = task;
   const { unique, labels } = task.own;
   const cause = getCause(task);
@@ -117,6 +152,15 @@ export function addHashes(hashes: number[], task: FullTask): void {
   }
   if (unique !== null) addHash(hashes, uniqueKeyHash(unique.key));
   for (const label in labels) addHash(hashes, labelHash(label, labels[label] as string));
+
+  addShortHash(header, task.own.group);
+  addShortHash(header, task.status.nodeId);
+}
+
+function addShortHash(header: FinishedHeader, name: string | null): void {
+  if (header.shortHashes === null || name === null) return;
+  const hash = toShortHash(name);
+  if (!header.shortHashes.includes(hash)) header.shortHashes += hash;
 }
 
 function addHash(hashes: number[], hash: number): void {

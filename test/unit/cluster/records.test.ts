@@ -21,7 +21,7 @@ import { findTask, nodeView, taskView, toAssignment } from '../../../src/cluster
 import { dirtyCount, markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
 import { hashString } from '../../../src/cluster/state/id-hash.js';
-import { handlerHash } from '../../../src/cluster/state/pack-header.js';
+import { handlerHash, toShortHash } from '../../../src/cluster/state/pack-header.js';
 import type { createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
@@ -294,6 +294,7 @@ t.test('finished tasks are stored in finishing order, up to 64 per record', asyn
     members: [],
     finishedAt: Array(22).fill(2),
     hashes: [handlerHash('work')],
+    shortHashes: toShortHash(''),
   });
   for (const { value } of packs)
     for (const task of decodePack(value as Uint8Array))

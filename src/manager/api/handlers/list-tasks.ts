@@ -7,7 +7,7 @@
  *    fixed range of numbers forms a record group, which is unrelated to a task's option `group`.
  * 2. The finished tasks, ordered by `finishedSeq`, a number that a task gets when it finishes. They
  *    are stored in packs of consecutive numbers. A summary of each pack (its head) is in memory, so
- *    a pack that cannot match is skipped without being read.
+ *    a pack that cannot match is skipped without being read (queries/finished-search.ts).
  *
  * Each part has a scan, which offers tasks to a `Page`. A page ends after a limited amount of work,
  * even if it is still empty. A task that finishes or is retried between two pages can appear twice,
@@ -18,28 +18,26 @@ import type { Storage } from '../../../../storage/storage.js';
 import {
   decodeTaskIds,
   groupStart,
-  holdsTask,
   packKey,
   parsePackKey,
   UNFINISHED_RANGE,
 } from '../../../cluster/codec/records.js';
+import { FinishedSearch } from '../../../cluster/queries/finished-search.js';
 import {
   compactJson,
   containsText,
-  filterHashes,
   getTaskTime,
   listFromIndex,
   matches,
-  packMayMatch,
   type TaskQuery,
 } from '../../../cluster/queries/pages.js';
 import { findRetryCause, type RetryCause } from '../../../cluster/queries/retrying.js';
 import { failureView, type TaskSnapshot, taskView } from '../../../cluster/queries/views.js';
-import { findFinished, findHead, readPack } from '../../../cluster/state/finished.js';
+import { findFinished, findHead } from '../../../cluster/state/finished.js';
+import type { FinishedPack } from '../../../cluster/state/finished-pack.js';
 import { payloadsOf } from '../../../cluster/state/payloads.js';
 import type { ClusterState, RecordLookup } from '../../../cluster/state/state.js';
 import type { TextReader } from '../../../cluster/state/texts.js';
-import { listStoredWords } from '../../../model/error-text.js';
 import type { TaskId } from '../../../model/ids.js';
 import {
   FINISHED,
@@ -48,7 +46,7 @@ import {
   type Task,
 } from '../../../model/model.js';
 import type { PayloadReader } from '../../../model/payload.js';
-import { inScope } from '../../../model/scope.js';
+import { canSee, inScope } from '../../../model/scope.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Clock } from '../../../shared/clock.js';
 import { payloadContains } from '../../../shared/payload.js';
@@ -444,9 +442,7 @@ class FinishedScan {
   readonly #lookup: RecordLookup;
   readonly #isNewestFirst: boolean;
   readonly #step: 1 | -1;
-  /** A pack that lacks any of these hashes or search terms cannot match, and is skipped. */
-  readonly #hashes: ReturnType<typeof filterHashes>;
-  readonly #searchTerms: Buffer[][];
+  readonly #search: FinishedSearch;
 
   constructor({ storage }: ListSource, page: Page, position: FinishedCursor) {
     const { filter, order } = page.options;
@@ -456,12 +452,7 @@ class FinishedScan {
     this.#lookup = (key) => storage.getState(key);
     this.#isNewestFirst = order !== 'oldest';
     this.#step = this.#isNewestFirst ? -1 : 1;
-
-    // Teams share packs. If packs were skipped for a scoped caller, the cursor would reveal what
-    // the tasks of other teams contain.
-    const maySkip = filter.scope === undefined;
-    this.#hashes = maySkip ? filterHashes(filter) : [];
-    this.#searchTerms = maySkip ? toSearchTerms(filter.text) : [];
+    this.#search = new FinishedSearch(filter);
   }
 
   addNextPack(state: ClusterState): 'added' | 'pageFull' | 'noPackLeft' {
@@ -478,11 +469,9 @@ class FinishedScan {
     if (isBeyondPeriod) return 'noPackLeft';
 
     const { first, last } = head;
-    const mayMatch =
-      packMayMatch(head, filter, this.#hashes) &&
-      head.groups.some(({ queue }) => inScope(filter.scope, queue));
-    if (mayMatch) {
-      const hasCheckedAll = this.#addTasks(state, first, last, nextSeq);
+    const pack = this.#search.readPack(finished, head, this.#lookup);
+    if (pack !== null) {
+      const hasCheckedAll = this.#addTasks(state, pack, nextSeq);
       if (!hasCheckedAll) return 'pageFull';
     }
 
@@ -492,19 +481,16 @@ class FinishedScan {
   }
 
   /**
-   * Reads the pack with the `finishedSeq`s from `first` to `last`, beginning at `nextSeq`. Returns
-   * false if the page was full before all tasks had been checked.
+   * Checks the tasks of a pack, beginning at `nextSeq`. Returns false if the page was full before
+   * all tasks had been checked. The tasks of other teams do not count towards the page's limits, so
+   * that a cursor says nothing about those tasks.
    */
-  #addTasks(state: ClusterState, first: number, last: number, nextSeq: number): boolean {
+  #addTasks(state: ClusterState, pack: FinishedPack, nextSeq: number): boolean {
     const page = this.#page;
-    const { filter } = page.options;
-    const pack = readPack(state.finished, first, this.#lookup);
-    const { ids, states } = pack.header;
-    const hasAllTerms = this.#searchTerms.every((forms) =>
-      forms.some((form) => pack.lines.includes(form)),
-    );
-    // Payloads are stored outside the pack, so they may contain a term that the pack lacks.
-    const tasks = hasAllTerms || pack.hasPayloads ? pack.getTasks(filter.state) : [];
+    const { scope } = page.options.filter;
+    const { first, ids, states } = pack.header;
+    const last = first + ids.length - 1;
+    const tasks = this.#search.decodeCandidates(pack);
 
     const startSeq = Math.min(Math.max(nextSeq, first), last);
     for (let seq = startSeq; seq >= first && seq <= last; seq += this.#step) {
@@ -516,11 +502,8 @@ class FinishedScan {
         page.addOnce(task);
       } else if (states[index] === 'retried') {
         const retried = this.#findMissedRetry(state, ids[index] as TaskId);
-        if (retried === null) page.checked += 1;
-        else page.addOnce(retried);
-      } else if (filter.scope !== undefined && holdsTask(states[index])) {
-        // Where a scoped caller's page ends must not depend on the outcomes of other teams' tasks.
-        page.checked += 1;
+        if (retried !== null && canSee(scope, retried)) page.addOnce(retried);
+        else if (scope === undefined) page.checked += 1;
       }
       this.lastSeq = seq;
     }
@@ -541,12 +524,6 @@ class FinishedScan {
     return finishedAgain.status.finishedSeq > finishedSeq ? finishedAgain : null;
   }
 }
-
-/** The forms in which each word can appear in a record: plain, or JSON-escaped. */
-const toSearchTerms = (text: string | null): Buffer[][] =>
-  listStoredWords(text ?? '').map((word) =>
-    [word, JSON.stringify(word).slice(1, -1)].map((form) => Buffer.from(form)),
-  );
 
 const expandedBytes = (task: Task): number =>
   payloadsOf(task).reduce((bytes, { length, storedBytes }) => bytes + length + storedBytes, 0);

@@ -217,7 +217,7 @@ t.test(
 
     const pack = readPack(leader.replica.state.finished, 1, (key) => storage.getState(key));
     t.same(
-      pack.getTasks('failed'),
+      pack.getTasks((offset) => pack.header.states[offset] === 'failed'),
       pack.getTasks().map((task) => (task?.status.state === 'failed' ? task : null)),
       'only the tasks in the wanted state are decoded',
     );

@@ -29,6 +29,7 @@ const createPack = (first: number) => ({
       heldUntil: [0],
       members: [],
       hashes: [],
+      shortHashes: null,
     },
     Buffer.alloc(600_000),
   ),

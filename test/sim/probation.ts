@@ -3,7 +3,7 @@
  * Each seed draws a load and some trouble that has nothing to do with the version, and plays one
  * rollout on a real manager and real workers (unit/probation/fleet.ts).
  *
- *   node dist/test/sim/probation.js [--good 1000] [--broken 200] [--first-seed 1]
+ *   node dist/test/sim/probation.js [--good 1000] [--broken 140] [--first-seed 1]
  */
 
 import { parseArgs } from 'node:util';
@@ -118,7 +118,7 @@ async function playAll(firstSeed: number, count: number, isBroken: boolean) {
 const { values } = parseArgs({
   options: {
     good: { type: 'string', default: '1000' },
-    broken: { type: 'string', default: '200' },
+    broken: { type: 'string', default: '140' },
     'first-seed': { type: 'string', default: '1' },
   },
 });

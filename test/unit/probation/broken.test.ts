@@ -2,6 +2,7 @@
 
 import { batched } from '../../../src/worker/executors/handler/batches/batched.js';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import {
   type Fleet,
   type FleetOptions,
@@ -34,7 +35,7 @@ const SITUATIONS: Record<
 for (const [situation, { perSecond = 5, job, withinMs = 6000, ...options }] of Object.entries(
   SITUATIONS,
 )) {
-  t.test(`a handler that always throws is rolled back ${situation}`, async (t) => {
+  slow.test(`a handler that always throws is rolled back ${situation}`, async (t) => {
     const fleet = await openFleet(t, MAILERS, options);
     fleet.addLoad(perSecond, 'mail', job);
 
@@ -174,7 +175,7 @@ for (const [next, end] of [
   ['v4', 'rolledBack'],
   ['v1', 'complete'],
 ] as const) {
-  t.test(`${next} is applied while the broken v2 is being compared`, async (t) => {
+  slow.test(`${next} is applied while the broken v2 is being compared`, async (t) => {
     const fleet = await openFleet(
       t,
       { ...MAILERS, v4: { mail: throws } },

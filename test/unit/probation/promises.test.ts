@@ -4,6 +4,7 @@ import { z } from 'zod';
 import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.js';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { type Fleet, MAILERS, openFleet, throws, works } from './fleet.js';
 
 const OFF = { update: { probation: false } };
@@ -149,7 +150,7 @@ t.test('probation can be turned off, but not before the upgrade is finished', as
 });
 
 for (const route of ['rollbackService', 'rollbackApplication'] as const) {
-  t.test(`${route} to a broken version is not judged`, async (t) => {
+  slow.test(`${route} to a broken version is not judged`, async (t) => {
     const fleet = await openFleet(t, { v1: { mail: throws }, v2: { mail: works } });
     fleet.addLoad(2);
     t.equal(await fleet.rollOut('v2'), 'complete');

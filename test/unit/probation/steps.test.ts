@@ -2,6 +2,7 @@
 
 import type { HandlerContext, StepOptions } from '../../../src/protocol/handlers.js';
 import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
 import { type Fleet, getVerdictMs, openFleet, throws, works } from './fleet.js';
 
 interface OrderOptions {
@@ -34,7 +35,7 @@ const ORDERS: Record<string, OrderOptions> = {
 };
 
 for (const [situation, options] of Object.entries(ORDERS)) {
-  t.test(`a broken step with ${situation} is rolled back without a refund`, async (t) => {
+  slow.test(`a broken step with ${situation} is rolled back without a refund`, async (t) => {
     const effects: string[] = [];
     const fleet = await openFleet(t, {
       v1: orders(works, effects, options),
@@ -89,15 +90,18 @@ t.test('a step that fails on both versions keeps its tries, and blames no versio
 });
 
 for (const perSecond of [0.3, 2]) {
-  t.test(`a step that always needs three tries blames no version (${perSecond}/s)`, async (t) => {
-    const order = (_: unknown, { step }: HandlerContext) =>
-      step('poll', ({ attempt }) => (attempt < 3 ? throws() : works()));
-    const fleet = await openFleet(t, { v1: { order }, v2: { order } });
-    fleet.addLoad(perSecond, 'order');
+  slow.test(
+    `a step that always needs three tries blames no version (${perSecond}/s)`,
+    async (t) => {
+      const order = (_: unknown, { step }: HandlerContext) =>
+        step('poll', ({ attempt }) => (attempt < 3 ? throws() : works()));
+      const fleet = await openFleet(t, { v1: { order }, v2: { order } });
+      fleet.addLoad(perSecond, 'order');
 
-    t.equal(await fleet.rollOut('v2'), 'complete');
-    t.same(await fleet.finish(), []);
-  });
+      t.equal(await fleet.rollOut('v2'), 'complete');
+      t.same(await fleet.finish(), []);
+    },
+  );
 }
 
 /** The name `pause` is a sleep in v1 and a step in v2, so neither version can replay the other. */

@@ -218,15 +218,21 @@ export function withFirstTryOnOld(
   return withComparison(record, { ...comparison, worksAtFirstTry });
 }
 
-/** Under light load every task becomes a trial, so trials must pause to learn `worksAtFirstTry`. */
+const hasFailedSinceOldWorked = ({ oldWorkedAt, lastFailedAt }: Comparison): boolean =>
+  oldWorkedAt !== null && lastFailedAt > oldWorkedAt;
+
+/**
+ * Under light load every task becomes a trial, so trials must pause to learn `worksAtFirstTry`. But
+ * the new version first gets its chance to show that an outage has ended.
+ */
 export const needsFirstTryOnOld = (record: HandlerProbation): boolean =>
-  listOpenComparisons(record).some(
-    ({ taskIds, worksAtFirstTry }) => taskIds.length >= MIN_COMPARED && !worksAtFirstTry,
-  );
+  listOpenComparisons(record)
+    .filter(hasFailedSinceOldWorked)
+    .some(({ taskIds, worksAtFirstTry }) => taskIds.length >= MIN_COMPARED && !worksAtFirstTry);
 
 /** Whether an open comparison shows that the new version is broken. */
 export function isConclusive(comparison: Comparison, nowMs: ClusterTime): boolean {
-  const { part, taskIds, oldWorkedAt, confirmations, hasFailedOnOld, lastFailedAt } = comparison;
+  const { part, taskIds, oldWorkedAt, confirmations, hasFailedOnOld } = comparison;
   if (oldWorkedAt === null || taskIds.length < MIN_COMPARED) return false;
   // A mismatch depends only on the code and the history, so it cannot be bad luck.
   if (part === 'replay') return true;
@@ -236,7 +242,7 @@ export function isConclusive(comparison: Comparison, nowMs: ClusterTime): boolea
   // With few or slow jobs, the time runs out first. The evidence must then be unanimous, and the new
   // version must have had the chance to show that an outage has ended.
   if (nowMs < getComparisonEnd(comparison) || hasFailedOnOld) return false;
-  return lastFailedAt > oldWorkedAt || nowMs - oldWorkedAt >= MAX_PROBATION_WAIT_MS / 2;
+  return hasFailedSinceOldWorked(comparison) || nowMs - oldWorkedAt >= MAX_PROBATION_WAIT_MS / 2;
 }
 
 /** Why the rollout must fail, or null. The text continues the words "There was". */

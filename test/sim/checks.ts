@@ -60,11 +60,7 @@ export const listParts: ListParts = (size) => [
     name: 'sim-probation',
     what: 'Probation rolls back at most one of 1,000 good releases, and most broken releases.',
     tier: 'gate',
-    guards: [
-      'src/model/probation.ts',
-      'src/cluster/commands/probation.ts',
-      'src/cluster/queries/probation.ts',
-    ],
+    guards: ['src/model/probation.ts', ...SIMULATED, 'src/cluster/queries/probation.ts'],
     command: runProgram('sim/probation'),
   },
   fuzz('short', SHORT, 20),

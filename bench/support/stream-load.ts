@@ -53,6 +53,16 @@ const lockstepEmitters = new Set<(chunk: number) => void>();
 /** The value of a step, with about 1 KiB. */
 const createValue = (): string => Array.from({ length: 28 }, () => randomUUID()).join();
 
+let tick: Promise<void> | null = null;
+
+/** All answers share one timer, because a timer for each chunk would cost more than the streams. */
+function waitForTick(): Promise<void> {
+  tick ??= sleep(CHUNK_MS).then(() => {
+    tick = null;
+  });
+  return tick;
+}
+
 const handlers = quorate.defineHandlers({
   echo: () => null,
   async answer(pace: Pace, { step, progress, waitForSignal }) {
@@ -60,10 +70,13 @@ const handlers = quorate.defineHandlers({
       const startedAt = Date.now();
       const times: number[] = [];
       do {
-        times.push(Date.now());
-        if (method === 'streams') emit(times.at(-1));
-        else progress({ count: times.length, times: times.slice(-MAX_DRAFT_CHUNKS) });
-        await sleep(Math.max(0, startedAt + times.length * CHUNK_MS - Date.now()));
+        const dueChunks = 1 + Math.floor((Date.now() - startedAt) / CHUNK_MS);
+        while (times.length < dueChunks) {
+          times.push(Date.now());
+          if (method === 'streams') emit(times.at(-1));
+          else progress({ count: times.length, times: times.slice(-MAX_DRAFT_CHUNKS) });
+        }
+        await waitForTick();
       } while (pace === 'steady' && !signal.aborted);
     });
     await waitForSignal('approval');

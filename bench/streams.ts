@@ -216,7 +216,8 @@ async function compareWithPolling(): Promise<void> {
 async function compareWithBase(): Promise<void> {
   const own = await startSide('streams', packageRoot());
   const base = await startSide('streams', baseBuild);
-  const measureCrowd = (side: Side) => measurePages(side, 1000);
+  const largestCrowd = Math.max(...values.crowds.split(',').map(Number));
+  const measureCrowd = (side: Side) => measurePages(side, largestCrowd);
   for (const measure of [measureSleeps, measureReplies, measureLockstep, measureCrowd]) {
     for (let round = 0; round < Number(values.rounds); round++)
       for (const side of round % 2 === 0 ? [own, base] : [base, own]) await measure(side);

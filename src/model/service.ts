@@ -572,6 +572,10 @@ export const needsMigration = ({ hold, template }: ServiceVersion): boolean =>
 export const isRollingOut = ({ rollout: { state } }: Service): boolean =>
   state === 'progressing' || state === 'rollingBack';
 
+/** Whether the service is returning to an earlier version, by hand or after a failure. */
+export const isGoingBack = ({ rollout: { state, isRollback } }: Service): boolean =>
+  state === 'rollingBack' || (state === 'progressing' && isRollback === true);
+
 /** Whether the service is in an update whose workers must prove themselves. A rollback never is. */
 export function isJudged({ rollout, update, version, stableVersion }: Service): boolean {
   const isUpdate = rollout.state === 'progressing' && !rollout.isRollback;

@@ -40,13 +40,14 @@ export class NodeSearch {
   readonly #classQueries = new Map<Requirements, NodeQuery>();
   /** The tasks that this pass has placed on nodes that are outliers for them. */
   readonly #placedOnOutliers = new Map<NodeEntry, TaskSpec[]>();
-  /** Null unless some service is on probation. */
+  /** Null unless some service is on probation, or may have a worker on standby. */
   readonly #rollouts: RolloutSearch | null;
 
   constructor(context: PassContext) {
     this.#context = context;
+    const { onProbation, returningWorkers } = context.state.services;
     this.#rollouts =
-      context.state.services.onProbation.size > 0 ? new RolloutSearch(context) : null;
+      onProbation.size + returningWorkers.size > 0 ? new RolloutSearch(context) : null;
   }
 
   /**

@@ -11,6 +11,7 @@ import {
   isPreferredInRollout,
   needsRouting,
 } from '../cluster/queries/probation.js';
+import { findStandbyVersion } from '../cluster/queries/standby-workers.js';
 import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
 import { handlerOf } from '../model/model.js';
 import { addTo, addToSum } from '../model/multimap.js';
@@ -29,6 +30,8 @@ export class RolloutSearch {
   readonly #services = new Map<string, Set<Service>>();
   /** For each handler, the tasks that this pass or a batch in flight gives to new workers. */
   readonly #planned = new Map<string, number>();
+  /** The handlers of the workers on standby. */
+  readonly #standbyHandlers = new Set<string>();
 
   constructor(context: PassContext) {
     this.#context = context;
@@ -44,6 +47,14 @@ export class RolloutSearch {
         for (const task of inFlight.assignedTo(node)) this.onPlaced(task, node);
       }
     }
+
+    for (const id of state.services.returningWorkers.keys()) {
+      const standbyVersion = findStandbyVersion(state, id);
+      for (const { node, instance } of listServiceWorkers(state, id)) {
+        if (instance.version !== standbyVersion) continue;
+        for (const name of node.capabilities?.handlers ?? []) this.#standbyHandlers.add(name);
+      }
+    }
   }
 
   /** PERF: once a handler has passed, its ordinary tasks are placed as if there were no rollout. */
@@ -51,7 +62,7 @@ export class RolloutSearch {
     for (const service of this.#services.get(nameOf(task)) ?? []) {
       if (needsRouting(service, task)) return true;
     }
-    return false;
+    return this.#standbyHandlers.has(nameOf(task));
   }
 
   findPreferred(task: WaitingTask, query: NodeQuery): IndexedNode | null {

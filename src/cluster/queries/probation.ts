@@ -34,8 +34,9 @@ import { findCurrentProbation, isJudged, isRollingOut, type Service } from '../.
 import type { ClusterTime } from '../../model/time.js';
 import { canEverFit } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
-import { findInstanceOf, listWorkersOf } from './instance-workers.js';
+import { findInstanceOf, listServiceWorkers, listWorkersOf } from './instance-workers.js';
 import { observe } from './services.js';
+import { isOnStandby } from './standby-workers.js';
 
 /** The scheduler also plans tasks whose submit has yet to be applied. */
 type PlannedTask = TaskSpec & Pick<Task, 'status'>;
@@ -172,7 +173,7 @@ export function isUnprovenFor(state: ClusterState, task: TaskSpec, node: NodeEnt
 
 /** Why a task stays off a node. The exclusion ends at `until`, or else with a change of the state. */
 export interface RolloutExclusion {
-  readonly cause: 'awaitsNewVersion' | 'moved' | 'abandoned' | 'noTrial';
+  readonly cause: 'awaitsNewVersion' | 'moved' | 'abandoned' | 'noTrial' | 'standby';
   readonly until?: ClusterTime;
 }
 
@@ -185,6 +186,7 @@ export function findRolloutExclusion(
 ): RolloutExclusion | null {
   if (task.status.rejections.length > 0 && awaitsNewVersion(state, task, node))
     return { cause: 'awaitsNewVersion' };
+  if (isLeftToRestoredVersion(state, task, node)) return { cause: 'standby' };
 
   const worker = findRolloutWorker(state, task, node);
   if (worker === null || worker.role === 'old') return null;
@@ -211,6 +213,19 @@ function findProbationExclusion(
   const until = getTrialLimitEnd(probation, record);
   if (until <= state.nowMs || isWantedAsTrial(state, record, task, planned)) return null;
   return { cause: 'noTrial', until };
+}
+
+/** Whether the node's worker is on standby, and a worker of the restored version could run the task. */
+function isLeftToRestoredVersion(state: ClusterState, task: PlannedTask, node: NodeEntry): boolean {
+  if (state.services.returningWorkers.size === 0) return false;
+  const own = findInstanceOf(state, node);
+  if (own === undefined || !isOnStandby(state, own)) return false;
+
+  const restoredVersion = state.services.byId.get(own.serviceId)?.version;
+  return listServiceWorkers(state, own.serviceId).some(({ node: other, instance }) => {
+    const isRestored = instance.version === restoredVersion && !other.stopping;
+    return isRestored && canEverFit(other, task) && !wasRejectedBy(task, other);
+  });
 }
 
 /** The service in which the node's worker runs, if that service is replacing its instances. */

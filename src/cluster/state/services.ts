@@ -7,7 +7,7 @@ import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import { DEVICE_PREFIX, type ReplicaPlaces } from '../../model/places.js';
 import type { Instance, Service } from '../../model/service.js';
-import { isRollingOut, parsePortKind } from '../../model/service.js';
+import { isGoingBack, isRollingOut, parsePortKind } from '../../model/service.js';
 
 /** The size of an instance, including its status, whose size the API bounds. */
 const INSTANCE_BYTES = 2048;
@@ -25,12 +25,23 @@ function hasUnprovenWorkers(service: Service): boolean {
   return isRollingOut(service) && update.probation !== false && replicas !== 0;
 }
 
+function isReturningWorker(service: Service): boolean {
+  const { application, rollout, route, update, version, stableVersion } = service;
+  if (!isGoingBack(service) || version === stableVersion) return false;
+
+  // An instance with a route would keep serving requests with the outgoing version.
+  const runsOnlyHandlers = rollout.previousHandlers !== undefined && !route;
+  return Boolean(application) && runsOnlyHandlers && update.probation !== false;
+}
+
 /** All services and their instances. The objects are immutable: a change replaces them. */
 export class Services {
   readonly byId = new Map<string, Service>();
   readonly instances = new Map<TaskId, Instance>();
   /** The services in a rollout that may have workers of an unproven version (model/probation.ts). */
   readonly onProbation = new Map<string, Service>();
+  /** The services in a rollback that may keep a worker on standby (queries/standby-workers.ts). */
+  readonly returningWorkers = new Map<string, Service>();
   readonly #byService = new Map<string, Map<TaskId, Instance>>();
   /** The node of each application with `singleNode`, or null until one is chosen. */
   readonly applicationNodes = new Map<string, NodeId | null>();
@@ -123,6 +134,8 @@ export class Services {
     this.byId.set(service.id, service);
     if (hasUnprovenWorkers(service)) this.onProbation.set(service.id, service);
     else this.onProbation.delete(service.id);
+    if (isReturningWorker(service)) this.returningWorkers.set(service.id, service);
+    else this.returningWorkers.delete(service.id);
     this.dirty.set(service.id, service);
     this.#changeCount++;
   }
@@ -135,6 +148,7 @@ export class Services {
     const { application = '' } = this.byId.get(id) ?? {};
     this.byId.delete(id);
     this.onProbation.delete(id);
+    this.returningWorkers.delete(id);
 
     const hasSiblings = [...this.byId.values()].some((other) => other.application === application);
     if (!hasSiblings) this.applicationNodes.delete(application);

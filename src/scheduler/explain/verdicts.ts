@@ -57,6 +57,8 @@ const ROLLOUT_DETAILS: Record<RolloutExclusion['cause'], string> = {
     'its version is on probation and the task has already failed, so the task is waiting for a worker of the old version',
   abandoned:
     'its version has not passed its probation and is being replaced, so the task is waiting for another worker',
+  standby:
+    'its version is being rolled back, so it gets only the tasks that the restored version cannot run',
   noTrial:
     'its version is on probation for this handler, so it gets only a few tasks at a time, and none with maxAttempts: 1',
 };

@@ -13,6 +13,7 @@ import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
 import { listUncheckedNodes } from '../../cluster/queries/preflights.js';
 import { isKeptForProbation } from '../../cluster/queries/probation.js';
 import type { ObservedInstance } from '../../cluster/queries/services.js';
+import { findOutgoingSubmitter, isOnStandby } from '../../cluster/queries/standby-workers.js';
 import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -140,12 +141,22 @@ export class Plan extends ServiceFacts {
     if (state.paused.has(ALL_SERVICES)) return true;
     if (observed.state !== 'healthy') return false;
     if (this.#waitsForGate(observed)) return true;
-    const isKept = isKeptForProbation(state, this.service, observed.instance.version, nowMs);
+    const isKept =
+      isKeptForProbation(state, this.service, observed.instance.version, nowMs) ||
+      this.#staysOnStandby(observed);
     if (isKept && !this.mustLeaveNode(observed)) return true;
 
     // The services of an update group take turns, so that only one of them is disturbed at a time.
     const waitsForUpdateGroup = findAwaitedMember(state, this.service.id, nowMs) !== undefined;
     return waitsForUpdateGroup || this.#waitsForPreflights(observed);
+  }
+
+  #staysOnStandby({ instance }: ObservedInstance): boolean {
+    const { state, nowMs } = this.context;
+    return (
+      isOnStandby(state, instance) &&
+      findOutgoingSubmitter(state, this.service, nowMs) !== undefined
+    );
   }
 
   #waitsForGate(observed: ObservedInstance): boolean {

@@ -14,6 +14,7 @@ import {
   waitsForDeployment,
 } from '../../cluster/queries/rollout-gates.js';
 import type { ObservedInstance } from '../../cluster/queries/services.js';
+import { listPossibleSubmitters } from '../../cluster/queries/standby-workers.js';
 import { listOtherMembers } from '../../cluster/queries/update-groups.js';
 import { formatExactDuration } from '../../model/durations.js';
 import { getComparisonEnd } from '../../model/probation.js';
@@ -88,6 +89,7 @@ function isPastDeadline(context: ServiceContext, service: Service): boolean {
     pausedAt,
     ...migratedAt,
     ...comparedAt,
+    ...listPossibleSubmitters(state, service).map(({ rollout }) => rollout.progressAt),
   );
   if (!hasRolloutWork(service) || nowMs - since < service.update.progressDeadline) return false;
   // The time will start again when the leader stops a pruned service that is in the way.

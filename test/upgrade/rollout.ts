@@ -8,8 +8,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/children.js';
-import { quorate } from '../chaos/upgrade.js';
-import { TestCluster, temporary, waitFor } from '../e2e/cluster.js';
+import { cli, TestCluster, temporary, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { BUILDS, getFounderBuild, toMain } from './machine.js';
 import { repeat } from './workload.js';
@@ -40,7 +39,8 @@ async function foundCluster(t: Test) {
   });
 
   /** Runs the command line of the managers' release. */
-  const run = (...args: string[]) => quorate({ main: installed.onManagers }, cluster, args);
+  const run = (...args: string[]) =>
+    cli(t, args, { main: installed.onManagers, managers: cluster.addresses });
   const succeed = async (...args: string[]): Promise<void> => {
     const { code, stdout, stderr } = await run(...args);
     if (code !== 0) throw new Error(`${args.join(' ')} exits with ${code}: ${stdout}${stderr}`);
@@ -197,12 +197,11 @@ async function checkRollouts(t: Test): Promise<void> {
   // The workers that the broken version is compared with have registered at the old cluster version.
   const { code, stderr } = await deploy(site, { number: 5, sdk: NEW, isBroken: true });
   t.comment(stderr);
-  const isStopped = t.match(
+  t.match(
     { code, stderr },
     { code: 1, stderr: /a slip of the pen/ },
     'the first deploy after the upgrade is protected by probation',
   );
-  if (!isStopped) await succeed('applications', 'rollback', 'jobs');
   await expectVersion(t, site, 4);
 
   await judgeJobs();

@@ -83,7 +83,7 @@ t.test('the worker does not wait for a web server that makes no progress', async
   await fleet.elapse(5000);
 
   const findAfter = (ms: number) =>
-    findOutgoingSubmitter(fleet.cluster.state, fleet.service, fleet.nowMs + ms)?.id;
+    findOutgoingSubmitter(fleet.cluster.state, fleet.service, fleet.cluster.state.nowMs + ms)?.id;
   t.same([findAfter(120_000), findAfter(180_000)], ['shop.web', undefined]);
 });
 

@@ -39,6 +39,7 @@ async function expectNoFailedJob(t: Test, fleet: Fleet): Promise<void> {
   t.ok(fleet.jobIds.length > 10);
   t.equal(await fleet.untilRolledOut(), 'complete');
   t.same(await fleet.finish(), []);
+  await fleet.elapse(400);
   t.same(fleet.programs, ['v1', 'v1']);
 }
 

@@ -7,10 +7,12 @@
  * a damaged disk, and must accept a history only if its records fit together.
  */
 import { createHash } from 'node:crypto';
+import { encodeRecord } from '../../../src/cluster/codec/records.js';
 import { readPart, readSegments } from '../../../src/cluster/queries/stream.js';
 import { readHistory } from '../../../src/cluster/salvage/histories.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
 import { headerOf, rowKey } from '../../../src/cluster/state/history/records.js';
+import { PayloadStore } from '../../../src/cluster/state/payloads.js';
 import { taskId } from '../../../src/model/ids.js';
 import { isReset, type Segment } from '../../../src/model/stream.js';
 import { measureSegments } from '../../../src/model/stream-size.js';
@@ -174,4 +176,29 @@ t.test('a stream has the records of 0.9.0, whenever the state is written', async
 
   // This is the result of the same test on release 0.9.0.
   t.equal(hash.digest('base64'), 'SL6a/7o8tnQkWO28sf3IehDP3Dwc8AUYZD/1bVAoO+k=');
+});
+
+t.test('a decoded part never outlives its record, and leaves memory when it rests', async (t) => {
+  const swept = encodeRecord([]);
+
+  for (const isWrittenFirst of [false, true]) {
+    const store = new PayloadStore();
+    for (const key of ['swept', 'deleted', 'resting'])
+      store.putDecoded(key, { value: ['old'], bytes: 100 });
+    if (isWrittenFirst) store.takeDirty(1);
+
+    store.put('swept', swept);
+    store.delete('deleted');
+    t.equal(store.getDecoded('swept'), undefined);
+    t.equal(store.getDecoded('deleted'), undefined);
+    t.same(store.takeDirty(2).slice(0, 2), [
+      { key: 'swept', value: swept },
+      { key: 'deleted', value: null },
+    ]);
+
+    t.same(store.takeDirty(3), []);
+    store.markDurable(3);
+    t.equal(store.getDecoded('resting'), undefined);
+    t.equal(store.unflushedBytes, 0);
+  }
 });

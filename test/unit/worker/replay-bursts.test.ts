@@ -141,3 +141,39 @@ t.test('a burst does not overtake a branch that waits for something outside', as
     });
   }
 });
+
+/** Returns the winner of a race in which the faster branch yields once after its only step. */
+async function replayRaceWithYield(clock: Clock): Promise<string> {
+  let winner = '';
+  await replay(clock, ['cache', 'search', 'rank'], async (_, { step }) => {
+    winner = await Promise.race([
+      step('cache', mustNotRun).then(() => nextTurn('cache')),
+      step('search', mustNotRun)
+        .then(() => step('rank', mustNotRun))
+        .then(() => 'search'),
+    ]);
+  });
+  return winner;
+}
+
+t.test('a branch that yields after its last step still wins its race', async (t) => {
+  t.equal(await replayRaceWithYield(referenceClock), 'cache');
+  t.equal(await replayRaceWithYield(burstClock), 'cache');
+});
+
+t.test('replays keep their order if setImmediate returns another handle, or none', async (t) => {
+  const original = globalThis.setImmediate;
+
+  for (const handle of [{}, 1, undefined]) {
+    const polyfill = (call: () => void): unknown => {
+      original(call);
+      return handle;
+    };
+    Object.assign(globalThis, { setImmediate: polyfill });
+    try {
+      t.equal(await replayRaceWithYield(burstClock), 'cache');
+    } finally {
+      globalThis.setImmediate = original;
+    }
+  }
+});

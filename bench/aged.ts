@@ -34,8 +34,13 @@ const { values } = parseArgs({
     rounds: { type: 'string', default: '5' },
   },
 });
-if (!['aged', 'lists'].includes(values.load)) throw new Error('--load must be aged or lists');
-const application = join(packageRoot(), `dist/bench/support/${values.load}-application.js`);
+const APPLICATIONS = new Map([
+  ['aged', 'aged-application.js'],
+  ['lists', 'lists-application.js'],
+]);
+const script = APPLICATIONS.get(values.load);
+if (script === undefined) throw new Error('--load must be aged or lists');
+const application = join(packageRoot(), 'dist/bench/support', script);
 const measuresUpgrade = values.load === 'lists' && values.base !== undefined;
 const builds = [packageRoot(), ...(values.base === undefined ? [] : [resolve(values.base)])];
 const folder = mkdtempSync(join(tmpdir(), 'quorate-aged-'));

@@ -102,6 +102,8 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ...rows.map(({ figure, ours, base, ratio }) => row(figure, ours, base, ratio)),
   ],
   'steady-node24': (result) => TABLES.aged(result),
+  chats: (result) => TABLES.aged(result),
+  lists: (result) => TABLES.aged(result),
   streams: ({ rows }) => [
     ['', 'streams', 'polling on `baseline`', 'ratio'],
     ...rows.map(({ figure, ours, base, ratio }) =>

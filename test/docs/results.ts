@@ -44,6 +44,8 @@ interface Results {
   aged: { rows: ({ figure: string } & Record<'ours' | 'base' | 'ratio', Series>)[] };
   waiting: Results['aged'] & { redisMiB: Series };
   streams: { rows: { figure: string; ours: Series; base: Series | null; ratio: Series | null }[] };
+  chats: Results['aged'];
+  lists: Results['aged'];
   'steady-node24': Results['aged'];
   queues: { rows: ({ name: string } & Record<'measured' | 'reference' | 'ratio', Series>)[] };
   workflows: { rows: ({ shape: string; tasks: number } & Beside<'bullmq'>)[] };

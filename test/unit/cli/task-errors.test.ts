@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { RECORD_LOST } from '../../../src/model/model.js';
+import { STEP_MOVED } from '../../../src/model/probation.js';
 import { ENDING_CODES } from '../../../src/model/workflow.js';
 import { CLI_CODES } from '../../../src/terminal/exit.js';
 import t from '../../exact-tap.js';
@@ -37,6 +38,7 @@ t.test('task-errors.md explains every error code of workers and the SDK', async 
   const expected = new Set([
     ...OUTCOMES,
     RECORD_LOST.code,
+    STEP_MOVED,
     ...Object.values(ENDING_CODES),
     ...codesInSources(),
   ]);

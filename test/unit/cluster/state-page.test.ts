@@ -8,6 +8,7 @@ import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { revision, taskId } from '../../../src/model/ids.js';
+import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 
@@ -27,6 +28,8 @@ t.test(
       id,
     );
     const state = createState();
+    const version = getNewestVersion(VERSIONS);
+    state.version = { ...state.version, number: version };
     /**
      * Applies a command, and prints the changed records of unfinished (t/) and finished (f/) tasks.
      */
@@ -39,7 +42,7 @@ t.test(
     };
 
     const submit: Command = { type: 'submit', task };
-    const entry = `${textOf(encodeBatch({ at: 1_767_000_000_000, commands: [submit] }))}\n`;
+    const entry = `${textOf(encodeBatch({ at: 1_767_000_000_000, commands: [submit], version }))}\n`;
     const records =
       write(7, 1_767_000_000_000, submit) +
       write(8, 1_767_000_001_000, { type: 'cancel', taskId: id, reason: 'x' });

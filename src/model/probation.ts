@@ -21,8 +21,10 @@ import type { ClusterTime } from './time.js';
 
 /** A handler can have this many trials that are new tasks, and as many that continue a history. */
 export const MAX_TRIALS = 3;
-/** The longest time for which a comparison delays a rollout, or new workers get only trials. */
+/** How long a rollout waits for the next result of a trial. New workers get only trials meanwhile. */
 export const MAX_PROBATION_WAIT_MS = 30_000;
+/** A slow job needs three results: its retry, its run on the old version, and another trial. */
+const MAX_COMPARISON_MS = 3 * MAX_PROBATION_WAIT_MS;
 /** A step moves to the old version after this many failed tries, or before its last try. */
 export const MAX_STEP_TRIES_ON_PROBATION = 2;
 /** The code of the error with which a worker leaves the next try of a step to the old version. */
@@ -38,7 +40,8 @@ const MAX_ERROR_CHARS = 500;
 
 /** `handler` is the code outside any step, and `replay` is continuing an older version's history. */
 export type HandlerPart = 'handler' | 'replay' | `step '${string}'`;
-export const toStepPart = (name: string): HandlerPart => `step '${name}'`;
+export const isStepPart = (part?: HandlerPart | null): part is `step '${string}'` =>
+  part?.startsWith('step') === true;
 
 /**
  * - untried: No task has succeeded or failed on the new version.
@@ -70,6 +73,8 @@ export interface Comparison {
   readonly hasPassed: boolean;
   /** The latest error on the new version. */
   readonly error: string;
+  /** How far the failing tasks have come, as the greatest number of entries in their histories. */
+  readonly historyLength: number;
   readonly firstFailedAt: ClusterTime;
   readonly lastFailedAt: ClusterTime;
   /** The first few trials that have succeeded on the old version. */
@@ -143,8 +148,42 @@ export const listOpenComparisons = (record: HandlerProbation): Comparison[] =>
 export const isOnProbation = (record: HandlerProbation): boolean =>
   !record.hasPassed || listOpenComparisons(record).length > 0;
 
-export const getComparisonEnd = ({ firstFailedAt }: Comparison): ClusterTime =>
-  firstFailedAt + MAX_PROBATION_WAIT_MS;
+/**
+ * The part to which a try of a step belongs. A name such as `charge-4711` occurs in only one task,
+ * so steps that fail with the same error share a comparison.
+ */
+export function findStepPart(record: HandlerProbation, name: string, error?: string): HandlerPart {
+  const own: HandlerPart = `step '${name}'`;
+  if (error === undefined || findComparison(record, own) !== undefined) return own;
+
+  const alike = listOpenComparisons(record).find(
+    (open) => isStepPart(open.part) && toErrorKind(open.error) === toErrorKind(error),
+  );
+  return alike?.part ?? own;
+}
+
+/** The first line of an error, without the words that contain digits, which are probably ids. */
+function toErrorKind(error: string): string {
+  const [firstLine = ''] = error.slice(0, MAX_ERROR_CHARS).split('\n');
+  return firstLine.replace(/\S+/g, (word) => (/\d/.test(word) ? '' : word));
+}
+
+/** Each result gives the comparison more time, unless nothing works on the old version either. */
+export function getComparisonEnd(comparison: Comparison): ClusterTime {
+  const { firstFailedAt, lastFailedAt, oldWorkedAt, hasFailedOnOld } = comparison;
+  const isOutage = hasFailedOnOld && oldWorkedAt === null;
+  const waitsSince = isOutage ? firstFailedAt : Math.max(lastFailedAt, oldWorkedAt ?? 0);
+  return Math.min(waitsSince + MAX_PROBATION_WAIT_MS, firstFailedAt + MAX_COMPARISON_MS);
+}
+
+/** The progress deadline counts from this time, so that no wait for a trial can fail a rollout. */
+export function getLatestWaitEnd({ startedAt, handlers }: Probation): ClusterTime {
+  const ends = handlers.flatMap(({ comparisons }) => [
+    startedAt + MAX_PROBATION_WAIT_MS,
+    ...comparisons.map(({ firstFailedAt }) => firstFailedAt + MAX_COMPARISON_MS),
+  ]);
+  return Math.max(0, ...ends);
+}
 
 /** Until when the new workers get only the trials of this handler. The time may have passed. */
 export function getTrialLimitEnd({ startedAt }: Probation, record: HandlerProbation): ClusterTime {
@@ -156,7 +195,7 @@ export function getTrialLimitEnd({ startedAt }: Probation, record: HandlerProbat
 export function withFailureOnNew(
   record: HandlerProbation,
   id: TaskId,
-  { part, error }: Pick<Comparison, 'part' | 'error'>,
+  { part, error, historyLength }: Pick<Comparison, 'part' | 'error' | 'historyLength'>,
   nowMs: ClusterTime,
 ): HandlerProbation {
   const trials = record.trials.map((trial) =>
@@ -165,6 +204,7 @@ export function withFailureOnNew(
   const before = findComparison(record, part) ?? {
     part,
     hasPassed: false,
+    historyLength,
     firstFailedAt: nowMs,
     taskIds: [],
     oldWorkedAt: null,
@@ -172,7 +212,12 @@ export function withFailureOnNew(
     hasFailedOnOld: false,
     worksAtFirstTry: null,
   };
-  const comparison = { ...before, error: error.slice(0, MAX_ERROR_CHARS), lastFailedAt: nowMs };
+  const comparison = {
+    ...before,
+    error: error.slice(0, MAX_ERROR_CHARS),
+    historyLength: Math.max(before.historyLength, historyLength),
+    lastFailedAt: nowMs,
+  };
   return withComparison({ ...record, trials }, comparison);
 }
 
@@ -183,7 +228,11 @@ export function withSuccessOnNew(record: HandlerProbation, part: HandlerPart): H
   return withComparison(record, { ...comparison, hasPassed: true });
 }
 
-/** The old version has run the part that had failed on the new version. That ends the trial. */
+/** A task that goes to sleep says nothing about an error that other tasks throw after that sleep. */
+export const isBeyondFailures = (record: HandlerProbation, historyLength: number): boolean =>
+  historyLength > (findComparison(record, 'handler')?.historyLength ?? 0);
+
+/** The old version has run the task that had failed on the new version. That ends the trial. */
 export function withOutcomeOnOld(
   record: HandlerProbation,
   { taskId, failedPart, startedAt }: Trial,
@@ -218,6 +267,21 @@ export function withFirstTryOnOld(
   return withComparison(record, { ...comparison, worksAtFirstTry });
 }
 
+/**
+ * A task has succeeded on the old version. If it has met neither a compared step nor that step's
+ * error, the old version works at the first try without a step of that name.
+ */
+export function withWholeTaskOnOld(
+  record: HandlerProbation,
+  beganAt: ClusterTime,
+): HandlerProbation {
+  return record.comparisons
+    .filter(
+      ({ worksAtFirstTry, firstFailedAt }) => worksAtFirstTry === null && beganAt > firstFailedAt,
+    )
+    .reduce((changed, { part }) => withFirstTryOnOld(changed, part, true), record);
+}
+
 const hasFailedSinceOldWorked = ({ oldWorkedAt, lastFailedAt }: Comparison): boolean =>
   oldWorkedAt !== null && lastFailedAt > oldWorkedAt;
 
@@ -231,7 +295,11 @@ export const needsFirstTryOnOld = (record: HandlerProbation): boolean =>
     .some(({ taskIds, worksAtFirstTry }) => taskIds.length >= MIN_COMPARED && !worksAtFirstTry);
 
 /** Whether an open comparison shows that the new version is broken. */
-export function isConclusive(comparison: Comparison, nowMs: ClusterTime): boolean {
+export function isConclusive(
+  { trials }: HandlerProbation,
+  comparison: Comparison,
+  nowMs: ClusterTime,
+): boolean {
   const { part, taskIds, oldWorkedAt, confirmations, hasFailedOnOld } = comparison;
   if (oldWorkedAt === null || taskIds.length < MIN_COMPARED) return false;
   // A mismatch depends only on the code and the history, so it cannot be bad luck.
@@ -239,16 +307,23 @@ export function isConclusive(comparison: Comparison, nowMs: ClusterTime): boolea
   if (comparison.worksAtFirstTry === false) return false;
   if (confirmations >= MIN_CONFIRMED) return true;
 
-  // With few or slow jobs, the time runs out first. The evidence must then be unanimous, and the new
+  // Few or slow jobs cannot give that many in time. The evidence must then be unanimous, and the new
   // version must have had the chance to show that an outage has ended.
-  if (nowMs < getComparisonEnd(comparison) || hasFailedOnOld) return false;
-  return hasFailedSinceOldWorked(comparison) || nowMs - oldWorkedAt >= MAX_PROBATION_WAIT_MS / 2;
+  const earliestAt = comparison.worksAtFirstTry
+    ? comparison.firstFailedAt + MAX_PROBATION_WAIT_MS
+    : getComparisonEnd(comparison);
+  if (nowMs < earliestAt || hasFailedOnOld) return false;
+  if (hasFailedSinceOldWorked(comparison)) return true;
+  const isBeingTriedAgain = trials.some(({ startedAt }) => startedAt > comparison.lastFailedAt);
+  return !isBeingTriedAgain && nowMs - oldWorkedAt >= MAX_PROBATION_WAIT_MS / 2;
 }
 
 /** Why the rollout must fail, or null. The text continues the words "There was". */
 export function findVerdict({ version, handlers }: Probation, nowMs: ClusterTime): string | null {
   for (const record of handlers) {
-    const comparison = listOpenComparisons(record).find((open) => isConclusive(open, nowMs));
+    const comparison = listOpenComparisons(record).find((open) =>
+      isConclusive(record, open, nowMs),
+    );
     if (comparison === undefined) continue;
 
     const { part, taskIds, error } = comparison;

@@ -17,6 +17,18 @@ export const HANDLER_STATE_TEXTS = {
 export const NOTHING_COMPARED =
   'nothing was compared, because no old worker with an SDK of 0.10.0 or later ran beside the new version. To keep an old worker during an update, run at least two replicas, or set update.maxSurge to 1 and update.maxUnavailable to 0. An exclusive service or the only writer of a volume can do neither';
 
+/** Warns if tasks have failed only on the new version, although that has not failed the rollout. */
+function describeSuspects(handlers: ProbationView['handlers']): string[] {
+  if (handlers.some(({ state }) => state === 'failed')) return [];
+
+  return handlers
+    .filter(({ state, taskIds }) => state === 'inconclusive' && taskIds.length > 0)
+    .map(
+      ({ handler, taskIds }) =>
+        `warning: handler ${handler} may be broken, because ${formatNames('task', taskIds)} failed on this version and then succeeded on the old version. That was too little evidence for a rollback. Check quorate failures, and go back with quorate applications rollback if necessary`,
+    );
+}
+
 /** One line for each state that a handler has, such as `passed: handlers mail, report`. */
 export function formatProbation({ hadOldWorker, handlers }: ProbationView): string[] {
   const lines = Object.entries(HANDLER_STATE_TEXTS).flatMap(([state, text]) => {
@@ -29,5 +41,6 @@ export function formatProbation({ hadOldWorker, handlers }: ProbationView): stri
     const example = error ? ` (${summarizeError(error)})` : '';
     return `${text}: ${formatNames('handler', names, MAX_NAMED_HANDLERS)}${example}`;
   });
+  lines.push(...describeSuspects(handlers));
   return hadOldWorker ? lines : [NOTHING_COMPARED, ...lines];
 }

@@ -32,6 +32,7 @@
  */
 
 import { getDeadline, isOnLastAttempt } from '../cluster/queries/last-attempts.js';
+import { awaitsNewVersion } from '../cluster/queries/probation.js';
 import type {
   NodeEntry,
   QueueEntry,
@@ -67,14 +68,14 @@ const MAX_RESERVING_CLASSES = 32;
 const MAX_SKIPPED_TASKS = 512;
 /**
  * Once a pass has skipped this many tasks of a class, it skips further tasks that are on their last
- * attempt without searching for a node.
+ * attempt, or that wait for a new version of their workers, without searching for a node.
  */
-const MAX_SEARCHED_LAST_ATTEMPTS = 256;
+const MAX_SEARCHED_RETRIES = 256;
 /**
- * To reach the tasks behind them, a pass skips at most this many last attempts without a search.
+ * To reach the tasks behind them, a pass skips at most this many tasks without a search.
  * Any further task gets an ordinary search, which can skip its whole class.
  */
-const MAX_PASSED_LAST_ATTEMPTS = 10_000;
+const MAX_PASSED_RETRIES = 10_000;
 
 export class Pass {
   readonly #context: PassContext;
@@ -95,7 +96,7 @@ export class Pass {
   /** The classes whose volumes do not exist yet, and that have had no turn in this pass. */
   #unservedWriters: Set<SchedulingClass> | null = null;
   #reservingClasses = 0;
-  #passedLastAttempts = 0;
+  #passedRetries = 0;
   /** Set when a reservation ends that may have kept earlier tasks of this pass from starting. */
   #mustRestart = false;
 
@@ -146,8 +147,8 @@ export class Pass {
   /** Places or skips the next task, or changes the order so that another task may be next. */
   #step(next: NextTask): void {
     const { task, schedulingClass } = next;
-    if (this.#savesLastAttempt(next) && this.#passedLastAttempts < MAX_PASSED_LAST_ATTEMPTS) {
-      this.#passedLastAttempts++;
+    if (this.#waitsForBetterNode(next) && this.#passedRetries < MAX_PASSED_RETRIES) {
+      this.#passedRetries++;
       this.#order.skipTask();
       return;
     }
@@ -294,17 +295,21 @@ export class Pass {
   }
 
   /**
-   * Guesses, without a search, that the task will save its last attempt for a better node, because
-   * many tasks of its class have already been skipped, and no deadline makes the task urgent.
+   * Guesses, without a search, that the task will wait for a better node, because many tasks of its
+   * class have already been skipped. The task either needs a version that is being rolled out, or
+   * saves its last attempt and has no deadline that makes it urgent.
    */
-  #savesLastAttempt({ task, requirements }: NextTask): boolean {
+  #waitsForBetterNode({ task, requirements }: NextTask): boolean {
     if (this.#skipCounts.size === 0 || !hasAttempts(task)) return false;
     const skipCount = this.#skipCounts.get(requirements) ?? 0;
-    if (skipCount < MAX_SEARCHED_LAST_ATTEMPTS || !isOnLastAttempt(task)) return false;
+    if (skipCount < MAX_SEARCHED_RETRIES) return false;
 
     const { state } = this.#context;
-    if (!Number.isFinite(getDeadline(state, task))) return true;
     const lastNode = state.nodes.get(task.status.attempts.at(-1)?.nodeId as NodeId);
+    if (lastNode !== undefined && awaitsNewVersion(state, task, lastNode)) return true;
+
+    if (!isOnLastAttempt(task)) return false;
+    if (!Number.isFinite(getDeadline(state, task))) return true;
     return lastNode !== undefined && this.#search.watchLastAttempt(task, lastNode);
   }
 

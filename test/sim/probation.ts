@@ -21,6 +21,8 @@ const TROUBLES = [
 ] as const;
 type Trouble = (typeof TROUBLES)[number] | 'none';
 
+const SHAPES_WITH_STEPS = ['step', 'renamedStep', 'computedStep', 'afterSleep'] as const;
+
 const MAX_FALSE_SHARE = 0.001;
 const MIN_CAUGHT_SHARE = 0.75;
 
@@ -64,23 +66,29 @@ function drawFault(random: SimRandom, trouble: Trouble): (input: number, atMs: n
 async function play(seed: number, trouble: Trouble, isBroken: boolean) {
   const random = new SimRandom(seed);
   const fails = drawFault(random.fork('fault'), trouble);
-  const runMs = random.pick([5, 100, 1000]);
-  const hasSteps = random.chance(1 / 3);
+  const runMs = random.pick([5, 100, 1000, 10_000]);
+  const perSecond = random.pick(runMs > 1000 ? [0.1, 0.2, 1] : [0.1, 0.2, 1, 2, 5]);
+  const shape = random.chance(1 / 2) ? 'plain' : random.pick(SHAPES_WITH_STEPS);
   let appliedAt = 0;
 
-  const createHandlers = (hasBug: boolean) => {
+  const createHandlers = (version: string, hasBug: boolean) => {
     const send = async (input: number): Promise<void> => {
       await fleet.sleep(Math.ceil(random.exponential(runMs)));
       if (hasBug) throws();
       if (fails(input, fleet.nowMs - appliedAt)) throw new Error('the mail server has refused');
     };
-    const inStep = (input: number, { step }: HandlerContext) => step('send', () => send(input));
-    return { mail: hasSteps ? inStep : send };
+    const mail = (input: number, { step, sleep }: HandlerContext) => {
+      if (shape === 'plain') return send(input);
+      if (shape === 'afterSleep') return sleep('pause', 2000).then(() => send(input));
+      const names = { step: 'send', renamedStep: `send-${version}`, computedStep: `send-${input}` };
+      return step(names[shape], () => send(input));
+    };
+    return { mail };
   };
 
-  const programs = { v1: createHandlers(false), v2: createHandlers(isBroken) };
+  const programs = { v1: createHandlers('v1', false), v2: createHandlers('v2', isBroken) };
   const fleet: Fleet = await Fleet.open(programs, { service: { replicas: random.between(1, 3) } });
-  fleet.addLoad(random.pick([0.2, 1, 2, 5]), 'mail', { maxAttempts: random.pick([2, 3, 3, 5]) });
+  fleet.addLoad(perSecond, 'mail', { maxAttempts: random.pick([2, 3, 3, 5]) });
   appliedAt = fleet.nowMs;
   await fleet.apply('v2');
 

@@ -11,21 +11,24 @@ import type { HistoryEntry } from '../../model/history.js';
 import type { AttemptResult } from '../../model/model.js';
 import {
   type Comparison,
+  findStepPart,
   findTrial,
   getHandler,
   type HandlerPart,
   type HandlerProbation,
   hasPartPassed,
+  isBeyondFailures,
   isOnProbation,
+  isStepPart,
   listOpenComparisons,
   type Probation,
   STEP_MOVED,
-  toStepPart,
   withFailureOnNew,
   withFirstTryOnOld,
   withOutcomeOnOld,
   withoutTrial,
   withSuccessOnNew,
+  withWholeTaskOnOld,
 } from '../../model/probation.js';
 import { findCurrentProbation, type Service } from '../../model/service.js';
 import { findInstanceOf, listOfferedHandlers } from '../queries/instance-workers.js';
@@ -135,11 +138,19 @@ export function judgeGoodRun(
   const trial = findTrial(record, task.id);
 
   if (role === 'old') {
-    const isCompared = trial?.failedPart === 'handler' || trial?.failedPart === 'replay';
-    if (isCompared) putRecord(context, service, withOutcomeOnOld(record, trial, true, state.nowMs));
-    else if (!isRetry(task)) recordFirstTryOnOld(context, worker, 'handler', true);
+    // The old version may lack the step that has failed, so the whole run counts.
+    if (trial?.failedPart) {
+      putRecord(context, service, withOutcomeOnOld(record, trial, true, state.nowMs));
+    } else if (!isRetry(task)) {
+      let changed = withFirstTryOnOld(record, 'handler', true);
+      const beganAt = task.status.attempts[0]?.assignedAt ?? 0;
+      if (outcome === 'succeeded' && !hasMoved(task))
+        changed = withWholeTaskOnOld(changed, beganAt);
+      if (changed !== record) putRecord(context, service, changed);
+    }
   } else if (role === 'new') {
-    let changed = withSuccessOnNew(record, 'handler');
+    const hasWorked = outcome === 'succeeded' || isBeyondFailures(record, getHistoryLength(task));
+    let changed = hasWorked ? withSuccessOnNew(record, 'handler') : record;
     if (outcome === 'succeeded' && !record.hasPassed && !mayHaveSkippedSteps(state, task))
       changed = { ...changed, hasPassed: true };
     // A new task stays a trial while it sleeps, so that few histories come from unproven code.
@@ -147,6 +158,8 @@ export function judgeGoodRun(
     if (changed !== record) putRecord(context, service, changed);
   }
 }
+
+const getHistoryLength = ({ status }: TaskEntry): number => status.history?.length ?? 0;
 
 /** A task that has done its first steps elsewhere does not show that those steps still work. */
 function mayHaveSkippedSteps(state: ClusterState, task: TaskEntry): boolean {
@@ -161,22 +174,28 @@ function mayHaveSkippedSteps(state: ClusterState, task: TaskEntry): boolean {
 export function judgeStepTry(context: ApplyContext, task: TaskEntry, entry: HistoryEntry): void {
   const { state } = context;
   if (state.services.onProbation.size === 0) return;
-  const { kind, name, error = '', tries = 1 } = entry;
+  const { kind, name, error, tries = 1 } = entry;
   const node = task.status.nodeId && state.nodes.get(task.status.nodeId);
   const worker = node ? findRolloutWorker(state, task, node) : null;
   if (worker === null || (kind !== 'step' && kind !== 'backoff' && kind !== 'failure')) return;
 
   const { service, role, record } = worker;
-  const part = toStepPart(name);
+  const part = findStepPart(record, name, error);
   const trial = findTrial(record, task.id);
-  if (role === 'old' && trial?.failedPart === part) {
+  // The step may have another name on the old version, or share the comparison of another step.
+  const failedStep = isStepPart(trial?.failedPart) ? trial.failedPart : null;
+  const isFirstTrySuccess = kind === 'step' && tries === 1;
+
+  if (role === 'old' && trial && failedStep && !isFirstTrySuccess) {
     putRecord(context, service, withOutcomeOnOld(record, trial, kind === 'step', state.nowMs));
   } else if (role === 'old' && tries === 1) {
     recordFirstTryOnOld(context, worker, part, kind === 'step');
   } else if (role === 'new' && kind === 'step') {
-    const changed = withSuccessOnNew(record, part);
+    let changed = withSuccessOnNew(record, part);
+    if (failedStep && !isFirstTrySuccess) changed = withSuccessOnNew(changed, failedStep);
     if (changed !== record) putRecord(context, service, changed);
-  } else if (role === 'new') recordFailureOnNew(context, worker, task, { part, error });
+  } else if (role === 'new')
+    recordFailureOnNew(context, worker, task, { part, error: error ?? '' });
 }
 
 function recordFirstTryOnOld(
@@ -198,8 +217,11 @@ function recordFailureOnNew(
   const { state } = context;
   if (hasPartPassed(record, failure.part)) return;
   const enlisted = withTrial(state, record, task);
-  if (findTrial(enlisted, task.id) === undefined) return;
-  putRecord(context, service, withFailureOnNew(enlisted, task.id, failure, state.nowMs));
+  // The first error is worth showing even if its task cannot be compared.
+  if (findTrial(enlisted, task.id) === undefined && record.comparisons.length > 0) return;
+
+  const located = { ...failure, historyLength: getHistoryLength(task) };
+  putRecord(context, service, withFailureOnNew(enlisted, task.id, located, state.nowMs));
 }
 
 export interface FailedRun {

@@ -44,15 +44,18 @@ export function describeProbation(
   const describe = (handler: string): HandlerState => {
     const record = getHandler(probation, handler);
     const open = listOpenComparisons(record);
-    const conclusive = open.find((comparison) => failure && isConclusive(comparison, failure.at));
-    const { error = null, taskIds = [] } = conclusive ?? open[0] ?? {};
+    const conclusive = open.find(
+      (comparison) => failure && isConclusive(record, comparison, failure.at),
+    );
+    const [strongest] = open.toSorted((a, b) => b.taskIds.length - a.taskIds.length);
+    const { error = null, taskIds = [] } = conclusive ?? strongest ?? {};
     const details = { handler, error, taskIds };
 
     if (conclusive !== undefined) return { ...details, state: 'failed' };
     if (record.hasPassed && open.length === 0) return { ...details, state: 'passed' };
     if (!hadOldWorker) return { ...details, state: 'notCompared' };
     if (open.length === 0) return { ...details, state: 'untried' };
-    const isWaiting = isJudged(service) && isComparing(state, record, nowMs);
+    const isWaiting = isJudged(service) && isComparing(state, service, record, nowMs);
     return { ...details, state: isWaiting ? 'comparing' : 'inconclusive' };
   };
 

@@ -261,14 +261,34 @@ export function movesFailingSteps(state: ClusterState, task: Task, node: NodeEnt
 }
 
 /** Whether the handler's comparisons still need the old workers. */
-export function isComparing(state: ClusterState, record: HandlerProbation, nowMs: number): boolean {
+export function isComparing(
+  state: ClusterState,
+  service: Service,
+  record: HandlerProbation,
+  nowMs: number,
+): boolean {
   return listOpenComparisons(record).some((comparison) => {
     const endsAt = getComparisonEnd(comparison);
     const isUnderWay = ({ taskId, failedPart }: Trial): boolean => {
-      const status = state.tasks.get(taskId)?.status;
-      return failedPart === comparison.part && status !== undefined && status.backoffUntil < endsAt;
+      const task = state.tasks.get(taskId);
+      if (task === undefined || failedPart !== comparison.part) return false;
+      return task.status.backoffUntil < endsAt && hasOldWorker(state, service, task);
     };
     return nowMs < endsAt && (comparison.oldWorkedAt !== null || record.trials.some(isUnderWay));
+  });
+}
+
+/** Whether the handler's first trials are still running, and would need an old worker if they fail. */
+function awaitsFirstResult(
+  state: ClusterState,
+  service: Service,
+  record: HandlerProbation,
+): boolean {
+  if (record.hasPassed) return false;
+  return record.trials.some(({ taskId, isResumed }) => {
+    const task = state.tasks.get(taskId);
+    const isRunning = task !== undefined && task.status.state !== 'pending';
+    return isRunning && !isResumed && hasOldWorker(state, service, task);
   });
 }
 
@@ -281,8 +301,13 @@ export function isKeptForProbation(
 ): boolean {
   const current = findCurrentProbation(service);
   if (current !== null) {
-    const isOld = getRole(service, version) === 'old';
-    return isOld && current.handlers.some((record) => isComparing(state, record, nowMs));
+    if (getRole(service, version) !== 'old') return false;
+    const hasJustBegun = nowMs < current.startedAt + MAX_PROBATION_WAIT_MS;
+    return current.handlers.some(
+      (record) =>
+        isComparing(state, service, record, nowMs) ||
+        (hasJustBegun && awaitsFirstResult(state, service, record)),
+    );
   }
 
   // If the failed version cannot continue the old version's histories, the reverse is probably true

@@ -17,7 +17,7 @@ import type { ObservedInstance } from '../../cluster/queries/services.js';
 import { listPossibleSubmitters } from '../../cluster/queries/standby-workers.js';
 import { listOtherMembers } from '../../cluster/queries/update-groups.js';
 import { formatExactDuration } from '../../model/durations.js';
-import { getComparisonEnd } from '../../model/probation.js';
+import { getLatestWaitEnd } from '../../model/probation.js';
 import {
   findCurrentProbation,
   getVersion,
@@ -80,16 +80,14 @@ function isPastDeadline(context: ServiceContext, service: Service): boolean {
   const migratedAt = (getVersion(service).hold?.migrations ?? []).map(
     ({ id }) => state.services.byId.get(id)?.lastMigration?.finishedAt ?? 0,
   );
-  const comparedAt = (findCurrentProbation(service)?.handlers ?? []).flatMap(({ comparisons }) =>
-    comparisons.map(getComparisonEnd),
-  );
+  const probation = findCurrentProbation(service);
   const since = Math.max(
     service.rollout.progressAt,
     outageEndedAt,
     pausedAt,
     ...migratedAt,
-    ...comparedAt,
     ...listPossibleSubmitters(state, service).map(({ rollout }) => rollout.progressAt),
+    probation === null ? 0 : getLatestWaitEnd(probation),
   );
   if (!hasRolloutWork(service) || nowMs - since < service.update.progressDeadline) return false;
   // The time will start again when the leader stops a pruned service that is in the way.

@@ -1,5 +1,6 @@
 /** Broken versions are rolled back, and no job fails (docs/reference/probation-rules.md). */
 
+import { listProbationRemarks } from '../../../src/cli/commands/rollout.js';
 import { batched } from '../../../src/worker/executors/handler/batches/batched.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
@@ -25,6 +26,11 @@ const SITUATIONS: Record<
   'with twenty attempts': { job: { maxAttempts: 20 } },
   'with a backoff of 15 s': { job: { backoff: { delay: 15_000, jitter: 0 } }, withinMs: 32_000 },
   'with a job every 8 s': { perSecond: 1 / 8, withinMs: 40_000 },
+  'with a job every 20 s': {
+    perSecond: 1 / 20,
+    service: { update: { minHealthyTime: 12_000 } },
+    withinMs: 85_000,
+  },
   'with a short progress deadline': {
     service: { update: { progressDeadline: 2000 } },
     perSecond: 1 / 8,
@@ -46,6 +52,28 @@ for (const [situation, { perSecond = 5, job, withinMs = 6000, ...options }] of O
     t.same(await fleet.finish(), []);
   });
 }
+
+slow.test('a single replica whose jobs throw after 20 s is rolled back', async (t) => {
+  const mail = (): Promise<void> => fleet.sleep(20_000);
+  const programs = { v1: { mail }, v2: { mail: () => mail().then(throws) } };
+  const service = { replicas: 1, update: { progressDeadline: 2000 } };
+  const fleet: Fleet = await openFleet(t, programs, { service });
+  fleet.addLoad(0.5);
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.match(fleet.service.rollout.failure?.reason, /user is undefined/);
+  t.same(await fleet.finish(), []);
+});
+
+t.test('one job is too few for a verdict, but causes a warning', async (t) => {
+  const fleet = await openFleet(t, MAILERS, { service: { replicas: 1 } });
+  await fleet.begin('v2');
+  await fleet.submit();
+
+  t.equal(await fleet.untilRolledOut(), 'complete');
+  const remarks = listProbationRemarks(await fleet.cluster.get('shop.worker'));
+  t.match(remarks, [/user is undefined/, /warning: handler mail may be broken.*job-0.*rollback/]);
+});
 
 t.test('three jobs are enough for a verdict, and each keeps its second attempt', async (t) => {
   const fleet = await openFleet(t, MAILERS);

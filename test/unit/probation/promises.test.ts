@@ -23,14 +23,21 @@ t.test('without jobs, a rollout is not delayed, and its handlers are untried', a
   t.same(fleet.states, { mail: 'untried' });
 });
 
-t.test('a rollout waits neither for a long job nor for a long backoff', async (t) => {
-  const v2 = { mail: throws, render: (): Promise<void> => fleet.sleep(3_600_000) };
-  const fleet: Fleet = await openFleet(t, { v1: { mail: works, render: works }, v2 });
+t.test('a long job delays a rollout by at most 20 s', async (t) => {
+  const v2 = { render: (): Promise<void> => fleet.sleep(3_600_000) };
+  const fleet: Fleet = await openFleet(t, { v1: { render: works }, v2 });
   await fleet.submit('render', { delay: 2000 });
+
+  t.ok((await timeRollout(fleet, 'v2')) < USUAL_ROLLOUT_MS + 20_000);
+  t.same(fleet.states, { render: 'untried' });
+});
+
+t.test('a rollout does not wait for a long backoff', async (t) => {
+  const fleet = await openFleet(t, MAILERS);
   await fleet.submit('mail', { delay: 2000, backoff: { delay: 3_600_000 } });
 
   t.ok((await timeRollout(fleet, 'v2')) < USUAL_ROLLOUT_MS);
-  t.same(fleet.states, { mail: 'inconclusive', render: 'untried' });
+  t.same(fleet.states, { mail: 'inconclusive' });
 });
 
 t.test('an outage delays a rollout by at most 30 s', async (t) => {
@@ -52,6 +59,29 @@ t.test('an outage that ends between the two versions does not fail the rollout',
   await fleet.submit();
   t.equal(await fleet.untilRolledOut(), 'complete');
 });
+
+slow.test('after an outage, the verdict waits for a slow job on the new version', async (t) => {
+  let failures = 6;
+  const mail = (): Promise<void> => (failures-- > 0 ? throws() : fleet.sleep(20_000));
+  const fleet: Fleet = await openFleet(t, { v1: { mail }, v2: { mail } });
+  await fleet.begin('v2');
+  for (let i = 0; i < 3; i++) await fleet.submit();
+  await fleet.until(() => failures <= 0);
+  fleet.addLoad(0.5);
+
+  t.equal(await fleet.untilRolledOut(), 'complete');
+});
+
+t.test(
+  'a handler whose only task has failed its only attempt is not shown as untried',
+  async (t) => {
+    const fleet = await openFleet(t, { v1: { mail: works }, v2: { pay: throws } });
+    await fleet.submit('pay', { maxAttempts: 1 });
+
+    t.ok((await timeRollout(fleet, 'v2')) < USUAL_ROLLOUT_MS);
+    t.same(fleet.states, { pay: 'inconclusive' });
+  },
+);
 
 t.test('long jobs may fill the new workers after 30 s, and explain says so before', async (t) => {
   const handlers = { render: (): Promise<void> => fleet.sleep(3_600_000) };
@@ -183,10 +213,11 @@ t.test('a new kind of input waits for a version whose rollout has not begun', as
   t.same(await fleet.finish(), []);
 });
 
-t.test('waiting inputs do not hold up the inputs that the old version accepts', async (t) => {
+slow.test('waiting inputs do not hold up the inputs that the old version accepts', async (t) => {
   const fleet = await openFleet(t, { v1: REJECTS, v2: ACCEPTS });
   await fleet.apply('v2', { beforeRollout: { command: ['migrate'] } });
-  for (let i = 0; i < 50; i++) await fleet.submit();
+  for (let i = 0; i < 600; i++) await fleet.submit('mail', { delay: 2000 });
+  await fleet.elapse(3000);
   const id = await fleet.submit('mail', {
     run: { type: 'handler', name: 'mail', input: 'old' },
     delay: 500,

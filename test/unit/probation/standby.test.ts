@@ -4,7 +4,8 @@ import { findOutgoingSubmitter } from '../../../src/cluster/queries/standby-work
 import type { Handlers } from '../../../src/protocol/handlers.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t, { type Test } from '../../exact-tap.js';
-import { type Fleet, openFleet, throws, works } from './fleet.js';
+import { slow } from '../../slow.js';
+import { type Fleet, type FleetOptions, openFleet, throws, works } from './fleet.js';
 
 const QUICK = { update: { minHealthyTime: 500 } };
 const WORKS = { mail: works };
@@ -14,11 +15,15 @@ interface Releases {
   readonly v2?: Handlers;
   readonly worker?: ServiceDefinition;
   readonly web?: ServiceDefinition;
+  readonly options?: FleetOptions;
 }
 
 /** Deploys two releases, and begins to go back. The web server is much slower than the worker. */
-async function beginRollback(t: Test, { v1 = WORKS, v2 = WORKS, worker = QUICK, web }: Releases) {
-  const fleet = await openFleet(t, { v1, v2 });
+async function beginRollback(
+  t: Test,
+  { v1 = WORKS, v2 = WORKS, worker = QUICK, web, options }: Releases,
+) {
+  const fleet = await openFleet(t, { v1, v2 }, options);
   for (const program of ['v1', 'v2']) {
     const server = { command: ['serve', program], replicas: 4, update: { minHealthyTime: 4000 } };
     await fleet.rollOut(program, worker, { web: { ...server, ...web } });
@@ -61,6 +66,14 @@ t.test('a broken worker on standby gets no ordinary job', async (t) => {
 
   await expectNoFailedJob(t, fleet);
   t.equal(calls, 0);
+});
+
+slow.test('a new leader keeps the worker on standby', async (t) => {
+  const v1 = { mail: { input: z.string(), run: works } };
+  const fleet = await beginRollback(t, { v1, options: { managers: 3 } });
+  await fleet.elapse(5000);
+  await fleet.failOver();
+  await expectNoFailedJob(t, fleet);
 });
 
 t.test("the wait does not count towards the worker's progress deadline", async (t) => {

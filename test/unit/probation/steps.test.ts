@@ -52,6 +52,31 @@ for (const [situation, options] of Object.entries(ORDERS)) {
   });
 }
 
+/** Each handler runs `code`, which throws on the new version. */
+const PLACES: Record<string, (code: () => string, context: HandlerContext) => Promise<unknown>> = {
+  'in a step that the release adds': async (code, { step }) => code === throws && step('tax', code),
+  'in a renamed step': (code, { step }) => step(code.name, code),
+  'in a step with a computed name': (code, { step, taskId }) => step(`ship-${taskId}`, code),
+  'after a sleep': (code, { sleep }) => sleep('pause', 3000).then(code),
+  'after a child task': (code, { runChildren }) =>
+    runChildren('mails', [{ name: 'mail' }]).then(code),
+};
+
+for (const [place, run] of Object.entries(PLACES)) {
+  slow.test(`an error ${place} is rolled back`, async (t) => {
+    const toHandlers = (code: () => string) => ({
+      order: (_: unknown, context: HandlerContext) => run(code, context),
+      mail: works,
+    });
+    const fleet = await openFleet(t, { v1: toHandlers(works), v2: toHandlers(throws) });
+    fleet.addLoad(2, 'order');
+    await fleet.elapse(4000);
+
+    t.equal(await fleet.rollOut('v2'), 'rolledBack');
+    t.same(await fleet.finish(), []);
+  });
+}
+
 t.test('a step that always times out is rolled back', async (t) => {
   const effects: string[] = [];
   const hangs = () => fleet.sleep(1100).then(throws);
@@ -89,12 +114,18 @@ t.test('a step that fails on both versions keeps its tries, and blames no versio
   t.equal(tries, 3 * fleet.jobIds.length);
 });
 
-for (const perSecond of [0.3, 2]) {
+for (const [perSecond, isNameComputed] of [
+  [0.07, true],
+  [0.3, false],
+  [2, false],
+] as const) {
   slow.test(
     `a step that always needs three tries blames no version (${perSecond}/s)`,
     async (t) => {
-      const order = (_: unknown, { step }: HandlerContext) =>
-        step('poll', ({ attempt }) => (attempt < 3 ? throws() : works()));
+      const order = (input: unknown, { step }: HandlerContext) =>
+        step(isNameComputed ? `poll-${input}` : 'poll', ({ attempt }) =>
+          attempt < 3 ? throws() : works(),
+        );
       const fleet = await openFleet(t, { v1: { order }, v2: { order } });
       fleet.addLoad(perSecond, 'order');
 

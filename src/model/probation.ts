@@ -328,7 +328,7 @@ export function findVerdict({ version, handlers }: Probation, nowMs: ClusterTime
 
     const { part, taskIds, error } = comparison;
     const place = part === 'handler' ? '' : `the ${part} of `;
-    return `an error in ${place}the handler ${record.handler}, whose tasks failed on version ${version} and then succeeded on the old version (${taskIds.join(', ')}): ${error}`;
+    return `an error in ${place}the handler ${record.handler}, whose tasks failed on version ${version} and then succeeded on the old version (such as ${taskIds[0]}): ${error}`;
   }
   return null;
 }

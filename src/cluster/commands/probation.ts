@@ -236,6 +236,17 @@ export interface FailedRun {
 export const isStepMismatch = ({ errors }: AttemptResult): boolean =>
   errors[0]?.code === 'stepMismatch';
 
+/** A rollback does not wait for long jobs, so a task may still be running on the failed version. */
+function hasOutlivedRollback(state: ClusterState, task: TaskEntry, node: NodeEntry): boolean {
+  const instance = findInstanceOf(state, node);
+  const service = instance && state.services.byId.get(instance.serviceId);
+  if (instance === undefined || service?.rollout.state !== 'rolledBack') return false;
+
+  const { version } = instance;
+  const hasFailed = version === service.probation?.version && version !== service.version;
+  return hasFailed && node.stopping && hasOldWorker(state, service, task);
+}
+
 /**
  * Called before a failed run ends. The result says what probation does with the failure:
  *
@@ -253,7 +264,10 @@ export function judgeFailedRun(
   // The step has a try left, so it continues even if the rollout has ended in the meantime.
   if (node.instance && result.errors[0]?.code === STEP_MOVED) return 'moves';
   const worker = findRolloutWorker(state, task, node);
-  if (worker === null) return null;
+  if (worker === null) {
+    const mayRepeat = task.options.maxAttempts > 1 && !nonRetryable && !hasDelay;
+    return mayRepeat && hasOutlivedRollback(state, task, node) ? 'moves' : null;
+  }
 
   const { service, role, record } = worker;
   if (role === 'old') {

@@ -65,6 +65,20 @@ slow.test('a single replica whose jobs throw after 20 s is rolled back', async (
   t.same(await fleet.finish(), []);
 });
 
+t.test('a last attempt moves even if it fails after the rollback has ended', async (t) => {
+  let calls = 0;
+  const render = (): Promise<void> => (++calls === 1 ? throws() : fleet.sleep(18_000).then(throws));
+  const programs = { v1: { mail: works, render: works }, v2: { mail: throws, render } };
+  const fleet: Fleet = await openFleet(t, programs);
+  await fleet.begin('v2');
+  const id = await fleet.submit('render', { maxAttempts: 2 });
+  fleet.addLoad(5);
+
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.equal((await fleet.getTask(id)).state, 'running');
+  t.same(await fleet.finish(), []);
+});
+
 t.test('one job is too few for a verdict, but causes a warning', async (t) => {
   const fleet = await openFleet(t, MAILERS, { service: { replicas: 1 } });
   await fleet.begin('v2');

@@ -28,6 +28,9 @@ export interface FakeWorker {
   /** The epochs of the attempts that the leader has asked the worker to stop. */
   readonly stopping: Set<number>;
   reportedAt: number;
+  readonly rejoin: () => Promise<void>;
+  /** After an upgrade, the leader closes the worker's stream so that the worker registers again. */
+  hasSeenUpgrade: boolean;
 }
 
 /**
@@ -109,6 +112,8 @@ export class ServiceCluster {
   /** Sets the cluster version of all managers, once they have applied what is under way. */
   async setVersion(version: ClusterVersion): Promise<void> {
     await this.elapse(200);
+    if (version.number > this.state.version.number)
+      for (const worker of this.workers.values()) worker.hasSeenUpgrade = true;
     for (const { replica } of this.sim.managers) replica.state.version = version;
   }
 
@@ -143,7 +148,16 @@ export class ServiceCluster {
     void reader.drain();
     const kept = held.filter(({ epoch }) => keep.some((each) => each.epoch === epoch));
     const attempts = new Map(kept.map((each) => [each.epoch, each]));
-    this.workers.set(id, { id, session, reader, attempts, stopping: new Set(), reportedAt: 0 });
+    this.workers.set(id, {
+      id,
+      session,
+      reader,
+      attempts,
+      stopping: new Set(),
+      reportedAt: 0,
+      rejoin: () => this.join(id, zone, slots, extra),
+      hasSeenUpgrade: false,
+    });
   }
 
   /** Registers a worker in the zone `a`, with these fields in its registration. */
@@ -362,6 +376,8 @@ export class ServiceCluster {
   /** The worker follows the orders that have arrived, and reports what has happened. */
   async #step(worker: FakeWorker): Promise<void> {
     const { reader, attempts, stopping } = worker;
+    if (reader.done && worker.hasSeenUpgrade) return worker.rejoin();
+
     const items: unknown[] = [];
     const oldVolumes = this.disks.get(worker.id) ?? [];
     let newVolumes = oldVolumes;

@@ -221,11 +221,22 @@ function isLeftToRestoredVersion(state: ClusterState, task: PlannedTask, node: N
   const own = findInstanceOf(state, node);
   if (own === undefined || !isOnStandby(state, own)) return false;
 
-  const restoredVersion = state.services.byId.get(own.serviceId)?.version;
-  return listServiceWorkers(state, own.serviceId).some(({ node: other, instance }) => {
-    const isRestored = instance.version === restoredVersion && !other.stopping;
-    return isRestored && canEverFit(other, task) && !wasRejectedBy(task, other);
-  });
+  return listRestoredWorkers(state, own.serviceId).some(
+    (other) => !other.stopping && canEverFit(other, task) && !wasRejectedBy(task, other),
+  );
+}
+
+/**
+ * The SDK of 0.9.0 cannot name its instance. So if no worker names an instance of the restored
+ * version, any worker without an instance may belong to that version. PERF: O(nodes) in that case.
+ */
+function listRestoredWorkers(state: ClusterState, serviceId: string): NodeEntry[] {
+  const restoredVersion = state.services.byId.get(serviceId)?.version;
+  const named = listServiceWorkers(state, serviceId).filter(
+    ({ instance }) => instance.version === restoredVersion,
+  );
+  if (named.length > 0) return named.map(({ node }) => node);
+  return [...state.nodes.values()].filter((node) => !node.instance && node.state === 'ready');
 }
 
 /** The service in which the node's worker runs, if that service is replacing its instances. */

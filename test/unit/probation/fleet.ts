@@ -41,6 +41,8 @@ export interface FleetOptions {
   /** Of each worker. */
   readonly slots?: number;
   readonly service?: ServiceDefinition;
+  /** The program whose workers cannot name their instance, as with the SDK of 0.9.0. */
+  readonly programWithOldSdk?: string;
 }
 
 export class Fleet {
@@ -249,13 +251,14 @@ export class Fleet {
     const clockOptions = { clockRate: 1, clockStartMs: 0, wallStartMs: 1_700_000_000_000 };
     const process = this.cluster.sim.scheduler.newProcess(id, clockOptions);
     const transport = { current: this.#connect(process), heartbeat: null };
+    const hasOldSdk = program === this.#options.programWithOldSdk;
 
     const worker = new Worker({
       nodeId: id.replace(':', '-'),
       capacity: { cpuMillis: 1000, memoryMiB: 1024, slots: this.#options.slots ?? 20 },
       handlers: must(this.#programs[program], 'the program exists'),
       managers: [ADDRESS],
-      connection: toConnection(transport, instance),
+      connection: toConnection(transport, hasOldSdk ? undefined : instance),
       clock: process.clock,
       logger: silentLogger,
     });

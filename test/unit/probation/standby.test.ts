@@ -68,6 +68,21 @@ t.test('a broken worker on standby gets no ordinary job', async (t) => {
   t.equal(calls, 0);
 });
 
+slow.test('standby also works if the restored version has the SDK of 0.9.0', async (t) => {
+  let calls = 0;
+  const fleet = await beginRollback(t, {
+    v1: { mail: works, pay: { input: z.string(), run: works } },
+    v2: { mail: () => ++calls && throws(), pay: works },
+    options: { programWithOldSdk: 'v1' },
+  });
+  await fleet.elapse(5000);
+  t.same(fleet.programs, ['v1', 'v1', 'v2']);
+
+  await fleet.submit('pay');
+  await expectNoFailedJob(t, fleet);
+  t.equal(calls, 0);
+});
+
 slow.test('a new leader keeps the worker on standby', async (t) => {
   const v1 = { mail: { input: z.string(), run: works } };
   const fleet = await beginRollback(t, { v1, options: { managers: 3 } });

@@ -92,8 +92,10 @@ t.test('processes that share a directory succeed each other under load', async (
   const { exited } = takeHolder();
   const interrupted = append('!');
   await exited;
-  for (const text of await askAll('metrics')) t.match(text, /^quorate_tasks\{state="succeeded"\}/m);
+  // A scrape during the takeover is answered, but has no figures of tasks until the manager leads.
+  for (const text of await askAll('metrics')) t.match(text, /^quorate_build_info\{/m);
   await progress();
+  for (const text of await askAll('metrics')) t.match(text, /^quorate_tasks\{state="succeeded"\}/m);
   // Both the killed attempt and its repetition have appended the text.
   t.equal(await interrupted, 'a!!', 'the volumes follow the manager');
 

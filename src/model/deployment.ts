@@ -169,6 +169,17 @@ export type DeploymentCommand =
 export const getLatest = ({ deployments }: DeploymentHistory): Deployment =>
   deployments.at(-1) as Deployment;
 
+/** The rollback that the latest file has superseded, either directly or through other files. */
+export function findInterruptedRollback({
+  deployments,
+}: DeploymentHistory): Deployment | undefined {
+  const lastEnded = deployments.slice(0, -1).findLastIndex(({ state }) => state !== 'superseded');
+  const rollback = deployments
+    .slice(lastEnded + 1)
+    .findLast(({ rollbackTo }) => rollbackTo !== null);
+  return rollback?.state === 'superseded' ? rollback : undefined;
+}
+
 /** The numbers of the deployments to which the application can be rolled back, oldest first. */
 export function listRollbackTargets({ steps, plan, current }: DeploymentHistory): number[] {
   const earlier = steps.map(({ number }) => number);

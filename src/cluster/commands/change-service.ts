@@ -12,7 +12,7 @@ import { volumesOf } from '../../model/volume.js';
 import { getServingPins, pinSecrets } from '../queries/secrets.js';
 import { isSame, runsTheSame } from '../queries/services.js';
 import type { ApplyContext } from '../state/state.js';
-import { asRollback, putService, restoreVersion } from './rollouts.js';
+import { asRollback, putService, restoreVersion, settleRollback } from './rollouts.js';
 import { checkSecrets } from './secrets.js';
 import {
   addVersion,
@@ -112,7 +112,8 @@ function restartService(
   // A `hold` makes the copy wait for a new `beforeRollout` task, while the current version serves.
   const gate = command.migrate && { hold: { previous: current.number, taskId: null } };
   const renewed = { imageDigest: getKeptDigest(current), ...pinSecrets(state, template) };
-  putService(context, addVersion(context, service, { ...current, ...renewed, ...gate }));
+  const copy = { ...current, ...renewed, ...gate };
+  putService(context, addVersion(context, settleRollback(state, service), copy));
   return { code: 'ok', revision: index };
 }
 

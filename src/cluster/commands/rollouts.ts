@@ -42,6 +42,8 @@ import {
   getMaxReplicas,
   getVersion,
   isBoundToData,
+  isGoingBack,
+  isSingleWriter,
   type Rollout,
   type RolloutFailure,
   type Service,
@@ -238,6 +240,22 @@ export const asRollback = (state: ClusterState, service: Service): Service =>
   hasRule(state, 'probation')
     ? { ...service, rollout: { ...service.rollout, isRollback: true } }
     : service;
+
+/**
+ * Call this function before a new version interrupts a rollout. Suppose that a user rolls back from
+ * v2 to v1, and applies a fix before the last instance of v2 has stopped. If v1 is already serving
+ * again, v1 becomes the stable version. The fix is then compared with v1, and cannot fall back to v2.
+ */
+export function settleRollback(state: ClusterState, service: Service): Service {
+  if (!hasRule(state, 'probation') || !isGoingBack(service)) return service;
+  // For a single writer, the stable version also tells which code may have changed the data.
+  if (service.versions.some(isSingleWriter)) return service;
+
+  const isServing = observeAll(state, service.id).some(
+    (observed) => observed.state === 'healthy' && observed.instance.version === service.version,
+  );
+  return isServing ? { ...service, stableVersion: service.version } : service;
+}
 
 export const withVersion = ({ versions }: Service, changed: ServiceVersion): ServiceVersion[] =>
   versions.map((version) => (version.number === changed.number ? changed : version));

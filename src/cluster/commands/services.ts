@@ -30,7 +30,13 @@ import { serviceBytes } from '../state/services.js';
 import { specBytes } from '../state/sizes.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { type CheckContext, checkSpace, mayOverdraw } from '../state/usage.js';
-import { beginRollout, putService, switchVersion, withAwaitedTask } from './rollouts.js';
+import {
+  beginRollout,
+  putService,
+  settleRollback,
+  switchVersion,
+  withAwaitedTask,
+} from './rollouts.js';
 
 type Upsert = CommandOf<'upsertService'>;
 type VersionContents = Omit<ServiceVersion, 'number' | 'createdAt'>;
@@ -207,7 +213,7 @@ export function storeService(
       twin,
       imageSource: twin ?? alike[0],
     });
-    service = addVersion(context, service, contents, twin);
+    service = addVersion(context, twin ? service : settleRollback(state, service), contents, twin);
   } else if (!isCurrent) service = switchVersion(context, service, twin);
 
   const isScale = isCurrent && settings.replicas !== existing.replicas;

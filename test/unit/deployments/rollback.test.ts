@@ -116,6 +116,28 @@ t.test('28: after a failed apply, a rollback needs a target', async (t) => {
   t.same(shop.running(), allAt('v1'));
 });
 
+t.test('17: fixes that interrupt a rollback do not bring the bad release back', async (t) => {
+  const shop = await Shop.open(release('v1'), release('v2'));
+  await shop.rollback();
+  await shop.apply(release('v3'));
+  await shop.apply(release('crash'));
+  await shop.until('failed');
+  t.same(shop.running(), { ...allAt('v1'), report: 'v2' });
+
+  await shop.rollback({ to: 1 });
+  await shop.until('succeeded');
+  t.same(shop.running(), allAt('v1'));
+});
+
+t.test('17: an interrupted rollback is forgotten once a fix has succeeded', async (t) => {
+  const shop = await Shop.open(release('v1'), release('v2'));
+  await shop.rollback();
+  await shop.deploy(release('v3'));
+  await shop.apply(release('crash'));
+  await shop.until('failed');
+  t.same(shop.running(), allAt('v3'));
+});
+
 t.test('30: a failed rollback is taken back, and can be tried again', async (t) => {
   const shop = await Shop.open(release('v1'), release('v2'));
   shop.cluster.brokenNodeId = 'w1';

@@ -13,6 +13,7 @@ const WORKS = { mail: works };
 interface Releases {
   readonly v1?: Handlers;
   readonly v2?: Handlers;
+  readonly v3?: Handlers;
   readonly worker?: ServiceDefinition;
   readonly web?: ServiceDefinition;
   readonly options?: FleetOptions;
@@ -21,9 +22,9 @@ interface Releases {
 /** Deploys two releases, and begins to go back. The web server is much slower than the worker. */
 async function beginRollback(
   t: Test,
-  { v1 = WORKS, v2 = WORKS, worker = QUICK, web, options }: Releases,
+  { v1 = WORKS, v2 = WORKS, v3 = WORKS, worker = QUICK, web, options }: Releases,
 ) {
-  const fleet = await openFleet(t, { v1, v2 }, options);
+  const fleet = await openFleet(t, { v1, v2, v3 }, options);
   for (const program of ['v1', 'v2']) {
     const server = { command: ['serve', program], replicas: 4, update: { minHealthyTime: 4000 } };
     await fleet.rollOut(program, worker, { web: { ...server, ...web } });
@@ -90,6 +91,29 @@ slow.test('a new leader keeps the worker on standby', async (t) => {
   await fleet.failOver();
   await expectNoFailedJob(t, fleet);
 });
+
+const FIXES = [
+  { name: 'a good fix', mail: works, state: 'complete', program: 'v3' },
+  { name: 'a broken fix', mail: throws, state: 'rolledBack', program: 'v1' },
+];
+
+for (const { name, mail, state, program } of FIXES) {
+  t.test(
+    `${name} that is applied during standby is compared with the restored version`,
+    async (t) => {
+      const fleet = await beginRollback(t, { v2: { mail: throws }, v3: { mail } });
+      await fleet.elapse(5000);
+      fleet.addLoad(2);
+      fleet.addLoad(1, 'mail', { maxAttempts: 1 });
+
+      await fleet.apply('v3', {}, { web: { command: ['serve', 'v3'], replicas: 4 } });
+      t.equal(await fleet.untilRolledOut(), state);
+      t.same(await fleet.finish(), []);
+      await fleet.elapse(400);
+      t.same([fleet.programs, hasOutgoingServer(fleet)], [[program, program], false]);
+    },
+  );
+}
 
 t.test("the wait does not count towards the worker's progress deadline", async (t) => {
   const worker = { update: { ...QUICK.update, progressDeadline: 10_000 } };

@@ -10,6 +10,7 @@ import {
   type DeploymentPlan,
   type FormerSchedule,
   type FormerService,
+  findInterruptedRollback,
   getLatest,
   type KeptReason,
   type PendingSchedule,
@@ -17,6 +18,7 @@ import {
 import type { ScheduleId } from '../../../model/ids.js';
 import { unreachable } from '../../../model/invariant.js';
 import { toTriggerTime } from '../../../model/schedule.js';
+import { listSecretIds } from '../../../model/secret.js';
 import { isSingleWriter, type Service } from '../../../model/service.js';
 import { withOptions } from '../../../model/spec.js';
 import {
@@ -30,6 +32,7 @@ import { isSame } from '../../queries/services.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 import { putService } from '../rollouts.js';
 import { removeSchedule, setSchedulePaused, storeSchedule } from '../schedules.js';
+import { checkSecrets } from '../secrets.js';
 import { putHistory, withKept, withState } from './history.js';
 import {
   closeGates,
@@ -278,6 +281,32 @@ function failDeployment(
   });
 }
 
+/**
+ * Suppose that a user rolls back from v2 to v1, and applies a fix before that rollback has ended.
+ * `former` then has v2. But the user wanted to leave v2, so a failed fix must return to v1.
+ */
+function findReturnTargets(
+  state: ClusterState,
+  history: DeploymentHistory,
+  former: readonly FormerService[],
+): readonly FormerService[] {
+  const rollback = findInterruptedRollback(history);
+  if (rollback === undefined || rollback.rollbackTo === null) return former;
+
+  const { rollbackTo, changes } = rollback;
+  const restoredIds = new Set(changes.flatMap(({ id, version }) => (version === null ? [] : id)));
+  const oldestFirst = history.steps
+    .filter(({ number }) => number >= rollbackTo)
+    .flatMap(({ services }) => services);
+
+  return former.map((entry) => {
+    const target = oldestFirst.find(({ id }) => id === entry.id);
+    if (!target?.before || !restoredIds.has(entry.id)) return entry;
+    const hasSecrets = checkSecrets(state, listSecretIds(target.before.template.task)) === null;
+    return hasSecrets ? target : entry;
+  });
+}
+
 /** Returns the services that cannot go back. */
 function returnServices(
   context: ApplyContext,
@@ -287,7 +316,7 @@ function returnServices(
 ): Map<string, KeptReason> {
   const { state } = context;
   const reason = `no successful rollout of ${serviceId}, so all of deployment ${getLatest(history).number} was taken back`;
-  const planned = planReturn(state, history.application, former);
+  const planned = planReturn(state, history.application, findReturnTargets(state, history, former));
 
   for (const service of planned.removed) putService(context, { ...service, isRemoving: true });
   closeGates(context, planned, reason);

@@ -169,7 +169,7 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     },
     {
       name: 'applications',
-      summary: 'list, roll back or remove applications, and show their deployments',
+      summary: 'list, inspect, roll back or remove applications',
       load: () => import('./commands/applications.js'),
     },
     {

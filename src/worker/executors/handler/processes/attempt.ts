@@ -1,7 +1,7 @@
 import type { Handlers } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
-import { silentLogger } from '../../../../shared/logger.js';
+import type { Logger } from '../../../../shared/logger.js';
 import { decodeToValues } from '../../../../shared/payload.js';
 import { readProperty } from '../../describe-thrown.js';
 import type { OutputStream } from '../../exec/launcher.js';
@@ -20,6 +20,9 @@ import { createHandlerExecutor } from '../handler.js';
 import { reportProgress } from '../progress.js';
 import type { CallMember, ProcessCall, ProcessContext } from './call.js';
 import { type Message, packValue, protocolError, unpackValue } from './messages.js';
+
+// Importing the shared silent logger would make `quorate worker --help` load pino.
+const silentLogger: Logger = { log() {}, child: () => silentLogger };
 
 /**
  * The proxy's output, which stays empty. The real output is added to the outcome only once, when

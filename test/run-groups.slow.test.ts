@@ -63,10 +63,10 @@ t.test('a process that dies fails the run', async (t) => {
 
 const MIXED = `${PASSES} slow.test('slow', async (t) => t.test('inner', async (t) => t.fail('ran')));`;
 
-t.test('a slow test counts as skipped among the quick ones', async (t) => {
+t.test('a slow test is listed beside the quick tests, and is not in their totals', async (t) => {
   t.match(await run(t, [MIXED]), {
     code: 0,
-    output: /ONLY=slow-cases`: 1\n\n1 passed, 0 failed, 1 skipped\n$/,
+    output: /ONLY=slow-cases`: 1\n\n1 passed, 0 failed, 0 skipped\n$/,
   });
 });
 

@@ -184,7 +184,8 @@ function nullIfInvalid<Value>(read: () => Value): Value | null {
 
 /** Whether the plain bytes contain the text. An invalid payload contains nothing. */
 export const payloadContains = (payload: EncodedPayload, text: string): boolean =>
-  nullIfInvalid(() => expand(payload).includes(text)) === true;
+  // A search for a string, instead of for its bytes, has aborted Node.js 24.24.
+  nullIfInvalid(() => expand(payload).includes(Buffer.from(text))) === true;
 
 /** The input of a run, or null if its payload is invalid. */
 export const inputOf = ({ input = null, payload }: Holder): unknown =>

@@ -53,7 +53,7 @@ export function packMayMatch(
   const user =
     actor === undefined || actor === BY_MANAGERS || actor.includes(' ') ? undefined : actor;
   for (const text of [user, action, task, node, handler, queue]) {
-    if (text !== undefined && !bytes.includes(text)) return false;
+    if (text !== undefined && !bytes.includes(Buffer.from(text))) return false;
   }
   return true;
 }

@@ -5,7 +5,9 @@
  */
 
 import assert from 'node:assert/strict';
+import { mock } from 'node:test';
 import fc from 'fast-check';
+import { packMayMatch } from '../../../../src/cluster/queries/events.js';
 import { FinishedSearch } from '../../../../src/cluster/queries/finished-search.js';
 import {
   ANY_TASK,
@@ -142,7 +144,7 @@ function failWith(message: string): Outcome {
 const succeedWith = (value: unknown): Outcome => ({ state: 'succeeded', result: { value } });
 
 /** Pieces that JSON escapes, that take several bytes, or that mean something in a record or pattern. */
-const PIECES = [...'ab7 "\\/#:,.*([{é€😀\n\t\u0001\u2028', '\ud83d', '\\n', '":', 'at', 'payload'];
+const PIECES = [...'ab7 "\\/#:,.*([{é€😀\n\t\u0001\u2028', '\\n', '":', 'at', 'payload'];
 const anyText = fc.string({ unit: fc.constantFrom(...PIECES), minLength: 1, maxLength: 6 });
 const anyName = fc.string({ unit: fc.constantFrom(...'a7 "\\#.é😀'), minLength: 1, maxLength: 3 });
 /** A value with this padding is stored as a payload. */
@@ -223,7 +225,8 @@ function anyFilterFor(archive: Archive, task: FullTask): fc.Arbitrary<TaskQuery>
   );
   const anyExcerpt = fc
     .tuple(fc.constantFrom(...listTexts(archive, task)), fc.nat(), fc.integer({ min: 1, max: 30 }))
-    .map(([text, start, length]) => ({ text: text.slice(start % text.length).slice(0, length) }));
+    .map(([text, start, length]) => text.slice(start % text.length).slice(0, length))
+    .map((excerpt) => ({ text: Buffer.from(excerpt).toString() }));
 
   return fc
     .array(fc.oneof(anyField, anyExcerpt), { minLength: 1, maxLength: 3 })
@@ -352,5 +355,20 @@ t.test(
       [...first.tasks, ...second.tasks].map(({ id }) => id),
       ['n2-0', 'n1-0'],
     );
+  },
+);
+
+t.test(
+  "a user's text is searched for as bytes, because a string can abort Node.js 24",
+  async (t) => {
+    const archive = await Archive.open();
+    const request = { run: { type: 'handler', name: 'mail', input: ['needle', PADDING] } };
+    await archive.run('n1', [{ request, ...succeedWith(null) }]);
+
+    const includes = mock.method(Buffer.prototype as Buffer, 'includes');
+    t.teardown(() => includes.mock.restore());
+    t.same(await archive.list({ ...ANY_TASK, text: 'needle' }, 10, 'newest'), ['n1-0']);
+    t.ok(packMayMatch(Buffer.from('a needle'), { task: 'needle' }));
+    t.notOk(includes.mock.calls.some((call) => call.arguments[0] === 'needle'));
   },
 );

@@ -40,8 +40,8 @@ services:
       QUORATE_TOKEN: { secret: SHOP_SUBMIT_TOKEN }
     healthCheck: { http: /healthz }
     route: { pathPrefix: /orders/ }
-    # Traefik polls every second.
-    shutdownDelay: 3s
+    # Traefik polls every second, but can hold a change back for two more seconds.
+    shutdownDelay: 6s
     # By default, the stop signal would also reach a psql that is still storing an order.
     stopScope: main
     update: *update

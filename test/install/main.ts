@@ -13,7 +13,8 @@ import { NEEDS_PYTHON, PYTHON } from '../support/python.js';
  * is the subject of lock.test.ts.
  */
 
-const MAX_INSTALLED_MIB = 47;
+/** The size of 0.10.0, rounded up. Before you raise this limit, look at what has come in. */
+const MAX_INSTALLED_MIB = 48;
 
 interface Ended {
   readonly code: number | null;

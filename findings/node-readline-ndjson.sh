@@ -20,10 +20,10 @@ for await (const line of createInterface({ input: createReadStream('jobs.ndjson'
   console.log(process.version, line.replace('\u2028', '<U+2028>'));
 JS
 
-for version in 20.20.2 24.11.1; do
-  npm install --silent --prefix $version node@$version
-  $version/node_modules/.bin/node main.mjs >> seen
-done
+npm install --silent --prefix older node@20.20.2
+npm install --silent --prefix newer node@24.11.1
+older/node_modules/.bin/node main.mjs > seen
+newer/node_modules/.bin/node main.mjs >> seen
 diff - seen <<'SEEN'
 v20.20.2 {"text":"one<U+2028>two"}
 v24.11.1 {"text":"one

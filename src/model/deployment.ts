@@ -67,7 +67,10 @@ export interface Deployment {
   readonly state: DeploymentState;
   /** For a rollback, the number of the deployment to which it returns. Otherwise null. */
   readonly rollbackTo: number | null;
-  /** The id of a rollback's request, so that a repeated request changes nothing. */
+  /**
+   * The id of a rollback's request, so that a repeated request changes nothing. Null for a file,
+   * and for a rollback that the cluster has resumed by itself.
+   */
   readonly requestId: string | null;
   readonly author: string;
   /** The revision at which the deployment began. */
@@ -169,14 +172,22 @@ export type DeploymentCommand =
 export const getLatest = ({ deployments }: DeploymentHistory): Deployment =>
   deployments.at(-1) as Deployment;
 
-/** The rollback that the latest file has superseded, either directly or through other files. */
-export function findInterruptedRollback({
-  deployments,
-}: DeploymentHistory): Deployment | undefined {
-  const lastEnded = deployments.slice(0, -1).findLastIndex(({ state }) => state !== 'superseded');
-  const rollback = deployments
-    .slice(lastEnded + 1)
-    .findLast(({ rollbackTo }) => rollbackTo !== null);
+/**
+ * Suppose that a user began to roll back from the deployment `from`, and applied a file before that
+ * rollback had ended. This returns that rollback, unless another rollback has followed it.
+ */
+export function findInterruptedRollback(
+  { deployments, current }: DeploymentHistory,
+  from = current,
+): Deployment | undefined {
+  const arrival = deployments.findLastIndex(
+    ({ state, number, rollbackTo }) => state === 'succeeded' && (rollbackTo ?? number) === from,
+  );
+  const later = deployments.slice(arrival + 1);
+  const departure = later.findIndex(({ state }) => state === 'succeeded');
+  const whileInEffect = departure < 0 ? later : later.slice(0, departure);
+
+  const rollback = whileInEffect.findLast(({ rollbackTo }) => rollbackTo !== null);
   return rollback?.state === 'superseded' ? rollback : undefined;
 }
 

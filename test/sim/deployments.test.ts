@@ -14,7 +14,14 @@ const FIRST = Number(process.env['FIRST_SEED'] ?? 5);
 const SEEDS = Number(process.env['DEPLOYMENT_SEEDS'] ?? 3);
 
 slow.test('an application runs one whole file', async (t) => {
-  const sums = { deployed: 0, takenBack: 0, superseded: 0, rolledBack: 0, keptDatabases: 0 };
+  const sums = {
+    deployed: 0,
+    takenBack: 0,
+    superseded: 0,
+    rolledBack: 0,
+    resumed: 0,
+    keptDatabases: 0,
+  };
   // Any change of the product changes what a seed does, so more are run until each case was seen.
   const getSeedCount = (): number => (Object.values(sums).includes(0) ? SEEDS + 9 : SEEDS);
 

@@ -42,7 +42,7 @@ export class DeploymentWorkload {
     const random = this.#random;
     try {
       if (!this.#hasSucceeded) await this.apply('none');
-      else if (random.chance(0.25)) await applications.rollback(SHOP);
+      else if (random.chance(0.25)) await this.#rollBack();
       else
         await this.apply(
           random.weighted<Fault>({ none: 4, migration: 1, web: 1, worker: 2, mailer: 1 }),
@@ -56,6 +56,13 @@ export class DeploymentWorkload {
     } finally {
       this.#isBusy = false;
     }
+  }
+
+  /** Half of the rollbacks are interrupted by a hasty fix. */
+  async #rollBack(): Promise<void> {
+    await this.#client.applications.rollback(SHOP);
+    if (this.#random.chance(0.5))
+      await this.apply(this.#random.pick<Fault>(['none', 'migration', 'worker']));
   }
 
   async apply(fault: Fault, progressDeadline = 8000): Promise<void> {

@@ -24,12 +24,21 @@ const releaseOf = ({ task }: InstanceTemplate) => task.labels?.[RELEASE_LABEL];
 
 /** An application runs one whole file, except during a deployment and except for its database. */
 export class DeploymentChecker {
-  readonly stats = { deployed: 0, takenBack: 0, superseded: 0, rolledBack: 0, keptDatabases: 0 };
+  readonly stats = {
+    deployed: 0,
+    takenBack: 0,
+    superseded: 0,
+    rolledBack: 0,
+    resumed: 0,
+    keptDatabases: 0,
+  };
   /** What each deployment has asked for, by its number. */
   readonly #files = new Map<number, Releases>();
   readonly #states = new Map<number, Deployment['state']>();
   /** The file of the last successful deployment. */
   #good: Releases | undefined;
+  /** The file to which a rollback was returning when another file superseded that rollback. */
+  #interrupted: Releases | undefined;
   #lastServices: readonly Service[] = [];
   /** The newest release that has opened the database's volume, or 0. */
   #dataRelease = 0;
@@ -65,7 +74,10 @@ export class DeploymentChecker {
     if (this.#states.get(number) === state) return;
 
     this.#states.set(number, state);
+    if (rollbackTo !== null && state === 'superseded') this.#interrupted = this.#files.get(number);
     if (state === 'succeeded') {
+      if (rollbackTo !== null && deployment.requestId === null) this.stats.resumed++;
+      this.#interrupted = undefined;
       this.#good = this.#files.get(number);
       this.stats[rollbackTo === null ? 'deployed' : 'rolledBack']++;
     } else if (state === 'superseded') this.stats.superseded++;
@@ -89,7 +101,16 @@ export class DeploymentChecker {
           fail(RULE, `${id} exists, although the migration of its file cannot succeed`);
     }
 
-    const isInProgress = latest.state === 'progressing';
+    // After a failed fix, a rollback that the fix has interrupted is still to be finished. If that
+    // rollback fails too, each service stays with one of the two files.
+    const mayBeMixed = latest.state === 'rollingBack' || latest.rollbackTo !== null;
+    const isBetweenFiles =
+      mayBeMixed &&
+      this.#interrupted !== undefined &&
+      Object.entries(found.services).every(([id, release]) =>
+        [this.#good, this.#interrupted].some((file) => file?.services[id] === release),
+      );
+    const isInProgress = latest.state === 'progressing' || isBetweenFiles;
     const expected = isInProgress ? { ...this.#good, services: found.services } : this.#good;
     if (!isDeepStrictEqual(found, expected))
       fail(

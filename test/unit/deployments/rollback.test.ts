@@ -1,6 +1,8 @@
 /** The rollback of an application, and its history. shop.ts explains the helpers. */
 
 import { toWallTime } from '../../../src/model/dates.js';
+import { must } from '../../../src/model/invariant.js';
+import { getVersion } from '../../../src/model/service.js';
 import t from '../../exact-tap.js';
 import { callerOf } from '../services/helpers.js';
 import {
@@ -16,6 +18,7 @@ import {
   scheduled,
 } from './shop.js';
 
+const WEB = { params: { id: 'shop.web' } };
 const REPORT = { params: { id: 'shop.report' } };
 
 t.test('24: each rollback goes back one deployment, without a migration', async (t) => {
@@ -116,17 +119,71 @@ t.test('28: after a failed apply, a rollback needs a target', async (t) => {
   t.same(shop.running(), allAt('v1'));
 });
 
-t.test('17: fixes that interrupt a rollback do not bring the bad release back', async (t) => {
-  const shop = await Shop.open(release('v1'), release('v2'));
+/** Deployment 3 is bad, and has added a service. Deployment 4 has just begun to take it back. */
+async function beginRollback(): Promise<Shop> {
+  const bad = release('bad', { mailer: runs('bad') });
+  const shop = await Shop.open(release('v1'), release('v2'), bad);
   await shop.rollback();
+  return shop;
+}
+
+t.test('17: if the fixes that interrupt a rollback fail, the rollback is finished', async (t) => {
+  const shop = await beginRollback();
   await shop.apply(release('v3'));
   await shop.apply(release('crash'));
-  await shop.until('failed');
-  t.same(shop.running(), { ...allAt('v1'), report: 'v2' });
+  await shop.until('rollingBack');
+  const web = must(shop.cluster.state.services.byId.get('shop.web'), 'web exists');
+  t.match(getVersion(web).template.task.run, { argv: ['v2'] }, 'the bad release does not return');
 
-  await shop.rollback({ to: 1 });
+  await shop.cluster.restartManager();
+  await shop.cluster.join('w1', 'a');
+  t.match(await shop.until('succeeded'), { number: 7, rollbackTo: 2 });
+  t.same(shop.running(), allAt('v2'));
+  await t.rejects(shop.rollback(), { message: /deployment 6 has failed.*--to 1/ }, 'rule 28');
+
+  await shop.apply(release('crash'));
+  t.match(await shop.until('failed'), { number: 8 }, 'the rollback is finished only once');
+});
+
+t.test(
+  '17: a fix that comes while the first fix goes back keeps the rollback in mind',
+  async (t) => {
+    const shop = await beginRollback();
+    await shop.apply(release('crash'));
+    await shop.until('rollingBack');
+    await shop.apply(release('crash'));
+    await shop.until('succeeded');
+    t.same(shop.running(), allAt('v2'));
+  },
+);
+
+t.test('17, 21: a rollback is not resumed after a user has removed a service', async (t) => {
+  const shop = await beginRollback();
+  await shop.apply(release('slow'));
+  await shop.cluster.call('removeService', WEB);
+  t.match(await shop.until('failed'), { number: 5 });
+  t.equal(shop.running()['web'], undefined);
+});
+
+for (const fixState of ['progressing', 'succeeded'] as const)
+  t.test(`17, 24: the rollback of a fix skips the bad release (${fixState})`, async (t) => {
+    const shop = await beginRollback();
+    await shop.apply(release('v3'));
+    await shop.until(fixState);
+
+    t.match(await shop.rollback(), { rollbackTo: 2 });
+    await shop.until('succeeded');
+    t.same(shop.running(), allAt('v2'));
+  });
+
+t.test('17, 24: a release to which a user has returned is no longer skipped', async (t) => {
+  const shop = await beginRollback();
+  await shop.deploy(release('v3'));
+  await shop.rollback({ to: 3 });
   await shop.until('succeeded');
-  t.same(shop.running(), allAt('v1'));
+
+  await shop.deploy(release('v4'));
+  t.match(await shop.rollback(), { rollbackTo: 3 });
 });
 
 t.test('17: an interrupted rollback is forgotten once a fix has succeeded', async (t) => {

@@ -42,6 +42,7 @@ import {
   toFormer,
   toSharedFailure,
 } from './return-services.js';
+import { resumeRollback } from './roll-back.js';
 
 type Step =
   | { readonly type: 'complete'; readonly plan: DeploymentPlan }
@@ -97,9 +98,12 @@ export function advanceDeployment(
     case 'makeWay':
       makeWay(context, history, step.plan, step.ids);
       break;
-    case 'endReturn':
-      putHistory(context, withState(state, history, { state: 'failed' }));
+    case 'endReturn': {
+      const ended = withState(state, history, { state: 'failed' });
+      putHistory(context, ended);
+      resumeRollback(context, ended);
       break;
+    }
     default:
       unreachable(step);
   }

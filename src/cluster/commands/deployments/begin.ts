@@ -28,7 +28,7 @@ import { isScheduleStored, sameSchedule } from '../schedules.js';
 import { isServiceStored, pickSettings, storeService } from '../services.js';
 import { completeDeployment } from './advance.js';
 import { addDeployment, createHistory, listChanges, putHistory } from './history.js';
-import { listExclusive, toFormer } from './return-services.js';
+import { listExclusive, withFormer } from './return-services.js';
 
 type Upsert = CommandOf<'upsertService'>;
 
@@ -212,18 +212,6 @@ function findRetriedCulprit(
     ({ schedule }) => !latest.changes.some(({ id }) => id === schedule.id),
   );
   return changed.every(wasTried) && !hasOtherSchedule ? latest.failure.serviceId : null;
-}
-
-/** Adds the services that `inherited` lacks, as they are now. */
-export function withFormer(
-  state: ClusterState,
-  application: string,
-  inherited: readonly FormerService[],
-  ids: readonly string[],
-): FormerService[] {
-  const known = new Set(inherited.map(({ id }) => id));
-  const added = ids.filter((id) => !known.has(id)).map((id) => toFormer(state, application, id));
-  return [...inherited, ...added];
 }
 
 /** PERF: O(services + schedules), but only for an application without a history. */

@@ -34,6 +34,18 @@ export function toFormer(state: ClusterState, application: string, id: string): 
   return { id, isNew: false, before, dataNodeIds: service.dataNodeIds };
 }
 
+/** Adds the services that `inherited` lacks, as they are now. */
+export function withFormer(
+  state: ClusterState,
+  application: string,
+  inherited: readonly FormerService[],
+  ids: readonly string[],
+): FormerService[] {
+  const known = new Set(inherited.map(({ id }) => id));
+  const added = ids.filter((id) => !known.has(id)).map((id) => toFormer(state, application, id));
+  return [...inherited, ...added];
+}
+
 /** The version that the service runs, or its predecessor while the version is still unproven. */
 function findWorkingVersion(service: Service): ServiceVersion | null {
   const running = getVersion(asRunning(service));

@@ -7,11 +7,13 @@
 import type { CommandOf, Outcome, Rejection } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import {
+  type Deployment,
   type DeploymentChange,
   type DeploymentHistory,
   type DeploymentPlan,
   type FormerSchedule,
   type FormerService,
+  findInterruptedRollback,
   getLatest,
   listRollbackTargets,
   type PendingSchedule,
@@ -26,9 +28,14 @@ import { checkSchedule } from '../permissions.js';
 import { putService } from '../rollouts.js';
 import { checkSecrets } from '../secrets.js';
 import { checkVersionCount } from '../services.js';
-import { withFormer } from './begin.js';
 import { addDeployment, listChanges, toServiceChange } from './history.js';
-import { closeGates, planReturn, type ReturnPlan, restoreService } from './return-services.js';
+import {
+  closeGates,
+  planReturn,
+  type ReturnPlan,
+  restoreService,
+  withFormer,
+} from './return-services.js';
 
 type Command = CommandOf<'rollbackApplication'>;
 
@@ -100,23 +107,61 @@ export function rollbackApplication(context: ApplyContext, command: Command): Ou
     );
 
   const rollback = planRollback(state, history, to);
-  const rejection = checkRollback(context, command, rollback);
+  const rejection =
+    checkScheduleRights(context, command, rollback) ??
+    checkRollback(context, application, rollback);
   if (rejection !== null) return rejection;
 
-  const plan = beginRollback(context, history, rollback);
-  const changes = [...listChanges(state, plan), ...listKeptChanges(state, application, rollback)];
   const author = command.actor ?? ANONYMOUS_ACTOR;
-  addDeployment(context, history, plan, { author, changes, rollbackTo: to, requestId });
+  addRollback(context, history, rollback, { author, rollbackTo: to, requestId });
   return { code: 'ok', revision: index };
+}
+
+/**
+ * Called when a failed deployment has been taken back. If that deployment had interrupted a
+ * rollback, the schedules and the added services of the bad release are still there, so the
+ * rollback begins again. Its author's rights were checked the first time.
+ */
+export function resumeRollback(context: ApplyContext, history: DeploymentHistory): void {
+  const interrupted = findInterruptedRollback(history);
+  // A user who has removed or rolled back a single service does not want that to be undone.
+  if (interrupted === undefined || getLatest(history).failure?.cause !== 'rolloutFailed') return;
+
+  const { author, rollbackTo } = interrupted;
+  if (rollbackTo === null || !listRollbackTargets(history).includes(rollbackTo)) return;
+
+  const rollback = planRollback(context.state, history, rollbackTo);
+  if (checkRollback(context, history.application, rollback) === null)
+    addRollback(context, history, rollback, { author, rollbackTo, requestId: null });
+}
+
+function addRollback(
+  context: ApplyContext,
+  history: DeploymentHistory,
+  rollback: Rollback,
+  details: Pick<Deployment, 'author' | 'rollbackTo' | 'requestId'>,
+): void {
+  const { state } = context;
+  const plan = beginRollback(context, history, rollback);
+  const kept = listKeptChanges(state, history.application, rollback);
+  const changes = [...listChanges(state, plan), ...kept];
+  addDeployment(context, history, plan, { ...details, changes });
+}
+
+function checkScheduleRights(context: ApplyContext, command: Command, { schedules }: Rollback) {
+  for (const { id } of schedules) {
+    const rejection = checkSchedule(context, command, { kind: 'schedule', id });
+    if (rejection !== null) return rejection;
+  }
+  return null;
 }
 
 function checkRollback(
   context: ApplyContext,
-  command: Command,
+  application: string,
   { restored, schedules }: Rollback,
 ): Outcome | null {
   const { state } = context;
-  const { application } = command;
 
   const recreated = restored.filter(({ id }) => !state.services.byId.has(id));
   if (state.services.byId.size + recreated.length > MAX_SERVICES)
@@ -139,10 +184,8 @@ function checkRollback(
     if (rejection !== null) return rejection;
   }
 
-  for (const { id, before } of schedules) {
-    const rejection =
-      checkSchedule(context, command, { kind: 'schedule', id }) ??
-      checkSecrets(state, listSecretIds(before?.task.options ?? {}));
+  for (const { before } of schedules) {
+    const rejection = checkSecrets(state, listSecretIds(before?.task.options ?? {}));
     if (rejection !== null) return rejection;
   }
   return null;

@@ -7,9 +7,11 @@ import type { ClusterState } from '../../../../cluster/state/state.js';
 import {
   type Deployment,
   type DeploymentHistory,
+  findInterruptedRollback,
   getLatest,
   listRollbackTargets,
 } from '../../../../model/deployment.js';
+import { must } from '../../../../model/invariant.js';
 import { findOutOfScope } from '../../../../model/scope.js';
 import { workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
@@ -106,10 +108,29 @@ function findRunningRollback(history: DeploymentHistory, to: number | undefined)
 
 const NO_TARGET = 'it has no earlier successful deployment to return to: apply a file instead';
 
+/** The previous successful deployment, but not a release that a user has already tried to leave. */
+function findDefaultTarget(history: DeploymentHistory): number | undefined {
+  const targets = listRollbackTargets(history);
+  const previous = targets.at(-1);
+  if (previous === undefined) return undefined;
+
+  const wanted = findInterruptedRollback(history, previous)?.rollbackTo ?? previous;
+  return targets.includes(wanted) ? wanted : previous;
+}
+
+/** The latest deployment, or the failed fix after which the cluster has finished a rollback. */
+function getLatestRequested(history: DeploymentHistory): Deployment {
+  const latest = getLatest(history);
+  const isResumed = latest.rollbackTo !== null && latest.requestId === null;
+  return isResumed && latest.state === 'succeeded'
+    ? must(history.deployments.at(-2), 'the last two deployments are kept')
+    : latest;
+}
+
 function chooseTarget(history: DeploymentHistory): number {
   const { application, plan } = history;
-  const target = listRollbackTargets(history).at(-1);
-  const { number, failure, rollbackTo } = getLatest(history);
+  const target = findDefaultTarget(history);
+  const { number, failure, rollbackTo } = getLatestRequested(history);
 
   // A script that rolls back whenever `apply` fails would otherwise undo a good deployment.
   const hasGoneBack = failure !== null && rollbackTo === null && plan === null;

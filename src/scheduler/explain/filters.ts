@@ -175,7 +175,8 @@ function missingCapability(run: Requirements['run']): Reason {
     case 'exec':
       return {
         code: 'programsNotAllowed',
-        detail: 'its worker does not run programs: they need --allow exec there',
+        detail:
+          'its worker does not run programs: they need --allow exec there, and cannot run on an embedded agent',
       };
     case 'container':
       return {

@@ -39,6 +39,12 @@ export function faults(verdict: Verdict): Record<string, readonly string[]> {
   );
 }
 
+/** A worker that stops after the removal of its directory can create that directory again. */
+const removalsAtExit: (() => void)[] = [];
+process.once('exit', () => {
+  for (const remove of removalsAtExit) remove();
+});
+
 /** A directory that is gone after the test. */
 export function temporary(t: Test): string {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-e2e-'));
@@ -47,12 +53,12 @@ export function temporary(t: Test): string {
     for (const path of [directory, `${directory}-volumes`])
       rmSync(path, { recursive: true, force: true, maxRetries: 3 });
   };
+  removalsAtExit.push(remove);
   t.teardown(() => {
     try {
       remove();
     } catch {
       // A task still writes here. An error would skip the teardown that stops its cluster.
-      process.once('exit', remove);
     }
   });
   return directory;

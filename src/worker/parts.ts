@@ -33,6 +33,7 @@ import { DeviceClaims } from './resources/claims.js';
 import { Devices } from './resources/devices.js';
 import { DirectoryLocks } from './resources/directory-locks.js';
 import type { Secrets } from './resources/secrets.js';
+import { createServiceMask } from './service-secrets.js';
 import { ExecSessions } from './services/exec-sessions.js';
 import { chooseBindAddress, findOwnAddress, PortPool } from './services/ports.js';
 import { ReplacementWait } from './services/replacements.js';
@@ -299,6 +300,7 @@ export class WorkerParts implements NodeFacts {
       logger: this.logger,
       devices: this.devices,
       secrets: () => this.secrets,
+      serviceMask: createServiceMask(),
       replacements: new ReplacementWait(this.clock, () =>
         this.session.getReplacementWait(ASK_LEADER_MS),
       ),

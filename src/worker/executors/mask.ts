@@ -14,7 +14,7 @@ const MIN_SECRET_LENGTH = 4;
 /** A secret this long cannot appear in a result by chance, unlike `5432` or `postgres`. */
 const MIN_UNIQUE_LENGTH = 12;
 /** Messages are cut at this length or later, possibly within a secret. */
-const MIN_CUT_CHARS = 1024;
+const MIN_CUT_CHARS = 1000;
 /** Lines that only give a secret its structure: `},`, `"scopes": [`, `-----BEGIN KEY-----`. */
 const STRUCTURE_LINE = /^(?:[\s{}[\](),;]*|"[^"]*":\s*[{[]|-----[A-Z0-9 ]+-----)$/;
 /** The confidential fields of a JSON secret. Others, such as a project's name, are often public. */
@@ -30,20 +30,22 @@ const URL_PASSWORD = /:\/\/[^\s:/@]*:([^\s/@"]+)@/g;
  * but other encodings, such as base64, are not.
  */
 export class SecretMask {
-  /** The texts to mask, longest first. */
+  /** The texts to mask, longest first, as latin1 with one character per byte. */
   readonly #maskedTexts: readonly string[];
   /** The texts that data must not contain, each with the name of its secret. */
   readonly #forbidden = new Map<string, string>();
 
-  constructor(secrets: AttemptResources['secrets']) {
-    const maskedTexts = new Set<string>();
+  /** The new mask also hides the texts of `outer`, but allows them in data. */
+  constructor(secrets: AttemptResources['secrets'], outer: SecretMask | null = null) {
+    const maskedTexts = new Set(outer === null ? [] : outer.#maskedTexts);
     for (const [name, value] of Object.entries(secrets)) {
       const lines = listContentLines(value);
       const parts = listConfidentialParts(name, value, lines);
 
       // Masking too much does little harm, so more is masked than is forbidden.
       for (const text of [...parts, ...lines, ...listUrlForms(value.trim())]) {
-        if (text.length >= MIN_SECRET_LENGTH) maskedTexts.add(text).add(escapeJson(text));
+        if (text.length >= MIN_SECRET_LENGTH)
+          maskedTexts.add(toLatin1(text)).add(toLatin1(escapeJson(text)));
       }
 
       for (const part of parts) {
@@ -133,11 +135,11 @@ export class SecretMask {
 
   /** Returns a filter that masks one stream of bytes. */
   stream(): MaskedStream {
-    return new MaskedStream(
-      this.#maskedTexts.map((value) => Buffer.from(value).toString('latin1')),
-    );
+    return new MaskedStream(this.#maskedTexts);
   }
 }
+
+const toLatin1 = (text: string): string => Buffer.from(text).toString('latin1');
 
 const listContentLines = (secret: string): string[] =>
   secret

@@ -103,19 +103,29 @@ export const listVolumePaths = (volumes: NonNullable<AttemptResources['volumes']
 ];
 
 /**
+ * Lists the variables whose whole value is a secret, each with that secret's name or id. If the
+ * task chooses its variables with `secretEnv`, no secret appears under its own name.
+ */
+export function listSecretVariables(
+  namesAndIds: readonly string[],
+  { secretEnv }: RunConfig = {},
+): [variable: string, secret: string][] {
+  if (secretEnv !== undefined) return Object.entries(secretEnv);
+  return namesAndIds.filter((entry) => !isSecretId(entry)).map((name) => [name, name]);
+}
+
+/**
  * Returns the environment variables that tell an attempt about its resources. Secrets appear under
  * their names, and devices as in `QUORATE_DEVICE_GPU=0,1`. GPUs are also selected for CUDA.
  */
 export function toEnvironment(
   { devices, secrets, instance, volumes = [] }: AttemptResources,
   inherited: NodeJS.ProcessEnv = {},
-  { secretEnv }: RunConfig = {},
+  config: RunConfig = {},
 ): Record<string, string> {
-  // If the task chooses its variables with `secretEnv`, no secret appears under its own name.
-  const named = secretEnv ? [] : Object.entries(secrets).filter(([name]) => !isSecretId(name));
-  const variables: Record<string, string> = Object.fromEntries(named);
-  for (const [name, secret] of Object.entries(secretEnv ?? {}))
-    variables[name] = secrets[secret] as string;
+  const variables: Record<string, string> = {};
+  for (const [variable, secret] of listSecretVariables(Object.keys(secrets), config))
+    variables[variable] = secrets[secret] as string;
 
   for (const [kind, ids] of Object.entries(devices))
     variables[deviceVariable(kind)] = ids.join(',');

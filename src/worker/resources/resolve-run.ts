@@ -7,7 +7,8 @@
  * container's output, even if it cannot reach a manager. The values then exist only inside the
  * container's variables and files. So the container gets one more variable, which records the
  * position of each value. A label would not do, because it would reveal the lengths of the secrets
- * to monitoring tools.
+ * to monitoring tools. A worker that runs inside an instance reads the same variable, in order to
+ * mask the secrets of its service (service-secrets.ts).
  */
 
 import { unescape as percentDecode } from 'node:querystring';
@@ -15,7 +16,11 @@ import { type FillableRun, fillReferences, mapRunTexts } from '../../model/param
 import { encodeForUrl, SECRET_REFERENCE, toSecretId } from '../../model/secret.js';
 import { toVolumeReference, toVolumeVariable } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { AttemptResources, ResolvedFile } from './attempt-resources.js';
+import {
+  type AttemptResources,
+  listSecretVariables,
+  type ResolvedFile,
+} from './attempt-resources.js';
 
 export const POSITIONS_VARIABLE = 'QUORATE_SECRET_POSITIONS';
 /** A short text with many references to a long value must not fill the worker's memory. */
@@ -64,6 +69,21 @@ function createFill(
   return (text) => fillReferences(text, findValue);
 }
 
+/** The positions of the secrets that make up a whole variable or a whole file. */
+function locateWholeSecrets({ config }: Assignment, { secrets }: AttemptResources) {
+  const positions: Record<string, Position> = {};
+  const add = (secret: string, source: Source): void => {
+    positions[secret] ??= { ...source, start: 0, end: secrets[secret]?.length ?? 0, isUrl: false };
+  };
+
+  for (const [variable, secret] of listSecretVariables(Object.keys(secrets), config))
+    add(secret, { variable });
+  for (const { target, secret } of config?.files ?? []) {
+    if (secret !== undefined) add(secret, { file: target });
+  }
+  return positions;
+}
+
 /**
  * Returns the run and its files with all references filled in. The returned `fill` does the same
  * for further commands, but without secrets. `positions` is the value for POSITIONS_VARIABLE, or
@@ -77,7 +97,7 @@ export function resolveRun<Run extends FillableRun>(
 ) {
   const { config, secretValues, application = '' } = assignment;
   const fill = createFill(assignment, resources, filesDir);
-  const positions: Record<string, Position> = {};
+  const positions = resources.instance ? locateWholeSecrets(assignment, resources) : {};
   let filledChars = 0;
 
   function fillWithSecrets(text: string, source: Source): string {
@@ -131,16 +151,16 @@ export function resolveRun<Run extends FillableRun>(
     run: { ...mapRunTexts(run, fill), env: Object.fromEntries(env) } as Run,
     files,
     fill,
-    positions: secretValues === undefined ? null : JSON.stringify(positions),
+    positions: Object.keys(positions).length === 0 ? null : JSON.stringify(positions),
   };
 }
 
 /**
- * Reads the values that `resolveRun` has filled in, by id, from a container's variables and files.
+ * Reads the values that `resolveRun` has filled in, by id, from an attempt's variables and files.
  */
 export function recoverSecrets(
-  env: Readonly<Record<string, string>>,
-  files: ReadonlyMap<string, string>,
+  env: NodeJS.ProcessEnv,
+  files: { get(target: string): string | undefined },
 ): Record<string, string> {
   const positions: Record<string, Position> = JSON.parse(env[POSITIONS_VARIABLE] ?? '{}');
   const read = ({ start, end, isUrl, ...source }: Position): string => {

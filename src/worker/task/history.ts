@@ -3,6 +3,7 @@ import type { Assignment, ChildRequest } from '../../protocol/schemas/workers.js
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import { sleep } from '../../shared/clock.js';
 import type { ExecutionOutcome, HistoryPort, WriteResult } from '../executors/executor.js';
+import type { SecretMask } from '../executors/mask.js';
 import type { RateGuard } from './rate-guard.js';
 import type { Outbox } from './reports.js';
 import type { ResultCache } from './result-cache.js';
@@ -18,6 +19,20 @@ export interface HistoryOptions {
   readonly outbox: Outbox;
   readonly resultCache: ResultCache;
   readonly resultSource: () => ResultSource;
+  /** Hides the secrets of the service in which this worker runs. Null if there are none. */
+  readonly serviceMask: SecretMask | null;
+}
+
+/** Masks the errors that people will read. The payloads stay, because a replay depends on them. */
+export function maskErrors(
+  write: HistoryWrite<ChildRequest[]>,
+  { serviceMask }: HistoryOptions,
+): HistoryWrite<ChildRequest[]> {
+  if (serviceMask === null) return write;
+  const entries = write.entries.map((entry) =>
+    entry.error ? { ...entry, error: serviceMask.text(entry.error) } : entry,
+  );
+  return { ...write, entries };
 }
 
 /**
@@ -59,7 +74,11 @@ export class RemoteHistory implements HistoryPort {
 
   async write(write: HistoryWrite<ChildRequest[]>): Promise<WriteResult> {
     const { taskId, epoch } = this.#assignment;
-    const result = await this.#options.outbox.write(taskId, epoch, write);
+    const result = await this.#options.outbox.write(
+      taskId,
+      epoch,
+      maskErrors(write, this.#options),
+    );
     this.hasWaitedForRoom ||= result.verdict === 'stateFull';
     return result;
   }

@@ -23,7 +23,7 @@ import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import { startPreflight } from '../services/preflight.js';
 import type { Volumes } from '../volumes/volumes.js';
 import type { Attempt } from './attempt.js';
-import { type HistoryOptions, RemoteHistory } from './history.js';
+import { type HistoryOptions, maskErrors, RemoteHistory } from './history.js';
 import type { TaskLogs } from './logs.js';
 import { fetchResults } from './results.js';
 
@@ -126,7 +126,8 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
       resultRequests === null
         ? undefined
         : (cursor) => fetchResults(resultSource(), assignment, cursor, resultRequests.signal),
-    resume: (...values) => void outbox.write(...values),
+    resume: (resumedId, resumedEpoch, write) =>
+      void outbox.write(resumedId, resumedEpoch, maskErrors(write, options)),
     openHistory: () => openHistory(attempt, options),
   };
 }
@@ -174,12 +175,13 @@ function execute(
  * already has the values. Returns a failure if a secret is missing, otherwise null.
  */
 function attachSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome | null {
+  attempt.mask = options.serviceMask;
   const { secrets } = attempt.assignment;
   if (secrets === undefined || secrets.length === 0) return null;
   try {
     if (!attempt.isAdopted)
       attempt.resources = { ...attempt.resources, ...readSecretValues(attempt, options) };
-    attempt.mask = new SecretMask(attempt.resources.secrets);
+    attempt.mask = new SecretMask(attempt.resources.secrets, options.serviceMask);
     return null;
   } catch (error) {
     return codedFailure('secretMissing', (error as Error).message);

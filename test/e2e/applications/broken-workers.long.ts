@@ -191,7 +191,20 @@ async function throwInFailover(t: Test, cluster: TestCluster): Promise<void> {
   t.match(await letters.applyUnderLoad(good, QUICK), { code: 0 });
 }
 
+async function leakSecret(t: Test, cluster: TestCluster): Promise<void> {
+  const leak = "throw new Error('refused ' + process.env.QUORATE_TOKEN + '!');";
+  const inProgram = { name: 'notes', handler: 'sendNote' };
+  const notes = await startApplication(t, cluster, inProgram, "return 'sent';");
+  await notes.expectRollback(/refused \*{3}!/, leak, PATIENT);
+
+  const toStep = (body: string) => `return step('send', () => { ${body} });`;
+  const inContainer = { name: 'cards', handler: 'sendCard', isContainer: true };
+  const cards = await startApplication(t, cluster, inContainer, toStep("return 'sent';"));
+  await cards.expectRollback(/refused \*{3}!/, toStep(leak), PATIENT);
+}
+
 const STORIES = {
+  'the secret of a service is masked in the errors of its handlers and steps': leakSecret,
   'a TypeScript program throws, and is repaired': throwInTypeScript,
   'a TypeScript container has a broken step, and then cannot replay': breakSteps,
   'a Python program does not reach the managers': loseManagers,

@@ -11,6 +11,7 @@ import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/parameters.js';
 import { isSecretId } from '../../../model/secret.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { AttemptResources } from '../../resources/attempt-resources.js';
+import { listSecretVariables } from '../../resources/attempt-resources.js';
 import { recoverSecrets } from '../../resources/resolve-run.js';
 import type { AdoptedAttempt } from '../executor.js';
 import type { ContainerSummary } from './api-types.js';
@@ -121,11 +122,11 @@ async function readSecretsAndFiles(
   { config, secrets: namesAndIds = [] }: Assignment,
   env: Record<string, string>,
 ) {
-  // Unless a service says otherwise, each secret is in the variable of the same name.
-  const names = namesAndIds.filter((entry) => !isSecretId(entry));
-  const secretEnv = config?.secretEnv ?? Object.fromEntries(names.map((name) => [name, name]));
   const secrets = Object.fromEntries(
-    Object.entries(secretEnv).map(([variable, secret]) => [secret, env[variable] as string]),
+    listSecretVariables(namesAndIds, config).map(([variable, secret]) => [
+      secret,
+      env[variable] as string,
+    ]),
   );
 
   const files = new Map<string, string>();

@@ -21,7 +21,7 @@ import {
   type Sandbox,
 } from '../../resources/attempt-resources.js';
 import { getInitialFileLimit } from '../../resources/processes.js';
-import { resolveRun } from '../../resources/resolve-run.js';
+import { POSITIONS_VARIABLE, resolveRun } from '../../resources/resolve-run.js';
 import {
   type Executor,
   type ExecutorHooks,
@@ -185,6 +185,7 @@ class ProgramExecutor implements ExecExecutor {
     // The run can refer to secrets and to a service's files, which `resolveRun` fills in.
     const mayHaveReferences =
       assignment.config !== undefined || assignment.secretValues !== undefined;
+    const isInstance = allocated.instance !== undefined;
     let run = givenRun;
     let filesDirectory: string | null = null;
     let resultsFile: number | undefined;
@@ -194,12 +195,14 @@ class ProgramExecutor implements ExecExecutor {
       const scratch = this.#scratches.create((path) => {
         if (readResults !== undefined)
           resultsFile = openSync(join(path, RESULTS_FILE), 'wx', 0o444);
-        if (!mayHaveReferences) return;
+        if (!mayHaveReferences && !isInstance) return;
 
         const directory = join(path, 'files');
         const resolved = resolveRun(givenRun, assignment, allocated, directory);
         this.#scratches.writeFiles(directory, resolved.files);
         run = resolved.run;
+        if (isInstance && resolved.positions !== null)
+          run = { ...run, env: { ...run.env, [POSITIONS_VARIABLE]: resolved.positions } };
         if (resolved.files.length > 0) filesDirectory = directory;
       });
       return { scratch, run, filesDirectory, resultsFile };

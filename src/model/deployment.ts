@@ -172,6 +172,10 @@ export type DeploymentCommand =
 export const getLatest = ({ deployments }: DeploymentHistory): Deployment =>
   deployments.at(-1) as Deployment;
 
+/** Whether the cluster has begun this rollback by itself, after a failed fix had interrupted it. */
+export const isResumedRollback = ({ rollbackTo, requestId }: Deployment): boolean =>
+  rollbackTo !== null && requestId === null;
+
 /**
  * Suppose that a user began to roll back from the deployment `from`, and applied a file before that
  * rollback had ended. This returns that rollback, unless another rollback has followed it.

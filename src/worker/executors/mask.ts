@@ -109,6 +109,7 @@ export class SecretMask {
       name: this.#findLeakInJson(original.name) === null ? original.name : MASK,
       code: this.#findLeakInJson(original.code) === null ? original.code : MASK,
       message: this.text(original.message),
+      ...(original.details && { details: this.#maskDetails(original.details) }),
       ...(original.members && { members: original.members.map(mask) }),
       ...(original.frames && {
         frames: original.frames.map((frame) => ({
@@ -119,6 +120,23 @@ export class SecretMask {
       }),
     });
     return { error: error === null ? null : this.text(error), errors: errors.map(mask) };
+  }
+
+  /** A parent task compares the fields of its child's error, so short secrets stay there. */
+  #maskDetails(json: string): string {
+    const uniqueTexts = this.#maskedTexts.filter(({ length }) => length >= MIN_UNIQUE_LENGTH);
+    const hasSecret = (text: string): boolean =>
+      uniqueTexts.some((secret) => toLatin1(text).includes(secret));
+    if (!hasSecret(json)) return json;
+
+    try {
+      return JSON.stringify(JSON.parse(json), (_, value) =>
+        typeof value === 'string' && hasSecret(value) ? this.text(value) : value,
+      );
+    } catch {
+      // Details that are not JSON are of no use to the parent.
+      return '{}';
+    }
   }
 
   /** Returns the name of a secret in this JSON value, or null. */

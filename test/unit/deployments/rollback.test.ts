@@ -163,6 +163,21 @@ t.test('17, 21: a rollback is not resumed after a user has removed a service', a
   await shop.cluster.call('removeService', WEB);
   t.match(await shop.until('failed'), { number: 5 });
   t.equal(shop.running()['web'], undefined);
+
+  await shop.apply(release('crash'));
+  t.match(await shop.until('failed'), { number: 6 }, 'a later failure does not resume it either');
+});
+
+t.test('14, 17: a fix whose database crashes fails again after the rollback', async (t) => {
+  const db = runs('v1', DATA);
+  const shop = await Shop.open(release('v1', { db }), release('bad', { db }));
+  const fix = release('v3', { db: runs('crash', DATA) });
+  await shop.rollback();
+  await shop.apply(fix);
+  t.match(await shop.until('succeeded'), { rollbackTo: 1 });
+
+  await shop.apply(fix);
+  t.match(await shop.until('failed'), { failure: { serviceId: 'shop.db' } });
 });
 
 for (const fixState of ['progressing', 'succeeded'] as const)

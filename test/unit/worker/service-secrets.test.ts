@@ -64,6 +64,14 @@ t.test("a result may contain a secret of the service, but not the task's own sec
   t.same([mask.findLeak(ALL_VALUES), mask.findLeak('the-secret-of-a-task')], [null, 'OWN']);
 });
 
+t.test("the fields of a child's error are masked, and remain JSON", async (t) => {
+  const mask = createServiceMask(prepareInstance(temporary(t)));
+  const details = JSON.stringify({ fields: { cmd: `curl ${secrets.API}`, status: 7 } });
+  const errors = [{ name: 'Error', message: '', code: null, details }];
+  const masked = mask?.error({ error: null, errors }).errors[0]?.details;
+  t.equal(masked, '{"fields":{"cmd":"curl ***","status":7}}');
+});
+
 t.test('a start script that removes a file or garbles a variable stops no worker', async (t) => {
   const directory = temporary(t);
   const env = prepareInstance(directory);

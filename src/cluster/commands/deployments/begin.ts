@@ -5,12 +5,13 @@
  */
 
 import type { CommandOf } from '../../../model/command.js';
-import type {
-  DeploymentChange,
-  DeploymentHistory,
-  DeploymentPlan,
-  FormerService,
-  PendingSchedule,
+import {
+  type DeploymentChange,
+  type DeploymentHistory,
+  type DeploymentPlan,
+  type FormerService,
+  isResumedRollback,
+  type PendingSchedule,
 } from '../../../model/deployment.js';
 import { ANONYMOUS_ACTOR } from '../../../model/event.js';
 import { must } from '../../../model/invariant.js';
@@ -198,7 +199,8 @@ function findRetriedCulprit(
   changed: readonly Upsert[],
   { schedules }: Deferred,
 ) {
-  const latest = state.deployments.byApplication.get(application)?.deployments.at(-1);
+  const deployments = state.deployments.byApplication.get(application)?.deployments;
+  const latest = deployments?.findLast((deployment) => !isResumedRollback(deployment));
   if (!latest?.failure) return null;
 
   const wasTried = ({ settings, template }: Upsert): boolean => {

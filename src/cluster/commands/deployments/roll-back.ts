@@ -124,8 +124,13 @@ export function rollbackApplication(context: ApplyContext, command: Command): Ou
  */
 export function resumeRollback(context: ApplyContext, history: DeploymentHistory): void {
   const interrupted = findInterruptedRollback(history);
+  if (interrupted === undefined) return;
+
   // A user who has removed or rolled back a single service does not want that to be undone.
-  if (interrupted === undefined || getLatest(history).failure?.cause !== 'rolloutFailed') return;
+  const hasUserSteppedIn = history.deployments
+    .filter(({ number }) => number > interrupted.number)
+    .some(({ failure }) => failure !== null && failure.cause !== 'rolloutFailed');
+  if (hasUserSteppedIn) return;
 
   const { author, rollbackTo } = interrupted;
   if (rollbackTo === null || !listRollbackTargets(history).includes(rollbackTo)) return;

@@ -9,6 +9,7 @@ import {
   type DeploymentHistory,
   findInterruptedRollback,
   getLatest,
+  isResumedRollback,
   listRollbackTargets,
 } from '../../../../model/deployment.js';
 import { must } from '../../../../model/invariant.js';
@@ -121,8 +122,7 @@ function findDefaultTarget(history: DeploymentHistory): number | undefined {
 /** The latest deployment, or the failed fix after which the cluster has finished a rollback. */
 function getLatestRequested(history: DeploymentHistory): Deployment {
   const latest = getLatest(history);
-  const isResumed = latest.rollbackTo !== null && latest.requestId === null;
-  return isResumed && latest.state === 'succeeded'
+  return isResumedRollback(latest) && latest.state === 'succeeded'
     ? must(history.deployments.at(-2), 'the last two deployments are kept')
     : latest;
 }

@@ -27,7 +27,7 @@ export interface Versions {
 }
 
 export const VERSIONS: Versions = {
-  releases: ['0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0'],
+  releases: ['0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0'],
   options: {
     ...versionsOf(TASK_ROWS),
     ...versionsOf(PROGRAM_ROWS, 'run.'),

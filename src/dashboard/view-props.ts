@@ -1,5 +1,4 @@
 import type { Role } from '../model/access.js';
-import type { Scope } from '../model/scope.js';
 import type { EventView } from '../protocol/events.js';
 import type { Overview } from '../protocol/schemas/overview.js';
 import type { Query } from './router.js';
@@ -17,7 +16,7 @@ export interface ViewProps {
   /** The name of the user's token. */
   readonly name: string;
   /** The queues to which the token is limited (model/scope.ts), or undefined for all. */
-  readonly scope: Scope;
+  readonly scope: readonly string[] | undefined;
 }
 
 /** For the page of one queue, task, workflow, service or node. */

@@ -1,7 +1,7 @@
 /* Who may do what. The API, `apply` and the dashboard all ask these functions. */
 
 import type { Role } from './access.js';
-import { findOutOfScope, inScope, runsOnlyHandlers, type Scope } from './scope.js';
+import { findOutOfScope, inScope, runsOnlyHandlers, toScope } from './scope.js';
 import { listSecretIds, toSecretOwner } from './secret.js';
 
 /**
@@ -15,7 +15,7 @@ export interface Rights {
   /** null for a caller without a token. */
   readonly role: Role | null;
   /** The queues to which the caller's token is limited, if any. */
-  readonly queues?: Scope;
+  readonly queues?: readonly string[] | undefined;
 }
 
 /**
@@ -67,13 +67,13 @@ export function checkRestrictions(
   { scope, handlersOnly }: Restrictions,
   task: Target,
 ): Denial | null {
-  const subject = findOutOfScope(scope, task);
+  const subject = findOutOfScope(toScope(scope), task);
   if (subject !== null) return { code: 'scope', subject };
 
   // A task can only use the secrets of its own application, so the first secret names the owner.
   const [owner] = listSecretIds(task.options).map(toSecretOwner);
   const usesSecret = owner !== undefined;
-  if (usesSecret && !inScope(scope, `${owner}.*`))
+  if (usesSecret && !inScope(toScope(scope), `${owner}.*`))
     return { code: 'scope', subject: `application ${owner}, whose secrets it uses` };
 
   if (!handlersOnly) return null;

@@ -6,8 +6,23 @@
 import type { TaskLinks, WorkflowSpec } from './model.js';
 import { queueOf } from './queue.js';
 
-/** The queues of a token: names, or prefixes followed by `*`. undefined means all queues. */
-export type Scope = readonly string[] | undefined;
+/** The scope of a token without limits, and of the cluster's own work, such as its metrics. */
+export const EVERYTHING = 'everything' as const;
+
+/**
+ * The queues of a token: names, or prefixes followed by `*`. A scope is always a required argument
+ * and is never undefined, so that a query cannot show everything because somebody forgot the scope.
+ * Use `scopeOf(caller)` in a route, and `scopeOf(node)` for a worker.
+ */
+export type Scope = readonly string[] | typeof EVERYTHING;
+
+/** Reads the scope of a record or a command, which leave out the patterns if there is no limit. */
+export const toScope = (patterns: readonly string[] | undefined): Scope => patterns ?? EVERYTHING;
+
+/** The scope of a caller, a token or a node. The caller is null if tokens are turned off. */
+export const scopeOf = (
+  holder: { readonly queues?: readonly string[] | undefined } | null,
+): Scope => toScope(holder?.queues);
 
 export const SCOPE_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}\\*?$';
 /** The number of patterns is limited, because one record holds all tokens. */
@@ -37,7 +52,7 @@ export const runsOnlyHandlers = (task: TaskLike): boolean =>
   partsOf(task).every(({ run }) => run.type === 'handler');
 
 export const inScope = (scope: Scope, name: string): boolean =>
-  scope === undefined ||
+  scope === EVERYTHING ||
   scope.some((pattern) =>
     pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : name === pattern,
   );
@@ -47,10 +62,10 @@ export const inScope = (scope: Scope, name: string): boolean =>
  * name: `mail-*` is within `mail*`, because it begins with `mail`.
  */
 export const isWithin = (inner: Scope, outer: Scope): boolean =>
-  (inner ?? ['*']).every((pattern) => inScope(outer, pattern));
+  (inner === EVERYTHING ? ['*'] : inner).every((pattern) => inScope(outer, pattern));
 
 export const canSee = (scope: Scope, task: TaskLike): boolean =>
-  scope === undefined || partsOf(task).every(({ queue }) => inScope(scope, queue));
+  scope === EVERYTHING || partsOf(task).every(({ queue }) => inScope(scope, queue));
 
 /**
  * Returns the part of a task that lies outside the scope, such as `queue mail`. Returns null if the
@@ -61,7 +76,7 @@ export const canSee = (scope: Scope, task: TaskLike): boolean =>
  * owns it.
  */
 export function findOutOfScope(scope: Scope, task: TaskLike): string | null {
-  if (scope === undefined) return null;
+  if (scope === EVERYTHING) return null;
   for (const part of partsOf(task)) {
     if (!inScope(scope, part.queue)) return `queue ${part.queue}`;
     const { name } = part.run;

@@ -102,7 +102,7 @@ export class Run implements Scene {
     const read = async (): Promise<void> => {
       const updates = await this.#manager.handlers.watchAssignments(
         { params: { id: nodeId }, query: { session }, body: null },
-        { forwarded: false, signal: new AbortController().signal },
+        { forwarded: false, caller: null, signal: new AbortController().signal },
       );
       for await (const update of updates) {
         if (update.type !== 'set' && update.type !== 'change') continue;

@@ -328,10 +328,11 @@ class Connection {
     return this.#abort.signal;
   }
 
-  context(forwarded: boolean): { readonly forwarded: boolean; readonly signal: AbortSignal } {
+  context(forwarded: boolean): CallContext {
     const signal = (): AbortSignal => this.serverSignal;
     return {
       forwarded,
+      caller: null,
       get signal() {
         return signal();
       },

@@ -14,7 +14,7 @@ import type { SimWorker } from './workers.js';
 
 t.setTimeout(0);
 
-const CONTEXT = { forwarded: false, signal: new AbortController().signal };
+const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 /** Longer than the lease of a node, so that a plain task would overlap. */
 const LEASE_MS = 20_000;
 /** Runs for an hour, so it never ends by itself. */

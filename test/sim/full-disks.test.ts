@@ -3,7 +3,7 @@ import { slow } from '../slow.js';
 import { Scenario } from './story.js';
 import { USAGE } from './volumes.js';
 
-const CONTEXT = { forwarded: false, signal: new AbortController().signal };
+const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 const FULL = { ...USAGE, disks: { volumes: { freeMiB: 10, totalMiB: 1000 } } };
 
 slow.test('a nearly full disk gets no new volume, also right after a failover', async (t) => {

@@ -6,7 +6,7 @@ import type { SimManager } from './box.js';
 import { Scenario } from './story.js';
 
 t.setTimeout(0);
-const CONTEXT = { forwarded: false, signal: new AbortController().signal };
+const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 const TASKS = 24;
 
 /** Returns the start times of a backlog on one worker. `disturb` runs after the third start. */

@@ -4,7 +4,7 @@ import { slow } from '../slow.js';
 import { listLive } from './checkers/services.js';
 import { Scenario } from './story.js';
 
-const CONTEXT = { forwarded: false, signal: new AbortController().signal };
+const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 
 /** Stops the worker of the only instance. Returns how long that took, and how long none was healthy. */
 function stopWorker(

@@ -11,7 +11,7 @@ import type { SimManager } from './box.js';
 import { Scenario } from './story.js';
 
 t.setTimeout(0);
-const CONTEXT = { forwarded: false, signal: new AbortController().signal };
+const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 const STEPS = 20;
 
 const DISTURBANCES = {

@@ -5,7 +5,7 @@ import { SimRandom } from './random.js';
 import type { WorkInput } from './workload.js';
 import { World } from './world.js';
 
-const CONTEXT = { forwarded: false, signal: new AbortController().signal };
+const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 
 /**
  * A scripted scenario in a cluster without clients. The only faults are those that `play` injects.

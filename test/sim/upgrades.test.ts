@@ -59,6 +59,7 @@ t.test(
         { params: {}, query: {}, body } as never,
         {
           forwarded: false,
+          caller: null,
           signal: new AbortController().signal,
         },
       );

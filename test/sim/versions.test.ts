@@ -3,7 +3,7 @@ import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
 import { slow } from '../slow.js';
 import { Scenario } from './story.js';
 
-const CONTEXT = { forwarded: false, signal: new AbortController().signal };
+const CONTEXT = { forwarded: false, caller: null, signal: new AbortController().signal };
 
 /** A simulated service whose program works (`good`) or does not exist (`missing`). */
 const define = (fate: string, more: ServiceDefinition = {}): ServiceDefinition => ({

@@ -4,7 +4,7 @@
  * generation than the state knows is an outdated copy, and must not be used.
  */
 
-import { inScope } from '../../model/scope.js';
+import { inScope, scopeOf } from '../../model/scope.js';
 import {
   FOREIGN_ID,
   generationOf,
@@ -59,7 +59,7 @@ function adoptUnknownVolumes(context: ApplyContext, node: NodeEntry): void {
     const isKnown = volumes.byName.has(name) || volumes.get({ name, id }) !== undefined;
     // A directory that belongs to another cluster is declared with FOREIGN_ID.
     if (isKnown || id === FOREIGN_ID) continue;
-    if (!inScope(node.queues, name) || volumes.byName.size >= MAX_VOLUMES) continue;
+    if (!inScope(scopeOf(node), name) || volumes.byName.size >= MAX_VOLUMES) continue;
     const found = { name, id, nodeId: node.id, isPinned: false, createdAt: nowMs };
     putVolume(context, { ...found, state: 'created' });
   }
@@ -99,7 +99,7 @@ function raiseGeneration({ state }: ApplyContext, node: NodeEntry, declared: Vol
   if (volume.nodeId !== node.id) {
     // A move has given up the generations up to `abandonedGeneration` on other nodes.
     const isAbandoned = generation <= (volume.abandonedGeneration ?? 0);
-    if (isAbandoned || !inScope(node.queues, volume.name)) return;
+    if (isAbandoned || !inScope(scopeOf(node), volume.name)) return;
   }
 
   state.volumes.put({ ...volume, generation });

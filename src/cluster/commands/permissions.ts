@@ -9,7 +9,7 @@ import type { Command, CommandOf, Rejection, Subject } from '../../model/command
 import { scheduleId, taskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import { checkRestrictions } from '../../model/permissions.js';
-import { canSee, inScope } from '../../model/scope.js';
+import { canSee, inScope, toScope } from '../../model/scope.js';
 import { listSecretIds, toSecretOwner } from '../../model/secret.js';
 import { checkApplication } from '../queries/applications.js';
 import { findTask } from '../queries/views.js';
@@ -23,7 +23,7 @@ export function checkTask(
 ): Rejection | null {
   const spec = findTask(state, taskId(id), lookup);
   if (spec === null) return null;
-  return canSee(command.scope, spec)
+  return canSee(toScope(command.scope), spec)
     ? checkRun(state, command, spec, 'task', id)
     : { code: 'taskNotFound', taskId: taskId(id) };
 }
@@ -35,7 +35,7 @@ export function checkSchedule(
 ): Rejection | null {
   const spec = state.schedules.get(scheduleId(id))?.task;
   if (spec === undefined) return null;
-  if (canSee(command.scope, spec)) return checkRun(state, command, spec, 'schedule', id);
+  if (canSee(toScope(command.scope), spec)) return checkRun(state, command, spec, 'schedule', id);
   return command.type === 'upsertSchedule'
     ? outOfScope(`the existing schedule ${id}`)
     : { code: 'scheduleNotFound', id: scheduleId(id) };
@@ -52,7 +52,7 @@ function checkRun(
   const denial = checkRestrictions(command, spec);
   // All secrets of a task belong to one application, so the first secret tells which.
   const [owner] = listSecretIds(spec.options).map(toSecretOwner);
-  if (denial === null) return owner ? checkApplication(state, command.scope, owner) : null;
+  if (denial === null) return owner ? checkApplication(state, toScope(command.scope), owner) : null;
   return denial.code === 'scope'
     ? outOfScope(denial.subject)
     : { code: 'permissionDenied', kind, id, ...(owner && { usesSecret: true }) };
@@ -64,25 +64,26 @@ export function checkService(
   { id }: Subject,
 ): Rejection | null {
   const service = state.services.byId.get(id);
-  if (!service || !inScope(scope, service.queue)) return { code: 'serviceNotFound', id };
+  if (!service || !inScope(toScope(scope), service.queue)) return { code: 'serviceNotFound', id };
   // All versions count, because a rollback can return to any of them.
   const usesSecret = service.versions.some(({ secrets }) => secrets !== undefined);
-  return usesSecret ? checkApplication(state, scope, service.application as string) : null;
+  return usesSecret ? checkApplication(state, toScope(scope), service.application as string) : null;
 }
 
 export const checkSecret = (
   { state }: Reader,
   { scope }: Command,
   { id }: Subject,
-): Rejection | null => checkApplication(state, scope, toSecretOwner(id));
+): Rejection | null => checkApplication(state, toScope(scope), toSecretOwner(id));
 
 export function checkServiceUpsert(
   { state }: Reader,
   { scope, settings: { id, queue } }: CommandOf<'upsertService'>,
 ): Rejection | null {
   const existing = state.services.byId.get(id);
-  if (existing && !inScope(scope, existing.queue)) return outOfScope(`the existing service ${id}`);
-  return inScope(scope, queue) ? null : outOfScope(`queue ${queue}`);
+  if (existing && !inScope(toScope(scope), existing.queue))
+    return outOfScope(`the existing service ${id}`);
+  return inScope(toScope(scope), queue) ? null : outOfScope(`queue ${queue}`);
 }
 
 export function checkVolume(
@@ -90,7 +91,7 @@ export function checkVolume(
   { scope, type }: Command,
   { id }: Subject,
 ): Rejection | null {
-  if (inScope(scope, id)) return null;
+  if (inScope(toScope(scope), id)) return null;
   return type === 'createVolume' ? outOfScope(`volume ${id}`) : { code: 'volumeNotFound', id };
 }
 
@@ -101,7 +102,7 @@ export function checkQueue(
   { kind, id }: Subject,
 ): Rejection | null {
   if (kind !== 'queue') return checkCluster(reader, command);
-  return inScope(command.scope, id) ? null : outOfScope(`queue ${id}`);
+  return inScope(toScope(command.scope), id) ? null : outOfScope(`queue ${id}`);
 }
 
 /** A limited token obtains certificates only for workers. */

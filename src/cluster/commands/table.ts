@@ -4,6 +4,7 @@ import type { Command, CommandOf, Outcome, Rejection, Subject } from '../../mode
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { type EventAction, MANAGER_ACTIONS, OTHER_ACTIONS } from '../../model/event-types.js';
 import { epoch, session } from '../../model/ids.js';
+import { toScope } from '../../model/scope.js';
 import { toSecretId } from '../../model/secret.js';
 import { WORKER_OF_NODE } from '../codec/event-writer.js';
 import { checkApplication } from '../queries/applications.js';
@@ -211,7 +212,7 @@ const COMMANDS: {
     apply: (context, command) => applyManifest(context, command, checkPermission),
     subject: ({ application }) => ({ kind: 'application', id: application }),
     permit: ({ state }, { scope, application }) =>
-      application === '' ? null : checkApplication(state, scope, application),
+      application === '' ? null : checkApplication(state, toScope(scope), application),
     silent: true,
   },
   upsertService: {
@@ -228,7 +229,8 @@ const COMMANDS: {
   rollbackApplication: {
     apply: rollbackApplication,
     subject: deployment,
-    permit: ({ state }, { scope, application }) => checkApplication(state, scope, application),
+    permit: ({ state }, { scope, application }) =>
+      checkApplication(state, toScope(scope), application),
   },
 
   createVolume: { apply: createVolume, subject: byId('volume'), permit: checkVolume },

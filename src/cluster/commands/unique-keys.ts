@@ -42,7 +42,7 @@ import {
   type Unique,
 } from '../../model/model.js';
 import { HANDED_BACK } from '../../model/prefetch.js';
-import { findOutOfScope } from '../../model/scope.js';
+import { findOutOfScope, toScope } from '../../model/scope.js';
 import { listSecretIds, toSecretOwner } from '../../model/secret.js';
 import { withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -121,7 +121,7 @@ function isAlikeWorkflow(spec: TaskSpec, other: TaskSpec): boolean {
   const [own, others] = [workflowOf(spec), workflowOf(other)];
   if (own === undefined || others === undefined) return true;
   if (own.array === undefined && others.array === undefined)
-    return findOutOfScope(spec.own.links?.scope, other) === null;
+    return findOutOfScope(toScope(spec.own.links?.scope), other) === null;
   return own.array !== undefined && others.array !== undefined && sameJson(own.uses, others.uses);
 }
 

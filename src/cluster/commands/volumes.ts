@@ -13,7 +13,7 @@
 
 import type { CommandOf, Outcome } from '../../model/command.js';
 import type { Restrictions } from '../../model/permissions.js';
-import { canSee, inScope } from '../../model/scope.js';
+import { canSee, inScope, scopeOf, toScope } from '../../model/scope.js';
 import { generationOf, MAX_VOLUMES, type Volume } from '../../model/volume.js';
 import {
   describeForeign,
@@ -89,7 +89,7 @@ export function createVolume(
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
   const supportsVolumes = node.volumes !== null;
   // `node.queues` is the node's scope, which limits the names of volumes as well as of queues.
-  if (!supportsVolumes || !inScope(node.queues, name))
+  if (!supportsVolumes || !inScope(scopeOf(node), name))
     return conflict(name, `the worker of node ${nodeId} cannot keep it: choose another node`);
   if (hasForeign(node, name)) return conflict(name, describeForeign(node, name));
   if (findCopy(state, node, name) !== undefined)
@@ -120,7 +120,7 @@ export function moveVolume(
   const restoring = checkNoRestore(state, name);
   if (restoring !== null) return restoring;
   if (hasForeign(node, name)) return conflict(name, describeForeign(node, name));
-  const copy = inScope(node.queues, name) ? findCopy(state, node, name) : undefined;
+  const copy = inScope(scopeOf(node), name) ? findCopy(state, node, name) : undefined;
   if (copy === undefined)
     return conflict(name, `node ${nodeId} has no copy of it: copy its directory there first`);
 
@@ -128,7 +128,7 @@ export function moveVolume(
   const attempts = [...(state.nodes.get(volume.nodeId)?.assigned.values() ?? []), ...state.revoked];
   const [user] = attempts
     .filter(({ options }) => mounts(options, name))
-    .map((task) => (canSee(scope, task) ? task.id : HIDDEN_USER))
+    .map((task) => (canSee(toScope(scope), task) ? task.id : HIDDEN_USER))
     .sort();
   if (user !== undefined)
     return conflict(name, `${user} still runs on it: stop that, and then copy the volume again`);
@@ -163,12 +163,12 @@ export function deleteVolume(
   const restoring = checkNoRestore(state, name);
   if (restoring !== null) return restoring;
 
-  const users = listVolumeUsers(state, name, scope).slice(0, MAX_NAMED_USERS);
+  const users = listVolumeUsers(state, name, toScope(scope)).slice(0, MAX_NAMED_USERS);
   if (users.length > 0) return conflict(name, `it is in use: first remove ${users.join(', ')}`);
 
   // A copy would become the volume at its worker's next registration, with outdated data.
   const hasCopy = (node: NodeEntry): boolean =>
-    inScope(node.queues, name) && !isHome(node, volume) && !!findCopy(state, node, name);
+    inScope(scopeOf(node), name) && !isHome(node, volume) && !!findCopy(state, node, name);
   const [other] = [...state.nodes.values()]
     .filter(hasCopy)
     .map((node) => node.id)

@@ -21,7 +21,7 @@
 import { listStoredWords } from '../../model/error-text.js';
 import { matchesKind } from '../../model/kind.js';
 import type { FullTask } from '../../model/model.js';
-import { canSee, inScope } from '../../model/scope.js';
+import { canSee, EVERYTHING, inScope } from '../../model/scope.js';
 import { REFERENCE_MARK } from '../codec/payload.js';
 import { type FinishedTasks, type RecordLookup, readPackIf } from '../state/finished.js';
 import type { FinishedPack } from '../state/finished-pack.js';
@@ -65,7 +65,7 @@ export class FinishedSearch {
     if (state !== null && !hasState(head, state)) return null;
     if (!head.groups.some((group) => this.#coversSlot(group))) return null;
 
-    const seesAllTasks = scope === undefined;
+    const seesAllTasks = scope === EVERYTHING;
     if (seesAllTasks && !this.#hashes.every((hash) => hasHash(head, hash))) return null;
 
     // A retried task has left its line, and may have another node or result by now.
@@ -106,7 +106,7 @@ export class FinishedSearch {
   }
 
   #isSurelyVisible({ kind, queue }: KindAndQueue): boolean {
-    return this.#filter.scope === undefined || (kind !== 'workflow' && this.#isInScope(queue));
+    return this.#filter.scope === EVERYTHING || (kind !== 'workflow' && this.#isInScope(queue));
   }
 
   #isInScope(queue: string): boolean {

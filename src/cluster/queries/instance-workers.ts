@@ -4,7 +4,7 @@
  * contain several workers. manager/keys/instance-proof.ts keeps other workers from naming it.
  */
 import type { Node } from '../../model/node.js';
-import { inScope } from '../../model/scope.js';
+import { inScope, toScope } from '../../model/scope.js';
 import type { Instance, Service } from '../../model/service.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
@@ -31,7 +31,7 @@ export const listServiceWorkers = (state: ClusterState, serviceId: string) =>
 
 /** The handlers that the node has declared, and that its token allows it to run. Sorted. */
 export const listOfferedHandlers = ({ capabilities, queues }: Node): string[] =>
-  (capabilities?.handlers ?? []).filter((name) => inScope(queues, name));
+  (capabilities?.handlers ?? []).filter((name) => inScope(toScope(queues), name));
 
 /** The handlers that the workers of the service's desired version offer. Sorted. */
 export function listVersionHandlers(state: ClusterState, { id, version }: Service): string[] {

@@ -17,7 +17,7 @@ import { readTexts, type TextReader } from '../state/texts.js';
 
 /** Selects the tasks of a list. A null field matches everything. */
 export interface TaskQuery {
-  readonly scope?: Scope;
+  readonly scope: Scope;
   readonly kind: KindFilter;
   readonly serviceId: string | null;
   readonly state: TaskState | null;
@@ -37,7 +37,9 @@ export interface TaskQuery {
   /** A substring of its id, key, labels, run or result. */
   readonly text: string | null;
 }
-export const ANY_TASK: TaskQuery = {
+
+/** A query without conditions. It has no scope, so that nobody can forget to add one. */
+export const ANY_TASK: Omit<TaskQuery, 'scope'> = {
   kind: 'all',
   serviceId: null,
   state: null,

@@ -8,7 +8,7 @@
 
 import { isStuck } from '../../model/attempts.js';
 import type { Task } from '../../model/model.js';
-import { canSee, isWithin, type Scope } from '../../model/scope.js';
+import { canSee, isWithin, type Scope, scopeOf } from '../../model/scope.js';
 import type { SchedulingClass } from '../state/entries.js';
 import { isDegraded, isSlowed } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
@@ -45,7 +45,7 @@ export const findSlowedNodes = ({ nodes }: ClusterState): NodeEntry[] =>
  * left out. PERF: looks only at the tasks that are next in line, because a held task soon reaches
  * the front.
  */
-export function findFailingNodes(state: ClusterState, scope?: Scope): Map<NodeEntry, Task> {
+export function findFailingNodes(state: ClusterState, scope: Scope): Map<NodeEntry, Task> {
   const found = new Map<NodeEntry, Task>();
   if (state.health.outliers.size === 0) return found;
 
@@ -56,7 +56,7 @@ export function findFailingNodes(state: ClusterState, scope?: Scope): Map<NodeEn
       const node = state.nodes.get(nodeId);
       if (node?.state !== 'ready' || found.has(node) || node.failureRates.some(isDegraded))
         continue;
-      if (isWithin(node.queues, scope) && keepsLastAttempt(state, task, node))
+      if (isWithin(scopeOf(node), scope) && keepsLastAttempt(state, task, node))
         found.set(node, task);
     }
   }

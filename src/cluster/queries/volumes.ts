@@ -9,7 +9,7 @@
 import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { NodeId } from '../../model/ids.js';
 import { queueOf } from '../../model/queue.js';
-import { canSee, inScope, partsOf, type Scope } from '../../model/scope.js';
+import { canSee, inScope, partsOf, type Scope, scopeOf } from '../../model/scope.js';
 import { getVersion, type Service } from '../../model/service.js';
 import {
   areRivals,
@@ -65,7 +65,7 @@ export function canEverRun(state: ClusterState, node: NodeEntry, task: Requireme
   // Require only the volumes that the task would not create on this node.
   const volumes = options.volumes.filter(
     ({ name, readOnly }) =>
-      readOnly || byName.has(name) || !inScope(node.queues, name) || hasForeign(node, name),
+      readOnly || byName.has(name) || !inScope(scopeOf(node), name) || hasForeign(node, name),
   );
   return canEverFit(node, { run, options: { ...options, volumes } });
 }

@@ -22,7 +22,7 @@ import {
 import { addToSum } from '../../model/multimap.js';
 import { findMissingGrantFlags } from '../../model/options/engine.js';
 import { type Amounts, DEVICE_PREFIX, VOLUME_PREFIX } from '../../model/places.js';
-import { findOutOfScope } from '../../model/scope.js';
+import { findOutOfScope, scopeOf, toScope } from '../../model/scope.js';
 import { isSecretId, listSecretIds } from '../../model/secret.js';
 import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -390,7 +390,7 @@ export const NODE_CHECKS = [
   {
     code: 'outOfScope',
     kind: 'spec',
-    fails: ({ queues }, needed) => findOutOfScope(queues, needed) !== null,
+    fails: ({ queues }, needed) => findOutOfScope(toScope(queues), needed) !== null,
   },
   {
     code: 'capabilityMissing',
@@ -503,7 +503,7 @@ export const isSuitable = (node: NodeEntry, requirements: Requirements): boolean
 export const matches = (node: NodeEntry, needed: Requirements): boolean =>
   !isOffApplicationNode(node, needed) &&
   satisfiesAll(node, needed.options.constraints) &&
-  findOutOfScope(node.queues, needed) === null;
+  findOutOfScope(scopeOf(node), needed) === null;
 
 /** One of the node's jobs, or null if it has none. PERF: O(instances of the node). */
 export function findJob({ assigned }: NodeEntry): TaskEntry | null {

@@ -1,7 +1,7 @@
 import { useMemo, useState } from 'preact/hooks';
 import { pluralize } from '../../model/counts.js';
 import type { ErrorGroup } from '../../model/error-groups.js';
-import { inScope } from '../../model/scope.js';
+import { inScope, toScope } from '../../model/scope.js';
 import { ErrorMessage } from '../components/common.js';
 import { Form } from '../components/form.js';
 import type { Caller } from '../rights.js';
@@ -46,7 +46,7 @@ export function Failures({ query, role, scope }: ViewProps) {
 
   const renderResults = () => {
     if (error !== null) return <ErrorMessage error={error} />;
-    if (queue !== undefined && !inScope(scope, queue))
+    if (queue !== undefined && !inScope(toScope(scope), queue))
       return (
         <p>
           Your token is limited to {scope?.join(', ')}, so it cannot see the failures of {queue}.

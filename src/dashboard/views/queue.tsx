@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks';
-import { inScope } from '../../model/scope.js';
+import { inScope, toScope } from '../../model/scope.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { ErrorMessage } from '../components/common.js';
 import { type Figure, FigureList } from '../components/figure.js';
@@ -27,7 +27,7 @@ const POLL_MS = 2000;
 
 export function Queue(props: DetailProps) {
   const { id, scope } = props;
-  return scope === undefined || inScope(scope, id) ? (
+  return scope === undefined || inScope(toScope(scope), id) ? (
     <QueueInScope {...props} />
   ) : (
     <OutOfScope title={id} scope={scope} what="this queue" />

@@ -1,6 +1,6 @@
 import { useMemo, useState } from 'preact/hooks';
 import { pluralize } from '../../model/counts.js';
-import { inScope } from '../../model/scope.js';
+import { inScope, toScope } from '../../model/scope.js';
 import { ErrorMessage } from '../components/common.js';
 import { Pager } from '../components/pager.js';
 import { type Caller, can } from '../rights.js';
@@ -22,7 +22,7 @@ export function Tasks({ query, role, scope, overview }: ViewProps) {
 
   const { queue } = filter;
   const caller = { role, scope };
-  const isOutOfScope = queue !== undefined && !inScope(scope, queue);
+  const isOutOfScope = queue !== undefined && !inScope(toScope(scope), queue);
   const countTasks = useTaskCounts(error !== null || isOutOfScope ? null : filter, overview);
   const total = countTasks(filter.state, filter.pendingReason);
 

@@ -5,7 +5,7 @@
  */
 import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, compareAlerts, type DetailedAlert, withoutFacts } from '../../model/alert.js';
-import { inScope, type Scope } from '../../model/scope.js';
+import { EVERYTHING, inScope, type Scope } from '../../model/scope.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import { summarizeQueues } from '../summaries/queues.js';
 import { getServiceStatus } from '../summaries/services.js';
@@ -49,8 +49,8 @@ import { computeWorkflowAlerts, computeWorkflowAlertsByQueue } from './workflows
 const MAX_TRACKED = 1000;
 
 export interface AlertOptions {
-  /** The queues that the reader may see. Default: the whole cluster. */
-  readonly scope?: Scope;
+  /** The queues that the reader may see. */
+  readonly scope: Scope;
   /**
    * How many nodes, services, queues or schedules with the same problem get an alert of their own.
    * By default only a few do, so that a person can read the list.
@@ -61,7 +61,7 @@ export interface AlertOptions {
 }
 
 /** Lists all problems that this manager knows and the scope may see, worst first. */
-export function computeAlerts(sources: AlertSources, options: AlertOptions = {}): Alert[] {
+export function computeAlerts(sources: AlertSources, options: AlertOptions): Alert[] {
   return collectAlerts(sources, options).map(withoutFacts);
 }
 
@@ -70,7 +70,7 @@ export function computeAlerts(sources: AlertSources, options: AlertOptions = {})
  * apart.
  */
 export function computeDetailedAlerts(sources: AlertSources): DetailedAlert[] {
-  return collectAlerts(sources, { maxNamed: MAX_TRACKED }).map((alert) =>
+  return collectAlerts(sources, { scope: EVERYTHING, maxNamed: MAX_TRACKED }).map((alert) =>
     withLostVolumeNode(sources.replica.state, alert),
   );
 }
@@ -101,7 +101,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
       const status = getServiceStatus(replica, service, scope);
       return { ...status, cause: findCause(state, service, status, nowMs) };
     });
-  const lastWrite = scope === undefined && sources.lastWriteAlert?.();
+  const lastWrite = scope === EVERYTHING && sources.lastWriteAlert?.();
   const hasReadyNode = [...state.nodes.values()].some((node) => node.state === 'ready');
   const isForPerson = maxNamed === undefined;
 
@@ -111,7 +111,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     // This manager's state is sound, but the states of other managers may have diverged.
     ...computeDivergenceAlerts(replica),
     ...computeSilentManagerAlerts(replica),
-    ...(scope === undefined ? computeOperatorAlerts(sources, maxNamed) : []),
+    ...(scope === EVERYTHING ? computeOperatorAlerts(sources, maxNamed) : []),
     ...computeLostNodeAlerts(state, scope, maxNamed),
     ...computeFirewallAlerts(state, scope, maxNamed),
     ...computeNodeProblemAlerts(replica, scope, maxNamed),

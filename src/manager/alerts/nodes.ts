@@ -6,7 +6,7 @@ import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import { joinsNetwork } from '../../model/addresses.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
-import { isWithin, type Scope } from '../../model/scope.js';
+import { isWithin, type Scope, scopeOf, toScope } from '../../model/scope.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { isStoppedOnPurpose } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
@@ -37,7 +37,7 @@ export function computeNodeProblemAlerts(
   for (const [id, problems] of leadership?.nodeProblems ?? []) {
     const { volumeLeftovers = [], limitsContainerMemory, silentEngine } = problems;
     const node = state.nodes.get(id);
-    if (node === undefined || !isWithin(node.queues, scope)) continue;
+    if (node === undefined || !isWithin(scopeOf(node), scope)) continue;
 
     if (silentEngine !== undefined) silent.push(describeSilentEngine(node, silentEngine));
 
@@ -83,7 +83,8 @@ export function computeFirewallAlerts(
   maxNamed = MAX_NAMED_NODES,
 ): Alert[] {
   const withoutFirewall = [...nodes.values()].filter(
-    ({ capabilities, queues }) => capabilities?.firewall === false && isWithin(queues, scope),
+    ({ capabilities, queues }) =>
+      capabilities?.firewall === false && isWithin(toScope(queues), scope),
   );
   return withoutFirewall
     .filter(hasApplicationNetwork)
@@ -104,7 +105,7 @@ export function computeLostNodeAlerts(
   maxNamed = 1,
 ): Alert[] {
   const lost = [...nodes.values()]
-    .filter(({ state, queues }) => state === 'lost' && isWithin(queues, scope))
+    .filter(({ state, queues }) => state === 'lost' && isWithin(toScope(queues), scope))
     .sort((a, b) => (a.id < b.id ? -1 : 1));
   if (lost.length <= maxNamed)
     return lost.map((node) => {

@@ -22,7 +22,7 @@ export function findProxyProblem(replica: Replica): string | null {
 }
 
 /** A silent proxy matters only to those who have a service with a route. */
-export const hasRoute = ({ state }: Replica, scope?: Scope): boolean =>
+export const hasRoute = ({ state }: Replica, scope: Scope): boolean =>
   [...state.services.byId.values()].some(
     ({ route, queue }) => route !== null && inScope(scope, queue),
   );

@@ -31,7 +31,7 @@ const KINDS = { exec: 'programs', container: 'containers', workflow: 'workflows'
  */
 export function computeUnschedulableAlerts(
   state: ClusterState,
-  scope?: Scope,
+  scope: Scope,
   maxNamed = MAX_NAMED_CLASSES,
   nowMs = state.nowMs,
 ): DetailedAlert[] {

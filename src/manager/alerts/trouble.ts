@@ -7,13 +7,13 @@ import { describeWork, isDegraded } from '../../cluster/state/health.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import type { Task } from '../../model/model.js';
-import { canSee, isWithin, type Scope } from '../../model/scope.js';
+import { canSee, isWithin, type Scope, toScope } from '../../model/scope.js';
 
 const MAX_NAMED = 5;
 
 /** The broken nodes and stuck tasks that a caller with this scope may see. */
-export function listTrouble(state: ClusterState, scope?: Scope, maxNamed = MAX_NAMED): Alert[] {
-  const nodes = findDegradedNodes(state).filter(({ queues }) => isWithin(queues, scope));
+export function listTrouble(state: ClusterState, scope: Scope, maxNamed = MAX_NAMED): Alert[] {
+  const nodes = findDegradedNodes(state).filter(({ queues }) => isWithin(toScope(queues), scope));
   const tasks = findStuckTasks(state).filter((task) => canSee(scope, task));
 
   const alerts = nodes.slice(0, maxNamed).map(describeDegraded);

@@ -3,7 +3,7 @@ import { getSlot, type PackSummary, type SlotGroup } from '../../cluster/state/p
 import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { formatDuration } from '../../model/durations.js';
-import { canSee, inScope, type Scope } from '../../model/scope.js';
+import { canSee, EVERYTHING, inScope, type Scope } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
 
 const MAX_NAMED_WORKFLOWS = 3;
@@ -95,7 +95,7 @@ function* findFailed(
       if (!isFailedWorkflow(slot) || slot.finishedAt < sinceMs) continue;
       if (header.members.includes(offset)) continue;
 
-      if (scope !== undefined) {
+      if (scope !== EVERYTHING) {
         // The header does not say whether the scope may see the workflow, so it must be decoded.
         reads++;
         if (!canSee(scope, pack.getTask(offset))) continue;

@@ -18,8 +18,8 @@ export interface CallContext {
   readonly stamp?: WriteStamp | undefined;
   /** Aborted when the caller has disconnected. */
   readonly signal: AbortSignal;
-  /** Missing or null if the manager requires no tokens. */
-  readonly caller?: Caller | null;
+  /** null if the manager requires no tokens. */
+  readonly caller: Caller | null;
 }
 
 /** The API without HTTP: a function per route. Each takes valid input and throws QuorateError. */

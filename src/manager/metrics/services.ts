@@ -1,5 +1,6 @@
 import { findVolumeProblem } from '../../cluster/queries/volumes.js';
 import type { MetricsPage, Sample } from '../../metrics/page.js';
+import { EVERYTHING } from '../../model/scope.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { getProxySilentMs, hasRoute } from '../alerts/proxy.js';
 import type { Replica } from '../replica/replica.js';
@@ -16,7 +17,9 @@ export function addServiceMetrics(page: MetricsPage, replica: Replica): void {
   const read = oncePerScrape(() =>
     replica.leadership === null
       ? []
-      : Array.from(replica.state.services.byId.values(), (service) => toSummary(replica, service)),
+      : Array.from(replica.state.services.byId.values(), (service) =>
+          toSummary(replica, service, EVERYTHING),
+        ),
   );
   const byService = (getValue: (summary: ServiceSummary) => number) => (): Sample[] =>
     read().map((summary) => [{ service: summary.id }, getValue(summary)]);
@@ -59,7 +62,7 @@ export function addServiceMetrics(page: MetricsPage, replica: Replica): void {
     [],
     (): Sample[] => {
       if (replica.leadership === null) return [];
-      const silentMs = hasRoute(replica) ? (getProxySilentMs(replica) ?? 0) : 0;
+      const silentMs = hasRoute(replica, EVERYTHING) ? (getProxySilentMs(replica) ?? 0) : 0;
       return [[{}, silentMs / 1000]];
     },
   );

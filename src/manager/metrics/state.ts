@@ -2,6 +2,7 @@
  * The gauges that describe the replicated state. A gauge that returns `[]` exports no sample. Most
  * do that while this manager's copy of the state may be outdated or wrong (`lacksState`).
  */
+
 import {
   findDegradedNodes,
   findFailingNodes,
@@ -11,6 +12,7 @@ import {
 import { getNodeLimit, payloadStorageBytes, stateBytes } from '../../cluster/state/usage.js';
 import { longestWaitSinceMs } from '../../cluster/state/walk.js';
 import type { MetricsPage } from '../../metrics/page.js';
+import { EVERYTHING } from '../../model/scope.js';
 import { getStateLimit } from '../../model/settings.js';
 import { isStoppedOnPurpose } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
@@ -78,7 +80,8 @@ export function addNodeHealth({ gauge }: MetricsPage, replica: Replica): void {
     'node_failing',
     '1 for each node that is not degraded, but that tasks avoid for their last attempts; at most 100 nodes',
     ['node'],
-    () => (lacksState(replica) ? [] : markNodes([...findFailingNodes(replica.state).keys()])),
+    () =>
+      lacksState(replica) ? [] : markNodes([...findFailingNodes(replica.state, EVERYTHING).keys()]),
   );
   gauge(
     'nodes_connected',

@@ -18,7 +18,7 @@ import {
   INSTANCE_RUN_ROWS,
   SERVICE_ROWS,
 } from '../../model/options/service.js';
-import { inScope } from '../../model/scope.js';
+import { inScope, scopeOf } from '../../model/scope.js';
 import {
   findDefaultPort,
   findSingleWriterData,
@@ -81,7 +81,7 @@ export function parseService(
   const found = replica.state.services.byId.get(id);
   // Take no defaults from a service outside the caller's scope, because an error could reveal them.
   // The command is rejected later in that case.
-  const existing = found && inScope(caller?.queues, found.queue) ? found : undefined;
+  const existing = found && inScope(scopeOf(caller), found.queue) ? found : undefined;
   const { queue = existing?.queue ?? id, route = null, spreadBy = null } = definition;
   const options = parseOptions(replica, SERVICE_ROWS, definition);
 

@@ -1,7 +1,7 @@
 /** Resolves the names by which services refer to each other, and checks `dependsOn`. */
 
 import type { ClusterState } from '../../cluster/state/state.js';
-import { inScope } from '../../model/scope.js';
+import { inScope, scopeOf } from '../../model/scope.js';
 import { getVersion } from '../../model/service.js';
 import { fieldError } from '../../protocol/errors.js';
 import { didYouMean } from '../../protocol/nearest.js';
@@ -34,7 +34,7 @@ export function createServiceFinder(
     const id = idInFile ?? findServiceId(state, application, name);
 
     const found = state.services.byId.get(id);
-    const stored = found && inScope(caller?.queues, found.queue) ? found : undefined;
+    const stored = found && inScope(scopeOf(caller), found.queue) ? found : undefined;
     const queue = stored?.queue ?? id;
 
     const given = file.byId.get(id);

@@ -9,7 +9,7 @@ import { listVolumeUsers } from '../../cluster/queries/volumes.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { type OwnedKind, qualify } from '../../model/application.js';
 import { scheduleId } from '../../model/ids.js';
-import { canSee, inScope, type Scope } from '../../model/scope.js';
+import { canSee, EVERYTHING, inScope, type Scope } from '../../model/scope.js';
 import { fieldError } from '../../protocol/errors.js';
 import type { ScheduleBody } from '../../protocol/schemas/schedules.js';
 import type { ServiceDefinition } from '../../protocol/schemas/services.js';
@@ -105,7 +105,7 @@ export class FileNames {
   /** Whether a user has created this volume to choose its node, and nothing uses it. */
   #isPrepared(id: string): boolean {
     const isPinned = this.#state.volumes.byName.get(id)?.isPinned === true;
-    return isPinned && listVolumeUsers(this.#state, id, undefined).length === 0;
+    return isPinned && listVolumeUsers(this.#state, id, EVERYTHING).length === 0;
   }
 
   /**

@@ -5,7 +5,7 @@ import { getVolumeOwners } from '../../cluster/queries/applications.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { CommandOf } from '../../model/command.js';
 import { allows } from '../../model/permissions.js';
-import { findOutOfScope, inScope } from '../../model/scope.js';
+import { findOutOfScope, inScope, scopeOf } from '../../model/scope.js';
 import {
   type Service,
   type ServiceSettings,
@@ -21,7 +21,7 @@ import { checkRoute } from './routes.js';
 /** The services within the caller's scope, sorted by id. */
 export const listVisibleServices = ({ state }: Replica, caller: Caller | null): Service[] =>
   [...state.services.byId.values()]
-    .filter(({ queue }) => inScope(caller?.queues, queue))
+    .filter(({ queue }) => inScope(scopeOf(caller), queue))
     .sort((a, b) => (a.id < b.id ? -1 : 1));
 
 /** Throws serviceNotFound also for the service of another team. */
@@ -31,7 +31,7 @@ export function requireVisibleService(
   caller: Caller | null,
 ): Service {
   const service = state.services.byId.get(id);
-  if (service === undefined || !inScope(caller?.queues, service.queue)) throw serviceNotFound(id);
+  if (service === undefined || !inScope(scopeOf(caller), service.queue)) throw serviceNotFound(id);
   return service;
 }
 
@@ -45,7 +45,7 @@ export function checkVersionRights(
   if (version.settings.route !== null) checkRoute(replica, version.settings.route, caller);
   const denial = checkContainerLabels(version.template.task.run, caller);
   if (denial !== null) throw new QuorateError('permissionDenied', denial);
-  const foreign = findOutOfScope(caller?.queues, toInstanceSpec(service, version));
+  const foreign = findOutOfScope(scopeOf(caller), toInstanceSpec(service, version));
   if (caller !== null && foreign !== null) throw outOfScope(caller, foreign);
 }
 
@@ -54,7 +54,7 @@ export function checkVersionRights(
  * a service `db`, which would receive the commands that others intend for `shop.db`.
  */
 export function checkNewServiceId(state: ClusterState, id: string, caller: Caller | null): void {
-  if (caller === null || state.services.byId.has(id) || inScope(caller.queues, id)) return;
+  if (caller === null || state.services.byId.has(id) || inScope(scopeOf(caller), id)) return;
   const reason = `${caller.name} is limited to ${caller.queues?.join(', ')}, which does not cover the id ${id}: give the service or its file a name that it covers`;
   throw fieldError([], reason, 'body', 'permissionDenied');
 }

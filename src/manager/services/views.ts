@@ -11,6 +11,7 @@ import {
 import { HIDDEN } from '../../model/access.js';
 import { formatManagers, rebindManagers } from '../../model/cluster-managers.js';
 import { listImageVolumeWarnings } from '../../model/image-volumes.js';
+import { type Scope, scopeOf } from '../../model/scope.js';
 import {
   getVersion,
   type Instance,
@@ -44,7 +45,7 @@ export const observeInOrder = ({ state }: Replica, id: string): ObservedInstance
 export function toSummary(
   replica: Replica,
   service: Service,
-  scope?: Caller['queues'],
+  scope: Scope,
   instances = observeAll(replica.state, service.id),
 ): ServiceSummary {
   const { queue, beforeRolloutTaskId, failureCount, revision } = service;
@@ -103,10 +104,10 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       definition.files = files.map((file) => (file.secret ? file : { ...file, content: HIDDEN }));
   }
 
-  const summary = toSummary(replica, service, caller?.queues, all);
+  const summary = toSummary(replica, service, scopeOf(caller), all);
   const warnings = [
     ...(summary.warnings ?? []),
-    ...listHandlerWarnings(replica.state, service, caller?.queues),
+    ...listHandlerWarnings(replica.state, service, scopeOf(caller)),
   ];
 
   return {

@@ -1,5 +1,5 @@
 import { MAX_QUEUES } from '../../model/queue.js';
-import { inScope, type Scope } from '../../model/scope.js';
+import { EVERYTHING, inScope, type Scope } from '../../model/scope.js';
 
 export const createFigures = () => ({
   /** The highest number of due tasks that was sampled. */
@@ -73,7 +73,7 @@ export class Bucket {
     for (const [name, figures] of this.#byQueue) if (inScope(scope, name)) addFigures(sum, figures);
     if (this.#others === null) return true;
     // A pattern is never the name of a queue, so a scope with a pattern counts as incomplete.
-    if (scope !== undefined) return scope.every((name) => this.#byQueue.has(name));
+    if (scope !== EVERYTHING) return scope.every((name) => this.#byQueue.has(name));
     addFigures(sum, this.#others);
     return true;
   }

@@ -9,7 +9,7 @@ import type { TaskSnapshot } from '../../cluster/queries/views.js';
 import { HIDDEN } from '../../model/access.js';
 import { ANONYMOUS_ACTOR } from '../../model/event.js';
 import { allows, findDenial, type RequiredRole, type Rights } from '../../model/permissions.js';
-import { inScope } from '../../model/scope.js';
+import { inScope, scopeOf } from '../../model/scope.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 
@@ -57,7 +57,7 @@ export function checkContainerLabels(
 }
 
 /** A worker can use its certificate only for its own node. */
-export function requireOwnNode(caller: Caller | null | undefined, nodeId: string): void {
+export function requireOwnNode(caller: Caller | null, nodeId: string): void {
   if (caller?.role === 'worker' && caller.boundTo !== null && caller.boundTo !== nodeId)
     throw new QuorateError(
       'certificateUntrusted',
@@ -83,13 +83,14 @@ export const outOfScope = ({ name, queues }: Caller, subject: string): QuorateEr
     `${name} is limited to ${queues?.join(', ')}, which does not cover ${subject}: ask for another token (quorate tokens create)`,
   );
 
-export function requireQueueInScope(caller: Caller | null | undefined, queue: string): void {
-  if (caller != null && !inScope(caller.queues, queue)) throw outOfScope(caller, `queue ${queue}`);
+export function requireQueueInScope(caller: Caller | null, queue: string): void {
+  if (caller != null && !inScope(scopeOf(caller), queue))
+    throw outOfScope(caller, `queue ${queue}`);
 }
 
 /** Values of `env` are often secrets, so only the submitter and admins see them. */
 export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
-  caller: Caller | null | undefined,
+  caller: Caller | null,
   task: View,
 ): View {
   const { run, tokenId } = task;
@@ -103,5 +104,4 @@ export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
 }
 
 /** The name of the caller in the event log. */
-export const getActor = (caller: Caller | null | undefined): string =>
-  caller?.name ?? ANONYMOUS_ACTOR;
+export const getActor = (caller: Caller | null): string => caller?.name ?? ANONYMOUS_ACTOR;

@@ -12,6 +12,7 @@ import {
   MAX_JSON_DEPTH,
   type ParameterValues,
 } from '../../model/model.js';
+import { scopeOf } from '../../model/scope.js';
 import { withOptions } from '../../model/spec.js';
 import { type ErrorCode, type FieldProblem, formatFieldProblem } from '../../protocol/errors.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
@@ -129,7 +130,7 @@ export function validateTask(
   const isNewContainerJob =
     request.run.type === 'container' && !deps.isTemplate && !state.tasks.has(id);
   if (isNewContainerJob) {
-    const reason = findMountConflict(state, request, caller?.queues);
+    const reason = findMountConflict(state, request, scopeOf(caller));
     if (reason !== null)
       return toRejection(id, { path: ['run', 'mounts'], reason }, 'volumeConflict');
   }

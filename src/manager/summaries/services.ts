@@ -30,7 +30,7 @@ export const toDate = ({ state }: Replica, at: number): number =>
 export function getServiceStatus(
   replica: Replica,
   service: Service,
-  scope?: Scope,
+  scope: Scope,
   instances = observeAll(replica.state, service.id),
 ): ServiceStatus {
   const { id, version } = service;

@@ -1,11 +1,11 @@
 import type { ClusterState, TaskCounts } from '../../cluster/state/state.js';
-import { inScope, type Scope } from '../../model/scope.js';
+import { EVERYTHING, inScope, type Scope } from '../../model/scope.js';
 
 /**
  * How many tasks are in each state, in the queues of `scope`, or in all queues if it is undefined.
  */
 export function countTasks({ counts, queues, finished }: ClusterState, scope: Scope): TaskCounts {
-  if (scope === undefined) return { ...counts };
+  if (scope === EVERYTHING) return { ...counts };
   const sum = { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 };
   const add = (queue: string, part: Partial<TaskCounts>): void => {
     if (!inScope(scope, queue)) return;

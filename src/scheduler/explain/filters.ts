@@ -25,7 +25,7 @@ import { isJob } from '../../model/kind.js';
 import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/model.js';
 import { DEVICE_PREFIX } from '../../model/places.js';
 import { queueOf } from '../../model/queue.js';
-import { findOutOfScope } from '../../model/scope.js';
+import { findOutOfScope, toScope } from '../../model/scope.js';
 import { describeUnset } from '../../model/secret.js';
 import { parsePortKind } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -83,7 +83,7 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
   nodePaused: () => ({ code: 'nodePaused', detail: 'its worker is paused: it gets no new tasks' }),
   outOfScope: ({ queues }, needed) => ({
     code: 'outOfScope',
-    detail: `its join token does not cover ${findOutOfScope(queues, needed)}`,
+    detail: `its join token does not cover ${findOutOfScope(toScope(queues), needed)}`,
   }),
   capabilityMissing: (_, { run }) => missingCapability(run),
   featureMissing(node, task) {

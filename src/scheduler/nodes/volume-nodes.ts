@@ -20,7 +20,7 @@ import type { NodeId, TaskId } from '../../model/ids.js';
 import { NO_VOLUMES, type StoredRun, type TaskSpec } from '../../model/model.js';
 import { addToSum } from '../../model/multimap.js';
 import { isLow, type NodeUsage } from '../../model/node-usage.js';
-import { inScope } from '../../model/scope.js';
+import { inScope, scopeOf } from '../../model/scope.js';
 import { getDataNodeIds, getVersion, type Service } from '../../model/service.js';
 import { createSpec, withOptions } from '../../model/spec.js';
 
@@ -138,7 +138,7 @@ function canHoldData(
 function canCreate(state: ClusterState, node: NodeEntry, name: string): boolean {
   // A new volume that is already recorded on this node was not created there in time.
   const hasAlreadyTried = isVolumeOn(state, name, node);
-  if (hasAlreadyTried || !inScope(node.queues, name)) return false;
+  if (hasAlreadyTried || !inScope(scopeOf(node), name)) return false;
 
   // The node may have a directory of this name, from an earlier volume or from another cluster.
   const isNameTaken = findCopy(state, node, name) || hasForeign(node, name);

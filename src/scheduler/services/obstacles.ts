@@ -26,7 +26,7 @@ import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/sta
 import { hasRoomForInstance } from '../../cluster/state/usage.js';
 import type { NodeId } from '../../model/ids.js';
 import { type Mount, NO_VOLUMES, type TaskSpec } from '../../model/model.js';
-import { inScope, type Scope } from '../../model/scope.js';
+import { inScope, type Scope, scopeOf } from '../../model/scope.js';
 import { describeUnset } from '../../model/secret.js';
 import {
   findSingleWriterMount,
@@ -72,7 +72,7 @@ function listReasons(node: NodeEntry, spec: TaskSpec): string[] {
  * If the instance's constraints allow any of `nodes`, only those nodes are considered.
  */
 export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue: string): string {
-  const visible = [...nodes].filter((node) => inScope(node.queues, queue));
+  const visible = [...nodes].filter((node) => inScope(scopeOf(node), queue));
   const ready = visible.filter((node) => !isLeaving(node));
   const isAllowed = (node: NodeEntry): boolean => satisfiesAll(node, spec.options.constraints);
   const groupsByRelevance = [

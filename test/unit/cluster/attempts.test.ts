@@ -12,6 +12,7 @@ import { toAssignment } from '../../../src/cluster/queries/views.js';
 import { listTrouble } from '../../../src/manager/alerts/trouble.js';
 import type { ReportItem } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
+import { EVERYTHING } from '../../../src/model/scope.js';
 import t from '../../exact-tap.js';
 import { Cluster, item, NOTHING, readInline, submit } from './helpers.js';
 
@@ -130,7 +131,7 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
 
     cluster.one(submit('copy', { unique }), 'uniqueConflict');
     t.same(cluster.place(), {});
-    t.match(listTrouble(cluster.state), [{ text: /^Task a is stuck on node n/ }]);
+    t.match(listTrouble(cluster.state, EVERYTHING), [{ text: /^Task a is stuck on node n/ }]);
 
     end(cluster);
     t.match(cluster.task('a').status, {
@@ -138,7 +139,7 @@ t.test('a stuck task holds its key and slot, and keeps its output however it end
       result: { output: 'so far', error },
     });
     t.equal(cluster.node('n').used.slots, 0);
-    t.same(listTrouble(cluster.state), []);
+    t.same(listTrouble(cluster.state, EVERYTHING), []);
     cluster.submit('copy', { unique });
   }
 });

@@ -27,6 +27,7 @@ import { listTrouble } from '../../../src/manager/alerts/trouble.js';
 import { findBottleneck } from '../../../src/manager/leadership/queues/bottleneck.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { handlerOf, type Task } from '../../../src/model/model.js';
+import { EVERYTHING } from '../../../src/model/scope.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
@@ -161,7 +162,9 @@ t.test('a degraded node gets little of that work, and recovers by itself', async
   const fleet = new Fleet(4);
   fleet.fate = (node, task) => failIf(node === 'n0' && task.options.priority === 0);
   fleet.submit(200).run().restart();
-  t.match(listTrouble(fleet.state), [{ text: /^Node n0 is degraded for handler work:/ }]);
+  t.match(listTrouble(fleet.state, EVERYTHING), [
+    { text: /^Node n0 is degraded for handler work:/ },
+  ]);
 
   // The node still gets its quarter of the tasks of another handler.
   fleet.starts['n0'] = 0;
@@ -176,7 +179,7 @@ t.test('a degraded node gets little of that work, and recovers by itself', async
   // After the repair, a trial succeeds and the node fills up again.
   fleet.fate = () => 'ok';
   t.same(fleet.run(270_000).loads(), [10, 10, 10, 10]);
-  t.same(listTrouble(fleet.state), []);
+  t.same(listTrouble(fleet.state, EVERYTHING), []);
   t.equal(fleet.run().state.counts.succeeded, 200 + 40 + 1500);
 });
 
@@ -221,7 +224,7 @@ t.test('a repaired node recovers although the other nodes have room', async (t) 
 
     fleet.fate = () => 'ok';
     for (let i = 0; i < 15; i++) fleet.submit(1, { resources }).run();
-    t.same(listTrouble(fleet.state), []);
+    t.same(listTrouble(fleet.state, EVERYTHING), []);
   }
 });
 
@@ -403,7 +406,7 @@ t.test('two broken nodes of four fail no task for good', async (t) => {
 
   fleet.at += 864_000_000;
   fleet.apply();
-  t.strictSame(listTrouble(fleet.state), [], 'the verdicts end once no task waits');
+  t.strictSame(listTrouble(fleet.state, EVERYTHING), [], 'the verdicts end once no task waits');
 });
 
 t.test('a broken node fails no task for good, however many handlers there are', async (t) => {

@@ -13,6 +13,7 @@
 import { listTrouble } from '../../../src/manager/alerts/trouble.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
+import { EVERYTHING } from '../../../src/model/scope.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';
 import { createHalfFull, Fleet, failIf, run as forHandler, on, START } from './fleet.js';
@@ -113,14 +114,16 @@ t.test('an alert and the explanation name the node, while tasks wait', async (t)
     const fleet = withBadInputs(20, { group });
     const { state } = fleet;
 
-    t.match(listTrouble(state), [{ code: 'nodeFailing', subject: 'n0', text: /handler work/ }]);
+    t.match(listTrouble(state, EVERYTHING), [
+      { code: 'nodeFailing', subject: 'n0', text: /handler work/ },
+    ]);
     t.same(listTrouble(state, ['other']), []);
     t.match(explain(state, state.tasks.get(taskId('t20')) as Task), {
       pendingReason: 'nodeSlowed',
       summary: /Node n0 has room, but fails most such tasks/,
     });
 
-    t.same(listTrouble(fleet.run(HOUR).state), []);
+    t.same(listTrouble(fleet.run(HOUR).state, EVERYTHING), []);
   }
 });
 

@@ -26,6 +26,7 @@ import type { createState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import { OWN_OPTIONS, SHARED_OPTIONS } from '../../../src/model/model.js';
+import { EVERYTHING } from '../../../src/model/scope.js';
 import type { NodeView as ProtocolNodeView } from '../../../src/protocol/schemas/nodes.js';
 import type { TaskView as ProtocolTaskView } from '../../../src/protocol/schemas/tasks.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
@@ -432,7 +433,13 @@ t.test(
     const walk = (filter: Partial<TaskQuery>, limit: number, { newestFirst = false } = {}) => {
       const seen: string[] = [];
       for (let from = newestFirst ? Number.MAX_SAFE_INTEGER : 0; seen.length <= ids.length; ) {
-        const page = listFromIndex(state, { ...ANY_TASK, ...filter }, from, limit, newestFirst);
+        const page = listFromIndex(
+          state,
+          { ...ANY_TASK, scope: EVERYTHING, ...filter },
+          from,
+          limit,
+          newestFirst,
+        );
         if (page === null) return null;
         t.ok(page.length <= limit);
         seen.push(...page.map((task) => task.id));
@@ -453,6 +460,6 @@ t.test(
       t.equal(walk({}, limit), null, 'the backlog is listed from the records');
       t.equal(walk({ state: 'pending' }, limit), null);
     }
-    t.same(listFromIndex(state, { ...ANY_TASK, state: 'assigned' }, 0, 0), []);
+    t.same(listFromIndex(state, { ...ANY_TASK, scope: EVERYTHING, state: 'assigned' }, 0, 0), []);
   },
 );

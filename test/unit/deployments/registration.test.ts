@@ -9,6 +9,7 @@ import { computeFailingQueueAlerts } from '../../../src/manager/alerts/queues.js
 import { nodeId } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/invariant.js';
 import { INSTANCE_PROOF_VARIABLE } from '../../../src/model/node.js';
+import { toScope } from '../../../src/model/scope.js';
 import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import t from '../../exact-tap.js';
@@ -279,7 +280,7 @@ async function deployWorker(shop: Shop, program: string, update = {}): Promise<v
 t.test('queueFailing names the deployment that came before the failures', async (t) => {
   const shop = await openWithWorker();
   const getText = (scope?: string[]) =>
-    computeFailingQueueAlerts(shop.cluster.sim.leader.replica, scope)[0]?.text;
+    computeFailingQueueAlerts(shop.cluster.sim.leader.replica, toScope(scope))[0]?.text;
   await deployWorker(shop, 'v2');
   await failQueue(shop);
 

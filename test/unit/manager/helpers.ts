@@ -352,6 +352,7 @@ export class VirtualCluster {
     ) => ReturnType<ApiHandlers[Name]>;
     const response = handler(full, {
       forwarded: false,
+      caller: null,
       signal: new AbortController().signal,
       ...context,
     });
@@ -409,7 +410,7 @@ export class VirtualCluster {
     const lines = await this.wait(
       manager.handlers.watchAssignments(
         { params: { id }, query: { session }, body: null },
-        { forwarded: false, signal: abort.signal },
+        { forwarded: false, caller: null, signal: abort.signal },
       ),
     );
     return new Reader(lines, abort);
@@ -442,6 +443,7 @@ export class VirtualCluster {
             kind: 'ok',
             response: await handler(input as never, {
               forwarded: options.forwarded ?? false,
+              caller: null,
               signal: new AbortController().signal,
             }),
           };

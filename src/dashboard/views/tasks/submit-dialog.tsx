@@ -2,7 +2,7 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { v7 as createUuid } from 'uuid';
 import { describePayload } from '../../../model/payload.js';
 import { defaultQueue } from '../../../model/queue.js';
-import { inScope } from '../../../model/scope.js';
+import { inScope, toScope } from '../../../model/scope.js';
 import { formatFieldProblem } from '../../../protocol/errors.js';
 import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ApiError, callApi, callWithRetries, isTransient, type Tries } from '../../api.js';
@@ -58,8 +58,9 @@ function locateError({ code, message, problem }: ApiError): [field: string, text
 /** Throws an ApiError for the field at fault if the token does not cover the handler or queue. */
 function checkScope({ scope }: Caller, { run, queue = defaultQueue(run) }: TaskRequest): void {
   const reason = `your token is limited to ${scope?.join(', ')}`;
-  if (run.type === 'handler' && !inScope(scope, run.name)) throw invalid(['run', 'name'], reason);
-  if (!inScope(scope, queue)) throw invalid(['queue'], reason);
+  if (run.type === 'handler' && !inScope(toScope(scope), run.name))
+    throw invalid(['run', 'name'], reason);
+  if (!inScope(toScope(scope), queue)) throw invalid(['queue'], reason);
 }
 
 /** Submits the form, and then opens the page of the new task or focuses the field with an error. */

@@ -19,13 +19,13 @@ import { certificateRevoked } from './client-certificate.js';
 const NAME_RETRY_AFTER_MS = 1000;
 
 /** Null if the caller may act for any node: an admin, a manager, or anyone if tokens are off. */
-export function toWorkerCredential(caller: Caller | null | undefined): WorkerCredential | null {
+export function toWorkerCredential(caller: Caller | null): WorkerCredential | null {
   const mayActForAnyNode = caller == null || caller.role === 'admin' || caller.token === '';
   return mayActForAnyNode ? null : { tokenId: caller.token, key: caller.key ?? null };
 }
 
 /** The name of the agent whose token the caller uses, or undefined. */
-const findCallingAgent = (state: ClusterState, caller: Caller | null | undefined) =>
+const findCallingAgent = (state: ClusterState, caller: Caller | null) =>
   state.access.tokens.get(caller?.token ?? '')?.manager;
 
 /**
@@ -37,7 +37,7 @@ const findCallingAgent = (state: ClusterState, caller: Caller | null | undefined
 export function toClaim(
   state: ClusterState,
   body: RegisterBody,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
 ): WorkerCredential | null {
   if (caller == null) return null;
   const credential = toWorkerCredential(caller);
@@ -55,7 +55,7 @@ export function toClaim(
 export function refuseAgentNode(
   state: ClusterState,
   body: RegisterBody,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
 ): void {
   const nodeId = toNodeId(body.id);
   // An incarnation identifies one start of a worker, and begins with the worker's lasting id.

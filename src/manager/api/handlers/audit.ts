@@ -18,7 +18,7 @@ import { toClusterTime, toWallTime } from '../../../model/dates.js';
 import { type Event, type EventPosition, getEventType, isBefore } from '../../../model/event.js';
 import { EVENT_TYPES, type EventType } from '../../../model/event-types.js';
 import type { Preemptor } from '../../../model/preemption.js';
-import { inScope } from '../../../model/scope.js';
+import { inScope, scopeOf } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { nearest } from '../../../protocol/nearest.js';
@@ -170,7 +170,7 @@ export const toEventView = (
 
 function toPreemptor({ before }: Event, caller: Caller | null): Preemptor | null {
   const by = JSON.parse(before as string) as Preemptor;
-  return inScope(caller?.queues, by.queue) ? by : null;
+  return inScope(scopeOf(caller), by.queue) ? by : null;
 }
 
 /** Arguments can be passwords, so they are hidden as the values of `env` are. */
@@ -184,7 +184,7 @@ function toCommand({ before, actor }: Event, caller: Caller | null): string[] {
 /** Whether the caller may see the event. Only admins see the events of tokens and certificates. */
 export function mayRead(caller: Caller | null, { kind, queue, otherQueues }: Event): boolean {
   if (caller?.queues !== undefined) {
-    const isVisible = (name: string): boolean => inScope(caller.queues, name);
+    const isVisible = (name: string): boolean => inScope(scopeOf(caller), name);
     return queue !== null && isVisible(queue) && (otherQueues?.every(isVisible) ?? true);
   }
   return caller === null || caller.role === 'admin' || !ADMIN_ONLY_KINDS.has(kind);

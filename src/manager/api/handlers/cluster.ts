@@ -10,7 +10,7 @@ import type { ClusterState } from '../../../cluster/state/state.js';
 import { payloadStorageBytes, stateBytes } from '../../../cluster/state/usage.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
-import type { Scope } from '../../../model/scope.js';
+import { EVERYTHING, type Scope, scopeOf } from '../../../model/scope.js';
 import { getStateLimit } from '../../../model/settings.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type {
@@ -45,7 +45,7 @@ export function clusterHandlers(options: HandlersOptions) {
     },
 
     getCluster: async (_input, { caller }) => ({
-      ...clusterView(options, caller?.queues),
+      ...clusterView(options, scopeOf(caller)),
       serverTime: Math.round(options.clock.wallMs()),
     }),
 
@@ -168,7 +168,7 @@ function getPeerRole(status: RaftStatus, id: RaftStatus['id']): string {
 export function clusterView(options: HandlersOptions, scope: Scope): ClusterView {
   const { replica, config, version } = options;
   // The store is hidden from a caller who is limited to some queues.
-  const backupStore = scope === undefined && toStoreView(options);
+  const backupStore = scope === EVERYTHING && toStoreView(options);
   const status = replica.status();
   const tolerance = getFailureTolerance(replica);
   const { state } = replica;

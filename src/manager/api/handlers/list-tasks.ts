@@ -46,7 +46,7 @@ import {
   type Task,
 } from '../../../model/model.js';
 import type { PayloadReader } from '../../../model/payload.js';
-import { canSee, inScope } from '../../../model/scope.js';
+import { canSee, EVERYTHING, inScope } from '../../../model/scope.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Clock } from '../../../shared/clock.js';
 import { payloadContains } from '../../../shared/payload.js';
@@ -174,7 +174,7 @@ export async function readViewPage<View extends AnyView>(
     tasks: page.tasks,
     next: next === null ? null : formatListCursor(next),
     // A caller who is limited to some queues (a scope) must not learn the times of other tasks.
-    lastScannedAt: options.filter.scope === undefined ? page.lastScannedAt : null,
+    lastScannedAt: options.filter.scope === EVERYTHING ? page.lastScannedAt : null,
   };
 }
 
@@ -503,7 +503,7 @@ class FinishedScan {
       } else if (states[index] === 'retried') {
         const retried = this.#findMissedRetry(state, ids[index] as TaskId);
         if (retried !== null && canSee(scope, retried)) page.addOnce(retried);
-        else if (scope === undefined) page.checked += 1;
+        else if (scope === EVERYTHING) page.checked += 1;
       }
       this.lastSeq = seq;
     }

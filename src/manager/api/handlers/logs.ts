@@ -15,7 +15,7 @@ import { decodeOutput } from '../../../client/output.js';
 import { findTask } from '../../../cluster/queries/views.js';
 import { taskId } from '../../../model/ids.js';
 import { type AttemptLog, FINISHED, type Task } from '../../../model/model.js';
-import { canSee } from '../../../model/scope.js';
+import { canSee, scopeOf } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { LogOffset, LogPage } from '../../../protocol/schemas/logs.js';
 import { stoppingError } from '../../replica/errors.js';
@@ -133,7 +133,7 @@ async function loadTask(
   if (replica.isStopping) throw stoppingError();
 
   const local = findTask(replica.state, taskId(id), replica.finished);
-  if (local !== null && canSee(caller?.queues, local)) {
+  if (local !== null && canSee(scopeOf(caller), local)) {
     // With `from` at 0, a higher epoch only means that the reader waits for the next attempt.
     const isReaderAhead = from > 0 && epoch > local.status.epoch;
     if (!isReaderAhead && !replica.isReplacing) return local;

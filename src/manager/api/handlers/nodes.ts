@@ -45,7 +45,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
   const setDraining = async (
     id: string,
     draining: boolean,
-    caller: Caller | null | undefined,
+    caller: Caller | null,
     deadline?: number | string,
   ): Promise<NodeView> => {
     await proposeOrThrow(

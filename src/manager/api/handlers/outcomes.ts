@@ -18,10 +18,7 @@ import { type Caller, getActor } from '../../shared/roles.js';
 import { type Proposal, toError } from './rejections.js';
 
 /** The command with the caller's name and restrictions. */
-export const withCaller = <C extends Command>(
-  command: C,
-  caller: Caller | null | undefined,
-): C => ({
+export const withCaller = <C extends Command>(command: C, caller: Caller | null): C => ({
   ...command,
   ...(caller && getRestrictions(caller)),
   actor: getActor(caller),
@@ -36,7 +33,7 @@ export const COMMAND_BYTES = 256;
 export async function proposeOne(
   replica: Replica,
   command: Command,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
   bytes = COMMAND_BYTES,
 ): Promise<Outcome> {
   return (await replica.propose([withCaller(command, caller)], bytes))[0] as Outcome;
@@ -46,7 +43,7 @@ export async function proposeOne(
 export async function proposeOrThrow(
   replica: Replica,
   command: Command,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
   bytes = COMMAND_BYTES,
 ): Promise<Success> {
   const outcome = await proposeOne(replica, command, caller, bytes);

@@ -6,7 +6,7 @@ import { isDegraded } from '../../../cluster/state/health.js';
 import { isPaused } from '../../../cluster/state/queues/paused.js';
 import { getQueueSettings } from '../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
-import { isWithin, type Scope } from '../../../model/scope.js';
+import { isWithin, type Scope, scopeOf } from '../../../model/scope.js';
 import { parsePortKind } from '../../../model/service.js';
 import type { Overview } from '../../../protocol/schemas/overview.js';
 import { computeAlerts } from '../../alerts/alerts.js';
@@ -29,23 +29,25 @@ export function overviewHandlers(options: HandlersOptions) {
   const caches = new Map<string, { createdAt: number; overview: Promise<Overview> }>();
 
   const compute = async (context: Parameters<ApiHandlers['getOverview']>[1]): Promise<Overview> => {
-    const scope = context.caller?.queues;
+    const scope = scopeOf(context.caller);
     const managers = replica.isLeader ? (await listManagers(NO_INPUT, context)).managers : null;
-    const nodes = [...replica.state.nodes.values()].filter((node) => isWithin(node.queues, scope));
+    const nodes = [...replica.state.nodes.values()].filter((node) =>
+      isWithin(scopeOf(node), scope),
+    );
     return { ...summarize(options, scope), managers, nodes: nodeColumns(nodes) };
   };
 
   return implement({
     getAlerts: async (_input, { caller }) => ({
-      alerts: computeAlerts(options, { scope: caller?.queues }),
+      alerts: computeAlerts(options, { scope: scopeOf(caller) }),
     }),
 
     getOverview: async ({ query }, context) => {
       await untilConsistent(replica, query.consistency);
 
       const nowMs = clock.nowMs();
-      const scope = context.caller?.queues;
-      const key = scope?.join() ?? '';
+      const scope = scopeOf(context.caller);
+      const key = JSON.stringify(scope);
       const cache = caches.get(key);
       if (cache !== undefined && nowMs - cache.createdAt < CACHE_TTL_MS) {
         const cached = await cache.overview;

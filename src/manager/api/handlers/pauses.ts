@@ -4,6 +4,7 @@
  */
 
 import { taskId } from '../../../model/ids.js';
+import { scopeOf } from '../../../model/scope.js';
 import { fieldError } from '../../../protocol/errors.js';
 import type { BodyOf } from '../../../protocol/http.js';
 import type { PausesResponse } from '../../../protocol/schemas/cluster.js';
@@ -22,7 +23,7 @@ export function pauseHandlers({ replica }: HandlersOptions) {
       throw fieldError(['queue'], 'is required with after');
     const haltedTask = after !== undefined && { after: taskId(after) };
     await proposeOrThrow(replica, { type, queue: queue ?? null, ...haltedTask }, caller);
-    return { paused: listPauses(replica.state, caller?.queues) };
+    return { paused: listPauses(replica.state, scopeOf(caller)) };
   };
 
   return implement({

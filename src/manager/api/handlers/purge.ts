@@ -11,7 +11,7 @@ import { findTask } from '../../../cluster/queries/views.js';
 import type { SlotGroup } from '../../../cluster/state/pack-header.js';
 import { taskId } from '../../../model/ids.js';
 import { getSelectedKind, matchesKind } from '../../../model/kind.js';
-import { inScope } from '../../../model/scope.js';
+import { EVERYTHING, inScope, scopeOf } from '../../../model/scope.js';
 import type { Replica } from '../../replica/replica.js';
 import { requireQueueInScope } from '../../shared/roles.js';
 import { requireDuration } from '../../specs/task-options.js';
@@ -77,14 +77,14 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
       const isDue = ({ kind, queue, state, finishedAt }: SlotGroup): boolean =>
         holdsTask(state) &&
         matchesKind(getSelectedKind(body), kind) &&
-        inScope(caller?.queues, queue) &&
+        inScope(scopeOf(caller), queue) &&
         (body.state === undefined || state === body.state) &&
         (body.queue === undefined || queue === body.queue) &&
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
 
       // A deleted task has no queue to check a scope against, so a scoped caller purges no
       // payloads.
-      const includesPayloads = !caller?.queues;
+      const includesPayloads = scopeOf(caller) === EVERYTHING;
       let purged = 0;
       let hasProposed = false;
 

@@ -4,7 +4,7 @@ import { listQueueNames } from '../../../cluster/queries/queues.js';
 import type { Command } from '../../../model/command.js';
 import { QUEUE_CHANGES } from '../../../model/options/queue.js';
 import type { QueuePatch } from '../../../model/queue.js';
-import { inScope } from '../../../model/scope.js';
+import { inScope, scopeOf } from '../../../model/scope.js';
 import type { QueueOptions } from '../../../protocol/schemas/queues.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_TEXT_DEPTH, measureJson } from '../../shared/json-size.js';
@@ -41,7 +41,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
       const { state } = replica;
       if (order === 'urgency') {
         if (cursor !== undefined) throw invalidCursor(cursor);
-        const { first } = rankQueues(replica, caller?.queues, limit);
+        const { first } = rankQueues(replica, scopeOf(caller), limit);
         return { queues: first.map(getView), cursor: null, revision: state.revision };
       }
 
@@ -49,7 +49,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
       if (!position.startsWith(CURSOR_PREFIX)) throw invalidCursor(position);
       const after = position.slice(CURSOR_PREFIX.length);
       const names = listQueueNames(state).filter(
-        (name) => name > after && inScope(caller?.queues, name),
+        (name) => name > after && inScope(scopeOf(caller), name),
       );
 
       const page = names.slice(0, limit);
@@ -77,7 +77,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
     getThroughput: async ({ query: { queue, range = '1h', consistency } }, { caller }) => {
       if (queue !== undefined) requireQueueInScope(caller, queue);
       await untilConsistent(replica, consistency);
-      const scope = queue === undefined ? caller?.queues : [queue];
+      const scope = queue === undefined ? scopeOf(caller) : [queue];
       return replica.recorder.readThroughput(replica.state, scope, range, replica.clusterMs());
     },
 

@@ -2,7 +2,7 @@ import { findTask } from '../../../cluster/queries/views.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { nodeId as toNodeId, taskId as toTaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import { canSee } from '../../../model/scope.js';
+import { canSee, scopeOf } from '../../../model/scope.js';
 import { type ClusterRef, formatTimeline } from '../../../protocol/timeline.js';
 import type { Leadership } from '../../leadership/leadership.js';
 import { stoppingError } from '../../replica/errors.js';
@@ -37,9 +37,9 @@ export function requireLeadership(replica: Replica): Leadership {
 }
 
 /** Returns the task, or throws. A task outside the caller's scope is reported as not found. */
-export function requireTask(replica: Replica, id: string, caller: Caller | null | undefined): Task {
+export function requireTask(replica: Replica, id: string, caller: Caller | null): Task {
   const task = findTask(replica.state, toTaskId(id), replica.finished);
-  if (task === null || !canSee(caller?.queues, task)) throw taskNotFound(id);
+  if (task === null || !canSee(scopeOf(caller), task)) throw taskNotFound(id);
   return task;
 }
 

@@ -31,7 +31,7 @@ import { ownershipError } from '../access/node-owners.js';
 export interface Proposal {
   readonly replica: Replica;
   readonly command: Command;
-  readonly caller: Caller | null | undefined;
+  readonly caller: Caller | null;
 }
 
 /** What a caller is told. PERF: not an Error, because a request can have 10,000 rejected tasks. */

@@ -6,7 +6,7 @@ import { toWallTime } from '../../../model/dates.js';
 import { scheduleId, type TaskId } from '../../../model/ids.js';
 import { findDenial } from '../../../model/permissions.js';
 import { isFailing, RUN_ID_LENGTH, type Schedule } from '../../../model/schedule.js';
-import { canSee } from '../../../model/scope.js';
+import { canSee, scopeOf } from '../../../model/scope.js';
 import { workflowOf } from '../../../model/workflow.js';
 import { fieldError } from '../../../protocol/errors.js';
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schemas/schedules.js';
@@ -34,14 +34,14 @@ const MAX_TRIES = 5;
 
 export function scheduleHandlers(options: HandlersOptions) {
   const { replica, random } = options;
-  const requireSchedule = (id: string, caller: Caller | null | undefined): Schedule => {
+  const requireSchedule = (id: string, caller: Caller | null): Schedule => {
     const schedule = replica.state.schedules.get(scheduleId(id));
-    if (schedule === undefined || !canSee(caller?.queues, schedule.task))
+    if (schedule === undefined || !canSee(scopeOf(caller), schedule.task))
       throw scheduleNotFound(id);
     return schedule;
   };
 
-  const getView = (id: string, caller: Caller | null | undefined): ScheduleView =>
+  const getView = (id: string, caller: Caller | null): ScheduleView =>
     toView(replica, requireSchedule(id, caller), UPCOMING_COUNT, caller);
 
   return implement({
@@ -51,7 +51,7 @@ export function scheduleHandlers(options: HandlersOptions) {
       const limit = query.limit ?? DEFAULT_PAGE_SIZE;
       const { schedules: all } = replica.state;
       const candidates = query.failing === undefined ? all.values() : all.failing;
-      const visible = [...candidates].filter(({ task }) => canSee(caller?.queues, task));
+      const visible = [...candidates].filter(({ task }) => canSee(scopeOf(caller), task));
       const afterId = parseScheduleCursor(parseCursor(replica, query.cursor));
       // One extra schedule shows whether there is another page.
       const found = firstAfter(visible, afterId, limit + 1);
@@ -124,8 +124,8 @@ function checkWriters(
 ): void {
   const otherChanges: ManifestPart[] = [];
   const conflict =
-    createWriterCheck(replica.state, otherChanges, caller?.queues)(command) ??
-    createMountCheck(replica.state, otherChanges, caller?.queues)(command);
+    createWriterCheck(replica.state, otherChanges, scopeOf(caller))(command) ??
+    createMountCheck(replica.state, otherChanges, scopeOf(caller))(command);
   if (conflict !== null)
     throw fieldError([body.workflow ? 'workflow' : 'task'], conflict, 'schedule', 'volumeConflict');
 }
@@ -134,7 +134,7 @@ function toView(
   { state: { clockSegments }, readPayload }: Replica,
   schedule: Schedule,
   upcomingCount: number,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
 ): ScheduleView {
   const { id, trigger, overlap, catchUp, paused, createdAt, revision, task } = schedule;
   const { lastDueAt, lastSucceededAt, lastTaskId, submitted, skipped, missedRuns } = schedule;

@@ -5,6 +5,7 @@ import { findSecretUsers, listOutdatedSecrets } from '../../../cluster/queries/s
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { toWallTime } from '../../../model/dates.js';
 import { addTo } from '../../../model/multimap.js';
+import { scopeOf } from '../../../model/scope.js';
 import {
   MAX_SECRET_BYTES,
   toSecretId,
@@ -35,7 +36,7 @@ export function secretHandlers(options: HandlersOptions) {
       const owners = new Set(query.application ? [query.application] : all.map(toSecretOwner));
       if (caller?.queues !== undefined) {
         for (const owner of owners) {
-          const denial = checkApplication(state, caller.queues, owner);
+          const denial = checkApplication(state, scopeOf(caller), owner);
           if (denial !== null) owners.delete(owner);
         }
       }

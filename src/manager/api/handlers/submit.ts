@@ -15,7 +15,7 @@ import { findTask, resultView } from '../../../cluster/queries/views.js';
 import type { CommandOf, Rejection as CommandRejection, Outcome } from '../../../model/command.js';
 import { type TaskId, taskId } from '../../../model/ids.js';
 import { FINISHED, type FullSpec, NO_RESULT } from '../../../model/model.js';
-import { canSee } from '../../../model/scope.js';
+import { canSee, scopeOf } from '../../../model/scope.js';
 import { countTasks } from '../../../model/workflow.js';
 import { type ErrorCode, fromProblem, QuorateError } from '../../../protocol/errors.js';
 import type { SubmitRequest, SubmitResult, TaskRequest } from '../../../protocol/schemas/tasks.js';
@@ -125,7 +125,7 @@ export async function awaitResults(
   for (const submitted of results) {
     if (submitted.error !== null || bytes >= MAX_PAGE_BYTES) continue;
     const task = findTask(replica.state, taskId(submitted.id), replica.finished);
-    if (task === null || !canSee(call.caller?.queues, task)) continue;
+    if (task === null || !canSee(scopeOf(call.caller), task)) continue;
 
     submitted.state = task.status.state;
     if (!FINISHED.has(task.status.state)) continue;

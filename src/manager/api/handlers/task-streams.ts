@@ -57,7 +57,7 @@ export function readStreamPage(
   replica: Replica,
   task: Task,
   cursor: string,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
 ): StreamPage {
   const streamId = getStreamId(replica, task);
   const previous = parseCursor(cursor);

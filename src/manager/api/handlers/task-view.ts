@@ -13,7 +13,7 @@ import { taskId as toTaskId } from '../../../model/ids.js';
 import { FINISHED, type Task } from '../../../model/model.js';
 import { findDenial } from '../../../model/permissions.js';
 import type { PendingReason } from '../../../model/queue.js';
-import { inScope } from '../../../model/scope.js';
+import { inScope, scopeOf } from '../../../model/scope.js';
 import {
   isCondition,
   matchesCondition,
@@ -51,7 +51,7 @@ export function createWaitTest(
 /** A task as this caller may see it. */
 export function toTaskView(
   replica: Replica,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
   snapshot: TaskSnapshot,
 ): TaskView {
   const { clockSegments } = replica.state;
@@ -67,7 +67,7 @@ export function toTaskView(
   }
 
   // Hide the preempting task if it belongs to another team.
-  if (view.preemption?.by && !inScope(caller?.queues, view.preemption.by.queue))
+  if (view.preemption?.by && !inScope(scopeOf(caller), view.preemption.by.queue))
     view.preemption = { ...view.preemption, by: null };
 
   // Whether the caller may change a workflow depends on what its members run. The view does not

@@ -10,7 +10,7 @@ import { MAX_HISTORY_BYTES } from '../../../model/history.js';
 import { taskId as toTaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
-import { canSee, inScope } from '../../../model/scope.js';
+import { canSee, inScope, scopeOf } from '../../../model/scope.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
@@ -98,7 +98,7 @@ function readHandlers({ replica, clock }: HandlersOptions) {
 
       const accepts = createWaitTest(replica, query);
       const pageOptions: TaskPageOptions = {
-        filter: taskFilter(query, replica.state.clockSegments, caller?.queues),
+        filter: taskFilter(query, replica.state.clockSegments, scopeOf(caller)),
         ...(accepts && { accepts }),
         onlyUnfinished: query.state === 'unfinished',
         fingerprint: query.fingerprint,
@@ -174,7 +174,7 @@ function explainTask(replica: Replica, task: Task, caller: CallContext['caller']
     nowMs: replica.clusterMs(),
     scheduler: leadership?.placement.scheduler ?? null,
     getRecentWaits,
-    canSee: (queue) => inScope(caller?.queues, queue),
+    canSee: (queue) => inScope(scopeOf(caller), queue),
     listUnusedSignals: (receiver) =>
       listUnusedSignals({ state, lookup: replica.finished }, receiver),
     describeFormerWorkers,
@@ -243,9 +243,9 @@ function changeHandlers({ replica }: HandlersOptions) {
         );
 
       const task = replica.state.tasks.get(toTaskId(id));
-      if (task?.options.kind === 'workflow' && canSee(caller?.queues, task))
+      if (task?.options.kind === 'workflow' && canSee(scopeOf(caller), task))
         throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
-      if (task?.options.kind === 'instance' && canSee(caller?.queues, task))
+      if (task?.options.kind === 'instance' && canSee(scopeOf(caller), task))
         throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
 
       const { clockSegments } = replica.state;

@@ -3,7 +3,7 @@
 import type { TaskEntry } from '../../../cluster/state/state.js';
 import { type NodeId, nodeId as toNodeId } from '../../../model/ids.js';
 import { queueOf } from '../../../model/queue.js';
-import { inScope } from '../../../model/scope.js';
+import { inScope, scopeOf } from '../../../model/scope.js';
 import type { UnavailableUsage } from '../../../model/task-usage.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { ServiceUsage, TaskUsage } from '../../../protocol/schemas/usage.js';
@@ -73,7 +73,7 @@ function matches(task: TaskEntry, query: UsageQuery, caller: Caller | null): boo
   const { kind, serviceId } = task.options;
   const queue = queueOf(task);
   if (state !== 'running' || nodeId === null) return false;
-  if (!inScope(caller?.queues, queue)) return false;
+  if (!inScope(scopeOf(caller), queue)) return false;
 
   if (query.kind !== undefined && query.kind !== kind) return false;
   if (query.nodeId !== undefined && query.nodeId !== nodeId) return false;

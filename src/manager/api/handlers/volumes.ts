@@ -17,7 +17,7 @@ import {
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { toWallTime } from '../../../model/dates.js';
 import { type NodeId, nodeId as toNodeId, VOLUME_NAME_PATTERN } from '../../../model/ids.js';
-import { inScope } from '../../../model/scope.js';
+import { inScope, scopeOf } from '../../../model/scope.js';
 import { toLeftoverName, type Volume } from '../../../model/volume.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
@@ -143,11 +143,11 @@ function describeDeletion(
 function getView(replica: Replica, name: string, caller: Caller | null): VolumeView {
   const { state } = replica;
   const volume = state.volumes.byName.get(name);
-  if (volume === undefined || !inScope(caller?.queues, name)) throw volumeNotFound(name);
+  if (volume === undefined || !inScope(scopeOf(caller), name)) throw volumeNotFound(name);
   const backup = summarizeVolumeBackups(state, replica.clusterMs()).get(name);
   return {
     ...toVolumeView(state, volume, backup),
-    usedBy: listVolumeUsers(state, name, caller?.queues),
+    usedBy: listVolumeUsers(state, name, scopeOf(caller)),
   };
 }
 
@@ -176,7 +176,7 @@ async function deleteSetAsideCopy(
   const { replica, clock } = options;
   await replica.read();
   const find = () =>
-    listSetAsideCopies(replica.state, caller?.queues).find(
+    listSetAsideCopies(replica.state, scopeOf(caller)).find(
       (copy) => copy.name === name && copy.id === id,
     );
   const copy = find();
@@ -222,10 +222,10 @@ export function volumeHandlers(options: HandlersOptions) {
       const { state } = replica;
       const backups = summarizeVolumeBackups(state, replica.clusterMs());
       const volumes = [...state.volumes.byName.values()]
-        .filter(({ name }) => inScope(caller?.queues, name))
+        .filter(({ name }) => inScope(scopeOf(caller), name))
         .sort((a, b) => (a.name < b.name ? -1 : 1))
         .map((volume) => toVolumeView(state, volume, backups.get(volume.name)));
-      const setAside = listSetAsideCopies(state, caller?.queues);
+      const setAside = listSetAsideCopies(state, scopeOf(caller));
       return { volumes, ...(setAside.length > 0 && { setAside }), revision: state.revision };
     },
 
@@ -248,7 +248,7 @@ export function volumeHandlers(options: HandlersOptions) {
 
       // The user may have copied the files just now, so let the worker look for them first. A
       // volume outside the caller's scope is refused without a wait.
-      const maxWaitMs = inScope(caller?.queues, id) ? COPY_WAIT_MS : 0;
+      const maxWaitMs = inScope(scopeOf(caller), id) ? COPY_WAIT_MS : 0;
       const untilMs = clock.nowMs() + maxWaitMs;
       while (
         clock.nowMs() < untilMs &&

@@ -8,7 +8,7 @@
 import { findTask, taskView } from '../../../cluster/queries/views.js';
 import { isId, taskId as toTaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import { canSee } from '../../../model/scope.js';
+import { canSee, scopeOf } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { WaitRequest, WaitResult } from '../../../protocol/schemas/waits.js';
 import { randomString } from '../../../shared/random.js';
@@ -50,7 +50,7 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
   function findVisibleTask({ taskId }: WaitRequest, { caller }: CallContext): Task | null {
     const id = toTaskId(taskId);
     const task = replica.state.tasks.get(id) ?? findTask(replica.state, id, replica.finished);
-    return task !== null && canSee(caller?.queues, task) ? task : null;
+    return task !== null && canSee(scopeOf(caller), task) ? task : null;
   }
 
   function isReady({ immediate, progressAfter, streamCursor }: WaitRequest, task: Task): boolean {

@@ -329,7 +329,7 @@ function requireSession(
   replica: Replica,
   id: string,
   session: number,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
 ): NodeEntry {
   const node = requireNodeOfToken(replica, id, caller);
   if (node.session !== session || node.state === 'lost') throw superseded(id, session, node);
@@ -341,7 +341,7 @@ export function requireAttempt(
   replica: Replica,
   nodeId: string,
   query: { readonly task: string; readonly epoch: number },
-  caller: Caller | null | undefined,
+  caller: Caller | null,
 ): TaskEntry {
   const node = requireNodeOfToken(replica, nodeId, caller);
   const task = node.assigned.get(toTaskId(query.task));
@@ -354,11 +354,7 @@ export function requireAttempt(
 }
 
 /** Returns the node. Throws if the caller is a worker, and another token owns the node. */
-export function requireNodeOfToken(
-  replica: Replica,
-  id: string,
-  caller: Caller | null | undefined,
-): NodeEntry {
+export function requireNodeOfToken(replica: Replica, id: string, caller: Caller | null): NodeEntry {
   const node = requireNode(replica, id);
   const credential = toWorkerCredential(caller);
   if (credential !== null && !ownsNode(replica.state, node.id, credential))

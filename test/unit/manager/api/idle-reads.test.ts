@@ -96,6 +96,7 @@ const getRequests = (
       const input = { params: { id: 'n1' }, query: { session }, body: null };
       const lines = await manager.handlers.watchAssignments(input, {
         forwarded: false,
+        caller: null,
         signal: new AbortController().signal,
       });
       return lines[Symbol.asyncIterator]().next();
@@ -105,7 +106,7 @@ const getRequests = (
   watchEvents: [{}, { since: 0 }, { since: 0, follow: 'no' as const }].map((query) => async () => {
     const lines = await manager.handlers.watchEvents(
       { params: {}, query, body: null },
-      { forwarded: false, signal: new AbortController().signal },
+      { forwarded: false, caller: null, signal: new AbortController().signal },
     );
     return lines[Symbol.asyncIterator]().next();
   }),
@@ -120,7 +121,7 @@ const getRequests = (
     () =>
       manager.handlers.getBackup(
         { params: {}, query: {}, body: null },
-        { forwarded: false, signal: new AbortController().signal },
+        { forwarded: false, caller: null, signal: new AbortController().signal },
       ),
   ],
   listVolumeBackups: [() => sim.call(manager, 'listVolumeBackups', { params: { id: 'never' } })],

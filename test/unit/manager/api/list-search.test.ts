@@ -23,6 +23,7 @@ import { formatErrorChain } from '../../../../src/model/error-text.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { FullTask } from '../../../../src/model/model.js';
 import { queueOf } from '../../../../src/model/queue.js';
+import { EVERYTHING } from '../../../../src/model/scope.js';
 import { decodeValue, payloadContains } from '../../../../src/shared/payload.js';
 import t from '../../../exact-tap.js';
 import { isQuick } from '../../../slow.js';
@@ -117,7 +118,7 @@ class Archive {
   /** How many packs a search reads and parses, and how many tasks it decodes. */
   countWork(filter: Partial<TaskQuery>) {
     const { state, storagePort } = this.sim.leader.replica;
-    const search = new FinishedSearch({ ...ANY_TASK, ...filter });
+    const search = new FinishedSearch({ ...ANY_TASK, scope: EVERYTHING, ...filter });
     const work = { read: 0, parsed: 0, decoded: 0 };
     for (const head of state.finished.heads) {
       const pack = search.readPack(state.finished, head, (key) => {
@@ -230,7 +231,7 @@ function anyFilterFor(archive: Archive, task: FullTask): fc.Arbitrary<TaskQuery>
 
   return fc
     .array(fc.oneof(anyField, anyExcerpt), { minLength: 1, maxLength: 3 })
-    .map((conditions) => Object.assign({}, ANY_TASK, ...conditions));
+    .map((conditions) => Object.assign({ scope: EVERYTHING }, ANY_TASK, ...conditions));
 }
 
 /** What a scan without shortcuts decides about a decoded task. */
@@ -346,7 +347,7 @@ t.test(
     await archive.run('n1', createOrders(4, 1));
     await archive.run('n2', createOrders(4, 1));
 
-    const filter = { ...ANY_TASK, group: 'shop-4', text: 'user4@' };
+    const filter = { ...ANY_TASK, scope: EVERYTHING, group: 'shop-4', text: 'user4@' };
     const first = await archive.readPage(filter, null, 1, 'newest');
     await sim.wait(sim.call(sim.leader, 'retryTask', { params: { id: 'n1-0' } }));
     const second = await archive.readPage(filter, first.next, 1, 'newest');
@@ -367,7 +368,9 @@ t.test(
 
     const includes = mock.method(Buffer.prototype as Buffer, 'includes');
     t.teardown(() => includes.mock.restore());
-    t.same(await archive.list({ ...ANY_TASK, text: 'needle' }, 10, 'newest'), ['n1-0']);
+    t.same(await archive.list({ ...ANY_TASK, scope: EVERYTHING, text: 'needle' }, 10, 'newest'), [
+      'n1-0',
+    ]);
     t.ok(packMayMatch(Buffer.from('a needle'), { task: 'needle' }));
     t.notOk(includes.mock.calls.some((call) => call.arguments[0] === 'needle'));
   },

@@ -13,6 +13,7 @@ import {
   type TaskPageOptions,
 } from '../../../../src/manager/api/handlers/list-tasks.js';
 import type { FullTask } from '../../../../src/model/model.js';
+import { EVERYTHING } from '../../../../src/model/scope.js';
 import type { ResponseOf } from '../../../../src/protocol/http.js';
 import type { TaskView } from '../../../../src/protocol/schemas/tasks.js';
 import t from '../../../exact-tap.js';
@@ -196,7 +197,7 @@ t.test(
       yieldLoop: async () => {},
     };
     const optionsFor = (filter: Partial<TaskPageOptions['filter']>): TaskPageOptions => ({
-      filter: { ...ANY_TASK, state: 'succeeded', ...filter },
+      filter: { ...ANY_TASK, scope: EVERYTHING, state: 'succeeded', ...filter },
       limit: 1000,
       order: null,
     });

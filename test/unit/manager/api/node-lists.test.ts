@@ -9,6 +9,7 @@ import {
 import { NodeFailures } from '../../../../src/manager/leadership/node-failures.js';
 import { nodeId, type TaskId } from '../../../../src/model/ids.js';
 import { NODE_ORDERS } from '../../../../src/model/node-order.js';
+import { toScope } from '../../../../src/model/scope.js';
 import { createTestCluster } from '../../../../src/testing/index.js';
 import t from '../../../exact-tap.js';
 import { Cluster } from '../../cluster/helpers.js';
@@ -188,9 +189,10 @@ t.test('a token that is limited to queues gets no alert about others', async (t)
   cluster.state.schedules.failing.add({ id: 's', task, recentOutcomes: ['overlap'] } as never);
 
   const listAlertLinks = (scope?: string[]) =>
-    [...listTrouble(cluster.state, scope), ...computeScheduleAlerts(cluster.state, scope)].map(
-      ({ about }) => about,
-    );
+    [
+      ...listTrouble(cluster.state, toScope(scope)),
+      ...computeScheduleAlerts(cluster.state, toScope(scope)),
+    ].map(({ about }) => about);
   t.same(listAlertLinks(), ['nodes/n', 'tasks/a', 'schedules/s']);
   t.same(listAlertLinks(['mail']), ['tasks/a']);
   t.same(listAlertLinks(['images']), ['schedules/s']);

@@ -158,7 +158,7 @@ t.test('in a large fleet, only streams over HTTP get heartbeats', async (t) => {
 t.test('readers that one write wakes do not all continue in one iteration', async (t) => {
   const { sim } = await setUp();
   const { leader } = sim;
-  const context = { forwarded: false, signal: new AbortController().signal };
+  const context = { forwarded: false, caller: null, signal: new AbortController().signal };
   const readers = {
     lists: async () => {
       await sim.call(leader, 'listTasks', { query: { state: 'running' } });

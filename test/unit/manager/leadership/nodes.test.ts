@@ -194,7 +194,7 @@ t.test(
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 20_000 }));
     const tryWatch = ({ handlers }: typeof leader, session: number) => {
       const input = { params: { id: 'n1' }, query: { session }, body: null };
-      const context = { forwarded: false, signal: new AbortController().signal };
+      const context = { forwarded: false, caller: null, signal: new AbortController().signal };
       return sim.codeOf(handlers.watchAssignments(input, context));
     };
 

@@ -1,4 +1,5 @@
 /** The parts of the overview. queue-figures.test.ts has the whole list of alerts in a cluster. */
+
 import { readFileSync } from 'node:fs';
 import { getNodeLimit } from '../../../../src/cluster/state/usage.js';
 import { computeServiceAlerts } from '../../../../src/manager/alerts/services.js';
@@ -8,6 +9,7 @@ import {
 } from '../../../../src/manager/alerts/tasks.js';
 import { utilizationPercent } from '../../../../src/manager/api/handlers/overview.js';
 import { ALERT_KINDS } from '../../../../src/model/alert-kinds.js';
+import { EVERYTHING } from '../../../../src/model/scope.js';
 import t from '../../../exact-tap.js';
 import { plan } from '../../../plan.js';
 import { bare, register, submit } from '../../cluster/helpers.js';
@@ -156,19 +158,19 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
     about: 'tasks/large',
     text: /^Task large cannot run on any node. No node is large enough: add a node with at least 2 slots/,
   };
-  t.match(computeUnschedulableAlerts(state), [gone, large]);
+  t.match(computeUnschedulableAlerts(state, EVERYTHING), [gone, large]);
 
   // Of five kinds of such tasks, three get an alert of their own.
   applyAt(
     nowMs,
     ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })),
   );
-  t.match(computeUnschedulableAlerts(state).slice(3), [
+  t.match(computeUnschedulableAlerts(state, EVERYTHING).slice(3), [
     { subject: null, text: 'Tasks of 2 more kinds cannot run on any node.' },
   ]);
 
   applyAt(nowMs, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
-  t.match(computeUnschedulableAlerts(state), [large], 'paused tasks are not stuck');
+  t.match(computeUnschedulableAlerts(state, EVERYTHING), [large], 'paused tasks are not stuck');
 });
 
 t.test('a registry of nodes that is nearly full raises an alert', async (t) => {

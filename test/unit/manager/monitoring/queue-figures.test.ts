@@ -7,6 +7,7 @@
 
 import { computeWorkflowAlerts } from '../../../../src/manager/alerts/workflows.js';
 import { taskId } from '../../../../src/model/ids.js';
+import { EVERYTHING } from '../../../../src/model/scope.js';
 import type { QueueOptions } from '../../../../src/protocol/schemas/queues.js';
 import type { TaskRequest } from '../../../../src/protocol/schemas/tasks.js';
 import t from '../../../exact-tap.js';
@@ -324,7 +325,7 @@ t.test(
 
     const { state, finished } = sim.leader.replica;
     const after = (ms: number) =>
-      computeWorkflowAlerts(state, finished, undefined, sim.leader.replica.clusterMs() + ms);
+      computeWorkflowAlerts(state, finished, EVERYTHING, sim.leader.replica.clusterMs() + ms);
     t.equal(after(59 * 60_000)[0]?.text, 'Workflow last failed 59 min ago.');
     t.same(after(60 * 60_000), []);
   },

@@ -14,6 +14,7 @@ import {
 } from '../../../../src/manager/shared/queue-recorder.js';
 import type { ClockSegment } from '../../../../src/model/dates.js';
 import { MAX_QUEUES } from '../../../../src/model/queue.js';
+import { toScope } from '../../../../src/model/scope.js';
 import {
   THROUGHPUT_RANGES,
   type ThroughputRange,
@@ -47,7 +48,7 @@ function open({ finishedSeq = 0 } = {}) {
     },
     recent: (seconds: number, name: string) => recorder.summarize(name, START + seconds * 1000),
     chart: (seconds: number, scope?: string[], range: ThroughputRange = '1h') =>
-      recorder.readThroughput(state, scope, range, START + seconds * 1000),
+      recorder.readThroughput(state, toScope(scope), range, START + seconds * 1000),
     read: (seconds: number, name: string, range: ThroughputRange = '15m') =>
       recorder.readHistory(state, name, range, START + seconds * 1000),
   };

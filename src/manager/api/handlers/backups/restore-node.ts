@@ -5,7 +5,7 @@ import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
 import { NO_VOLUMES } from '../../../../model/model.js';
-import { inScope } from '../../../../model/scope.js';
+import { inScope, scopeOf } from '../../../../model/scope.js';
 import {
   getDataNodeIds,
   getVersion,
@@ -42,7 +42,7 @@ export function chooseNode(
 /** Throws unless the node's worker can restore and keep the volumes with these names. */
 export function checkWorker(node: NodeEntry, names: readonly string[]): void {
   const keepsVolumes = node.volumes !== null;
-  if (!keepsVolumes || !names.every((name) => inScope(node.queues, name)))
+  if (!keepsVolumes || !names.every((name) => inScope(scopeOf(node), name)))
     throw cannotRestore(
       `the worker of node ${node.id} cannot keep ${names.join(' and ')}, so choose another node`,
     );

@@ -11,7 +11,7 @@ import { listRestoredTogether, listServicesOn } from '../../../../cluster/querie
 import { findCopy, isHome } from '../../../../cluster/queries/volumes.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import type { NodeId } from '../../../../model/ids.js';
-import { inScope } from '../../../../model/scope.js';
+import { inScope, scopeOf } from '../../../../model/scope.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
@@ -64,7 +64,7 @@ export async function planRestore(
   const services = listServicesOn(state, names);
   const stoppedServices = isTest ? [] : services;
 
-  const scope = caller?.queues;
+  const scope = scopeOf(caller);
   const ownsVolumes = names.every((volume) => inScope(scope, volume));
   const ownsServices = services.every(({ queue }) => inScope(scope, queue));
   if (!ownsVolumes || !ownsServices)
@@ -104,7 +104,7 @@ export async function planRestore(
 export function listNodesWithOtherCopy(state: ClusterState, name: string): NodeEntry[] {
   const volume = state.volumes.byName.get(name);
   return [...state.nodes.values()]
-    .filter((node) => inScope(node.queues, name) && findCopy(state, node, name) !== undefined)
+    .filter((node) => inScope(scopeOf(node), name) && findCopy(state, node, name) !== undefined)
     .filter((node) => volume === undefined || !isHome(node, volume));
 }
 

@@ -77,7 +77,7 @@ export function backupStoreHandlers(options: HandlersOptions) {
 async function setStore(
   options: HandlersOptions,
   body: BodyOf<'setBackupStore'>,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
 ) {
   const { replica, storeBackups } = options;
   const address = parseAddress(body);

@@ -17,7 +17,7 @@ import { listTaskRecords } from '../../../../cluster/queries/backups.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { hasOptedOut, type RestorePart } from '../../../../model/backups/volumes.js';
 import type { TaskId } from '../../../../model/ids.js';
-import { inScope } from '../../../../model/scope.js';
+import { inScope, scopeOf } from '../../../../model/scope.js';
 import type { RestoreBody, RestorePlan } from '../../../../protocol/backups/volume-schemas.js';
 import { fieldError, type QuorateError } from '../../../../protocol/errors.js';
 import { requireStore } from '../../../backups/cluster-store.js';
@@ -97,9 +97,9 @@ export function volumeBackupHandlers(options: HandlersOptions) {
 async function checkPreconditions(
   replica: Replica,
   name: string,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
 ): Promise<void> {
-  if (!inScope(caller?.queues, name)) throw volumeNotFound(name);
+  if (!inScope(scopeOf(caller), name)) throw volumeNotFound(name);
   await replica.read();
 
   // A lost volume with `backup: false` is replaced by an empty volume, which needs no store.

@@ -10,7 +10,7 @@ import { findQueueBlocker } from '../../../../cluster/state/queues/start-blocker
 import type { TaskEntry } from '../../../../cluster/state/state.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
 import type { FullTask, Task, TaskState } from '../../../../model/model.js';
-import { canSee } from '../../../../model/scope.js';
+import { canSee, scopeOf } from '../../../../model/scope.js';
 import {
   isCondition,
   matchesCondition,
@@ -71,7 +71,7 @@ export class Selection {
 
     this.replica = replica;
     this.start = start;
-    this.query = taskFilter(filter, replica.state.clockSegments, caller?.queues);
+    this.query = taskFilter(filter, replica.state.clockSegments, scopeOf(caller));
     this.#source = source;
     this.#filter = filter;
   }

@@ -8,6 +8,7 @@ import { type FailureView, failureView } from '../../../../cluster/queries/views
 import { toWallTime } from '../../../../model/dates.js';
 import { type ErrorGroup, ErrorGroupTotals } from '../../../../model/error-groups.js';
 import type { Run, Task } from '../../../../model/model.js';
+import { scopeOf } from '../../../../model/scope.js';
 import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import { implement } from '../../api.js';
 import { formatCursor, parseCursor } from '../cursors.js';
@@ -41,7 +42,7 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
       await untilConsistent(replica, consistency);
       // `queuedSeq` marks the latest submit or retry. It must be read before the flush below.
       const { queuedSeq, clockSegments } = replica.state;
-      const filter = taskFilter({ ...rest, state }, clockSegments, caller?.queues);
+      const filter = taskFilter({ ...rest, state }, clockSegments, scopeOf(caller));
 
       // Unfinished tasks may be listed in the order of their records, which must be on disk for
       // that.

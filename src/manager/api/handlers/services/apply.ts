@@ -31,6 +31,7 @@ import type { CommandOf, ManifestPart, Rejection } from '../../../../model/comma
 import { listImageVolumeWarnings } from '../../../../model/image-volumes.js';
 import { QUEUE_PATCH } from '../../../../model/options/queue.js';
 import { QUEUE_SETTINGS } from '../../../../model/queue.js';
+import { scopeOf } from '../../../../model/scope.js';
 import { listSecretIds } from '../../../../model/secret.js';
 import { getVersion, type Service, type ServiceVersion } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
@@ -220,13 +221,13 @@ function listChanges(
   const { application, parts } = command;
 
   let changes = items.map(({ change }) => change);
-  changes = withRouteWarnings(replica, parts, caller?.queues, changes);
+  changes = withRouteWarnings(replica, parts, scopeOf(caller), changes);
   changes = withHostWarnings(state, manifest, changes);
   // This step also throws if the file's `singleNode` cannot be honoured.
   changes = withSingleNode(state, command, changes);
 
   const written = listWrittenVolumes(items);
-  return [...changes, ...listVolumeChanges(state, application, parts, written, caller?.queues)];
+  return [...changes, ...listVolumeChanges(state, application, parts, written, scopeOf(caller))];
 }
 
 function mustStore(
@@ -286,12 +287,12 @@ function createNames(
       throw fieldError(['name'], `only an application can ${flag}: give the file a name`);
   }
 
-  const denial = name === '' ? null : checkApplication(state, caller?.queues, name);
+  const denial = name === '' ? null : checkApplication(state, scopeOf(caller), name);
   if (denial !== null) throw nestError(['name'], outOfScope(caller as Caller, denial.subject));
 
   // Leaving `adopt` out differs from false: a name that clashes is then refused (names.ts).
   const adopt = query.adopt === undefined ? undefined : query.adopt === 'true';
-  return new FileNames(state, name, caller?.queues, adopt);
+  return new FileNames(state, name, scopeOf(caller), adopt);
 }
 
 /**
@@ -345,7 +346,12 @@ async function planItems(
   );
 
   const scheduleIds = new Set(schedules.map(({ change }) => change.id));
-  const unscheduled = planScheduleRemovals(replica.state, application, scheduleIds, caller?.queues);
+  const unscheduled = planScheduleRemovals(
+    replica.state,
+    application,
+    scheduleIds,
+    scopeOf(caller),
+  );
   const leftovers = [...removals, ...unscheduled].map((command): NamedItem => {
     const { id, type } = command;
     const kind = type === 'removeService' ? 'service' : 'schedule';
@@ -433,7 +439,7 @@ function checkWriters(state: ClusterState, items: readonly NamedItem[], caller: 
   const parts = items.map(({ command }) => command);
   const checks = { volumes: createWriterCheck, mounts: createMountCheck };
   for (const [field, createCheck] of Object.entries(checks)) {
-    const check = createCheck(state, parts, caller?.queues);
+    const check = createCheck(state, parts, scopeOf(caller));
     // In reverse, so that the error points to the later of two conflicting items.
     for (const { name, command, change } of items.toReversed()) {
       const reason = check(command);

@@ -13,7 +13,7 @@ import {
   listRollbackTargets,
 } from '../../../../model/deployment.js';
 import { must } from '../../../../model/invariant.js';
-import { findOutOfScope } from '../../../../model/scope.js';
+import { findOutOfScope, scopeOf } from '../../../../model/scope.js';
 import { workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { randomString } from '../../../../shared/random.js';
@@ -34,7 +34,7 @@ export function deploymentHandlers({ replica, random }: HandlersOptions) {
       await untilConsistent(replica, query.consistency);
       const history = findHistory(replica.state, id, caller);
       const deployments = (history?.deployments ?? []).map((deployment) =>
-        toDeploymentView(replica, id, deployment, caller?.queues),
+        toDeploymentView(replica, id, deployment, scopeOf(caller)),
       );
       return {
         deployments: deployments.reverse(),
@@ -49,7 +49,7 @@ export function deploymentHandlers({ replica, random }: HandlersOptions) {
       const requestId = body.requestId ?? randomString(random, REQUEST_ID_LENGTH);
       const history = requireHistory(replica.state, id, caller);
       const begun = findRequest(history, requestId) ?? findRunningRollback(history, body.to);
-      if (begun) return toDeploymentView(replica, id, begun, caller?.queues);
+      if (begun) return toDeploymentView(replica, id, begun, scopeOf(caller));
 
       const to = body.to === undefined ? chooseTarget(history) : requireTarget(history, body.to);
       checkRights(replica, history, to, caller);
@@ -65,7 +65,7 @@ export function deploymentHandlers({ replica, random }: HandlersOptions) {
 
       const after = requireHistory(replica.state, id, caller);
       const rollback = findRequest(after, requestId) ?? getLatest(after);
-      return toDeploymentView(replica, id, rollback, caller?.queues);
+      return toDeploymentView(replica, id, rollback, scopeOf(caller));
     },
   });
 }
@@ -76,7 +76,7 @@ const conflict = (application: string, reason: string): QuorateError =>
 /** Returns null for an application without deployments. Throws also for that of another team. */
 function findHistory(state: ClusterState, name: string, caller: Caller | null) {
   const history = state.deployments.byApplication.get(name) ?? null;
-  const isVisible = checkApplication(state, caller?.queues, name) === null;
+  const isVisible = checkApplication(state, scopeOf(caller), name) === null;
   if (isVisible && (history !== null || hasParts(state, name))) return history;
 
   const detail = `there is no application ${name}: quorate applications lists them`;
@@ -174,7 +174,7 @@ function checkRights(
   for (const { before } of restored) checkVersionRights(replica, before.settings, before, caller);
 
   for (const { task } of schedules.flatMap(({ before }) => before ?? [])) {
-    const foreign = findOutOfScope(caller.queues, task);
+    const foreign = findOutOfScope(scopeOf(caller), task);
     if (foreign !== null) throw outOfScope(caller, foreign);
 
     const { template, members } = workflowOf(task) ?? {};

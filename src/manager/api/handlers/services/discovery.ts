@@ -3,6 +3,7 @@
  * quorum, because an empty or stale list would remove or misdirect traffic.
  */
 
+import { scopeOf } from '../../../../model/scope.js';
 import { findDefaultPort, getVersion, type Service } from '../../../../model/service.js';
 import type { Replica } from '../../../replica/replica.js';
 import { listVisibleServices, requireVisibleService } from '../../../services/rights.js';
@@ -59,7 +60,7 @@ function listTargets(replica: Replica, cluster: string, service: string, portNam
 }
 
 function toTraefikConfig(replica: Replica, caller: Caller | null) {
-  const routed = listTraefikRouters(replica.state, caller?.queues);
+  const routed = listTraefikRouters(replica.state, scopeOf(caller));
   const routers: Record<string, unknown> = {};
   const services: Record<string, unknown> = {};
   for (const service of listVisibleServices(replica, caller)) {

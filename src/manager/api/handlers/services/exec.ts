@@ -10,7 +10,7 @@
 import { checkApplication } from '../../../../cluster/queries/applications.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import { type NodeId, taskId } from '../../../../model/ids.js';
-import { canSee, inScope } from '../../../../model/scope.js';
+import { canSee, inScope, scopeOf } from '../../../../model/scope.js';
 import { getVersion, type Service } from '../../../../model/service.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { EXEC_LEASE_MS, EXEC_WAIT_MS } from '../../../../protocol/exec.js';
@@ -172,7 +172,7 @@ export function execHandlers(options: HandlersOptions) {
       const tokenId = context.caller?.token ?? '';
       const findNode = (): NodeId | null => {
         const task = findTask(replica.state, taskId(instanceId), replica.finished);
-        return task !== null && canSee(context.caller?.queues, task) ? task.status.nodeId : null;
+        return task !== null && canSee(scopeOf(context.caller), task) ? task.status.nodeId : null;
       };
       // This manager may be installing a snapshot, or may not know the instance yet. `read` waits
       // until its state is up to date.
@@ -235,7 +235,7 @@ function encodeCommand(command: readonly string[]): string {
 function checkRights(replica: Replica, service: Service, number: number, caller: Caller | null) {
   if (caller === null) return;
   const { application } = service;
-  const denial = application && checkApplication(replica.state, caller.queues, application);
+  const denial = application && checkApplication(replica.state, scopeOf(caller), application);
   if (denial) throw outOfScope(caller, denial.subject);
 
   const version = getVersion(service, number);
@@ -244,7 +244,7 @@ function checkRights(replica: Replica, service: Service, number: number, caller:
   const named = version.template.addresses?.map((address) => address.service) ?? [];
   for (const id of [...named, ...(version.settings.dependsOn ?? [])]) {
     const other = replica.state.services.byId.get(id);
-    if (other && !inScope(caller.queues, other.queue)) throw outOfScope(caller, `service ${id}`);
+    if (other && !inScope(scopeOf(caller), other.queue)) throw outOfScope(caller, `service ${id}`);
   }
 }
 

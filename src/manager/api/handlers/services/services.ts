@@ -2,6 +2,7 @@
 
 import { findRollbackTarget } from '../../../../cluster/queries/services.js';
 import type { Command } from '../../../../model/command.js';
+import { scopeOf } from '../../../../model/scope.js';
 import type { Service } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { randomString } from '../../../../shared/random.js';
@@ -58,7 +59,7 @@ export function serviceHandlers(options: HandlersOptions) {
     listServices: async ({ query }, { caller = null }) => {
       await untilConsistent(replica, query.consistency);
       const services = listVisibleServices(replica, caller).map((service) =>
-        toSummary(replica, service, caller?.queues),
+        toSummary(replica, service, scopeOf(caller)),
       );
       return { services, revision: replica.state.revision };
     },

@@ -10,7 +10,7 @@ import { listMembers } from '../../../../cluster/queries/workflows.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/model.js';
-import { canSee } from '../../../../model/scope.js';
+import { canSee, scopeOf } from '../../../../model/scope.js';
 import { getCause, workflowOf, workflowSize } from '../../../../model/workflow.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
@@ -42,7 +42,7 @@ export async function listOrRetryDependents(
     // Workflows are skipped, because retrying a member reopens its workflow.
     if (task.options.kind === 'workflow') return false;
     const isReopened = workflowId !== undefined && task.id.startsWith(`${workflowId}:`);
-    return !isReopened && canSee(caller?.queues, task);
+    return !isReopened && canSee(scopeOf(caller), task);
   };
 
   const readPage = (from: number) =>
@@ -87,7 +87,7 @@ export async function deleteMembers(
   replica: Replica,
   owner: Task,
   retryWindowMs: number,
-  caller: Caller | null | undefined,
+  caller: Caller | null,
 ): Promise<void> {
   const workflow = workflowOf(owner);
   if (!workflow) return;

@@ -8,7 +8,7 @@ import { toTemplate } from '../../../../cluster/commands/links.js';
 import { getStepKey } from '../../../../cluster/queries/history.js';
 import type { NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
 import type { TaskTemplate } from '../../../../model/model.js';
-import { findOutOfScope } from '../../../../model/scope.js';
+import { findOutOfScope, scopeOf } from '../../../../model/scope.js';
 import { withOptions } from '../../../../model/spec.js';
 import { MAX_WORKFLOW_BYTES, NO_LINKS } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
@@ -45,7 +45,7 @@ export async function toChildren(
 
   // Check the worker's scope too. Otherwise a worker that is limited to some queues could reach
   // every queue through a task whose submitter has no such limit.
-  const outside = findOutOfScope(node.queues, spec);
+  const outside = findOutOfScope(scopeOf(node), spec);
   if (outside !== null)
     throw new QuorateError(
       'permissionDenied',

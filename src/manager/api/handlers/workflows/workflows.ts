@@ -20,7 +20,7 @@ import type { Task } from '../../../../model/model.js';
 import { getCombination } from '../../../../model/parameters.js';
 import { readValue } from '../../../../model/payload.js';
 import { findDenial } from '../../../../model/permissions.js';
-import { canSee } from '../../../../model/scope.js';
+import { canSee, scopeOf } from '../../../../model/scope.js';
 import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
@@ -69,11 +69,11 @@ export function workflowHandlers(options: HandlersOptions) {
     now: () => toWallTime(replica.state.clockSegments, replica.clusterMs()),
   });
 
-  const findWorkflow = (id: string, caller: Caller | null | undefined): Task | null => {
+  const findWorkflow = (id: string, caller: Caller | null): Task | null => {
     const task = findTask(replica.state, taskId(id), replica.finished);
-    return task?.options.kind === 'workflow' && canSee(caller?.queues, task) ? task : null;
+    return task?.options.kind === 'workflow' && canSee(scopeOf(caller), task) ? task : null;
   };
-  const requireWorkflow = (id: string, caller: Caller | null | undefined): Task => {
+  const requireWorkflow = (id: string, caller: Caller | null): Task => {
     const task = findWorkflow(id, caller);
     if (task !== null) return task;
     throw new QuorateError(
@@ -138,7 +138,7 @@ export function workflowHandlers(options: HandlersOptions) {
       const filter = taskFilter(
         { ...rest, ...taskState, kind: 'workflow' },
         clockSegments,
-        caller?.queues,
+        scopeOf(caller),
       );
       const { tasks, next } = await readTaskPage(
         listSource,

@@ -11,6 +11,7 @@ import {
   overview,
   VERSION_HELP,
 } from './commands.js';
+import { passFlagsDown } from './lib/flag-use.js';
 import { shortenHelp } from './short-help.js';
 
 /** Creates the commander program. Only the command that `argv` names is loaded. */
@@ -25,6 +26,7 @@ export async function program(argv: readonly string[]): Promise<Command> {
       throw new CommanderError(0, 'commander.version', '');
     })
     .enablePositionalOptions()
+    .hook('preAction', (_, acting) => passFlagsDown(acting))
     .showSuggestionAfterError();
 
   const requested = argv[0] === 'help' ? argv[1] : argv[0];

@@ -6,6 +6,7 @@
  * missing from completions, from "did you mean" and from the settings of a configuration file.
  */
 import { type Command, Help } from 'commander';
+import { getFullName } from './lib/flag-use.js';
 
 const MANAGER_FLAGS = ['--name', '--initial-cluster', '--listen'];
 const WORKER_FLAGS = ['--handlers', '--slots', '--allow', '--cpu', '--memory'];
@@ -42,9 +43,6 @@ export const MAIN_FLAGS: Readonly<Record<string, readonly string[]>> = {
   'quorate submit': [...TASK_FLAGS, '--id', '--priority', '--delay', '--wait'],
   'quorate schedules add': [...TASK_FLAGS, '--cron', '--time-zone', '--every', '--at', '--overlap'],
 };
-
-const getFullName = (command: Command): string =>
-  command.parent === null ? command.name() : `${getFullName(command.parent)} ${command.name()}`;
 
 /** If the command is listed in `MAIN_FLAGS`, shortens its help and adds the flag `--help-all`. */
 export function shortenHelp(command: Command): void {

@@ -10,6 +10,7 @@ import { print, printJson, printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../lib/command.js';
 import type { DefinitionFile } from '../lib/config/definition-file.js';
+import { listOwnFlags, refuseFlags } from '../lib/flag-use.js';
 import { followDeployment, type Part, printSummary } from './deployment.js';
 import {
   addRolloutOptions,
@@ -55,8 +56,13 @@ export const command = (): Command =>
         'allow changing a service that has a volume, even if the service was applied from another file',
       )
       .option('--schema', 'print the JSON Schema of the file, for editors'),
-  ).action(async (path: string | undefined, flags: Flags) => {
+  ).action(async (path: string | undefined, flags: Flags, self: Command) => {
     if (flags.schema === true) {
+      const others = listOwnFlags(self).filter((flag) => flag !== '--schema');
+      refuseFlags(self, others, 'does not apply to --schema, which only prints the schema');
+      if (path !== undefined)
+        throw new UsageError('--schema applies no file: leave out one of them');
+
       const { ManifestSchema } = await import('../../protocol/schemas/services.js');
       const { formatFileSchema } = await import('../lib/config/file-schema.js');
       print(formatFileSchema(ManifestSchema));

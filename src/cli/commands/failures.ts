@@ -15,6 +15,7 @@ import {
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
+import { refuseFlags } from '../lib/flag-use.js';
 import { parseLimit } from '../lib/parse.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
 import {
@@ -63,7 +64,7 @@ export const command = (): Command =>
       'after',
       '\nExamples:\n  quorate failures --queue mail --since 2h\n  quorate failures 3f9c2a71b0de\n  quorate failures 3f9c2a71b0de --retry',
     )
-    .action(async (fingerprint: string | undefined, flags: Flags) => {
+    .action(async (fingerprint: string | undefined, flags: Flags, self: Command) => {
       if (flags.retry === true && fingerprint === undefined)
         throw new UsageError('--retry needs the fingerprint of a group: see quorate failures');
       if (flags.dryRun === true && flags.retry !== true)
@@ -71,6 +72,12 @@ export const command = (): Command =>
       if (flags.retry === true && flags.state === 'retrying')
         throw new UsageError(
           '--retry is for failed tasks: retrying tasks will run again by themselves',
+        );
+      if (flags.retry === true)
+        refuseFlags(
+          self,
+          ['--limit', '--scan'],
+          'does not limit --retry, which retries all matching tasks: select fewer with --since or --queue',
         );
 
       const filterFlags = { ...flags, ...(fingerprint !== undefined && { fingerprint }) };

@@ -4,6 +4,7 @@ import { printResult, printStderr } from '../../terminal/output.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
 import { formatTaskDetail, formatTaskTable } from '../lib/describe.js';
+import { listOwnFlags, refuseFlags } from '../lib/flag-use.js';
 import { printFirst, toListLimit } from '../lib/list-command.js';
 import { parseId, parseLimit } from '../lib/parse.js';
 import { addFilterOptions, type FilterFlags, resolveFilter, search } from '../lib/task-filter.js';
@@ -30,7 +31,10 @@ export const command = (): Command =>
       ).choices(['newest', 'oldest']),
     )
     .option('--limit <n>', 'the maximum number of tasks; 0 for all', '50')
-    .action(async (taskId: string | undefined, flags: Flags) => {
+    .action(async (taskId: string | undefined, flags: Flags, self: Command) => {
+      if (taskId !== undefined)
+        refuseFlags(self, listOwnFlags(self), 'is for the list of tasks: give no id');
+
       await withClient(flags, async (client) => {
         if (taskId !== undefined) {
           const task = await client.getTask(parseId(taskId, 'task'));

@@ -21,6 +21,7 @@ import {
 } from '../../terminal/token-file.js';
 import { jsonOption, requestTimeoutOption } from '../lib/command.js';
 import { isDataDirectory, requireAccess } from '../lib/config/agents.js';
+import { CONNECTION_FLAGS, refuseFlags } from '../lib/flag-use.js';
 import { ListCommand } from '../lib/list-command.js';
 import { findOtherManagers } from '../lib/other-managers.js';
 import { parseDurationFlag, parseId, parseManagerAddresses } from '../lib/parse.js';
@@ -53,11 +54,14 @@ export const command = (): Command =>
     .addOption(jsonOption())
     .action(login);
 
-async function login(addresses: string | undefined, flags: Flags): Promise<void> {
+async function login(addresses: string | undefined, flags: Flags, self: Command): Promise<void> {
+  if (addresses === undefined || isDataDirectory(addresses))
+    refuseFlags(self, [...CONNECTION_FLAGS, '--system-ca'], 'needs the address of a manager');
+
   const before = readContexts();
   if (addresses !== undefined && isDataDirectory(addresses)) addAgent(before, addresses, flags);
   else if (addresses !== undefined) await addContext(before, addresses, flags);
-  else if (flags.context !== undefined) useContext(before, flags.context);
+  else if (flags.context !== undefined) useContext(before, flags.context, flags);
   else list(before, flags.json === true);
 }
 
@@ -172,10 +176,10 @@ function assertExists({ contexts }: Contexts, name: string): void {
     );
 }
 
-function useContext(before: Contexts, name: string): void {
+function useContext(before: Contexts, name: string, { json }: Flags): void {
   assertExists(before, name);
   writeContexts({ ...before, current: name });
-  print(`commands use ${name} now`);
+  printResult({ json }, { context: name }, `commands use ${name} now`);
 }
 
 export function removeContext(before: Contexts, name: string): void {

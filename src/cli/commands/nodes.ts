@@ -25,6 +25,7 @@ import {
 } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
 import { formatNodeFailures, formatNodeTable } from '../lib/describe.js';
+import { refuseFlags } from '../lib/flag-use.js';
 import { parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
 
 interface ListFlags extends ClusterFlags {
@@ -47,7 +48,10 @@ export function command(): Command {
         'sort the list by this key. A leading minus sorts in descending order',
       ).choices(NODE_ORDERS),
     )
-    .action(async (nodeId: string | undefined, flags: ListFlags) => {
+    .action(async (nodeId: string | undefined, flags: ListFlags, self: Command) => {
+      if (nodeId !== undefined)
+        refuseFlags(self, ['--text', '--order'], 'is for the list of nodes: give no id');
+
       const { text, order } = flags;
       await withClient(flags, async (client) => {
         const found =

@@ -21,12 +21,15 @@ import {
 } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
 import { formatRun } from '../lib/describe.js';
+import { refuseFlags } from '../lib/flag-use.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
 import { addFlags, listFlags, parseFlags, rejectFlags } from '../lib/option-flags.js';
 import { parseId } from '../lib/parse.js';
 import { column, formatFields, numberColumn } from '../lib/table.js';
 import { addTaskOptions, buildTaskRequest, type TaskFlags } from '../lib/task-flags.js';
 import { readWorkflowFile } from '../lib/workflow-file.js';
+
+type ListFlags = ClusterFlags & { readonly failing?: boolean };
 
 export function command(): Command {
   const schedules = createListCommand(
@@ -35,7 +38,10 @@ export function command(): Command {
   )
     .argument('[id]', 'show this schedule, with its next due times')
     .option('--failing', 'list only the schedules whose runs no longer succeed')
-    .action(async (scheduleId: string | undefined, flags: ClusterFlags & { failing?: boolean }) => {
+    .action(async (scheduleId: string | undefined, flags: ListFlags, self: Command) => {
+      if (scheduleId !== undefined)
+        refuseFlags(self, ['--failing'], 'is for the list of schedules: give no id');
+
       await withClient(flags, async (client) => {
         if (scheduleId !== undefined) {
           const schedule = await client.schedules.get(

@@ -25,6 +25,7 @@ import {
   withClient,
 } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
+import { refuseFlags } from '../lib/flag-use.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
 import { omitUndefined, parseInteger, parseOptional } from '../lib/parse.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
@@ -52,11 +53,13 @@ export const command = (): Command =>
       '--max-instances <n>',
       'show at most this many instances, beginning with those that are not healthy',
     )
-    .action((name: string | undefined, flags: ShowFlags) =>
-      withClient(flags, (client) =>
-        name === undefined ? listServices(client, flags) : showService(client, name, flags),
-      ),
-    )
+    .action((name: string | undefined, flags: ShowFlags, self: Command) => {
+      if (name !== undefined)
+        return withClient(flags, (client) => showService(client, name, flags));
+
+      refuseFlags(self, ['--max-instances'], 'is for one service: give its name');
+      return withClient(flags, (client) => listServices(client, flags));
+    })
     .addCommand(
       createRolloutCommand('scale', 'Set the number of instances.')
         .argument('<replicas>', 'how many')

@@ -17,6 +17,7 @@ import {
 } from '../lib/command.js';
 import { clusterNowMs, fetchClusterClock } from '../lib/date.js';
 import { formatLabels } from '../lib/describe.js';
+import { refuseFlags } from '../lib/flag-use.js';
 import { parseDurationFlag, parseId, parsePairs } from '../lib/parse.js';
 import { withPendingSecret } from '../lib/pending-secret.js';
 import { column, formatItems } from '../lib/table.js';
@@ -164,6 +165,9 @@ const reset = (): Command =>
       'the data directory of the leader. You must be able to read its files',
     )
     .addOption(outOption())
+    .hook('preAction', (self) =>
+      refuseFlags(self, ['--managers', '--token-file'], 'does not apply: reset uses --data-dir'),
+    )
     .action(async (flags: ClusterFlags & { readonly dataDir: string; readonly out?: string }) => {
       const { dataDir } = flags;
       // The console key is an admin token in the data directory, which only that manager accepts.

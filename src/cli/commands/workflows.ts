@@ -52,7 +52,7 @@ export const command = (): Command =>
       new Option(
         '--graph',
         'show the stages of the workflow, with fan-outs and long chains collapsed',
-      ).conflicts(['state', 'stage']),
+      ).conflicts(['state', 'stage', 'limit']),
     )
     .option('--stage <id>', "only the tasks in this stage of the workflow's graph")
     .action(async (id: string | undefined, flags: Flags) => {

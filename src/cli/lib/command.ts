@@ -100,7 +100,6 @@ function addClusterOptions(command: Command): Command {
     .addOption(tokenFileOption())
     .addOption(jsonOption())
     .addOption(requestTimeoutOption())
-    .hook('preAction', inheritClusterFlags)
     .hook('preAction', preferLocalAgent);
 }
 
@@ -118,15 +117,6 @@ function preferLocalAgent(hooked: Command, acting: Command): void {
   hooked.setOptionValue('isDefaultCluster', true);
   const dataDir = chooseLocalAgent();
   if (dataDir !== undefined) hooked.setOptionValueWithSource('managers', dataDir, 'default');
-}
-
-/** The common flags of a subcommand can come before or after its name. */
-function inheritClusterFlags(self: Command): void {
-  const { parent } = self;
-  for (const name of ['managers', 'tokenFile', 'requestTimeout', 'json']) {
-    if (self.getOptionValueSource(name) !== 'cli' && parent?.getOptionValueSource(name) === 'cli')
-      self.setOptionValueWithSource(name, parent.getOptionValue(name), 'cli');
-  }
 }
 
 /** The parser of a flag that can be repeated. */

@@ -27,6 +27,7 @@ import {
   withClient,
 } from '../../lib/command.js';
 import { rethrowReadError } from '../../lib/file-error.js';
+import { CONNECTION_FLAGS, refuseFlags } from '../../lib/flag-use.js';
 import { readRecoveryKeys, recoveryKeyOption, recoveryKeysOption } from '../../lib/recovery-key.js';
 import { downloadBackup, requireNewFile, withProgress } from './files.js';
 import { storeCommand } from './store.js';
@@ -59,6 +60,8 @@ export const command = (): Command =>
     )
     .action(async (file: string, flags: Flags, self: Command) => {
       rejectMistypedCommand(file, flags, self);
+      if (flags.dataDir !== undefined)
+        refuseFlags(self, CONNECTION_FLAGS, 'does not apply to --data-dir, which needs no cluster');
       requireNewFile(file, flags);
 
       const bytes = await withProgress('backup', async (onBytes) =>
@@ -130,12 +133,12 @@ const inspectCommand = (): Command =>
     .argument('<file>')
     .addOption(recoveryKeysOption('the file with the recovery key, if the backup is encrypted'))
     .addOption(jsonOption())
-    .action(async (file: string, flags: { recoveryKeyFile?: string[] }, self: Command) => {
+    .action(async (file: string, flags: { recoveryKeyFile?: string[]; json?: boolean }) => {
       const keys = readRecoveryKeys(flags.recoveryKeyFile);
       const { header, bytes } = await withProgress('checking', (onBytes) =>
         openBackup(file, onBytes, keys),
       ).catch(rethrowReadError(file));
-      printResult(self.optsWithGlobals(), toJson(file, bytes, header), formatBackup(header, bytes));
+      printResult(flags, toJson(file, bytes, header), formatBackup(header, bytes));
     });
 
 const keyCommand = (): Command =>

@@ -36,6 +36,7 @@ import { jsonOption } from '../../lib/command.js';
 import { confirm } from '../../lib/confirm.js';
 import { rethrowReadError } from '../../lib/file-error.js';
 import { withFirstCredentials } from '../../lib/first-credentials.js';
+import { refuseFlags } from '../../lib/flag-use.js';
 import { announce } from '../../lib/lifetime.js';
 import { parseId } from '../../lib/parse.js';
 import { readRecoveryKeys, recoveryKeysOption } from '../../lib/recovery-key.js';
@@ -110,7 +111,9 @@ export const command = (): Command =>
     .addOption(jsonOption())
     .action(run);
 
-async function run(source: string, flags: Flags): Promise<void> {
+const STORE_FLAGS = ['--endpoint', '--region', '--backup', '--cluster'];
+
+async function run(source: string, flags: Flags, self: Command): Promise<void> {
   const { takeOver, withSecrets, out, recoveryKeyFile } = flags;
   if (takeOver === true && out !== undefined)
     throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
@@ -119,8 +122,11 @@ async function run(source: string, flags: Flags): Promise<void> {
       '--with-secrets: only the recovery key opens them: add --recovery-key-file',
     );
 
+  const isFile = !source.startsWith('s3://');
+  if (isFile) refuseFlags(self, STORE_FLAGS, 'is for a store (s3://BUCKET/PREFIX), not for a file');
+
   const keys = readRecoveryKeys(recoveryKeyFile);
-  if (!source.startsWith('s3://')) return restoreFile(source, keys, flags);
+  if (isFile) return restoreFile(source, keys, flags);
   return withDownloadedBackup(source, keys, flags, (file) => restoreFile(file, keys, flags));
 }
 

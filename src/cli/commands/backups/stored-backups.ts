@@ -126,10 +126,8 @@ export const downloadCommand = (): Command =>
       ),
     )
     .option('--force', 'overwrite an existing file')
-    .action((file: string, flags: ReadFlags, self: Command) => {
-      // The parent command, `quorate backup`, also has --force, and commander gives the flag to the
-      // parent.
-      requireNewFile(file, self.optsWithGlobals());
+    .action((file: string, flags: ReadFlags & { readonly force?: boolean }) => {
+      requireNewFile(file, flags);
       const keys = readRecoveryKeys(flags.recoveryKeyFile);
       return withCatalog(flags, async (catalog) => {
         const backup = await choose(catalog, flags);

@@ -1,0 +1,55 @@
+/**
+ * Every flag on a command line is obeyed or refused. A flag that is accepted and then ignored is
+ * dangerous, because many flags narrow a change: `--group acme` means "and nobody else".
+ *
+ * A flag can get lost in two ways. A parent command can take it from its subcommand, which
+ * `passFlagsDown` prevents for all commands. And a command with several forms, such as
+ * `quorate tasks` and `quorate tasks ID`, can have flags that only one form reads. The other forms
+ * must call `refuseFlags`.
+ */
+import type { Command, Option } from 'commander';
+import { UsageError } from '../../terminal/exit.js';
+
+/** The flags that say how to reach a cluster. */
+export const CONNECTION_FLAGS = ['--managers', '--token-file', '--request-timeout'];
+
+/** Such as `quorate queues pause`. */
+export const getFullName = (command: Command): string =>
+  command.parent === null ? command.name() : `${getFullName(command.parent)} ${command.name()}`;
+
+/** A value from a default or from a variable, such as QUORATE_MANAGERS, does not count as typed. */
+const listTypedOptions = (command: Command): Option[] =>
+  command.options.filter(
+    (option) => command.getOptionValueSource(option.attributeName()) === 'cli',
+  );
+
+/**
+ * If a parent command knows a flag, commander gives that flag to the parent, even if it comes after
+ * the name of the subcommand. This function hands such flags on to the command that will run, and
+ * throws UsageError for a flag that this command does not have.
+ */
+export function passFlagsDown(acting: Command): void {
+  for (let parent = acting.parent; parent !== null; parent = parent.parent) {
+    for (const option of listTypedOptions(parent)) {
+      if (!acting.options.some(({ long }) => long === option.long))
+        throw new UsageError(
+          `${option.long} is a flag of ${getFullName(parent)}, and does not apply to ${getFullName(acting)}. Nothing was done`,
+        );
+
+      const name = option.attributeName();
+      acting.setOptionValueWithSource(name, parent.getOptionValue(name), 'cli');
+    }
+  }
+}
+
+/** Throws UsageError if the user has typed one of these flags. `reason` follows the flag's name. */
+export function refuseFlags(command: Command, flags: readonly string[], reason: string): void {
+  const typed = listTypedOptions(command).find(({ long = '' }) => flags.includes(long));
+  if (typed !== undefined) throw new UsageError(`${typed.long} ${reason}`);
+}
+
+/** The flags of a command, without those that all commands for a cluster have. */
+export const listOwnFlags = ({ options }: Command): string[] =>
+  options
+    .flatMap(({ long }) => long ?? [])
+    .filter((flag) => flag !== '--json' && !CONNECTION_FLAGS.includes(flag));

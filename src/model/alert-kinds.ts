@@ -70,6 +70,7 @@ export const ALERT_KINDS = {
   payloadStorageNearlyFull: { since: 5, level: 'warn', subject: null, isSent: true, next: 'settings' },
   nodesSilent: { since: 5, level: 'warn', subject: null, isSent: true, next: 'nodes' },
   nodeLost: { since: 5, level: 'bad', subject: 'node', isSent: true, next: 'nodes SUBJECT' },
+  nodeCrashLooping: { since: 8, level: 'bad', subject: 'node', isSent: true, next: 'nodes SUBJECT' },
   nodeDegraded: { since: 5, level: 'bad', subject: 'node', isSent: true, next: 'nodes SUBJECT' },
   nodeFailing: { since: 5, level: 'warn', subject: 'node', isSent: false, next: 'nodes SUBJECT' },
   engineSilent: { since: 5, level: 'bad', subject: 'node', isSent: true, next: 'nodes SUBJECT' },

@@ -116,6 +116,8 @@ type CommandBody =
       readonly held: readonly LocalAttempt[];
       /** The time of the last outage of all managers, if this is the first leader since then. */
       readonly outageAt?: ClusterTime;
+      /** No worker has registered this node with the leader since the outage at `outageAt`. */
+      readonly isFirstSinceOutage?: true;
       /**
        * Set on a reconnect, so that an old worker cannot take the node back from a newer worker.
        */

@@ -7,9 +7,18 @@ export type NodeOrder = NodeSortKey | `-${NodeSortKey}`;
 export const NODE_ORDERS = NODE_SORT_KEYS.flatMap((key): NodeOrder[] => [key, `-${key}`]);
 
 /** The states of a node as users see them, in ascending order of how much attention they need. */
-export const NODE_CONDITIONS = ['ready', 'draining', 'lost', 'degraded'] as const;
+export const NODE_CONDITIONS = ['ready', 'draining', 'lost', 'degraded', 'crashing'] as const;
 export type NodeCondition = (typeof NODE_CONDITIONS)[number];
 
-/** A node is degraded if it keeps failing tasks that other nodes complete. */
-export const toCondition = (state: NodeCondition, isDegraded: boolean): NodeCondition =>
-  isDegraded && state !== 'lost' ? 'degraded' : state;
+export interface NodeTrouble {
+  /** The node keeps failing tasks that other nodes complete. */
+  readonly isDegraded: boolean;
+  /** The node's worker keeps crashing (node-crashes.ts). */
+  readonly isCrashing: boolean;
+}
+
+export function toCondition(state: NodeCondition, trouble: NodeTrouble): NodeCondition {
+  if (state === 'lost') return state;
+  if (trouble.isCrashing) return 'crashing';
+  return trouble.isDegraded ? 'degraded' : state;
+}

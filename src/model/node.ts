@@ -4,6 +4,7 @@
  */
 
 import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
+import type { NodeCrashes } from './node-crashes.js';
 import type { Values } from './options/option.js';
 import type { TASK_ROWS } from './options/task.js';
 import type { ClusterTime, WallTime } from './time.js';
@@ -174,6 +175,8 @@ export interface Node extends NodeSpec {
    * first. An entry is kept even after the failure rate of that work has been dropped.
    */
   recoveries?: readonly { readonly work: string; readonly at: ClusterTime }[] | undefined;
+  /** Undefined until the node's worker has crashed, so that most records leave it out. */
+  crashes?: NodeCrashes | undefined;
   /** Identifies the worker process that has registered the node (see `parseWorkerId` in ids.ts). */
   incarnation: string;
   session: Session;

@@ -94,6 +94,8 @@ export const RULES = {
   cancelledTasksAreNotJoined: { since: 7 },
   /** A service can have `update.probation`, and a rollout stores whether it is a rollback. */
   probation: { since: 7 },
+  /** A node counts the crashes of its worker, and the attempts that a crash ends say so. */
+  nodeCrashes: { since: 8 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

@@ -122,6 +122,8 @@ export class WorkerSession {
   #refusesAssignments = false;
   /** The process has been told to end, although the worker may still be taking tasks. */
   #isShutdownAnnounced = false;
+  /** Set once the worker has asked for its node to be removed. A registration would add it again. */
+  #isLeaving = false;
   /** The worker will leave its containers running, for the next worker process to adopt. */
   #keepsContainers = false;
   /** Whether the node spec has changed since the last registration was sent. */
@@ -221,7 +223,8 @@ export class WorkerSession {
     const outbox = this.#outbox;
     outbox.requeue();
     const body = { ...this.#buildRegistration(), capacity: NO_CAPACITY };
-    const announcesShutdown = body.stopping === true && body.held.length > 0;
+    // Even an idle worker must announce its shutdown, or its next start would count as a crash.
+    const announcesShutdown = body.stopping === true && !this.#isLeaving;
     const hasNews = outbox.size > 0 || announcesShutdown;
     if (connection.callSync === undefined || !hasNews) return;
 
@@ -284,6 +287,7 @@ export class WorkerSession {
 
   /** Deregisters the node, within `timeoutMs`. Call it after everything has been reported. */
   async removeNode(timeoutMs: number): Promise<void> {
+    this.#isLeaving = true;
     const leaderAddress = this.#leaderAddress;
     const session = this.#session;
     if (leaderAddress === null || session === null) return;

@@ -59,7 +59,7 @@ export function command(): Command {
             ? await client.nodes.list({ ...(text && { text }), ...(order && { order }) })
             : [await client.nodes.get(parseId(nodeId, 'node'))];
         const ifEmpty = text ? 'no node matches' : "no nodes yet; start one with 'quorate worker'";
-        printList(flags, found, formatNodes, ifEmpty);
+        printList(flags, found, nodeId === undefined ? formatNodes : formatDetails, ifEmpty);
       });
     });
   nodes.addCommand(drain());
@@ -136,17 +136,23 @@ async function awaitDrain(client: Client, nodeId: string, flags: DrainFlags): Pr
   printResult(flags, drained, `${nodeId} is empty`);
 }
 
-function formatNodes(nodes: readonly NodeView[]): string {
-  const parts = [formatNodeTable(nodes, clusterNowMs())];
+const formatNodes = (nodes: readonly NodeView[]): string => formatNodeTable(nodes, clusterNowMs());
 
-  // Only the view of a single node has a quarantine and failures.
-  const quarantine = nodes[0]?.quarantine;
+const formatDetails = (nodes: readonly NodeView[]): string =>
+  [formatNodes(nodes), ...nodes.flatMap(listDetails)].join('\n\n');
+
+/** The paragraphs and tables that follow the row of a single node. */
+function listDetails({ quarantine, crashes, lastFailures = [] }: NodeView): string[] {
+  const parts: string[] = [];
   if (quarantine !== undefined)
     parts.push(
       `A quarantine keeps ${pluralize(quarantine.idleSlots, 'slot')} idle: task ${quarantine.taskId} may have crashed its worker, and must run alone until ${formatTime(quarantine.until)} at the latest.`,
     );
+  if (crashes !== undefined)
+    parts.push(
+      `The worker has crashed ${pluralize(crashes.count, 'time')}, most recently at ${formatTime(crashes.lastAt)}.`,
+    );
 
-  const failures = nodes[0]?.lastFailures ?? [];
-  if (failures.length > 0) parts.push(formatNodeFailures(failures, clusterNowMs()));
-  return parts.join('\n\n');
+  if (lastFailures.length > 0) parts.push(formatNodeFailures(lastFailures, clusterNowMs()));
+  return parts;
 }

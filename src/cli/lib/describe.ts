@@ -269,11 +269,12 @@ const formatDevices = ({ devices, usedDevices }: NodeView): string =>
     .map(([kind, ids]) => `${kind} ${usedDevices[kind] ?? 0}/${ids.length}`)
     .join(' ') || '-';
 
-function formatNodeState({ state, paused, slowed, degraded, busyMs }: NodeView): string {
+function formatNodeState({ state, paused, slowed, degraded, crashes, busyMs }: NodeView): string {
   const parts = [colorizeState(state)];
   if (paused) parts.push('paused');
   if (slowed.length > 0) parts.push('slowed');
   if (degraded.length > 0) parts.push('degraded');
+  if (crashes?.isLooping) parts.push('crashing');
   if (busyMs) parts.push(`busy for ${formatDuration(busyMs)}`);
   return parts.join(', ');
 }
@@ -299,6 +300,7 @@ const USAGE_COLUMNS: readonly ItemColumn<NodeView>[] = [
 export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): string {
   const anyDevices = nodes.some(({ devices }) => Object.keys(devices).length > 0);
   const anyFailures = nodes.some(({ recentFailures = 0 }) => recentFailures > 0);
+  const anyCrashes = nodes.some(({ crashes }) => crashes !== undefined);
   const anyTokens = nodes.some(({ joinToken }) => joinToken !== null);
 
   const columns: (ItemColumn<NodeView> | false)[] = [
@@ -306,6 +308,7 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
     column('STATE', formatNodeState),
     numberColumn('TASKS', (node) => String(node.tasks)),
     anyFailures && numberColumn('FAILURES', (node) => formatCount(node.recentFailures ?? 0)),
+    anyCrashes && numberColumn('CRASHES', (node) => formatCount(node.crashes?.count ?? 0)),
     numberColumn('SLOTS', (node) => `${node.used.slots}/${node.capacity.slots}`),
     numberColumn(
       'CORES',

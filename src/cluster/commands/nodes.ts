@@ -7,7 +7,9 @@ import type { Command, CommandOf, LocalAttempt, Outcome } from '../../model/comm
 import { parseBootId, parseWorkerId, session } from '../../model/ids.js';
 import type { Json } from '../../model/model.js';
 import { NODE_SPEC, type Node, type NodeSpec } from '../../model/node.js';
+import { addCrash } from '../../model/node-crashes.js';
 import { sortedKeys } from '../../model/options/types.js';
+import { hasRule } from '../../model/versions.js';
 import { toVolumeRef } from '../../model/volume.js';
 import { pickFields } from '../codec/fields.js';
 import { sameJson, sortedStrings } from '../codec/json.js';
@@ -163,8 +165,9 @@ function addNode(
 function endMissingAttempts(
   context: ApplyContext,
   node: NodeEntry,
-  { incarnation, held, outageAt }: RegisterCommand,
+  command: RegisterCommand,
 ): LocalAttempt[] {
+  const { incarnation, held } = command;
   const keep: LocalAttempt[] = [];
   const keptIds = new Set<string>();
   for (const { taskId, epoch } of held) {
@@ -181,14 +184,32 @@ function endMissingAttempts(
   );
 
   if (!isSameProcess) {
-    const cause = findLossCause(node, incarnation);
-    const reason = cause === 'rebooted' ? 'the machine was rebooted' : 'the worker was restarted';
-    loseTasks(context, lost, cause, reason, outageAt);
+    endPreviousProcess(context, node, lost, command);
   } else {
     for (const task of lost)
       abandonAttempt(context, task, 'lost', 'the worker does not have it any more');
   }
   return keep;
+}
+
+/** Ends the `lost` attempts of the node's previous worker process, and counts a crash. */
+function endPreviousProcess(
+  context: ApplyContext,
+  node: NodeEntry,
+  lost: readonly TaskEntry[],
+  { incarnation, outageAt, isFirstSinceOutage }: RegisterCommand,
+): void {
+  const { state } = context;
+  const cause = findLossCause(node, incarnation);
+
+  // A worker that has ended together with all managers says nothing about the health of its node.
+  const isUnclean = cause === 'restarted' || cause === 'rebooted';
+  const hasCrashed = isUnclean && !isFirstSinceOutage && hasRule(state, 'nodeCrashes');
+  if (hasCrashed) node.crashes = addCrash(node.crashes, state.nowMs);
+
+  const restartReason = hasCrashed ? 'the worker crashed' : 'the worker was restarted';
+  const reason = cause === 'rebooted' ? 'the machine was rebooted' : restartReason;
+  loseTasks(context, lost, cause, reason, outageAt);
 }
 
 function findLossCause({ stopping, incarnation: previous }: NodeEntry, next: string): LossCause {

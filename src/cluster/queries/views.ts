@@ -222,6 +222,7 @@ export interface NodeSnapshot
     | 'draining'
     | 'failureRates'
     | 'recoveries'
+    | 'crashes'
     | 'volumes'
     | 'setAsideCopies'
     | 'instance'

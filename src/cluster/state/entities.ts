@@ -107,6 +107,7 @@ export const NODES = collection<Node>({
       drainDeadline,
       failureRates,
       ...(node.recoveries && { recoveries: node.recoveries }),
+      ...(node.crashes && { crashes: node.crashes }),
       incarnation,
       session,
       registeredAt,

@@ -395,6 +395,7 @@ const BLANK_NODE: NodeEntry = {
   drainDeadline: 0,
   failureRates: [],
   recoveries: undefined,
+  crashes: undefined,
   usedHandlers: null,
   incarnation: '',
   session: 0 as Session,

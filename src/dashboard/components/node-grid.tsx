@@ -30,10 +30,14 @@ function describeTile({ id, state, tasks, utilization }: Tile): string {
 /** Shows each node as a tile, filled by its load. */
 export function NodeGrid({ nodes }: { readonly nodes: Overview['nodes'] }) {
   const degraded = new Set(nodes.degraded);
+  const crashing = new Set(nodes.crashing);
   const tiles = nodes.ids.map(
     (id, index): Tile => ({
       id,
-      state: toCondition(STATES[nodes.states[index] as keyof typeof STATES], degraded.has(id)),
+      state: toCondition(STATES[nodes.states[index] as keyof typeof STATES], {
+        isDegraded: degraded.has(id),
+        isCrashing: crashing.has(id),
+      }),
       tasks: nodes.tasks[index] ?? 0,
       utilization: nodes.utilization[index] ?? 0,
     }),
@@ -191,7 +195,7 @@ function draw(
   for (const [index, { state, utilization }] of tiles.entries()) {
     const x = (index % columns) * (side + GAP);
     const y = Math.floor(index / columns) * (side + GAP);
-    const isBroken = state === 'lost' || state === 'degraded';
+    const isBroken = state !== 'ready' && state !== 'draining';
     const barHeight = Math.round((side * utilization) / 100);
 
     context.fillStyle = isBroken ? colours.broken : colours.empty;

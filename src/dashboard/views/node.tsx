@@ -6,6 +6,7 @@ import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
 import { can } from '../rights.js';
 import { linkTo } from '../router.js';
+import { count } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { NodeActions } from './nodes/actions.js';
 import { Labels, listMeasured, listReserved, NodeState, type Usage } from './nodes/facts.js';
@@ -86,7 +87,7 @@ function formatHandlers(handlers: readonly string[]): string {
 }
 
 function Worker({ node }: { readonly node: NodeView }) {
-  const { labels, capabilities, devices, secrets, queues, joinToken, metrics } = node;
+  const { labels, capabilities, devices, secrets, queues, joinToken, metrics, crashes } = node;
   const handlers = capabilities?.handlers ?? [];
   const kinds = (['programs', 'containers'] as const).filter(
     (kind) => capabilities?.[kind] === true,
@@ -102,6 +103,11 @@ function Worker({ node }: { readonly node: NodeView }) {
     'Only queues': queues?.join(', '),
     Secrets: secrets.join(', '),
     Metrics: metrics,
+    Crashes: crashes !== undefined && (
+      <>
+        {count(crashes.count)}, most recently <Ago at={crashes.lastAt} />
+      </>
+    ),
     Registered: (
       <>
         <Ago at={node.registeredAt} />

@@ -1,4 +1,5 @@
 import { useEffect, useState } from 'preact/hooks';
+import { pluralize } from '../../model/counts.js';
 import { NODE_ORDERS, type NodeOrder, type NodeSortKey } from '../../model/node-order.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { ErrorMessage } from '../components/common.js';
@@ -138,7 +139,7 @@ function SortHeading({
 }
 
 function Row({ node }: { readonly node: NodeView }) {
-  const { id, tasks, recentFailures, labels } = node;
+  const { id, tasks, recentFailures, crashes, labels } = node;
   const [scarcest] = listReserved(node).sort((a, b) => b.percent - a.percent);
   return (
     <tr>
@@ -147,6 +148,7 @@ function Row({ node }: { readonly node: NodeView }) {
       </th>
       <td>
         <NodeState node={node} />
+        {crashes && <small class="measured">{pluralize(crashes.count, 'crash', 'crashes')}</small>}
       </td>
       <td class="usage">
         {scarcest !== undefined && (

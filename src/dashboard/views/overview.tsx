@@ -46,7 +46,7 @@ export function OverviewPage(props: ViewProps) {
         </div>
       </ChartSection>
       {seesWholeCluster && (
-        <Section title="Nodes" aside={formatNodeCounts(cluster.nodes, nodes.degraded?.length ?? 0)}>
+        <Section title="Nodes" aside={formatNodeCounts(cluster.nodes, nodes)}>
           {nodes.ids.length === 0 ? (
             <p class="quiet">
               None yet. Start a worker: <code>quorate worker --managers {location.origin}</code>
@@ -156,12 +156,13 @@ function UrgentQueues({ overview, role, scope, refreshOverview }: ViewProps) {
 
 function formatNodeCounts(
   { ready, draining, lost }: Overview['cluster']['nodes'],
-  degraded: number,
+  { degraded = [], crashing = [] }: Overview['nodes'],
 ): string {
   let text = `${count(ready)} ready`;
-  if (degraded > 0) text += ` (${count(degraded)} degraded)`;
+  if (degraded.length > 0) text += ` (${count(degraded.length)} degraded)`;
   if (draining > 0) text += `, ${count(draining)} draining`;
   if (lost > 0) text += `, ${count(lost)} lost`;
+  if (crashing.length > 0) text += `; ${count(crashing.length)} crashing`;
   return text;
 }
 

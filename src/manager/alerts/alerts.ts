@@ -27,6 +27,7 @@ import {
 import {
   computeFirewallAlerts,
   computeLostNodeAlerts,
+  computeNodeCrashAlerts,
   computeNodeDiskAlerts,
   computeNodeProblemAlerts,
   computeSilentNodeAlerts,
@@ -113,6 +114,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     ...computeSilentManagerAlerts(replica),
     ...(scope === EVERYTHING ? computeOperatorAlerts(sources, maxNamed) : []),
     ...computeLostNodeAlerts(state, scope, maxNamed),
+    ...computeNodeCrashAlerts(state, scope, nowMs, maxNamed),
     ...computeFirewallAlerts(state, scope, maxNamed),
     ...computeNodeProblemAlerts(replica, scope, maxNamed),
     ...listTrouble(state, scope, maxNamed),

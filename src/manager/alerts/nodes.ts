@@ -2,11 +2,15 @@
  * The alerts about nodes. `scope` lists the queues that the reader may see, and a node is shown
  * only if it serves no other queues. At most `maxNamed` nodes get an alert of the same kind.
  */
+
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import { joinsNetwork } from '../../model/addresses.js';
 import { type Alert, createAlert } from '../../model/alert.js';
+import { formatDuration } from '../../model/durations.js';
+import { isCrashLooping } from '../../model/node-crashes.js';
 import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
 import { isWithin, type Scope, scopeOf, toScope } from '../../model/scope.js';
+import type { ClusterTime } from '../../model/time.js';
 import type { Leadership } from '../leadership/leadership.js';
 import { isStoppedOnPurpose } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
@@ -124,6 +128,34 @@ export function computeLostNodeAlerts(
   const text = `${lost.length} nodes are lost: ${names}. Work from a lost node is moved to other nodes.`;
   const alert = createAlert('nodeLost', null, text, 'nodes?text=lost');
   return [lost.every(isStoppedOnPurpose) ? { ...alert, level: 'warn' } : alert];
+}
+
+/** If more than `maxNamed` workers keep crashing, a further alert says how many there are. */
+export function computeNodeCrashAlerts(
+  { nodes }: ClusterState,
+  scope: Scope,
+  nowMs: ClusterTime,
+  maxNamed = MAX_NAMED_NODES,
+): Alert[] {
+  const crashing = [...nodes.values()]
+    .filter((node) => isCrashLooping(node.crashes, nowMs) && isWithin(scopeOf(node), scope))
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
+
+  const alerts = crashing.slice(0, maxNamed).map((node) => describeCrashLoop(node, nowMs));
+  if (crashing.length > maxNamed) {
+    const text = `The workers of ${crashing.length} nodes keep crashing.`;
+    alerts.push(createAlert('nodeCrashLooping', null, text, 'nodes?text=crashing'));
+  }
+  return alerts;
+}
+
+function describeCrashLoop(node: NodeEntry, nowMs: ClusterTime): Alert {
+  const { id, crashes, draining } = node;
+  const ago = formatDuration(nowMs - (crashes?.latest.at(-1) ?? nowMs));
+  const text = `The worker of node ${id} keeps crashing: ${crashes?.count} times in all, most recently ${ago} ago. Look for the cause in the worker's log, and check whether the worker runs out of memory.`;
+  const alert = createNodeAlert('nodeCrashLooping', id, text);
+  // Somebody who has drained the node or stopped its worker is already taking care of the node.
+  return draining || isStoppedOnPurpose(node) ? { ...alert, level: 'warn' } : alert;
 }
 
 /** Most nodes have fallen silent at once, so the leader waits before it declares them lost. */

@@ -138,6 +138,8 @@ export class Leadership implements ControllerContext {
   readonly taskUsage = new TaskUsages();
   /** Finds the queues that are blocked by hung attempts. (`onStall` is about the event loop.) */
   readonly stalls: StallWatch;
+  /** The nodes that have registered with this leader, even if they have been lost since. */
+  readonly registeredNodes = new Set<NodeId>();
   /** The `bindAddress` in the last registration of each node with this leader. */
   readonly bindAddresses = new Map<NodeId, string | null | undefined>();
   /** The problems that each node has declared in its last registration with this leader. */
@@ -309,6 +311,7 @@ export class Leadership implements ControllerContext {
 
   #nodeRemoved(nodeId: NodeId): void {
     this.nodeFailures.remove(nodeId);
+    this.registeredNodes.delete(nodeId);
     this.#forgetWorker(nodeId);
     this.handlerHistory.update(nodeId, undefined, this.host.state.nowMs);
     this.watches.endNode(nodeId, { type: 'end', reason: 'nodeRemoved', leader: null });

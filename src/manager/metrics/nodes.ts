@@ -3,12 +3,12 @@ import type { DiskUsage, NodeUsage } from '../../model/node-usage.js';
 import type { Replica } from '../replica/replica.js';
 import { oncePerScrape } from './samples.js';
 
-/** Each node has up to eight series. */
+/** Each node has about ten series. */
 const MAX_NODES = 1000;
 const MEBI = 2 ** 20;
 
-/** Adds what the nodes have measured, which only the leader knows. */
-export function addNodeMetrics({ gauge }: MetricsPage, replica: Replica): void {
+/** Adds the figures of each node. Only the leader knows what the nodes have measured. */
+export function addNodeMetrics({ counter, gauge }: MetricsPage, replica: Replica): void {
   const read = oncePerScrape(() => {
     const usageByNode = [...(replica.leadership?.usage ?? [])];
     return usageByNode.sort(([a], [b]) => (a < b ? -1 : 1)).slice(0, MAX_NODES);
@@ -48,4 +48,22 @@ export function addNodeMetrics({ gauge }: MetricsPage, replica: Replica): void {
   );
   byDisk('node_disk_free_bytes', 'The free space', 'freeMiB');
   byDisk('node_disk_size_bytes', 'The size', 'totalMiB');
+
+  counter(
+    'node_crashes_total',
+    `How often a node's worker has started again without having shut down; ${limits}`,
+    ['node'],
+    () => readCrashes(replica),
+  );
+}
+
+/** A node without crashes has a series too, so that Prometheus sees its first crash as an increase. */
+function readCrashes({ state, leadership }: Replica): Sample[] {
+  if (leadership === null) return [];
+  return Array.from(
+    state.nodes.values(),
+    ({ id, crashes }): Sample => [{ node: id }, crashes?.count ?? 0],
+  )
+    .sort(([, a], [, b]) => b - a)
+    .slice(0, MAX_NODES);
 }

@@ -193,6 +193,22 @@ export const NodeViewSchema = Type.Object({
       },
     ),
   ),
+  crashes: Type.Optional(
+    Type.Object(
+      {
+        count: Type.Integer({ description: 'All crashes since the node was added' }),
+        lastAt: Type.Number({ description: 'When the worker returned from its last crash' }),
+        isLooping: Type.Boolean({
+          description:
+            'Whether the last three crashes came within an hour, and the last of them was less than an hour ago',
+        }),
+      },
+      {
+        description:
+          "How often the node's worker has started again without having shut down. Missing if that has never happened",
+      },
+    ),
+  ),
   quarantine: Type.Optional(
     Type.Object(
       {

@@ -141,6 +141,11 @@ export const OverviewSchema = Type.Object({
             'The ids of the degraded nodes. Unlike the other fields, this list does not have an entry for every node',
         }),
       ),
+      crashing: Type.Optional(
+        Type.Array(Type.String(), {
+          description: 'The ids of the nodes whose workers keep crashing',
+        }),
+      ),
     },
     { description: 'The nodes as parallel lists, which all have the same order as `ids`' },
   ),

@@ -86,7 +86,7 @@ t.test(
     t.match(cluster.task('a').status, {
       state: 'pending',
       attempt: 2,
-      attempts: [{ outcome: 'lost' }, { outcome: 'lost', reason: 'the worker was restarted' }],
+      attempts: [{ outcome: 'lost' }, { outcome: 'lost', reason: 'the worker crashed' }],
     });
 
     t.same(cluster.place(), { a: 'n' }, 'alone, and before any new task');

@@ -81,8 +81,12 @@ export function listReserved({ used, kept, capacity, devices, usedDevices }: Nod
   return resources.filter(exists).map(toUsage);
 }
 
-export function NodeState({ node: { state, slowed, degraded } }: { readonly node: NodeView }) {
-  const condition = toCondition(state, degraded.length > 0);
+export function NodeState({ node }: { readonly node: NodeView }) {
+  const { state, slowed, degraded, crashes } = node;
+  const condition = toCondition(state, {
+    isDegraded: degraded.length > 0,
+    isCrashing: crashes?.isLooping === true,
+  });
   return (
     <span class="node-state">
       <State of={condition} />

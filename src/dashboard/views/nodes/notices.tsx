@@ -35,6 +35,13 @@ export function Notices({ node }: { readonly node: NodeView }) {
   const suspect = rates.filter(({ work }) => !degraded.includes(work));
   return (
     <>
+      {node.crashes?.isLooping && (
+        <Notice level="bad" title="Its worker keeps crashing.">
+          The worker has crashed {pluralize(node.crashes.count, 'time')}, most recently{' '}
+          <Ago at={node.crashes.lastAt} />. Look for the cause in the worker's log, and check
+          whether the worker runs out of memory.
+        </Notice>
+      )}
       {degraded.length > 0 && (
         <Notice level="bad" title="This node fails tasks that other nodes complete.">
           <Rates rates={rates.filter(({ work }) => degraded.includes(work))} />

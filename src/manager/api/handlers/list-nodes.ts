@@ -1,12 +1,14 @@
 import { isDegraded } from '../../../cluster/state/health.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { isId } from '../../../model/ids.js';
+import { isCrashLooping } from '../../../model/node-crashes.js';
 import {
   NODE_CONDITIONS,
   type NodeOrder,
   type NodeSortKey,
   toCondition,
 } from '../../../model/node-order.js';
+import type { ClusterTime } from '../../../model/time.js';
 import { invalidCursor } from './cursors.js';
 import { utilizationPercent } from './overview.js';
 
@@ -23,18 +25,22 @@ export interface NodeSelection {
   readonly after: string | null;
 }
 
-const conditionOf = ({ state, failureRates }: NodeEntry) =>
-  toCondition(state, failureRates.some(isDegraded));
+const conditionOf = ({ state, failureRates, crashes }: NodeEntry, nowMs: ClusterTime) =>
+  toCondition(state, {
+    isDegraded: failureRates.some(isDegraded),
+    isCrashing: isCrashLooping(crashes, nowMs),
+  });
 
 /** The matching nodes after a position, in order. `total` also counts those before it. */
 export function selectNodes(
   nodes: Iterable<NodeEntry>,
   { text = '', order = 'id', after }: NodeSelection,
   countFailures: (node: NodeEntry) => number,
+  nowMs: ClusterTime,
 ): { readonly rows: (Position & { readonly node: NodeEntry })[]; readonly total: number } {
   const measures: Record<NodeSortKey, (node: NodeEntry) => number> = {
     id: () => 0,
-    state: (node) => NODE_CONDITIONS.indexOf(conditionOf(node)),
+    state: (node) => NODE_CONDITIONS.indexOf(conditionOf(node, nowMs)),
     utilization: utilizationPercent,
     tasks: ({ assigned }) => assigned.size,
     failures: countFailures,
@@ -52,16 +58,16 @@ export function selectNodes(
 
   const words = text.toLowerCase().match(/\S+/g) ?? [];
   const start = after === null ? null : parseNodePosition(after);
-  const matching = [...nodes].filter((node) => words.length === 0 || hasWords(node, words));
+  const matching = [...nodes].filter((node) => words.length === 0 || hasWords(node, words, nowMs));
   const rows = matching
     .map((node) => ({ node, id: node.id, value: measure(node) }))
     .filter((row) => start === null || compare(row, start) > 0);
   return { rows: rows.sort(compare), total: matching.length };
 }
 
-function hasWords(node: NodeEntry, words: readonly string[]): boolean {
+function hasWords(node: NodeEntry, words: readonly string[], nowMs: ClusterTime): boolean {
   const labels = Object.entries(node.labels).map(([name, value]) => `${name}=${value}`);
-  const text = [node.id, node.state, conditionOf(node), ...labels].join(' ').toLowerCase();
+  const text = [node.id, node.state, conditionOf(node, nowMs), ...labels].join(' ').toLowerCase();
   return words.every((word) => text.includes(word));
 }
 

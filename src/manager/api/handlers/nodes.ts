@@ -7,6 +7,7 @@ import type { NodeEntry } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
 import { nodeId as toNodeId } from '../../../model/ids.js';
+import { isCrashLooping, type NodeCrashes } from '../../../model/node-crashes.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { listReservedCapacity } from '../../../scheduler/room/reserved-capacity.js';
 import type { Replica } from '../../replica/replica.js';
@@ -35,6 +36,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
       ...(node.queues && { queues: node.queues }),
       ...(recentFailures !== undefined && { recentFailures }),
       ...(usage && { usage }),
+      ...(node.crashes && { crashes: describeCrashes(replica, node.crashes) }),
       failureRates: listFailureRates(replica, node),
       joinToken: token === undefined ? null : { id: token.id, name: token.name },
       busyMs:
@@ -71,6 +73,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
         state.nodes.values(),
         { ...query, after: parseCursor(replica, query.cursor) },
         (node) => countFailures(node) ?? 0,
+        replica.clusterMs(),
       );
 
       const nodes = takePage(rows, limit, ({ node }) => toView(node));
@@ -113,6 +116,12 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
     },
   });
 }
+
+const describeCrashes = (replica: Replica, crashes: NodeCrashes) => ({
+  count: crashes.count,
+  lastAt: toWallTime(replica.state.clockSegments, Math.max(...crashes.latest)),
+  isLooping: isCrashLooping(crashes, replica.clusterMs()),
+});
 
 function listFailureRates(
   { state, leadership }: Replica,

@@ -6,8 +6,10 @@ import { isDegraded } from '../../../cluster/state/health.js';
 import { isPaused } from '../../../cluster/state/queues/paused.js';
 import { getQueueSettings } from '../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
+import { isCrashLooping } from '../../../model/node-crashes.js';
 import { isWithin, type Scope, scopeOf } from '../../../model/scope.js';
 import { parsePortKind } from '../../../model/service.js';
+import type { ClusterTime } from '../../../model/time.js';
 import type { Overview } from '../../../protocol/schemas/overview.js';
 import { computeAlerts } from '../../alerts/alerts.js';
 import { NO_INPUT } from '../../shared/calls.js';
@@ -34,7 +36,11 @@ export function overviewHandlers(options: HandlersOptions) {
     const nodes = [...replica.state.nodes.values()].filter((node) =>
       isWithin(scopeOf(node), scope),
     );
-    return { ...summarize(options, scope), managers, nodes: nodeColumns(nodes) };
+    return {
+      ...summarize(options, scope),
+      managers,
+      nodes: nodeColumns(nodes, replica.clusterMs()),
+    };
   };
 
   return implement({
@@ -85,7 +91,7 @@ const hasQueueChanged = (overview: Overview, { queues, paused }: ClusterState): 
 /**
  * Lists the nodes compactly, with one array per field. `states` has one initial letter per node.
  */
-function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
+function nodeColumns(all: Iterable<NodeEntry>, nowMs: ClusterTime): Overview['nodes'] {
   const nodes = [...all].sort((a, b) => (a.id < b.id ? -1 : 1));
   return {
     ids: nodes.map(({ id }) => id),
@@ -93,6 +99,7 @@ function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
     tasks: nodes.map(({ assigned }) => assigned.size),
     utilization: nodes.map((node) => utilizationPercent(node, countPrefetched(node))),
     degraded: nodes.filter(({ failureRates }) => failureRates.some(isDegraded)).map(({ id }) => id),
+    crashing: nodes.filter(({ crashes }) => isCrashLooping(crashes, nowMs)).map(({ id }) => id),
   };
 }
 

@@ -15,6 +15,7 @@ import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import type { Command, Outcome } from '../../../model/command.js';
 import { epoch, parseWorkerId, taskId, nodeId as toNodeId } from '../../../model/ids.js';
 import { NODE_SPEC } from '../../../model/node.js';
+import { hasRule } from '../../../model/versions.js';
 import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RegisterBody, RegisterResponse } from '../../../protocol/schemas/workers.js';
@@ -100,6 +101,21 @@ function hasOtherWorker(node: NodeEntry, incarnation: string): boolean {
   return node.state !== 'lost' && newId !== currentId;
 }
 
+/**
+ * The fields of a registration that tell `apply` of an outage of all managers. Only the first leader
+ * after such an outage knows of it. A worker that has survived the outage has registered with this
+ * leader, so a later end of that worker has nothing to do with the outage.
+ */
+export function describeOutage(
+  { state, leadership }: Replica,
+  id: string,
+): Pick<RegisterCommand, 'outageAt' | 'isFirstSinceOutage'> {
+  if (leadership === null || leadership.time.outageAt === null) return {};
+
+  const isFirst = !leadership.registeredNodes.has(toNodeId(id)) && hasRule(state, 'nodeCrashes');
+  return { outageAt: leadership.time.outageAt, ...(isFirst && { isFirstSinceOutage: true }) };
+}
+
 /** Continues the worker's session. Returns undefined if the command must go through the log. */
 export async function resumeWithoutWrite(
   replica: Replica,
@@ -124,6 +140,7 @@ export function recordNodeFacts({ leadership }: Replica, body: RegisterBody): vo
 
   const nodeId = toNodeId(body.id);
   const { volumeLeftovers, silentEngine, imageWithoutSpace, limitsContainerMemory = true } = body;
+  leadership.registeredNodes.add(nodeId);
   leadership.bindAddresses.set(nodeId, body.bindAddress);
   leadership.nodeProblems.set(nodeId, {
     limitsContainerMemory,

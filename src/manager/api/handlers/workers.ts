@@ -57,6 +57,7 @@ import type { HandlersOptions } from './options.js';
 import { COMMAND_BYTES, requireSuccess, unexpected } from './outcomes.js';
 import { requireLeadership, requireNode } from './reads.js';
 import {
+  describeOutage,
   recordNodeFacts,
   requireClaimable,
   resumeWithoutWrite,
@@ -110,31 +111,30 @@ export function workerHandlers(options: HandlersOptions) {
 
       // Volumes are checked against `originId`, which a restore of the cluster sets. A manager that
       // has only just been elected may not have applied that restore yet. The same goes for the
-      // keys with which the proof of an instance is checked.
-      const needsLatestState = Boolean(body.volumes?.length || body.instance);
+      // keys with which the proof of an instance is checked. And only a manager that has begun to
+      // lead knows whether the predecessor of a new worker has ended in an outage of all managers.
+      const isNewProcess = body.session === undefined;
+      const needsLatestState = Boolean(body.volumes?.length || body.instance || isNewProcess);
       if (needsLatestState && replica.leadership === null) await replica.read('worker');
       const spec = toNodeSpec(replica.state, body, replica.state.originId ?? config.clusterId);
 
       refuseAgentNode(replica.state, body, caller);
       const credential = toClaim(replica.state, body, caller);
-      // This is set only for the first leader after all managers were down.
-      const outageAt = replica.leadership?.time.outageAt ?? null;
       const command: Command = {
         type: 'registerNode',
         nodeId: toNodeId(body.id),
         ...resetGatedFields(NODE_SPEC, spec, versions.nodeSpecs, replica.state.version.number),
         incarnation: body.incarnation,
         held,
-        ...(outageAt !== null && { outageAt }),
+        ...describeOutage(replica, body.id),
         ...(credential === null ? {} : { credential }),
         ...(body.session === undefined ? {} : { session: toSession(body.session) }),
       };
 
       requireClaimable(replica, command);
-      const hasSession = body.session !== undefined;
-      const releases = hasSession ? [] : takeOverNode(replica, command);
+      const releases = isNewProcess ? takeOverNode(replica, command) : [];
 
-      let reply = hasSession ? await resumeWithoutWrite(replica, command) : undefined;
+      let reply = isNewProcess ? undefined : await resumeWithoutWrite(replica, command);
       if (reply === undefined) {
         const bytes = measureJson(command, MAX_JSON_DEPTH);
         reply = (await replica.propose([...releases, command], bytes, 'worker')).at(-1);

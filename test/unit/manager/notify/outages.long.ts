@@ -23,6 +23,10 @@ const ROWS = new Map(
 /** Each story begins with the worker w1, which has two slots, and ends at the moment of the outage. */
 const OUTAGES: Record<string, Story> = {
   'A worker dies': async ({ services }) => services.kill('w1'),
+  'A worker keeps crashing, and is restarted at once': async ({ services }) => {
+    for (const start of [2, 3, 4])
+      await services.join('w1', 'a', 2, { incarnation: `w1.${start}` });
+  },
   'No worker is running': async (cluster) => {
     await cluster.stopWorker('w1');
     await cluster.submit(1);

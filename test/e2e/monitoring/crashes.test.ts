@@ -1,0 +1,45 @@
+/** A real worker that is restarted within its lease, after clean exits and after kills. */
+import { join } from 'node:path';
+import t from '../../exact-tap.js';
+import { startCli, TestCluster, temporary, waitFor } from '../cluster.js';
+
+t.setTimeout(300_000);
+
+/** On SIGTERM, this application calls process.exit() without closing its worker. */
+const APPLICATION = join(import.meta.dirname, '../sdk-worker.js');
+
+t.test('kills of an idle worker raise an alert, and its clean exits do not', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+  const env = { QUORATE_DATA_DIR: temporary(t) };
+  const findNode = async () => (await cluster.client.nodes.list())[0];
+
+  const startWorker = async () => {
+    const previous = (await findNode())?.incarnation;
+    const managers = cluster.local.addresses;
+    const started = startCli(t, ['--exit'], { main: APPLICATION, managers, env });
+    const isRegistered = async () => (await findNode())?.incarnation !== previous;
+    await waitFor('the worker registers', isRegistered, started.stderr);
+    // A finished task shows that the worker has heard that it is registered.
+    await cluster.client.run('untilThere', { file: APPLICATION });
+    return started;
+  };
+  let worker = await startWorker();
+  const restartWorker = async (signal: NodeJS.Signals) => {
+    worker.process.kill(signal);
+    await worker.done;
+    worker = await startWorker();
+  };
+
+  await restartWorker('SIGTERM');
+  t.equal((await findNode())?.crashes, undefined);
+
+  for (let kills = 0; kills < 3; kills++) await restartWorker('SIGKILL');
+  const details = await cluster.cli('nodes', 'images-1');
+  t.match(details.stdout, /CRASHES.*\nimages-1 +ready, crashing +0 +3 /);
+  t.match(details.stdout, /The worker has crashed 3 times/);
+
+  const status = await cluster.cli('status');
+  t.match(status.stdout, /\[nodeCrashLooping\]: The worker of node images-1 keeps crashing/);
+  const metrics = await cluster.fetch(`${cluster.local.addressOf(1)}/metrics`);
+  t.match(await metrics.text(), /^quorate_node_crashes_total\{node="images-1"\} 3$/m);
+});

@@ -43,6 +43,7 @@ export async function changeAll(
     onProgress?.(result);
 
     if (cursor === null) return result;
-    body = { ...request, cursor };
+    // Only after the search does the cursor have the total, which a repeated call must report.
+    body = { ...request, cursor, ...(response.isSearching && { dryRun: true }) };
   }
 }

@@ -10,8 +10,11 @@
  *   2. Send an attempt, and watch for a newer leader meanwhile (`sendAttempt`).
  *   3. Decide whether to return the response, to retry, or to give up (`Operation.decide`).
  *
- * - Every call of the API is safe to repeat. For a submit, that holds only within the *retry
- *   window*, which is how long the managers remember the id of a task.
+ * - Every call is repeated, but not every repeat is without effect. The cluster recognizes the
+ *   repeat of a call that starts work, such as a retry or an `apply`. For a submit, that holds only
+ *   within the *retry window*, which is how long the managers remember the id of a task. A call
+ *   that sets a value sets it again, even if somebody else has changed the value in between.
+ *   docs/reference/repeated-calls.md lists what each write does.
  * - An abandoned attempt may still arrive. Each attempt of a write has a stamp, so that the leader
  *   can refuse it then (protocol/write-stamp.ts).
  * - If an ambiguous write runs out of time, it fails with `outcomeUnknown`. The codes `noLeader`

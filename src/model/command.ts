@@ -8,6 +8,7 @@ import type { FileOrigin, OwnedKind } from './application.js';
 import type { RetryHints } from './attempts.js';
 import type { StoreAddress, StoredBackup, StoreSettings } from './backups/store.js';
 import type { DeclaredPolicy, LastBackup, RestorePart } from './backups/volumes.js';
+import type { Call } from './call.js';
 import type { Channel, ChannelSettings, ChannelTarget } from './channel.js';
 import type { ManagersUse } from './cluster-managers.js';
 import type { DeploymentCommand } from './deployment.js';
@@ -42,10 +43,13 @@ import type { VolumeRef } from './volume.js';
  * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
  * `scope` lists the queues to which the caller is limited.
  *
+ * A command with a `call` changes nothing if that call has already taken effect (call.ts).
+ *
  * Three counters let `apply` recognize an outdated command. An `epoch` identifies one assignment of
  * a task, a `session` one registration of a node, and a `revision` the log entry of a change.
  */
-export type Command = CommandBody & Restrictions & { readonly actor?: string };
+export type Command = CommandBody &
+  Restrictions & { readonly actor?: string; readonly call?: Call };
 
 type CommandBody =
   /** `callerId` tells the task's creator from other callers (cluster/commands/creators.ts). */

@@ -96,6 +96,8 @@ export const RULES = {
   probation: { since: 7 },
   /** A node counts the crashes of its worker, and the attempts that a crash ends say so. */
   nodeCrashes: { since: 8 },
+  /** A command can name its `call`, and then takes effect only once (model/call.ts). */
+  recordedCalls: { since: 8 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

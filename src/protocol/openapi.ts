@@ -180,7 +180,8 @@ const STAMP_PARAMETERS = {
     name: CALL_HEADER,
     in: 'header',
     required: false,
-    description: 'A random id of the call, a dot, and the number of this try',
+    description:
+      'A random id of the call, a dot, and the number of this try. If a retry, an apply, a pause, a resume or a rotation of the CA is repeated with the same id, it takes effect only once',
     schema: { type: 'string', pattern: CALL_PATTERN.source },
   },
 };

@@ -49,6 +49,7 @@ export class Run implements Scene {
   readonly random: SimRandom;
   readonly disks = new Map<string, VolumeRef[]>();
   readonly sessions: Scene['sessions'] = new Map();
+  #callCount = 0;
   readonly attempts: Scene['attempts'] = new Map();
   readonly tokens: Scene['tokens'] = [];
   /** The routes that have accepted a call of this run. */
@@ -134,9 +135,12 @@ export class Run implements Scene {
         allows(role, routes[name].role) && (queues === undefined || routes[name].scoped !== 'deny'),
     );
     const caller = this.random.pick([null, null, ...callers.slice(-2)]);
+    // Calls come in pairs with the same id, so that some of them are repeats.
+    const tryNumber = ++this.#callCount;
+    const stamp = { term: null, call: { id: `call-${tryNumber >> 1}`, tryNumber } };
 
     try {
-      const response = await this.cluster.call(this.#manager, name, input, { caller });
+      const response = await this.cluster.call(this.#manager, name, input, { caller, stamp });
       this.accepted.add(name);
       this.#coverage.routes.add(name);
       call.onResponse?.(this, response);

@@ -59,6 +59,21 @@ type AnyHandler = (
   context: { forwarded: boolean; signal: AbortSignal },
 ) => Promise<unknown>;
 
+/** The name that each call has in the simulation with this network. */
+const callNames = new WeakMap<Network, Map<string, string>>();
+
+/**
+ * The id of a call is truly random, and can become part of the log. So the calls are numbered
+ * instead, or else one seed would not always give the same bytes.
+ */
+function renameCall(network: Network, stamp: RequestOptions['stamp']): RequestOptions['stamp'] {
+  if (stamp?.call == null) return stamp;
+  const names = callNames.get(network) ?? new Map<string, string>();
+  const id = names.get(stamp.call.id) ?? `call-${names.size}`;
+  callNames.set(network, names.set(stamp.call.id, id));
+  return { ...stamp, call: { ...stamp.call, id } };
+}
+
 /** One machine's access to the managers. Simulates HTTP's JSON round trip and connection faults. */
 export class SimCallPort implements Transport {
   readonly #network: Network;
@@ -89,6 +104,7 @@ export class SimCallPort implements Transport {
     input: RequestInput<Name>,
     options: RequestOptions,
   ): Promise<RequestResult<Name>> {
+    const stamp = options.forwarded ? options.stamp : renameCall(this.#network, options.stamp);
     return new Promise((resolve) => {
       let timer: Timer | null = null;
       const connection = new Connection(
@@ -113,7 +129,7 @@ export class SimCallPort implements Transport {
           route
         ] as AnyHandler;
         const context = connection.context(options.forwarded ?? false);
-        Object.assign(context, { stamp: options.stamp });
+        Object.assign(context, { stamp });
         if (options.authorization === TEAM.authorization) Object.assign(context, { caller: TEAM });
         callAsync(() => handler(parsed, context))
           .then(

@@ -6,6 +6,7 @@ import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/sc
 import { type Caller, isRejectedRepeat } from '../caller.js';
 import { checkOptions } from '../check-options.js';
 import type { List } from '../list.js';
+import type { OperationResult } from '../retry.js';
 
 /** For the calls that wait for a task which backs up or restores volumes. */
 export interface VolumeTaskOptions {
@@ -120,13 +121,7 @@ export class VolumesApi {
    * @throws QuorateError volumeNotFound; volumeConflict if a service, schedule or task names it.
    */
   async delete(name: string): Promise<VolumeDeletion> {
-    const result = await this.#caller.execute('deleteVolume', { params: { id: name } });
-    if (result.kind === 'ok') return { data: result.response.data, detail: result.response.detail };
-
-    // If an earlier request had no response, "not found" means that it has deleted the volume.
-    const wasDeletedEarlier = isRejectedRepeat(result, 'volumeNotFound');
-    if (!wasDeletedEarlier) throw fromProblem(result.problem);
-    return { data: 'pending', detail: 'its worker has not confirmed that the files are removed' };
+    return toDeletion(await this.#caller.execute('deleteVolume', { params: { id: name } }));
   }
 
   /**
@@ -137,8 +132,7 @@ export class VolumesApi {
    */
   async deleteCopy(name: string, id: string): Promise<VolumeDeletion> {
     const input = { params: { id: name }, query: { copy: id } };
-    const { data, detail } = await this.#caller.request('deleteVolumeCopy', input);
-    return { data, detail };
+    return toDeletion(await this.#caller.execute('deleteVolumeCopy', input));
   }
 
   /**
@@ -242,4 +236,13 @@ export class VolumesApi {
       `task ${taskId} ${end}: ${describeTaskError(taskId, task)}`,
     );
   }
+}
+
+function toDeletion(result: OperationResult<'deleteVolume' | 'deleteVolumeCopy'>): VolumeDeletion {
+  if (result.kind === 'ok') return { data: result.response.data, detail: result.response.detail };
+
+  // If an earlier request had no response, "not found" means that it has deleted the data.
+  const wasDeletedEarlier = isRejectedRepeat(result, 'volumeNotFound');
+  if (!wasDeletedEarlier) throw fromProblem(result.problem);
+  return { data: 'pending', detail: 'its worker has not confirmed that the files are removed' };
 }

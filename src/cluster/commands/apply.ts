@@ -1,3 +1,4 @@
+import type { Call } from '../../model/call.js';
 import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { Revision } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
@@ -9,6 +10,7 @@ import type { ApplyContext, ApplyResult, ClusterState, RecordLookup } from '../s
 import { correctTasks } from './clock.js';
 import { failOverdueTasks } from './deadlines.js';
 import { endDueWaits } from './history/waits.js';
+import { describeApplied } from './manifest/apply-manifest.js';
 import { advanceNodes } from './nodes.js';
 import { checkPermission, getRule } from './table.js';
 import { advanceGraph } from './workflows.js';
@@ -81,7 +83,10 @@ export function applyBatch(
 const MAX_EXPIRED_KEYS_PER_BATCH = 2000;
 
 function applyCommand(context: ApplyContext, command: Command): Outcome {
-  const { recorder } = context.state;
+  const { recorder, calls } = context.state;
+  const earlierTry = command.call && calls.byKey.get(command.call.key);
+  if (earlierTry !== undefined) return { code: 'ok', revision: earlierTry.revision };
+
   const rule = getRule(command);
   recorder.beginCommand(command, rule.actor?.(command));
   const outcome = checkPermission(context, command) ?? rule.apply(context, command);
@@ -89,5 +94,13 @@ function applyCommand(context: ApplyContext, command: Command): Outcome {
   // nothing.
   if ('revision' in outcome && command.actor !== undefined)
     recorder.endCommand(rule.subject(command));
+  if ('revision' in outcome && command.call !== undefined)
+    recordCall(context, command, command.call);
   return outcome;
+}
+
+function recordCall({ state, index }: ApplyContext, command: Command, call: Call): void {
+  const result = command.type === 'applyManifest' && describeApplied(state, command, call);
+  const { nowMs, finishedSeq } = state;
+  state.calls.add({ ...call, ...result, at: nowMs, revision: index, finishedSeq });
 }

@@ -56,6 +56,7 @@ interface Context {
 /** The prefixes of the records' keys, as in state/entities.ts. */
 const PREFIX = {
   attemptLogs: 'tl',
+  calls: 'c',
   deployments: 'vd',
   earlyEnds: 'ge',
   instances: 'vi',
@@ -68,6 +69,8 @@ const PREFIX = {
 } as const;
 
 const UNREADABLE = 'its record is unreadable';
+
+export const hasCalls = (records: Records): boolean => records.entities(PREFIX.calls).length > 0;
 
 export const hasDeployments = (records: Records): boolean =>
   records.entities(PREFIX.deployments).length > 0;

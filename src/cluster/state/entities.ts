@@ -8,6 +8,7 @@
 
 import type { NodeOwner } from '../../model/access.js';
 import type { VolumeBackups } from '../../model/backups/volumes.js';
+import type { RecordedCall } from '../../model/call.js';
 import type { Channel } from '../../model/channel.js';
 import type { DeploymentHistory } from '../../model/deployment.js';
 import { invariant } from '../../model/invariant.js';
@@ -243,6 +244,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       for (const token of tokens) access.tokens.set(token.id, token);
       Object.assign(access, rest);
     },
+  }),
+  collection<RecordedCall, number>({
+    prefix: 'c',
+    dirty: ({ calls }) => calls.dirty,
+    entries: ({ calls }) => Array.from(calls.byKey.values(), (call) => [call.seq, call]),
+    load: ({ calls }, call) => calls.put(call),
   }),
   EVENT_LOG_BOUNDS,
   META,

@@ -30,6 +30,7 @@ import type { SkipReason } from '../../model/schedule.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
 import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
+import { Calls } from './calls.js';
 import { Deadlines } from './deadlines.js';
 import { Deployments } from './deployments.js';
 import type { LabelIndex, NodeEntry, Queues, TaskEntry } from './entries.js';
@@ -120,6 +121,7 @@ export interface ClusterState {
   readonly schedules: Schedules;
   readonly services: Services;
   readonly deployments: Deployments;
+  readonly calls: Calls;
   readonly volumes: Volumes;
   readonly secrets: Secrets;
   readonly notifications: NotificationState;
@@ -340,6 +342,7 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     schedules: new Schedules(),
     services: new Services(),
     deployments: new Deployments(),
+    calls: new Calls(),
     volumes: new Volumes(),
     secrets: new Secrets(),
     notifications: { channels: new Map(), mutedUntil: null },

@@ -25,6 +25,7 @@ import { raiseVersion } from '../../cluster/commands/versions.js';
 import { listMissingSecrets } from '../../cluster/queries/secrets.js';
 import {
   encodeDefaultMeta,
+  hasCalls,
   hasDeployments,
   type Reconciliation,
   reconcile,
@@ -82,7 +83,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   const hasMeta = records.get(META_KEY) !== undefined;
   const assumedVersion = hasMeta
     ? undefined
-    : (inferVersionFromDeployments(records, entries) ?? inferVersion(remains, appliedIndex));
+    : (inferVersionFromRecords(records, entries) ?? inferVersion(remains, appliedIndex));
   const reconciled = merged.needsReconciling
     ? reconcile(records, revision(appliedIndex), assumedVersion)
     : { losses: [], returned: [], findings: [] };
@@ -165,15 +166,17 @@ function inferVersion(remains: Remains, appliedIndex: number): ClusterVersion {
 }
 
 /**
- * The whole log may have been compacted, but the record of a deployment shows the version too.
- * `entries` are those that will be replayed. Returns null if nothing is known.
+ * The whole log may have been compacted, but the record of a call or of a deployment shows the
+ * version too. `entries` are those that will be replayed. Returns null if nothing is known.
  */
-function inferVersionFromDeployments(
+function inferVersionFromRecords(
   records: Records,
   entries: readonly Entry[],
 ): ClusterVersion | null {
   const isUpgradeAhead = entries.some((entry) => findUpgrade(tryReadBatch(entry)) !== undefined);
-  return hasDeployments(records) && !isUpgradeAhead ? toVersion(RULES.deployments.since) : null;
+  if (isUpgradeAhead) return null;
+  if (hasCalls(records)) return toVersion(RULES.recordedCalls.since);
+  return hasDeployments(records) ? toVersion(RULES.deployments.since) : null;
 }
 
 /**

@@ -1,5 +1,5 @@
 /** Writes that were carried out, but whose response never arrived. */
-import { readdirSync } from 'node:fs';
+import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
 import t from '../../exact-tap.js';
@@ -75,10 +75,41 @@ await t.test(
 );
 
 await t.test('a recovery key that may be in use is shown', async (t) => {
+  t.teardown(() => proxy.release());
   proxy.holdAnswers(/^POST/);
   t.match(await cli(t, ['backup', 'key', '--request-timeout', '5s', '--json'], options), {
     code: 3,
     stdout: /"recoveryKey":"\w+/,
     stderr: /outcomeUnknown/,
   });
+});
+
+await t.test('a task that fails again at once is retried only once', async (t) => {
+  const run = { type: 'exec', argv: ['false'] } as const;
+  const { id } = await client.submit({ run, maxAttempts: 1 });
+  await client.waitFor(id);
+
+  proxy.dropResponse(/\/retry/, () => client.waitFor(id));
+  t.match(await cli(t, ['retry', id], options), { code: 0 });
+  t.equal((await client.waitFor(id)).attempts.length, 2);
+});
+
+await t.test('a failing migration runs once, and apply reports the failure', async (t) => {
+  const web = { command: ['sleep', '600'], update: { minHealthyTime: 0 } };
+  await client.apply({ name: 'shop', services: { web } });
+  await client.applications.waitFor('shop');
+
+  const file = join(temporary(t), 'shop.json');
+  const migrating = { ...web, env: { RELEASE: '2' }, beforeRollout: { command: ['false'] } };
+  writeFileSync(file, JSON.stringify({ name: 'shop', services: { web: migrating } }));
+  proxy.dropResponse(/^POST \/v1\/apply/, () =>
+    t.rejects(client.applications.waitFor('shop'), { code: 'rolloutFailed' }),
+  );
+
+  t.match(await cli(t, ['apply', file], options), {
+    code: 1,
+    stdout: /~ service shop\.web/,
+    stderr: /deployment 2 of shop has failed/,
+  });
+  t.equal((await client.listTasks({ kind: 'rollout' })).length, 1);
 });

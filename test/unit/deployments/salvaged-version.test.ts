@@ -53,6 +53,18 @@ t.test('the records of deployments show the version, if the log was compacted', 
   t.same(state.version, version);
 });
 
+t.test('the record of a call shows cluster version 8, if the log was compacted', async (t) => {
+  const sim = await VirtualCluster.open();
+  const stamp = { term: null, call: { id: 'a', tryNumber: 1 } };
+  await sim.wait(sim.call(sim.leader, 'pause', { body: {} }, { stamp }));
+  const { records, lastIndex } = await readLeaderDisk(sim);
+  records.delete(META_KEY);
+
+  const { state } = await salvage({ records, lastIndex, hasLostRecords: () => true });
+
+  t.equal(state.version.number, 8);
+});
+
 t.test('a deployment in the log shows the version, if the first command is lost', async (t) => {
   const { log, lastIndex, version } = await readDisk();
   const surviving = log.filter(

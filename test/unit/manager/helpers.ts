@@ -9,6 +9,7 @@ import type { Message } from '../../../raft/message.js';
 import type { RaftOptions } from '../../../raft/raft-types.js';
 import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
+import type { HandlersOptions } from '../../../src/manager/api/handlers/options.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
 import type { Notices } from '../../../src/manager/notify/leaderless.js';
 import { Notifier } from '../../../src/manager/notify/notifier.js';
@@ -72,6 +73,8 @@ export interface VirtualClusterOptions {
   readonly timeWrites?: (id: number) => Histogram;
   /** Plays the receivers of notifications. Without it, the managers send no notifications. */
   readonly send?: (id: number) => Send;
+  /** Plays the uploader of the cluster's backups. Without it, `createBackup` is refused. */
+  readonly storeBackups?: HandlersOptions['storeBackups'];
   readonly seed?: number;
   /** The rate of each manager's monotonic clock. 1 is correct. */
   readonly clockRates?: Readonly<Record<number, number>>;
@@ -252,6 +255,7 @@ export class VirtualCluster {
 
     manager.handlers = createHandlers({
       ...(notifier && { notifier }),
+      ...(this.#options.storeBackups && { storeBackups: this.#options.storeBackups }),
       replica: manager.replica,
       config: manager.config,
       call: this.#callPort(),

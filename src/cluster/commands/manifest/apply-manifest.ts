@@ -6,9 +6,10 @@
  * The services and schedules of an application are stored by a deployment (../deployments/).
  */
 
+import type { AppliedChange, Call, RecordedCall } from '../../../model/call.js';
 import type { ManifestPart, Outcome } from '../../../model/command.js';
 import { unreachable } from '../../../model/invariant.js';
-import type { ApplyContext } from '../../state/state.js';
+import type { ApplyContext, ClusterState } from '../../state/state.js';
 import { setApplicationNode } from '../application-node.js';
 import { storePolicies } from '../backups/volumes.js';
 import { changeService } from '../change-service.js';
@@ -96,4 +97,39 @@ function applyPart(context: ApplyContext, part: ManifestPart): void {
     default:
       unreachable(part);
   }
+}
+
+/** The deployment that the file has begun at `revision`, or that the same file had begun before. */
+export function findDeployment(state: ClusterState, manifest: Manifest, revision: number) {
+  const { deployments = [] } = state.deployments.byApplication.get(manifest.application) ?? {};
+  const latest = deployments.findLast((deployment) => deployment.revision <= revision);
+  const isJoined = latest?.state === 'progressing' && isDeployed(state, manifest);
+  return latest?.revision === revision || isJoined ? latest : undefined;
+}
+
+/** Adds the current version to the change of a service that the file defines. */
+export function withVersion<Change extends AppliedChange>(
+  { services }: ClusterState,
+  change: Change,
+): Change {
+  const { kind, id, action } = change;
+  const isDefined = kind === 'service' && action !== 'remove' && action !== 'keep';
+  const service = isDefined ? services.byId.get(id) : undefined;
+  return service === undefined ? change : { ...change, version: service.version };
+}
+
+/**
+ * What a caller must know in order to wait for the file that has just been stored. By the time that
+ * the call is repeated, the services may have gone back to other versions.
+ */
+export function describeApplied(
+  state: ClusterState,
+  manifest: Manifest,
+  { changes = [] }: Call,
+): Pick<RecordedCall, 'changes' | 'deployment'> {
+  const deployment = findDeployment(state, manifest, state.revision);
+  return {
+    changes: changes.map((change) => withVersion(state, change)),
+    ...(deployment && { deployment: deployment.number }),
+  };
 }

@@ -34,6 +34,7 @@ import { implement } from '../api.js';
 import { listOldCaUsers } from './ca-users.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
+import { identifyCall } from './repeats.js';
 
 /** Signing takes milliseconds, so callers in a longer queue would time out. */
 const MAX_WAITING = 100;
@@ -150,11 +151,13 @@ export function certificateHandlers({
       return { revision: outcome.revision };
     },
 
-    rotateCa: async (_input, { caller }) => {
+    rotateCa: async (_input, context) => {
       const previous = requireNewestCa();
       const ca = createCa(random, config.clusterId, clock.wallMs(), previous);
       // `after` makes the command fail if another rotation is committed first.
-      await proposeOrThrow(replica, { type: 'addCa', ca, after: previous.certificate }, caller);
+      const command = { type: 'addCa', ca, after: previous.certificate } as const;
+      const call = identifyCall(replica, context, 'rotateCa');
+      await proposeOrThrow(replica, { ...command, ...(call && { call }) }, context.caller);
       return toResponse(cas());
     },
 

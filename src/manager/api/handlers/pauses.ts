@@ -12,17 +12,21 @@ import { listPauses } from '../../summaries/pauses.js';
 import { type CallContext, implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
+import { identifyCall } from './repeats.js';
 
 export function pauseHandlers({ replica }: HandlersOptions) {
   const change = async (
     type: 'pause' | 'resume',
     { queue, after }: BodyOf<'resume'>,
-    { caller }: CallContext,
+    context: CallContext,
   ): Promise<PausesResponse> => {
     if (after !== undefined && queue === undefined)
       throw fieldError(['queue'], 'is required with after');
     const haltedTask = after !== undefined && { after: taskId(after) };
-    await proposeOrThrow(replica, { type, queue: queue ?? null, ...haltedTask }, caller);
+    const { caller } = context;
+    const call = identifyCall(replica, context, `${type} ${queue ?? ''}`);
+    const command = { type, queue: queue ?? null, ...haltedTask, ...(call && { call }) };
+    await proposeOrThrow(replica, command, caller);
     return { paused: listPauses(replica.state, scopeOf(caller)) };
   };
 

@@ -4,6 +4,7 @@ import { listUnusedSignals } from '../../../cluster/queries/history.js';
 import { checkpointViews } from '../../../cluster/queries/history-views.js';
 import { taskView } from '../../../cluster/queries/views.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
+import type { Call } from '../../../model/call.js';
 import type { Command } from '../../../model/command.js';
 import { getCorrectedMs, toOptionTime, toWallTime } from '../../../model/dates.js';
 import { MAX_HISTORY_BYTES } from '../../../model/history.js';
@@ -12,6 +13,7 @@ import type { Task } from '../../../model/model.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { canSee, inScope, scopeOf } from '../../../model/scope.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
+import { getCause } from '../../../model/workflow.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
 import { explain } from '../../../scheduler/explain/explain.js';
@@ -26,6 +28,7 @@ import { createListSource, readTaskPage, type TaskPageOptions } from './list-tas
 import type { HandlersOptions } from './options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from './reads.js';
+import { findRecordedCall, identifyCall } from './repeats.js';
 import { awaitResults, submitOne } from './submit.js';
 import { submitMany } from './submit-many.js';
 import { taskFilter } from './task-filter.js';
@@ -183,6 +186,17 @@ function explainTask(replica: Replica, task: Task, caller: CallContext['caller']
 }
 
 function changeHandlers({ replica }: HandlersOptions) {
+  /** The calls that are still busy with the dependents of a retried task, by their keys. */
+  const cascades = new Map<string, Promise<string[]>>();
+
+  /** A long cascade can outlast its try. The repeat must not retry the same tasks beside it. */
+  function joinOrBegin(call: Call | undefined, begin: () => Promise<string[]>): Promise<string[]> {
+    if (call === undefined) return begin();
+    const cascade = cascades.get(call.key) ?? begin().finally(() => cascades.delete(call.key));
+    cascades.set(call.key, cascade);
+    return cascade;
+  }
+
   return implement({
     cancelTask: async ({ params, body }, { caller }) => {
       // The task's size counts for this proposal, because a cancel writes it again as a finished
@@ -205,10 +219,13 @@ function changeHandlers({ replica }: HandlersOptions) {
       return getView(replica, caller, params.id);
     },
 
-    retryTask: async ({ params, query }, { caller = null }) => {
+    retryTask: async ({ params, query }, context) => {
       await replica.read();
+      const { caller = null } = context;
       const task = requireTask(replica, params.id, caller);
       const { abortedSteps } = query;
+      const call = identifyCall(replica, context, `retry ${task.id}`);
+      const cause = getCause(task) ?? task.id;
 
       const retriesDependents = query.dependents === 'retry';
       const command: Command = {
@@ -217,13 +234,24 @@ function changeHandlers({ replica }: HandlersOptions) {
         ...(retriesDependents && { dependents: true }),
         ...(query.checkpoints === 'drop' && { fresh: true }),
         ...(abortedSteps && { abortedSteps }),
+        ...(call && { call: { ...call, cause } }),
       };
       const outcome = await proposeOne(replica, command, caller, taskBytes(task));
       const hadSucceeded = outcome.code === 'taskFinished';
       if (!hadSucceeded) requireSuccess(outcome, { replica, command, caller });
 
       const view = getView(replica, caller, params.id);
-      const dependents = await listOrRetryDependents(replica, task, retriesDependents, caller);
+      // A failover may have interrupted an earlier try between the task and its dependents. The
+      // repeat then continues with the dependents that had ended before that try.
+      const recorded = findRecordedCall(replica, call);
+      const retry = {
+        taskId: task.id,
+        cause: recorded?.cause ?? cause,
+        lastFinishedSeq: recorded?.finishedSeq ?? replica.state.finishedSeq,
+      };
+      const dependents = await joinOrBegin(call, () =>
+        listOrRetryDependents(replica, retry, retriesDependents, caller),
+      );
       // A task that has succeeded is no error if dependents were retried: an earlier retry of the
       // task may have left them out.
       const hasRetriedDependents = retriesDependents && dependents.length > 0;

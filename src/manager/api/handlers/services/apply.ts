@@ -10,7 +10,10 @@
  * 4. Store: the command is proposed, unless nothing would change.
  */
 
-import { isDeployed } from '../../../../cluster/commands/deployments/begin.js';
+import {
+  findDeployment,
+  withVersion,
+} from '../../../../cluster/commands/manifest/apply-manifest.js';
 import { createPartCheck } from '../../../../cluster/commands/manifest/check-part.js';
 import { resolveSettings } from '../../../../cluster/commands/queues.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
@@ -22,6 +25,7 @@ import type { NodeLoad } from '../../../../cluster/state/entries.js';
 import { getQueueSettings } from '../../../../cluster/state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
 import type { FileOrigin } from '../../../../model/application.js';
+import type { Call, RecordedCall } from '../../../../model/call.js';
 import {
   bindManagers,
   formatManagers,
@@ -84,6 +88,7 @@ import { requireSuccess, withCaller } from '../outcomes.js';
 import { toPatch } from '../queues.js';
 import { requireLeadership } from '../reads.js';
 import { toError } from '../rejections.js';
+import { findRecordedCall } from '../repeats.js';
 import { locateInSchedule, parseSchedule, toUpsertCommand } from '../schedule-spec.js';
 
 /** The size of a manifest is limited, because the whole file goes into one log entry. */
@@ -107,9 +112,12 @@ export async function applyManifest(
   manifest: Manifest,
   query: QueryOf<'apply'>,
   caller: Caller | null,
+  call?: Call,
 ): Promise<ApplyResult> {
   const { replica } = options;
   await replica.read();
+  const earlierTry = findRecordedCall(replica, call);
+  if (earlierTry !== undefined) return toRepeatedResult(earlierTry);
 
   // 1. Plan. What has left the file but is kept needs no command, and is only shown.
   const names = createNames(replica.state, manifest, query, caller);
@@ -164,7 +172,9 @@ export async function applyManifest(
 
   // 4. Store.
   if (!mustStore(replica.state, command, changes)) return toResult(replica.state, changes);
-  const [outcome] = await replica.propose([command], bytes);
+  const summary = changes.map(({ kind, id, action }) => ({ kind, id, action }));
+  const proposal = { ...command, ...(call && { call: { ...call, changes: summary } }) };
+  const [outcome] = await replica.propose([proposal], bytes);
   if (outcome?.code === 'manifestRejected') throw locate(outcome.position, outcome.rejection);
   const { revision } = requireSuccess(outcome, { replica, command, caller });
   resendDependencies(replica, changes);
@@ -185,18 +195,6 @@ function listChangedFields(items: readonly Item[]): Record<string, string[]> {
       fields.slice(0, MAX_RECORDED_FIELDS).map(({ field }) => field),
     ]),
   );
-}
-
-/** The deployment that the file has begun at `revision`, or that the same file had begun before. */
-function findDeployment(
-  state: ClusterState,
-  command: CommandOf<'applyManifest'>,
-  revision: number,
-) {
-  const { deployments = [] } = state.deployments.byApplication.get(command.application) ?? {};
-  const latest = deployments.findLast((deployment) => deployment.revision <= revision);
-  const isJoined = latest?.state === 'progressing' && isDeployed(state, command);
-  return latest?.revision === revision || isJoined ? latest : undefined;
 }
 
 /** Returns the size of the command in bytes, or throws if the command is too large. */
@@ -249,14 +247,17 @@ function mustStore(
   return hasHeldVersion || changes.some(({ action }) => action !== 'none' && action !== 'keep');
 }
 
-/** Adds the current version to the changes of the file's services, which are those with a `fit`. */
-function toResult({ services, revision }: ClusterState, changes: readonly Change[]): ApplyResult {
-  const withVersion = (change: Change): Change => {
-    const service = change.fit && services.byId.get(change.id);
-    return service ? { ...change, version: service.version } : change;
-  };
-  return { changes: changes.map(withVersion), revision };
-}
+const toResult = (state: ClusterState, changes: readonly Change[]): ApplyResult => ({
+  changes: changes.map((change) => withVersion(state, change)),
+  revision: state.revision,
+});
+
+/** The response to a repeated call says what the call's first try has done. */
+const toRepeatedResult = ({ changes = [], deployment, revision }: RecordedCall): ApplyResult => ({
+  changes: changes.map((change) => ({ ...change, fields: [] })),
+  ...(deployment !== undefined && { deployment }),
+  revision,
+});
 
 /**
  * Sends the new `dependsOn` lists to the workers. Such a change replaces no instance, but a worker

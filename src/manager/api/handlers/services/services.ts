@@ -17,6 +17,7 @@ import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
+import { identifyCall } from '../repeats.js';
 import { applyManifest } from './apply.js';
 
 export const REQUEST_ID_LENGTH = 16;
@@ -44,11 +45,14 @@ export function serviceHandlers(options: HandlersOptions) {
 
   return implement({
     // Apply one file at a time, so that each file is compared with the result of the previous file.
-    apply: ({ body, query }, { caller = null }) => {
-      const apply = () => applyManifest(options, body, query, caller);
-      if (query.dryRun === 'true') return apply();
+    apply: ({ body, query }, context) => {
+      const { caller = null } = context;
+      if (query.dryRun === 'true') return applyManifest(options, body, query, caller);
 
-      const result = lastApply.then(apply);
+      const result = lastApply.then(() => {
+        const call = identifyCall(replica, context, `apply ${body.name ?? ''}`);
+        return applyManifest(options, body, query, caller, call);
+      });
       lastApply = result.then(
         () => {},
         () => {},

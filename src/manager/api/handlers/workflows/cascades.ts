@@ -11,7 +11,7 @@ import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/model.js';
 import { canSee, scopeOf } from '../../../../model/scope.js';
-import { getCause, workflowOf, workflowSize } from '../../../../model/workflow.js';
+import { workflowOf, workflowSize } from '../../../../model/workflow.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../../shared/roles.js';
 import { proposeOrThrow, withCaller } from '../outcomes.js';
@@ -21,21 +21,27 @@ const RETRIES_PER_BATCH = 250;
 /** Tasks are numbered in the order in which they finish. */
 const FIRST_FINISHED_SEQ = 1;
 
+/** The retry of one task, which has just been accepted. */
+interface Retry {
+  readonly taskId: TaskId;
+  /** The task whose failure had ended the retried task, or else the retried task itself. */
+  readonly cause: TaskId;
+  /** Tasks that have finished later are left out, so that a task is not retried twice. */
+  readonly lastFinishedSeq: number;
+}
+
 /**
- * Returns the ids of the first tasks that ended for the same cause as `retried`, except for tasks
- * that the retry of its workflow reopens anyway. With `shouldRetry`, it retries all such tasks, in
- * the order in which they ended, and returns only ids whose retry was accepted.
+ * Returns the ids of the first tasks that ended for the same cause as the retried task, except for
+ * tasks that the retry of its workflow reopens anyway. With `shouldRetry`, it retries all such
+ * tasks, in the order in which they ended, and returns only ids whose retry was accepted.
  */
 export async function listOrRetryDependents(
   replica: Replica,
-  retried: Task,
+  { taskId, cause, lastFinishedSeq }: Retry,
   shouldRetry: boolean,
   caller: Caller | null,
 ): Promise<string[]> {
-  // Tasks that finish from now on are left out, so that a task is not retried twice.
-  const { finishedSeq: lastFinishedSeq } = replica.state;
-  const cause = getCause(retried) ?? retried.id;
-  const workflowId = getRetryingWorkflow(replica, retried.id);
+  const workflowId = getRetryingWorkflow(replica, taskId);
 
   const isDependent = (task: Task): boolean => {
     if (task.status.finishedSeq > lastFinishedSeq) return false;

@@ -36,6 +36,7 @@ const INTEGRATION = [
   'test/unit/sdk/batches.',
   'test/unit/sdk/in-progress.',
   'test/unit/sdk/prefetch.',
+  'test/unit/sdk/saga',
   'test/unit/sdk/step-',
   'test/unit/sdk/workflows.',
   'test/unit/services/',

@@ -20,6 +20,11 @@ export interface BulkResult {
   readonly rejectedCount: number;
   /** The first 100 of the tasks that could not be changed, with their errors. */
   readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
+  /**
+   * Only after a `dryRun`, and only if there are any: the ids of all child tasks that the retry
+   * would leave out. These tasks also count as rejected.
+   */
+  readonly leftOut?: readonly string[];
 }
 
 /** The leader changes only some tasks per request, so this repeats the call until none is left. */
@@ -34,7 +39,7 @@ export async function changeAll(
   let body: typeof request = { ...request, dryRun: true };
   for (;;) {
     const response = await caller.request(route, { body });
-    const { total, changed, rejectedCount, cursor } = response;
+    const { total, changed, rejectedCount, cursor, isSearching, leftOut } = response;
     const rejected = response.rejected.map(({ id, ...problem }) => ({
       id,
       error: fromProblem({ ...problem, code: toErrorCode(problem) }),
@@ -42,6 +47,7 @@ export async function changeAll(
     const result = { total, changed, rejectedCount, rejected };
     onProgress?.(result);
 
+    if (request.dryRun && !isSearching) return { ...result, ...(leftOut && { leftOut }) };
     if (cursor === null) return result;
     // Only after the search does the cursor have the total, which a repeated call must report.
     body = { ...request, cursor, ...(response.isSearching && { dryRun: true }) };

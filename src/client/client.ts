@@ -530,6 +530,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * `retry`. The leader retries each task once, in the order of submission. If the leader refuses a
    * task, it still retries the others. The call continues after a failover. To retry an error
    * group, pass the group's `fingerprint` and `dependents: true`.
+   *
+   * A child task is left out, and counts as rejected, if one of its ancestors no longer waits for
+   * it, for example because the parent has refunded the order. `retry` still runs such a child.
+   * With `dryRun`, the call changes nothing, and reports how many tasks match and which children
+   * would be left out. A dry run does not predict other refusals, such as a full queue.
    * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
    * more than 500,000 tasks. After any other error, repeat the call to retry the remaining tasks.
    */
@@ -539,6 +544,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       readonly dependents?: boolean;
       readonly fresh?: boolean;
       readonly abortedSteps?: 'repeat' | 'keep' | undefined;
+      readonly dryRun?: boolean;
       readonly onProgress?: (progress: BulkResult) => void;
     } = {},
   ): Promise<BulkResult> {
@@ -546,6 +552,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       dependents: true,
       fresh: true,
       abortedSteps: true,
+      dryRun: true,
       onProgress: true,
     });
 

@@ -77,6 +77,8 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly dependents?: true;
       readonly fresh?: true;
+      /** Refuses a child for which an ancestor no longer waits. A bulk retry sets this. */
+      readonly unlessGivenUp?: true;
       readonly abortedSteps?: AbortedStepsChoice;
     }
   | {

@@ -74,6 +74,8 @@ export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   readonly counts: { readonly streamPart?: number; readonly streamedTry?: number };
   /** The last few children, at any depth, that have stored an aborted step. */
   readonly abortedChildren?: readonly TaskId[];
+  /** The last few children that have ended after they had begun to undo their work. */
+  readonly undoneChildren?: readonly TaskId[];
   /** What the last retry has chosen for the aborted steps of the children. */
   readonly abortedSteps?: AbortedStepsChoice | null;
 };

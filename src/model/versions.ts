@@ -98,6 +98,14 @@ export const RULES = {
   nodeCrashes: { since: 8 },
   /** A command can name its `call`, and then takes effect only once (model/call.ts). */
   recordedCalls: { since: 8 },
+  /** A child whose deadline has passed is accepted, and then fails (commands/submit.ts). */
+  lateChildren: { since: 8 },
+  /** A retry can complete a failed undoing after the deadline (commands/history/reopen.ts). */
+  lateUndoing: { since: 8 },
+  /** A parent is not retried if a child has undone its work (commands/history/reopen.ts). */
+  undoneChildren: { since: 8 },
+  /** The command `retry` can have `unlessGivenUp` (commands/history/given-up.ts). */
+  givenUpChildren: { since: 8 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

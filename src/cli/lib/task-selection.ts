@@ -62,6 +62,8 @@ export interface TaskAction<Flags extends SelectionFlags> {
     flags: Flags,
     onProgress: (progress: BulkResult) => void,
   ) => Promise<BulkResult>;
+  /** For `--dry-run`: asks the leader which of the matching tasks `actOnAll` would leave out. */
+  readonly preview?: (client: Client, filter: BulkFilter, flags: Flags) => Promise<BulkResult>;
   /** Called with all given ids, before `act` is called for each. */
   readonly prepare?: (client: Client, taskIds: string[], flags: Flags) => Promise<void>;
   readonly act: (client: Client, taskId: string, flags: Flags) => Promise<TaskView>;
@@ -130,7 +132,16 @@ export async function applyToMatches<Flags extends SelectionFlags>(
   const { actOnAll, done } = action;
   if (flags.dryRun === true) {
     const tasks = await findTasks(client, filter, { withInputs: true });
-    printDryRun(tasks, done, flags);
+    const preview = await action.preview?.(client, filter, flags);
+    const leftOut = new Set(preview?.leftOut);
+
+    printRejections(preview?.rejected ?? []);
+    printDryRun(
+      tasks.filter(({ id }) => !leftOut.has(id)),
+      done,
+      flags,
+    );
+    if (leftOut.size > 0) printStderr(`${pluralize(leftOut.size, 'task')} would be left out`);
     return tasks.length;
   }
   if (actOnAll !== undefined)
@@ -178,8 +189,7 @@ async function followBulk(
     );
   }).finally(() => bar?.stop());
 
-  for (const { error } of result.rejected.slice(0, MAX_ERRORS_SHOWN))
-    printStderr(formatError(error));
+  printRejections(result.rejected);
   const rejected = result.rejected.map(({ id, error }) => ({
     id,
     code: error.code,
@@ -188,6 +198,10 @@ async function followBulk(
   if (flags.json === true) printJson({ ...result, rejected });
   printSummaryAndFailIfRejected(done, result.changed, result.rejectedCount);
   return result.total;
+}
+
+function printRejections(rejected: BulkResult['rejected']): void {
+  for (const { error } of rejected.slice(0, MAX_ERRORS_SHOWN)) printStderr(formatError(error));
 }
 
 const toProgress = (changed: number, total: number, rejected: number) => ({

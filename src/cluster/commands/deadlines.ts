@@ -12,7 +12,7 @@ import { beginUndo, finishTask, mayUndo } from './tasks.js';
 /** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
 const MAX_OVERDUE_PER_BATCH = 2000;
 
-const MISSED: { readonly [Name in Deadline]: string } = {
+export const MISSED: { readonly [Name in Deadline]: string } = {
   startDeadline: 'startDeadline: the task did not start by its deadline',
   deadline: 'deadline: the task did not finish by its deadline',
 };

@@ -3,15 +3,18 @@
 import type { LinkState, Task } from '../../model/model.js';
 import { withOptions } from '../../model/spec.js';
 import { getTally, NO_LINK_STATE, withLinkState, workflowOf } from '../../model/workflow.js';
+import { changeTask } from '../state/change-task.js';
 import { withCorrection } from '../state/corrections.js';
 import { removeHalt } from '../state/queues/halts.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { readTexts } from '../state/texts.js';
+import { MISSED } from './deadlines.js';
 import { findOwnHalt } from './halts.js';
-import { dropHistory, reopenHistory } from './history/reopen.js';
+import { dropHistory, isPastDeadline, reopenHistory } from './history/reopen.js';
 import { addTask } from './pending-tasks.js';
 import { markRetried } from './purge.js';
 import { passesKeyHolder, type StepChoices } from './retry-checks.js';
+import { deliverCancel } from './tasks.js';
 
 /**
  * Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in work
@@ -54,5 +57,13 @@ export function reopen(
 
   const task = state.tasks.get(finished.id) as TaskEntry;
   if (fresh) dropHistory(context, task);
-  return reopenHistory(context, task, abortedSteps);
+  const units = reopenHistory(context, task, abortedSteps);
+
+  // After its deadline, a task is only retried to complete its undoing. The cancel keeps all other
+  // steps from running, and with an `undoReason` the task does not miss the deadline again.
+  if (isPastDeadline(context, task)) {
+    changeTask(context, task, { undoReason: MISSED.deadline });
+    deliverCancel(context, task);
+  }
+  return units;
 }

@@ -15,6 +15,7 @@ import { RECORD_LOST, type Task, type TaskSpec } from '../../model/model.js';
 import { type Halt, queueOf } from '../../model/queue.js';
 import { isRunOf } from '../../model/schedule.js';
 import { withStatus } from '../../model/spec.js';
+import { hasRule } from '../../model/versions.js';
 import { dependencyId } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
 import { findAwaited } from '../queries/waits.js';
@@ -28,7 +29,7 @@ import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { checkTaskSpace } from '../state/usage.js';
 import { findOwnHalt, waitsForRetry } from './halts.js';
-import { findMissingChoice, findRetryObstacle } from './history/reopen.js';
+import { findMissingChoice, findRetryObstacle, onlyUndoes } from './history/reopen.js';
 import { getSearchCost } from './members.js';
 
 /** The work units (members.ts) spent so far. Each check adds its own cost. */
@@ -73,7 +74,8 @@ export function checkRetry(
     finishedAt: null,
     result: null,
   });
-  if (isOverdue(retried, state.nowMs))
+  const mayBeLate = !fresh && hasRule(state, 'lateUndoing') && onlyUndoes(context, finished);
+  if (isOverdue(retried, state.nowMs) && !mayBeLate)
     return {
       code: 'deadlineExceeded',
       taskId: id,

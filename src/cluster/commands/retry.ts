@@ -24,6 +24,11 @@ import { findFinished } from '../state/finished.js';
 import { changeHeader } from '../state/history/records.js';
 import { dequeue } from '../state/queue.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
+import {
+  describeGivenUp,
+  findAncestorThatGaveUp,
+  findWorkflowToCheck,
+} from './history/given-up.js';
 import { endChildren, endStepBackoff, isCancelled } from './history/waits.js';
 import { recheckJoins } from './member-keys.js';
 import { requeue } from './pending-tasks.js';
@@ -34,6 +39,7 @@ import { retryMembers, selectMembers } from './retry-members.js';
 interface RetryChoices extends StepChoices {
   /** Whether dependents run again even if they were allowed to go on after the task's failure. */
   readonly dependents: boolean;
+  readonly unlessGivenUp?: boolean | undefined;
 }
 
 /**
@@ -74,6 +80,12 @@ export function retryTask(context: ApplyContext, id: TaskId, choices: RetryChoic
   const finished = findFinished(state.finished, id, context.lookup);
   if (finished === null) return { code: 'taskNotFound', taskId: id };
   if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
+
+  // The leader has checked this too, but a parent may have given up on its child since then.
+  const workflowId =
+    choices.unlessGivenUp && findWorkflowToCheck(context, finished, fresh === true);
+  if (workflowId && findAncestorThatGaveUp(context, workflowId) !== null)
+    return rejected(id, describeGivenUp(id, null));
 
   const rejection = reopenOnRequest(context, finished, choices);
   if (rejection !== null) return rejection;

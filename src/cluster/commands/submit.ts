@@ -12,6 +12,7 @@ import {
 } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import { createTask, withOptions } from '../../model/spec.js';
+import { hasRule } from '../../model/versions.js';
 import { workflowOf } from '../../model/workflow.js';
 import { pickFields } from '../codec/fields.js';
 import { payloadBytes } from '../codec/payload.js';
@@ -123,7 +124,12 @@ function submitLinked(context: ApplyContext, requested: FullSpec): Outcome {
   const refusal = rival && checkRival(context, requested, rival);
   if (refusal !== null) return refusal;
 
-  const specs = planLinkedTasks(context, requested, (spec) => checkDeadlines(context, spec));
+  // A handler cannot catch the refusal of its children, and so could not undo its earlier steps. A
+  // late child is therefore accepted, and fails like a child that is late a moment afterwards.
+  const mayBeLate = requested.own.links?.owner !== undefined && hasRule(state, 'lateChildren');
+  const specs = planLinkedTasks(context, requested, (spec) =>
+    mayBeLate ? null : checkDeadlines(context, spec),
+  );
   if ('code' in specs) return specs;
 
   // The children of a handler (the `owner`) take its place in the queue, ahead of new tasks.

@@ -130,8 +130,13 @@ const COMMANDS: {
     permit: checkTask,
   },
   retry: {
-    apply: (context, { taskId, dependents, fresh, abortedSteps }) =>
-      retryTask(context, taskId, { dependents: dependents === true, fresh, abortedSteps }),
+    apply: (context, { taskId, dependents, fresh, abortedSteps, unlessGivenUp }) =>
+      retryTask(context, taskId, {
+        dependents: dependents === true,
+        fresh,
+        abortedSteps,
+        unlessGivenUp,
+      }),
     subject: task,
     permit: checkTask,
     grows: true,

@@ -55,6 +55,7 @@ import {
 } from './attempts.js';
 import { onBackupTaskFinished } from './backups/tasks.js';
 import { haltGroup } from './halts.js';
+import { noteUndoneChild } from './history/reopen.js';
 import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { onBeforeRolloutFinished, onInstanceFinished, onPreflightFinished } from './instances.js';
 import { hasBudget, scheduleNextAttempt } from './next-attempt.js';
@@ -197,7 +198,12 @@ export function beginUndo(
   if (isPending) requeue(context, task);
   recorder.recordTask(task);
 
-  const what = cause.cancelRequested ? 'was cancelled' : 'has missed its deadline';
+  deliverCancel(context, task);
+}
+
+/** Appends a cancel to the history of a task that must undo its work, and cancels its children. */
+export function deliverCancel(context: ApplyContext, task: TaskEntry): void {
+  const what = task.status.cancelRequested ? 'was cancelled' : 'has missed its deadline';
   for (const id of cancelHistory(context, task))
     cancel(context, id, `its parent ${task.id} ${what}`);
 }
@@ -417,6 +423,7 @@ export function finishTask(
     logs: state.attemptLogs.take(task.id),
     result,
   });
+  if (hasHistory(task)) noteUndoneChild(context, task);
   archiveTask(context, task, finalState, ranMs);
   notifyOwner(context, task);
 }

@@ -525,6 +525,12 @@ export const BulkProgressSchema = Type.Object({
     Type.Object({ id: Type.String(), code: Type.String(), detail: Type.String() }),
     { description: 'The first 100 tasks that could not be changed' },
   ),
+  leftOut: Type.Optional(
+    Type.Array(Type.String(), {
+      description:
+        'Only in a dry run of a retry: the ids of all child tasks that will be left out, because an ancestor no longer waits for them. These tasks also count as rejected',
+    }),
+  ),
   cursor: Nullable(
     Type.String({
       description:

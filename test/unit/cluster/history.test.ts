@@ -419,11 +419,10 @@ t.test('children that could never run are refused', async (t) => {
   const { cluster, entries, configure } = start({ unique });
   configure({ maxStateBytes: 20_000 });
 
-  // The reasons: the parent holds the key, the deadline has passed, the id is taken, and the
-  // children alone exceed the limit of the state.
+  // The reasons: the parent holds the key, the id is taken, and the children alone exceed the limit
+  // of the state.
   for (const refused of [
     children('a', 'w', { unique }),
-    children('a', 'w', { deadline: 1 }),
     children('a', 'a', {}),
     children('a', 'w', ...times(50, () => ({}))),
   ])

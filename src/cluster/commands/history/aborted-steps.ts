@@ -17,8 +17,8 @@ import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js
 import { deliver } from './waits.js';
 
 /**
- * One child with an aborted step is enough to refuse a retry. More are noted in case that child has
- * been retried by hand.
+ * One noted child is enough to refuse the retry of its parent. More are noted in case that child
+ * has been retried by hand.
  */
 const MAX_NOTED_CHILDREN = 10;
 const MAX_NAMED_STEPS = 5;
@@ -61,15 +61,18 @@ export function noteAbortedChild(context: ApplyContext, child: TaskEntry): void 
   for (let parent = findParent(state, child); parent; parent = findParent(state, parent)) {
     const { history } = parent.status;
     if (history === null) return;
-
-    const others = history.abortedChildren?.filter((id) => id !== child.id) ?? [];
-    const abortedChildren = [...others, child.id].slice(-MAX_NOTED_CHILDREN);
-    changeHeader(context, parent, { abortedChildren });
+    changeHeader(context, parent, { abortedChildren: withChild(history.abortedChildren, child) });
   }
 }
 
+/** Adds a child to a list in a header, and drops the oldest child if the list is full. */
+export function withChild(noted: readonly TaskId[] | undefined, child: Task): TaskId[] {
+  const others = noted?.filter((id) => id !== child.id) ?? [];
+  return [...others, child.id].slice(-MAX_NOTED_CHILDREN);
+}
+
 /** The unfinished task that has started this task with `runChildren`. */
-function findParent({ tasks }: ClusterState, child: Task): TaskEntry | undefined {
+export function findParent({ tasks }: ClusterState, child: Task): TaskEntry | undefined {
   const workflowId = child.own.links?.parent;
   const parentId = workflowId && tasks.get(workflowId)?.own.links?.owner;
   const parent = parentId && tasks.get(parentId);

@@ -6,6 +6,9 @@
  * An error stays if the handler has *acted on* it, by beginning another step such as `refund`. The
  * later entries make sense only after that error.
  *
+ * The steps and waits inside `nonCancellable` are the handler's *undoing*. If the handler has acted
+ * on a cancel, or its deadline has passed, a retry withdraws only the errors of the undoing.
+ *
  * Rules: docs/internals/history.md#retries.
  */
 
@@ -13,13 +16,22 @@ import type { AbortedStepsChoice, HistoryEntry } from '../../../model/history.js
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
-import { getCause } from '../../../model/workflow.js';
+import { hasRule } from '../../../model/versions.js';
+import { getCause, getEnding } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/history.js';
+import { findTaskOrRemains, type Reader } from '../../queries/workflows.js';
 import { changeTask, findEnded } from '../../state/change-task.js';
+import { withCorrection } from '../../state/corrections.js';
 import { findRemains } from '../../state/finished.js';
 import { changeHeader, findRow, putEntry, putRow, readEntry } from '../../state/history/records.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
-import { describeAbortedSteps, listAbortedSteps, withdrawStep } from './aborted-steps.js';
+import {
+  describeAbortedSteps,
+  findParent,
+  listAbortedSteps,
+  withChild,
+  withdrawStep,
+} from './aborted-steps.js';
 import { deliver, openWait } from './waits.js';
 
 interface StoredError extends HistoryEntry {
@@ -41,6 +53,11 @@ const REPAIRABLE_CODES: ReadonlySet<unknown> = new Set([
 /** How many generations of children a retry checks in advance. */
 const MAX_CHECKED_DEPTH = 16;
 
+export function isPastDeadline({ state }: Reader, task: Task): boolean {
+  const { deadline } = withCorrection(state, task).own;
+  return deadline !== 0 && deadline <= state.nowMs;
+}
+
 /**
  * Finds the errors that a retry withdraws.
  *
@@ -48,8 +65,9 @@ const MAX_CHECKED_DEPTH = 16;
  * - `lastError` is the index of the newest error before those errors, or -1.
  * - `isCancelled` says that the history has a cancel which is not withdrawn.
  * - `cancelIndex` is the index of the cancel, if the cancel is withdrawn.
+ * - `hasFailedUndoing` says that a step or wait inside `nonCancellable` has a withdrawn error.
  */
-function findErrors(context: ApplyContext, header: HistoryHeader) {
+function findErrors(context: Reader, task: Task, header: HistoryHeader) {
   const errors: StoredError[] = [];
   let { lastError } = header;
   // The errors form a chain, newest first. The handler has acted on the entries below `actedOn`.
@@ -60,12 +78,74 @@ function findErrors(context: ApplyContext, header: HistoryHeader) {
     lastError = previousError;
   }
 
-  const isCancelled = header.isCancelled && !errors.some(({ kind }) => kind === 'cancel');
   errors.reverse();
+
+  const undoingErrors = errors.filter(
+    (error) =>
+      (error.ref === undefined ? error : readEntry(context, header, error.ref).entry)
+        .nonCancellable,
+  );
+  const hasFailedUndoing = undoingErrors.length > 0;
+  const hasLateUndoing = hasRule(context.state, 'lateUndoing');
+  const undoesLate = hasLateUndoing && hasFailedUndoing && isPastDeadline(context, task);
+  const hasActedOnCancel = header.isCancelled && !errors.some(({ kind }) => kind === 'cancel');
+
+  let withdrawn = errors;
+  if (undoesLate || (hasActedOnCancel && hasLateUndoing)) withdrawn = undoingErrors;
   // If the cancel stays, so do the errors with which it has ended waits.
-  const withdrawn = isCancelled ? errors.filter(({ code }) => code !== 'cancelled') : errors;
+  else if (hasActedOnCancel) withdrawn = errors.filter(({ code }) => code !== 'cancelled');
+
   const cancelIndex = withdrawn.find(({ kind }) => kind === 'cancel')?.index;
-  return { withdrawn, lastError, isCancelled, cancelIndex };
+  const isCancelled = header.isCancelled && cancelIndex === undefined;
+  return { withdrawn, lastError, isCancelled, cancelIndex, hasFailedUndoing };
+}
+
+/** Whether the undoing of this finished task is incomplete, and a plain retry runs nothing else. */
+export function onlyUndoes(reader: Reader, task: Task): boolean {
+  const { history: header, state, attempts, result } = task.status;
+  if (header === null || header.isDiscarded) return false;
+
+  const { hasFailedUndoing, isCancelled } = findErrors(reader, task, header);
+  const mayRunOtherSteps = !isCancelled && !isPastDeadline(reader, task);
+  if (mayRunOtherSteps) return false;
+  if (hasFailedUndoing) return true;
+
+  // An undoing can also break off without a stored error, for example if its workers are lost.
+  const hasBrokenOff =
+    attempts.at(-1)?.outcome === 'lost' || REPAIRABLE_CODES.has(result?.errors[0]?.code);
+  return state === 'failed' && hasBrokenOff && endsInUndoing(reader, header);
+}
+
+/** Whether the last step or wait that the handler has stored is inside `nonCancellable`. */
+function endsInUndoing(reader: Reader, header: HistoryHeader): boolean {
+  for (let index = header.length - 1; index >= 0; index--) {
+    const { kind, name, nonCancellable } = readEntry(reader, header, index).entry;
+    // The entries of the managers have no name.
+    if (kind !== 'note' && name !== '') return nonCancellable === true;
+  }
+  return false;
+}
+
+/** The workflows of the children that a plain retry of this finished task would run again. */
+export function listReopenedChildren(reader: Reader, task: Task): TaskId[] {
+  const header = task.status.history;
+  if (header === null || header.isDiscarded) return [];
+
+  const { withdrawn, isCancelled } = findErrors(reader, task, header);
+  return listReopenedWaits(reader, header, withdrawn).flatMap((index) => {
+    const { entry, workflowId } = readEntry(reader, header, index);
+    return isCancelled && !entry.nonCancellable ? [] : (workflowId ?? []);
+  });
+}
+
+/** *Parked* waits were still open when the task ended. An error's `ref` is the wait that it ended. */
+function listReopenedWaits(
+  reader: Reader,
+  header: HistoryHeader,
+  withdrawn: StoredError[],
+): number[] {
+  const parked = findRow(reader, header, 'parked', '') ?? [];
+  return [...parked, ...withdrawn.flatMap(({ ref }) => ref ?? [])].sort((a, b) => a - b);
 }
 
 /** The reason as a clause about the task, followed by advice. */
@@ -75,26 +155,32 @@ type RetryRefusal = string;
  * Explains why a plain retry of this finished task would only replay its history to the same end.
  * Returns null if a retry can make progress.
  */
-export function findRetryObstacle(
-  context: ApplyContext,
-  task: Task,
-  depth = 0,
-): RetryRefusal | null {
+export function findRetryObstacle(context: Reader, task: Task, depth = 0): RetryRefusal | null {
   const { history: header, state, result } = task.status;
   if (header === null || depth > MAX_CHECKED_DEPTH) return null;
 
   const mayBeReplayed =
     result?.nonRetryable === true && !REPAIRABLE_CODES.has(result.errors[0]?.code);
-  const { withdrawn, lastError, isCancelled } = findErrors(context, header);
+  const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, task, header);
   const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
 
   if (header.isDiscarded) return `its steps were not kept by the upgrade. ${advice}`;
   if (withdrawn.length === 0 && isCancelled && state === 'cancelled')
     return `its handler has acted on the cancel, so it would only be cancelled again. ${advice}`;
+
+  // A cancel stops all children, so the retry would run the others beside a child that is undone.
+  const wasCancelled = state === 'cancelled' || cancelIndex !== undefined;
+  if (wasCancelled && hasRule(context.state, 'undoneChildren')) {
+    const undone = listUndoneChildren(context, header, listReopenedChildren(context, task));
+    const obstacle = findChildObstacle(context, undone, depth);
+    if (obstacle !== null) return obstacle;
+
+    const halfUndone = undone.find((child) => hasBegunUndoing(context, child));
+    if (halfUndone) return `its child ${halfUndone.id} has begun to undo its work. ${advice}`;
+  }
   if (!mayBeReplayed || state !== 'failed') return null;
 
-  // If only children have failed, the retry succeeds only if the child that caused this can be
-  // retried.
+  // If only children have failed, the retry succeeds only if those children can be retried.
   const [first, second] = withdrawn;
   const hasOnlyFailedChildren = first?.code === 'childFailed' && second === undefined;
   if (hasOnlyFailedChildren) {
@@ -106,8 +192,9 @@ export function findRetryObstacle(
 
     const cause = workflow.status.finishedAt === null ? null : getCause(workflow);
     const child = cause && findRemains(context, cause);
-    const obstacle = child && findRetryObstacle(context, child, depth + 1);
-    return obstacle && `its child ${cause} must be retried first, and ${obstacle}`;
+    const undone = listUndoneChildren(context, header, [workflow.id]);
+    const others = undone.filter(({ id }) => id !== cause);
+    return findChildObstacle(context, child ? [child, ...others] : others, depth);
   }
 
   const hasActedOnAllErrors = withdrawn.length === 0 && lastError >= 0;
@@ -118,14 +205,58 @@ export function findRetryObstacle(
   return `its handler has begun other work after ${what}, so it would only fail again. ${advice}`;
 }
 
+function findChildObstacle(reader: Reader, children: Task[], depth: number): RetryRefusal | null {
+  for (const child of children) {
+    const obstacle = findRetryObstacle(reader, child, depth + 1);
+    if (obstacle !== null) return `its child ${child.id} must be retried first, and ${obstacle}`;
+  }
+  return null;
+}
+
+function hasBegunUndoing(reader: Reader, task: Task): boolean {
+  const header = task.status.history;
+  if (header === null || header.isDiscarded) return false;
+  const { hasFailedUndoing, isCancelled } = findErrors(reader, task, header);
+  return hasFailedUndoing || isCancelled;
+}
+
+/** Whether the task has finished in a way that fails its parent's `runChildren`. */
+const failsParent = (task: Task): boolean =>
+  task.status.finishedAt !== null &&
+  task.status.state !== 'succeeded' &&
+  !getEnding(task).isAllowed;
+
+/**
+ * If a child that has just finished may stand in the way of its parent's retry, tells the parent.
+ * Otherwise that retry would have to read all children, of which there can be many thousands.
+ */
+export function noteUndoneChild(context: ApplyContext, child: Task): void {
+  if (!hasRule(context.state, 'undoneChildren') || !failsParent(child)) return;
+  const parent = findParent(context.state, child);
+  const header = parent?.status.history;
+  if (!parent || !header) return;
+
+  if (hasBegunUndoing(context, child) || findRetryObstacle(context, child) !== null)
+    changeHeader(context, parent, { undoneChildren: withChild(header.undoneChildren, child) });
+}
+
+/** The noted children in these workflows, except for those that have been retried since. */
+function listUndoneChildren(reader: Reader, header: HistoryHeader, workflowIds: TaskId[]): Task[] {
+  const noted = header.undoneChildren?.flatMap((id) => findTaskOrRemains(reader, id) ?? []) ?? [];
+  return noted.filter(
+    (child) => failsParent(child) && workflowIds.some((id) => id === child.own.links?.parent),
+  );
+}
+
 /** Why a retry of this finished task must say what happens to aborted steps, or null. */
 export function findMissingChoice(context: ApplyContext, task: Task): RetryRefusal | null {
   const childIds = task.status.history?.abortedChildren ?? [];
   const children = childIds.flatMap((id) => findEnded(context, id) ?? []);
 
-  for (const { id, status } of [task, ...children]) {
+  for (const owner of [task, ...children]) {
+    const { id, status } = owner;
     if (status.history === null) continue;
-    const { cancelIndex } = findErrors(context, status.history);
+    const { cancelIndex } = findErrors(context, owner, status.history);
     const steps = listAbortedSteps(context, status.history, cancelIndex);
     if (steps.length > 0) return describeAbortedSteps(steps, id, task.id);
   }
@@ -144,7 +275,7 @@ export function reopenHistory(
   const header = task.status.history;
   if (header === null) return 0;
 
-  const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, header);
+  const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, task, header);
   changeHeader(context, task, { lastError, isCancelled, lostBefore: 0 });
   for (const { index } of withdrawn)
     deliver(context, task, { kind: 'reopen', name: '', ref: index });
@@ -154,10 +285,8 @@ export function reopenHistory(
   // The children are retried later, when the task runs again.
   if (header.abortedChildren) changeHeader(context, task, { abortedSteps: choice ?? null });
 
-  // *Parked* waits were still open when the task ended. An error's `ref` is the wait that it ended.
-  const parked = findRow(context, header, 'parked', '') ?? [];
-  if (parked.length > 0) putRow(context, task, 'parked', '', []);
-  const waits = [...parked, ...withdrawn.flatMap(({ ref }) => ref ?? [])].sort((a, b) => a - b);
+  const waits = listReopenedWaits(context, header, withdrawn);
+  if (findRow(context, header, 'parked', '')?.length) putRow(context, task, 'parked', '', []);
   for (const index of waits) reopenWait(context, task, header, index);
   return withdrawn.length + repeated.length + waits.length;
 }

@@ -37,7 +37,11 @@ export interface TaskAction {
 }
 
 /** Whether a deadline has passed that would still apply to the task after a retry. */
-function isOverdue({ deadline, startDeadline, attempts }: TaskView): boolean {
+function isOverdue(task: TaskView): boolean {
+  const { deadline, startDeadline, attempts } = task;
+  // A handler may have an undoing to complete, which only the manager can tell.
+  if (runOf(task).type === 'handler' && attempts.some(hasBegun)) return false;
+
   const hasPassed = (at: number): boolean => at > 0 && at <= clusterNow();
   return hasPassed(deadline) || (hasPassed(startDeadline) && !attempts.some(hasBegun));
 }

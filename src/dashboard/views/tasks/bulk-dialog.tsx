@@ -29,6 +29,8 @@ const EXIT_LABELS = { search: 'Back', confirm: 'Back', run: 'Stop', report: 'Clo
 const formatTitle = (action: TaskAction, tasks: string): string =>
   action === RUN_NOW ? `Run ${tasks} now` : `${action.name} ${tasks}`;
 
+const countChanges = ({ total, leftOut }: Plan): number => total - leftOut.rejectedCount;
+
 /** Finds the tasks, asks for confirmation, shows the progress, and reports what has happened. */
 export function BulkDialog(props: BulkProps) {
   const { action, rows, filter, onClose } = props;
@@ -73,7 +75,7 @@ export function BulkDialog(props: BulkProps) {
     setPhase({ name: 'report', plan, progress, ...end });
   };
 
-  const total = phase.name === 'search' ? null : phase.plan.total;
+  const total = phase.name === 'search' ? null : countChanges(phase.plan);
   const title = formatTitle(action, total === null ? 'tasks' : pluralize(total, 'task'));
   const hasStarted = 'progress' in phase;
   const leave = (): void => (phase.name === 'run' ? controller.abort() : dialog.current?.close());
@@ -138,7 +140,7 @@ function describeFilter(filter: Filter): string {
 
 const Confirmation = ({
   action,
-  plan: { total, found, skipped, isPartial },
+  plan: { total, found, skipped, leftOut, isPartial },
   filter,
 }: {
   readonly action: TaskAction;
@@ -147,12 +149,18 @@ const Confirmation = ({
 }) => (
   <div role="status">
     {filter !== null && <p>{describeFilter(filter)}</p>}
-    {total === 0 ? (
+    {total === leftOut.rejectedCount ? (
       <p>None of them can be {action.done}.</p>
     ) : (
       <p>
         <b>{describeKinds(found)}.</b> {action.effect}
       </p>
+    )}
+    {leftOut.rejectedCount > 0 && (
+      <>
+        <p>{pluralize(leftOut.rejectedCount, 'task')} will be left out:</p>
+        <Rejections label="Left out" {...leftOut} />
+      </>
     )}
     {skipped > 0 && total > 0 && (
       <p class="quiet">
@@ -166,6 +174,21 @@ const Confirmation = ({
       </p>
     )}
   </div>
+);
+
+const Rejections = ({
+  label,
+  rejected,
+  rejectedCount,
+}: { readonly label: string } & Plan['leftOut']) => (
+  <ul aria-label={label}>
+    {rejected.map(({ id, detail }) => (
+      <li key={id}>
+        <TaskLink id={id} /> {detail}
+      </li>
+    ))}
+    {rejectedCount > rejected.length && <li>And {count(rejectedCount - rejected.length)} more.</li>}
+  </ul>
 );
 
 function Report({
@@ -193,16 +216,7 @@ function Report({
       </p>
       {isOver && <ErrorMessage error={fatal ?? null} />}
       {isOver && rejectedCount > 0 && (
-        <ul aria-label="Failures">
-          {rejected.map(({ id, detail }) => (
-            <li key={id}>
-              <TaskLink id={id} /> {detail}
-            </li>
-          ))}
-          {rejectedCount > rejected.length && (
-            <li>And {count(rejectedCount - rejected.length)} more.</li>
-          )}
-        </ul>
+        <Rejections label="Failures" rejected={rejected} rejectedCount={rejectedCount} />
       )}
     </>
   );

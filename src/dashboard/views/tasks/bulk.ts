@@ -26,6 +26,8 @@ export type Progress = Pick<BulkProgress, 'changed' | 'rejectedCount' | 'rejecte
 export interface Plan extends Pick<BulkProgress, 'total' | 'found'> {
   /** Rows that the action does not apply to, or that the token may not change. */
   readonly skipped: number;
+  /** The tasks among `total` that the search has already refused, such as some child tasks. */
+  readonly leftOut: Pick<Progress, 'rejectedCount' | 'rejected'>;
   /** Whether more tasks may match than one action can change. */
   readonly isPartial: boolean;
   /** Changes the tasks. Returns false if the signal has aborted the action before its end. */
@@ -81,7 +83,7 @@ async function planOnManager(
     return last.cursor === null;
   };
 
-  return { total: last.total, found: last.found, skipped, isPartial: false, run };
+  return { total: last.total, found: last.found, skipped, leftOut: last, isPartial: false, run };
 }
 
 /** The API refuses an empty filter, so the default kind is spelled out. */
@@ -154,5 +156,6 @@ function planRunNow(ids: readonly string[], skipped: number, signal: AbortSignal
     return progress.changed + progress.rejectedCount === total;
   };
 
-  return { total, found: { pending: total }, skipped, isPartial: total === MAX_IDS, run };
+  const leftOut = { rejectedCount: 0, rejected: [] };
+  return { total, found: { pending: total }, skipped, leftOut, isPartial: total === MAX_IDS, run };
 }

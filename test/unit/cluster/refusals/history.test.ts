@@ -25,7 +25,6 @@ import t from '../../../exact-tap.js';
 import { item, submit } from '../helpers.js';
 import {
   A,
-  array,
   cancel,
   children,
   deleteTask,
@@ -212,7 +211,6 @@ t.test('children that could never run are refused', async () => {
 
   cluster.refuses(start({ unique }), childRefused(/would wait forever/));
   cluster.refuses(start({ group: 'g' }), childRefused(/would wait forever/));
-  cluster.refuses(start({ deadline: cluster.at }), childRefused(/deadline of a child has passed/));
   cluster.refuses(start({}, 'taken'), childRefused(/rejected with taskConflict/));
   cluster
     .fill()
@@ -226,10 +224,7 @@ t.test('only one line of descent starts children in a full state', async (t) => 
 
   cluster
     .fill(0.9)
-    .refuses(
-      write(cluster, 'a', [children('a', 'w', array(':0', 1, { deadline: cluster.at }))]),
-      childRefused(/deadline/),
-    );
+    .refuses(write(cluster, 'a', [children('a', 'b')]), childRefused(/rejected with taskConflict/));
 
   // `a` is the first to exceed the limit. From then on, only its descendants may do so.
   cluster.fill(0.6).append('a', children('a', 'w'));

@@ -48,10 +48,14 @@ export interface Plan {
   readonly targets: Iterator<Target | null, void>;
   /** At most this many tasks were changed before the search was repeated. */
   readonly maxChangedBefore: number;
+  /** The tasks that the search has found, but that are no targets, each with the reason. */
+  readonly leftOut?: ReadonlyMap<TaskId, Refusal>;
 }
 
+export type Refusal = Pick<QuorateError, 'code' | 'message'>;
+
 /**
- * Searches for the tasks to change, and calls `onFound` once for each target. `isResumed` means
+ * Searches for the tasks to change, and calls `onFound` once for each task. `isResumed` means
  * that the search is being repeated, for example by a new leader. `countedAs` replaces the task's
  * state in the counts that the user sees.
  */
@@ -169,6 +173,7 @@ export class BulkChange implements OpenChange {
       changed: this.#changed,
       rejectedCount: this.#rejectedCount,
       rejected: [...this.#rejected],
+      ...(isDryRun && this.#plan?.leftOut?.size && { leftOut: [...this.#plan.leftOut.keys()] }),
       cursor: formatCursor(replica, hasMore ? position : null),
     };
   }
@@ -187,6 +192,8 @@ export class BulkChange implements OpenChange {
     this.#changed = Math.min(noLongerFound, Math.max(changed, plan.maxChangedBefore));
 
     for (const id of missing) this.#reject(id, taskNotFound(id));
+    for (const [id, refusal] of plan.leftOut ?? []) this.#reject(id, refusal);
+    this.#settled += plan.leftOut?.size ?? 0;
   }
 
   /**
@@ -258,7 +265,7 @@ export class BulkChange implements OpenChange {
     }
   }
 
-  #reject(id: string, { code, message }: QuorateError): void {
+  #reject(id: string, { code, message }: Refusal): void {
     this.#rejectedCount++;
     if (this.#rejected.length < MAX_LISTED_REJECTIONS)
       this.#rejected.push({ id, code, detail: message });

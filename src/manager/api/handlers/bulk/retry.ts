@@ -1,8 +1,15 @@
 /**
  * Plans a retry by filter, which change.ts then carries out. If task B has ended because task A
  * failed, then A is the cause, and B is a dependent. With `dependents`, B is retried along with A.
+ *
+ * A child on which an ancestor has given up is left out (cluster/commands/history/given-up.ts).
  */
 
+import {
+  describeGivenUp,
+  findAncestorThatGaveUp,
+  findWorkflowToCheck,
+} from '../../../../cluster/commands/history/given-up.js';
 import { ANY_TASK, matches } from '../../../../cluster/queries/pages.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
@@ -10,14 +17,18 @@ import type { CommandOf } from '../../../../model/command.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/model.js';
 import { queueOf } from '../../../../model/queue.js';
+import { canSee } from '../../../../model/scope.js';
+import { hasRule } from '../../../../model/versions.js';
 import { getCause } from '../../../../model/workflow.js';
-import { fieldError, type QuorateError } from '../../../../protocol/errors.js';
-import type { Planner, Target } from './change.js';
+import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import type { Planner, Refusal, Target } from './change.js';
 import type { Search, Selection } from './selection.js';
 
 const STATES = ['failed', 'cancelled'] as const;
 /** Finished tasks are on disk, so nothing else bounds the memory of their selection. */
 const MAX_TASKS = 500_000;
+/** Checking the ancestors of a workflow reads several records. */
+const WORKFLOWS_PER_PAGE = 20;
 
 type Options = Pick<CommandOf<'retry'>, 'dependents' | 'fresh' | 'abortedSteps'>;
 
@@ -31,6 +42,8 @@ interface Found {
   readonly bytes: number;
   /** The task's queue and group, or null unless that group runs its tasks in order. */
   readonly orderedGroup: string | null;
+  /** The workflow through which a parent may have given up on the task, or null. */
+  readonly workflowId: TaskId | null;
   readonly options: Options;
 }
 
@@ -60,6 +73,7 @@ export const planRetry = (requested: Options): Planner =>
         queuedSeq,
         bytes: taskBytes(task),
         orderedGroup,
+        workflowId: findWorkflowToCheck(createReader(selection), task, options.fresh === true),
         options,
       });
       if (options.dependents) causes.add(getCause(task) ?? id);
@@ -73,15 +87,79 @@ export const planRetry = (requested: Options): Planner =>
     const sorted = [...found.values()].sort(
       (a, b) => a.revision - b.revision || a.queuedSeq - b.queuedSeq,
     );
+    const checkAncestors = createAncestorCheck(selection, found);
+    const leftOut = yield* findLeftOut(sorted, checkAncestors);
+    const remaining = sorted.filter(({ id }) => !leftOut.has(id));
+
+    const targets = listTargets(selection, remaining, checkAncestors);
     // After a repeated search, every task that is no longer found counts as retried.
-    return { targets: listTargets(selection, sorted), maxChangedBefore: Number.POSITIVE_INFINITY };
+    return { targets, leftOut, maxChangedBefore: Number.POSITIVE_INFINITY };
   };
 
-function* listTargets(selection: Selection, sorted: readonly Found[]): Generator<Target, void> {
+const createReader = ({ replica }: Selection) => ({
+  state: replica.state,
+  lookup: replica.finished,
+});
+
+/** Returns why a task must be left out, or null. */
+type AncestorCheck = (task: Found) => Refusal | null;
+
+function createAncestorCheck(
+  selection: Selection,
+  found: ReadonlyMap<TaskId, Found>,
+): AncestorCheck {
+  const startsAfresh = (id: TaskId): boolean => found.get(id)?.options.fresh === true;
+  // PERF: siblings are checked one after another, so remembering one workflow is enough.
+  let last: {
+    workflowId: TaskId;
+    revision: number;
+    gaveUp: boolean;
+    shownId: TaskId | null;
+  } | null = null;
+
+  return ({ id, workflowId }) => {
+    if (workflowId === null) return null;
+    const { revision } = selection.replica.state;
+    if (last?.workflowId !== workflowId || last.revision !== revision) {
+      const ancestorId = findAncestorThatGaveUp(createReader(selection), workflowId, startsAfresh);
+      const ancestor = ancestorId && selection.find(ancestorId);
+      const shownId = ancestor && canSee(selection.query.scope, ancestor) ? ancestorId : null;
+      last = { workflowId, revision, gaveUp: ancestorId !== null, shownId };
+    }
+
+    if (!last.gaveUp) return null;
+    const message = `task ${id} cannot be retried: ${describeGivenUp(id, last.shownId)}`;
+    return { code: 'retryRejected', message };
+  };
+}
+
+async function* findLeftOut(
+  sorted: readonly Found[],
+  checkAncestors: AncestorCheck,
+): Search<Map<TaskId, Refusal>> {
+  const leftOut = new Map<TaskId, Refusal>();
+  let workflows = 0;
+  for (const [index, task] of sorted.entries()) {
+    const refusal = checkAncestors(task);
+    if (refusal !== null) leftOut.set(task.id, refusal);
+
+    const isLastSibling =
+      task.workflowId !== null && task.workflowId !== sorted[index + 1]?.workflowId;
+    if (isLastSibling && ++workflows % WORKFLOWS_PER_PAGE === 0) yield;
+  }
+  return leftOut;
+}
+
+function* listTargets(
+  selection: Selection,
+  sorted: readonly Found[],
+  checkAncestors: AncestorCheck,
+): Generator<Target, void> {
   // If a task of an ordered group is rejected because the queue or the state is full, the later
   // tasks of that group are rejected too, so that they do not overtake it.
   const blocked = new Map<string | null, QuorateError>();
-  for (const { id, queuedSeq, bytes, orderedGroup, options } of sorted) {
+  for (const task of sorted) {
+    const { id, queuedSeq, bytes, orderedGroup, workflowId, options } = task;
     yield {
       id,
       bytes,
@@ -90,7 +168,21 @@ function* listTargets(selection: Selection, sorted: readonly Found[]): Generator
         // workflow.
         const current = selection.find(id);
         if (current !== null && current.queuedSeq !== queuedSeq) return 'changed';
-        return blocked.get(orderedGroup) ?? { type: 'retry', taskId: id, ...options };
+
+        // A parent may have given up on the task since the search.
+        const refusal = checkAncestors(task);
+        if (refusal !== null) return new QuorateError(refusal.code, refusal.message);
+
+        const unlessGivenUp =
+          workflowId !== null && hasRule(selection.replica.state, 'givenUpChildren');
+        return (
+          blocked.get(orderedGroup) ?? {
+            type: 'retry',
+            taskId: id,
+            ...options,
+            ...(unlessGivenUp && { unlessGivenUp }),
+          }
+        );
       },
       onRejected(error) {
         const lacksRoom = error.code === 'queueFull' || error.code === 'stateFull';

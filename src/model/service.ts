@@ -383,6 +383,8 @@ export interface Rollout {
   readonly brokenNodeIds: readonly NodeId[];
   /** Set if the rollout returns to an earlier version on request. Its state is `progressing`. */
   readonly isRollback?: true;
+  /** Set if the service has had no replicas during this rollout, so that no old instance is missed. */
+  readonly startsFromZero?: true;
 }
 
 /**

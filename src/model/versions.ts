@@ -106,6 +106,8 @@ export const RULES = {
   undoneChildren: { since: 8 },
   /** The command `retry` can have `unlessGivenUp` (commands/history/given-up.ts). */
   givenUpChildren: { since: 8 },
+  /** Old instances get old successors, unless the rollout stores `startsFromZero` (old-version.ts). */
+  oldSuccessors: { since: 8 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

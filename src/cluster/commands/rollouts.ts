@@ -81,10 +81,28 @@ export function putService(
   // Every change also updates what is derived: the service's claims to its route, the addresses of
   // other services that it uses, and its places.
   const claimed = hasRule(state, 'afterFirstVersion') ? withRouteClaims(state, service) : service;
-  putWithPlaces(context, { ...followReferences(state, claimed, state.nowMs), revision: index });
+  const rollout = markStartFromZero(state, service);
+  putWithPlaces(context, {
+    ...followReferences(state, claimed, state.nowMs),
+    ...(rollout !== service.rollout && { rollout }),
+    revision: index,
+  });
   onServiceChanged(context, service);
   if (!isQuiet || before !== service.rollout.state)
     state.recorder.record('service', service.id, before, service.rollout.state, service.queue);
+}
+
+/**
+ * Suppose that a user scales a service to zero, applies a new version, and scales the service up
+ * again. The rollout must remember this, or it would start the old version in the empty replicas.
+ */
+function markStartFromZero(state: ClusterState, { id, rollout }: Service): Rollout {
+  const before = state.services.byId.get(id);
+  if (before === undefined || !hasRule(state, 'oldSuccessors')) return rollout;
+
+  const wasMarked = before.rollout.state === 'progressing' && before.rollout.startsFromZero;
+  const startsFromZero = rollout.state === 'progressing' && (before.replicas === 0 || wasMarked);
+  return startsFromZero ? { ...rollout, startsFromZero } : rollout;
 }
 
 /**

@@ -1,26 +1,16 @@
+import {
+  CRASH_LOOP_CRASHES,
+  CRASH_LOOP_WINDOW_MS,
+  findCrashLoop,
+} from '../../cluster/queries/crash-loops.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { summarizeError } from '../../model/error-text.js';
-import type { InstanceFailure, Service } from '../../model/service.js';
+import { asRunning } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { ServiceStatus } from '../summaries/services.js';
 
 const MAX_NAMED_SERVICES = 5;
-const CRASHES = 3;
-const WINDOW_MS = 600_000;
-/** The alert ends when the service has not crashed for this long. */
-const CALM_MS = 300_000;
-/** Replicas that fail together, as when their database restarts, count as one crash. */
-const MIN_GAP_MS = 1000;
-/**
- * A failure that was stored under cluster version 6 has no `cause`, but that version's reasons for a
- * lost instance can no longer change. Delete this pattern together with the rule `failureCauses`.
- */
-const LOST_UNDER_VERSION_6 =
-  /^(?:node \S+ was (?:lost|removed)|the worker (?:was restarted|does not have)|the machine was rebooted|the drain deadline|preempted:)/;
-
-const isCrash = ({ cause, reason }: InstanceFailure): boolean =>
-  cause === undefined ? !LOST_UNDER_VERSION_6.test(reason) : cause === 'crash';
 
 /**
  * The services that have crashed three times within ten minutes. Each crash leaves the service
@@ -34,33 +24,23 @@ export function computeCrashLoopAlerts(
   maxNamed = MAX_NAMED_SERVICES,
 ): Alert[] {
   return statuses
-    .filter(
-      ({ state, counts }) => (state === 'ready' || state === 'degraded') && counts.desired > 0,
-    )
+    .filter(isLeftAlone)
     .flatMap(({ id }) => {
       const service = services.byId.get(id);
-      const crashes = service === undefined ? [] : listCrashes(service);
-      const first = crashes.at(-CRASHES);
-      const last = crashes.at(-1);
-      if (first === undefined || last === undefined) return [];
+      const last = service && findCrashLoop(service, asRunning(service).version, nowMs);
+      if (!last) return [];
 
-      const areFarApart = last.at - first.at > WINDOW_MS;
-      const hasCalmedDown = nowMs - last.at >= CALM_MS;
-      if (areFarApart || hasCalmedDown) return [];
-
-      const text = `Service ${id} keeps crashing: its instances have failed at least ${CRASHES} times within ${WINDOW_MS / 60_000} minutes. The last reason was: ${summarizeError(last.reason)}`;
+      const text = `Service ${id} keeps crashing: its instances have failed at least ${CRASH_LOOP_CRASHES} times within ${CRASH_LOOP_WINDOW_MS / 60_000} minutes. The last reason was: ${summarizeError(last.reason)}`;
       return createAlert('serviceCrashLooping', id, text, `services/${id}`);
     })
     .slice(0, maxNamed);
 }
 
-/** The crashes of the current version, oldest first. */
-function listCrashes({ failures, version }: Service): InstanceFailure[] {
-  const crashes: InstanceFailure[] = [];
-  for (const failure of failures) {
-    if (failure.version !== version || !isCrash(failure)) continue;
-    const before = crashes.at(-1);
-    if (before === undefined || failure.at - before.at >= MIN_GAP_MS) crashes.push(failure);
-  }
-  return crashes;
+/**
+ * Whether the service should have instances, and nothing is replacing them. An update that is held
+ * replaces nothing, and may wait for its migration for an hour.
+ */
+function isLeftAlone({ state, held, counts }: ServiceStatus): boolean {
+  const isReplacing = state === 'removing' || (state === 'updating' && !held);
+  return !isReplacing && counts.desired > 0;
 }

@@ -16,9 +16,11 @@ const MAX_BACKOFF_MS = 60_000;
 /**
  * - lastNodeLost: a global service, which runs on every suitable node, has lost its last node.
  * - startOverdue: an update has no healthy instance, and the time for a start is over.
+ * - stopOverdue: an update has no healthy instance, because it waits for an instance to stop.
+ * - oldVersionUnhealthy: an update lacks instances, because those of the old version have failed.
  * - recycling: instances have exited on purpose, in order to be replaced. That is harmless.
  */
-type Cause = 'lastNodeLost' | 'startOverdue' | 'recycling';
+type Cause = 'lastNodeLost' | 'startOverdue' | 'stopOverdue' | 'oldVersionUnhealthy' | 'recycling';
 
 export interface DiagnosedService extends ServiceStatus {
   /** Set if the counts of the service's instances would give a wrong impression. */
@@ -36,8 +38,8 @@ export function findCause(
   const isGlobalWithoutNode = service.replicas === null && desired === 0 && healthy === 0;
   if (isGlobalWithoutNode && hasLostLastNode(state, service)) return 'lastNodeLost';
 
-  const isDownInUpdate = status.state === 'updating' && desired > 0 && healthy === 0;
-  if (isDownInUpdate && isStartOverdue(state, service, nowMs)) return 'startOverdue';
+  const isShortInUpdate = status.state === 'updating' && healthy < desired;
+  if (isShortInUpdate) return findCauseInUpdate(state, service, healthy, nowMs);
 
   const isDegraded = status.state === 'degraded';
   return isDegraded && isOnlyRecycling(state, service, desired, nowMs) ? 'recycling' : null;
@@ -59,32 +61,65 @@ function hasLostLastNode(state: ClusterState, service: Service): boolean {
   return last?.state === 'lost' && !isStoppedOnPurpose(last);
 }
 
+/** An update may lack instances for as long as a start may take, which is its `healthyDeadline`. */
+function findCauseInUpdate(
+  state: ClusterState,
+  service: Service,
+  healthy: number,
+  nowMs: ClusterTime,
+): Cause | null {
+  const all = observeAll(state, service.id);
+  const hasLasted = (since: ClusterTime): boolean =>
+    nowMs - since >= service.update.healthyDeadline;
+
+  if (healthy === 0) {
+    if (hasLasted(service.rollout.startedAt) && isStartOverdue(service, all, hasLasted))
+      return 'startOverdue';
+
+    // The time of a stop is unknown if a user or a worker has begun it.
+    const isSlowToStop = ({ state, instance }: ObservedInstance): boolean =>
+      state === 'stopping' && hasLasted(instance.stopRequestedAt ?? service.rollout.startedAt);
+    if (all.some(isSlowToStop)) return 'stopOverdue';
+  }
+
+  const isOldAndUnhealthy = ({ state, instance: { version, status } }: ObservedInstance): boolean =>
+    version !== service.version &&
+    (state === 'unhealthy' || state === 'starting') &&
+    status !== null &&
+    hasLasted(status.since);
+  return all.some(isOldAndUnhealthy) ? 'oldVersionUnhealthy' : null;
+}
+
 /**
  * For a service that is being updated: whether the new version has used up its declared time to
  * start.
  */
-function isStartOverdue(state: ClusterState, service: Service, nowMs: ClusterTime): boolean {
-  const { rollout, update, version } = service;
-  if (nowMs - rollout.startedAt < update.healthyDeadline) return false;
+function isStartOverdue(
+  service: Service,
+  all: readonly ObservedInstance[],
+  hasLasted: (since: ClusterTime) => boolean,
+): boolean {
+  const { rollout, version, stableVersion } = service;
+  const wasServing = stableVersion !== null && !rollout.startsFromZero;
 
   // An image's own check can declare a longer start period, which only the worker knows. The worker
   // will report the instance as unhealthy when that period is over.
   const { task, healthCheck } = getVersion(service).template;
   const mayUseImageCheck = task.run.type === 'container' && healthCheck === null;
 
-  const isOverdue = ({ state, instance: { status } }: ObservedInstance): boolean => {
+  const isOverdue = ({ state, instance: { status, createdAt } }: ObservedInstance): boolean => {
     if (state === 'unhealthy' || state === 'failed') return true;
-    // An instance has no status while its image is pulled, and that time does not count.
-    if (state !== 'starting' || status === null || mayUseImageCheck) return false;
-    return nowMs - status.since >= update.healthyDeadline;
+    if (state !== 'starting') return false;
+    // An instance has no status while its image is pulled. An update pulls before it stops anything,
+    // so a long pull is an outage only if the service has lost its old instances.
+    if (status === null) return wasServing && hasLasted(createdAt);
+    return !mayUseImageCheck && hasLasted(status.since);
   };
 
   const hasFailed = service.failures.some(
     (failure) => failure.version === version && failure.at >= rollout.startedAt,
   );
-  const current = observeAll(state, service.id).filter(
-    ({ instance }) => instance.version === version,
-  );
+  const current = all.filter(({ instance }) => instance.version === version);
   return hasFailed || current.some(isOverdue);
 }
 

@@ -59,8 +59,9 @@ function findServiceAlert(status: DiagnosedService, dateMs: WallTime): DetailedA
   // down meanwhile. That can happen if the migration locks a table, and may then last for an hour.
   const isDown = counts.desired > 0 && counts.healthy === 0;
   const isOldVersionDown = isDown && status.version > 1;
+  const isOldVersionInTrouble = isOldVersionDown || status.cause === 'oldVersionUnhealthy';
   const isUpdateWaiting = status.held;
-  if (isUpdateWaiting && !isOldVersionDown) return null;
+  if (isUpdateWaiting && !isOldVersionInTrouble) return null;
 
   const finding = findRolloutTrouble(status, dateMs) ?? findShortage(status);
   if (finding === null) return null;
@@ -106,6 +107,10 @@ function findShortage({ id, state, counts, version, cause }: DiagnosedService): 
 
   if (cause === 'startOverdue')
     return degraded(`, and version ${version} has not started within its healthyDeadline`);
+  if (cause === 'stopOverdue')
+    return degraded(`, and an instance has been stopping for longer than its healthyDeadline`);
+  if (cause === 'oldVersionUnhealthy')
+    return degraded(', and an instance of the previous version does not pass its health check');
   if (state !== 'degraded' || cause === 'recycling') return null;
 
   const isRecovering = counts.desired > 0 && counts.healthy >= counts.desired;

@@ -5,7 +5,8 @@
  * Suppose that a service is being updated from v1 to v2:
  *
  * - v2 is the *desired* version. Its instances are *current*, and those of v1 are *outdated*.
- * - v1 is the *fallback*. If an instance is lost while v2 fits on no node, v1 replaces it.
+ * - v1 is the *fallback*. If an instance is lost while v2 has yet to serve, or fits on no node, v1
+ *   replaces it.
  * - An instance is *available* once it has been healthy for `minHealthyTime`.
  * - A version is a *single writer* if it writes to a mount that instances cannot share. Each of its
  *   replicas needs a node of its own, and stays on the node that has its data.

@@ -22,6 +22,7 @@ import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import { groupBy } from '../../model/multimap.js';
 import type { ServiceVersion } from '../../model/service.js';
+import { findVersionToKeep, keepOldVersion, NO_OLD_REPLICAS, type OldReplicas } from './old-version.js';
 import { MAX_CHANGES, type Plan } from './plan.js';
 
 /** What an update has used of `maxSurge` and `maxUnavailable`, in nodes. */
@@ -65,18 +66,23 @@ export function planGlobal(plan: Plan): boolean {
   const expectedToServe = sites.filter((site) => !site.isExempt || isServed(plan, site));
   plan.minHealthy = Math.max(0, expectedToServe.length - plan.update.maxUnavailable);
 
+  const oldBySite = keepOldOnSites(plan, sites, usage, fallbackNodeIds);
+
   const updated = new Set<Site>();
   for (const site of sites) {
+    const { kept, started, inBackoff } = oldBySite.get(site) ?? NO_OLD_REPLICAS;
     const current = stopDuplicates(plan, site);
     if (current !== undefined && plan.isAvailable(current)) {
       updated.add(site);
       for (const old of listOutdated(plan, site)) plan.stopOutdated(old);
     } else {
-      for (const old of listOutdated(plan, site)) stopEarlyIfAllowed(plan, site, old, usage);
+      const outdated = listOutdated(plan, site).filter((old) => !kept.includes(old));
+      for (const old of outdated) stopEarlyIfAllowed(plan, site, old, usage);
     }
 
+    const getsOldInstance = started + inBackoff > 0 || fallbackNodeIds?.has(site.nodeId);
     if (current !== undefined) forgetFailed(plan, site);
-    else if (!fallbackNodeIds?.has(site.nodeId)) startCurrent(plan, site, usage);
+    else if (!getsOldInstance) startCurrent(plan, site, usage);
   }
 
   const isComplete = updated.size > 0 && sites.every((site) => site.isExempt || updated.has(site));
@@ -106,6 +112,30 @@ function countUsage(plan: Plan, sites: readonly Site[]): UpdateUsage {
     if (instances.length === 0 || instances.some(isReplacing)) usage.inTransition++;
   }
   return usage;
+}
+
+/** Keeps the old version on the sites on which it has worked, and counts the surge that this takes. */
+function keepOldOnSites(
+  plan: Plan,
+  sites: readonly Site[],
+  usage: UpdateUsage,
+  fallbackNodeIds: ReadonlySet<NodeId> | null,
+): Map<Site, OldReplicas> {
+  const bySite = new Map<Site, OldReplicas>();
+  const version = findVersionToKeep(plan);
+  if (version === null) return bySite;
+
+  for (const site of sites) {
+    const { nodeId, instances } = site;
+    if (site.isExempt || fallbackNodeIds?.has(nodeId)) continue;
+
+    const isSurge = plan.counted(instances).length > 0;
+    const allowed = isSurge ? plan.update.maxSurge - usage.surge : 1;
+    const old = keepOldVersion(plan, version, { instances, wanted: 1, allowed, nodeId });
+    if (isSurge) usage.surge += old.started + old.inBackoff;
+    bySite.set(site, old);
+  }
+  return bySite;
 }
 
 /**

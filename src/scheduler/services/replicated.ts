@@ -11,10 +11,12 @@
  * 1. Give up the instances on lost nodes, once other instances are available in their place.
  * 2. Stop the pending instances that should be placed again.
  * 3. Stop surplus instances of the desired version, beginning with the instances that serve least.
- * 4. Stop outdated instances, and instances that must leave their node.
- * 5. If there is no room for the desired version, replace missing instances with the old version,
+ * 4. Until the desired version has served, give old instances that have ended an old successor
+ *    (old-version.ts).
+ * 5. Stop outdated instances, and instances that must leave their node.
+ * 6. If there is no room for the desired version, replace missing instances with the old version,
  *    which is called the *fallback*.
- * 6. Start missing instances of the desired version. After an instance has failed, its replacement
+ * 7. Start missing instances of the desired version. After an instance has failed, its replacement
  *    first waits for the backoff.
  *
  * Every plan obeys these rules:
@@ -37,6 +39,7 @@
 import { type ObservedInstance, wasStable } from '../../cluster/queries/services.js';
 import type { NodeId } from '../../model/ids.js';
 import { isBoundToData, type Place, type ServiceVersion } from '../../model/service.js';
+import { findVersionToKeep, keepOldVersion, NO_OLD_REPLICAS, type OldReplicas } from './old-version.js';
 import { Placer } from './placer.js';
 import type { Plan } from './plan.js';
 import { scaleDown, stopOutdated } from './stops.js';
@@ -79,11 +82,13 @@ class ReplicatedPlanner {
     const failed = this.#keepFailed(Math.max(0, desired - candidates.length));
     const kept = scaleDown(plan, candidates, desired);
 
-    const outdated = plan.active().filter((observed) => !mayStay(observed));
+    const old = this.#keepOldVersion();
+    const keptOld = new Set(old.kept);
+    const outdated = plan.active().filter((each) => !mayStay(each) && !keptOld.has(each));
     stopOutdated(plan, this.#targets, outdated);
 
-    if (fallback !== null) this.#startFallback(fallback);
-    this.#startCurrent(plan.active(kept), failed, misplaced);
+    if (fallback !== null && old.started === 0) this.#startFallback(fallback);
+    this.#startCurrent(plan.active(kept), failed, misplaced, old.inBackoff);
 
     const counted = plan.counted();
     const isSettled = counted.length === desired && failed.length === 0 && plan.starts.length === 0;
@@ -146,6 +151,20 @@ class ReplicatedPlanner {
     return failed.slice(0, max);
   }
 
+  #keepOldVersion(): OldReplicas {
+    const plan = this.#plan;
+    const old = findVersionToKeep(plan);
+    if (old === null) return NO_OLD_REPLICAS;
+
+    const { total, maxSurge } = this.#targets;
+    return keepOldVersion(plan, old, {
+      instances: plan.instances,
+      // The replicas that the update adds have no old instance to succeed.
+      wanted: Math.min(total, old.settings.replicas ?? 0),
+      allowed: total + maxSurge - this.#listCountedForSurge().length,
+    });
+  }
+
   /** Replaces missing instances with the old version, because the desired version has no room. */
   #startFallback(fallback: ServiceVersion): void {
     const plan = this.#plan;
@@ -181,11 +200,13 @@ class ReplicatedPlanner {
   /**
    * Starts the missing instances of the desired version. `kept` are the instances that stay,
    * `failed` wait for their restart, and `misplaced` were just stopped to be placed again.
+   * `reserved` is the number of old instances that will start after their backoff.
    */
   #startCurrent(
     kept: readonly ObservedInstance[],
     failed: readonly ObservedInstance[],
     misplaced: readonly ObservedInstance[],
+    reserved: number,
   ): void {
     const plan = this.#plan;
     const { desired, maxSurge } = this.#targets;
@@ -199,7 +220,8 @@ class ReplicatedPlanner {
     ).length;
 
     const missing = desired - kept.length - inCrashLoop - inBackoff;
-    const allowed = desired + maxSurge - this.#listCountedForSurge().length - plan.starts.length;
+    const taken = this.#listCountedForSurge().length + plan.starts.length + reserved;
+    const allowed = desired + maxSurge - taken;
     const count = Math.min(missing, allowed);
     if (count <= 0 || this.#mayCollide()) return;
 

@@ -13,7 +13,10 @@ import type { TaskView } from '../protocol/schemas/tasks.js';
 import { type Clock, sleep } from '../shared/clock.js';
 
 export interface DrainOptions {
-  /** After this time (`'10m'`, or milliseconds), remaining tasks are stopped and run elsewhere. */
+  /**
+   * After this time (`'10m'`, or milliseconds), remaining tasks are stopped and run elsewhere. It
+   * replaces the deadline of an earlier drain. Without this option, an earlier deadline stays.
+   */
   readonly deadline?: number | string | undefined;
   /** Resolves only when the node has no tasks. */
   readonly wait?: boolean | undefined;

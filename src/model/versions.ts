@@ -108,6 +108,10 @@ export const RULES = {
   givenUpChildren: { since: 8 },
   /** Old instances get old successors, unless the rollout stores `startsFromZero` (old-version.ts). */
   oldSuccessors: { since: 8 },
+  /** A replica leaves a node whose labels no longer satisfy its constraints. */
+  replicasFollowLabels: { since: 8 },
+  /** A repeated drain can move the deadline back, and not only forward. */
+  laterDrainDecides: { since: 8 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

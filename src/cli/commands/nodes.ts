@@ -89,7 +89,7 @@ function drain(): Command {
     .argument('<id...>', 'the nodes')
     .option(
       '--deadline <duration>',
-      'after this time, stop the remaining tasks and run them elsewhere',
+      'after this time, stop the remaining tasks and run them elsewhere. This replaces the deadline of an earlier drain',
     )
     .option(
       '--wait',
@@ -116,7 +116,7 @@ async function beginDrain(
   flags: DrainFlags,
 ): Promise<void> {
   const node = await client.nodes.drain(nodeId, { deadline });
-  if (flags.json !== true) print(`${nodeId} gets no new tasks`);
+  if (flags.json !== true) print(`${nodeId} gets no new tasks${describeDeadline(node)}`);
   else if (flags.wait !== true) printJson(node);
 
   const volumes = await client.volumes.list();
@@ -126,6 +126,12 @@ async function beginDrain(
   // With --wait, `awaitDrain` reports a task that would stay on the node forever.
   const obstacle = flags.wait === true ? null : await describeImmovableInstance(client, node);
   if (obstacle !== null) printStderr(obstacle);
+}
+
+/** The deadline that holds may be that of an earlier drain. */
+function describeDeadline({ drainDeadline }: NodeView): string {
+  if (drainDeadline === 0) return '';
+  return `. Its remaining tasks will be stopped at ${formatTime(drainDeadline)}`;
 }
 
 async function awaitDrain(client: Client, nodeId: string, flags: DrainFlags): Promise<void> {

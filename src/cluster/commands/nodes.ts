@@ -219,7 +219,7 @@ function findLossCause({ stopping, incarnation: previous }: NodeEntry, next: str
   return parseBootId(next) === parseBootId(previous) ? 'restarted' : 'rebooted';
 }
 
-/** A repeated drain can bring the deadline forward, but not move it back. */
+/** A repeated drain replaces the deadline if it has a deadline of its own, and otherwise keeps it. */
 export function setDraining(
   context: ApplyContext,
   { nodeId: id, draining, deadlineMs }: CommandOf<'setDraining'>,
@@ -230,10 +230,10 @@ export function setDraining(
   const { nowMs, health } = context.state;
   if (node.draining !== draining || deadlineMs !== undefined) {
     // A `drainDeadline` of 0 means that there is none.
+    const mayPostpone = node.drainDeadline === 0 || hasRule(context.state, 'laterDrainDecides');
+    const latestAt = mayPostpone ? Number.POSITIVE_INFINITY : node.drainDeadline;
     node.drainDeadline =
-      draining && deadlineMs !== undefined
-        ? Math.min(nowMs + deadlineMs, node.drainDeadline || Number.POSITIVE_INFINITY)
-        : 0;
+      draining && deadlineMs !== undefined ? Math.min(nowMs + deadlineMs, latestAt) : 0;
     health.update(node);
     node.draining = draining;
     if (node.state !== 'lost') node.state = draining ? 'draining' : 'ready';

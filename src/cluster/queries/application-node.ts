@@ -29,7 +29,7 @@ import { getCapacity, getUsed, isSuitable, matches, toAmounts } from '../state/f
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { listServiceVolumes, listTaskVolumes } from './applications.js';
 import { findPlan } from './deployments.js';
-import { findMissingFlag, isLeaving } from './services.js';
+import { findMissingFlag, isLeaving, isRuledOutByLabels } from './services.js';
 
 /** A service of the application, in its desired version. */
 type Member = Pick<ServiceVersion, 'settings' | 'template'>;
@@ -190,7 +190,7 @@ function sumRoomOfOthers(
 /**
  * The node to which the service's application must move now, or null if it stays. An application
  * with data goes where that data is. An application without data leaves a node that is draining, is
- * lost, or cannot run a new version. `accepts` can rule out a new node.
+ * lost, has got unsuitable labels, or cannot run a new version. `accepts` can rule out a new node.
  */
 export function findApplicationMove(
   state: ClusterState,
@@ -206,7 +206,8 @@ export function findApplicationMove(
     const volume = state.volumes.byName.get(name);
     return volume !== undefined && volume.nodeId !== current;
   });
-  const mayHaveToMove = isLeaving(node) || hasDataElsewhere || isRollingOut(service);
+  const isUnsuitable = isLeaving(node) || isRuledOutByLabels(state, service, current);
+  const mayHaveToMove = isUnsuitable || hasDataElsewhere || isRollingOut(service);
   if (!mayHaveToMove) return null;
 
   const parts = getParts(state, application);

@@ -31,6 +31,7 @@ import {
   fitsLater,
   getRestartTime,
   isExempt,
+  isRuledOutByLabels,
   type ObservedInstance,
   observeAll,
 } from './services.js';
@@ -82,8 +83,10 @@ function isAtStake(
   if (!isProtected) return false;
 
   // Even without an update, an exclusive instance must stop before it can move to another node.
-  if (instance.version === desired.number)
-    return desired.template.task.exclusive === true && isDraining(state, nodeId);
+  if (instance.version === desired.number) {
+    const mustMove = isDraining(state, nodeId) || isRuledOutByLabels(state, service, nodeId);
+    return desired.template.task.exclusive === true && mustMove;
+  }
 
   if (!isHealthy && isExempt(state, service, nodeId)) return false;
   return needsMigration(desired) || stopsFirst(desired, getVersion(service, instance.version));

@@ -16,6 +16,7 @@ import {
   type Instance,
   type InstanceState,
   isAdoptable,
+  isSingleWriter,
   listPortKinds,
   parsePortKind,
   type Service,
@@ -23,6 +24,8 @@ import {
   toInstanceSpec,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
+import { volumesOf } from '../../model/volume.js';
 import { sameJson } from '../codec/json.js';
 import type { NodeLoad } from '../state/entries.js';
 import {
@@ -32,6 +35,7 @@ import {
   createLoad,
   isOffApplicationNode,
   isSuitable,
+  satisfiesAll,
 } from '../state/fit.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { awaitsWorker, expectsWorker } from './awaited-workers.js';
@@ -103,6 +107,42 @@ export const observeAll = (state: ClusterState, id: string): ObservedInstance[] 
 /** Whether the node is gone, not ready or stopping, so that its instances must move. */
 export const isLeaving = (node: NodeEntry | undefined): boolean =>
   node === undefined || node.state !== 'ready' || node.stopping;
+
+/**
+ * Whether the node's labels rule out the desired version of a replicated service. A container
+ * outlives a restart of its worker, so the labels of its node can change while it runs.
+ */
+export function isRuledOutByLabels(state: ClusterState, service: Service, nodeId: NodeId | null) {
+  if (service.replicas === null || !hasRule(state, 'replicasFollowLabels')) return false;
+  const node = nodeId === null ? undefined : state.nodes.get(nodeId);
+  return node !== undefined && !suitsLabels(node, getVersion(service));
+}
+
+/**
+ * Whether the instance runs on a node whose labels no longer suit it. If the labels suit either the
+ * instance's own version or the desired version, an ordinary update will replace the instance.
+ */
+export function hasUnsuitableNode(
+  state: ClusterState,
+  service: Service,
+  { instance, state: phase, nodeId }: ObservedInstance,
+): boolean {
+  // A drain stops a starting instance at once. But a container that a new worker has just adopted
+  // can be `starting` too, and must keep running until it has a replacement.
+  const hasStarted = phase === 'healthy' || phase === 'unhealthy';
+  if (!hasStarted || !isRuledOutByLabels(state, service, nodeId)) return false;
+  return isRuledOutByLabels(state, { ...service, version: instance.version }, nodeId);
+}
+
+const suitsLabels = (node: NodeEntry, { template }: ServiceVersion): boolean =>
+  satisfiesAll(node, template.task.constraints ?? []);
+
+/** Whether the instance cannot move, because it uses a volume or a mount of its node. */
+export function hasDataOnNode(service: Service, { instance }: ObservedInstance): boolean {
+  const version = getVersion(service, instance.version);
+  const isReplicated = service.replicas !== null;
+  return (isReplicated && isSingleWriter(version)) || volumesOf(version.template.task).length > 0;
+}
 
 /** The nodes that may get new instances, if they have room. */
 export const findEligibleNodes = ({ nodes }: ClusterState, spec: TaskSpec): NodeEntry[] =>

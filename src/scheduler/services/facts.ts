@@ -16,7 +16,10 @@ import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
 import { findDraining, isSlowToStop } from '../../cluster/queries/draining.js';
 import {
   awaitsAdoption,
+  fitsLater,
   getRestartTime,
+  hasDataOnNode,
+  hasUnsuitableNode,
   isAvailable,
   isLeaving,
   type ObservedInstance,
@@ -34,7 +37,6 @@ import {
   toInstanceSpec,
   withoutSurge,
 } from '../../model/service.js';
-import { volumesOf } from '../../model/volume.js';
 import { Room } from './room.js';
 import type { ServiceContext } from './spread.js';
 
@@ -72,6 +74,8 @@ export class ServiceFacts {
   /** The update settings that apply now, which can differ from those of the service. */
   readonly update: Service['update'];
   readonly #rooms = new Map<ServiceVersion, Room>();
+  /** Whether some node could run the desired version once its jobs have ended. Set on first use. */
+  #fitsLater: boolean | undefined;
 
   constructor(context: ServiceContext, service: Service) {
     this.context = context;
@@ -138,15 +142,21 @@ export class ServiceFacts {
     return state === 'pending' && this.context.nowMs - instance.createdAt >= PATIENCE_MS;
   }
 
-  /** Whether the instance must move, because its node is leaving or its application has moved. */
+  /**
+   * Whether the instance must move, because its node is leaving, its application has moved, or its
+   * node's labels no longer suit it.
+   */
   mustLeaveNode(observed: ObservedInstance): boolean {
     const { nodes, tasks } = this.context.state;
     const { nodeId, instance } = observed;
     if (nodeId === null) return false;
 
     const node = nodes.get(nodeId);
-    const hasReasonToLeave = isLeaving(node) || isApplicationElsewhere(this.service, nodeId);
-    if (!hasReasonToLeave || this.#hasDataOnNode(observed)) return false;
+    const hasReasonToLeave =
+      isLeaving(node) ||
+      isApplicationElsewhere(this.service, nodeId) ||
+      this.#hasMoreSuitableNode(observed);
+    if (!hasReasonToLeave || hasDataOnNode(this.service, observed)) return false;
 
     // If the worker is only restarting, the node's next worker may take the instance over.
     const willBeAdopted =
@@ -170,10 +180,15 @@ export class ServiceFacts {
     return this.fallback !== null && this.room(this.fallback).fitsReplacementOf(observed);
   }
 
-  #hasDataOnNode(observed: ObservedInstance): boolean {
-    const version = this.versionOf(observed);
-    const isReplicated = this.service.replicas !== null;
-    return (isReplicated && isSingleWriter(version)) || volumesOf(version.template.task).length > 0;
+  /** If no node could run a replacement, as after a mistyped label, none is created. */
+  #hasMoreSuitableNode(observed: ObservedInstance): boolean {
+    const { context, service, spec } = this;
+    if (!hasUnsuitableNode(context.state, service, observed)) return false;
+
+    this.#fitsLater ??= [...this.room().nodes.values()].some((node) =>
+      fitsLater(node, service, spec),
+    );
+    return this.#fitsLater;
   }
 
   #isLost(observed: ObservedInstance): boolean {

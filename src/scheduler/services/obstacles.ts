@@ -14,6 +14,8 @@ import {
   findEligibleNodes,
   findMissingFlag,
   findOpenNodes,
+  hasDataOnNode,
+  hasUnsuitableNode,
   isLeaving,
   type ObservedInstance,
   observeAll,
@@ -31,6 +33,7 @@ import { describeUnset } from '../../model/secret.js';
 import {
   findSingleWriterMount,
   getVersion,
+  isRollingOut,
   type Service,
   toInstanceSpec,
 } from '../../model/service.js';
@@ -137,6 +140,7 @@ const SERVICE_CHECKS = [
   unregisteredWorker,
   missingVolume,
   absentDataNode,
+  unsuitableNode,
 ];
 const SHORTAGE_CHECKS = [
   noEligibleNode,
@@ -276,6 +280,21 @@ function absentDataNode({ state: { nodes }, mount, dataNodeIds }: Situation): st
   if (nodeId === undefined) return null;
   const nodeState = nodes.get(nodeId)?.state ?? 'gone';
   return `its data in ${mount?.source} is on node ${nodeId}, which is ${nodeState}, and it does not move: bring the node back, or remove the service and apply it again to start elsewhere`;
+}
+
+/** An instance stays on a node whose labels no longer suit it. An update reports its own obstacles. */
+function unsuitableNode({ state, service, spec, placed }: Situation): string | null {
+  const misplaced = placed.filter((observed) => hasUnsuitableNode(state, service, observed));
+  const [first] = misplaced;
+  if (first === undefined || isRollingOut(service)) return null;
+
+  const areAllReplaced = placed.length - misplaced.length >= (service.replicas ?? 0);
+  if (areAllReplaced) return null;
+
+  const why = hasDataOnNode(service, first) ? 'its data is there' : 'it has no other place yet';
+  const nodes = [...state.nodes.values()].filter(({ id }) => id === first.nodeId);
+  const misfit = describeMisfit(nodes, spec, service.queue);
+  return `instance ${first.instance.id} stays on node ${first.nodeId} because ${why}, but could not start there again: ${misfit}. Correct the node's labels or the service's constraints`;
 }
 
 function explainOn({ spec, service }: Shortage, nodes: Iterable<NodeEntry>): string {

@@ -11,7 +11,7 @@
  */
 
 import { keepsFailing } from '../../cluster/queries/places.js';
-import { fitsLater, type ObservedInstance, observeAll } from '../../cluster/queries/services.js';
+import { fitsLater, isRuledOutByLabels, type ObservedInstance, observeAll } from '../../cluster/queries/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import {
@@ -68,7 +68,9 @@ function mayStopBeforeMoving(state: ClusterState, service: Service): boolean {
   if (update.maxSurge > 0) return false;
 
   const mustLeave = (nodeId: NodeId): boolean =>
-    state.nodes.get(nodeId)?.state === 'draining' || isApplicationElsewhere(service, nodeId);
+    state.nodes.get(nodeId)?.state === 'draining' ||
+    isApplicationElsewhere(service, nodeId) ||
+    isRuledOutByLabels(state, service, nodeId);
   return isRollingOut(service) || places.some(({ nodeId }) => mustLeave(nodeId));
 }
 

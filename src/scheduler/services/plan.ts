@@ -12,7 +12,7 @@
 import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
 import { listUncheckedNodes } from '../../cluster/queries/preflights.js';
 import { isKeptForProbation } from '../../cluster/queries/probation.js';
-import type { ObservedInstance } from '../../cluster/queries/services.js';
+import { hasUnsuitableNode, type ObservedInstance } from '../../cluster/queries/services.js';
 import { findOutgoingSubmitter, isOnStandby } from '../../cluster/queries/standby-workers.js';
 import { findAwaitedMember } from '../../cluster/queries/update-groups.js';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
@@ -183,8 +183,10 @@ export class Plan extends ServiceFacts {
   #describeReplacement(observed: ObservedInstance): string {
     const { service } = this;
     if (this.mustLeaveNode(observed)) {
-      return isApplicationElsewhere(service, observed.nodeId)
-        ? `its application moves to node ${service.applicationNodeId}`
+      if (isApplicationElsewhere(service, observed.nodeId))
+        return `its application moves to node ${service.applicationNodeId}`;
+      return hasUnsuitableNode(this.context.state, service, observed)
+        ? `the labels of node ${observed.nodeId} no longer satisfy its constraints`
         : `node ${observed.nodeId} is draining`;
     }
     return hasOutdatedReference(service, observed.instance)

@@ -469,7 +469,7 @@ const ROWS = {
     query: Query({
       deadline: Duration(
         'deadline',
-        "How long the node's tasks may keep running. Tasks that remain after this time are stopped, and will run elsewhere",
+        "How long the node's tasks may keep running. Tasks that remain after this time are stopped, and will run elsewhere. This replaces the deadline of an earlier drain, which otherwise stays",
       ),
     }),
     response: nodes.NodeViewSchema,

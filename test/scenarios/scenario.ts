@@ -20,6 +20,8 @@ export interface Play {
   /** For figures that an earlier release had better: what they were, and why they got worse. */
   readonly worse?: { readonly before: Figures; readonly why: string };
   readonly load?: Load;
+  /** Set if the program submits no task to `cluster`, so that only its own figures count. */
+  readonly hasOwnCluster?: true;
 }
 
 export interface Scenario extends Omit<Play, 'load'> {
@@ -36,6 +38,8 @@ export type WorkerOptions = Parameters<Testing.TestCluster['startWorker']>[0];
 export interface Application {
   /** The exports of the package `quorate`. */
   readonly sdk: typeof Sdk;
+  /** The folder of the build that is being played. */
+  readonly root: string;
   readonly cluster: Testing.TestCluster;
   readonly client: Testing.TestCluster['client'];
   /** Records a side effect that should happen once. */
@@ -81,7 +85,8 @@ export const getBound = ({ max, load }: Play, figure: string): number =>
   max[figure] ?? (load !== undefined && isTime(figure) ? MAX_FINISH_MS / 1000 : 0);
 
 /** `root` is the folder of a built clone. */
-export async function playScenario(root: string, { run, load }: Play): Promise<Figures> {
+export async function playScenario(root: string, play: Play): Promise<Figures> {
+  const { run, load, hasOwnCluster } = play;
   const use = (path: string) => import(pathToFileURL(join(root, 'dist/src', path)).href);
   const sdk: typeof Sdk = await use('index.js');
   const { createTestCluster }: typeof Testing = await use('testing/index.js');
@@ -94,6 +99,7 @@ export async function playScenario(root: string, { run, load }: Play): Promise<F
   const workers: Sdk.Worker[] = [];
   const app: Application = {
     sdk,
+    root,
     cluster,
     client: cluster.client,
     effects,
@@ -127,6 +133,7 @@ export async function playScenario(root: string, { run, load }: Play): Promise<F
 
   try {
     const own = await run(app);
+    if (hasOwnCluster) return own ?? {};
     await app.finish(0);
     return { ...(await measure(app)), ...(own ?? {}) };
   } finally {

@@ -22,7 +22,12 @@ import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import { groupBy } from '../../model/multimap.js';
 import type { ServiceVersion } from '../../model/service.js';
-import { findVersionToKeep, keepOldVersion, NO_OLD_REPLICAS, type OldReplicas } from './old-version.js';
+import {
+  findVersionToKeep,
+  keepOldVersion,
+  NO_OLD_REPLICAS,
+  type OldReplicas,
+} from './old-version.js';
 import { MAX_CHANGES, type Plan } from './plan.js';
 
 /** What an update has used of `maxSurge` and `maxUnavailable`, in nodes. */

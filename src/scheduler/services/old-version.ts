@@ -22,7 +22,12 @@ import { fitsLoad } from '../../cluster/state/fit.js';
 import type { NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import { must } from '../../model/invariant.js';
-import { mustRunAlone, type Place, type ServiceVersion, toInstanceSpec } from '../../model/service.js';
+import {
+  mustRunAlone,
+  type Place,
+  type ServiceVersion,
+  toInstanceSpec,
+} from '../../model/service.js';
 import { hasRule } from '../../model/versions.js';
 import { createSpread } from './placer.js';
 import type { Plan } from './plan.js';
@@ -135,7 +140,9 @@ function placeSuccessors(
   const spread = createSpread(plan, active, old);
   const places: Place[] = [];
   while (places.length < count) {
-    spread.nodes = nodes.filter((node) => fitsLoad(node, spec, must(loads.get(node), 'fitInstances has measured each node')));
+    spread.nodes = nodes.filter((node) =>
+      fitsLoad(node, spec, must(loads.get(node), 'fitInstances has measured each node')),
+    );
     if (spread.nodes.length === 0) break;
 
     const place = replicas.nodeId === undefined ? spread.place(new Set()) : spread.pin(new Set());

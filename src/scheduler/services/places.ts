@@ -11,7 +11,12 @@
  */
 
 import { keepsFailing } from '../../cluster/queries/places.js';
-import { fitsLater, isRuledOutByLabels, type ObservedInstance, observeAll } from '../../cluster/queries/services.js';
+import {
+  fitsLater,
+  isRuledOutByLabels,
+  type ObservedInstance,
+  observeAll,
+} from '../../cluster/queries/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import {

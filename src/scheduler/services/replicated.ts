@@ -39,7 +39,12 @@
 import { type ObservedInstance, wasStable } from '../../cluster/queries/services.js';
 import type { NodeId } from '../../model/ids.js';
 import { isBoundToData, type Place, type ServiceVersion } from '../../model/service.js';
-import { findVersionToKeep, keepOldVersion, NO_OLD_REPLICAS, type OldReplicas } from './old-version.js';
+import {
+  findVersionToKeep,
+  keepOldVersion,
+  NO_OLD_REPLICAS,
+  type OldReplicas,
+} from './old-version.js';
 import { Placer } from './placer.js';
 import type { Plan } from './plan.js';
 import { scaleDown, stopOutdated } from './stops.js';
@@ -112,8 +117,14 @@ class ReplicatedPlanner {
     const blocksReplacement = isExclusive && !isHopeless;
     const needed = blocksReplacement ? 0 : Math.max(0, total - serving.length);
 
-    const newestFirst = plan.lost.toSorted((a, b) => b.instance.createdAt - a.instance.createdAt);
-    for (const lost of newestFirst.slice(needed)) plan.stop(lost, `node ${lost.nodeId} was lost`);
+    // If a node had an old instance and its unproven replacement, the old instance is kept.
+    const { servedVersions } = plan.service;
+    const rank = ({ instance }: ObservedInstance): number =>
+      Number(instance.status?.health === 'healthy' && servedVersions.includes(instance.version));
+    const bestFirst = plan.lost.toSorted(
+      (a, b) => rank(b) - rank(a) || b.instance.createdAt - a.instance.createdAt,
+    );
+    for (const lost of bestFirst.slice(needed)) plan.stop(lost, `node ${lost.nodeId} was lost`);
   }
 
   /** Stops and returns the pending instances that have better chances elsewhere. */

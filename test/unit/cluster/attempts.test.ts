@@ -199,6 +199,29 @@ t.test("a handler's concurrency holds on its worker, and leaves the slots to oth
   t.same(cluster.place(), { d: 'n' });
 });
 
+t.test('a later drain moves the deadline back, but not under cluster version 7', async (t) => {
+  const measureDeadline = (version: number, deadlinesMs: number[]): number => {
+    const cluster = new Cluster();
+    for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+      state.version = { ...state.version, number: version };
+    cluster.register('n');
+    cluster.apply(submit('a'));
+    cluster.place();
+
+    const drain = { type: 'setDraining', nodeId: nodeId('n'), draining: true } as const;
+    cluster.apply(...deadlinesMs.map((deadlineMs) => ({ ...drain, deadlineMs })));
+    let elapsedMs = 0;
+    for (; elapsedMs < 1000 && !cluster.task('a').status.evicted; elapsedMs += 100)
+      cluster.wait(100).one({ type: 'tick' }, 'ok');
+    return elapsedMs;
+  };
+
+  t.equal(measureDeadline(8, [100, 500]), 500);
+  t.equal(measureDeadline(8, [500, 100]), 100);
+  t.equal(measureDeadline(7, [100, 500]), 100);
+  t.equal(measureDeadline(7, [500, 100]), 100);
+});
+
 t.test('at a drain deadline, tasks are stopped and run elsewhere at no cost', async (t) => {
   const cluster = new Cluster();
   const drain = { type: 'setDraining', nodeId: nodeId('n'), draining: true } as const;
@@ -214,8 +237,8 @@ t.test('at a drain deadline, tasks are stopped and run elsewhere at no cost', as
   cluster.apply({ ...drain, deadlineMs: 100 }, { ...drain, draining: false });
   t.same(stopsAfter(100), [], 'an undrain clears the deadline');
 
-  // Later drains neither clear nor extend the deadline.
-  cluster.apply({ ...drain, deadlineMs: 100 }, drain, { ...drain, deadlineMs: 500 });
+  // A later drain without a deadline keeps the earlier deadline.
+  cluster.apply({ ...drain, deadlineMs: 100 }, drain);
   t.same(stopsAfter(99), []);
   t.same(stopsAfter(1), ['drain', 'drain', 'drain']);
 

@@ -59,6 +59,8 @@ export class ServiceCluster {
   readonly startTimes: number[] = [];
   /** Stopped instances do not end while this is set. */
   holdsStops = false;
+  /** While this is set, a new instance keeps pulling its image, and so reports no health. */
+  holdsPulls = false;
   /** While this is set, no new instance becomes healthy. */
   isDependencyDown = false;
   /** The digest to which every tag points, if any. */
@@ -351,7 +353,7 @@ export class ServiceCluster {
     }
 
     worker.attempts.set(epoch, assignment);
-    if (assignment.instance === undefined) return running(taskId, epoch);
+    if (assignment.instance === undefined || this.holdsPulls) return running(taskId, epoch);
     return toHealthReport(worker, assignment, this.#getFirstHealth(name), this.digest);
   }
 

@@ -7,6 +7,7 @@
  */
 import { readFileSync } from 'node:fs';
 import t from '../../../exact-tap.js';
+import { firstIdOf } from '../../services/helpers.js';
 import { NotifyingCluster, PROGRAM, RARE_TICKS } from './receivers.js';
 
 t.setTimeout(600_000);
@@ -19,6 +20,13 @@ const ROWS = new Map(
     ([, name = '', rest = '']) => [name, rest],
   ),
 );
+
+async function deployWithSlowStop({ services }: NotifyingCluster, replicas: number) {
+  const definition = { replicas, stopTimeout: '1h', update: { maxSurge: 0 } };
+  await services.deploy('web', definition);
+  services.holdsStops = true;
+  await services.apply('web', { ...definition, command: ['next'] });
+}
 
 /** Each story begins with the worker w1, which has two slots, and ends at the moment of the outage. */
 const OUTAGES: Record<string, Story> = {
@@ -93,6 +101,14 @@ const OUTAGES: Record<string, Story> = {
   'A deploy leaves a service without a healthy instance': async ({ services }) => {
     await services.deploy('web', {});
     await services.apply('web', { command: ['slow'], update: { maxSurge: 0 } });
+  },
+  'A deploy waits for its only instance, which is slow to stop': (cluster) =>
+    deployWithSlowStop(cluster, 1),
+  'Some instances fail their health checks while a migration runs': async ({ services }) => {
+    const view = await services.deploy('web', { replicas: 2, resources: { slots: 0 } });
+    await services.apply('web', { beforeRollout: { command: ['migrate'] } });
+    services.isDependencyDown = true;
+    await services.setHealth(firstIdOf(view), 'unhealthy');
   },
   'The last node of a global service dies': async ({ services }) => {
     await services.deploy('logs', { mode: 'global' });
@@ -181,6 +197,8 @@ const ORDINARY_DAYS: Record<string, Story> = {
     await cluster.skip(3.9);
     for (const { taskId } of cluster.listRunning()) await services.setHealth(taskId, 'healthy');
   },
+  'A deploy waits for a slow stop, while another replica serves': (cluster) =>
+    deployWithSlowStop(cluster, 2),
   'The last node of a global service is drained and switched off': async ({ services }) => {
     await services.deploy('logs', { mode: 'global' });
     await services.call('drainNode', { params: { id: 'w1' }, body: {} });

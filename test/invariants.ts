@@ -34,6 +34,7 @@ import { invariant } from '../src/model/invariant.js';
 import { isBeforeRollout } from '../src/model/kind.js';
 import { FINISHED, NEW_STATUS, OWN_OPTIONS, SHARED_OPTIONS } from '../src/model/model.js';
 import { addToSum, groupBy } from '../src/model/multimap.js';
+import { queueOf } from '../src/model/queue.js';
 import { getWaitingRun, isDeferred } from '../src/model/schedule.js';
 import { checkGraph } from './graph-invariants.js';
 import { checkKinds } from './kind-invariants.js';
@@ -512,7 +513,23 @@ function checkNodes(state: ClusterState): void {
   invariant(labels === 0, 'the index of labels holds what nodes have, no more', labels);
 }
 
+/** Before cluster version 8, a node could pass to a narrower token together with its attempts. */
+function checkScope({ version }: ClusterState, { id, queues, assigned }: NodeEntry): void {
+  if (queues === undefined || version.number < 8) return;
+  const isCovered = (name: string): boolean =>
+    queues.some((pattern) =>
+      pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : name === pattern,
+    );
+
+  for (const task of assigned.values()) {
+    const names = [queueOf(task), ...task.options.volumes.map(({ name }) => name)];
+    if (task.run.type === 'handler') names.push(task.run.name);
+    invariant(names.every(isCovered), 'a node holds no attempt outside its scope', id, task.id);
+  }
+}
+
 function checkUsed(state: ClusterState, node: NodeEntry): void {
+  checkScope(state, node);
   const sum = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   const devices = new Map<string, number>();
   let previousEpoch = 0;

@@ -1,3 +1,4 @@
+export type { Leftover } from '../model/access.js';
 export type { Alert, AlertCode } from '../model/alert.js';
 export type { Retention, StoreCredentials, StoredBackup } from '../model/backups/store.js';
 export type { ErrorGroup, FailureCount } from '../model/error-groups.js';

@@ -63,6 +63,30 @@ export const MAX_TOKENS = 1000;
 /** The size of one token as JSON, without its logins. */
 export const MAX_TOKEN_BYTES = 32 << 10;
 
+export const LEFTOVER_KINDS = [
+  'service',
+  'schedule',
+  'task',
+  'backupCommands',
+  'rollback',
+] as const;
+/** From the most urgent to the least urgent. */
+export const LEFTOVER_MOMENTS = ['now', 'withDeployment', 'afterRollback'] as const;
+
+/** Something that a revoked token has stored, and that can still run code. */
+export interface Leftover {
+  /** `service`, `schedule`, `task`, `backupCommands` or `rollback`. A workflow is a `task`. */
+  readonly kind: (typeof LEFTOVER_KINDS)[number];
+  /** For `backupCommands`, the name of the volume. For a `rollback`, that of the application. */
+  readonly id: string;
+  /**
+   * - now: It is running, or will run by itself.
+   * - withDeployment: A deployment can put it into effect, by succeeding or by failing.
+   * - afterRollback: It is an earlier version, which runs only if somebody rolls back to it.
+   */
+  readonly runs: (typeof LEFTOVER_MOMENTS)[number];
+}
+
 /** The CA that signs the certificates of a cluster. Texts are PEM. */
 export interface CertificateAuthority {
   readonly certificate: string;

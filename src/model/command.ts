@@ -412,7 +412,12 @@ interface ApplyManifest {
   /** Whether the file may change a service with a volume that another unnamed file has applied. */
   readonly replace: boolean;
   /** The volumes whose `backup` changes. Each of them is mounted by one of the parts. */
-  readonly backups?: readonly { readonly name: string; readonly policy: DeclaredPolicy }[];
+  readonly backups?: readonly {
+    readonly name: string;
+    readonly policy: DeclaredPolicy;
+    /** The caller's token, if the policy has new commands. */
+    readonly tokenId?: string;
+  }[];
   /** The ids of the secrets that the file declares. Each of these secrets must have a value. */
   readonly secrets?: readonly string[];
   readonly registries?: readonly RegistryChange[];
@@ -564,6 +569,8 @@ export type Outcome =
   | { readonly code: 'dependencyNotFound'; readonly taskId: TaskId; readonly dependency: TaskId }
   /** The task cannot be retried, because of its workflow or its order among other tasks. */
   | { readonly code: 'retryRejected'; readonly taskId: TaskId; readonly reason: string }
+  /** The caller may retry the task, but may not cause `effect` (commands/retry-rights.ts). */
+  | { readonly code: 'retryDenied'; readonly taskId: TaskId; readonly effect: string }
   | {
       readonly code: 'signalRejected';
       readonly taskId: TaskId;
@@ -602,7 +609,11 @@ export type Outcome =
       readonly queue?: string;
     }
   | { readonly code: 'nodeNotFound'; readonly nodeId: NodeId }
-  | { readonly code: 'nodeOwned'; readonly nodeId: NodeId; readonly reason: 'otherToken' | 'inUse' }
+  | {
+      readonly code: 'nodeOwned';
+      readonly nodeId: NodeId;
+      readonly reason: 'otherToken' | 'narrowerToken' | 'inUse';
+    }
   | { readonly code: 'credentialRevoked'; readonly nodeId: NodeId }
   | { readonly code: 'scheduleNotFound'; readonly id: ScheduleId }
   | {

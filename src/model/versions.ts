@@ -112,6 +112,14 @@ export const RULES = {
   replicasFollowLabels: { since: 8 },
   /** A repeated drain can move the deadline back, and not only forward. */
   laterDrainDecides: { since: 8 },
+  /** A node passes only to a token that covers its queues and labels (commands/node-owners.ts). */
+  nodesKeepTheirScope: { since: 8 },
+  /** A member's retry may need the right to retry its workflow (commands/retry-rights.ts). */
+  retryRights: { since: 8 },
+  /** The record of a volume's backups has `formerKeep` and `tokenId`. */
+  backupPolicyOrigins: { since: 8 },
+  /** The rollback history keeps the previous release (commands/deployments/history.ts). */
+  previousReleaseIsKept: { since: 8 },
 } as const satisfies Record<string, { readonly since: number }>;
 
 export type Rule = keyof typeof RULES;

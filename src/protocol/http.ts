@@ -633,9 +633,7 @@ const ROWS = {
     body: access.CreateAgentTokenBodySchema,
     response: access.CreatedTokenSchema,
   },
-  revokeToken: {
-    response: Type.Object({ revision: Type.Integer(), schedules: Type.Array(Type.String()) }),
-  },
+  revokeToken: { response: access.RevocationSchema },
 } as const satisfies Record<
   RouteName,
   Partial<Omit<Contract, 'params'>> & Pick<Contract, 'response'>

@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander';
 import { Client } from '../../client/client.js';
 import { createHttpTransport } from '../../client/http-call.js';
+import type { Leftover } from '../../model/access.js';
 import { ROLES, type Role } from '../../model/access.js';
 import type { CreatedToken, TokenView } from '../../protocol/schemas/access.js';
 import { withSystemCa } from '../../protocol/token.js';
@@ -128,7 +129,7 @@ const create = (): Command =>
 const revoke = (): Command =>
   createClusterCommand(
     'revoke',
-    'Revoke a token. The token stops working at once. Schedules that were saved with the token keep running, and the command lists them.',
+    'Revoke a token. The token stops working at once. The services, schedules and tasks that the token has stored keep running, and the command lists them.',
   )
     .argument('<token>', 'the name or id of the token')
     .action(async (which: string, flags: ClusterFlags) => {
@@ -141,18 +142,60 @@ const revoke = (): Command =>
             `several tokens are named ${which}, because an expired one still has nodes or schedules: revoke by id (${ids.join(', ')})`,
           );
 
-        const response = await client.tokens.revoke(ids[0] ?? parseId(which, 'token'));
-        printResult(flags, response, ({ schedules }) => formatRevocation(which, schedules));
+        const id = ids[0] ?? parseId(which, 'token');
+        const response = await client.tokens.revoke(id);
+        printResult(flags, response, () => formatRevocation(which, id, response));
       });
     });
 
-function formatRevocation(token: string, schedules: readonly string[] | null): string {
+type Revocation = Awaited<ReturnType<Client['tokens']['revoke']>>;
+
+const MAX_PRINTED_TASKS = 20;
+
+const LEFTOVER_HEADINGS: Record<Leftover['runs'], string> = {
+  now: 'These keep running until you replace, remove or cancel them:',
+  withDeployment:
+    'A deployment can still put these into effect. To prevent that, deploy a file that you trust, and wait until it has succeeded:',
+  afterRollback: 'A rollback would bring back what the token has stored for these:',
+};
+
+const LEFTOVER_NOUNS: Record<Leftover['kind'], string> = {
+  service: 'service',
+  schedule: 'schedule',
+  task: 'task',
+  backupCommands: 'the backup commands of volume',
+  rollback: 'the rollback of application',
+};
+
+function formatRevocation(token: string, id: string, revocation: Revocation): string {
+  const { schedules, leftovers, unlistedTasks = 0 } = revocation;
   if (schedules === null)
     return `${token} is revoked. The list of its schedules was lost with a response: check quorate schedules`;
-  if (schedules.length === 0) return `${token} is revoked`;
+  if ((leftovers ?? schedules).length === 0) return `${token} is revoked`;
 
-  const heading = `${token} is revoked. Its schedules remain until you remove them (quorate schedules remove ID):`;
-  return [heading, ...schedules].join('\n  ');
+  // Managers before 0.11.0 list only the schedules.
+  if (leftovers === undefined) {
+    const heading = `${token} is revoked. Its schedules remain until you remove them (quorate schedules remove ID):`;
+    return [heading, ...schedules].join('\n  ');
+  }
+
+  const unprinted = new Set(
+    leftovers.filter(({ kind }) => kind === 'task').slice(MAX_PRINTED_TASKS),
+  );
+  const sections = Object.entries(LEFTOVER_HEADINGS).flatMap(([moment, heading]) => {
+    const lines = leftovers
+      .filter((leftover) => leftover.runs === moment && !unprinted.has(leftover))
+      .map((leftover) => `${LEFTOVER_NOUNS[leftover.kind]} ${leftover.id}`);
+    if (moment === 'now' && unprinted.size > 0)
+      lines.push(`and ${unprinted.size + unlistedTasks} more tasks: see --json`);
+    return lines.length === 0 ? [] : [heading, ...lines].join('\n  ');
+  });
+
+  return [
+    `${token} is revoked, but what it has stored remains.`,
+    ...sections,
+    `To see this list again: quorate tokens revoke ${id}`,
+  ].join('\n');
 }
 
 const reset = (): Command =>

@@ -41,13 +41,25 @@ export class TokensApi {
   }
 
   /**
-   * Revokes a token. `schedules` has the ids of the schedules saved under its name, which keep
-   * running. Both fields are null if the response was lost. Rejects with `tokenNotFound` or
-   * `lastAdmin`.
+   * Revokes a token. What the token has stored keeps running. `leftovers` lists all of that as
+   * `{ kind, id, runs }`, such as `{ kind: 'service', id: 'shop.web', runs: 'now' }`, and
+   * `schedules` has only the ids of the schedules. You can call this again to see what is left.
+   *
+   * `revision` and `schedules` are null if the response was lost and the repeated request has
+   * found no token. Managers before 0.11.0 send no `leftovers`.
+   *
+   * @throws QuorateError tokenNotFound, if there is no such token and nothing of it is left.
+   * @throws QuorateError lastAdmin.
    */
-  async revoke(
-    id: string,
-  ): Promise<ResponseOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
+  async revoke(id: string): Promise<
+    | ResponseOf<'revokeToken'>
+    | {
+        readonly revision: null;
+        readonly schedules: null;
+        readonly leftovers?: never;
+        readonly unlistedTasks?: never;
+      }
+  > {
     const result = await this.#caller.execute('revokeToken', { params: { id } });
     if (result.kind === 'ok') return result.response;
     if (isRejectedRepeat(result, 'tokenNotFound')) return { revision: null, schedules: null };

@@ -5,6 +5,7 @@
  */
 
 import { inScope, scopeOf } from '../../model/scope.js';
+import { hasRule } from '../../model/versions.js';
 import {
   FOREIGN_ID,
   generationOf,
@@ -96,6 +97,8 @@ function raiseGeneration({ state }: ApplyContext, node: NodeEntry, declared: Vol
   const volume = state.volumes.get(declared);
   const generation = generationOf(declared);
   if (volume?.state !== 'created' || generation <= generationOf(volume)) return;
+  // A volume stays on the name of a removed node, and another team's worker may take that name.
+  if (hasRule(state, 'nodesKeepTheirScope') && !inScope(scopeOf(node), volume.name)) return;
   if (volume.nodeId !== node.id) {
     // A move has given up the generations up to `abandonedGeneration` on other nodes.
     const isAbandoned = generation <= (volume.abandonedGeneration ?? 0);

@@ -4,6 +4,10 @@
  * become the name's *owner*. Another worker with the same token may take the name once the node is
  * lost.
  *
+ * Revoking a token frees its names, but a node keeps its instances until they are replaced, and a
+ * worker that claims to hold them gets their secrets. So the name of an existing node goes only to
+ * a token that could have been given the same work.
+ *
  * Reasons: docs/decisions/security.md.
  */
 
@@ -16,6 +20,10 @@ import {
 } from '../../model/access.js';
 import type { Command, Outcome } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
+import type { Node } from '../../model/node.js';
+import { isWithin, scopeOf } from '../../model/scope.js';
+import { hasRule } from '../../model/versions.js';
+import { sameJson } from '../codec/json.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 
 export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialRevoked' }>;
@@ -57,6 +65,12 @@ function isAgentNode({ access }: ClusterState, nodeId: NodeId, agent: string | u
   return nodeId === agent || nodeId.replace(/-\d+$/, '') === agent;
 }
 
+/** A token without fixed labels lets its worker choose any labels, including those of the node. */
+function coversNode(token: Token, node: Node): boolean {
+  const fixesOtherLabels = token.labels !== undefined && !sameJson(token.labels, node.labels);
+  return isWithin(scopeOf(node), scopeOf(token)) && !fixesOtherLabels;
+}
+
 /** Returns why `claimant` cannot have the name at the cluster time `at`, or null if it can. */
 export function checkClaim(
   state: ClusterState,
@@ -76,7 +90,12 @@ export function checkClaim(
 
   if (wasUsed(owner) && owner?.token.id !== claimant.tokenId)
     return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
-  const isAlive = (state.nodes.get(nodeId)?.state ?? 'lost') !== 'lost';
+
+  const node = state.nodes.get(nodeId);
+  if (node !== undefined && hasRule(state, 'nodesKeepTheirScope') && !coversNode(token, node))
+    return { code: 'nodeOwned', nodeId, reason: 'narrowerToken' };
+
+  const isAlive = node !== undefined && node.state !== 'lost';
   const isReserved =
     owner !== undefined && !owner.hasRegistered && at < owner.claimedAt + RESERVATION_MS;
   return isAlive || isReserved ? { code: 'nodeOwned', nodeId, reason: 'inUse' } : null;

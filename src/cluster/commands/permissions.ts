@@ -42,7 +42,7 @@ export function checkSchedule(
 }
 
 /** Checks that the caller may run such a task, and may use the task's secrets. */
-function checkRun(
+export function checkRun(
   state: Reader['state'],
   command: Command,
   spec: TaskSpec,

@@ -57,6 +57,7 @@ import { resetQueue, upsertQueue } from './queues.js';
 import { reconcileService } from './reconcile-service.js';
 import { report } from './reports.js';
 import { retryTask } from './retry.js';
+import { checkRetryRights } from './retry-rights.js';
 import { catchUpSchedule, runSchedule, triggerSchedule } from './schedule-runs.js';
 import { removeSchedule, setSchedulePaused, upsertSchedule } from './schedules.js';
 import { removeSecret, revertSecret, setSecrets } from './secrets.js';
@@ -138,7 +139,7 @@ const COMMANDS: {
         unlessGivenUp,
       }),
     subject: task,
-    permit: checkTask,
+    permit: checkRetryRights,
     grows: true,
   },
   signal: { apply: signal, subject: task, permit: checkTask, grows: true },

@@ -116,11 +116,16 @@ export function getVolumeChanges(state: ClusterState, nodeId: NodeId): VolumeCha
   };
 }
 
-/** The copies that nodes have set aside, sorted by their name and their age. PERF: O(nodes). */
+/**
+ * The copies that nodes have set aside, sorted by their name and their age. A worker can declare
+ * any copy, so only those within the worker's own scope count. PERF: O(nodes).
+ */
 export const listSetAsideCopies = ({ nodes }: ClusterState, scope: Scope) =>
   [...nodes.values()]
-    .flatMap(({ id: nodeId, setAsideCopies = [] }) =>
-      setAsideCopies.map((copy) => ({ ...copy, nodeId })),
+    .flatMap((node) =>
+      (node.setAsideCopies ?? [])
+        .filter(({ name }) => inScope(scopeOf(node), name))
+        .map((copy) => ({ ...copy, nodeId: node.id })),
     )
     .filter(({ name }) => inScope(scope, name))
     .sort((a, b) => {

@@ -1,6 +1,7 @@
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
+import { findOutOfScope, scopeOf } from '../../model/scope.js';
 import { findValue, listSecretIds, type SecretPins } from '../../model/secret.js';
 import { getRegistry } from '../../protocol/image-name.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -11,15 +12,18 @@ import type { Assignment } from '../../protocol/schemas/workers.js';
  */
 export function withSecrets(
   assignment: Assignment,
-  { options, status }: Task,
+  task: Task,
   { secrets, nodes }: ClusterState,
   pins: SecretPins = {},
 ): Assignment {
+  const { options, status } = task;
   // Secrets belong to applications, so a task outside of an application has none.
   if (options.application === '') return assignment;
   // A third-party worker gets secrets only if it has declared that it can handle them.
-  const features = nodes.get(status.nodeId as NodeId)?.capabilities?.features;
-  if (!features?.includes('applicationSecrets')) return assignment;
+  const node = nodes.get(status.nodeId as NodeId);
+  if (!node?.capabilities?.features?.includes('applicationSecrets')) return assignment;
+  // Before cluster version 8, a node could pass to a narrower token together with its attempts.
+  if (findOutOfScope(scopeOf(node), task) !== null) return assignment;
 
   const values = listSecretIds(options).flatMap((id) => {
     const value = findValue(secrets.byId.get(id), pins[id]);

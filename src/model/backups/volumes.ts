@@ -109,6 +109,10 @@ export type RestorePhase = 'checking' | 'loading' | 'done';
 export interface VolumeBackups {
   readonly name: string;
   readonly policy: DeclaredPolicy;
+  /** The `keep` of the last policy, while the volume has opted out. Older backups may remain. */
+  readonly formerKeep?: Partial<Retention>;
+  /** The token that has stored the policy's commands. Missing if that is unknown. */
+  readonly tokenId?: string;
   readonly last: LastBackup | null;
   /** When `last` was begun or, without a backup, since when a backup has been due. */
   readonly sinceAt: ClusterTime;

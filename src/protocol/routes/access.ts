@@ -109,6 +109,6 @@ export const accessRoutes = {
     method: 'DELETE',
     path: '/v1/tokens/:id',
     summary:
-      'Revoke a token, and end its logins and open streams. Schedules that were saved with the token keep running, and the response lists them',
+      'Revoke a token, and end its logins and open streams. What the token has stored keeps running, and the response lists it. The call can be repeated for as long as anything is left',
   },
 } as const satisfies Record<string, Route>;

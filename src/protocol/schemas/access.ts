@@ -1,7 +1,7 @@
 /** The schemas for tokens and certificates. */
 
 import { type Static, Type } from 'typebox';
-import { ROLES } from '../../model/access.js';
+import { LEFTOVER_KINDS, LEFTOVER_MOMENTS, ROLES } from '../../model/access.js';
 import { HOST_GRANT_PATTERN } from '../../model/route.js';
 import { MAX_SCOPE_PATTERNS } from '../../model/scope.js';
 import { Closed, Duration, Id, Labels, QueuePatterns } from './common.js';
@@ -125,4 +125,32 @@ export const NodeTokenBodySchema = Closed({
     pattern: '^[a-z0-9]{40}$',
     description: 'Random characters. The worker chooses them, so that it can repeat the request',
   }),
+});
+
+const LeftoverSchema = Type.Object({
+  kind: Type.Enum(LEFTOVER_KINDS),
+  id: Type.String({
+    description:
+      'For `backupCommands`, the name of the volume. For a `rollback`, the name of the application',
+  }),
+  runs: Type.Enum(LEFTOVER_MOMENTS, {
+    description:
+      '`now`: it is running, or will run by itself. `withDeployment`: a deployment can put it into effect, by succeeding or by failing. `afterRollback`: it runs only if somebody rolls back to it',
+  }),
+});
+
+export const RevocationSchema = Type.Object({
+  revision: Type.Integer(),
+  schedules: Type.Array(Type.String(), {
+    description: 'The schedules among `leftovers` that can run without a new rollback',
+  }),
+  leftovers: Type.Optional(
+    Type.Array(LeftoverSchema, {
+      description:
+        'Everything that the token has stored and that can still run code. Managers before 0.11.0 leave this out',
+    }),
+  ),
+  unlistedTasks: Type.Optional(
+    Type.Integer({ description: 'How many unfinished tasks there are beyond the first 1,000' }),
+  ),
 });

@@ -345,6 +345,7 @@ const Warnings = Type.Optional(
         'memoryLimitUnenforced',
         'backupStoreMissing',
         'backupKept',
+        'retentionKept',
         'handlerMissing',
         'handlerShared',
       ]),

@@ -1119,6 +1119,7 @@ t.test('the tests have covered every outcome code', async (t) => {
       | 'outOfScope'
       | 'dependencyNotFound'
       | 'retryRejected'
+      | 'retryDenied'
       | 'signalRejected'
       | 'notSleeping'
     >,

@@ -3,6 +3,7 @@
 import { toWallTime } from '../../../src/model/dates.js';
 import { must } from '../../../src/model/invariant.js';
 import { getVersion } from '../../../src/model/service.js';
+import type { Manifest } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { callerOf } from '../services/helpers.js';
 import {
@@ -255,6 +256,48 @@ t.test('the history is bounded by its length and by its size', async (t) => {
 
   t.same(await applyMany(25, 'small'), [20, 10]);
   t.same(await applyMany(6, 'x'.repeat(120_000)), [20, 4]);
+});
+
+/** Deploys v1 and v2, and then 24 files that keep the code of v2. */
+async function openAfterSmallChanges(change: (index: number) => Manifest): Promise<Shop> {
+  const shop = await Shop.open(release('v1'), release('v2'));
+  for (let index = 0; index < 24; index++)
+    await shop.deploy({ ...release('v2'), ...change(index) });
+  return shop;
+}
+
+const listTargets = async (shop: Shop) =>
+  (await shop.cluster.call('listDeployments', SHOP)).rollbackTargets;
+
+t.test('files that change only schedules keep the previous release reachable', async (t) => {
+  const shop = await openAfterSmallChanges((index) => ({
+    schedules: { report: scheduled(`r${index}`), [`added${index}`]: scheduled('added') },
+  }));
+  t.same(await listTargets(shop), [25, 24, 23, 22, 21, 20, 19, 18, 17, 1]);
+
+  await shop.cluster.restartManager();
+  await shop.cluster.join('w1', 'a');
+  await shop.rollback({ to: 1 });
+  await shop.until('succeeded');
+  t.same(shop.running(), allAt('v1'), 'the schedules of the merged steps are gone too');
+});
+
+t.test('so do files that change only the settings of a service', async (t) => {
+  const shop = await openAfterSmallChanges((index) =>
+    release('v2', { web: runs('v2', { replicas: 2 - (index % 2) }) }),
+  );
+  t.equal((await listTargets(shop)).at(-1), 1);
+
+  await shop.deploy(release('v3'));
+  t.equal((await listTargets(shop)).at(-1), 17, 'v2 is the previous release now');
+});
+
+t.test('before cluster version 8, the oldest step is dropped in any case', async (t) => {
+  const shop = await Shop.open(release('v1'), release('v2'));
+  await shop.cluster.setVersion({ number: 7, release: '0.10.0', next: null });
+  for (let index = 0; index < 10; index++)
+    await shop.deploy({ ...release('v2'), schedules: { report: scheduled(`r${index}`) } });
+  t.equal((await listTargets(shop)).at(-1), 2);
 });
 
 t.test('the history of an application without parts is dropped', async (t) => {

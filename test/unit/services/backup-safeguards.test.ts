@@ -6,8 +6,10 @@
  * A "test of a restore" (`test: 'true'`) restores a copy beside the live service. `live: true`
  * archives a volume's files while its service runs, instead of making a dump.
  */
+
 import { toRecipient } from '../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
+import type { Role } from '../../../src/model/access.js';
 import { must } from '../../../src/model/invariant.js';
 import { describeRestorePlan } from '../../../src/protocol/volume-text.js';
 import { STORE } from '../../backups/examples.js';
@@ -342,4 +344,77 @@ t.test('a wrong file or reference is refused, and the check can be skipped', asy
   await cluster.succeed(checked.taskId);
   const skipped = await beginRestore(cluster, {}, { skipCheck: true });
   t.notMatch(JSON.stringify(await skipped.step('beginRestore')), /"check":/);
+});
+
+/** Applies the file with a token of this role, and returns the codes of the volume's warnings. */
+async function applyAs(cluster: ServiceCluster, role: Role, backup: unknown): Promise<string[]> {
+  const body = { name: 'shop', services: { db: DB }, volumes: { db: { backup } } };
+  const { changes } = await cluster.call('apply', { body }, callerOf(role));
+  return changes.flatMap(({ warnings = [] }) => warnings.map(({ code }) => code));
+}
+
+const getKeep = ({ state }: ServiceCluster) =>
+  (state.volumes.backups.get('shop.db')?.policy || null)?.keep;
+
+t.test('only an admin shortens a retention, and another role deploys with a warning', async (t) => {
+  const cluster = await open({ db: DUMP });
+  for (let count = 0; count < 4; count++) await backUp(cluster);
+
+  for (const role of ['execute', 'operate'] as const) {
+    t.same(await applyAs(cluster, role, { ...ONLY_LAST, every: '2h' }), ['retentionKept']);
+    t.same(await applyAs(cluster, role, false), ['retentionKept']);
+  }
+  t.match(cluster.state.volumes.backups.get('shop.db')?.policy, { everyMs: 7_200_000, keep: {} });
+  await backUp(cluster);
+  t.equal((await listBackupIds(cluster)).length, 5);
+
+  t.same(await applyAs(cluster, 'admin', ONLY_LAST), []);
+  t.same(await applyAs(cluster, 'execute', ONLY_LAST), [], 'the file now says what is stored');
+  await backUp(cluster);
+  t.equal((await listBackupIds(cluster)).length, 1);
+});
+
+t.test('each field of a retention counts, also if the file leaves it out', async (t) => {
+  const cluster = await open({ db: { ...DUMP, keep: { last: 3, daily: 365 } } });
+  const keep = { last: 5, hourly: 1 };
+  t.same(await applyAs(cluster, 'execute', { ...DUMP, keep }), ['retentionKept']);
+  t.same(getKeep(cluster), { last: 5, daily: 365 });
+
+  const { revision } = cluster.state;
+  await applyAs(cluster, 'execute', { ...DUMP, keep });
+  t.equal(cluster.state.revision, revision, 'the same file changes nothing more');
+});
+
+t.test('any role chooses the first retention of a volume', async (t) => {
+  const cluster = await open({ db: false });
+  t.same(await applyAs(cluster, 'execute', ONLY_LAST), []);
+  t.same(getKeep(cluster), ONLY_LAST.keep);
+});
+
+t.test('the backups of a volume that has opted out keep their retention', async (t) => {
+  for (const [number, expected] of [
+    [8, { daily: 365 }],
+    // This version cannot remember the former retention, so that of the store applies.
+    [7, {}],
+  ] as const) {
+    const cluster = await open({ db: { ...DUMP, keep: { daily: 365 } } });
+    await backUp(cluster);
+    await cluster.setVersion({ ...cluster.state.version, number });
+
+    await applyAs(cluster, 'admin', false);
+    await applyAs(cluster, 'execute', undefined);
+    t.same(await applyAs(cluster, 'execute', ONLY_LAST), ['retentionKept']);
+    t.same(getKeep(cluster), expected);
+  }
+});
+
+t.test('forced backups push out only those of the same hour', async (t) => {
+  const cluster = await open({ db: { ...DUMP, every: '7d', keep: { last: 2 } } });
+  const ofEarlierHour = await backUp(cluster);
+  await cluster.elapse(3_600_000);
+  const ofThisHour = await backUp(cluster);
+
+  for (let count = 0; count < 3; count++) await backUp(cluster);
+  const ids = await listBackupIds(cluster);
+  t.same([ids.includes(ofEarlierHour), ids.includes(ofThisHour)], [true, false]);
 });

@@ -47,6 +47,7 @@ import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
 import type { StoredOptions } from '../../../model/model.js';
 import { createSpec, withOptions } from '../../../model/spec.js';
+import { hasRule } from '../../../model/versions.js';
 import { MAX_VOLUMES } from '../../../model/volume.js';
 import { getVolumeClaims } from '../../queries/applications.js';
 import { listAttemptsOn, listTaskRecords } from '../../queries/backups.js';
@@ -78,12 +79,13 @@ export function storePolicies(
   const { state } = context;
   const { volumes } = state;
 
-  for (const { name, policy } of backups) {
+  for (const update of backups) {
+    const { name, policy } = update;
     const record = getRecord(state, name);
     // Backups are due and overdue counting from `sinceAt`, so a first policy sets it to now.
     const sinceAt = record.policy ? record.sinceAt : state.nowMs;
     // New commands may be the repair of a failure, so they are tried at once.
-    volumes.putBackups({ ...record, policy, sinceAt, failure: null });
+    volumes.putBackups({ ...withOrigins(state, record, update), policy, sinceAt, failure: null });
     state.recorder.record('volume', name, null, null, name);
 
     const hasNewDump = !!policy && !isSame(getDump(policy), getDump(record.policy));
@@ -91,6 +93,22 @@ export function storePolicies(
   }
 
   forgetUnusedRecords(state);
+}
+
+/** Updates `formerKeep` and `tokenId` for a policy that is about to be stored. */
+function withOrigins(
+  state: ClusterState,
+  record: VolumeBackups,
+  update: Pick<VolumeBackups, 'policy' | 'tokenId'>,
+): VolumeBackups {
+  if (!hasRule(state, 'backupPolicyOrigins')) return record;
+
+  const { formerKeep, tokenId: formerTokenId, ...rest } = record;
+  const keep = record.policy ? record.policy.keep : formerKeep;
+  if (!update.policy) return { ...rest, ...(keep && { formerKeep: keep }) };
+
+  const tokenId = update.tokenId ?? formerTokenId;
+  return { ...rest, ...(update.policy.commands && tokenId && { tokenId }) };
 }
 
 /** Forgets the names that were declared once, but never became volumes. */

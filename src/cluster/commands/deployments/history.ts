@@ -8,11 +8,14 @@ import {
   type DeploymentPlan,
   getLatest,
   type KeptReason,
+  type RollbackStep,
 } from '../../../model/deployment.js';
 import type { ScheduleSpec } from '../../../model/schedule.js';
 import { partsOf } from '../../../model/scope.js';
-import type { ServiceSettings } from '../../../model/service.js';
-import { findPlan } from '../../queries/deployments.js';
+import { getVersion, type ServiceSettings } from '../../../model/service.js';
+import { hasRule } from '../../../model/versions.js';
+import { findLiveService, findPlan } from '../../queries/deployments.js';
+import { isSame } from '../../queries/services.js';
 import { historyBytes } from '../../state/deployments.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
 
@@ -33,19 +36,55 @@ export function putHistory({ state, index }: ApplyContext, history: DeploymentHi
       state.schedules.update(id, { isPruned, revision: index });
   }
 
-  state.deployments.put(trim(history));
+  state.deployments.put(trim(state, history));
 }
 
 /** The last two deployments always stay, because a client may be waiting for either of them. */
-function trim(history: DeploymentHistory): DeploymentHistory {
+function trim(state: ClusterState, history: DeploymentHistory): DeploymentHistory {
   const deployments = history.deployments.slice(-MAX_DEPLOYMENTS);
-  const steps = history.steps.slice(-MAX_ROLLBACK_STEPS);
+  const steps = [...history.steps];
   const isTooLarge = (): boolean =>
     historyBytes({ ...history, deployments, steps, plan: null }) > MAX_HISTORY_BYTES;
 
-  while (steps.length > 1 && isTooLarge()) steps.shift();
+  while (steps.length > MAX_ROLLBACK_STEPS || (steps.length > 1 && isTooLarge()))
+    dropOneStep(state, steps);
   while (deployments.length > 2 && isTooLarge()) deployments.shift();
   return { ...history, deployments, steps };
+}
+
+/**
+ * Usually drops the oldest step. But after many files that changed only a schedule, that step may
+ * be the last way back to other code. It then takes over the step that follows it, so that only the
+ * deployment between the two becomes unreachable.
+ */
+function dropOneStep(state: ClusterState, steps: RollbackStep[]): void {
+  const [oldest, next] = steps;
+  const isPreviousRelease =
+    hasRule(state, 'previousReleaseIsKept') &&
+    steps.findLastIndex((step) => returnsToOtherCode(state, step)) === 0;
+
+  // The newest step always stays as it is, because a plain rollback takes that step.
+  if (oldest && next && isPreviousRelease && steps.length > 2) {
+    const services = mergeById(oldest.services, next.services);
+    const schedules = mergeById(oldest.schedules, next.schedules);
+    steps.splice(0, 2, { number: oldest.number, services, schedules });
+  } else steps.shift();
+}
+
+/** Whether the step would add, remove or replace instances, and not only change their settings. */
+const returnsToOtherCode = (state: ClusterState, { services }: RollbackStep): boolean =>
+  services.some(({ id, before }) => {
+    const service = findLiveService(state, id);
+    return !service || !before || !isSame(before.template, getVersion(service).template);
+  });
+
+/** If both lists have an entry for an id, a rollback needs the older entry. */
+function mergeById<Entry extends { readonly id: string }>(
+  older: readonly Entry[],
+  newer: readonly Entry[],
+): Entry[] {
+  const ids = new Set(older.map(({ id }) => id));
+  return [...older, ...newer.filter(({ id }) => !ids.has(id))];
 }
 
 /** `hasRun` says whether the application is already running, and so has a state to return to. */

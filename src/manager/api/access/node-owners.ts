@@ -99,6 +99,11 @@ export function ownershipError(replica: Replica, outcome: ClaimRejection): Quora
       'nodeConflict',
       `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes remove ${nodeId}`,
     );
+  if (reason === 'narrowerToken')
+    return new QuorateError(
+      'nodeConflict',
+      `node ${nodeId} has queues or labels that this token does not allow: use another name, or free this one with quorate nodes remove ${nodeId}`,
+    );
 
   // A connected worker must own its node's name, unless the worker is an admin. If the name has no
   // owner, the worker's credential has just been revoked, so the name will soon be free.

@@ -83,6 +83,10 @@ const REJECTIONS: {
     code,
     message: `task ${taskId} is ${state}, and only a pending task can be changed`,
   }),
+  retryDenied: ({ taskId, effect }, { caller }) => ({
+    code: 'permissionDenied',
+    message: `a retry of task ${taskId} would ${effect}, and token ${caller?.name} does not have the role or the queues for all of those tasks: ask the submitter or an admin to retry the task`,
+  }),
   retryRejected: ({ code, taskId, reason }) => ({
     code,
     message: `task ${taskId} cannot be retried: ${reason}`,

@@ -4,6 +4,7 @@
  */
 
 import { revocableTokens } from '../../../cluster/commands/node-owners.js';
+import { listLeftovers } from '../../../cluster/queries/token-leftovers.js';
 import { type JoinToken, MAX_TOKEN_BYTES, SCOPABLE_ROLES } from '../../../model/access.js';
 import { allows } from '../../../model/permissions.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
@@ -16,7 +17,7 @@ import { getTrustedCas } from '../access/client-certificate.js';
 import { implement } from '../api.js';
 import { newestCaFingerprint } from './certificates.js';
 import type { HandlersOptions } from './options.js';
-import { COMMAND_BYTES, proposeOne, proposeOrThrow } from './outcomes.js';
+import { COMMAND_BYTES, proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { untilConsistent } from './reads.js';
 
 export function tokenHandlers({ replica, config, random, ring: keyring }: HandlersOptions) {
@@ -141,17 +142,25 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
 
     revokeToken: async ({ params }, { caller }) => {
       await replica.read();
-      const { revision } = await proposeOrThrow(
-        replica,
-        { type: 'removeToken', id: params.id },
-        caller,
-      );
+      const name = revocableTokens(replica.state).get(params.id)?.name;
+      const command = { type: 'removeToken', id: params.id } as const;
+      const outcome = await proposeOne(replica, command, caller);
 
-      // Tell the user which schedules were created with the revoked token.
-      const schedules = [...replica.state.schedules.values()]
-        .filter(({ task }) => task.options.tokenId === params.id)
+      // Once a token is gone, so is its name, and any author without a token may stand for it.
+      const { state } = replica;
+      const names = new Set(Array.from(state.access.tokens.values(), (token) => token.name));
+      const isAuthor = (author: string) => (name ? author === name : !names.has(author));
+      const { leftovers, unlistedTasks } = listLeftovers(state, { id: params.id, isAuthor });
+
+      // An admin needs the list again after a lost response, and to check the cleanup.
+      const hasStoredAny = leftovers.some(({ kind }) => kind !== 'rollback');
+      const isRepeat = outcome.code === 'tokenNotFound' && hasStoredAny;
+      const { revision } = isRepeat ? state : requireSuccess(outcome, { replica, command, caller });
+
+      const schedules = leftovers
+        .filter(({ kind, runs }) => kind === 'schedule' && runs !== 'afterRollback')
         .map(({ id }) => id);
-      return { revision, schedules: schedules.sort() };
+      return { revision, schedules, leftovers, unlistedTasks };
     },
   });
 }

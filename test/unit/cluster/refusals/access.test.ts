@@ -111,6 +111,22 @@ t.test(
   },
 );
 
+t.test('a freed name is refused to a token that does not cover its node', async () => {
+  const cluster = new Story();
+  const narrower = { code: 'nodeOwned', reason: 'narrowerToken' } as const;
+  cluster.accepts(putToken('a'), issueCertificate('a', 'k'), registerAs('a', 'k'));
+  cluster.accepts(removeToken('a'), cluster.lossOf(nodeId('m')));
+  cluster.accepts(
+    putToken('queues', { queues: ['work'] }),
+    putToken('labels', { labels: { zone: 'other' } }),
+    putToken('same-labels', { labels: cluster.node(nodeId('m')).labels }),
+  );
+
+  cluster.refuses(issueCertificate('queues', 'k'), narrower);
+  cluster.refuses(registerAs('labels', null), narrower);
+  cluster.accepts(issueCertificate('same-labels', 'k'));
+});
+
 t.test('only the key that owns a name registers and renews', async () => {
   const cluster = new Story();
   cluster.refuses(issueCertificate('a', 'k'), REVOKED);

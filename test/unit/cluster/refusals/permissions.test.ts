@@ -6,9 +6,23 @@
  */
 
 import type { Command } from '../../../../src/model/command.js';
+import { queueOf } from '../../../../src/model/queue.js';
 import t from '../../../exact-tap.js';
 import { submit } from '../helpers.js';
-import { cancel, job, N, PROGRAM, putSchedule, putService, Story, trigger } from './story.js';
+import {
+  add,
+  cancel,
+  job,
+  N,
+  PROGRAM,
+  putSchedule,
+  putService,
+  retry,
+  Story,
+  trigger,
+  withLinks,
+  workflow,
+} from './story.js';
 
 /** The command as sent by a caller who is limited to the queue `work`. */
 const limited = (command: Command): Command => ({ ...command, scope: ['work'] });
@@ -78,4 +92,18 @@ t.test('a limited caller changes only its own queues, and not the cluster', asyn
   cluster.refuses(limited({ type: 'pause', queue: null }), outOfScope('the whole cluster'));
   cluster.refuses(limited({ type: 'removeNode', nodeId: N }), outOfScope('the whole cluster'));
   cluster.accepts(limited({ type: 'pause', queue: 'work' }), { type: 'tick', handlersOnly: true });
+});
+
+t.test('a limited caller does not revive a workflow that it may not retry', async () => {
+  const cluster = new Story();
+  const members = [job(':own'), job(':other', { queue: 'other' }, ':own')];
+  const spec = workflow('w', ...members);
+  const uses = members.map((member) => ({ queue: queueOf(member), run: member.run }));
+  const contents = { digest: '', ...spec.own.links?.workflow, uses };
+  cluster.accepts(add(withLinks(spec, { workflow: contents }))).accepts(cancel('w'));
+
+  cluster.refuses(limited(retry('w:other')), { code: 'taskNotFound' });
+  cluster.refuses(limited(retry('missing')), { code: 'taskNotFound' });
+  cluster.refuses(limited(retry('w:own')), { code: 'retryDenied', taskId: 'w:own' });
+  cluster.accepts({ ...retry('w:own'), scope: ['work', 'other'] });
 });

@@ -10,18 +10,25 @@
  *
  * The third row is there because a pipeline that goes back to an older file must not end the
  * backups while nobody is looking.
+ *
+ * Only an admin may delete a backup, so only an admin may shorten a retention or stop the backups.
+ * The file of another role is still applied, but with the longer retention and a warning.
  */
+
 import { listVolumes } from '../../../../cluster/commands/manifest/parts.js';
 import { listWritingServices } from '../../../../cluster/queries/backups.js';
 import { isSame } from '../../../../cluster/queries/services.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
+import { DEFAULT_RETENTION, type Retention } from '../../../../model/backups/store.js';
 import {
   type DeclaredPolicy,
+  getDumpCommands,
   hasOptedOut,
   isUndeclared,
 } from '../../../../model/backups/volumes.js';
 import type { CommandOf, ManifestPart } from '../../../../model/command.js';
 import { allows } from '../../../../model/permissions.js';
+import { hasRule } from '../../../../model/versions.js';
 import { toVolumeReference, volumesOf } from '../../../../model/volume.js';
 import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
@@ -53,6 +60,8 @@ interface Decision {
   readonly policy: DeclaredPolicy;
   /** Whether the volume keeps its stored policy, although the file no longer declares backups. */
   readonly isKept: boolean;
+  /** Whether the file asks for a shorter retention than its caller may set. */
+  readonly isOverruled: boolean;
   /** The first service of the file that writes to the volume. */
   readonly writer: string | undefined;
 }
@@ -76,10 +85,15 @@ export class VolumePolicies {
     const file = { manifest, parts, names, mounted, writers: groupWritersByVolume(parts) };
 
     this.#state = state;
-    this.#decisions = decidePolicies(state, file);
+    this.#decisions = decidePolicies(state, file, caller === null || caller.role === 'admin');
     this.updates = this.#decisions
       .filter(({ name, policy }) => !isSame(policy, getStoredPolicy(state, name)))
-      .map(({ name, policy }) => ({ name, policy }));
+      .map(({ name, policy }) => {
+        const commands = getDumpCommands(policy);
+        const hasNewCommands = !isSame(commands, getDumpCommands(getStoredPolicy(state, name)));
+        const storesToken = hasNewCommands && hasRule(state, 'backupPolicyOrigins');
+        return { name, policy, ...(storesToken && { tokenId: caller?.token ?? '' }) };
+      });
 
     const lacksRole = caller !== null && !allows(caller.role, 'execute');
     if (this.updates.length > 0 && lacksRole) throw permissionDenied(caller, 'execute');
@@ -120,17 +134,43 @@ function groupWritersByVolume(parts: readonly ManifestPart[]): Map<string, strin
   return writers;
 }
 
-function decidePolicies(state: ClusterState, file: AppliedFile): Decision[] {
+function decidePolicies(state: ClusterState, file: AppliedFile, isAdmin: boolean): Decision[] {
   return Array.from(readDeclaredPolicies(state, file), ([name, declared]) => {
     const stored = getStoredPolicy(state, name);
     const isKept = isUndeclared(declared) && makesBackups(stored);
+    const wanted = isKept ? stored : declared;
+    const policy = isAdmin ? wanted : withoutShorterRetention(state, name, wanted);
     return {
       name,
-      policy: isKept ? stored : declared,
+      policy,
       isKept,
+      isOverruled: !isSame(policy, wanted),
       writer: file.writers.get(name)?.[0],
     };
   });
+}
+
+/** Returns `wanted`, except for what would keep fewer backups than the volume keeps now. */
+function withoutShorterRetention(
+  state: ClusterState,
+  name: string,
+  wanted: DeclaredPolicy,
+): DeclaredPolicy {
+  const { policy: stored = null, formerKeep = {}, last } = state.volumes.backups.get(name) ?? {};
+  if (!wanted) return stored || wanted;
+  const hasNothingToLose = !stored && !last;
+  if (hasNothingToLose) return wanted;
+
+  // A field that a policy leaves out follows the store, so leaving it out can shorten it too.
+  const defaults = state.access.backupStore?.keep ?? DEFAULT_RETENTION;
+  const current = stored ? stored.keep : formerKeep;
+  const keep: Partial<Record<keyof Retention, number>> = {};
+  for (const field of ['last', 'hourly', 'daily'] as const) {
+    const isShorter = (wanted.keep[field] ?? defaults[field]) < (current[field] ?? defaults[field]);
+    const count = isShorter ? current[field] : wanted.keep[field];
+    if (count !== undefined) keep[field] = count;
+  }
+  return { ...wanted, keep };
 }
 
 /** What the file says about each volume that it lists or is responsible for, by the full name. */
@@ -193,11 +233,15 @@ const listKnownReferences = ({ parts, names }: AppliedFile, service: string): st
 function addAdvice(
   changes: Change[],
   state: ClusterState,
-  { name, policy, isKept, writer }: Decision,
+  { name, policy, isKept, isOverruled, writer }: Decision,
 ): void {
   const hasWritableStore = state.access.backupStore?.isReadOnly === false;
 
-  if (makesBackups(policy) && !hasWritableStore) {
+  if (isOverruled) {
+    const text =
+      'the file would keep fewer backups of this volume, or stop its backups, which only an admin may do. So the backups continue with the longer retention. To change that, apply the file once with an admin token';
+    amendChange(changes, 'volume', name, () => ({ warnings: [{ code: 'retentionKept', text }] }));
+  } else if (makesBackups(policy) && !hasWritableStore) {
     const text =
       'this cluster has no store for backups, so the volume is not backed up. To set a store, see quorate backup store set --help';
     amendChange(changes, 'volume', name, () => ({
@@ -205,7 +249,7 @@ function addAdvice(
     }));
   } else if (isKept) {
     const text =
-      'the file no longer declares backups for this volume, but they continue as they were last declared. To stop them, write backup: false for the volume';
+      'the file no longer declares backups for this volume, but they continue as they were last declared. To stop them, write backup: false for the volume, and apply the file as an admin';
     amendChange(changes, 'volume', name, () => ({ warnings: [{ code: 'backupKept', text }] }));
   } else if (isUndeclared(policy) && writer !== undefined) {
     const text = `volume ${name} has no backups, so its data is lost if its disk is. Declare its backup in the section volumes, or write backup: false there`;

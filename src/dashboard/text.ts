@@ -22,9 +22,7 @@ export function duration(ms: number): string {
   return `${Math.round(seconds / 86_400)} d`;
 }
 
-/** Like `duration`, but in milliseconds below a second. */
-export const preciseDuration = (ms: number): string =>
-  ms < 1000 ? `${Math.round(Math.max(0, ms))} ms` : duration(ms);
+export { formatPreciseDuration as preciseDuration } from '../model/durations.js';
 
 /** For example 512 MiB or 1.5 GiB. */
 export function memory(miB: number): string {

@@ -65,11 +65,15 @@ export class MetricsPage {
     new Counter(this.#configure(name, help, source));
   readonly gauge = (name: string, help: string, ...source: Source): Gauge =>
     new Gauge(this.#configure(name, help, source));
-  readonly register = (histogram: Histogram): void => {
+  /** `listNames` gives the values of the label whose series must begin at zero. */
+  readonly register = (histogram: Histogram, listNames?: () => Iterable<string | null>): void => {
     const { name, help, labelNames } = histogram;
     // Our Histogram is not a class of prom-client, so this imitates the parts that a scrape uses.
     const definition = { name, help, labelNames, type: 'histogram' };
-    const get = () => ({ ...definition, values: [...histogram.samples()] });
+    const get = () => {
+      if (listNames !== undefined) histogram.declare(listNames());
+      return { ...definition, values: [...histogram.samples()] };
+    };
     this.#registry.registerMetric({ ...definition, get } as unknown as Metric);
   };
 

@@ -481,6 +481,8 @@ export type ReportItem =
        * default, the task goes to the back.
        */
       readonly place?: number;
+      /** How long the attempt ran by its worker's clock. Only the statistics use it. */
+      readonly ranMs?: number | undefined;
     } & RetryHints);
 
 /**

@@ -38,6 +38,10 @@ export function formatDuration(ms: number): string {
   return `${Math.round(seconds / 86_400)} d`;
 }
 
+/** Like `formatDuration`, but in milliseconds below a second, as in `60 ms`. */
+export const formatPreciseDuration = (ms: number): string =>
+  ms < 1000 ? `${Math.round(Math.max(0, ms))} ms` : formatDuration(ms);
+
 /** Formats a duration without rounding, in the notation that users type, such as `90s`. */
 export function formatExactDuration(ms: number): string {
   if (ms === 0) return '0';

@@ -3,6 +3,7 @@ import { createServer, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { hostname } from 'node:os';
 import { Histogram, TASK_BUCKETS } from '../metrics/histogram.js';
+import { MAX_HANDLERS } from '../metrics/named-series.js';
 import { MetricsPage, type Sample } from '../metrics/page.js';
 import { problem } from '../protocol/errors.js';
 import type { Endpoint } from '../shared/endpoint.js';
@@ -130,10 +131,12 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
   );
   attempts.counts.runSeconds = new Histogram(
     'worker_run_duration_seconds',
-    'How long attempts of jobs ran here',
+    'How long attempts of jobs ran here, by handler',
     TASK_BUCKETS,
+    'handler',
+    MAX_HANDLERS,
   );
-  page.register(attempts.counts.runSeconds);
+  page.register(attempts.counts.runSeconds, () => [null, ...listHandlers()]);
 
   gauge('worker_log_bytes', "Logs of tasks on this worker's disk", () => logs.diskBytes);
   counter(

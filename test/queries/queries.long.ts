@@ -296,6 +296,11 @@ situation('tasks succeed, then fail', THREE, async (cluster, recording) => {
     'Failures per second by handler': 0,
     'Wait and run time': [0.0001, 0.1],
     'Wait and run time #2': [0.9, 5],
+    'operations/metrics.md #3': [0.9, 2],
+    'Run time by handler, median': [0.9, 2],
+    'Run time by handler, p95': [0.9, 2],
+    'Wait by queue, median': [0.0001, 0.1],
+    'Wait by queue, p95': [0.0001, 0.1],
     'cluster:quorate_task_wait_duration_seconds:p95_10m': [0.0001, 0.1],
     'cluster:quorate_task_run_duration_seconds:p95_10m': [0.9, 5],
   });

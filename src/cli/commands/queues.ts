@@ -39,6 +39,7 @@ import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/option-
 import { parseId } from '../lib/parse.js';
 import { formatOldest, formatPercent, formatQueues, formatState } from '../lib/queue-table.js';
 import { formatFields, formatTable } from '../lib/table.js';
+import { formatQueueTimes, formatSlowest } from '../lib/times.js';
 
 interface Flags extends ClusterFlags {
   readonly history?: ThroughputRange;
@@ -246,6 +247,7 @@ async function listGroups(
 async function showDetails(client: Client, name: string, flags: Flags): Promise<void> {
   const queue = await client.queues.get(name);
   printResult(flags, queue, formatQueue);
+  if (flags.json !== true && queue.slowest?.length) print(`\n${formatSlowest(queue.slowest)}`);
 
   const hasWaitingGroups = queue.groups !== 0 && queue.backlog !== 0;
   if (flags.json === true || !hasWaitingGroups) return;
@@ -309,6 +311,7 @@ function formatQueue(queue: QueueView): string {
     ['held back by', queue.bottleneck?.detail ?? '-'],
     ...formatSpentQuota(queue.bottleneck?.quotaSpentUntil),
     ...formatRecent(queue),
+    ...formatQueueTimes(queue),
     ['groups', formatCount(queue.groups)],
     ...(queue.halted?.listed ?? []).map(({ group, taskId, failed }): [string, string] => [
       'halted',

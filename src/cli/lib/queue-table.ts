@@ -1,8 +1,10 @@
 /** The table that `quorate queues` prints. */
+
 import { type Condition, countCondition } from '../../model/task-condition.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { formatCount, formatDuration, formatTime } from '../../terminal/output.js';
 import { column, formatItems, type ItemColumn, numberColumn } from './table.js';
+import { TIME_COLUMNS } from './times.js';
 
 export function formatState({ paused, postponedUntil }: QueueView): string {
   if (paused) return 'paused';
@@ -42,6 +44,7 @@ const COLUMNS: readonly ItemColumn<QueueView>[] = [
   numberColumn('ATTEMPTS FAILING', ({ recent }) =>
     recent?.attemptFailureRate == null ? '-' : formatPercent(recent.attemptFailureRate),
   ),
+  ...TIME_COLUMNS,
   column('HELD BACK BY', ({ bottleneck }) => bottleneck?.detail ?? '-', { shrinks: true }),
 ];
 

@@ -20,7 +20,8 @@ export class QueuesApi {
 
   /**
    * Returns the settings and counts of a queue. An unused queue has the default settings, and
-   * counts of 0.
+   * counts of 0. `times` has the percentiles of recent waits and run times in milliseconds, and
+   * `slowest` lists the recent tasks that ran longest. Managers of 0.10.0 leave out both fields.
    * @throws QuorateError permissionDenied if the token is limited to other queues.
    */
   get(name: string): Promise<QueueView> {

@@ -179,8 +179,9 @@ function unpackCommand(packed: unknown, readInput: () => string): Command {
 const WRITE_TAG = '+';
 
 /**
- * Packs an item as `[taskId, epoch, state, result, progress or hints, instance]`, without the
- * unused fields at the end. `unpackItem` tells the forms apart by which fields they have.
+ * Packs an item as `[taskId, epoch, state, result, progress or hints, instance or run time]`,
+ * without the unused fields at the end. `unpackItem` tells the forms apart by which fields they
+ * have.
  */
 function packItem(item: ReportItem): unknown[] {
   const { taskId, epoch } = item;
@@ -191,6 +192,7 @@ function packItem(item: ReportItem): unknown[] {
       item.suspend === undefined
         ? pickHints(item)
         : { suspend: item.suspend, ...(item.place && { place: item.place }) };
+    if (item.ranMs !== undefined) return [...packed, hints, item.ranMs];
     return hints === null ? packed : [...packed, hints];
   }
 
@@ -217,9 +219,13 @@ function unpackItem(packed: readonly unknown[]): ReportItem {
   const state = stateFromLetter(packed[2]) as ReportItem['state'];
   const result = packed[3];
   if (state !== 'running') {
-    const hints = packed[4] as RetryHints | undefined;
-    const item = { taskId, epoch, state, result: unpackResult(result) };
-    return hints === undefined ? item : { ...item, ...hints };
+    const hints = packed[4] as RetryHints | null | undefined;
+    const ranMs = packed[5];
+    const item =
+      typeof ranMs === 'number'
+        ? { taskId, epoch, state, result: unpackResult(result), ranMs }
+        : { taskId, epoch, state, result: unpackResult(result) };
+    return hints == null ? item : { ...item, ...hints };
   }
 
   const progress = packed[4] as Progress | null | undefined;

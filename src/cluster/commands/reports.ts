@@ -152,7 +152,7 @@ function applyToCurrent(
     case 'succeeded':
       recordSuccess(context, task, node);
       judgeGoodRun(context, task, node, 'succeeded');
-      endAttempt(context, task, 'succeeded', null, item.result);
+      endAttempt(context, task, 'succeeded', null, item.result, { ranMs: item.ranMs });
       break;
     case 'failed':
     case 'timedOut':
@@ -189,13 +189,13 @@ function applyFailure(
   context: ApplyContext,
   node: NodeEntry,
   task: TaskEntry,
-  { state, result, rejected, postpone }: FinalItem,
+  { state, result, rejected, postpone, ranMs }: FinalItem,
 ): void {
   const stopCause = getStopCause(task);
   const wasStopped = state === 'cancelled' || (stopCause !== null && stopCause !== 'timeout');
   const skip = state === 'failed' && !wasStopped ? toSkip(task, result) : null;
   if (skip !== null) {
-    endAttempt(context, task, 'skipped', skip.error, skip);
+    endAttempt(context, task, 'skipped', skip.error, skip, { ranMs });
     return;
   }
 
@@ -213,7 +213,11 @@ function applyFailure(
 
   const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
   const outcome = moves ? 'rejected' : state;
-  endAttempt(context, task, outcome, formatReason(result), result, { nonRetryable, delayMs });
+  endAttempt(context, task, outcome, formatReason(result), result, {
+    nonRetryable,
+    delayMs,
+    ranMs,
+  });
 }
 
 /**

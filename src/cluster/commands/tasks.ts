@@ -247,15 +247,17 @@ export function supersedeAttempt(context: ApplyContext, task: TaskEntry, reason:
   abandonAttempt(context, task, 'released', reason);
 }
 
-/** Exceptions from the task's usual retry after an attempt. */
-interface RetryOverrides {
+/** Exceptions from the usual handling of an attempt's end. */
+interface EndOverrides {
   /** The task is not retried, unless the outcome is one that costs no attempt. */
   readonly nonRetryable?: boolean;
   /** Replaces the backoff before the next attempt, unless it is null. */
   readonly delayMs?: number | null;
+  /** The run time that the worker has measured, which replaces the time between its reports. */
+  readonly ranMs?: number | undefined;
 }
 
-const NO_OVERRIDES: RetryOverrides = {};
+const NO_OVERRIDES: EndOverrides = {};
 
 /**
  * Ends an attempt whose code may still be running, for example on a lost node.
@@ -307,7 +309,7 @@ export function endAttempt(
   outcome: AttemptOutcome,
   reason: string | null,
   reported: AttemptResult | null,
-  { nonRetryable = false, delayMs = null } = NO_OVERRIDES,
+  { nonRetryable = false, delayMs = null, ranMs } = NO_OVERRIDES,
 ): void {
   // Read the status first, because `closeAttempt` resets parts of it.
   const result = reported ?? task.status.result;
@@ -323,20 +325,27 @@ export function endAttempt(
     outcome === 'cancelled' && task.status.history?.isCancelled && !endsLate;
 
   if (attempt.outcome === 'succeeded') {
-    finishTask(context, task, 'succeeded', result, why);
+    finishTask(context, task, 'succeeded', result, why, ranMs);
   } else if (getStopCause(task) === 'cancelled' || outcome === 'skipped') {
-    finishTask(context, task, 'cancelled', result, why);
+    finishTask(context, task, 'cancelled', result, why, ranMs);
   } else if (wasCancelledBeforeStart) {
     finishTask(context, task, 'cancelled', null, prefetchCancel);
   } else if (endsUndoAfterCancel) {
-    finishTask(context, task, 'cancelled', result && { ...result, error: why }, why);
+    finishTask(context, task, 'cancelled', result && { ...result, error: why }, why, ranMs);
   } else if (deadlineMissed || endsLate) {
     // Clear the worker's error, so that the missed deadline becomes the task's error.
-    finishTask(context, task, 'failed', result && { ...result, error: null, errors: [] }, why);
+    finishTask(
+      context,
+      task,
+      'failed',
+      result && { ...result, error: null, errors: [] },
+      why,
+      ranMs,
+    );
   } else if (isFree(outcome) || (!nonRetryable && hasBudget(task, outcome))) {
     scheduleNextAttempt(context, task, outcome, delayMs);
   } else {
-    finishTask(context, task, 'failed', result, why);
+    finishTask(context, task, 'failed', result, why, ranMs);
   }
 }
 
@@ -379,6 +388,7 @@ export function finishTask(
   finalState: 'succeeded' | 'failed' | 'cancelled',
   reported: AttemptResult | null,
   reason: string,
+  reportedRanMs?: number,
 ): void {
   const { state } = context;
   const stored = storeResult(state, reported);
@@ -386,7 +396,7 @@ export function finishTask(
   const result = lacksError ? { ...(stored ?? NO_RESULT), error: reason } : stored;
 
   const { nodeId } = task.status.closing ?? task.status;
-  const ranMs = getRunTime(task, state.nowMs);
+  const ranMs = reportedRanMs ?? getRunTime(task, state.nowMs);
   invariant(
     task.status.finishedSeq === 0,
     'a task finishes once',
@@ -481,6 +491,7 @@ function archiveTask(
     handler: run.type === 'handler' ? run.name : null,
     queue: task.schedulingClass.queue,
     group: task.own.group,
+    nodeId: task.status.nodeId,
     ranMs,
   });
 }

@@ -229,7 +229,10 @@ export type ClusterEvent =
       readonly timeout: number;
       readonly stopTimeout: number;
     }
-  /** `ranMs` is the duration of the last attempt, or null if the task was pending. */
+  /**
+   * `ranMs` is the duration of the last attempt, by its worker's clock if the worker has reported
+   * it. It is null if the task was pending.
+   */
   | {
       readonly type: 'finished';
       readonly kind: TaskKind;
@@ -238,6 +241,7 @@ export type ClusterEvent =
       readonly handler: string | null;
       readonly queue: string;
       readonly group: string;
+      readonly nodeId: NodeId | null;
       readonly ranMs: number | null;
     }
   /**

@@ -17,6 +17,7 @@ import {
   NONE,
   QueueStatus,
 } from '../components/queues/status.js';
+import { Times } from '../components/queues/times.js';
 import { useQuery } from '../hooks.js';
 import { can } from '../rights.js';
 import { linkTo } from '../router.js';
@@ -61,6 +62,7 @@ function QueueInScope({ id, role, scope, query }: DetailProps) {
           <Figures queue={queue} />
           {(queue.groups > 0 || query['group']) && <Groups queue={queue} query={query} />}
           <History queue={id} query={query} />
+          <Times queue={queue} seesNodes={scope === undefined} />
           <div class="beside">
             <TaskCounts queue={queue} />
             <Settings queue={queue} />

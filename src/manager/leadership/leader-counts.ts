@@ -1,6 +1,7 @@
 import type { ClusterEvent } from '../../cluster/state/state.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
 import { Histogram, TASK_BUCKETS } from '../../metrics/histogram.js';
+import { MAX_HANDLERS } from '../../metrics/named-series.js';
 import type { Preemptor } from '../../model/preemption.js';
 import { SKIP_REASONS, type SkipReason } from '../../model/schedule.js';
 
@@ -22,13 +23,17 @@ export class LeaderCounts {
   readonly attempts = new OutcomeCounts({ succeeded: 0, failed: 0 }, MAX_QUEUE_LABELS);
   readonly waitSeconds = new Histogram(
     'task_wait_duration_seconds',
-    'Time from when a task could run until it was assigned to a node, for each attempt',
+    `Time from when a task could run until it was assigned to a node, for each attempt; queues beyond ${MAX_QUEUE_LABELS} are counted as (others)`,
     TASK_BUCKETS,
+    'queue',
+    MAX_QUEUE_LABELS,
   );
   readonly runSeconds = new Histogram(
     'task_run_duration_seconds',
-    'How long the final attempt of each finished task ran',
+    `How long the final attempt of each finished task ran; handlers beyond ${MAX_HANDLERS} are counted as (others)`,
     TASK_BUCKETS,
+    'handler',
+    MAX_HANDLERS,
   );
   readonly workflows = { succeeded: 0, failed: 0, cancelled: 0 };
   nodesLost = 0;
@@ -51,8 +56,8 @@ export class LeaderCounts {
     preemptions.set(name, (preemptions.get(name) ?? 0) + count);
   }
 
-  assigned(waitedMs: number): void {
-    this.waitSeconds.observe(waitedMs / 1000);
+  assigned(queue: string, waitedMs: number): void {
+    this.waitSeconds.observe(waitedMs / 1000, queue);
   }
 
   /** Called once for each task. */
@@ -61,10 +66,10 @@ export class LeaderCounts {
     outcome,
     handler,
     ranMs,
-  }: Omit<Finished, 'type' | 'taskId' | 'queue' | 'group'>): void {
+  }: Pick<Finished, 'kind' | 'outcome' | 'handler' | 'ranMs'>): void {
     if (kind === 'workflow') this.workflows[outcome]++;
     if (kind !== 'job') return;
     this.ends.count(outcome, handler);
-    if (ranMs !== null) this.runSeconds.observe(ranMs / 1000);
+    if (ranMs !== null) this.runSeconds.observe(ranMs / 1000, handler);
   }
 }

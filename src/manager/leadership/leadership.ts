@@ -244,7 +244,7 @@ export class Leadership implements ControllerContext {
         return;
       case 'assigned':
         this.watches.assigned(event.nodeId, event.taskId, event.epoch);
-        if (isJob(event)) this.host.counts.assigned(event.waitedMs);
+        if (isJob(event)) this.host.counts.assigned(event.queue, event.waitedMs);
         return;
       case 'prefetched':
       case 'handedBack':
@@ -490,6 +490,7 @@ export class Leadership implements ControllerContext {
       ...view,
       bottleneck: findBottleneck(state, view, nowMs, pausedBy),
       ...this.host.recorder.describe(state, name, nowMs),
+      times: this.host.recorder.queueTimes.summarize(name, nowMs),
     };
   }
 

@@ -3,7 +3,7 @@ import type { Clock } from '../../shared/clock.js';
 import { MAX_NAMED_PREEMPTORS } from '../leadership/leader-counts.js';
 import { listScrapeTargets } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
-import { listHandlers } from './queues.js';
+import { listHandlers, listKnownQueues } from './queues.js';
 import { lacksState, toSamples } from './samples.js';
 
 const MAX_NAMED_SCHEDULES = 50;
@@ -43,8 +43,8 @@ function addTasksAndWorkflows({ counter, gauge, register }: MetricsPage, replica
     'Prefetched tasks that their workers returned without starting them, while this manager was the leader',
     () => leaderCounts.handedBack,
   );
-  register(leaderCounts.waitSeconds);
-  register(leaderCounts.runSeconds);
+  register(leaderCounts.waitSeconds, () => listKnownQueues(replica.state));
+  register(leaderCounts.runSeconds, () => listHandlers(replica.state));
 
   counter(
     'workflows_finished_total',

@@ -27,6 +27,12 @@ export function* listHandlers({ queues, nodes }: ClusterState): Iterable<string 
   }
 }
 
+/** The queues with tasks or settings, then those that workers serve by default, with repeats. */
+export const listKnownQueues = (state: ClusterState): string[] => [
+  ...state.queues.byName.keys(),
+  ...listServedQueues(state),
+];
+
 /** Adds the gauges by queue. Only the leader exports them, because they need the scheduler. */
 export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replica): void {
   const read = oncePerScrape(() => readQueues(replica));
@@ -57,7 +63,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
     ['queue', 'outcome'],
     () => {
       const { attempts } = replica.role.counts;
-      attempts.declare([...replica.state.queues.byName.keys(), ...listServedQueues(replica.state)]);
+      attempts.declare(listKnownQueues(replica.state));
       return [...attempts.byName].flatMap(([queue, counts]) =>
         Object.entries(counts).map(([outcome, count]): Sample => [{ queue, outcome }, count]),
       );

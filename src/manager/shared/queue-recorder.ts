@@ -3,6 +3,7 @@
  * covers a *period* of ten seconds. When the period ends, the bucket is added to the current
  * *interval* of each *range*. For example, the range of one hour has 60 intervals of one minute.
  */
+
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import type { TryOutcome } from '../../model/attempts.js';
 import { lastClockSegment, toWallTime } from '../../model/dates.js';
@@ -14,6 +15,7 @@ import type { QueueHistory, Throughput, ThroughputRange } from '../../protocol/s
 import type { QueueActivityView } from '../../protocol/schemas/queues.js';
 import { FAILING_WINDOW_MS, FailureTrend } from './failure-trend.js';
 import { addFigures, Bucket, createFigures, type Figures } from './queue-figures.js';
+import { QueueTimes } from './times/queue-times.js';
 
 /** How often the backlog is sampled. The interval of each range is a multiple of it. */
 const SAMPLE_MS = 10_000;
@@ -56,6 +58,9 @@ const SPARE_QUEUES_PER_RANGE = 2 * MAX_QUEUES;
  * what it applies, so the figures survive a failover (docs/decisions/scheduling.md#queue-figures).
  */
 export class QueueRecorder {
+  /** Percentiles need too much memory for the intervals of a day, so they have their own record. */
+  readonly queueTimes = new QueueTimes();
+
   /** When the record began. Null until the first call of `advance`. */
   #beganAt: ClusterTime | null = null;
   /** Whether no task had finished before the record began. */
@@ -110,12 +115,14 @@ export class QueueRecorder {
         figures.started++;
         figures.waitedMs += event.waitedMs;
         figures.maxWaitMs = Math.max(figures.maxWaitMs, event.waitedMs);
+        this.queueTimes.addWait(event.queue, event.waitedMs, this.#nowMs);
       } else if (event.type === 'finished' && isJob(event)) {
         const figures = this.#open.getOrCreate(event.queue);
         figures[event.outcome]++;
         if (event.ranMs === null) continue;
         figures.ran++;
         figures.ranMs += event.ranMs;
+        this.queueTimes.addRun(event, event.ranMs, this.#nowMs);
         if (event.outcome === 'succeeded') this.#countTry(figures, event, 'succeeded');
         else if (event.outcome === 'failed') this.#noteFailedHandler(event.queue, event.handler);
       } else if (event.type === 'tried')

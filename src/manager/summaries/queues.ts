@@ -156,5 +156,6 @@ function describeOnFollower(replica: Replica, name: string): QueueView {
     scanNodes(state, schedulingClass),
   );
   const bottleneck = findBottleneck(state, view, nowMs, null);
-  return { ...view, bottleneck, ...recorder.describe(state, name, nowMs) };
+  const times = recorder.queueTimes.summarize(name, nowMs);
+  return { ...view, bottleneck, ...recorder.describe(state, name, nowMs), times };
 }

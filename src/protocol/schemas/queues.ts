@@ -6,6 +6,7 @@ import { type Patch, QUEUE_PATCH, type QUEUE_ROWS } from '../../model/options/qu
 import { PENDING_REASONS, type QueueSettings } from '../../model/queue.js';
 import { ClusterViewSchema } from './cluster.js';
 import { Nullable } from './common.js';
+import { QueueTimesSchema, SlowTaskSchema } from './times.js';
 
 const byName = <Name extends string, Value>(names: readonly Name[], get: (name: Name) => Value) =>
   Object.fromEntries(names.map((name) => [name, get(name)])) as Record<Name, Value>;
@@ -154,6 +155,13 @@ export const QueueViewSchema = Type.Object({
   bottleneck: Type.Optional(Nullable(BottleneckSchema)),
   /** Only the leader counts the recent activity. */
   recent: Type.Optional(QueueActivitySchema),
+  times: Type.Optional(QueueTimesSchema),
+  slowest: Type.Optional(
+    Type.Array(SlowTaskSchema, {
+      description:
+        'Of the tasks that finished in the last 10 to 15 minutes, the ten that ran longest, even if they have been deleted since. Only the response for getting a single queue has this field',
+    }),
+  ),
 });
 /**
  * The settings, counts and recent activity of a queue. Durations are milliseconds, and times are

@@ -275,6 +275,14 @@ const EndReport = Type.Object({
    */
   state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
   result: Type.Optional(ReportedResultSchema),
+  ranMs: Type.Optional(
+    Type.Integer({
+      minimum: 0,
+      maximum: Number.MAX_SAFE_INTEGER,
+      description:
+        "How long the attempt ran. Without this field, the statistics use the time between the attempt's reports",
+    }),
+  ),
   /** With `failed` or `released`: the task's code never ran, and another node may accept it. */
   rejected: Type.Optional(Type.Boolean()),
   /**

@@ -1,6 +1,5 @@
 import { OutcomeCounts } from '../../metrics/counts.js';
 import type { Histogram } from '../../metrics/histogram.js';
-import type { Clock } from '../../shared/clock.js';
 import type { ExecutionOutcome } from '../executors/executor.js';
 import type { Attempt } from './attempt.js';
 
@@ -36,17 +35,14 @@ export class AttemptCounts {
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
 
-  countOutcome(
-    { assignment, startedAt }: Attempt,
-    { state }: ExecutionOutcome,
-    clock: Clock,
-  ): void {
+  countOutcome({ assignment }: Attempt, { state }: ExecutionOutcome, ranMs: number): void {
     this.stats[state]++;
 
     const { run, instance, preflight } = assignment;
     const isJob = instance === undefined && preflight === undefined;
     if (!isJob) return;
-    this.jobOutcomes.count(state, run.type === 'handler' ? run.name : null);
-    this.runSeconds?.observe((clock.nowMs() - startedAt) / 1000);
+    const handler = run.type === 'handler' ? run.name : null;
+    this.jobOutcomes.count(state, handler);
+    this.runSeconds?.observe(ranMs / 1000, handler);
   }
 }

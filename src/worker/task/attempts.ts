@@ -631,12 +631,13 @@ export class Attempts {
         epoch: assignment.epoch,
       });
     } else {
-      this.counts.countOutcome(attempt, outcome, this.#clock);
+      const ranMs = Math.max(0, this.#clock.nowMs() - attempt.startedAt);
+      this.counts.countOutcome(attempt, outcome, ranMs);
       this.#logHandlerFailure(assignment, outcome);
 
       const reported = attempt.history?.toReported(outcome) ?? outcome;
       const holdsLease = attempt.lease !== null && leftover !== null;
-      const item = this.#report(assignment, reported, holdsLease);
+      const item = this.#report(assignment, reported, holdsLease, ranMs);
       const acceptsPrefetched = this.#options.getSlots !== undefined;
       if (acceptsPrefetched) this.prefetched.onOutcome(attempt, item, reported.bytes);
     }
@@ -654,8 +655,13 @@ export class Attempts {
   }
 
   /** `holdsLease` means that the attempt is exclusive, and that its code may still be running. */
-  #report(assignment: Assignment, outcome: ExecutionOutcome, holdsLease = false): OutcomeItem {
-    const item = toOutcomeItem(assignment, outcome, holdsLease);
+  #report(
+    assignment: Assignment,
+    outcome: ExecutionOutcome,
+    holdsLease = false,
+    ranMs?: number,
+  ): OutcomeItem {
+    const item = toOutcomeItem(assignment, outcome, holdsLease, ranMs);
     this.#outbox.end(item, outcome.bytes, this.#events.prepare(assignment, outcome));
     return item;
   }

@@ -39,11 +39,15 @@ function wasEndedByLease(
   return !isStopping && lease.isExpired;
 }
 
-/** `holdsLease` means that the attempt is exclusive, and that its code may still be running. */
+/**
+ * `holdsLease` means that the attempt is exclusive, and that its code may still be running. `ranMs`
+ * is undefined if the attempt has not run to its end here.
+ */
 export function toOutcomeItem(
   assignment: Assignment,
   outcome: ExecutionOutcome,
   holdsLease: boolean,
+  ranMs?: number,
 ): OutcomeItem {
   const result = toReportedResult(outcome.result);
 
@@ -58,6 +62,7 @@ export function toOutcomeItem(
     epoch: assignment.epoch,
     state: outcome.state,
     result,
+    ...(ranMs !== undefined && { ranMs: Math.round(ranMs) }),
     // Hints tell the leader when and where the task's next attempt may run.
     ...pickHints(holdsLease ? { lease: 'held' } : hints),
     ...(outcome.suspend && { suspend: outcome.suspend }),

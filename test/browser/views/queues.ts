@@ -31,6 +31,10 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   const cause = page.getByRole('region', { name: 'Why tasks wait' });
   t.match(await cause.innerText(), /rate limit: .*tasks are due.*raise the rate limit/is);
   await page.getByText("The leader's record begins on").waitFor();
+  const times = page.getByRole('region', { name: 'Wait and run time' });
+  const slowest = page.getByRole('region', { name: 'Slowest tasks' }).getByRole('link').first();
+  t.match(await slowest.getAttribute('href'), /^\/tasks\/./);
+  t.match(await times.innerText(), /Run time(\s+[\d.]+ m?s){3}/);
   await demo.inspect(t, page, 'queue');
 
   await page.getByRole('link', { name: '24 hours' }).click();

@@ -237,7 +237,7 @@ t.test('an embedded agent works without HTTP until another process calls it', as
 
   const metrics = await agent.metrics();
   t.match(metrics, /^quorate_nodes_lost_total 0$/m, 'a blocked handler loses no node');
-  t.match(metrics, /^quorate_task_run_duration_seconds_count 2$/m);
+  t.match(metrics, /^quorate_task_run_duration_seconds_count\{handler="blocks"\} 2$/m);
   t.match(metrics, /^quorate_http_connections 0$/m);
   t.notOk(/^(process|nodejs)_/m.test(metrics), "the metrics of the process are the application's");
   // There is one extra thread and still the first socket, until a client connects from outside.

@@ -86,6 +86,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
       handler: 'work',
       queue: 'work',
       group: '',
+      nodeId: 'n',
       ranMs: 5,
     },
   ]);

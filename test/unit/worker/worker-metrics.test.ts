@@ -52,7 +52,10 @@ t.test(
     t.match(text, /^quorate_worker_running 1$/m);
     t.match(text, /^quorate_worker_slots 10$/m);
     t.match(text, /^quorate_worker_log_bytes 0$/m);
-    t.match(text, /^quorate_worker_run_duration_seconds_count 3$/m);
+    t.match(text, /^quorate_worker_run_duration_seconds_count\{handler="now"\} 2$/m);
+    t.match(text, /^quorate_worker_run_duration_seconds_count\{handler="nobody-has-it"\} 1$/m);
+    // A handler that has not finished yet has a series too, so that its first run is an increase.
+    t.match(text, /^quorate_worker_run_duration_seconds_count\{handler="hold"\} 0$/m);
 
     const stopped = worker.close({ timeout: 0, stopTimeout: 0 });
     await clock.advance(30_000);

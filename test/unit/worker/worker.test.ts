@@ -598,3 +598,14 @@ t.test(
     t.match(await getFirstReport('writes'), /"begin"/);
   },
 );
+
+t.test('an outcome says how long its attempt ran by the clock of the worker', async (t) => {
+  const { clock, cluster, gates } = await started(t);
+  cluster.assign('n1', 'a', handler('hold'));
+  await settle();
+  await clock.advance(250);
+  gates[0]?.finish(null);
+  await settle();
+
+  t.match(cluster.ends('a'), [{ state: 'succeeded', ranMs: 250 }]);
+});

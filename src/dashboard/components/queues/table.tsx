@@ -14,6 +14,7 @@ import {
   NONE,
   QueueStatus,
 } from './status.js';
+import { formatPercentiles } from './times.js';
 
 interface NumberColumn {
   readonly title: string;
@@ -34,6 +35,8 @@ const COLUMNS: readonly NumberColumn[] = [
       return waitMs == null ? NONE : duration(waitMs);
     },
   },
+  { title: 'Wait p50/p95', format: ({ times }) => formatPercentiles(times?.wait) },
+  { title: 'Run p50/p95', format: ({ times }) => formatPercentiles(times?.run) },
   { title: 'Per minute', format: ({ recent }) => formatPerMinute(recent) },
   {
     title: 'Failed attempts',
@@ -110,7 +113,8 @@ export function QueueTable({
       <p>
         <small>
           Wait shows how long the oldest due task has been waiting, or the average wait if there is
-          no backlog. The failure rate counts only tasks that have failed for good.
+          no backlog. The columns with p50/p95 show the median and the 95th percentile of the last
+          10 to 15 minutes. The failure rate counts only tasks that have failed for good.
           {recent !== undefined && ` Averages and rates cover ${formatWindow(recent)}.`}
         </small>
       </p>

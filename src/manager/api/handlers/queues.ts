@@ -2,6 +2,7 @@
 
 import { listQueueNames } from '../../../cluster/queries/queues.js';
 import type { Command } from '../../../model/command.js';
+import { toWallTime } from '../../../model/dates.js';
 import { QUEUE_CHANGES } from '../../../model/options/queue.js';
 import type { QueuePatch } from '../../../model/queue.js';
 import { inScope, scopeOf } from '../../../model/scope.js';
@@ -64,7 +65,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
     getQueue: async ({ params }, { caller }) => {
       requireQueueInScope(caller, params.id);
       await replica.read();
-      return getView(params.id);
+      return { ...getView(params.id), slowest: listSlowest(replica, params.id) };
     },
 
     getQueueHistory: async ({ params, query: { range = '1h' } }, { caller }) => {
@@ -86,6 +87,12 @@ export function queueHandlers({ replica }: HandlersOptions) {
     resetQueue: ({ params }, context) => change({ type: 'resetQueue', name: params.id }, context),
   });
 }
+
+const listSlowest = (replica: Replica, name: string) =>
+  replica.recorder.queueTimes.listSlowest(name, replica.clusterMs()).map((task) => ({
+    ...task,
+    finishedAt: toWallTime(replica.state.clockSegments, task.finishedAt),
+  }));
 
 /** Checks and converts the settings of a request. Throws QuorateError. */
 export function toPatch(replica: Replica, options: QueueOptions): QueuePatch {

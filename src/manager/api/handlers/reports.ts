@@ -38,12 +38,16 @@ interface Batch {
   bytes: number;
 }
 
-/** `weighRead` gives the cost, in bytes, of what `apply` must read from disk to finish a task. */
+/**
+ * `weighRead` gives the cost, in bytes, of what `apply` must read from disk to finish a task.
+ * `keepsRunTimes` says whether the cluster's version allows the workers' run times in the log.
+ */
 export function splitReport(
   items: readonly PreparedItem[],
   maxValueBytes: number,
   filterResult: ResultFilter,
   weighRead: (id: TaskId) => number = () => 0,
+  keepsRunTimes = false,
 ): Batch[] {
   const batches: Batch[] = [];
   for (const item of items) {
@@ -55,7 +59,7 @@ export function splitReport(
         item.result === undefined
           ? NO_RESULT
           : withValue(filterResult(withoutValue(item.result)), item.result, maxValueBytes);
-      const stored = toStoredEnded(item, result);
+      const stored = toStoredEnded(item, result, keepsRunTimes ? item.ranMs : undefined);
       addToBatches(batches, stored, weighRead(stored.taskId) + measureResult(result));
     }
   }
@@ -110,9 +114,19 @@ function measureRunning({ write, stuck, instance, progress }: StoredRunningItem)
   return measureJson(progress, MAX_JSON_DEPTH + 1);
 }
 
-function toStoredEnded(item: EndedItem, result: AttemptResult): ReportItem {
+function toStoredEnded(
+  item: EndedItem,
+  result: AttemptResult,
+  ranMs: number | undefined,
+): ReportItem {
   const { state, suspend, place } = item;
-  const stored = { taskId: toTaskId(item.taskId), epoch: toEpoch(item.epoch), state, result };
+  const stored = {
+    taskId: toTaskId(item.taskId),
+    epoch: toEpoch(item.epoch),
+    state,
+    result,
+    ranMs,
+  };
   // A suspended task gets its next `place` in the queue. Other endings may have hints for a retry.
   const hints = suspend === undefined ? pickHints(item) : { suspend, ...(place && { place }) };
   return hints === null ? stored : { ...stored, ...hints };

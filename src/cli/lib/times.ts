@@ -1,0 +1,46 @@
+/** Formats how long tasks have recently waited and run. */
+import { formatPreciseDuration } from '../../model/durations.js';
+import type { QueueView } from '../../protocol/schemas/queues.js';
+import type { Percentiles, SlowTask } from '../../protocol/schemas/times.js';
+import { formatDuration } from '../../terminal/output.js';
+import { clusterNowMs } from './date.js';
+import { column, formatItems, numberColumn } from './table.js';
+
+const WINDOW = 'in the last 10 to 15 min';
+
+/** The median and the 95th percentile. A cell has no spaces, so that awk finds the later columns. */
+function formatCell(percentiles: Percentiles | null = null): string {
+  if (percentiles === null) return '-';
+  const { medianMs, p95Ms } = percentiles;
+  return [medianMs, p95Ms].map(formatPreciseDuration).join('/').replaceAll(' ', '');
+}
+
+export const TIME_COLUMNS = [
+  numberColumn<QueueView>('WAIT P50/P95', ({ times }) => formatCell(times?.wait)),
+  numberColumn<QueueView>('RUN P50/P95', ({ times }) => formatCell(times?.run)),
+];
+
+function formatPercentiles(percentiles: Percentiles | null): string {
+  if (percentiles === null) return '-';
+  const { medianMs, p95Ms } = percentiles;
+  return `median ${formatPreciseDuration(medianMs)}, 95th percentile ${formatPreciseDuration(p95Ms)} ${WINDOW}`;
+}
+
+/** The lines for the details of a queue. */
+export function formatQueueTimes({ times }: QueueView): [string, string][] {
+  if (times === undefined) return [];
+  return [
+    ['wait time', formatPercentiles(times.wait)],
+    ['run time', formatPercentiles(times.run)],
+  ];
+}
+
+export const formatSlowest = (tasks: readonly SlowTask[]): string =>
+  formatItems(tasks, [
+    column('SLOWEST TASKS', ({ id }) => id),
+    numberColumn('RAN', ({ ranMs }) => formatPreciseDuration(ranMs)),
+    column('STATE', ({ state }) => state),
+    column('HANDLER', ({ handler }) => handler ?? '-'),
+    column('NODE', ({ nodeId }) => nodeId ?? '-'),
+    numberColumn('AGO', ({ finishedAt }) => formatDuration(clusterNowMs() - finishedAt)),
+  ]);

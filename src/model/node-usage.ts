@@ -6,6 +6,15 @@ export interface DiskUsage {
   readonly totalMiB: number;
 }
 
+/** The memory of a worker's own process, without its child processes. */
+export interface WorkerMemory {
+  /** Resident memory, including that of threads. */
+  readonly memoryMiB: number;
+  /** The JavaScript heap of the main thread. The process crashes when the heap nears its limit. */
+  readonly heapMiB: number;
+  readonly heapLimitMiB: number;
+}
+
 /**
  * What the machine of a node uses, as its worker has measured. For a worker in a container with
  * limits, the CPU and memory are those of the container. It is not replicated.
@@ -19,6 +28,8 @@ export interface NodeUsage {
   readonly memoryMiB: number;
   /** Installed memory, or the container's limit. */
   readonly totalMemoryMiB: number;
+  /** Missing for a worker of 0.10.0. */
+  readonly worker?: WorkerMemory;
   /** The disks of its volumes and of its container engine, if it has them. They may be the same. */
   readonly disks: { readonly volumes?: DiskUsage; readonly images?: DiskUsage };
 }

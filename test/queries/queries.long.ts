@@ -401,6 +401,26 @@ situation('autoscaling with short tasks that no scrape sees', THREE, async (clus
   recording.shows({ [AUTOSCALING_QUERY]: 0 });
 });
 
+situation('a worker leaks memory, and keeps crashing', THREE, async (cluster, recording) => {
+  const worker = { memoryMiB: 512, heapMiB: 400, heapLimitMiB: 450 };
+  const usage = {
+    cpuMillis: 0,
+    totalCpuMillis: 0,
+    memoryMiB: 0,
+    totalMemoryMiB: 0,
+    disks: {},
+    worker,
+  };
+  await cluster.join('w1', 'a', 10, { usage });
+  await cluster.run(1);
+  recording.shows({ 'Worker crashes': null, 'Worker memory': 512 * 2 ** 20 });
+
+  for (const start of [2, 3, 4]) await cluster.join('w1', 'a', 10, { incarnation: `w1.${start}` });
+  await cluster.run(3);
+  recording.fires('critical nodeCrashLooping');
+  recording.shows({ 'Worker crashes': 3 });
+});
+
 situation(
   'one node is drained and switched off, and another dies',
   {},

@@ -7,6 +7,7 @@ import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { systemClock } from '../../shared/clock.js';
 import {
   continueOnOutputError,
+  formatMemory,
   formatTime,
   print,
   printJson,
@@ -27,6 +28,7 @@ import { clusterNowMs } from '../lib/date.js';
 import { formatNodeFailures, formatNodeTable } from '../lib/describe.js';
 import { refuseFlags } from '../lib/flag-use.js';
 import { parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
+import { formatRunTimes } from '../lib/times.js';
 
 interface ListFlags extends ClusterFlags {
   readonly text?: string;
@@ -40,7 +42,7 @@ interface DrainFlags extends ClusterFlags {
 
 export function command(): Command {
   const nodes = createListCommand('nodes', 'A node is the place where one worker runs tasks.')
-    .argument('[id]', 'show only this node, with its latest failures')
+    .argument('[id]', 'show only this node, with its run times and its latest failures')
     .option('--text <words>', 'list only nodes with these words in their id, state or labels')
     .addOption(
       new Option(
@@ -148,7 +150,8 @@ const formatDetails = (nodes: readonly NodeView[]): string =>
   [formatNodes(nodes), ...nodes.flatMap(listDetails)].join('\n\n');
 
 /** The paragraphs and tables that follow the row of a single node. */
-function listDetails({ quarantine, crashes, lastFailures = [] }: NodeView): string[] {
+function listDetails(node: NodeView): string[] {
+  const { quarantine, crashes, usage, runTimes = [], lastFailures = [] } = node;
   const parts: string[] = [];
   if (quarantine !== undefined)
     parts.push(
@@ -158,7 +161,14 @@ function listDetails({ quarantine, crashes, lastFailures = [] }: NodeView): stri
     parts.push(
       `The worker has crashed ${pluralize(crashes.count, 'time')}, most recently at ${formatTime(crashes.lastAt)}.`,
     );
+  if (usage?.worker !== undefined) {
+    const { memoryMiB, heapMiB, heapLimitMiB } = usage.worker;
+    parts.push(
+      `The worker's process uses ${formatMemory(memoryMiB)} of memory. Its JavaScript heap holds ${formatMemory(heapMiB)}, and is limited to ${formatMemory(heapLimitMiB)}.`,
+    );
+  }
 
+  if (runTimes.length > 0) parts.push(formatRunTimes(runTimes));
   if (lastFailures.length > 0) parts.push(formatNodeFailures(lastFailures, clusterNowMs()));
   return parts;
 }

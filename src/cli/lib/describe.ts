@@ -269,12 +269,14 @@ const formatDevices = ({ devices, usedDevices }: NodeView): string =>
     .map(([kind, ids]) => `${kind} ${usedDevices[kind] ?? 0}/${ids.length}`)
     .join(' ') || '-';
 
-function formatNodeState({ state, paused, slowed, degraded, crashes, busyMs }: NodeView): string {
+function formatNodeState(node: NodeView): string {
+  const { state, paused, slowed, degraded, crashes, slowHandlers, busyMs } = node;
   const parts = [colorizeState(state)];
   if (paused) parts.push('paused');
   if (slowed.length > 0) parts.push('slowed');
   if (degraded.length > 0) parts.push('degraded');
   if (crashes?.isLooping) parts.push('crashing');
+  if (slowHandlers !== undefined) parts.push('slow');
   if (busyMs) parts.push(`busy for ${formatDuration(busyMs)}`);
   return parts.join(', ');
 }
@@ -317,6 +319,10 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
     numberColumn('MEMORY', formatNodeMemory),
     nodes.some(({ kept }) => kept) && column('KEPT', formatKept),
     ...(nodes.some(({ usage }) => usage !== undefined) ? USAGE_COLUMNS : []),
+    nodes.some(({ usage }) => usage?.worker) &&
+      numberColumn('WORKER-MEM', ({ usage }) =>
+        usage?.worker ? formatMemory(usage.worker.memoryMiB) : '-',
+      ),
     anyDevices && column('DEVICES', formatDevices),
     numberColumn('SINCE', (node) => formatDuration(wallMs - node.updatedAt)),
     anyTokens && column('TOKEN', (node) => node.joinToken?.name ?? '-'),

@@ -1,8 +1,8 @@
 /** Formats how long tasks have recently waited and run. */
 import { formatPreciseDuration } from '../../model/durations.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
-import type { Percentiles, SlowTask } from '../../protocol/schemas/times.js';
-import { formatDuration } from '../../terminal/output.js';
+import type { HandlerRunTime, Percentiles, SlowTask } from '../../protocol/schemas/times.js';
+import { formatCount, formatDuration } from '../../terminal/output.js';
 import { clusterNowMs } from './date.js';
 import { column, formatItems, numberColumn } from './table.js';
 
@@ -43,4 +43,15 @@ export const formatSlowest = (tasks: readonly SlowTask[]): string =>
     column('HANDLER', ({ handler }) => handler ?? '-'),
     column('NODE', ({ nodeId }) => nodeId ?? '-'),
     numberColumn('AGO', ({ finishedAt }) => formatDuration(clusterNowMs() - finishedAt)),
+  ]);
+
+export const formatRunTimes = (runTimes: readonly HandlerRunTime[]): string =>
+  formatItems(runTimes, [
+    column('HANDLER', ({ handler }) => handler),
+    numberColumn('RECENT RUNS', ({ count }) => formatCount(count)),
+    numberColumn('MEDIAN HERE', ({ medianMs }) => formatPreciseDuration(medianMs)),
+    numberColumn('ON OTHER NODES', ({ peerMedianMs }) =>
+      peerMedianMs === null ? '-' : formatPreciseDuration(peerMedianMs),
+    ),
+    column('', ({ isSlow }) => (isSlow ? 'slow' : '')),
   ]);

@@ -27,6 +27,8 @@ export class NodesApi {
 
   /**
    * A node with its state, labels, capacity, the resources in use, and its last ten failures.
+   * `crashes` counts the crashes of its worker, `usage.worker` has the worker's memory in MiB, and
+   * `runTimes` compares the node with the other nodes, handler by handler.
    *
    * @throws QuorateError nodeNotFound; permissionDenied for a token that is limited to queues.
    */

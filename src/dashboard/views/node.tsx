@@ -6,11 +6,12 @@ import { Volumes } from '../components/volumes.js';
 import { useQuery } from '../hooks.js';
 import { can } from '../rights.js';
 import { linkTo } from '../router.js';
-import { count } from '../text.js';
+import { count, memory } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { NodeActions } from './nodes/actions.js';
 import { Labels, listMeasured, listReserved, NodeState, type Usage } from './nodes/facts.js';
 import { Notices } from './nodes/notices.js';
+import { RunTimes } from './nodes/run-times.js';
 import { LastFailures, RunningWork } from './nodes/work.js';
 
 const POLL_MS = 2000;
@@ -48,6 +49,7 @@ export function Node({ id, role, scope }: DetailProps) {
             </div>
             <Worker node={node} />
           </div>
+          <RunTimes node={node} />
           <RunningWork node={node} />
           <Volumes filter={({ nodeId }) => nodeId === id} showsNodes={false} />
           <LastFailures node={node} />
@@ -89,6 +91,7 @@ function formatHandlers(handlers: readonly string[]): string {
 function Worker({ node }: { readonly node: NodeView }) {
   const { labels, capabilities, devices, secrets, queues, joinToken, metrics, crashes } = node;
   const handlers = capabilities?.handlers ?? [];
+  const own = node.usage?.worker;
   const kinds = (['programs', 'containers'] as const).filter(
     (kind) => capabilities?.[kind] === true,
   );
@@ -103,6 +106,8 @@ function Worker({ node }: { readonly node: NodeView }) {
     'Only queues': queues?.join(', '),
     Secrets: secrets.join(', '),
     Metrics: metrics,
+    Memory: own && `${memory(own.memoryMiB)} in its process`,
+    'JavaScript heap': own && `${memory(own.heapMiB)} of ${memory(own.heapLimitMiB)}`,
     Crashes: crashes !== undefined && (
       <>
         {count(crashes.count)}, most recently <Ago at={crashes.lastAt} />

@@ -8,7 +8,7 @@ import { Meter } from '../components/meter.js';
 import { Pager } from '../components/pager.js';
 import { useQuery } from '../hooks.js';
 import { linkTo, navigate } from '../router.js';
-import { count } from '../text.js';
+import { count, memory } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { Labels, listMeasured, listReserved, NodeState } from './nodes/facts.js';
 
@@ -139,7 +139,7 @@ function SortHeading({
 }
 
 function Row({ node }: { readonly node: NodeView }) {
-  const { id, tasks, recentFailures, crashes, labels } = node;
+  const { id, tasks, recentFailures, crashes, usage, labels } = node;
   const [scarcest] = listReserved(node).sort((a, b) => b.percent - a.percent);
   return (
     <tr>
@@ -150,7 +150,7 @@ function Row({ node }: { readonly node: NodeView }) {
         <NodeState node={node} />
         {crashes && <small class="measured">{pluralize(crashes.count, 'crash', 'crashes')}</small>}
       </td>
-      <td class="usage">
+      <td class="node-usage">
         {scarcest !== undefined && (
           <>
             <Meter percent={scarcest.percent} /> {scarcest.percent}%{' '}
@@ -161,6 +161,7 @@ function Row({ node }: { readonly node: NodeView }) {
           {listMeasured(node)
             .map(({ name, percent }) => `${name} ${percent}%`)
             .join(' · ')}
+          {usage?.worker && ` · Worker ${memory(usage.worker.memoryMiB)}`}
         </small>
       </td>
       <Amount value={tasks} noun="task" />

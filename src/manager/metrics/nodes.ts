@@ -46,6 +46,15 @@ export function addNodeMetrics({ counter, gauge }: MetricsPage, replica: Replica
     "All memory of a node's machine or container",
     (usage) => usage.totalMemoryMiB * MEBI,
   );
+  gauge(
+    'node_worker_memory_bytes',
+    `The resident memory of the process of a node's worker; ${limits}`,
+    ['node'],
+    () =>
+      read().flatMap(([node, { worker }]): Sample[] =>
+        worker === undefined ? [] : [[{ node }, worker.memoryMiB * MEBI]],
+      ),
+  );
   byDisk('node_disk_free_bytes', 'The free space', 'freeMiB');
   byDisk('node_disk_size_bytes', 'The size', 'totalMiB');
 

@@ -15,6 +15,7 @@ import type { QueueHistory, Throughput, ThroughputRange } from '../../protocol/s
 import type { QueueActivityView } from '../../protocol/schemas/queues.js';
 import { FAILING_WINDOW_MS, FailureTrend } from './failure-trend.js';
 import { addFigures, Bucket, createFigures, type Figures } from './queue-figures.js';
+import { NodeTimes } from './times/node-times.js';
 import { QueueTimes } from './times/queue-times.js';
 
 /** How often the backlog is sampled. The interval of each range is a multiple of it. */
@@ -60,6 +61,7 @@ const SPARE_QUEUES_PER_RANGE = 2 * MAX_QUEUES;
 export class QueueRecorder {
   /** Percentiles need too much memory for the intervals of a day, so they have their own record. */
   readonly queueTimes = new QueueTimes();
+  readonly nodeTimes = new NodeTimes();
 
   /** When the record began. Null until the first call of `advance`. */
   #beganAt: ClusterTime | null = null;
@@ -122,12 +124,21 @@ export class QueueRecorder {
         if (event.ranMs === null) continue;
         figures.ran++;
         figures.ranMs += event.ranMs;
-        this.queueTimes.addRun(event, event.ranMs, this.#nowMs);
+        this.#addRun(event, event.ranMs);
         if (event.outcome === 'succeeded') this.#countTry(figures, event, 'succeeded');
         else if (event.outcome === 'failed') this.#noteFailedHandler(event.queue, event.handler);
       } else if (event.type === 'tried')
         this.#countTry(this.#open.getOrCreate(event.queue), event, event.outcome);
     }
+  }
+
+  #addRun(task: Extract<ClusterEvent, { type: 'finished' }>, ranMs: number): void {
+    this.queueTimes.addRun(task, ranMs, this.#nowMs);
+
+    // Programs are not compared, because two runs of `sh` need have nothing in common.
+    const { outcome, nodeId, handler } = task;
+    if (outcome === 'succeeded' && nodeId !== null && handler !== null)
+      this.nodeTimes.addSuccess(nodeId, handler, ranMs, this.#nowMs);
   }
 
   #noteFailedHandler(queue: string, handler: string | null): void {

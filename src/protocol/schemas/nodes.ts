@@ -5,6 +5,7 @@ import type { NodeUsage } from '../../model/node-usage.js';
 import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';
 import { closed, DeviceIds, Id, Nullable, QueuePatterns, ResourcesSchema } from './common.js';
 import { AttemptOutcomeSchema } from './tasks.js';
+import { HandlerRunTimeSchema } from './times.js';
 
 const Allowed = Type.Unsafe<readonly string[]>(
   Type.Array(Type.String({ maxLength: 4096 }), { maxItems: 10_000 }),
@@ -85,6 +86,19 @@ export const NodeUsageSchema = Type.Unsafe<NodeUsage>(
       memoryMiB: Amount('The memory in use, not counting caches that the kernel can drop'),
       totalMemoryMiB: Amount(
         'The installed memory, or the memory limit if the worker runs in a container',
+      ),
+      worker: Type.Optional(
+        Type.Object(
+          {
+            memoryMiB: Amount('The resident memory of the process, including its threads'),
+            heapMiB: Amount("The used part of the main thread's JavaScript heap"),
+            heapLimitMiB: Amount('The size that this heap cannot exceed'),
+          },
+          {
+            description:
+              "The worker's own process, without its child processes. Missing for a worker of 0.10.0",
+          },
+        ),
       ),
       disks: Type.Object({
         volumes: Disk("The disk that holds the node's volumes"),
@@ -192,6 +206,18 @@ export const NodeViewSchema = Type.Object({
           'The last ten attempts that went wrong on this node, however old they are, with the newest first. Lists of nodes leave this field out',
       },
     ),
+  ),
+  slowHandlers: Type.Optional(
+    Type.Array(Type.String(), {
+      description:
+        'The handlers that run much more slowly here than on other nodes. Unlike `slowed`, this has no effect on scheduling. Missing if there are none',
+    }),
+  ),
+  runTimes: Type.Optional(
+    Type.Array(HandlerRunTimeSchema, {
+      description:
+        'The run times of up to 100 handlers in the last 10 to 15 minutes, with the slow handlers first. Lists of nodes leave this field out',
+    }),
   ),
   crashes: Type.Optional(
     Type.Object(

@@ -37,3 +37,20 @@ export const SlowTaskSchema = Type.Object({
   finishedAt: Type.Number(),
 });
 export type SlowTask = Static<typeof SlowTaskSchema>;
+
+export const HandlerRunTimeSchema = Type.Object({
+  handler: Type.String(),
+  count: Type.Integer({
+    description: "How many of the handler's tasks have succeeded on this node",
+  }),
+  medianMs: Type.Integer({ description: 'The median of up to 30 of those run times' }),
+  peerMedianMs: Nullable(
+    Type.Integer({
+      description: 'The same figure for a typical other node, or null if none has run the handler',
+    }),
+  ),
+  isSlow: Type.Boolean({
+    description: 'Whether this node is consistently at least three times as slow as the others',
+  }),
+});
+export type HandlerRunTime = Static<typeof HandlerRunTimeSchema>;

@@ -1,7 +1,8 @@
 import { existsSync, statfsSync } from 'node:fs';
 import { cpus, freemem, totalmem } from 'node:os';
 import { dirname, join, relative, resolve } from 'node:path';
-import type { DiskUsage, NodeUsage } from '../../model/node-usage.js';
+import { getHeapStatistics } from 'node:v8';
+import type { DiskUsage, NodeUsage, WorkerMemory } from '../../model/node-usage.js';
 import type { Clock } from '../../shared/clock.js';
 import { type CgroupPath, type findOwnCgroup, readLimit, tryReadFile } from './cgroups.js';
 import { withParents } from './directories.js';
@@ -62,8 +63,18 @@ export function createMeter(
       totalCpuMillis: Math.round(cores * 1000),
       memoryMiB: toMiB(usedBytes),
       totalMemoryMiB: toMiB(totalBytes),
+      worker: measureOwnProcess(),
       disks: { ...(volumes && { volumes }), ...(images && { images }) },
     };
+  };
+}
+
+function measureOwnProcess(): WorkerMemory {
+  const heap = getHeapStatistics();
+  return {
+    memoryMiB: toMiB(process.memoryUsage.rss()),
+    heapMiB: toMiB(heap.used_heap_size),
+    heapLimitMiB: toMiB(heap.heap_size_limit),
   };
 }
 

@@ -52,7 +52,8 @@ for (const version of [1, 2] as const)
       write(8000);
 
       // One second of CPU in five is 200 millicores. Inactive file pages do not count as used.
-      t.same(measure(), {
+      const { worker: _, ...group } = measure();
+      t.same(group, {
         cpuMillis: 200,
         totalCpuMillis: 500,
         memoryMiB: 100,
@@ -61,3 +62,13 @@ for (const version of [1, 2] as const)
       });
     },
   );
+
+t.test('a worker reports the memory of its own process, so that a leak shows', async (t) => {
+  const measure = createMeter(() => ({ volumes: null, images: null }), null, new ManualClock());
+  const leaked = new Array(8 * MIB).fill(0.5);
+  const { memoryMiB = 0, heapMiB = 0, heapLimitMiB = 0 } = measure().worker ?? {};
+
+  const leakedMiB = (leaked.length * Float64Array.BYTES_PER_ELEMENT) / MIB;
+  t.ok(heapMiB >= leakedMiB && heapMiB < heapLimitMiB, `${heapMiB} of ${heapLimitMiB} MiB`);
+  t.ok(memoryMiB >= leakedMiB, `${memoryMiB} MiB`);
+});

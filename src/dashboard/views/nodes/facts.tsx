@@ -91,6 +91,7 @@ export function NodeState({ node }: { readonly node: NodeView }) {
     <span class="node-state">
       <State of={condition} />
       {condition === 'ready' && slowed.length > 0 && <State of="slowed" />}
+      {node.slowHandlers !== undefined && <State of="slow" />}
       {state === 'draining' && condition !== state && <State of={state} />}
     </span>
   );

@@ -61,6 +61,12 @@ export function Notices({ node }: { readonly node: NodeView }) {
           </p>
         </Notice>
       )}
+      {node.slowHandlers && (
+        <Notice level="warn" title="This node is much slower than the others.">
+          See the run times of {node.slowHandlers.join(', ')} below. The node still gets tasks as
+          usual. To keep work away from the node, drain it.
+        </Notice>
+      )}
       {node.quarantine && <Quarantine {...node.quarantine} />}
       {node.paused && (
         <Notice level="warn" title="Its worker is paused.">

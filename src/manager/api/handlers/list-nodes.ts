@@ -37,10 +37,12 @@ export function selectNodes(
   { text = '', order = 'id', after }: NodeSelection,
   countFailures: (node: NodeEntry) => number,
   nowMs: ClusterTime,
+  isSlow: (node: NodeEntry) => boolean,
 ): { readonly rows: (Position & { readonly node: NodeEntry })[]; readonly total: number } {
   const measures: Record<NodeSortKey, (node: NodeEntry) => number> = {
     id: () => 0,
-    state: (node) => NODE_CONDITIONS.indexOf(conditionOf(node, nowMs)),
+    // Among nodes in the same condition, a slow node needs more attention.
+    state: (node) => 2 * NODE_CONDITIONS.indexOf(conditionOf(node, nowMs)) + Number(isSlow(node)),
     utilization: utilizationPercent,
     tasks: ({ assigned }) => assigned.size,
     failures: countFailures,
@@ -56,18 +58,22 @@ export function selectNodes(
     return a.id < b.id ? -idSign : idSign;
   };
 
+  const describeState = (node: NodeEntry): string =>
+    `${node.state} ${conditionOf(node, nowMs)} ${isSlow(node) ? 'slow' : ''}`;
   const words = text.toLowerCase().match(/\S+/g) ?? [];
   const start = after === null ? null : parseNodePosition(after);
-  const matching = [...nodes].filter((node) => words.length === 0 || hasWords(node, words, nowMs));
+  const matching = [...nodes].filter(
+    (node) => words.length === 0 || hasWords(node, describeState(node), words),
+  );
   const rows = matching
     .map((node) => ({ node, id: node.id, value: measure(node) }))
     .filter((row) => start === null || compare(row, start) > 0);
   return { rows: rows.sort(compare), total: matching.length };
 }
 
-function hasWords(node: NodeEntry, words: readonly string[], nowMs: ClusterTime): boolean {
+function hasWords(node: NodeEntry, state: string, words: readonly string[]): boolean {
   const labels = Object.entries(node.labels).map(([name, value]) => `${name}=${value}`);
-  const text = [node.id, node.state, conditionOf(node, nowMs), ...labels].join(' ').toLowerCase();
+  const text = [node.id, state, ...labels].join(' ').toLowerCase();
   return words.every((word) => text.includes(word));
 }
 

@@ -21,9 +21,18 @@ import type { HandlersOptions } from './options.js';
 import { COMMAND_BYTES, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership, requireNode, untilConsistent } from './reads.js';
 
+const MAX_LISTED_RUN_TIMES = 100;
+
 export function nodeHandlers({ replica, clock }: HandlersOptions) {
   const countFailures = ({ id }: NodeEntry): number | undefined =>
     replica.leadership?.nodeFailures.count(id, replica.leadership.time.nowMs());
+
+  const compareRunTimes = ({ id }: NodeEntry) =>
+    replica.recorder.nodeTimes.compare(id, replica.clusterMs());
+  const listSlowHandlers = (node: NodeEntry): string[] =>
+    compareRunTimes(node)
+      .filter(({ isSlow }) => isSlow && node.state !== 'lost')
+      .map(({ handler }) => handler);
 
   /** Only the leader knows which workers are busy, and what has failed. */
   const toView = (node: NodeEntry): NodeView => {
@@ -31,11 +40,13 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
     const token = replica.state.access.nodeOwners.get(node.id)?.token;
     const recentFailures = countFailures(node);
     const usage = leadership?.usage.get(node.id);
+    const slowHandlers = listSlowHandlers(node);
     return {
       ...nodeWithDates(nodeView(node), replica.state.clockSegments),
       ...(node.queues && { queues: node.queues }),
       ...(recentFailures !== undefined && { recentFailures }),
       ...(usage && { usage }),
+      ...(slowHandlers.length > 0 && { slowHandlers }),
       ...(node.crashes && { crashes: describeCrashes(replica, node.crashes) }),
       failureRates: listFailureRates(replica, node),
       joinToken: token === undefined ? null : { id: token.id, name: token.name },
@@ -74,6 +85,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
         { ...query, after: parseCursor(replica, query.cursor) },
         (node) => countFailures(node) ?? 0,
         replica.clusterMs(),
+        (node) => listSlowHandlers(node).length > 0,
       );
 
       const nodes = takePage(rows, limit, ({ node }) => toView(node));
@@ -98,6 +110,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
         ...toView(node),
         ...(lastFailures && { lastFailures }),
         ...(quarantine && { quarantine }),
+        runTimes: compareRunTimes(node).slice(0, MAX_LISTED_RUN_TIMES),
       };
     },
 

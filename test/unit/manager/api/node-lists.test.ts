@@ -78,7 +78,13 @@ t.test('in every order, the pages of a list have each node once', async (t) => {
   for (let index = 0; index < 7; index++) cluster.register(`n:${index}`);
   const countFailures = ({ id }: { id: string }) => Number(id.at(-1)) % 3;
   const select = (order: (typeof NODE_ORDERS)[number], after: string | null) =>
-    selectNodes(cluster.state.nodes.values(), { order, after }, countFailures, cluster.at);
+    selectNodes(
+      cluster.state.nodes.values(),
+      { order, after },
+      countFailures,
+      cluster.at,
+      () => false,
+    );
 
   for (const order of NODE_ORDERS) {
     const seen: string[] = [];

@@ -1,0 +1,40 @@
+import type { NodeView } from '../../../protocol/schemas/nodes.js';
+import type { HandlerRunTime } from '../../../protocol/schemas/times.js';
+import { Section, State } from '../../components/common.js';
+import { type Column, Table } from '../../components/table.js';
+import { count, preciseDuration } from '../../text.js';
+
+const numberColumn = (
+  title: string,
+  cell: (row: HandlerRunTime) => string,
+): Column<HandlerRunTime> => ({
+  title,
+  class: 'number',
+  cell,
+});
+
+const COLUMNS: readonly Column<HandlerRunTime>[] = [
+  {
+    title: 'Handler',
+    cell: ({ handler, isSlow }) => (
+      <>
+        {handler} {isSlow && <State of="slow" />}
+      </>
+    ),
+  },
+  numberColumn('Runs', (row) => count(row.count)),
+  numberColumn('Here', ({ medianMs }) => preciseDuration(medianMs)),
+  numberColumn('Other nodes', ({ peerMedianMs }) =>
+    peerMedianMs === null ? '–' : preciseDuration(peerMedianMs),
+  ),
+];
+
+/** Compares the node with the other nodes, handler by handler. */
+export function RunTimes({ node: { runTimes = [] } }: { readonly node: NodeView }) {
+  if (runTimes.length === 0) return null;
+  return (
+    <Section title="Run times" aside="the median of successful tasks in the last 10 to 15 minutes">
+      <Table class="run-times" columns={COLUMNS} rows={runTimes} keyOf={({ handler }) => handler} />
+    </Section>
+  );
+}

@@ -1,0 +1,158 @@
+/*
+ * Finds the nodes that run a handler much more slowly than the other nodes do. Suppose that `resize`
+ * takes 2 s on the node w3, and 100 ms everywhere else. w3 completes few of these tasks, so the
+ * percentiles of the whole queue hardly change.
+ *
+ * So each node keeps a few of its latest run times for each handler, and is compared with a
+ * *typical* other node, which is the median one. A single very fast machine therefore does not make
+ * all other nodes look slow. Only successes count, because a failure can be quick or a timeout.
+ *
+ * The result only informs people. Reasons: docs/decisions/scheduling.md#slow-nodes.
+ */
+
+import type { NodeId } from '../../../model/ids.js';
+import type { ClusterTime } from '../../../model/time.js';
+import type { HandlerRunTime } from '../../../protocol/schemas/times.js';
+import { RecentPeriods } from './recent-periods.js';
+
+/** A period has room for this many pairs of a handler and a node. Each takes about 300 bytes. */
+export const MAX_PAIRS = 10_000;
+const MAX_SAMPLES_PER_PERIOD = 10;
+/** PERF: 10,000 pairs take tens of milliseconds to compare, so that result is reused for 5 s. */
+const REUSE_MS_PER_PAIR = 0.5;
+
+/** The node needs this many runs to be called slow, and so do the other nodes together. */
+const MIN_RUNS = 5;
+const SLOW_FACTOR = 3;
+/** A difference of a few milliseconds is noise, even if it is a large factor. */
+const MIN_DIFFERENCE_MS = 20;
+
+interface Runs {
+  count: number;
+  /** The latest run times, in no particular order. */
+  readonly samples: number[];
+}
+
+interface Period {
+  readonly byHandler: Map<string, Map<NodeId, Runs>>;
+  pairs: number;
+}
+
+/** The recent run times of each handler on each node. */
+export class NodeTimes {
+  readonly #periods = new RecentPeriods((): Period => ({ byHandler: new Map(), pairs: 0 }));
+  #comparisons = new Map<NodeId, HandlerRunTime[]>();
+  #reuseUntil = Number.NEGATIVE_INFINITY;
+
+  addSuccess(nodeId: NodeId, handler: string, ranMs: number, nowMs: ClusterTime): void {
+    const period = this.#periods.getCurrent(nowMs);
+    const runs = period.byHandler.get(handler)?.get(nodeId) ?? addPair(period, handler, nodeId);
+    if (runs === null) return;
+    runs.samples[runs.count % MAX_SAMPLES_PER_PERIOD] = ranMs;
+    runs.count++;
+  }
+
+  /** The node's handlers, each compared with the other nodes. The slow handlers come first. */
+  compare(nodeId: NodeId, nowMs: ClusterTime): readonly HandlerRunTime[] {
+    if (nowMs >= this.#reuseUntil) {
+      const periods = this.#periods.list(nowMs);
+      this.#comparisons = compareAll(periods);
+      const pairs = Math.max(0, ...periods.map((period) => period.pairs));
+      this.#reuseUntil = nowMs + Math.max(1, pairs * REUSE_MS_PER_PAIR);
+    }
+    return this.#comparisons.get(nodeId) ?? [];
+  }
+}
+
+/** Returns null if the period is full. */
+function addPair(period: Period, handler: string, nodeId: NodeId): Runs | null {
+  if (period.pairs >= MAX_PAIRS) return null;
+  period.pairs++;
+
+  const runs = { count: 0, samples: [] };
+  const byNode = period.byHandler.get(handler) ?? new Map<NodeId, Runs>();
+  period.byHandler.set(handler, byNode.set(nodeId, runs));
+  return runs;
+}
+
+function compareAll(periods: readonly Period[]): Map<NodeId, HandlerRunTime[]> {
+  const handlers = new Set(periods.flatMap(({ byHandler }) => [...byHandler.keys()]));
+  const byNode = new Map<NodeId, HandlerRunTime[]>();
+  for (const handler of [...handlers].sort()) {
+    for (const [nodeId, runTime] of compareNodes(handler, joinPeriods(periods, handler))) {
+      const runTimes = byNode.get(nodeId) ?? [];
+      byNode.set(nodeId, runTimes);
+      if (runTime.isSlow) runTimes.unshift(runTime);
+      else runTimes.push(runTime);
+    }
+  }
+  return byNode;
+}
+
+function joinPeriods(periods: readonly Period[], handler: string): Map<NodeId, Runs> {
+  const joined = new Map<NodeId, Runs>();
+  for (const { byHandler } of periods) {
+    for (const [nodeId, { count, samples }] of byHandler.get(handler) ?? []) {
+      const earlier = joined.get(nodeId) ?? { count: 0, samples: [] };
+      joined.set(nodeId, {
+        count: earlier.count + count,
+        samples: earlier.samples.concat(samples),
+      });
+    }
+  }
+  return joined;
+}
+
+const ascending = (a: number, b: number): number => a - b;
+
+function* compareNodes(
+  handler: string,
+  byNode: ReadonlyMap<NodeId, Runs>,
+): Iterable<[NodeId, HandlerRunTime]> {
+  const nodes = Array.from(byNode, ([nodeId, { count, samples }]) => {
+    const sorted = samples.toSorted(ascending);
+    const percentile = (share: number) => sorted[Math.ceil(share * sorted.length) - 1] ?? 0;
+    return {
+      nodeId,
+      count,
+      p20Ms: percentile(0.2),
+      medianMs: percentile(0.5),
+      p80Ms: percentile(0.8),
+    };
+  });
+  const medians = nodes.map(({ medianMs }) => medianMs).sort(ascending);
+  const p80s = nodes.map(({ p80Ms }) => p80Ms).sort(ascending);
+  const totalCount = nodes.reduce((sum, { count }) => sum + count, 0);
+
+  for (const { nodeId, count, p20Ms, medianMs, p80Ms } of nodes) {
+    // If the other nodes have two medians in the middle, people are shown the lower one, which is
+    // what a healthy node achieves. To be marked as slow, the node must exceed even the higher one.
+    const peerMedianMs = findTypicalOther(medians, medianMs, Math.floor);
+    const higherMs = findTypicalOther(medians, medianMs, Math.ceil) ?? medianMs;
+    const isMuchSlower = medianMs >= Math.max(SLOW_FACTOR * higherMs, higherMs + MIN_DIFFERENCE_MS);
+    const hasEnoughRuns = count >= MIN_RUNS && totalCount - count >= MIN_RUNS;
+    // If a handler has both small and large inputs, medians can differ widely by chance. So even the
+    // node's quick runs must be slower than the slow runs of the other nodes.
+    const isConsistent = p20Ms > (findTypicalOther(p80s, p80Ms, Math.ceil) ?? p20Ms);
+
+    const isSlow = hasEnoughRuns && isMuchSlower && isConsistent;
+    yield [nodeId, { handler, count, medianMs, peerMedianMs, isSlow }];
+  }
+}
+
+/**
+ * The median of `sorted` without one occurrence of `own`, or null if nothing else is left. `round`
+ * chooses between two values in the middle.
+ */
+function findTypicalOther(
+  sorted: readonly number[],
+  own: number,
+  round: (index: number) => number,
+): number | null {
+  const others = sorted.length - 1;
+  if (others === 0) return null;
+
+  const middle = round((others - 1) / 2);
+  const isOwnAbove = own > (sorted[middle] ?? own);
+  return sorted[isOwnAbove ? middle : middle + 1] ?? null;
+}

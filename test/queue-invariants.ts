@@ -54,6 +54,7 @@ const same = (rule: string, actual: number, expected: number): void =>
 function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task[]): void {
   const counts = { pending: 0, assigned: 0, running: 0, scheduled: 0, backoff: 0, suspended: 0 };
   let [slots, due, grouped, oldestAt] = [0, 0, 0, Number.POSITIVE_INFINITY];
+  let paused = 0;
   for (const task of tasks) {
     const { queued } = task as TaskEntry;
     counts[task.status.state as 'pending']++;
@@ -62,7 +63,8 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
     else if (queued === 'delayed') counts[delayReason(task)]++;
     else if (queued !== 'blocked') {
       due++;
-      oldestAt = Math.min(oldestAt, dueSinceMs(state.queues, task));
+      if (queue.groups.get(task.own.group)?.pausedAt != null) paused++;
+      else oldestAt = Math.min(oldestAt, dueSinceMs(state.queues, task));
     }
   }
 
@@ -72,13 +74,18 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
   same('a queue counts its attempts', queue.active, counts.assigned + counts.running);
   same('a queue counts its slots', queue.slots, slots);
   same('a queue counts its due tasks', queue.due.size, due);
+  same('a queue counts the due tasks of paused groups', queue.due.paused, paused);
+  const pausedGroups = [...queue.groups.values()].filter(({ pausedAt }) => pausedAt !== null);
+  same('a queue counts its paused groups', queue.pausedGroups.size, pausedGroups.length);
   same(
     'a queue knows its longest wait',
     Math.floor((queue.due.oldestAt ?? Number.POSITIVE_INFINITY) / 1000),
     Math.floor(oldestAt / 1000),
   );
   invariant(
-    tasks.length > 0 || queue.settings !== QUEUE_SETTINGS || queue.heldUntil > state.nowMs,
+    tasks.length + pausedGroups.length > 0 ||
+      queue.settings !== QUEUE_SETTINGS ||
+      queue.heldUntil > state.nowMs,
     'an unused queue is dropped',
     queue.name,
   );
@@ -170,12 +177,13 @@ function checkGroup({ queues, nowMs }: ClusterState, group: GroupEntry): number 
     tasks.filter((task) => task.status.state !== 'pending').length,
   );
   invariant(
-    (tasks.length === 0) === (group.timers === queues.idleGroups),
-    'only a group without tasks will be dropped',
+    (tasks.length === 0 && group.pausedAt === null) === (group.timers === queues.idleGroups),
+    'only a group without tasks and without a pause will be dropped',
     group.name,
   );
 
-  const isOpen = group.timers === null && findGroupLimit(group, nowMs) === null;
+  const isOpen =
+    group.pausedAt === null && group.timers === null && findGroupLimit(group, nowMs) === null;
   for (const lane of group.lanes.values()) {
     const due = tasks.filter((task) => task.lane === lane && task.queued === 'grouped');
     const free = due.filter(

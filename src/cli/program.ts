@@ -26,7 +26,6 @@ export async function program(argv: readonly string[]): Promise<Command> {
       throw new CommanderError(0, 'commander.version', '');
     })
     .enablePositionalOptions()
-    .hook('preAction', (_, acting) => passFlagsDown(acting))
     .showSuggestionAfterError();
 
   const requested = argv[0] === 'help' ? argv[1] : argv[0];
@@ -52,7 +51,8 @@ export async function program(argv: readonly string[]): Promise<Command> {
 
 /**
  * Configures a command and its subcommands: commander throws instead of ending the process, errors
- * have our format, a long help is shortened, and `remove` gets the alias `rm`.
+ * have our format, a long help is shortened, `remove` gets the alias `rm`, and no parent keeps a
+ * flag from its subcommand.
  */
 function configure(command: Command): void {
   if (command.name() === 'remove') command.alias('rm');
@@ -62,6 +62,7 @@ function configure(command: Command): void {
     outputError: (text, write) =>
       write(text.replace(/^error: /, 'error [usage]: ').replace(/\n+(?=\(Did you mean)/, ' ')),
   });
+  command.hook('preSubcommand', passFlagsDown);
   if (command.commands.length > 0) suggestSubcommand(command);
   for (const child of command.commands) configure(child);
 }

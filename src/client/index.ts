@@ -25,7 +25,12 @@ export type { Verification } from '../protocol/schemas/managers.js';
 export type { NodeView } from '../protocol/schemas/nodes.js';
 export type { QueueHistory, Throughput } from '../protocol/schemas/overview.js';
 export type { ProbationView } from '../protocol/schemas/probation.js';
-export type { GroupView, QueueOptions, QueueView } from '../protocol/schemas/queues.js';
+export type {
+  GroupLimitOptions,
+  GroupView,
+  QueueOptions,
+  QueueView,
+} from '../protocol/schemas/queues.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schemas/schedules.js';
 export type { SecretView, SetSecretsResult } from '../protocol/schemas/secrets.js';
 export type {

@@ -91,6 +91,8 @@ const EVENT_TEXT: { readonly [type: string]: string } = {
   'queue.paused': 'is paused',
   'queue.active': 'is active',
   'queue.changed': 'was configured',
+  'group.paused': 'is paused',
+  'group.active': 'is active',
   'cluster.paused': 'is paused: no job starts',
   'cluster.active': 'is active',
   'schedule.active': 'is active',

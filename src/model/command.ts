@@ -103,6 +103,9 @@ type CommandBody =
     }
   /** With `after`, only the ordered group that this failed task has halted is resumed. */
   | { readonly type: 'resume'; readonly queue: string | null; readonly after?: TaskId }
+  /** No task of this group starts until `resumeGroup`. The other groups of the queue continue. */
+  | { readonly type: 'pauseGroup'; readonly queue: string; readonly group: string }
+  | { readonly type: 'resumeGroup'; readonly queue: string; readonly group: string }
   /**
    * With `merge`, the patch is applied to the queue's current settings, and otherwise to defaults.
    */
@@ -584,6 +587,7 @@ export type Outcome =
    */
   | { readonly code: 'orderConflict'; readonly queue: string; readonly waiting: number }
   | { readonly code: 'tooManyPauses' }
+  | { readonly code: 'tooManyPausedGroups'; readonly queue: string }
   | { readonly code: 'tooManyGroupLimits'; readonly queue: string }
   | { readonly code: 'haltNeedsOrder'; readonly queue: string }
   | { readonly code: 'tooManyQueues'; readonly queue: string }

@@ -17,6 +17,7 @@ const STATES = {
   workflow: ['pending', 'succeeded', 'failed', 'cancelled', 'changed', 'removed'],
   node: ['ready', 'draining', 'lost', 'changed', 'removed'],
   queue: ['active', 'paused', 'changed'],
+  group: ['active', 'paused'],
   cluster: ['active', 'paused', 'changed'],
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
   service: [...ROLLOUT_STATES, 'changed', 'removed'],

@@ -13,6 +13,8 @@ import type { ClusterTime } from './time.js';
 export const DEFAULT_QUEUE = 'default';
 /** The most queues that have settings or unfinished tasks. */
 export const MAX_QUEUES = 10_000;
+/** The most paused groups of one queue. The view of a queue lists all of them. */
+export const MAX_PAUSED_GROUPS = 1000;
 
 /** What a task runs, as far as queues and permissions depend on it. */
 export interface RunName {
@@ -82,6 +84,18 @@ export function getGroupLimits(
   };
 }
 
+/** The entry of a group in `groupLimits`. A limit that the group does not have itself is null. */
+export const getOwnLimits = ({ groupLimits }: QueueSettings, group: string): StartLimits => ({
+  ...NO_LIMITS,
+  ...(Object.hasOwn(groupLimits, group) && groupLimits[group]),
+});
+
+/** The change of a queue that gives one group these limits. A group without limits gets no entry. */
+export function toGroupPatch<Limits extends object>(group: string, limits: Limits) {
+  const hasLimit = Object.values(limits).some((limit) => limit !== null);
+  return { groupLimits: { [group]: hasLimit ? limits : null } };
+}
+
 export type QueueDefaults = QueueSettings['defaults'];
 export type DefaultableOption = keyof QueueDefaults;
 const versionOf = (name: DefaultableOption): number => DEFAULTABLE_ROWS[name].since ?? 1;
@@ -103,6 +117,12 @@ export const isFull = (queue: {
   readonly counts: { readonly pending: number };
   readonly settings: { readonly maxPending: number | null };
 }): boolean => queue.counts.pending >= (queue.settings.maxPending ?? Number.POSITIVE_INFINITY);
+
+/** Whether a queue has a longest wait to show. The waits in paused groups do not count. */
+export const hasWait = (queue: {
+  readonly backlog: number;
+  readonly bottleneck?: { readonly code: string } | null;
+}): boolean => queue.backlog > 0 && queue.bottleneck?.code !== 'groupPaused';
 
 type Patch<Table> = { readonly [Name in keyof Table]?: Table[Name] | null };
 type Section = 'perGroup' | 'groupLimits' | 'retention' | 'defaults';
@@ -142,13 +162,15 @@ export interface QueueRecord {
   readonly bucket: RateBucket | null;
 }
 
-/** The stored part of a group with a rate limit or a hold. */
+/** The stored part of a group with a rate limit, a hold or a pause. */
 export interface GroupRecord {
   readonly queue: string;
   readonly name: string;
   readonly bucket: RateBucket | null;
   /** Missing if the group has not been postponed. */
   readonly heldUntil?: ClusterTime;
+  /** Missing if the group is not paused. */
+  readonly pausedAt?: ClusterTime;
 }
 
 /** A failed task that keeps its place in an ordered group, so that no later task starts. */

@@ -98,6 +98,8 @@ export const RULES = {
   nodeCrashes: { since: 8 },
   /** The report of an attempt's end can have the run time that the worker has measured. */
   reportedRunTimes: { since: 8 },
+  /** A single group of a queue can be paused (commands/pause.ts). */
+  groupPauses: { since: 8 },
   /** A command can name its `call`, and then takes effect only once (model/call.ts). */
   recordedCalls: { since: 8 },
   /** A child whose deadline has passed is accepted, and then fails (commands/submit.ts). */

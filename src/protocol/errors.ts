@@ -56,7 +56,7 @@ export const API_ERRORS = {
   taskNotPending: { status: 409, title: 'The task is not pending' },
   notSleeping: { status: 409, title: 'The task is not in that sleep' },
   uniqueConflict: { status: 409, title: 'Another task has the unique key' },
-  tooManyPauses: { status: 409, title: 'Too many queues are paused' },
+  tooManyPauses: { status: 409, title: 'Too many queues or groups are paused' },
   tooManyQueues: { status: 409, title: 'The cluster has too many queues' },
   orderConflict: { status: 409, title: 'The queue cannot become ordered now' },
   queueFull: { status: 429, title: 'The queue has too many pending tasks' },

@@ -331,6 +331,8 @@ const ROWS = {
     }),
     response: queues.GroupsResponseSchema,
   },
+  pauseGroup: { body: queues.GroupBodySchema, response: queues.GroupViewSchema },
+  resumeGroup: { body: queues.GroupBodySchema, response: queues.GroupViewSchema },
   upsertQueue: { body: queues.QueueOptionsSchema, response: queues.QueueViewSchema },
   updateQueue: { body: queues.QueueOptionsSchema, response: queues.QueueViewSchema },
   resetQueue: { response: queues.QueueViewSchema },

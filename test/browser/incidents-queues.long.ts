@@ -173,4 +173,27 @@ t.test('the causes of two incidents are near', async (t) => {
     );
     t.same(pageErrors, []);
   });
+
+  await t.test('that customer is limited, paused and resumed in its row', async (t) => {
+    const { page, wrong: pageErrors } = await openPage(browser, stuck.address);
+    await page.goto(`${stuck.address}/queues/deliver`);
+
+    await page.getByRole('button', { name: 'Limits of group acme' }).click();
+    await page.getByLabel('Concurrency').fill('1');
+    await page.getByRole('button', { name: 'Save' }).click();
+    await page.locator('.groups').getByText('1 at a time').waitFor();
+
+    await page.getByRole('button', { name: 'Pause group acme' }).click();
+    await page.locator('.paused-groups').waitFor();
+    await inspect(t, page, 'paused-group');
+    t.match(await stuck.client.queues.get('deliver'), {
+      paused: false,
+      pausedGroups: ['acme'],
+      settings: { concurrency: null, groupLimits: { acme: { concurrency: 1 } } },
+    });
+
+    await page.getByRole('button', { name: 'Resume group acme' }).click();
+    await page.locator('.paused-groups').waitFor({ state: 'detached' });
+    t.same(pageErrors, []);
+  });
 });

@@ -299,8 +299,8 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   tooManyPauses: [
     'api',
-    'A thousand queues are already paused, which is the limit',
-    'Resume some queues, or pause the whole cluster instead',
+    'A thousand queues, or a thousand groups of one queue, are already paused, which is the limit',
+    'Resume some of them, or pause the whole cluster or queue instead',
   ],
   deadlineExceeded: [
     'api',

@@ -471,6 +471,14 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
 
   pause: { weight: 1, request: (_, draw) => ({ body: draw.some({ queue: draw.queue }, 0.8) }) },
   resume: { weight: 4, request: (_, draw) => ({ body: draw.some({ queue: draw.queue }, 0.7) }) },
+  pauseGroup: {
+    weight: 1,
+    request: (_, { queue, one }) => ({ ...byId(queue()), body: { group: one('g1', 'g2') } }),
+  },
+  resumeGroup: {
+    weight: 2,
+    request: (_, { queue, one }) => ({ ...byId(queue()), body: { group: one('g1', 'g2') } }),
+  },
   upsertQueue: {
     weight: 3,
     request: (_, { queue, queueOptions }) => ({ ...byId(queue()), body: queueOptions() }),

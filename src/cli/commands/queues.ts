@@ -40,6 +40,13 @@ import { parseId } from '../lib/parse.js';
 import { formatOldest, formatPercent, formatQueues, formatState } from '../lib/queue-table.js';
 import { formatFields, formatTable } from '../lib/table.js';
 import { formatQueueTimes, formatSlowest } from '../lib/times.js';
+import {
+  type GroupAction,
+  LIMIT_GROUP,
+  PAUSE_GROUP,
+  RESET_GROUP,
+  RESUME_GROUP,
+} from './queue-groups.js';
 
 interface Flags extends ClusterFlags {
   readonly history?: ThroughputRange;
@@ -62,6 +69,7 @@ export function command(): Command {
     'set',
     'Change the given settings of a queue. The value "none" removes a setting.',
     (client, name, flags) => client.queues.update(name, parseSettings(flags)),
+    LIMIT_GROUP,
   );
   addFlags(set, listFlags(QUEUE_ROWS), AS_PATCH);
 
@@ -109,19 +117,28 @@ export function command(): Command {
         'reset',
         'Remove all settings of a queue. The tasks of the queue are kept, and a paused queue stays paused.',
         (client, name) => client.queues.reset(name),
+        RESET_GROUP,
       ),
     )
     .addCommand(
-      subcommand('pause', 'Stop starting the tasks of a queue. Running tasks continue.', pause),
+      subcommand(
+        'pause',
+        'Stop starting the tasks of a queue. Running tasks continue.',
+        pause,
+        PAUSE_GROUP,
+      ),
     )
     .addCommand(
       subcommand(
         'resume',
-        'Start the tasks of a paused or postponed queue again. Postponed groups of the queue continue too.',
+        'Start the tasks of a paused or postponed queue again. Postponed groups of the queue continue too, but paused groups stay paused.',
         resume,
-      ).option(
-        '--after <task>',
-        'only let the group that this failed task has halted continue, skipping this task and the failed tasks before it',
+        RESUME_GROUP,
+      ).addOption(
+        new Option(
+          '--after <task>',
+          'only let the group that this failed task has halted continue, skipping this task and the failed tasks before it',
+        ).conflicts('group'),
       ),
     );
 }
@@ -162,18 +179,30 @@ async function findTypoWarning(client: Client, name: string): Promise<string | n
   return `warning: the queue ${name} has no tasks, so this pause affects only tasks that are submitted to it later. ${advice}`;
 }
 
+/** With --group, the subcommand runs `forGroup` instead of `act`, which changes the whole queue. */
 const subcommand = (
   verb: string,
   description: string,
   act: (client: Client, name: string, flags: FlagValues) => Promise<QueueView>,
+  forGroup: GroupAction,
 ): Command =>
   createClusterCommand(verb, description)
     .argument('<name>', 'the queue')
-    .action((name: string, flags: ClusterFlags & FlagValues) =>
-      withClient(flags, async (client) =>
-        printResult(flags, await act(client, parseId(name, 'queue'), flags), formatQueue),
-      ),
-    );
+    .option('--group <name>', forGroup.help)
+    .action((name: string, flags: Flags & FlagValues, self: Command) => {
+      const { group } = flags;
+      const queue = parseId(name, 'queue');
+      // This happens if a script passes a variable that is not set.
+      if (group === '') throw new UsageError('--group is empty: give the name of a group');
+
+      return withClient(flags, async (client) => {
+        const changed = await (group === undefined
+          ? act(client, queue, flags)
+          : forGroup.act(client, queue, group, self));
+        if ('settings' in changed) printResult(flags, changed, formatQueue);
+        else printResult(flags, changed, formatGroup);
+      });
+    });
 
 /** For example `pending 1, running 2`. */
 const formatCounts = (counts: Record<string, number>): string =>
@@ -316,6 +345,10 @@ function formatQueue(queue: QueueView): string {
     ...(queue.halted?.listed ?? []).map(({ group, taskId, failed }): [string, string] => [
       'halted',
       `${JSON.stringify(group)} at ${taskId} (${formatCount(failed)} failed)`,
+    ]),
+    ...(queue.pausedGroups ?? []).map((group): [string, string] => [
+      'paused group',
+      JSON.stringify(group),
     ]),
     ['limits', formatLimits({ concurrency, rateLimit })],
     ['per group', formatLimits(perGroup)],

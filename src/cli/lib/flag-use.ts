@@ -25,20 +25,19 @@ const listTypedOptions = (command: Command): Option[] =>
 
 /**
  * If a parent command knows a flag, commander gives that flag to the parent, even if it comes after
- * the name of the subcommand. This function hands such flags on to the command that will run, and
- * throws UsageError for a flag that this command does not have.
+ * the name of the subcommand. This function hands such flags on, and throws UsageError for a flag
+ * that the subcommand does not have. It must run before the subcommand parses its own words, so that
+ * commander also notices a conflict between a flag from the parent and a flag of the subcommand.
  */
-export function passFlagsDown(acting: Command): void {
-  for (let parent = acting.parent; parent !== null; parent = parent.parent) {
-    for (const option of listTypedOptions(parent)) {
-      if (!acting.options.some(({ long }) => long === option.long))
-        throw new UsageError(
-          `${option.long} is a flag of ${getFullName(parent)}, and does not apply to ${getFullName(acting)}. Nothing was done`,
-        );
+export function passFlagsDown(parent: Command, subcommand: Command): void {
+  for (const option of listTypedOptions(parent)) {
+    if (!subcommand.options.some(({ long }) => long === option.long))
+      throw new UsageError(
+        `${option.long} is a flag of ${getFullName(parent)}, and does not apply to ${getFullName(subcommand)}. Nothing was done`,
+      );
 
-      const name = option.attributeName();
-      acting.setOptionValueWithSource(name, parent.getOptionValue(name), 'cli');
-    }
+    const name = option.attributeName();
+    subcommand.setOptionValueWithSource(name, parent.getOptionValue(name), 'cli');
   }
 }
 

@@ -1,6 +1,6 @@
 /** Formats the groups of a queue. A group is a set of tasks, such as those of one customer. */
 import type { GroupView } from '../../protocol/schemas/queues.js';
-import { formatCount, formatDuration } from '../../terminal/output.js';
+import { formatCount, formatDuration, formatTime } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
 import { clusterNowMs } from './date.js';
 import { column, formatFields, formatItems, numberColumn } from './table.js';
@@ -34,6 +34,10 @@ export function formatGroup(group: GroupView): string {
   const { detail = '-', taskId } = group.bottleneck ?? {};
   return formatFields([
     ['group', formatName(group)],
+    [
+      'state',
+      group.pausedAt === undefined ? 'active' : `paused since ${formatTime(group.pausedAt)}`,
+    ],
     ['running', formatCount(group.running)],
     ['pending', formatCount(group.pending)],
     ['backlog', formatCount(group.backlog)],

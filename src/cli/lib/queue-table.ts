@@ -1,5 +1,6 @@
 /** The table that `quorate queues` prints. */
 
+import { hasWait } from '../../model/queue.js';
 import { type Condition, countCondition } from '../../model/task-condition.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { formatCount, formatDuration, formatTime } from '../../terminal/output.js';
@@ -11,8 +12,8 @@ export function formatState({ paused, postponedUntil }: QueueView): string {
   return postponedUntil === null ? 'active' : `postponed until ${formatTime(postponedUntil)}`;
 }
 
-export const formatOldest = ({ backlog, oldestDueAgeMs }: QueueView): string =>
-  backlog === 0 ? '-' : formatDuration(oldestDueAgeMs);
+export const formatOldest = (queue: QueueView): string =>
+  hasWait(queue) ? formatDuration(queue.oldestDueAgeMs) : '-';
 
 export const formatPercent = (share: number): string =>
   share > 0 && share < 0.01 ? '<1%' : `${Math.round(share * 100)}%`;

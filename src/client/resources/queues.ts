@@ -1,7 +1,14 @@
+import { getOwnLimits, toGroupPatch } from '../../model/queue.js';
+import { QuorateError } from '../../protocol/errors.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 import type { QueueHistory } from '../../protocol/schemas/overview.js';
-import type { GroupView, QueueOptions, QueueView } from '../../protocol/schemas/queues.js';
+import type {
+  GroupLimitOptions,
+  GroupView,
+  QueueOptions,
+  QueueView,
+} from '../../protocol/schemas/queues.js';
 import { type Caller, checkFinite } from '../caller.js';
 import type { List } from '../list.js';
 
@@ -97,7 +104,7 @@ export class QueuesApi {
 
   /**
    * Stops starting this queue's tasks. Running ones continue. Returns all pauses. Needs the
-   * role operate.
+   * role operate. To pause only one group, use `pauseGroup`.
    *
    * @throws QuorateError tooManyPauses.
    */
@@ -107,7 +114,7 @@ export class QueuesApi {
 
   /**
    * Ends the pause of this queue, and any postponement of the queue or its groups. Returns the
-   * remaining pauses. Needs the role operate.
+   * remaining pauses. A paused group stays paused. Needs the role operate.
    *
    * If a failed task has halted its group, pass the id of that task as `after`. The call then only
    * lets that group continue, skipping the task and the failed tasks before it.
@@ -115,6 +122,57 @@ export class QueuesApi {
    */
   resume(name: string, options: { readonly after?: string } = {}): Promise<PausesResponse> {
     return this.#caller.request('resume', { body: { ...options, ...toPauseBody(name) } });
+  }
+
+  /**
+   * Stops starting the tasks of one group of a queue, including tasks that are submitted later.
+   * Running tasks and the other groups continue. The pause lasts until `resumeGroup`, even if the
+   * queue is resumed or gets new settings. Returns the group. Needs the role operate.
+   *
+   * @throws QuorateError tooManyPauses if 1,000 groups of the queue are paused, or upgradeUnfinished
+   * before cluster version 8.
+   */
+  pauseGroup(name: string, group: string): Promise<GroupView> {
+    return this.#changeGroup('pauseGroup', name, group);
+  }
+
+  /**
+   * Ends the pause of one group, and any postponement of that group. Returns the group. Needs the
+   * role operate.
+   *
+   * @throws QuorateError upgradeUnfinished before cluster version 8.
+   */
+  resumeGroup(name: string, group: string): Promise<GroupView> {
+    return this.#changeGroup('resumeGroup', name, group);
+  }
+
+  /**
+   * Changes the given limits of one group, which are its entry in the queue's `groupLimits`, and
+   * returns the queue. null removes a limit, so that the queue's `perGroup` applies again. Like any
+   * setting, these limits are replaced by `upsert`, and by a file that declares the queue. Needs the
+   * role operate.
+   *
+   * A limit that you omit is read and written back. So if two callers change different limits of
+   * the same group at the same moment, one of the changes can be lost.
+   * @throws QuorateError invalidRequest, for example if 256 other groups have limits.
+   */
+  async updateGroup(name: string, group: string, changes: GroupLimitOptions): Promise<QueueView> {
+    const own = getOwnLimits((await this.get(name)).settings, group);
+    const { concurrency = own.concurrency, rateLimit = own.rateLimit } = changes;
+    return this.update(name, toGroupPatch(group ?? '', { ...changes, concurrency, rateLimit }));
+  }
+
+  async #changeGroup(route: 'pauseGroup' | 'resumeGroup', name: string, group: string) {
+    try {
+      return await this.#caller.request(route, { params: { id: name }, body: { group } });
+    } catch (error) {
+      const isOldManager = error instanceof QuorateError && error.code === 'routeNotFound';
+      if (!isOldManager) throw error;
+      throw new QuorateError(
+        'upgradeUnfinished',
+        'managers before release 0.11.0 cannot pause or resume one group. Nothing was changed: upgrade the managers first',
+      );
+    }
   }
 }
 

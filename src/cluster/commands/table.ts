@@ -39,7 +39,7 @@ import { signal, wake } from './history/signals.js';
 import { applyManifest } from './manifest/apply-manifest.js';
 import { issueCertificate } from './node-owners.js';
 import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
-import { pause, resume } from './pause.js';
+import { pause, pauseGroup, resume, resumeGroup } from './pause.js';
 import {
   checkCertificate,
   checkCluster,
@@ -175,6 +175,12 @@ const COMMANDS: {
       command.after === undefined
         ? resume(context, command.queue)
         : resumeAfter(context, command.queue, command.after),
+    subject: (command) => queue(command.queue),
+    permit: checkQueue,
+  },
+  pauseGroup: { apply: pauseGroup, subject: (command) => queue(command.queue), permit: checkQueue },
+  resumeGroup: {
+    apply: resumeGroup,
     subject: (command) => queue(command.queue),
     permit: checkQueue,
   },

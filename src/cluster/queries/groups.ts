@@ -48,6 +48,7 @@ export function findMostHeldGroup(
   let longestMs = -1;
   let visited = 0;
   for (const group of heldGroups) {
+    if (group.pausedAt !== null) continue;
     const waitMs = findLongestWait(state, group, nowMs, SAMPLE.tasks);
     if (waitMs > longestMs && group.name !== '') {
       found = group;

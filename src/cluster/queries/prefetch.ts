@@ -15,6 +15,7 @@ import { workflowOf } from '../../model/workflow.js';
 import type { NodeEntry, NodeLoad, Requirements, TaskEntry } from '../state/entries.js';
 import { canPlace } from '../state/fit.js';
 import { findOutlier } from '../state/health.js';
+import { isInPausedGroup } from '../state/queues/groups.js';
 import { getQueueSettings } from '../state/queues/queue-table.js';
 import { findQueueBlocker } from '../state/queues/start-blockers.js';
 import type { ClusterState } from '../state/state.js';
@@ -134,6 +135,7 @@ export const mustBeHandedBack = (state: ClusterState, task: TaskEntry, node: Nod
   (node.state !== 'ready' ||
     task.status.prefetchCancel !== null ||
     findQueueBlocker(state, task.schedulingClass.queueEntry, state.nowMs) !== null ||
+    isInPausedGroup(task) ||
     (task.lane?.group.heldUntil ?? 0) > state.nowMs ||
     isLimited(state, task));
 

@@ -58,12 +58,17 @@ export function queueView(
     oldestDueAgeMs: Math.max(0, Math.round(nowMs - (queue?.due.oldestAt ?? nowMs))),
     groups: queue?.groups.size ?? 0,
     ...(queue !== undefined && queue.halts.size > 0 && { halted: describeHalts(queue) }),
+    ...(queue !== undefined &&
+      queue.pausedGroups.size > 0 && { pausedGroups: listPausedGroups(queue) }),
   };
 }
 
 /** The tasks that wait for their start time, or that their handlers have postponed. */
 export const countDelayed = ({ counts }: QueueEntry): number =>
   counts.scheduled + counts.backoff - counts.retryBackoff;
+
+export const listPausedGroups = ({ pausedGroups }: QueueEntry): string[] =>
+  Array.from(pausedGroups, ({ name }) => name).sort();
 
 const MAX_LISTED_HALTS = 20;
 
@@ -91,7 +96,17 @@ function countReasons(
   const reasons = { ...NO_REASONS, scheduled, backoff, suspended, dependency };
 
   const blocker = findQueueBlocker(state, queue, nowMs);
-  if (blocker !== null) return { ...reasons, [blocker.reason]: queue.due.size };
+  if (blocker !== null) {
+    reasons.paused = queue.due.paused;
+    reasons[blocker.reason] += queue.due.size - queue.due.paused;
+    return reasons;
+  }
+
+  // The classes count the tasks of a paused group among those that their groups hold back.
+  for (const { due } of queue.pausedGroups) {
+    reasons.paused += due;
+    reasons.limit -= due;
+  }
 
   const nodeReason = (of: SchedulingClass) =>
     isFeasible(of) ? getNodeReason(state, of) : 'noSuchNode';
@@ -126,7 +141,7 @@ export function countDemand(state: ClusterState, name: string, nowMs: ClusterTim
   const queue = state.queues.byName.get(name);
   if (queue === undefined) return 0;
   const { active, due, heldUntil, settings } = queue;
-  if (due.size === 0 || isPaused(state.paused, name)) return active;
+  if (due.size === due.paused || isPaused(state.paused, name)) return active;
 
   const allowed = heldUntil > nowMs ? 0 : countAllowed(settings, queue, NO_CHANGES, nowMs);
   const starts = allowed > 0 ? Math.min(allowed, due.size - countHeldByGroups(queue, nowMs)) : 0;

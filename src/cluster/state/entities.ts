@@ -55,6 +55,7 @@ import {
   toLogicalSchedule,
   toLogicalTask,
 } from './logical.js';
+import { setGroupPause } from './queue.js';
 import { getOrCreateGroup, toGroupId, toGroupRecord } from './queues/groups.js';
 import { indexHalt } from './queues/halts.js';
 import { addQueueUsage, getOrCreateQueue, toQueueRecord } from './queues/queue-table.js';
@@ -303,8 +304,10 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
         }
       }
     },
-    load({ queues }, { queue, name, ...fields }) {
-      Object.assign(getOrCreateGroup(queues, getOrCreateQueue(queues, queue), name), fields);
+    load({ queues }, { queue, name, pausedAt, ...fields }) {
+      const group = getOrCreateGroup(queues, getOrCreateQueue(queues, queue), name);
+      Object.assign(group, fields);
+      if (pausedAt !== undefined) setGroupPause(queues, group, pausedAt);
       queues.bytes += bucketBytes(fields.bucket);
     },
   }),

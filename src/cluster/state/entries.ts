@@ -273,6 +273,8 @@ export interface QueueEntry extends LimitedEntry {
   readonly groups: Map<string, GroupEntry>;
   /** The groups whose limits or order hold back due tasks, in the order in which that began. */
   readonly heldGroups: Set<GroupEntry>;
+  /** The groups that have a `pausedAt`. */
+  readonly pausedGroups: Set<GroupEntry>;
 }
 
 /** The place of a group in the round of its queue (queues/groups.ts). Not stored. */
@@ -287,6 +289,8 @@ export interface GroupTurn {
 
 export interface GroupEntry extends LimitedEntry, GroupTurn {
   readonly queue: QueueEntry;
+  /** When a user paused the group, or null. A paused group is kept even if it has no tasks. */
+  pausedAt: ClusterTime | null;
   /** The list of its unfinished tasks, in order of `groupSeqOf`. */
   first: TaskEntry | null;
   last: TaskEntry | null;

@@ -34,7 +34,13 @@ import type {
   TaskHeap,
 } from './entries.js';
 import { Heap, setHeapIndex } from './heap.js';
-import { countDue, newcomerTurn, ranksFirst, touchGroup } from './queues/groups.js';
+import {
+  countDue,
+  isInPausedGroup,
+  newcomerTurn,
+  ranksFirst,
+  touchGroup,
+} from './queues/groups.js';
 import { getOrCreateQueue } from './queues/queue-table.js';
 import { classBytes } from './sizes.js';
 import { StickyMap } from './sticky-map.js';
@@ -254,7 +260,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     return false;
   }
 
-  due.add(dueSinceMs(queues, task));
+  due.add(dueSinceMs(queues, task), isInPausedGroup(task));
   if (task.status.quarantinedUntil > nowMs) {
     task.queued = 'quarantined';
     queues.quarantined.push(task);
@@ -305,7 +311,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     return;
   }
 
-  queueEntry.due.remove(dueSinceMs(queues, task));
+  queueEntry.due.remove(dueSinceMs(queues, task), isInPausedGroup(task));
   if (queued === 'quarantined') {
     queues.quarantined.remove(task.heapIndex);
     return;
@@ -323,6 +329,31 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
   if (queued === 'requeued') queue.requeued.remove(task.heapIndex);
   else unlink(queue, task);
   if (isEmpty(queue) && priorityQueues.length > 1) priorityQueues.splice(index, 1);
+}
+
+/**
+ * Pauses a group, or resumes it if `pausedAt` is null. It marks no record as changed. PERF: visits
+ * each unfinished task of the group once, but moves none of them.
+ */
+export function setGroupPause(
+  queues: Queues,
+  group: GroupEntry,
+  pausedAt: ClusterTime | null,
+): void {
+  const { due, pausedGroups } = group.queue;
+  const wasPaused = group.pausedAt !== null;
+  const isPaused = pausedAt !== null;
+  for (let task = group.first; task !== null; task = task.next) {
+    if (task.queued !== 'grouped' && task.queued !== 'quarantined') continue;
+    const since = dueSinceMs(queues, task);
+    due.remove(since, wasPaused);
+    due.add(since, isPaused);
+  }
+
+  group.pausedAt = pausedAt;
+  if (isPaused) pausedGroups.add(group);
+  else pausedGroups.delete(group);
+  touchGroup(queues, group);
 }
 
 const isEmpty = ({ first, requeued }: PriorityQueue): boolean =>

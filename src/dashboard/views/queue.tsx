@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks';
+import { hasWait } from '../../model/queue.js';
 import { inScope, toScope } from '../../model/scope.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { ErrorMessage } from '../components/common.js';
@@ -60,7 +61,14 @@ function QueueInScope({ id, role, scope, query }: DetailProps) {
           <Failing queue={queue} />
           <Cause queue={queue} seesNodes={scope === undefined} />
           <Figures queue={queue} />
-          {(queue.groups > 0 || query['group']) && <Groups queue={queue} query={query} />}
+          {(queue.groups > 0 || query['group']) && (
+            <Groups
+              queue={queue}
+              query={query}
+              mayChange={can({ role, scope }, 'pauseGroup')}
+              onChange={refresh}
+            />
+          )}
           <History queue={id} query={query} />
           <Times queue={queue} seesNodes={scope === undefined} />
           <div class="beside">
@@ -92,7 +100,7 @@ function Figures({ queue }: { readonly queue: QueueView }) {
       count(queue.retrying ?? 0),
       linkTo(['tasks'], { queue: name, state: 'retrying' }),
     ],
-    ['Longest wait', 'in the backlog', backlog === 0 ? NONE : duration(oldestDueAgeMs)],
+    ['Longest wait', 'in the backlog', hasWait(queue) ? duration(oldestDueAgeMs) : NONE],
     ['Mean wait', window, recent?.meanWaitMs == null ? NONE : duration(recent.meanWaitMs)],
     ['Finished per minute', window, formatPerMinute(recent)],
     ['Failed attempts', window, formatFailureRate(recent?.attemptFailureRate), failures],

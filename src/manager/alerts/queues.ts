@@ -4,11 +4,13 @@
  * queue, each group runs its tasks one after another, and a failed task can halt its group.
  */
 import { findMostHeldGroup } from '../../cluster/queries/groups.js';
+import { listPausedGroups } from '../../cluster/queries/queues.js';
 import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isFailure } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import { isFull } from '../../model/queue.js';
 import { inScope, type Scope } from '../../model/scope.js';
+import { formatPausedGroups } from '../../protocol/group-text.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { formatHalts } from '../leadership/queues/bottleneck.js';
@@ -68,7 +70,9 @@ export function computeQueueAlerts(
 
   const pauses = listPauses(replica.state, scope);
   const pausedQueues = pauses.flatMap(({ queue }) => queue ?? []);
-  const alerts = [...late, ...full, ...halted, ...describePaused(pausedQueues, listed, maxNamed)];
+  const paused = describePaused(pausedQueues, listed, maxNamed);
+  const pausedGroups = describePausedGroups(replica, scope, maxNamed);
+  const alerts = [...late, ...full, ...halted, ...paused, ...pausedGroups];
 
   const isClusterPaused = pauses.some(({ queue }) => queue === null);
   if (!isClusterPaused) return alerts;
@@ -125,6 +129,21 @@ function describePaused(
   return alerts;
 }
 
+/** A paused queue has an alert of its own, so its paused groups are left out. */
+function describePausedGroups({ state }: Replica, scope: Scope, maxNamed: number): Alert[] {
+  const queues = [...state.queues.byName.values()].filter(
+    ({ name, pausedGroups }) =>
+      pausedGroups.size > 0 && !state.paused.has(name) && inScope(scope, name),
+  );
+  return queues.slice(0, maxNamed).map((queue) => {
+    const { name, due } = queue;
+    const waiting =
+      due.paused === 0 ? '' : `, and ${count(due.paused, 'task is waiting', 'tasks are waiting')}`;
+    const text = `In queue ${name}, ${formatPausedGroups(listPausedGroups(queue))}${waiting}.`;
+    return createQueueAlert('queuePaused', text, name);
+  });
+}
+
 /**
  * Returns a sentence that names the group that has been held back for longest by a per-group limit,
  * or an empty string if there is no such group.
@@ -138,7 +157,8 @@ function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): s
   const group = findMostHeldGroup(state, queue, replica.clusterMs());
   if (group === null) return '';
 
-  const others = queue.heldGroups.size - 1;
+  const paused = [...queue.pausedGroups].filter((other) => queue.heldGroups.has(other));
+  const others = queue.heldGroups.size - paused.length - 1;
   const who =
     others === 0
       ? 'is held back'
@@ -157,8 +177,8 @@ function describeFailingBlockers({ state }: Replica, { name, bottleneck }: Queue
 
   let sampled = 0;
   let failing = 0;
-  for (const { first } of queue.heldGroups) {
-    if (first === null) continue;
+  for (const { first, pausedAt } of queue.heldGroups) {
+    if (first === null || pausedAt !== null) continue;
     // While a retry is running, the failure is the attempt before the open one.
     const ended = first.status.attempts.findLast(({ outcome }) => outcome !== null);
     // A failure from before a manual retry (`retriedAt`) does not count.
@@ -181,9 +201,13 @@ function nameBlockers(failing: number, sampled: number): string {
 }
 
 function describeLate(replica: Replica, queue: QueueView): Alert {
-  const { name, backlog, oldestDueAgeMs, bottleneck } = queue;
+  const { name, backlog, pendingReasons, oldestDueAgeMs, bottleneck } = queue;
   const cause = bottleneck == null ? '' : ` (${bottleneck.detail})`;
-  const tasks = count(backlog, 'task has been waiting', 'tasks are waiting, the oldest');
+  const tasks = count(
+    backlog - pendingReasons.paused,
+    'task has been waiting',
+    'tasks are waiting, the oldest',
+  );
   return createQueueAlert(
     'queueLate',
     `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeFailingBlockers(replica, queue)}${describeHeldGroup(replica, queue)}`,

@@ -45,7 +45,9 @@ function countPendingTasks({ queues, paused }: ClusterState, scope: Scope) {
     delayedByReason.scheduled += scheduled;
     delayedByReason.backoff += backoff;
     delayedByReason.suspended += suspended;
-    pending[isPaused(paused, name) ? 'paused' : 'backlog'] += queue.due.size;
+    const pausedTasks = isPaused(paused, name) ? queue.due.size : queue.due.paused;
+    pending.paused += pausedTasks;
+    pending.backlog += queue.due.size - pausedTasks;
     pending.delayed += delayed;
     pending.blocked += queue.counts.pending - delayed - queue.due.size;
   }
@@ -128,7 +130,8 @@ function rankQueue(
 
   const due = queue?.due.size ?? 0;
   // Unlike `isPaused` above, this ignores a pause of the whole cluster.
-  if (state.paused.has(name) && due > 0) return [Tier.paused, due];
+  const pausedTasks = state.paused.has(name) ? due : (queue?.due.paused ?? 0);
+  if (pausedTasks > 0) return [Tier.paused, pausedTasks];
   const work = due + (queue?.active ?? 0) + recent.started;
   if (work > 0 || state.paused.has(name)) return [Tier.busy, work];
   if (pending > 0) return [Tier.waiting, pending];
@@ -144,7 +147,7 @@ function longestWait({ due, settings: { rateLimit } }: QueueEntry, nowMs: Cluste
   if (rateLimit === null) return waitedMs;
 
   const startsAtOnce = isQuota(rateLimit) ? rateLimit.max : burstOf(rateLimit);
-  const drainMs = ((due.size - startsAtOnce) * rateLimit.per) / rateLimit.max;
+  const drainMs = ((due.size - due.paused - startsAtOnce) * rateLimit.per) / rateLimit.max;
   return Math.max(waitedMs, drainMs);
 }
 

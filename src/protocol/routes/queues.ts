@@ -36,6 +36,21 @@ export const queueRoutes = {
     summary:
       'List the groups of a queue that have the longest waits or the largest backlogs, or get a single group',
   },
+  // These two have paths of their own, instead of a field of `pause`, so that a manager of an
+  // earlier release can never mistake them for a pause of the whole queue.
+  pauseGroup: {
+    ...OPERATE,
+    method: 'POST',
+    path: '/v1/queues/:id/groups/pause',
+    summary:
+      'Stop starting the tasks of one group of a queue. Running tasks and the other groups continue',
+  },
+  resumeGroup: {
+    ...OPERATE,
+    method: 'POST',
+    path: '/v1/queues/:id/groups/resume',
+    summary: 'End the pause of one group of a queue, and any postponement of that group',
+  },
   upsertQueue: {
     ...OPERATE,
     method: 'POST',

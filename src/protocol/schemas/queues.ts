@@ -15,6 +15,9 @@ const byName = <Name extends string, Value>(names: readonly Name[], get: (name: 
 export type QueueOptions = Patch<typeof QUEUE_ROWS>;
 export const QueueOptionsSchema = Type.Unsafe<QueueOptions>(QUEUE_PATCH.schema);
 
+/** The limits of one group in a request. null removes a limit, so that `perGroup` applies again. */
+export type GroupLimitOptions = NonNullable<QueueOptions['perGroup']>;
+
 const BottleneckSchema = Type.Object(
   {
     code: Type.Enum([
@@ -24,6 +27,7 @@ const BottleneckSchema = Type.Object(
       'concurrency',
       'rateLimit',
       'halted',
+      'groupPaused',
       'ordered',
       'perGroup',
       'capacity',
@@ -131,11 +135,11 @@ export const QueueViewSchema = Type.Object({
   ),
   oldestDueAgeMs: Type.Integer({
     description:
-      'How long the oldest task in the backlog has been waiting, or 0 if there is no backlog. The figure can be up to a second too high',
+      'How long the oldest task in the backlog has been waiting, or 0 if there is no backlog. The tasks of paused groups are left out. The figure can be up to a second too high',
   }),
   groups: Type.Integer({
     description:
-      'How many groups have unfinished tasks, a postponement, or a rate limit that is partly used up',
+      'How many groups have unfinished tasks, a pause, a postponement, or a rate limit that is partly used up',
   }),
   halted: Type.Optional(
     Type.Object(
@@ -151,6 +155,11 @@ export const QueueViewSchema = Type.Object({
       },
       { description: 'The groups that are halted at a failed task. Missing if there are none' },
     ),
+  ),
+  pausedGroups: Type.Optional(
+    Type.Array(Type.String(), {
+      description: 'The names of all paused groups, sorted. Missing if there are none',
+    }),
   ),
   bottleneck: Type.Optional(Nullable(BottleneckSchema)),
   /** Only the leader counts the recent activity. */
@@ -178,11 +187,19 @@ export const QueuesResponseSchema = Type.Object({
 export const GROUP_ORDERS = ['wait', 'backlog'] as const;
 export type GroupOrder = (typeof GROUP_ORDERS)[number];
 
-const GroupViewSchema = Type.Object({
+export const GroupBodySchema = Type.Object(
+  { group: Type.String({ minLength: 1, maxLength: 128, description: 'The name of the group' }) },
+  { additionalProperties: false },
+);
+
+export const GroupViewSchema = Type.Object({
   name: Type.String({
     description:
       'The name of the group. It is empty for the tasks of an ordered queue that have no group',
   }),
+  pausedAt: Type.Optional(
+    Type.Number({ description: 'When the group was paused. Missing if the group is not paused' }),
+  ),
   running: Type.Integer({
     description: "How many of the group's tasks are running or assigned to a node",
   }),
@@ -203,6 +220,7 @@ const GroupViewSchema = Type.Object({
       {
         code: Type.Enum(
           [
+            'paused',
             'concurrency',
             'rateLimit',
             'postponed',
@@ -229,7 +247,7 @@ const GroupViewSchema = Type.Object({
       },
       {
         description:
-          "What is holding back the group's backlog. It is null if the group has no backlog and is not halted",
+          "What is holding back the group's backlog. It is null if the group has no backlog, and is neither paused nor halted",
       },
     ),
   ),

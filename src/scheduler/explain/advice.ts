@@ -7,6 +7,7 @@
 import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.js';
 import type { Requirements } from '../../cluster/state/entries.js';
 import { dueAt } from '../../cluster/state/queue.js';
+import { isInPausedGroup } from '../../cluster/state/queues/groups.js';
 import { toClusterPause } from '../../cluster/state/queues/paused.js';
 import {
   findSpentQuota,
@@ -21,6 +22,7 @@ import { findMissingGrantFlags } from '../../model/options/engine.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
 import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.js';
+import { formatResume } from '../../protocol/group-text.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import type { ExplainContext } from './context.js';
 import { formatAmount, formatConstraint, formatDevices, type ReasonCode } from './filters.js';
@@ -113,6 +115,8 @@ function adviseOnWaits(
   if (paused.has(toClusterPause(queue))) help.push('Let tasks start again: quorate resume.');
   if (paused.has(queue))
     help.push(`Let tasks of ${queue} start again: quorate queues resume ${queue}.`);
+  if (isInPausedGroup(task))
+    help.push(`Let the tasks of its group start again: ${formatResume(queue, task.own.group)}.`);
 
   if (blocker?.ahead) help.push(`Wait for task ${blocker.ahead}, or cancel it.`);
   else if (blocker?.limit === 'postponed' || blocker?.limit === 'groupPostponed')

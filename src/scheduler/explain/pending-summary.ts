@@ -85,6 +85,12 @@ function describeWaits(state: ClusterState, task: TaskEntry, { time }: ExplainCo
     const subject = clusterPausedAt === undefined ? 'Its queue' : 'The whole cluster';
     sentences.push(`${subject} is paused since ${time(pausedAt)}, so the task cannot start.`);
   }
+
+  const groupPausedAt = task.lane?.group.pausedAt ?? null;
+  if (groupPausedAt !== null)
+    sentences.push(
+      `Its ${describeGroup(task)} is paused since ${time(groupPausedAt)}, so the task cannot start.`,
+    );
   return sentences;
 }
 

@@ -18,7 +18,12 @@ import type {
   TaskEntry,
   TurnRank,
 } from '../../cluster/state/entries.js';
-import { findGroupLimit, ranksFirst, urgentFirst } from '../../cluster/state/queues/groups.js';
+import {
+  findGroupLimit,
+  isStopped,
+  ranksFirst,
+  urgentFirst,
+} from '../../cluster/state/queues/groups.js';
 import { countBefore, firstUngrouped } from '../../cluster/state/walk.js';
 import { groupSeqOf, placeOf, type Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -117,7 +122,7 @@ function addLimitedGroups(
     sampled++;
 
     const limit = findGroupLimit(group, nowMs);
-    if (limit === null || limit === 'halted' || limit === 'groupPostponed') continue;
+    if (limit === null || isStopped(limit)) continue;
     for (const lane of group.lanes.values()) {
       if (competing.has(lane.schedulingClass)) counter.addLane(lane, heldGroups.size / sampleSize);
     }

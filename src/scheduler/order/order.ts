@@ -491,7 +491,7 @@ export class TaskOrder {
     const change = sumChanges(this.#changes, queue.name, name);
     const appliedTurn = entry ?? (name === '' ? queue.entry?.ungrouped : undefined);
     const limits = queue.settings.ordered ? { ...configured, concurrency: 1 } : configured;
-    const isHeld = (entry?.heldUntil ?? 0) > this.nowMs;
+    const isHeld = entry !== undefined && (entry.pausedAt !== null || entry.heldUntil > this.nowMs);
 
     group = {
       priority: 0,

@@ -173,3 +173,41 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
   const byGroup = (list: number[]) => [...new Set(list)].sort((a, b) => (a % 3) - (b % 3));
   t.same(byGroup(started), byGroup(inputs));
 });
+
+t.test('--group narrows a pause, a limit and a reset to one tenant', async (t) => {
+  const queues = (line: string) => cluster.cli('queues', ...line.split(' '));
+  await client.queues.upsert('tenants', { concurrency: 8 });
+  for (const group of ['acme', 'globex'])
+    await client.submit('export', null, { queue: 'tenants', group });
+
+  t.match(await queues('pause tenants --group acme'), { code: 0, stdout: /^state +paused since/m });
+  t.match(await queues('set tenants --group acme --rate-limit 5/1s'), { code: 0 });
+  t.match(await queues('--group acme set tenants --concurrency 1'), { code: 0 });
+  const limits = { concurrency: 1, rateLimit: { max: 5, per: 1000 } };
+  t.match(await client.queues.get('tenants'), {
+    paused: false,
+    pausedGroups: ['acme'],
+    pendingReasons: { paused: 1 },
+    settings: { concurrency: 8, groupLimits: { acme: limits } },
+  });
+  t.match((await queues('tenants')).stdout, /^paused group +"acme"$/m);
+
+  const before = (await client.queues.get('tenants')).settings;
+  for (const line of [
+    'set tenants --group acme --weight 2 --concurrency 3',
+    'set tenants --group acme',
+    'pause tenants --group=',
+    'resume tenants --group acme --after t1',
+    'reset tenants --groups',
+  ])
+    t.match(await queues(line), { code: 2 }, line);
+  t.match(await client.queues.get('tenants'), { paused: false, settings: before });
+
+  t.match((await queues('pause tenants --group acne')).stderr, /^warning: this group has no/);
+  await queues('reset tenants --group acme');
+  await queues('resume tenants --group acme');
+  t.match(await client.queues.get('tenants'), {
+    pausedGroups: ['acne'],
+    settings: { concurrency: 8, groupLimits: {} },
+  });
+});

@@ -150,6 +150,7 @@ t.test('a flag that another flag or argument makes meaningless is refused', asyn
     'failures 3f9c2a71b0de --retry --scan 5': /^--scan does not limit --retry/,
     'workflows x --graph --limit 5': /'--graph' cannot be used with option '--limit/,
     'services restart x --detach --timeout 1m': /--detach' cannot be used with option '--timeout/,
+    'queues resume x --group acme --after t1': /'--after <task>' cannot be used with/,
     'apply --schema --prune': /^--prune does not apply to --schema/,
     'apply --schema app.yaml': /^--schema applies no file/,
     'backup file --data-dir data': /^--managers does not apply to --data-dir/,

@@ -155,6 +155,18 @@ t.test(
   },
 );
 
+t.test('a task of a paused group is not assigned in its batch', async (t) => {
+  const leader = new Leader();
+  leader.apply(register('n', { capacity: { slots: 9 } }), {
+    type: 'pauseGroup',
+    queue: 'export',
+    group: 'acme',
+  });
+
+  const tasks = ['acme', 'globex'].map((group) => submit(group, { queue: 'export', group }));
+  t.same(leader.propose(...tasks), ['globex:n']);
+});
+
 t.test('a task that may not start yet is not assigned in its batch', async (t) => {
   const leader = new Leader();
   leader.apply(

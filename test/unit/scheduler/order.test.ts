@@ -44,9 +44,13 @@ function drawCommand(random: SimRandom, state: ClusterState, id: string): Comman
     resetQueue: 0.2,
     pause: 0.3,
     resume: 1,
+    pauseGroup: 1,
+    resumeGroup: 2,
   });
 
   if (type === 'pause' || type === 'resume') return { type, queue };
+  if (type === 'pauseGroup' || type === 'resumeGroup')
+    return { type, queue, group: random.pick(['x', 'y']) };
   if (type === 'resetQueue') return { type, name: queue };
   if (type === 'upsertQueue')
     return {
@@ -95,7 +99,9 @@ function findNext(state: ClusterState): string | undefined {
 
   const startable = ([...state.tasks.values()] as TaskEntry[]).filter(
     (task) =>
-      task.status.state === 'pending' && findStartBlocker(state, task, state.nowMs) === null,
+      task.status.state === 'pending' &&
+      task.lane?.group.pausedAt == null &&
+      findStartBlocker(state, task, state.nowMs) === null,
   );
   const heads = [...state.queues.byName.values()].flatMap((queue) =>
     best(

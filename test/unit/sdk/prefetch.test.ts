@@ -182,6 +182,17 @@ t.test('no prefetched task starts after a pause, a drain or a close', async (t) 
   }
 });
 
+t.test('no prefetched task starts after a pause of its group', async (t) => {
+  const { cluster, client, started, submitBacklog, countPrefetched } = await open(t);
+  await submitBacklog({}, { group: 'acme' });
+  t.equal(await countPrefetched(), MAX_PREFETCHED);
+
+  await client.queues.pauseGroup('work', 'acme');
+  await cluster.advance('1s');
+  t.same(started, IDS.slice(0, 4));
+  t.match(await client.getTask('t4'), { state: 'pending', attempt: 0 });
+});
+
 t.test('a cancelled task does not start, and nothing starts after a hold', async (t) => {
   const { cluster, client, started, submitBacklog } = await open(t);
   await submitBacklog({ 6: { ms: 2, hold: true } });

@@ -9,10 +9,10 @@
  *
  * - Open: The group's lanes that have due tasks are in those heaps. If the group is ordered, only
  *   the lane of its first task is in a heap.
- * - Closed: A halt, a postponement, the group's order or a limit keeps its tasks from starting.
- *   Those tasks cost a scheduling pass nothing.
+ * - Closed: A pause, a halt, a postponement, the group's order or a limit keeps its tasks from
+ *   starting. Those tasks cost a scheduling pass nothing.
  * - Idle: The group has no tasks. It is dropped once its rate bucket and its postponement have run
- *   out.
+ *   out, unless it is paused.
  *
  * Among tasks of equal priority, the group with the lowest *turn* is next, and starting a task
  * sends its group to the end. A group that had nothing due goes first, as in fq_codel (RFC 8290).
@@ -20,8 +20,8 @@
  * groups would starve the busy groups.
  *
  * - A turn belongs to the whole group, so a tenant gains nothing by varying its requests.
- * - Only the rate bucket and the postponement are stored. Turns are not stored, so no outcome of
- *   `apply` may depend on them.
+ * - Only the rate bucket, the postponement and the pause are stored. Turns are not stored, so no
+ *   outcome of `apply` may depend on them.
  * - Each group keeps its unfinished tasks in a linked list, so that `ordered` can be switched on at
  *   any time.
  */
@@ -116,6 +116,7 @@ export function getOrCreateGroup(queues: Queues, queue: QueueEntry, name: string
       active: 0,
       bucket: null,
       heldUntil: 0,
+      pausedAt: null,
       turn: 0,
       due: 0,
       isBusy: false,
@@ -159,12 +160,15 @@ export function holdGroup(queues: Queues, group: GroupEntry, until: ClusterTime)
 }
 
 /** Returns null if the group has nothing to store. */
-export function toGroupRecord({ queue, name, bucket, heldUntil }: GroupEntry): GroupRecord | null {
+export function toGroupRecord(group: GroupEntry): GroupRecord | null {
+  const { queue, name, bucket, heldUntil, pausedAt } = group;
+  if (pausedAt !== null) return { queue: queue.name, name, bucket, heldUntil, pausedAt };
   if (heldUntil !== 0) return { queue: queue.name, name, bucket, heldUntil };
   return bucket && { queue: queue.name, name, bucket };
 }
 
-function markGroup({ dirtyGroups }: Queues, group: GroupEntry): void {
+/** Called after a stored field of the group has changed. */
+export function markGroup({ dirtyGroups }: Queues, group: GroupEntry): void {
   dirtyGroups.set(toGroupId(group.queue.name, group.name), toGroupRecord(group));
 }
 
@@ -259,11 +263,15 @@ function link(group: GroupEntry, previous: TaskEntry | null, next: TaskEntry | n
   else next.previous = previous;
 }
 
-/** The hold or setting that keeps the group from starting a task now, or null. */
+export const isInPausedGroup = ({ lane }: TaskEntry): boolean =>
+  lane !== null && lane.group.pausedAt !== null;
+
+/** The pause, hold or setting that keeps the group from starting a task now, or null. */
 export function findGroupLimit(group: GroupEntry, nowMs: ClusterTime) {
   const { queue, name, active, bucket } = group;
   const { ordered, perGroup } = queue.settings;
   const { concurrency, rateLimit } = getGroupLimits(queue.settings, name);
+  if (group.pausedAt !== null) return 'groupPaused';
   if (findHalt(group, group.first) !== null) return 'halted';
   if (group.heldUntil > nowMs) return 'groupPostponed';
   if (ordered && active > 0) return 'ordered';
@@ -274,6 +282,10 @@ export function findGroupLimit(group: GroupEntry, nowMs: ClusterTime) {
   if (rateOpensAt(bucket, rateLimit) <= nowMs) return null;
   return rateLimit === perGroup.rateLimit ? 'perGroup.rateLimit' : 'groupLimits';
 }
+
+/** Whether a group with this limit starts nothing, even when its running tasks end. */
+export const isStopped = (limit: ReturnType<typeof findGroupLimit>): boolean =>
+  limit === 'groupPaused' || limit === 'halted' || limit === 'groupPostponed';
 
 /** When the group's hold and rate limit allow a start. */
 export const groupOpensAt = ({ queue, name, bucket, heldUntil }: GroupEntry): ClusterTime =>
@@ -301,7 +313,9 @@ function settleIdleGroup(queues: Queues, group: GroupEntry): void {
   heldGroups.delete(group);
   const { rateLimit } = getGroupLimits(settings, group.name);
   const recoversAt = rateRecoversAt(bucket, rateLimit);
-  if (bucket === null && heldUntil === 0) dropGroup(queues, group);
+  // The pause must also hold the tasks that the group gets later, so no timer may drop the group.
+  if (group.pausedAt !== null) setTimer(group, null, 0);
+  else if (bucket === null && heldUntil === 0) dropGroup(queues, group);
   else setTimer(group, queues.idleGroups, Math.max(heldUntil, recoversAt));
 }
 

@@ -89,6 +89,7 @@ export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 
       classes: new Set(),
       groups: new Map(),
       heldGroups: new Set(),
+      pausedGroups: new Set(),
       halts: new Map(),
       wakeAt: 0,
       heapIndex: -1,

@@ -11,7 +11,7 @@ import type { ClusterTime } from '../../../model/time.js';
 import type { QueueEntry, TaskEntry } from '../entries.js';
 import { delayReason, dueAt } from '../queue.js';
 import type { ClusterState } from '../state.js';
-import { findGroupLimit, findHalt, groupOpensAt } from './groups.js';
+import { findGroupLimit, findHalt, groupOpensAt, isInPausedGroup } from './groups.js';
 import { isPaused } from './paused.js';
 
 /** Why a pending task may not start on any node. */
@@ -55,6 +55,7 @@ export function findStartBlocker(
   // An array's element that has just become due must first be admitted under `maxParallel`.
   if (task.own.links?.isDelayed) return blockedBy('dependency');
 
+  if (isInPausedGroup(task)) return blockedBy('paused');
   const queue = task.schedulingClass.queueEntry;
   const queueBlocker = findQueueBlocker(state, queue, nowMs);
   // Only a task in a group has a lane, and the remaining checks are about that group.

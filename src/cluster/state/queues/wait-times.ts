@@ -9,9 +9,15 @@ interface Second {
 
 const earlierFirst = (a: Second, b: Second): boolean => a.earliestAt < b.earliestAt;
 
-/** Counts waiting tasks by the second in which they became due, to find the oldest. */
+/**
+ * Counts waiting tasks by the second in which they became due, to find the oldest. The tasks of
+ * paused groups wait on purpose, so they are counted, but their waits are not. Otherwise one paused
+ * tenant would make the queue look late for days, and would hide the waits of all other tenants.
+ */
 export class WaitTimes {
   size = 0;
+  /** The part of `size` that is in paused groups. */
+  paused = 0;
   readonly #seconds = new Map<number, Second>();
   readonly #heap = new Heap(earlierFirst, setHeapIndex);
 
@@ -20,8 +26,13 @@ export class WaitTimes {
     return this.#heap.first?.earliestAt ?? null;
   }
 
-  add(at: ClusterTime): void {
+  add(at: ClusterTime, isPaused = false): void {
     this.size++;
+    if (isPaused) {
+      this.paused++;
+      return;
+    }
+
     const key = Math.floor(at / 1000);
     const second = this.#seconds.get(key);
     if (second === undefined) {
@@ -34,9 +45,14 @@ export class WaitTimes {
     }
   }
 
-  /** `at` must have been added. */
-  remove(at: ClusterTime): void {
+  /** The same arguments must have been added. */
+  remove(at: ClusterTime, isPaused = false): void {
     this.size--;
+    if (isPaused) {
+      this.paused--;
+      return;
+    }
+
     const key = Math.floor(at / 1000);
     const second = this.#seconds.get(key) as Second;
     second.count--;

@@ -1,4 +1,4 @@
-import type { QueueView } from '../../../protocol/schemas/queues.js';
+import type { GroupView, QueueView } from '../../../protocol/schemas/queues.js';
 import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
 import { ErrorMessage } from '../common.js';
@@ -33,6 +33,40 @@ export function QueueActions({
         </button>
       )}
       <button type="button" aria-label={`Limits of ${name}`} onClick={onEdit}>
+        Limits
+      </button>
+      <ErrorMessage error={action.error} />
+    </div>
+  );
+}
+
+/** The buttons in the row of a group. They change only that group. */
+export function GroupActions({
+  queue,
+  group: { name: group, pausedAt },
+  onChange,
+  onEdit,
+}: {
+  readonly queue: string;
+  readonly group: GroupView;
+  readonly onChange: () => void;
+  readonly onEdit: () => void;
+}) {
+  const action = useAction(onChange);
+  const isPaused = pausedAt !== undefined;
+  const verb = isPaused ? 'Resume' : 'Pause';
+  const input = { params: { id: queue }, body: { group } };
+
+  return (
+    <div class="queue-actions">
+      <button
+        type="button"
+        aria-label={`${verb} group ${group}`}
+        onClick={() => action.run(() => callApi(isPaused ? 'resumeGroup' : 'pauseGroup', input))}
+      >
+        {verb}
+      </button>
+      <button type="button" aria-label={`Limits of group ${group}`} onClick={onEdit}>
         Limits
       </button>
       <ErrorMessage error={action.error} />

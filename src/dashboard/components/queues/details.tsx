@@ -20,6 +20,7 @@ const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
     'More workers would not help. To run more tasks at once, raise the concurrency limit.',
   rateLimit: 'More workers would not help. To start tasks faster, raise the rate limit.',
   halted: 'Retry that task, or continue without it: quorate queues resume QUEUE --after TASK.',
+  groupPaused: 'To let those tasks start, resume the group in the list of groups below.',
   ordered: 'A slow or delayed task holds up the later tasks in the same group.',
   perGroup:
     'More workers would not help. The list of groups below shows who is held back, and by which tasks. If those tasks hang, cancel them or give them a timeout. If they are healthy, a higher limit for each group would help.',
@@ -81,6 +82,8 @@ function BottleneckAdvice({
   // The limit allows `max` starts in `per` milliseconds.
   const lastStartsInMs = rate === null ? null : (backlog * rate.per) / rate.max;
 
+  const longestWait =
+    code === 'groupPaused' ? '' : `, and the longest wait is ${duration(oldestDueAgeMs)}`;
   const isCausedByNodes = code === 'capacity' || code === 'nodeSlowed';
   const backlogAddress = linkTo(['tasks'], {
     queue: name,
@@ -92,8 +95,7 @@ function BottleneckAdvice({
   return (
     <p>
       <b class="sentence">{detail}.</b>{' '}
-      {backlog > 0 &&
-        `${pluralize(backlog, 'task is', 'tasks are')} due, and the longest wait is ${duration(oldestDueAgeMs)}. `}
+      {backlog > 0 && `${pluralize(backlog, 'task is', 'tasks are')} due${longestWait}. `}
       {lastStartsInMs !== null &&
         `At this rate the last of them starts in about ${duration(lastStartsInMs)}. `}
       {REMEDIES[code]}{' '}

@@ -1,3 +1,4 @@
+import { useState } from 'preact/hooks';
 import type { GroupOrder, GroupView, QueueView } from '../../../protocol/schemas/queues.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo, navigate, type Query } from '../../router.js';
@@ -5,6 +6,8 @@ import { clusterNow, count, duration } from '../../text.js';
 import { ErrorMessage, Section, Tabs, TaskLink } from '../common.js';
 import { Form } from '../form.js';
 import { type Column, Table } from '../table.js';
+import { GroupActions } from './actions.js';
+import { LimitsDialog } from './limits-dialog.js';
 import { NONE } from './status.js';
 
 const POLL_MS = 5000;
@@ -16,14 +19,44 @@ const ORDERS: { readonly [Order in GroupOrder]: string } = {
 };
 
 /** The groups of a queue with the longest waits or largest backlogs, or the group in the URL. */
-export function Groups({ queue, query }: { readonly queue: QueueView; readonly query: Query }) {
+export function Groups({
+  queue,
+  query,
+  mayChange,
+  onChange,
+}: {
+  readonly queue: QueueView;
+  readonly query: Query;
+  readonly mayChange: boolean;
+  readonly onChange: () => void;
+}) {
   const { name: id } = queue;
   const { group, order: wanted } = query;
   const order: GroupOrder = wanted === 'backlog' ? wanted : 'wait';
   const input = { params: { id }, query: { order, limit: LIMIT, ...(group && { group }) } };
-  const { response, error } = useQuery('listGroups', input, POLL_MS);
+  const { response, error, refresh } = useQuery('listGroups', input, POLL_MS);
   const { groups = [], total = 0 } = response ?? {};
   const linkWith = (changes: Query): string => linkTo(['queues', id], { ...query, ...changes });
+
+  const [editedGroup, setEditedGroup] = useState<string | null>(null);
+  const refreshAll = (): void => {
+    refresh();
+    onChange();
+  };
+  const actions: Column<GroupView> = {
+    title: '',
+    cellClass: 'full',
+    // The empty name stands for the tasks without a group, which have no pause and no limits.
+    cell: (row) =>
+      row.name !== '' && (
+        <GroupActions
+          queue={id}
+          group={row}
+          onChange={refreshAll}
+          onEdit={() => setEditedGroup(row.name)}
+        />
+      ),
+  };
 
   return (
     <Section title="Groups" aside={total > groups.length && `${groups.length} of ${count(total)}`}>
@@ -53,13 +86,31 @@ export function Groups({ queue, query }: { readonly queue: QueueView; readonly q
         />
         <button type="submit">Show</button>
       </Form>
+      {queue.pausedGroups !== undefined && (
+        <p class="paused-groups">
+          Paused:
+          {queue.pausedGroups.map((name) => (
+            <a key={name} href={linkWith({ group: name })}>
+              {name}
+            </a>
+          ))}
+        </p>
+      )}
       <ErrorMessage error={error} />
       <Table
         class="groups stacked"
-        columns={listColumns(id)}
+        columns={[...listColumns(id), ...(mayChange ? [actions] : [])]}
         rows={groups}
         keyOf={({ name }) => name}
       />
+      {editedGroup !== null && (
+        <LimitsDialog
+          queue={queue}
+          group={editedGroup}
+          onChange={refreshAll}
+          onClose={() => setEditedGroup(null)}
+        />
+      )}
     </Section>
   );
 }
@@ -97,7 +148,12 @@ function listColumns(queue: string): Column<GroupView>[] {
       isLabelled: true,
       cell: ({ backlog, oldestDueAgeMs }) => (backlog === 0 ? NONE : duration(oldestDueAgeMs)),
     },
-    { title: 'Held back by', cellClass: 'full', cell: (group) => <Blockers group={group} /> },
+    {
+      title: 'Held back by',
+      class: 'blockers',
+      cellClass: 'full blockers',
+      cell: (group) => <Blockers group={group} />,
+    },
   ];
 }
 

@@ -1,6 +1,6 @@
 import { useRef, useState } from 'preact/hooks';
 import { formatExactDuration } from '../../../model/durations.js';
-import type { StartLimits } from '../../../model/queue.js';
+import { getOwnLimits, type StartLimits, toGroupPatch } from '../../../model/queue.js';
 import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.js';
 import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
@@ -10,18 +10,27 @@ import { Dialog, Field, toNumberOrText } from '../form.js';
 /** The text of each input, by the path of its setting. Empty means the default. */
 type Fields = { readonly [path: string]: string };
 
-/** Edits the limits of a queue. `queue` is read once, so that a poll does not overwrite the input. */
+/**
+ * Edits the limits of a queue, or with `group` the limits of only that group. `queue` is read once,
+ * so that a poll does not overwrite the input.
+ */
 export function LimitsDialog({
   queue,
+  group,
   onChange,
   onClose,
 }: {
   readonly queue: QueueView;
+  readonly group?: string;
   readonly onChange: () => void;
   readonly onClose: () => void;
 }) {
   const dialog = useRef<HTMLDialogElement>(null);
-  const [initial] = useState(() => toFields(queue.settings));
+  const [initial] = useState(() =>
+    group === undefined
+      ? toFields(queue.settings)
+      : formatLimits('', getOwnLimits(queue.settings, group)),
+  );
   const [fields, setFields] = useState(initial);
   const save = useAction(() => {
     dialog.current?.close();
@@ -35,36 +44,48 @@ export function LimitsDialog({
       onChange={(value) => setFields((before) => ({ ...before, [path]: value }))}
     />
   );
-  const renderLimits = (legend: string, prefix: string) => {
+  const renderLimits = (legend: string, prefix: string, unset = 'no limit') => {
     const hasNoRate = fields[`${prefix}max`] === '';
     return (
       <fieldset>
         <legend>{legend}</legend>
-        {input(`${prefix}concurrency`, 'Concurrency', 'no limit')}
-        {input(`${prefix}max`, 'Rate: starts', 'no limit')}
+        {input(`${prefix}concurrency`, 'Concurrency', unset)}
+        {input(`${prefix}max`, 'Rate: starts', unset)}
         {input(`${prefix}per`, 'Per', '1s', { disabled: hasNoRate })}
         {input(`${prefix}burst`, 'Burst', 'none', { disabled: hasNoRate })}
       </fieldset>
     );
   };
 
+  const title = group === undefined ? queue.name : `group ${group}`;
+  const toChanges = (): QueueOptions =>
+    group === undefined
+      ? findChanges(toOptions(initial), toOptions(fields))
+      : toGroupChanges(group, fields);
+
   return (
-    <Dialog element={dialog} title={`Limits of ${queue.name}`} onClose={onClose}>
+    <Dialog element={dialog} title={`Limits of ${title}`} onClose={onClose}>
       <form
         onSubmit={(event) => {
           event.preventDefault();
-          const body = findChanges(toOptions(initial), toOptions(fields));
+          const body = toChanges();
           if (Object.keys(body).length === 0) dialog.current?.close();
           else save.run(() => callApi('updateQueue', { params: { id: queue.name }, body }));
         }}
       >
-        {renderLimits('The whole queue', '')}
-        {renderLimits('Each group', 'perGroup.')}
-        <fieldset>
-          <legend>Submits and fairness</legend>
-          {input('maxPending', 'Max pending', 'no limit')}
-          {input('weight', 'Weight', '1')}
-        </fieldset>
+        {group === undefined ? (
+          <>
+            {renderLimits('The whole queue', '')}
+            {renderLimits('Each group', 'perGroup.')}
+            <fieldset>
+              <legend>Submits and fairness</legend>
+              {input('maxPending', 'Max pending', 'no limit')}
+              {input('weight', 'Weight', '1')}
+            </fieldset>
+          </>
+        ) : (
+          renderLimits(`Only this group of ${queue.name}`, '', 'default')
+        )}
         <p class="quiet">
           Changes apply to waiting tasks at once. Tasks that are already running will not be
           stopped. Write a period as 1s, 5m or 1h.
@@ -83,13 +104,14 @@ export function LimitsDialog({
   );
 }
 
+const formatLimits = (prefix: string, { concurrency, rateLimit: rate }: StartLimits): Fields => ({
+  [`${prefix}concurrency`]: String(concurrency ?? ''),
+  [`${prefix}max`]: String(rate?.max ?? ''),
+  [`${prefix}per`]: rate === null ? '' : formatExactDuration(rate.per),
+  [`${prefix}burst`]: String(rate?.burst ?? ''),
+});
+
 function toFields(settings: QueueView['settings']): Fields {
-  const formatLimits = (prefix: string, { concurrency, rateLimit: rate }: StartLimits): Fields => ({
-    [`${prefix}concurrency`]: String(concurrency ?? ''),
-    [`${prefix}max`]: String(rate?.max ?? ''),
-    [`${prefix}per`]: rate === null ? '' : formatExactDuration(rate.per),
-    [`${prefix}burst`]: String(rate?.burst ?? ''),
-  });
   return {
     ...formatLimits('', settings),
     ...formatLimits('perGroup.', settings.perGroup),
@@ -98,27 +120,31 @@ function toFields(settings: QueueView['settings']): Fields {
   };
 }
 
-/**
- * Converts the form to settings for the API. An empty field becomes null, which means the default.
- */
-function toOptions(fields: Fields): Record<string, unknown> {
-  const parseField = (path: string) => (fields[path]?.trim() ? toNumberOrText(fields[path]) : null);
-  const parseLimits = (prefix: string) => {
-    const max = parseField(`${prefix}max`);
-    const burst = parseField(`${prefix}burst`) ?? undefined;
-    return {
-      concurrency: parseField(`${prefix}concurrency`),
-      rateLimit: max === null ? null : { max, per: parseField(`${prefix}per`) ?? '1s', burst },
-    };
-  };
+/** An empty field becomes null, which means the default. */
+const parseField = (fields: Fields, path: string) =>
+  fields[path]?.trim() ? toNumberOrText(fields[path]) : null;
 
+function parseLimits(fields: Fields, prefix: string) {
+  const max = parseField(fields, `${prefix}max`);
+  const per = parseField(fields, `${prefix}per`) ?? '1s';
+  const burst = parseField(fields, `${prefix}burst`) ?? undefined;
   return {
-    ...parseLimits(''),
-    perGroup: parseLimits('perGroup.'),
-    maxPending: parseField('maxPending'),
-    weight: parseField('weight'),
+    concurrency: parseField(fields, `${prefix}concurrency`),
+    rateLimit: max === null ? null : { max, per, burst },
   };
 }
+
+/** Converts the form to settings for the API. */
+const toOptions = (fields: Fields): Record<string, unknown> => ({
+  ...parseLimits(fields, ''),
+  perGroup: parseLimits(fields, 'perGroup.'),
+  maxPending: parseField(fields, 'maxPending'),
+  weight: parseField(fields, 'weight'),
+});
+
+/** The manager checks the values, and names the field of a value that is not a number. */
+const toGroupChanges = (group: string, fields: Fields): Record<string, unknown> =>
+  toGroupPatch(group, parseLimits(fields, ''));
 
 /** Returns the changed settings. Sending only these preserves concurrent changes to others. */
 function findChanges(

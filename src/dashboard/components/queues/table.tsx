@@ -1,5 +1,5 @@
 import { useRef, useState } from 'preact/hooks';
-import { isFailing } from '../../../model/queue.js';
+import { hasWait, isFailing } from '../../../model/queue.js';
 import { CONDITIONS, countCondition } from '../../../model/task-condition.js';
 import type { QueueView } from '../../../protocol/schemas/queues.js';
 import { linkTo } from '../../router.js';
@@ -30,8 +30,8 @@ const COLUMNS: readonly NumberColumn[] = [
   })),
   {
     title: 'Wait',
-    format: ({ backlog, oldestDueAgeMs, recent }) => {
-      const waitMs = backlog > 0 ? oldestDueAgeMs : recent?.meanWaitMs;
+    format: (queue) => {
+      const waitMs = hasWait(queue) ? queue.oldestDueAgeMs : queue.recent?.meanWaitMs;
       return waitMs == null ? NONE : duration(waitMs);
     },
   },

@@ -1,7 +1,8 @@
 /**
- * Lists the groups of a queue, with what is holding each group back. A group is the tasks that were
- * submitted with the same `group`, such as those of one tenant. A queue can have very many groups,
- * so they are ranked first, and only the top groups are described in full.
+ * Lists the groups of a queue, with what is holding each group back, and pauses single groups. A
+ * group is the tasks that were submitted with the same `group`, such as those of one tenant. A queue
+ * can have very many groups, so they are ranked first, and only the top groups are described in
+ * full.
  *
  * A pending task is due once nothing but limits and capacity keep it waiting. The due tasks are the
  * group's backlog. A group keeps its tasks in lanes, one for each scheduling class.
@@ -19,6 +20,7 @@ import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.j
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { toWallTime } from '../../../model/dates.js';
 import { formatDuration } from '../../../model/durations.js';
+import { must } from '../../../model/invariant.js';
 import type { Task } from '../../../model/model.js';
 import { getGroupLimits } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
@@ -26,9 +28,12 @@ import type { GroupOrder, GroupView } from '../../../protocol/schemas/queues.js'
 import { scanNodes } from '../../../scheduler/explain/pending-reason.js';
 import { formatConcurrency, formatRate } from '../../leadership/queues/bottleneck.js';
 import { requireQueueInScope } from '../../shared/roles.js';
-import { implement } from '../api.js';
+import { requireRule } from '../../shared/rules.js';
+import { type ApiHandlers, implement } from '../api.js';
 import { createListSource } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
+import { proposeOrThrow } from './outcomes.js';
+import { identifyCall } from './repeats.js';
 
 const DEFAULT_LIMIT = 20;
 const MAX_LISTED_TASKS = 5;
@@ -100,7 +105,27 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
     return [...new Set(best.items.map(({ name }) => name))];
   }
 
+  const change =
+    (type: 'pauseGroup' | 'resumeGroup'): ApiHandlers['pauseGroup'] =>
+    async ({ params: { id: queue }, body: { group } }, context) => {
+      requireRule(replica.state, 'groupPauses', 'pausing or resuming one group');
+      const call = identifyCall(replica, context, `${type} ${queue}`);
+      await proposeOrThrow(replica, { type, queue, group, ...(call && { call }) }, context.caller);
+
+      const { state } = replica;
+      const [view] = describeGroups(
+        state,
+        state.queues.byName.get(queue),
+        [group],
+        replica.clusterMs(),
+      );
+      return must(view, 'each name gets a view');
+    };
+
   return implement({
+    pauseGroup: change('pauseGroup'),
+    resumeGroup: change('resumeGroup'),
+
     listGroups: async ({ params: { id }, query }, { caller }) => {
       requireQueueInScope(caller, id);
       await replica.read();
@@ -143,6 +168,7 @@ function describeGroups(
 
     return {
       name,
+      ...(group?.pausedAt != null && { pausedAt: toWallTime(state.clockSegments, group.pausedAt) }),
       running,
       pending: unfinished - running,
       backlog: group?.due ?? 0,
@@ -172,11 +198,13 @@ function findGroupBottleneck(
   name: string,
   nowMs: ClusterTime,
 ): GroupView['bottleneck'] {
+  const group = queue.groups.get(name);
+  if (group?.pausedAt != null) return { code: 'paused', detail: 'paused' };
+
   const halt = queue.halts.get(name)?.first?.halt;
   if (halt !== undefined)
     return { code: 'halted', detail: 'halted at a failed task', taskId: halt.taskId };
 
-  const group = queue.groups.get(name);
   if (group === undefined || group.due === 0) return null;
   const own = describeOwnLimit(group, nowMs);
   if (own !== null) return own;

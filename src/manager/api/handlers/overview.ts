@@ -85,6 +85,8 @@ const hasQueueChanged = (overview: Overview, { queues, paused }: ClusterState): 
   overview.queues.listed.some(
     (queue) =>
       queue.paused !== isPaused(paused, queue.name) ||
+      (queue.pausedGroups?.length ?? 0) !==
+        (queues.byName.get(queue.name)?.pausedGroups.size ?? 0) ||
       queue.settings !== getQueueSettings(queues, queue.name),
   );
 

@@ -9,7 +9,7 @@ import {
   MAX_UNUSED_SIGNALS,
 } from '../../../model/history.js';
 import { MAX_GROUP_LIMITS } from '../../../model/options/queue.js';
-import { MAX_QUEUES } from '../../../model/queue.js';
+import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../model/queue.js';
 import { describeUnset } from '../../../model/secret.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
@@ -126,6 +126,10 @@ const REJECTIONS: {
   tooManyPauses: ({ code }, { command }) => ({
     code,
     message: `${nameSubject(command)}: too many queues are paused already; resume some queues, or pause the whole cluster instead`,
+  }),
+  tooManyPausedGroups: ({ queue }) => ({
+    code: 'tooManyPauses',
+    message: `queue ${queue} has ${MAX_PAUSED_GROUPS} paused groups already. Nothing was changed: resume some groups, or pause the whole queue instead`,
   }),
   tooManyGroupLimits: ({ queue }) => ({
     code: 'invalidRequest',

@@ -6,6 +6,7 @@ import { formatDuration, formatExactDuration } from '../../../model/durations.js
 import type { RateLimit, StartLimits } from '../../../model/queue.js';
 import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
+import { formatPausedGroups } from '../../../protocol/group-text.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 
 /** A rate limit that reopened within this time still counts as the bottleneck. */
@@ -17,7 +18,7 @@ const RATE_OPEN_MS = 1000;
  */
 export function findBottleneck(
   state: ClusterState,
-  { name, settings, backlog, pendingReasons, halted }: QueueView,
+  { name, settings, backlog, pendingReasons, halted, pausedGroups = [] }: QueueView,
   nowMs: ClusterTime,
   pausedBy: string | null,
 ): Bottleneck | null {
@@ -36,6 +37,8 @@ export function findBottleneck(
   // An ordered group can be *halted*: it starts nothing more after one of its tasks has failed.
   if (halted !== undefined) return { code: 'halted', detail: formatHalts(halted) };
   if (backlog === 0) return null;
+  if (backlog === pendingReasons.paused)
+    return { code: 'groupPaused', detail: formatPausedGroups(pausedGroups) };
 
   const { concurrency, rateLimit } = settings;
   // A *quota* is a rate limit over a long period, such as a day, which can be used up early.

@@ -27,7 +27,7 @@ import {
   isHandlerBusy,
   toAmounts,
 } from '../../../cluster/state/fit.js';
-import { findGroupLimit } from '../../../cluster/state/queues/groups.js';
+import { findGroupLimit, isStopped } from '../../../cluster/state/queues/groups.js';
 import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { isJob } from '../../../model/kind.js';
@@ -204,7 +204,7 @@ class BlockerSearch {
 
 function waitsForOwnAttempts(group: GroupEntry, nowMs: ClusterTime): boolean {
   const limit = findGroupLimit(group, nowMs);
-  if (limit === 'halted' || limit === 'groupPostponed') return false;
+  if (isStopped(limit)) return false;
 
   const { concurrency } = getGroupLimits(group.queue.settings, group.name);
   return limit === 'ordered' || (concurrency !== null && group.active >= concurrency);

@@ -10,7 +10,7 @@
 import { MAX_PAUSES } from '../../../../src/cluster/commands/pause.js';
 import type { Command } from '../../../../src/model/command.js';
 import { MAX_GROUP_LIMITS } from '../../../../src/model/options/queue.js';
-import { MAX_QUEUES } from '../../../../src/model/queue.js';
+import { MAX_PAUSED_GROUPS, MAX_QUEUES } from '../../../../src/model/queue.js';
 import t from '../../../exact-tap.js';
 import { slow } from '../../../slow.js';
 import { submit } from '../helpers.js';
@@ -22,6 +22,29 @@ t.test('the number of pauses is limited', async () => {
 
   cluster.refuses({ type: 'pause', queue: 'more' }, { code: 'tooManyPauses' });
   cluster.accepts({ type: 'pause', queue: 'q0' }, { type: 'resume', queue: 'q0' });
+});
+
+const pauseGroup = (queue: string, group: string): Command => ({
+  type: 'pauseGroup',
+  queue,
+  group,
+});
+
+t.test('the number of paused groups is limited for each queue', async () => {
+  const cluster = new Story();
+  cluster.accepts(...times(MAX_PAUSED_GROUPS, (i) => pauseGroup('q', `g${i}`)));
+
+  cluster.refuses(pauseGroup('q', 'more'), { code: 'tooManyPausedGroups', queue: 'q' });
+  cluster.accepts(pauseGroup('q', 'g0'), pauseGroup('other', 'more'));
+  cluster.accepts({ type: 'resumeGroup', queue: 'q', group: 'g0' }, pauseGroup('q', 'more'));
+});
+
+t.test('in a full state, only a group that has tasks can be paused', async () => {
+  const cluster = new Story();
+  cluster.accepts(submit('a', { queue: 'q', group: 'acme' })).fill();
+
+  cluster.refuses(pauseGroup('q', 'unknown'), STATE_FULL);
+  cluster.accepts(pauseGroup('q', 'acme'));
 });
 
 t.test('the settings of a queue are limited in size', async () => {
@@ -43,6 +66,7 @@ slow.test('the number of queues is limited, also for children', async () => {
   cluster.accepts(...times(MAX_QUEUES - 1, (i) => setQueue(`q${i}`, { ordered: true })));
 
   cluster.refuses(setQueue('more', { ordered: true }), { code: 'tooManyQueues', queue: 'more' });
+  cluster.refuses(pauseGroup('more', 'acme'), { code: 'tooManyQueues', queue: 'more' });
   cluster.refuses(add(withLinks(workflow('w', job(':0', { queue: 'more' })), { owner: A })), {
     code: 'tooManyQueues',
     queue: 'more',

@@ -77,6 +77,8 @@ t.test(
         takeVolumeStep: { task: 't', epoch: 1, step: { type: 'beginBackup' } },
         upsertQueue: { concurrency: 2 },
         updateQueue: { concurrency: null },
+        pauseGroup: { group: 'acme' },
+        resumeGroup: { group: 'acme' },
         registerNode: {
           id: 'n',
           capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },

@@ -230,6 +230,15 @@ const QUEUE_AND_SCHEDULE_CASES: Record<string, Case> = {
     send: ({ client }) => client.queues.resume('q'),
     meanwhile: other('pause', '', { queue: 'q' }),
   },
+  pauseGroup: {
+    send: ({ client }) => client.queues.pauseGroup('q', 'acme'),
+    meanwhile: other('resumeGroup', 'q', { group: 'acme' }),
+  },
+  resumeGroup: {
+    prepare: [other('pauseGroup', 'q', { group: 'acme' })],
+    send: ({ client }) => client.queues.resumeGroup('q', 'acme'),
+    meanwhile: other('pauseGroup', 'q', { group: 'acme' }),
+  },
   upsertQueue: {
     send: ({ client }) => client.queues.upsert('q', { concurrency: 1 }),
     meanwhile: queue,

@@ -93,6 +93,14 @@ const listOperations: (tokenId: () => string) => Record<ByPeople, Operation> = (
   startVerification: { input: {}, event: 'verify cluster.changed ' },
   pause: { input: { body: { queue: 'work' } }, event: 'pause queue.paused work' },
   resume: { input: { body: { queue: 'work' } }, event: 'resume queue.active work' },
+  pauseGroup: {
+    input: { ...named('q'), body: { group: 'acme' } },
+    event: 'pauseGroup group.paused q/acme',
+  },
+  resumeGroup: {
+    input: { ...named('q'), body: { group: 'acme' } },
+    event: 'resumeGroup group.active q/acme',
+  },
   upsertQueue: { input: { ...named('q'), body: {} }, event: 'upsertQueue queue.changed q' },
   updateQueue: { input: { ...named('q'), body: {} }, event: 'upsertQueue queue.changed q' },
   resetQueue: { input: named('q'), event: 'resetQueue queue.changed q' },

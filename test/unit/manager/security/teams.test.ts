@@ -219,6 +219,8 @@ t.test("no route shows or changes another team's work", async (t) => {
     cancelTasks: { filter: { ids: [id] } },
     retryTasks: { filter: { ids: [id] } },
     purgeTasks: { olderThan: 0 },
+    pauseGroup: { group: 'acme' },
+    resumeGroup: { group: 'acme' },
     pause: { queue: id },
     resume: { queue: `${id}-paused` },
   });

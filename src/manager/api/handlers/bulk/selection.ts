@@ -6,6 +6,7 @@
 
 import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
 import { findTask } from '../../../../cluster/queries/views.js';
+import { isInPausedGroup } from '../../../../cluster/state/queues/groups.js';
 import { findQueueBlocker } from '../../../../cluster/state/queues/start-blockers.js';
 import type { TaskEntry } from '../../../../cluster/state/state.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
@@ -147,11 +148,11 @@ export class Selection {
   }
 
   /** Whether a prefetched task would have the filter's pending reason once it is handed back. */
-  #wouldMatchWaitFilter({ schedulingClass }: TaskEntry): boolean {
+  #wouldMatchWaitFilter(task: TaskEntry): boolean {
     const { state, pendingReason } = this.#filter;
     const live = this.replica.state;
-    const reason =
-      findQueueBlocker(live, schedulingClass.queueEntry, live.nowMs)?.reason ?? 'capacity';
+    const blocker = findQueueBlocker(live, task.schedulingClass.queueEntry, live.nowMs);
+    const reason = isInPausedGroup(task) ? 'paused' : (blocker?.reason ?? 'capacity');
 
     const isRetrying = false;
     // The filter's `state` may also be a condition, such as `backlog` or `delayed`.

@@ -6,7 +6,9 @@
  * 2. The first failure opens a *comparison*, which keeps the old workers running for a while.
  * 3. A trial that fails twice moves to v1. A success there counts against v2, and a failure there
  *    shows only that the input is bad or that something else is down.
- * 4. Once enough trials have succeeded on v1, `findVerdict` fails the rollout.
+ * 4. A good version can fail too while it connects or fills a cache. So the comparison begins with
+ *    a *warm-up*, during which there is no verdict.
+ * 5. If trials still fail on v2 afterwards, and succeed on v1, `findVerdict` fails the rollout.
  *
  * A handler that sleeps for a day cannot succeed during a rollout. So each comparison is about one
  * *part* of a handler, such as a step, and ends as soon as that part has worked on v2.
@@ -25,6 +27,12 @@ export const MAX_TRIALS = 3;
 export const MAX_PROBATION_WAIT_MS = 30_000;
 /** A slow job needs three results: its retry, its run on the old version, and another trial. */
 const MAX_COMPARISON_MS = 3 * MAX_PROBATION_WAIT_MS;
+/** How long after its first failure a new version may still be starting up. */
+export const WARM_UP_MS = 30_000;
+/** The time between trials that can only show whether the warm-up is over. */
+const TRIAL_PAUSE_MS = 5000;
+/** The first failure after the warm-up may be a bad input. Showing that takes about this long. */
+const SECOND_OPINION_MS = 10_000;
 /** A step moves to the old version after this many failed tries, or before its last try. */
 export const MAX_STEP_TRIES_ON_PROBATION = 2;
 /** The code of the error with which a worker leaves the next try of a step to the old version. */
@@ -77,11 +85,16 @@ export interface Comparison {
   readonly historyLength: number;
   readonly firstFailedAt: ClusterTime;
   readonly lastFailedAt: ClusterTime;
+  /** Missing if the comparison was opened before cluster version 8, and so has no warm-up. */
+  readonly warmUpEndsAt?: ClusterTime;
   /** The first few trials that have succeeded on the old version. */
   readonly taskIds: readonly TaskId[];
   /** When the first of those trials succeeded, or null. */
   readonly oldWorkedAt: ClusterTime | null;
-  /** How many such trials began after `oldWorkedAt`. The end of an outage cannot explain those. */
+  /**
+   * How many such trials began after `oldWorkedAt` and after the warm-up. Neither the end of an
+   * outage nor a cold process can explain those trials.
+   */
   readonly confirmations: number;
   readonly hasFailedOnOld: boolean;
   /**
@@ -96,6 +109,8 @@ export interface HandlerProbation {
   readonly handler: string;
   /** Whether a task has succeeded that ran only on the new version. */
   readonly hasPassed: boolean;
+  /** Set once a task has failed for good on the old version, which may be the broken version. */
+  readonly hasLostTaskOnOld?: true;
   /** May include tasks that have been cancelled since. */
   readonly trials: readonly Trial[];
   readonly comparisons: readonly Comparison[];
@@ -145,8 +160,12 @@ export function hasPartPassed(record: HandlerProbation, part: HandlerPart): bool
 export const listOpenComparisons = (record: HandlerProbation): Comparison[] =>
   record.comparisons.filter(({ part }) => !hasPartPassed(record, part));
 
+/** Whether some part of the handler has failed on the new version, and has not worked there since. */
+export const isFailingOnNew = (record: HandlerProbation): boolean =>
+  listOpenComparisons(record).length > 0;
+
 export const isOnProbation = (record: HandlerProbation): boolean =>
-  !record.hasPassed || listOpenComparisons(record).length > 0;
+  !record.hasPassed || isFailingOnNew(record);
 
 /**
  * The part to which a try of a step belongs. A name such as `charge-4711` occurs in only one task,
@@ -191,12 +210,27 @@ export function getTrialLimitEnd({ startedAt }: Probation, record: HandlerProbat
   return Math.max(initialEnd, ...listOpenComparisons(record).map(getComparisonEnd));
 }
 
-/** A part of a trial has failed on the new version. */
+/**
+ * Until when the handler gets no further trial. The time may have passed. Each trial runs code that
+ * is probably broken, so trials are spaced out while the verdict only waits for the warm-up to end.
+ */
+export function getTrialPauseEnd(record: HandlerProbation): ClusterTime {
+  const ends = listOpenComparisons(record)
+    .filter(hasFailedSinceOldWorked)
+    .filter(({ taskIds }) => taskIds.length >= MIN_COMPARED)
+    .map(({ lastFailedAt, warmUpEndsAt = 0 }) =>
+      Math.min(lastFailedAt + TRIAL_PAUSE_MS, warmUpEndsAt),
+    );
+  return Math.max(0, ...ends);
+}
+
+/** A part of a trial has failed on the new version. `warmUpMs` is null if the rules have no warm-up. */
 export function withFailureOnNew(
   record: HandlerProbation,
   id: TaskId,
   { part, error, historyLength }: Pick<Comparison, 'part' | 'error' | 'historyLength'>,
   nowMs: ClusterTime,
+  warmUpMs: number | null,
 ): HandlerProbation {
   const trials = record.trials.map((trial) =>
     trial.taskId === id ? { ...trial, failedPart: part } : trial,
@@ -206,6 +240,7 @@ export function withFailureOnNew(
     hasPassed: false,
     historyLength,
     firstFailedAt: nowMs,
+    ...(warmUpMs !== null && { warmUpEndsAt: nowMs + warmUpMs }),
     taskIds: [],
     oldWorkedAt: null,
     confirmations: 0,
@@ -244,8 +279,8 @@ export function withOutcomeOnOld(
   if (comparison === undefined) return ended;
   if (!hasSucceeded) return withComparison(ended, { ...comparison, hasFailedOnOld: true });
 
-  const { taskIds, oldWorkedAt, confirmations } = comparison;
-  const isConfirmation = oldWorkedAt !== null && startedAt >= oldWorkedAt;
+  const { taskIds, oldWorkedAt, confirmations, warmUpEndsAt = 0 } = comparison;
+  const isConfirmation = oldWorkedAt !== null && startedAt >= Math.max(oldWorkedAt, warmUpEndsAt);
   return withComparison(ended, {
     ...comparison,
     taskIds: [...taskIds, taskId].slice(0, MIN_COMPARED),
@@ -294,6 +329,19 @@ export const needsFirstTryOnOld = (record: HandlerProbation): boolean =>
     .filter(hasFailedSinceOldWorked)
     .some(({ taskIds, worksAtFirstTry }) => taskIds.length >= MIN_COMPARED && !worksAtFirstTry);
 
+/** Whether the new version has failed when neither an outage nor a cold process could be the cause. */
+const hasFailedWithoutExcuse = (comparison: Comparison): boolean =>
+  hasFailedSinceOldWorked(comparison) && comparison.lastFailedAt >= (comparison.warmUpEndsAt ?? 0);
+
+/** The earliest time for a verdict that has too few confirmations. */
+function getSlowVerdictTime(comparison: Comparison): ClusterTime {
+  const { worksAtFirstTry, firstFailedAt, warmUpEndsAt } = comparison;
+  if (!worksAtFirstTry) return getComparisonEnd(comparison);
+  if (warmUpEndsAt === undefined) return firstFailedAt + MAX_PROBATION_WAIT_MS;
+  if (hasFailedWithoutExcuse(comparison)) return warmUpEndsAt + SECOND_OPINION_MS;
+  return getComparisonEnd(comparison);
+}
+
 /** Whether an open comparison shows that the new version is broken. */
 export function isConclusive(
   { trials }: HandlerProbation,
@@ -308,13 +356,12 @@ export function isConclusive(
   if (confirmations >= MIN_CONFIRMED) return true;
 
   // Few or slow jobs cannot give that many in time. The evidence must then be unanimous, and the new
-  // version must have had the chance to show that an outage has ended.
-  const earliestAt = comparison.worksAtFirstTry
-    ? comparison.firstFailedAt + MAX_PROBATION_WAIT_MS
-    : getComparisonEnd(comparison);
-  if (nowMs < earliestAt || hasFailedOnOld) return false;
-  if (hasFailedSinceOldWorked(comparison)) return true;
-  const isBeingTriedAgain = trials.some(({ startedAt }) => startedAt > comparison.lastFailedAt);
+  // version must have had the chance to show that an outage or its warm-up has ended.
+  if (nowMs < getSlowVerdictTime(comparison) || hasFailedOnOld) return false;
+  if (hasFailedWithoutExcuse(comparison)) return true;
+  const isBeingTriedAgain = trials.some(
+    ({ startedAt, failedPart }) => startedAt > comparison.lastFailedAt || failedPart === part,
+  );
   return !isBeingTriedAgain && nowMs - oldWorkedAt >= MAX_PROBATION_WAIT_MS / 2;
 }
 

@@ -94,6 +94,10 @@ export const RULES = {
   cancelledTasksAreNotJoined: { since: 7 },
   /** A service can have `update.probation`, and a rollout stores whether it is a rollback. */
   probation: { since: 7 },
+  /** A comparison has a warm-up, whose failures do not count against the new version. */
+  probationWarmUp: { since: 8 },
+  /** Probation sends the tasks that fail on the old version to the new version. */
+  probationOfRepairs: { since: 8 },
   /** A node counts the crashes of its worker, and the attempts that a crash ends say so. */
   nodeCrashes: { since: 8 },
   /** The report of an attempt's end can have the run time that the worker has measured. */

@@ -1,6 +1,7 @@
 /** The words in which the command line and the dashboard describe a probation. */
 import { formatNames } from '../model/counts.js';
 import { summarizeError } from '../model/error-text.js';
+import { WARM_UP_MS } from '../model/probation.js';
 import type { ProbationView } from './schemas/probation.js';
 
 const MAX_NAMED_HANDLERS = 50;
@@ -16,6 +17,9 @@ export const HANDLER_STATE_TEXTS = {
 
 export const NOTHING_COMPARED =
   'nothing was compared, because no old worker with an SDK of 0.10.0 or later ran beside the new version. To keep an old worker during an update, run at least two replicas, or set update.maxSurge to 1 and update.maxUnavailable to 0. An exclusive service or the only writer of a volume can do neither';
+
+/** Follows the reason of a rollout that probation has failed. */
+export const ADVICE_FOR_GOOD_RELEASE = `If the release is good and only needs more than ${WARM_UP_MS / 1000} s to warm up, start its worker after the warm-up. If it cannot work beside the old version, for example because the database has no connections to spare, set update.maxSurge to 0. To deploy it without this check, set update.probation to false`;
 
 /** Warns if tasks have failed only on the new version, although that has not failed the rollout. */
 function describeSuspects(handlers: ProbationView['handlers']): string[] {

@@ -14,7 +14,6 @@ import {
   findStepPart,
   findTrial,
   getHandler,
-  type HandlerPart,
   type HandlerProbation,
   hasPartPassed,
   isBeyondFailures,
@@ -23,6 +22,7 @@ import {
   listOpenComparisons,
   type Probation,
   STEP_MOVED,
+  WARM_UP_MS,
   withFailureOnNew,
   withFirstTryOnOld,
   withOutcomeOnOld,
@@ -31,6 +31,7 @@ import {
   withWholeTaskOnOld,
 } from '../../model/probation.js';
 import { findCurrentProbation, type Service } from '../../model/service.js';
+import { hasRule } from '../../model/versions.js';
 import { findInstanceOf, listOfferedHandlers } from '../queries/instance-workers.js';
 import {
   countFreeTrials,
@@ -189,23 +190,14 @@ export function judgeStepTry(context: ApplyContext, task: TaskEntry, entry: Hist
   if (role === 'old' && trial && failedStep && !isFirstTrySuccess) {
     putRecord(context, service, withOutcomeOnOld(record, trial, kind === 'step', state.nowMs));
   } else if (role === 'old' && tries === 1) {
-    recordFirstTryOnOld(context, worker, part, kind === 'step');
+    const changed = withFirstTryOnOld(record, part, kind === 'step');
+    if (changed !== record) putRecord(context, service, changed);
   } else if (role === 'new' && kind === 'step') {
     let changed = withSuccessOnNew(record, part);
     if (failedStep && !isFirstTrySuccess) changed = withSuccessOnNew(changed, failedStep);
     if (changed !== record) putRecord(context, service, changed);
   } else if (role === 'new')
     recordFailureOnNew(context, worker, task, { part, error: error ?? '' });
-}
-
-function recordFirstTryOnOld(
-  context: ApplyContext,
-  { service, record }: RolloutWorker,
-  part: HandlerPart,
-  hasSucceeded: boolean,
-): void {
-  const changed = withFirstTryOnOld(record, part, hasSucceeded);
-  if (changed !== record) putRecord(context, service, changed);
 }
 
 function recordFailureOnNew(
@@ -221,7 +213,27 @@ function recordFailureOnNew(
   if (findTrial(enlisted, task.id) === undefined && record.comparisons.length > 0) return;
 
   const located = { ...failure, historyLength: getHistoryLength(task) };
-  putRecord(context, service, withFailureOnNew(enlisted, task.id, located, state.nowMs));
+  const warmUpMs = hasRule(state, 'probationWarmUp') ? WARM_UP_MS : null;
+  putRecord(context, service, withFailureOnNew(enlisted, task.id, located, state.nowMs, warmUpMs));
+}
+
+/** `isFinal` means that the task will not be retried. */
+function recordFailureOnOld(
+  context: ApplyContext,
+  { service, record }: RolloutWorker,
+  task: TaskEntry,
+  isFinal: boolean,
+): void {
+  const { state } = context;
+  const trial = findTrial(record, task.id);
+
+  let changed = record;
+  if (trial) changed = withOutcomeOnOld(record, trial, false, state.nowMs);
+  else if (!isRetry(task)) changed = withFirstTryOnOld(record, 'handler', false);
+
+  const isFirstLoss = isFinal && !record.hasLostTaskOnOld && hasRule(state, 'probationOfRepairs');
+  if (isFirstLoss) changed = { ...changed, hasLostTaskOnOld: true };
+  if (changed !== record) putRecord(context, service, changed);
 }
 
 export interface FailedRun {
@@ -235,6 +247,10 @@ export interface FailedRun {
 
 export const isStepMismatch = ({ errors }: AttemptResult): boolean =>
   errors[0]?.code === 'stepMismatch';
+
+/** Whether the worker has ended the run in order to leave the next try of a step to others. */
+export const isStepMove = (node: NodeEntry, { errors }: AttemptResult): boolean =>
+  Boolean(node.instance) && errors[0]?.code === STEP_MOVED;
 
 /** A rollback does not wait for long jobs, so a task may still be running on the failed version. */
 function hasOutlivedRollback(state: ClusterState, task: TaskEntry, node: NodeEntry): boolean {
@@ -250,7 +266,7 @@ function hasOutlivedRollback(state: ClusterState, task: TaskEntry, node: NodeEnt
 /**
  * Called before a failed run ends. The result says what probation does with the failure:
  *
- * - moves: The task goes to an old worker, and this run uses up no attempt.
+ * - moves: The task goes to a worker of the other version, and this run uses up no attempt.
  * - retries: The task is retried as usual, but the failure does not count against the node.
  * - null: The failure is none of probation's business.
  */
@@ -262,7 +278,7 @@ export function judgeFailedRun(
 ): 'moves' | 'retries' | null {
   const { state } = context;
   // The step has a try left, so it continues even if the rollout has ended in the meantime.
-  if (node.instance && result.errors[0]?.code === STEP_MOVED) return 'moves';
+  if (isStepMove(node, result)) return 'moves';
   const worker = findRolloutWorker(state, task, node);
   if (worker === null) {
     const mayRepeat = task.options.maxAttempts > 1 && !nonRetryable && !hasDelay;
@@ -270,10 +286,9 @@ export function judgeFailedRun(
   }
 
   const { service, role, record } = worker;
+  const isLastAttempt = task.status.attempt >= attemptLimit(task);
   if (role === 'old') {
-    const trial = findTrial(record, task.id);
-    if (trial) putRecord(context, service, withOutcomeOnOld(record, trial, false, state.nowMs));
-    else if (!isRetry(task)) recordFirstTryOnOld(context, worker, 'handler', false);
+    recordFailureOnOld(context, worker, task, !isRejected && (nonRetryable || isLastAttempt));
     return null;
   }
 
@@ -289,6 +304,5 @@ export function judgeFailedRun(
   // The same version would refuse the same history or input again, so a second try is pointless.
   if (part === 'replay' || isRejected) return 'moves';
   if (nonRetryable) return null;
-  const isLastAttempt = task.status.attempt >= attemptLimit(task);
   return role === 'abandoned' || isRetry(task) || isLastAttempt ? 'moves' : 'retries';
 }

@@ -27,6 +27,7 @@ import { isJob } from '../../model/kind.js';
 import type { AttemptOutcome, AttemptResult, Progress, Task } from '../../model/model.js';
 import { variantOf } from '../../model/node.js';
 import { withStatus } from '../../model/spec.js';
+import { hasRule } from '../../model/versions.js';
 import type { VolumeRef } from '../../model/volume.js';
 import { ENDING_CODES } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
@@ -43,7 +44,13 @@ import { writeHistory } from './history/write.js';
 import { onInstanceReleased, reportInstance } from './instances.js';
 import { applyDelay } from './next-attempt.js';
 import { PREEMPTED } from './preemption.js';
-import { type FailedRun, isStepMismatch, judgeFailedRun, judgeGoodRun } from './probation.js';
+import {
+  type FailedRun,
+  isStepMismatch,
+  isStepMove,
+  judgeFailedRun,
+  judgeGoodRun,
+} from './probation.js';
 import { retryChildren } from './retry.js';
 import { abandonAttempt, endAttempt } from './tasks.js';
 
@@ -209,7 +216,10 @@ function applyFailure(
     isRejected: rejected === true,
     hasDelay: postpone !== undefined,
   };
-  const moves = !wasStopped && assignBlame(context, node, task, failure);
+  // A drain or a preemption may overtake the report of a move. The step still has a try left.
+  const isOvertakenMove =
+    task.status.evicted && isStepMove(node, result) && hasRule(context.state, 'probationOfRepairs');
+  const moves = isOvertakenMove || (!wasStopped && assignBlame(context, node, task, failure));
 
   const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
   const outcome = moves ? 'rejected' : state;

@@ -7,12 +7,13 @@
  * - abandoned: The worker's version has failed, or a later `apply` has superseded that version.
  *
  * Probation keeps a task off a worker only while an old worker of the same service could run the
- * task, so probation never leaves a task without a node.
+ * task, so probation never leaves a task without a node. The old version may also be the broken
+ * version, so a task that fails there gets its chance on a new worker (`isSaferOnNew`).
  *
  * PERF: outside a rollout, `services.onProbation` is empty, and no function here looks further.
  */
 
-import { hasHistory, isFailure } from '../../model/attempts.js';
+import { attemptLimit, hasHistory, isFailure } from '../../model/attempts.js';
 import type { NodeId } from '../../model/ids.js';
 import { handlerOf, type Task, type TaskSpec } from '../../model/model.js';
 import { variantOf } from '../../model/node.js';
@@ -21,7 +22,9 @@ import {
   getComparisonEnd,
   getHandler,
   getTrialLimitEnd,
+  getTrialPauseEnd,
   type HandlerProbation,
+  isFailingOnNew,
   isOnProbation,
   listOpenComparisons,
   MAX_PROBATION_WAIT_MS,
@@ -32,7 +35,9 @@ import {
 } from '../../model/probation.js';
 import { findCurrentProbation, isJudged, isRollingOut, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasRule } from '../../model/versions.js';
 import { canEverFit } from '../state/fit.js';
+import { describeWork, failsMost, findRate, hasNoSuccessSinceFailure } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { findInstanceOf, listServiceWorkers, listWorkersOf } from './instance-workers.js';
 import { observe } from './services.js';
@@ -103,8 +108,10 @@ export function hasOldWorker(state: ClusterState, service: Service, task: Planne
 export const hasMoved = ({ status }: PlannedTask): boolean =>
   status.attempts.some(({ outcome }) => outcome === 'rejected');
 
-const getLastOutcome = ({ status }: PlannedTask) =>
-  status.attempts.findLast(({ outcome }) => outcome !== null)?.outcome ?? null;
+const findLastRun = ({ status }: PlannedTask) =>
+  status.attempts.findLast(({ outcome }) => outcome !== null);
+
+const getLastOutcome = (task: PlannedTask) => findLastRun(task)?.outcome ?? null;
 
 export const isRetry = (task: PlannedTask): boolean => isFailure(getLastOutcome(task));
 
@@ -118,6 +125,7 @@ export const listUnfinishedTrials = (state: ClusterState, { trials }: HandlerPro
 /** How many more trials like this task the handler may have now. */
 export function countFreeTrials(state: ClusterState, record: HandlerProbation, task: PlannedTask) {
   if (!mayBeTrial(task) || needsFirstTryOnOld(record)) return 0;
+  if (state.nowMs < getTrialPauseEnd(record)) return 0;
   const trials = listUnfinishedTrials(state, record);
   return MAX_TRIALS - trials.filter(({ isResumed }) => isResumed === hasHistory(task)).length;
 }
@@ -133,6 +141,44 @@ function isWantedAsTrial(
     return countFreeTrials(state, record, task) > planned;
   // A second crash in a row would put the task into quarantine.
   return !hasMoved(task) && getLastOutcome(task) !== 'lost';
+}
+
+/** Whether the task's latest run has failed on an old worker, or on a worker outside the rollout. */
+function hasJustFailedOnOld(state: ClusterState, task: PlannedTask): boolean {
+  const run = findLastRun(task);
+  if (run === undefined || !isFailure(run.outcome) || run.outcome === 'lost') return false;
+
+  const node = state.nodes.get(run.nodeId);
+  const role = node && findRolloutWorker(state, task, node)?.role;
+  return role !== 'new' && role !== 'abandoned';
+}
+
+/** The nodes' breaker may have seen this before the probation began (commands/health.ts). */
+function isFailingOnAllOldWorkers(state: ClusterState, service: Service, task: PlannedTask) {
+  for (const node of listOldWorkers(state, service)) {
+    const rate = findRate(node, describeWork(task));
+    if (rate === undefined || !failsMost(rate) || !hasNoSuccessSinceFailure(rate)) return false;
+  }
+  return true;
+}
+
+/** Whether the task has a better chance on the new version, and goes there without being a trial. */
+function isSaferOnNew(state: ClusterState, { service, record }: RolloutWorker, task: PlannedTask) {
+  if (!hasRule(state, 'probationOfRepairs')) return false;
+
+  if (!isFailingOnNew(record)) {
+    if (isRetry(task)) return hasJustFailedOnOld(state, task);
+    if (record.hasPassed) return false;
+    return record.hasLostTaskOnOld === true || isFailingOnAllOldWorkers(state, service, task);
+  }
+
+  // The new version may only have been cold, or have met a bad input. If a last attempt fails there,
+  // it moves back without being used up, so the task has nothing to lose.
+  const { maxAttempts } = task.options;
+  const { attempt, lostAttempts } = task.status;
+  const hasOneAttemptLeft = attempt + 1 >= attemptLimit({ maxAttempts, lostAttempts });
+  const mayMoveBack = maxAttempts > 1 && !hasMoved(task);
+  return hasOneAttemptLeft && mayMoveBack && hasJustFailedOnOld(state, task);
 }
 
 /**
@@ -154,7 +200,7 @@ export function isPreferredInRollout(
   const isWanted = isOnProbation(record)
     ? isWantedAsTrial(state, record, task, planned)
     : hasHistory(task) && mayBeTrial(task);
-  return isWanted && hasOldWorker(state, service, task);
+  return (isWanted || isSaferOnNew(state, worker, task)) && hasOldWorker(state, service, task);
 }
 
 /** False if the service's rollout certainly neither attracts the task nor keeps it away. */
@@ -196,23 +242,26 @@ export function findRolloutExclusion(
 
 function findProbationExclusion(
   state: ClusterState,
-  { service, role, version, probation, record }: RolloutWorker,
+  worker: RolloutWorker,
   task: PlannedTask,
   planned: number,
 ): RolloutExclusion | null {
+  const { service, role, version, probation, record } = worker;
+  if (role === 'new' && isSaferOnNew(state, worker, task)) return null;
   if (hasMoved(task)) return { cause: 'moved' };
 
   if (role === 'abandoned') {
     // Most workers may have this version, so it keeps the tasks that can move after a failure.
     if (version !== probation.version) return mayBeTrial(task) ? null : { cause: 'abandoned' };
-    const isSuspect = !isJudged(service) || listOpenComparisons(record).length > 0;
+    const isSuspect = !isJudged(service) || isFailingOnNew(record);
     const isRisky = isOnProbation(record) && (isSuspect || !mayBeTrial(task));
     return isRisky ? { cause: 'abandoned' } : null;
   }
 
-  const until = getTrialLimitEnd(probation, record);
-  if (until <= state.nowMs || isWantedAsTrial(state, record, task, planned)) return null;
-  return { cause: 'noTrial', until };
+  const limitEndsAt = getTrialLimitEnd(probation, record);
+  if (limitEndsAt <= state.nowMs || isWantedAsTrial(state, record, task, planned)) return null;
+  const pauseEndsAt = getTrialPauseEnd(record);
+  return { cause: 'noTrial', until: pauseEndsAt > state.nowMs ? pauseEndsAt : limitEndsAt };
 }
 
 /** Whether the node's worker is on standby, and a worker of the restored version could run the task. */
@@ -264,11 +313,18 @@ export function awaitsNewVersion(state: ClusterState, task: PlannedTask, node: N
   return !task.status.rejections.some(({ nodeId }) => runsDesiredVersion(nodeId));
 }
 
-/** Whether the node's worker should leave a step of this task to an old worker if the step fails. */
+/** Whether the node's worker should leave a step of this task to the other version if the step fails. */
 export function movesFailingSteps(state: ClusterState, task: Task, node: NodeEntry): boolean {
-  if (task.options.maxAttempts === 1 || !isUnprovenFor(state, task, node)) return false;
-  const service = findRollingService(state, node);
-  return service !== null && hasOldWorker(state, service, task);
+  // If both versions left a try to each other, the task would move back and forth for ever.
+  if (task.options.maxAttempts === 1 || getLastOutcome(task) === 'rejected') return false;
+
+  const worker = findRolloutWorker(state, task, node);
+  if (worker === null) return false;
+  const { service, role, record } = worker;
+  if (role !== 'old') return isUnprovenFor(state, task, node) && hasOldWorker(state, service, task);
+
+  const hasNewVersion = findCurrentProbation(service) !== null;
+  return hasNewVersion && !isFailingOnNew(record) && hasRule(state, 'probationOfRepairs');
 }
 
 /** Whether the handler's comparisons still need the old workers. */

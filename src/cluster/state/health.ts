@@ -53,7 +53,7 @@ export function isOfWork(node: NodeEntry, { work }: FailureRate, task: Requireme
 }
 
 /** `likelihood` is the probability of the successes since the last failure, so it is 1 for none. */
-const hasNoSuccessSinceFailure = ({ likelihood }: FailureRate): boolean => likelihood === 1;
+export const hasNoSuccessSinceFailure = ({ likelihood }: FailureRate): boolean => likelihood === 1;
 
 /** The rate that makes the node an outlier for such tasks, or undefined if it is not an outlier. */
 export function findOutlier(node: NodeEntry, task: Requirements): FailureRate | undefined {

@@ -14,8 +14,7 @@ import { asRunning, getVersion } from '../../model/service.js';
 import { formatRun } from '../../protocol/run-text.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
 import type { Replica } from '../replica/replica.js';
-import { describeSecretFailure } from '../summaries/secret-notes.js';
-import { failureView, toDate } from '../summaries/services.js';
+import { failureView, listFailureAdvice, toDate } from '../summaries/services.js';
 import { describeRun } from './views.js';
 
 /** Each deployment in a list repeats what its parts run, and a command can be very long. */
@@ -66,14 +65,14 @@ export function toDeploymentView(
   };
 }
 
-/** Adds the advice about changed secrets, for as long as the service still has this failure. */
+/** Adds the advice about the failure, for as long as the service still has this failure. */
 function describeFailure(replica: Replica, failure: DeploymentFailure) {
   const view = failureView(replica, failure);
   const service = findLiveService(replica.state, failure.serviceId);
   if (service?.rollout.failure?.at !== failure.at) return view;
   return {
     ...view,
-    reason: [view.reason, ...describeSecretFailure(replica.state, service)].join('. '),
+    reason: [view.reason, ...listFailureAdvice(replica.state, service)].join('. '),
   };
 }
 

@@ -1,8 +1,10 @@
 import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
 import { findDraining } from '../../cluster/queries/draining.js';
 import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services.js';
+import type { ClusterState } from '../../cluster/state/state.js';
 import { toWallTime } from '../../model/dates.js';
 import { summarizeError } from '../../model/error-text.js';
+import { findVerdict } from '../../model/probation.js';
 import type { Scope } from '../../model/scope.js';
 import {
   getVersion,
@@ -10,6 +12,7 @@ import {
   isRollingOut,
   type Service,
 } from '../../model/service.js';
+import { ADVICE_FOR_GOOD_RELEASE } from '../../protocol/probation-text.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { findObstacle } from '../../scheduler/services/obstacles.js';
 import type { Replica } from '../replica/replica.js';
@@ -123,10 +126,20 @@ function describeRollout(
     startedAt: toDate(replica, rollout.startedAt),
     failure: failure && {
       ...failure,
-      reason: [failure.reason, ...describeSecretFailure(replica.state, service)].join('. '),
+      reason: [failure.reason, ...listFailureAdvice(replica.state, service)].join('. '),
     },
     ...(secrets.length > 0 && { secrets }),
   };
+}
+
+/** The sentences that follow the reason of a failed rollout, and say what may help. */
+export function listFailureAdvice(state: ClusterState, service: Service): string[] {
+  const { probation, rollout } = service;
+  const advice = describeSecretFailure(state, service);
+  if (rollout.failure === null || probation?.version !== rollout.failure.version) return advice;
+
+  const hasFailedProbation = findVerdict(probation, rollout.failure.at) !== null;
+  return hasFailedProbation ? [...advice, ADVICE_FOR_GOOD_RELEASE] : advice;
 }
 
 /** Shortens the reason so that it fits into a sentence. The instance's task has the stack trace. */

@@ -44,7 +44,7 @@ const OptionalFields = {
   }),
   onProbation: Type.Boolean({
     description:
-      "Set if the worker's version is on probation. Instead of starting the third try or the last retry of a step, the worker fails the attempt with the error code `stepMoved`, and the task continues on the old version",
+      "Set during a probation, if the worker's version may be the broken version. Instead of starting the third try or the last retry of a step, the worker fails the attempt with the error code `stepMoved`, and the task continues on the other version",
   }),
   rateLimits: Type.Array(
     Type.Object({

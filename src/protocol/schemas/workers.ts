@@ -398,7 +398,7 @@ export interface Assignment extends RunOptions {
   readonly maxStepAttempts?: number;
   /** Set if the previous attempt threw a RetryAfterError. Managers of 0.9.0 never set this field. */
   readonly followsRetryAfter?: boolean;
-  /** Set if a step that keeps failing must be left to the old version (model/probation.ts). */
+  /** Set if a step that keeps failing must be left to the other version (model/probation.ts). */
   readonly onProbation?: boolean;
   /** The rate limits of its queue and group, if any (worker/task/rate-guard.ts). */
   readonly rateLimits?: readonly KeyedRateLimit[];

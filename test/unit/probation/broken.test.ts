@@ -24,8 +24,8 @@ const SITUATIONS: Record<
   'with a surge of all replicas': { service: { update: { maxSurge: 2 } } },
   'with two attempts': { job: { maxAttempts: 2 } },
   'with twenty attempts': { job: { maxAttempts: 20 } },
-  'with a backoff of 15 s': { job: { backoff: { delay: 15_000, jitter: 0 } }, withinMs: 32_000 },
-  'with a job every 8 s': { perSecond: 1 / 8, withinMs: 40_000 },
+  'with a backoff of 15 s': { job: { backoff: { delay: 15_000, jitter: 0 } }, withinMs: 42_000 },
+  'with a job every 8 s': { perSecond: 1 / 8, withinMs: 50_000 },
   'with a job every 20 s': {
     perSecond: 1 / 20,
     service: { update: { minHealthyTime: 12_000 } },
@@ -34,11 +34,11 @@ const SITUATIONS: Record<
   'with a short progress deadline': {
     service: { update: { progressDeadline: 2000 } },
     perSecond: 1 / 8,
-    withinMs: 40_000,
+    withinMs: 50_000,
   },
 };
 
-for (const [situation, { perSecond = 5, job, withinMs = 6000, ...options }] of Object.entries(
+for (const [situation, { perSecond = 5, job, withinMs = 36_000, ...options }] of Object.entries(
   SITUATIONS,
 )) {
   slow.test(`a handler that always throws is rolled back ${situation}`, async (t) => {
@@ -71,8 +71,9 @@ t.test('a last attempt moves even if it fails after the rollback has ended', asy
   const programs = { v1: { mail: works, render: works }, v2: { mail: throws, render } };
   const fleet: Fleet = await openFleet(t, programs);
   await fleet.begin('v2');
-  const id = await fleet.submit('render', { maxAttempts: 2 });
   fleet.addLoad(5);
+  await fleet.elapse(25_000);
+  const id = await fleet.submit('render', { maxAttempts: 2 });
 
   t.equal(await fleet.untilRolledOut(), 'rolledBack');
   t.equal((await fleet.getTask(id)).state, 'running');
@@ -104,7 +105,7 @@ t.test('three jobs are enough for a verdict, and each keeps its second attempt',
   t.same(runs, ['1 failed', '2 rejected', '2 succeeded']);
 });
 
-t.test('one broken handler is found among good handlers that keep all slots full', async (t) => {
+slow.test('one broken handler is found among good handlers that keep all slots full', async (t) => {
   const quick = (): Promise<void> => fleet.sleep(10);
   const slow = (): Promise<void> => fleet.sleep(1000);
   let brokenCalls = 0;

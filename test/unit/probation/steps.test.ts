@@ -46,7 +46,7 @@ for (const [situation, options] of Object.entries(ORDERS)) {
 
     t.equal(await fleet.rollOut('v2'), 'rolledBack');
     t.match(fleet.service.rollout.failure?.reason, /step 'ship' of the handler order.*undefined/);
-    t.ok(getVerdictMs(fleet) < 12_000, `after ${getVerdictMs(fleet)} ms`);
+    t.ok(getVerdictMs(fleet) < 45_000, `after ${getVerdictMs(fleet)} ms`);
     t.same(await fleet.finish(), []);
     t.same(effects.sort(), fleet.jobIds.map((_, index) => `charge ${index}`).sort());
   });

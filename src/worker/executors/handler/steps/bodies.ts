@@ -111,7 +111,7 @@ export class Bodies {
   /**
    * What a step needs may be shutting down together with its worker, such as a proxy in the same
    * pod. The last retry would then fail the step for good, although another worker could finish it.
-   * The same is true if the worker's version is on probation, and so may be broken.
+   * The same is true during a probation, because this worker's version may be the broken version.
    */
   #isLeftToOthers(call: Call): boolean {
     if (!this.#mayLeaveRetries || this.#replay.timedOutSteps.has(call.name)) return false;

@@ -131,7 +131,7 @@ export const toInterruption = ({ name }: Call): Error =>
 export const createMoveError = (): Error =>
   codedError(
     STEP_MOVED,
-    'a step has failed on a version that is on probation, so the old version gets its next try',
+    'a step has failed while a new version is on probation, so the other version gets its next try',
   );
 
 /** Makes an error of the step machinery, such as a value that cannot be stored, fail the task. */

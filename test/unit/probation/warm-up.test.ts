@@ -1,0 +1,132 @@
+/** A cold process is not a bad version (docs/reference/probation-rules.md#the-verdict). */
+
+import t, { type Test } from '../../exact-tap.js';
+import { containing } from '../../pattern.js';
+import { slow } from '../../slow.js';
+import {
+  type Fleet,
+  type FleetOptions,
+  getVerdictMs,
+  MAILERS,
+  openFleet,
+  throws,
+  VERSION_7,
+  works,
+} from './fleet.js';
+
+/** Calls on the new version fail for `coldMs` after its first call, and then run `mail`. */
+async function openColdFleet(
+  t: Test,
+  coldMs: number,
+  mail: (input: number) => unknown,
+  { oldMail = works, ...options }: FleetOptions & { oldMail?: typeof mail } = {},
+): Promise<Fleet> {
+  let firstCallAt: number | undefined;
+  const coldMail = (input: number) => {
+    firstCallAt ??= fleet.nowMs;
+    return fleet.nowMs - firstCallAt < coldMs ? throws() : mail(input);
+  };
+  const programs = { v1: { mail: oldMail }, v2: { mail: coldMail } };
+  const fleet: Fleet = await openFleet(t, programs, options);
+  return fleet;
+}
+
+for (const perSecond of [2, 1 / 8]) {
+  slow.test(`a version that is cold for 29 s is deployed (${perSecond} jobs/s)`, async (t) => {
+    const fleet = await openColdFleet(t, 29_000, works);
+    fleet.addLoad(perSecond);
+
+    t.equal(await fleet.rollOut('v2'), 'complete');
+    t.same(await fleet.finish(), []);
+  });
+}
+
+t.test('a warm version gets the time to finish a slow job', async (t) => {
+  const fleet: Fleet = await openColdFleet(t, 25_000, () => fleet.sleep(40_000));
+  fleet.addLoad(1);
+  t.equal(await fleet.rollOut('v2'), 'complete');
+});
+
+t.test('a warm version gets the time to finish the slow retry of its last trial', async (t) => {
+  const fleet: Fleet = await openColdFleet(t, 9000, () => fleet.sleep(40_000));
+  await fleet.begin('v2');
+  for (let i = 0; i < 3; i++) await fleet.submit();
+  await fleet.elapse(8000);
+  await fleet.submit('mail', { backoff: { delay: 2000, jitter: 0 } });
+  await fleet.elapse(400);
+  await fleet.submit();
+
+  t.equal(await fleet.untilRolledOut(), 'complete');
+});
+
+t.test('a bad input just after the warm-up does not confirm the failures before it', async (t) => {
+  let badInput: number | undefined;
+  const mail = (input: number) => (input === badInput ? throws() : works());
+  const fleet = await openColdFleet(t, 29_000, mail, { oldMail: mail });
+  await fleet.begin('v2');
+  for (let i = 0; i < 10; i++) {
+    await fleet.submit();
+    await fleet.elapse(i < 5 ? 1000 : 5200);
+  }
+
+  badInput = fleet.jobIds.length;
+  await fleet.submit();
+  await fleet.elapse(4000);
+  await fleet.submit();
+  t.equal(await fleet.untilRolledOut(), 'complete');
+});
+
+t.test('trials continue after their pause although the old workers stay full', async (t) => {
+  const oldMail = (input: number) => fleet.sleep(input < 10 ? 10 : 100_000);
+  const fleet: Fleet = await openColdFleet(t, 4000, works, { oldMail, slots: 1 });
+  await fleet.begin('v2');
+  for (let i = 0; i < 10; i++) await fleet.submit();
+  await fleet.elapse(3000);
+  for (let i = 0; i < 3; i++) await fleet.submit();
+
+  await fleet.elapse(6000);
+  t.same(fleet.states, { mail: 'passed' });
+});
+
+t.test('the error names the settings that help, even after a long error of a task', async (t) => {
+  const mail = () => Promise.reject(new Error('refused '.repeat(100)));
+  const fleet = await openFleet(t, { ...MAILERS, v2: { mail } });
+  fleet.addLoad(0.5);
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+
+  const advice = /refused.*after the warm-up.*update\.maxSurge to 0.*update\.probation to false$/;
+  const { deployments } = await fleet.cluster.call('listDeployments', { params: { id: 'shop' } });
+  t.match(deployments[0]?.failure?.reason, advice);
+  t.match((await fleet.cluster.get('shop.worker')).rollout.failure?.reason, advice);
+});
+
+t.test('a version that has crashed gets no advice about probation', async (t) => {
+  const fleet = await openFleet(t, MAILERS);
+  await fleet.begin('v3');
+  for (let i = 0; i < 2; i++) {
+    await fleet.until(() => fleet.programs.includes('v3'));
+    await fleet.crash('v3');
+  }
+
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.notMatch((await fleet.cluster.get('shop.worker')).rollout.failure?.reason, /probation/);
+});
+
+t.test('the error about a missing worker names the setting for a lock', async (t) => {
+  const fleet = await openFleet(t, MAILERS);
+  t.equal(
+    await fleet.rollOut('waitForLock', { update: { progressDeadline: 70_000 } }),
+    'rolledBack',
+  );
+  t.match(fleet.service.rollout.failure?.reason, containing('set update.maxSurge to 0'));
+});
+
+t.test('before the upgrade is finished, a comparison has no warm-up', async (t) => {
+  const fleet = await openFleet(t, MAILERS);
+  await fleet.cluster.setVersion(VERSION_7);
+  fleet.addLoad(5);
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.ok(getVerdictMs(fleet) < 6000);
+  t.notMatch(JSON.stringify(fleet.service), /warmUp/);
+});

@@ -46,6 +46,8 @@ export interface Application {
   effect(key: string): void;
   /** The keys given to `effect`, in order. */
   readonly effects: readonly string[];
+  /** Starts a worker that `deploy` and `crash` leave alone. */
+  startWorker(options: WorkerOptions): Promise<Sdk.Worker>;
   /** Starts `count` workers with the same options. */
   startWorkers(count: number, options: WorkerOptions): Promise<void>;
   /** Replaces those workers one by one: starts a new one, and closes an old one as a signal would. */
@@ -104,14 +106,13 @@ export async function playScenario(root: string, play: Play): Promise<Figures> {
     client: cluster.client,
     effects,
     effect: (key) => void effects.push(key),
+    async startWorker(options) {
+      const prepared = load === undefined ? options : await LOADS[load].prepare(app, options);
+      const identity = createIdentity(options.nodeId ?? `worker-${cluster.workers.length + 1}`);
+      return cluster.startWorker({ ...defaults, ...prepared, identity } as WorkerOptions);
+    },
     async startWorkers(count, options) {
-      for (const _ of range(count)) {
-        const prepared = load === undefined ? options : await LOADS[load].prepare(app, options);
-        const identity = createIdentity(options.nodeId ?? `worker-${cluster.workers.length + 1}`);
-        workers.push(
-          await cluster.startWorker({ ...defaults, ...prepared, identity } as WorkerOptions),
-        );
-      }
+      for (const _ of range(count)) workers.push(await app.startWorker(options));
     },
     async deploy(options) {
       for (const old of workers.splice(0)) {

@@ -1,0 +1,269 @@
+/** Releases of a worker service with two replicas and default settings, while jobs arrive. */
+import type { HandlerContext } from '../../src/protocol/handlers.js';
+import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
+import { type Application, type Figures, range, type Scenario } from './scenario.js';
+import { type Program, Shop } from './shop.js';
+
+const JOBS_PER_SECOND = 2;
+/** Two replicas are replaced in about 21 s. A cold worker may delay that. */
+const GOOD_RELEASE = { rolloutSeconds: 45, longestSeconds: 10 };
+
+const worker = (program: string, fields: ServiceDefinition = {}) => ({
+  worker: { command: [program], ...fields },
+});
+const web = (program: string) => ({ web: { command: ['serve', program] } });
+
+const throws = (): never => {
+  throw new TypeError('user is undefined');
+};
+
+/** A program whose only handler fails until `isReady`. */
+const mailer =
+  (isReady: (ageMs: number, input: unknown) => boolean): Program =>
+  ({ ageMs }) => ({
+    mail(input: unknown) {
+      if (!isReady(ageMs(), input)) throw new Error('not connected');
+    },
+  });
+const WORKS = mailer(() => true);
+
+/** Deploys `before`, starts the load, and then lets `change` begin a rollout. */
+async function update(
+  app: Application,
+  shop: Shop,
+  before: Record<string, ServiceDefinition>,
+  change: () => PromiseLike<unknown>,
+  getInput: () => unknown = () => null,
+): Promise<Figures> {
+  await shop.open(before);
+  // The old version may need to warm up too.
+  await app.cluster.advance('20s');
+  shop.setLoad(JOBS_PER_SECOND, () => app.client.submit('mail', getInput()));
+  await shop.elapse(2000);
+
+  await change();
+  const figures = await shop.untilRolledOut();
+  await shop.finish();
+  return figures;
+}
+
+function warmUp(name: string, ms: number): Scenario {
+  return {
+    name: `probation: ${name}`,
+    max: GOOD_RELEASE,
+    run(app) {
+      const program = mailer((ageMs) => ageMs >= ms);
+      const shop = new Shop(app, { v1: program, v2: program });
+      return update(app, shop, worker('v1'), () => shop.apply(worker('v2')));
+    },
+  };
+}
+
+const COLD_STARTS: Scenario[] = [
+  warmUp('the same code connects in the background for 8 s', 8000),
+  {
+    name: 'probation: services restart of code that connects in the background for 8 s',
+    max: GOOD_RELEASE,
+    run(app) {
+      const shop = new Shop(app, { v1: mailer((ageMs) => ageMs >= 8000) });
+      return update(app, shop, worker('v1'), () => app.client.services.restart('shop.worker'));
+    },
+  },
+  warmUp('a cache fills for 20 s', 20_000),
+  warmUp('a cache fills for 29 s', 29_000),
+  {
+    name: 'probation: a new key is valid after 10 s',
+    max: GOOD_RELEASE,
+    run(app) {
+      let validAt = 0;
+      const shop = new Shop(app, { v1: WORKS, v2: mailer(() => app.cluster.now() >= validAt) });
+      return update(app, shop, worker('v1'), () => {
+        validAt = app.cluster.now() + 10_000;
+        return shop.apply(worker('v2'));
+      });
+    },
+  },
+  {
+    name: 'probation: the worker needs the new web server',
+    max: GOOD_RELEASE,
+    run(app) {
+      const shop: Shop = new Shop(app, { v1: WORKS, v2: mailer(() => !shop.runs('serve v1')) });
+      const change = () => shop.apply({ ...worker('v2'), ...web('v2') });
+      return update(app, shop, { ...worker('v1'), ...web('v1') }, change);
+    },
+  },
+  {
+    name: 'probation: a revert in git, while the bad web server still submits its new input',
+    max: GOOD_RELEASE,
+    run(app) {
+      const reverted = mailer((_, input) => input === 'old input');
+      const shop = new Shop(app, { bad: WORKS, reverted });
+      const change = () => shop.apply({ ...worker('reverted'), ...web('reverted') });
+      const getInput = () => (shop.runs('serve bad') ? 'new input' : 'old input');
+      return update(app, shop, { ...worker('bad'), ...web('bad') }, change, getInput);
+    },
+  },
+];
+
+/** Runs `code`, which throws on the old version. */
+type Shape = (code: () => Promise<void>, context: HandlerContext) => Promise<unknown>;
+
+const PLAIN: Shape = (code) => code();
+const IN_STEP: Shape = (code, { step }) => step('render', code);
+const AFTER_SLEEP: Shape = async (code, { step, sleep }) => {
+  await step('charge', () => 'paid');
+  await sleep('pause', '5s');
+  await step('render', code);
+};
+
+function openRepair(app: Application, shape: Shape, slots: number): Shop {
+  const toProgram = (code: () => Promise<void>) => () => ({
+    report: (_: unknown, context: HandlerContext) => shape(code, context),
+  });
+  const programs = { v1: toProgram(throws), v2: toProgram(() => app.cluster.sleep('40s')) };
+  return new Shop(app, programs, slots);
+}
+
+interface Repair {
+  readonly shape?: Shape;
+  readonly slots?: number;
+  readonly maxAttempts?: number;
+}
+
+/** `failedOnceUp` counts only the jobs that were submitted after the first new worker was up. */
+async function repair(app: Application, { shape = PLAIN, slots = 100, maxAttempts = 3 }: Repair) {
+  const shop = openRepair(app, shape, slots);
+  const ids: string[] = [];
+  await shop.open(worker('v1'));
+  shop.setLoad(JOBS_PER_SECOND, async () => {
+    const { id } = await app.client.submit('report', null, { maxAttempts });
+    if (shop.hasWorker('v2')) ids.push(id);
+  });
+  await shop.elapse(5000);
+
+  const figures = await shop.deploy(worker('v2'));
+  await shop.finish();
+  const tasks = await Promise.all(ids.map((id) => app.client.getTask(id)));
+  return { ...figures, failedOnceUp: tasks.filter(({ state }) => state === 'failed').length };
+}
+
+/** The jobs that fail were submitted before the repair was up. */
+const REPAIRED = { failed: 11, rolloutSeconds: 45, longestSeconds: 50 };
+
+const NO_ROOM = 'a repair can save a job only while a new worker has room for that job';
+
+const REPAIRS: Scenario[] = [
+  {
+    name: 'probation: the old worker throws, and the repair runs jobs of 40 s',
+    max: REPAIRED,
+    run: (app) => repair(app, {}),
+  },
+  {
+    name: 'probation: the same repair on workers with ten slots',
+    max: { ...REPAIRED, longestSeconds: 163 },
+    worse: {
+      before: { longestSeconds: 73 },
+      why: 'the 51 jobs that used to fail now wait for a slot of the repair',
+    },
+    run: (app) => repair(app, { slots: 10 }),
+  },
+  {
+    name: 'probation: the same repair for jobs with one attempt',
+    max: REPAIRED,
+    run: (app) => repair(app, { maxAttempts: 1 }),
+  },
+  {
+    name: 'probation: the same repair of a step',
+    max: REPAIRED,
+    run: (app) => repair(app, { shape: IN_STEP }),
+  },
+  {
+    name: 'probation: the same repair of a step after a sleep',
+    max: REPAIRED,
+    run: (app) => repair(app, { shape: AFTER_SLEEP }),
+  },
+  {
+    name: 'probation: 30 workflows wake at once when that repair is just up',
+    max: { rolloutSeconds: 45, longestSeconds: 50 },
+    async run(app) {
+      const shop = openRepair(app, AFTER_SLEEP, 100);
+      await shop.open(worker('v1'));
+      await Promise.all(range(30).map((n) => app.client.submit('report', n)));
+      await shop.elapse(2000);
+
+      const figures = await shop.deploy(worker('v2'));
+      await shop.finish();
+      return figures;
+    },
+  },
+];
+
+function breakHandler(name: string, fields: ServiceDefinition): Scenario {
+  return {
+    name: `probation: ${name}`,
+    max: { rolloutSeconds: 40, longestSeconds: 3, brokenRuns: 30 },
+    worse: {
+      before: { rolloutSeconds: 6, brokenRuns: 16 },
+      why: 'the verdict waits for 30 s, because a good version may need that long to warm up',
+    },
+    async run(app) {
+      let brokenRuns = 0;
+      const shop = new Shop(app, {
+        v1: WORKS,
+        v2: () => ({ mail: () => ++brokenRuns && throws() }),
+      });
+      const change = () => shop.apply(worker('v2', fields));
+      const { rolledBack = 0, ...figures } = await update(app, shop, worker('v1'), change);
+      return { ...figures, gotThrough: 1 - rolledBack, brokenRuns };
+    },
+  };
+}
+
+const BROKEN_RELEASES: Scenario[] = [
+  breakHandler('the new worker throws', {}),
+  breakHandler('the new worker throws, with a minHealthyTime of 2 minutes', {
+    update: { minHealthyTime: '2m' },
+  }),
+];
+
+const STOP_FIRST = { update: { maxSurge: 0 } };
+
+/** These releases follow the advice that `apply` gives when probation has rolled them back. */
+const ADVISED: Scenario[] = [
+  {
+    name: 'probation: the worker starts after a warm-up of 45 s',
+    max: { rolloutSeconds: 120, longestSeconds: 3 },
+    run(app) {
+      const v2: Program = (process) => (process.ageMs() < 45_000 ? null : WORKS(process));
+      const shop = new Shop(app, { v1: WORKS, v2 });
+      return update(app, shop, worker('v1'), () => shop.apply(worker('v2')));
+    },
+  },
+  {
+    name: 'probation: the database has connections for two workers, and maxSurge is 0',
+    max: GOOD_RELEASE,
+    run(app) {
+      const program: Program = (process) =>
+        mailer(() => shop.processes.indexOf(process) < 2)(process);
+      const shop: Shop = new Shop(app, { v1: program, v2: program });
+      return update(app, shop, worker('v1'), () => shop.apply(worker('v2', STOP_FIRST)));
+    },
+  },
+  {
+    name: 'probation: only the holder of a lock starts its worker, and maxSurge is 0',
+    max: GOOD_RELEASE,
+    run(app) {
+      const program: Program = (process) => (shop.processes[0] === process ? WORKS(process) : null);
+      const shop: Shop = new Shop(app, { v1: program, v2: program });
+      const change = () => shop.apply(worker('v2', { replicas: 1, ...STOP_FIRST }));
+      return update(app, shop, worker('v1', { replicas: 1 }), change);
+    },
+  },
+];
+
+export const scenarios: Scenario[] = [
+  ...REPAIRS.map((scenario) => ({ ...scenario, under: { oneSlot: NO_ROOM, backlog: NO_ROOM } })),
+  ...COLD_STARTS,
+  ...BROKEN_RELEASES,
+  ...ADVISED,
+];

@@ -187,7 +187,9 @@ function checkSchedules({ schedules, deployments, nowMs }: ClusterState): void {
     );
     const { plan } = deployments.byApplication.get(schedule.task.options.application) ?? {};
     invariant(
-      !schedule.isPruned || plan?.prunedSchedules.includes(id) === true,
+      !schedule.isPruned ||
+        plan?.prunedSchedules.includes(id) === true ||
+        plan?.schedules.some((pending) => pending.schedule.id === id) === true,
       'only a deployment holds a schedule back',
       id,
     );

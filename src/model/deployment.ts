@@ -36,6 +36,8 @@ export const FAILURE_CAUSES = ['rolloutFailed', 'serviceRolledBack', 'serviceRem
 export interface DeploymentFailure extends Omit<RolloutFailure, 'cause'> {
   readonly cause: (typeof FAILURE_CAUSES)[number];
   readonly serviceId: string;
+  /** Set if a migration has failed. These services were waiting for that migration. */
+  readonly waitingIds?: readonly string[];
 }
 
 /** Why a service or schedule was left as it is, when the rest of its application was changed. */
@@ -171,6 +173,12 @@ export type DeploymentCommand =
 
 export const getLatest = ({ deployments }: DeploymentHistory): Deployment =>
   deployments.at(-1) as Deployment;
+
+/** The ids of the schedules that the plan stores or removes. */
+export const listPlannedSchedules = (plan: DeploymentPlan | null): ScheduleId[] =>
+  plan === null
+    ? []
+    : [...plan.prunedSchedules, ...plan.schedules.map(({ schedule }) => schedule.id)];
 
 /** Whether the cluster has begun this rollback by itself, after a failed fix had interrupted it. */
 export const isResumedRollback = ({ rollbackTo, requestId }: Deployment): boolean =>

@@ -27,6 +27,8 @@ export interface RolloutGate {
   readonly migrations?: readonly AwaitedVersion[];
   /** The exclusive services that the deployment prunes, and that must have ended first. */
   readonly removals?: readonly string[];
+  /** Set if a deployment scales the service to 0. The previous version then stops at once. */
+  readonly scalesToZero?: true;
   /** Set if the version's own `beforeRollout` task has succeeded, or must not run. */
   readonly hasMigrated?: true;
   /** Whether the version's deployment has failed. Only another `apply` will start the version. */

@@ -94,7 +94,10 @@ export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
    * and when the run will be submitted again.
    */
   readonly rejection?: { readonly count: number; readonly retryAt: number } | null;
-  /** Whether a deployment will remove the schedule if it succeeds. Until then, no run starts. */
+  /**
+   * Whether a deployment will remove the schedule, or change its handler, if it succeeds. Until
+   * then, no run starts.
+   */
   readonly isPruned?: boolean;
   readonly createdAt: ClusterTime;
   /** The revision of the schedule's last change. A run counts as a change. */

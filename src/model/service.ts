@@ -562,9 +562,12 @@ export const getVersion = (service: Service, number = service.version): ServiceV
  * that means the previous version and its settings.
  */
 export function asRunning(service: Service): Service {
-  const version = getVersion(service).hold?.previous ?? null;
+  const { previous: version = null, scalesToZero } = getVersion(service).hold ?? {};
   if (version === null) return service;
-  return { ...service, ...getVersion(service, version).settings, version };
+
+  const running = { ...service, ...getVersion(service, version).settings, version };
+  // Stopping starts no new code, and the migration may be waiting for the old instances to end.
+  return scalesToZero && service.replicas === 0 ? { ...running, replicas: 0 } : running;
 }
 
 /** Whether the version has a `beforeRollout` task that has yet to succeed. */

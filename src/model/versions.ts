@@ -90,6 +90,16 @@ export const RULES = {
   electionEvents: { since: 7 },
   /** The changes of an application's file form one deployment (commands/deployments/). */
   deployments: { since: 7 },
+  /** A deployment holds back the runs of a schedule whose handler it changes. */
+  handlerChangesHoldSchedules: { since: 8 },
+  /** A service that a deployment scales to 0 stops its instances without waiting at its gate. */
+  scalingToZeroDoesNotWait: { since: 8 },
+  /** Only the file says what a migration needs, and a failure stores which services have waited. */
+  declaredMigrationNeeds: { since: 8 },
+  /** A crash counts against a completed rollout until its deployment has ended. */
+  lateCrashesCount: { since: 8 },
+  /** A rollback skips a version that was superseded before its rollout was complete. */
+  supersededVersionsAreSkipped: { since: 8 },
   /** A submit with `ignore` never joins a cancelled task (commands/unique-keys.ts). */
   cancelledTasksAreNotJoined: { since: 7 },
   /** A service can have `update.probation`, and a rollout stores whether it is a rollback. */

@@ -78,7 +78,8 @@ export class ServicesApi {
 
   /**
    * Begins to roll out an earlier version. The default is the most recent version that has served,
-   * other than the current version. Needs the role execute.
+   * other than the current version and those that were superseded during their rollout. Needs the
+   * role execute.
    * @throws QuorateError serviceNotFound; serviceConflict if there is no such version;
    * permissionDenied if the token was not granted the host of its route.
    */

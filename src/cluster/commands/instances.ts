@@ -22,6 +22,7 @@ import {
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import { hasRule } from '../../model/versions.js';
+import { isLateCrash } from '../queries/deployments.js';
 import { isExempt, wasStable } from '../queries/services.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 import { failRollout, passMigration, withVersion } from './rollouts.js';
@@ -246,7 +247,8 @@ function onInstanceFailed(
 
   const { rollout, isRemoving } = service;
   const isCurrent = instance.version === service.version;
-  if (rollout.state !== 'progressing' || !isCurrent || isRemoving) return;
+  if (!isCurrent || isRemoving) return;
+  if (rollout.state !== 'progressing' && !isLateCrash(context.state, service, instance)) return;
   // A global service's rollout ignores nodes that were broken before it, or have joined since.
   if (isExempt(context.state, service, nodeId)) return;
 

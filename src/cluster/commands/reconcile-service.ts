@@ -23,7 +23,7 @@ import {
 import { hasRule } from '../../model/versions.js';
 import { findApplicationMove } from '../queries/application-node.js';
 import { findGateAction } from '../queries/rollout-gates.js';
-import { hasWorked, observe, observeAll } from '../queries/services.js';
+import { hasWorked, listServedVersions, observe, observeAll } from '../queries/services.js';
 import { findAwaitedMember } from '../queries/update-groups.js';
 import { findFinished } from '../state/finished.js';
 import { canPlace } from '../state/fit.js';
@@ -237,7 +237,7 @@ function storeProgress(
     rollout: { ...service.rollout, brokenNodeIds },
     failures: service.failures.slice(-MAX_FAILURES),
     servedVersions: change.hasServed
-      ? [...servedVersions.filter((number) => number !== version), version]
+      ? [...listServedVersions(state, service).filter((number) => number !== version), version]
       : servedVersions,
   };
 

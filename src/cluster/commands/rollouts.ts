@@ -12,6 +12,7 @@
  *   progressing   -> failed        it fails without a fallback, and stays the desired version
  *   rollingBack   -> rolledBack    all replicas run the fallback, and are available
  *   failed        -> complete      its instances become available after all
+ *   complete      -> failed        it keeps crashing before its deployment has ended
  *
  * A rollout fails after more than `maxFailures` failures, at its progress deadline, or with its
  * `beforeRollout` task. A lost node is no failure. The fallback is the stable version, or else the
@@ -281,8 +282,13 @@ export const withVersion = ({ versions }: Service, changed: ServiceVersion): Ser
 /** Records which `beforeRollout` task the desired version, which must be held, waits for. */
 export function withAwaitedTask(service: Service, taskId: TaskId | null): Service {
   const version = getVersion(service);
-  const { previous = null, migrations, removals = [] } = version.hold ?? {};
-  const gate = { previous, taskId, ...(migrations && { migrations, removals }) };
+  const { previous = null, migrations, removals = [], scalesToZero } = version.hold ?? {};
+  const gate = {
+    previous,
+    taskId,
+    ...(migrations && { migrations, removals }),
+    ...(scalesToZero && { scalesToZero }),
+  };
   return { ...service, versions: withVersion(service, { ...version, hold: gate }) };
 }
 

@@ -3,18 +3,29 @@
  * services. So code that wants to fail a deployment only has to call `failRollout` for one service.
  */
 
-import type { Deployment, DeploymentFailure, DeploymentPlan } from '../../model/deployment.js';
+import {
+  type Deployment,
+  type DeploymentFailure,
+  type DeploymentHistory,
+  type DeploymentPlan,
+  getLatest,
+} from '../../model/deployment.js';
+import type { ScheduleId } from '../../model/ids.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
+import { partsOf } from '../../model/scope.js';
 import {
   getVersion,
+  type Instance,
   type InstanceTemplate,
   isRollingOut,
+  isSingleWriter,
   needsMigration,
   type Service,
 } from '../../model/service.js';
+import { hasRule } from '../../model/versions.js';
 import { areRivals, volumesOf } from '../../model/volume.js';
 import type { ClusterState } from '../state/state.js';
-import { isWithin, observeAll } from './services.js';
+import { isSame, isWithin, observeAll, runsTheSame } from './services.js';
 
 /** The plan of the application's deployment, if that deployment can still succeed. */
 export const findPlan = ({ deployments }: ClusterState, application = ''): DeploymentPlan | null =>
@@ -35,6 +46,29 @@ export const listPendingSchedules = ({ deployments }: ClusterState): ScheduleSpe
 /** A schedule that waits for its deployment already belongs to its application. */
 export const findPendingSchedule = (state: ClusterState, id: string): ScheduleSpec | undefined =>
   listPendingSchedules(state).find((schedule) => schedule.id === id);
+
+/**
+ * Whether a deployment that stores this schedule must hold back the runs of the old schedule. If
+ * the old schedule submitted a run after the last worker with its handler had gone, that run would
+ * wait forever. With `overlap: skip`, it would also block every later run.
+ */
+export function dropsHandler(state: ClusterState, { id, task }: ScheduleSpec): boolean {
+  const old = state.schedules.get(id)?.task;
+  if (old === undefined || !hasRule(state, 'handlerChangesHoldSchedules')) return false;
+
+  const kept = new Set(partsOf(task).map(({ run }) => run.name));
+  return partsOf(old).some(({ run }) => run.type === 'handler' && !kept.has(run.name));
+}
+
+/** The schedules that must start no run until the latest deployment has succeeded or failed. */
+export function listHeldSchedules(state: ClusterState, history: DeploymentHistory): ScheduleId[] {
+  const { plan } = history;
+  // A failed first deployment keeps its plan, and may never succeed.
+  if (plan === null || getLatest(history).state === 'failed') return [];
+
+  const changed = plan.schedules.filter(({ schedule }) => dropsHandler(state, schedule));
+  return [...plan.prunedSchedules, ...changed.map(({ schedule }) => schedule.id)];
+}
 
 /** The versions to which services will return if their deployments fail. */
 export const listFormerVersions = ({ deployments }: ClusterState) =>
@@ -93,6 +127,40 @@ function checkRollout(
   return service === null
     ? { ...details, cause: 'serviceRemoved', reason: 'it was removed' }
     : { ...details, cause: 'serviceRolledBack', reason: 'it was rolled back by hand' };
+}
+
+/**
+ * Whether the failure of this instance counts although its rollout is complete. Suppose that a web
+ * server crashes every 25 s. It passes its own rollout, but keeps crashing while the workers are
+ * being replaced, and so the deployment must not succeed.
+ */
+export function isLateCrash(state: ClusterState, service: Service, instance: Instance): boolean {
+  const history = state.deployments.open.get(service.application ?? '');
+  if (!history?.plan || history.plan.isFirst || getLatest(history).rollbackTo !== null)
+    return false;
+  if (service.rollout.state !== 'complete' || !hasRule(state, 'lateCrashesCount')) return false;
+
+  const { rollouts, former } = history.plan;
+  if (!rollouts.some(({ id }) => id === service.id)) return false;
+  // If the file has only scaled the service, for example, the crashes are not the release's fault.
+  const before = former.find(({ id }) => id === service.id)?.before;
+  const version = getVersion(service);
+  if (before && runsTheSame(before, version) && isSame(before.secrets, version.secrets))
+    return false;
+
+  // An unhealthy instance ends some time after its trouble has begun.
+  const troubleAt = instance.failure === null ? state.nowMs : (instance.status?.since ?? 0);
+  return !rollouts.some(({ id }) => wasWriterAway(state, id, troubleAt));
+}
+
+/** A database is down while it is being replaced, which can make even a good client crash. */
+function wasWriterAway(state: ClusterState, id: string, at: number): boolean {
+  const service = findLiveService(state, id);
+  if (service === null) return false;
+
+  const version = getVersion(service);
+  if (!isSingleWriter(version) || version.hold !== undefined) return false;
+  return !isRolledOut(state, service) || at <= service.rollout.progressAt;
 }
 
 /** Whether the service's deployment has failed, and the leader has yet to take it back. */

@@ -1,11 +1,12 @@
 /*
  * Decides which services of a deployment must not wait for its migrations. Suppose that a file adds
  * a database, and gives the web server a migration. If the database waited for that migration, the
- * file could never be deployed. The file may say so with `dependsOn`, but the database's address
- * can also be hidden in a secret or an image. So migration-servers.ts has to guess
- * (docs/reference/deployment-rules.md#what-a-migration-needs).
+ * file could never be deployed. The file has to say so, with `dependsOn` or a reference
+ * (docs/reference/deployment-rules.md#what-a-migration-needs). If a migration hangs or fails, the
+ * user is told which services were waiting for it.
  */
 
+import { formatNames } from '../../model/counts.js';
 import { hasAmounts, scaleAmounts, subtractAmounts } from '../../model/places.js';
 import {
   getVersion,
@@ -14,12 +15,15 @@ import {
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
+import { hasRule } from '../../model/versions.js';
 import { toAmounts } from '../state/fit.js';
 import type { ClusterState } from '../state/state.js';
-import { writeSameData } from './deployments.js';
+import { findLiveService, findPlan, writeSameData } from './deployments.js';
 import { type ChangedService, gatherClues, mayServeMigration } from './migration-servers.js';
 import { findFittingNodes } from './preflights.js';
 import { isSame } from './services.js';
+
+const MAX_NAMED_SERVICES = 10;
 
 /** The ids of the services without which the migrations of `migrating` may be unable to succeed. */
 export function findMigrationNeeds(
@@ -29,13 +33,9 @@ export function findMigrationNeeds(
 ): Set<string> {
   if (migrating.length === 0) return new Set();
 
-  const migrations = migrating.map(gatherClues);
-  const servers = changed.filter((candidate) => {
-    // A proxy in front of the web server starts after that server, so it cannot help its migration.
-    const earlier = withDependencies(state, [candidate.id]);
-    const clients = migrations.filter(({ serviceId }) => !earlier.has(serviceId));
-    return mayServeMigration(state, candidate, clients);
-  });
+  const servers = hasRule(state, 'declaredMigrationNeeds')
+    ? []
+    : guessServers(state, changed, migrating);
   const needed = withDependencies(state, [
     ...migrating.flatMap(listDependencies),
     ...servers.map(({ id }) => id),
@@ -51,18 +51,65 @@ export function findMigrationNeeds(
   return withDependencies(state, [...needed, ...inTheWay.map(({ id }) => id)]);
 }
 
+/** Only for cluster version 7, whose managers make the same guess. */
+function guessServers(
+  state: ClusterState,
+  changed: readonly ChangedService[],
+  migrating: readonly Service[],
+): ChangedService[] {
+  const migrations = migrating.map(gatherClues);
+  return changed.filter((candidate) => {
+    // A proxy in front of the web server starts after that server, so it cannot help its migration.
+    const earlier = withDependencies(state, [candidate.id]);
+    const clients = migrations.filter(({ serviceId }) => !earlier.has(serviceId));
+    return mayServeMigration(state, candidate, clients);
+  });
+}
+
+/**
+ * The services whose new versions wait for the migration of this service, although that migration
+ * might need them. A service whose own `dependsOn` puts it after the migration is not listed.
+ */
+export function listWaitingServices(state: ClusterState, migrating: Service): Service[] {
+  const rollouts = findPlan(state, migrating.application)?.rollouts ?? [];
+  return rollouts.flatMap(({ id, version }) => {
+    const service = findLiveService(state, id);
+    if (service === null) return [];
+
+    const gate = service.versions.find(({ number }) => number === version)?.hold;
+    if (gate?.scalesToZero || !gate?.migrations?.some((awaited) => awaited.id === migrating.id))
+      return [];
+    const earlier = withDependencies(state, [id], ({ dependsOn = [] }) => dependsOn);
+    return earlier.has(migrating.id) ? [] : service;
+  });
+}
+
+/** The sentences that tell a user how to let one of the waiting services start first. */
+export function adviseOnWaiting(migratingId: string, waitingIds: readonly string[]): string[] {
+  if (waitingIds.length === 0) return [];
+  const waiting = formatNames('service', waitingIds, MAX_NAMED_SERVICES);
+  return [
+    `The migration has kept the new version of ${waiting} waiting`,
+    `If the migration needs such a service, name that service in the dependsOn of ${migratingId} and apply the file again, which starts its new version before the migration`,
+  ];
+}
+
 function listDependencies(service: Service): string[] {
   const references = getVersion(service).template.addresses ?? [];
   const ids = [...(service.dependsOn ?? []), ...references.map((target) => target.service)];
   return ids.filter((id) => id !== service.id);
 }
 
-function withDependencies({ services }: ClusterState, ids: readonly string[]): Set<string> {
+function withDependencies(
+  { services }: ClusterState,
+  ids: readonly string[],
+  listNext: (service: Service) => readonly string[] = listDependencies,
+): Set<string> {
   // The loop also visits the ids that it adds.
   const reached = new Set(ids);
   for (const id of reached) {
     const service = services.byId.get(id);
-    for (const next of service ? listDependencies(service) : []) reached.add(next);
+    for (const next of service ? listNext(service) : []) reached.add(next);
   }
   return reached;
 }

@@ -2,7 +2,8 @@
  * Guesses whether a migration connects to a service that its file does not name as a dependency.
  * Both mistakes have a price. If a new database is taken for a worker, the database waits for a
  * migration that cannot succeed. If a worker is taken for a server, its new code runs on the old
- * schema. Reasons: docs/decisions/deployments.md#what-a-migration-needs-is-partly-a-guess.
+ * schema. Only cluster version 7 guesses
+ * (docs/decisions/deployments.md#the-file-says-what-a-migration-needs).
  */
 
 import { toLocalName } from '../../model/application.js';

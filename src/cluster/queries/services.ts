@@ -275,12 +275,32 @@ const mayBeSameImage = (a: string | null, b: string | null): boolean =>
   a === null || b === null || a === b;
 
 /**
+ * The service's `servedVersions`, without those that have served since the stable version, and so
+ * have not completed a rollout. Suppose that v1 is stable, and that v2 serves on one instance when a user applies
+ * v3 to fix it. A rollback must then go to v1. A single writer's version stays in the list, because
+ * it may have changed the data.
+ */
+export function listServedVersions(state: ClusterState, service: Service) {
+  const { servedVersions, stableVersion } = service;
+  const stableIndex = servedVersions.indexOf(stableVersion ?? 0);
+  if (stableIndex < 0 || !hasRule(state, 'supersededVersionsAreSkipped')) return servedVersions;
+
+  return servedVersions.filter(
+    (number, index) => index <= stableIndex || isSingleWriter(getVersion(service, number)),
+  );
+}
+
+/**
  * The last version that has served and differs from `from` by more than a restart, if any. New
  * values of secrets count as a difference only until `from` has served, because from then on a
  * rollback keeps those values.
  */
-export const findRollbackTarget = (service: Service, from = getVersion(service)) =>
-  service.servedVersions
+export const findRollbackTarget = (
+  state: ClusterState,
+  service: Service,
+  from = getVersion(service),
+) =>
+  listServedVersions(state, service)
     .map((number) => getVersion(service, number))
     .findLast(
       (served) =>

@@ -5,7 +5,7 @@
  * rebuilding records from other records.
  */
 
-import type { DeploymentHistory } from '../../model/deployment.js';
+import { type DeploymentHistory, listPlannedSchedules } from '../../model/deployment.js';
 import type { Event } from '../../model/event.js';
 import { type NodeId, type Revision, session, type TaskId } from '../../model/ids.js';
 import { isTaskEvent } from '../../model/kind.js';
@@ -411,12 +411,12 @@ function updateSchedules({ records, counters, tasks }: Context): void {
 /** A schedule would never run again if the deployment that holds it back were lost. */
 function releasePrunedSchedules({ records, findings }: Context): void {
   const histories = records.entities<DeploymentHistory>(PREFIX.deployments);
-  const pruned = new Set(histories.flatMap(([, { plan }]) => plan?.prunedSchedules ?? []));
+  const planned = new Set(histories.flatMap(([, { plan }]) => listPlannedSchedules(plan)));
   for (const [key, schedule] of records.entities<Schedule>(PREFIX.schedules)) {
-    if (!schedule.isPruned || pruned.has(schedule.id)) continue;
+    if (!schedule.isPruned || planned.has(schedule.id)) continue;
     records.setEntity(key, { ...schedule, isPruned: false });
     findings.push(
-      `the deployment that prunes schedule ${schedule.id} is missing: apply its file again`,
+      `the deployment that holds back schedule ${schedule.id} is missing: apply its file again`,
     );
   }
 }

@@ -94,12 +94,12 @@ function classifyServiceImages(state: ClusterState) {
 }
 
 /** The versions that run or are about to run, and those to which the next rollback would return. */
-function listVersionsInUse({ services }: ClusterState, service: Service) {
-  const instances = [...services.instancesOf(service.id).values()];
+function listVersionsInUse(state: ClusterState, service: Service) {
+  const instances = [...state.services.instancesOf(service.id).values()];
   return new Set([
     service.version,
     service.stableVersion,
-    findRollbackTarget(service)?.number,
+    findRollbackTarget(state, service)?.number,
     // `failedAt` is 0 unless the instance has failed.
     ...instances.filter(({ failedAt }) => failedAt === 0).map(({ version }) => version),
   ]);

@@ -1,6 +1,7 @@
 /** Shows the deployments of an application, without the parts that are outside a token's scope. */
 
 import { findLiveService } from '../../cluster/queries/deployments.js';
+import { adviseOnWaiting } from '../../cluster/queries/migration-needs.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type {
   Deployment,
@@ -40,9 +41,7 @@ export function toDeploymentView(
   const changes = deployment.changes.filter(({ queues }) =>
     queues.every((queue) => inScope(scope, queue)),
   );
-  const seesFailure = changes.some(
-    ({ kind, id }) => kind === 'service' && id === failure?.serviceId,
-  );
+  const visibleIds = new Set(changes.flatMap(({ kind, id }) => (kind === 'service' ? id : [])));
 
   return {
     application,
@@ -61,19 +60,29 @@ export function toDeploymentView(
       kept: change.kept && { code: change.kept, text: KEPT_TEXTS[change.kept] },
       now: describeNow(replica.state, change, scope),
     })),
-    failure: failure && seesFailure ? describeFailure(replica, failure) : null,
+    failure: failure && describeFailure(replica, failure, visibleIds),
   };
 }
 
-/** Adds the advice about the failure, for as long as the service still has this failure. */
-function describeFailure(replica: Replica, failure: DeploymentFailure) {
+/** Adds advice to the reason. Returns null if the service that has failed is not visible. */
+function describeFailure(
+  replica: Replica,
+  { waitingIds = [], ...failure }: DeploymentFailure,
+  visibleIds: ReadonlySet<string>,
+) {
+  const { serviceId } = failure;
+  if (!visibleIds.has(serviceId)) return null;
+
   const view = failureView(replica, failure);
-  const service = findLiveService(replica.state, failure.serviceId);
-  if (service?.rollout.failure?.at !== failure.at) return view;
-  return {
-    ...view,
-    reason: [view.reason, ...listFailureAdvice(replica.state, service)].join('. '),
-  };
+  const advice = adviseOnWaiting(
+    serviceId,
+    waitingIds.filter((id) => visibleIds.has(id)),
+  );
+  // Other advice holds only for as long as the service still has this failure.
+  const service = findLiveService(replica.state, serviceId);
+  if (service?.rollout.failure?.at === failure.at)
+    advice.push(...listFailureAdvice(replica.state, service));
+  return { ...view, reason: [view.reason, ...advice].join('. ') };
 }
 
 function describeNow(state: ClusterState, { kind, id }: DeploymentChange, scope: Scope) {

@@ -1,7 +1,11 @@
-/** The notes and warnings about a container's ports, image and dependencies. */
+/** The notes and warnings about a container's ports, image and dependencies, and about schedules. */
 
+import { isDeployed } from '../../cluster/commands/deployments/begin.js';
+import { listParts, type Manifest } from '../../cluster/commands/manifest/parts.js';
+import { dropsHandler, findPlan } from '../../cluster/queries/deployments.js';
 import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
 import { findEligibleNodes, type ObservedInstance } from '../../cluster/queries/services.js';
+import type { ClusterState } from '../../cluster/state/state.js';
 import { isWildcardAddress } from '../../model/addresses.js';
 import { formatNames } from '../../model/counts.js';
 import type { NodeId } from '../../model/ids.js';
@@ -11,6 +15,7 @@ import { withOptions } from '../../model/spec.js';
 import type { ApplyResult } from '../../protocol/schemas/services.js';
 import type { Replica } from '../replica/replica.js';
 import type { ParsedService } from './definition.js';
+import type { Change } from './diff.js';
 
 type Remarks = Required<Pick<ApplyResult['changes'][number], 'notes' | 'warnings'>>;
 
@@ -87,6 +92,34 @@ export function describeTag(service: Service): Remarks['notes'] {
       : 'to deploy a new build, give it a new tag';
   const text = `apply has not checked whether the tag of ${run.image} has moved: ${remedy}`;
   return [{ code: 'tagNotChecked', text }];
+}
+
+/** Adds a note to each schedule that the file's deployment will pause because its handler changes. */
+export function withPauseNotes(
+  state: ClusterState,
+  manifest: Manifest,
+  changes: Change[],
+): Change[] {
+  const changesServices = changes.some(
+    ({ kind, action }) => kind === 'service' && (action === 'create' || action === 'update'),
+  );
+  const hasRollouts = changesServices || findPlan(state, manifest.application) !== null;
+  if (!hasRollouts || !isDeployed(state, manifest)) return changes;
+
+  const paused = new Set<string>();
+  for (const { schedule } of listParts(manifest, 'upsertSchedule')) {
+    const isOwn =
+      state.schedules.get(schedule.id)?.task.options.application === manifest.application;
+    if (isOwn && dropsHandler(state, schedule)) paused.add(schedule.id);
+  }
+
+  const text =
+    'its handler changes, so it starts no run until the deployment has ended. Its catchUp then decides about the runs that it has missed';
+  return changes.map((change) =>
+    change.kind === 'schedule' && paused.has(change.id)
+      ? { ...change, notes: [{ code: 'schedulePaused', text }] }
+      : change,
+  );
 }
 
 /**

@@ -371,7 +371,7 @@ const ChangeSchema = Type.Object({
   notes: Type.Optional(
     Type.Array(
       Type.Object({
-        code: Type.Enum(['portPublic', 'tagNotChecked', 'volumeNotBackedUp']),
+        code: Type.Enum(['portPublic', 'schedulePaused', 'tagNotChecked', 'volumeNotBackedUp']),
         text: Type.String(),
       }),
       {
@@ -619,7 +619,7 @@ export const RollbackServiceBodySchema = Closed({
     Count(
       1,
       Number.MAX_SAFE_INTEGER,
-      'The version to return to. Default: the most recent version that has served, other than the current version',
+      'The version to return to. Default: the most recent version that has served, other than the current version and those that were superseded during their rollout',
     ),
   ),
   requestId: RequestId,

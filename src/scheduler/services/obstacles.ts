@@ -8,7 +8,8 @@
 import { findApplicationMove } from '../../cluster/queries/application-node.js';
 import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
 import { findDraining } from '../../cluster/queries/draining.js';
-import { describeRolloutGate } from '../../cluster/queries/rollout-gates.js';
+import { adviseOnWaiting, listWaitingServices } from '../../cluster/queries/migration-needs.js';
+import { describeRolloutGate, findBeforeRollout } from '../../cluster/queries/rollout-gates.js';
 import { listLostPins } from '../../cluster/queries/secrets.js';
 import {
   findEligibleNodes,
@@ -47,6 +48,7 @@ import { Room } from './room.js';
  */
 const MIN_BLOCKED_MS = 1000;
 const MAX_EXPLAINED_NODES = 100;
+const SLOW_MIGRATION_MS = 60_000;
 
 export const describeNodeShortage = ({ source }: Mount): string =>
   `each instance writes to ${source}, so it needs a matching node of its own: add a node, or give the mount shared: true`;
@@ -226,8 +228,22 @@ function noSingleNode({ state, service, nowMs, spec }: Situation): string | null
 }
 
 /** A version waits at its *gate* for a dependency or its `beforeRollout` task, for example. */
-function versionAtGate({ state, service }: Situation): string | null {
-  return describeRolloutGate(state, service);
+function versionAtGate(situation: Situation): string | null {
+  const obstacle = describeRolloutGate(situation.state, situation.service);
+  return obstacle && [obstacle, ...adviseOnSlowMigration(situation)].join('. ');
+}
+
+/** A migration may be waiting for a lock that an old worker holds, or for a job of a new worker. */
+function adviseOnSlowMigration({ state, service, nowMs, scope }: Situation): string[] {
+  const task = findBeforeRollout(state, service);
+  const isRunning = task?.status.state === 'running';
+  if (!isRunning || nowMs - task.submitted.at < SLOW_MIGRATION_MS) return [];
+
+  const waiting = listWaitingServices(state, service).filter(({ queue }) => inScope(scope, queue));
+  return adviseOnWaiting(
+    service.id,
+    waiting.map(({ id }) => id),
+  );
 }
 
 /** The services of an update group take turns, so an unavailable member blocks the others. */

@@ -89,15 +89,27 @@ for (const [name, earlier, db] of [
     runs('db', { ...DATA, ...PORT }),
   ],
 ] as const)
-  t.test(`2: without dependsOn, a migration reaches a database ${name}`, async (t) => {
-    const shop = await Shop.open(...earlier);
-    await shop.apply(release('v2', { db, web: runs('v2', MIGRATES) }));
+  for (const [condition, open, dependsOn] of [
+    ['with dependsOn', Shop.open, ['db']],
+    ['without dependsOn at cluster version 7', Shop.openAtVersion7, []],
+  ] as const)
+    t.test(`2: ${condition}, a migration reaches a database ${name}`, async (t) => {
+      const shop = await open(...earlier);
+      await shop.apply(
+        release('v2', { db, web: runs('v2', { ...MIGRATES, dependsOn: [...dependsOn] }) }),
+      );
 
-    await shop.untilRunning('db', 'db');
-    await shop.cluster.succeed(await shop.untilMigrating('web'));
-    await shop.until('succeeded');
-    t.same(shop.running(), { ...allAt('v2'), db: 'db' });
-  });
+      await shop.untilRunning('db', 'db');
+      await shop.cluster.succeed(await shop.untilMigrating('web'));
+      await shop.until('succeeded');
+      t.same(shop.running(), { ...allAt('v2'), db: 'db' });
+    });
+
+t.test('2: in a first deployment, a migration reaches a database without dependsOn', async (t) => {
+  const shop = await Shop.open();
+  await shop.apply(release('v1', { db: runs('db'), web: runs('v1', MIGRATES) }));
+  await t.resolves(shop.untilRunning('db', 'db'));
+});
 
 t.test('2: a port can move to a service that has a migration', async (t) => {
   const shop = await Shop.open(release('v1', { worker: runs('v1', PORT) }));

@@ -342,6 +342,8 @@ t.test('a pruned schedule runs again if a salvage has lost its deployment', asyn
   t.same(reconcile(records, state.revision).findings, []);
 
   records.set('vd/shop', null);
-  t.match(reconcile(records, state.revision).findings, [/prunes schedule shop.report is missing/]);
+  t.match(reconcile(records, state.revision).findings, [
+    /holds back schedule shop.report is missing/,
+  ]);
   t.match(records.entities<Schedule>('s'), [['s/shop.report', { isPruned: false }]]);
 });

@@ -21,12 +21,14 @@ import { toTriggerTime } from '../../../model/schedule.js';
 import { listSecretIds } from '../../../model/secret.js';
 import { isSingleWriter, type Service } from '../../../model/service.js';
 import { withOptions } from '../../../model/spec.js';
+import { hasRule } from '../../../model/versions.js';
 import {
   findFailure,
   findLiveService,
   hasReturned,
   hasSucceeded,
 } from '../../queries/deployments.js';
+import { listWaitingServices } from '../../queries/migration-needs.js';
 import { listPrunedInTheWay } from '../../queries/pruned-services.js';
 import { isSame } from '../../queries/services.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
@@ -93,7 +95,7 @@ export function advanceDeployment(
       completeDeployment(context, history, step.plan, new Map(dueTimes));
       break;
     case 'fail':
-      failDeployment(context, history, step.plan, step.failure);
+      failDeployment(context, history, step.plan, withWaitingServices(state, step.failure));
       break;
     case 'makeWay':
       makeWay(context, history, step.plan, step.ids);
@@ -260,6 +262,14 @@ function toFormerSchedule(
   // An adopted schedule stays in its application, even if it returns to its old definition.
   const task = withOptions(schedule.task, { application });
   return { id, before: { id, trigger, overlap, catchUp, startWithin, task }, wasPaused: paused };
+}
+
+/** A migration may have failed for lack of a new database, which the failure will remove again. */
+function withWaitingServices(state: ClusterState, failure: DeploymentFailure): DeploymentFailure {
+  const service = findLiveService(state, failure.serviceId);
+  const isMigration = service?.beforeRolloutTaskId === failure.instanceId;
+  if (!isMigration || !hasRule(state, 'declaredMigrationNeeds')) return failure;
+  return { ...failure, waitingIds: listWaitingServices(state, service).map(({ id }) => id) };
 }
 
 /** Drops the schedules and removals of the plan, and sends the services back. */

@@ -305,7 +305,13 @@ function setGates(context: ApplyContext, plan: DeploymentPlan): void {
     const migrations = awaited.map(({ id, version }) => ({ id, version }));
     // An update of the database must not stop an exclusive service before the migrations have run.
     const mayTakeOver = !isNeeded || isNew || template.task.exclusive;
-    const gate = { migrations, removals: mayTakeOver ? exclusive : [], isClosed: false };
+    const scalesToZero = service.replicas === 0 && hasRule(state, 'scalingToZeroDoesNotWait');
+    const gate = {
+      migrations,
+      removals: mayTakeOver ? exclusive : [],
+      isClosed: false,
+      ...(scalesToZero && { scalesToZero }),
+    };
     putService(context, withGate(service, gate), { isQuiet: true });
   }
 }

@@ -8,13 +8,14 @@ import {
   type DeploymentPlan,
   getLatest,
   type KeptReason,
+  listPlannedSchedules,
   type RollbackStep,
 } from '../../../model/deployment.js';
 import type { ScheduleSpec } from '../../../model/schedule.js';
 import { partsOf } from '../../../model/scope.js';
 import { getVersion, type ServiceSettings } from '../../../model/service.js';
 import { hasRule } from '../../../model/versions.js';
-import { findLiveService, findPlan } from '../../queries/deployments.js';
+import { findLiveService, findPlan, listHeldSchedules } from '../../queries/deployments.js';
 import { isSame } from '../../queries/services.js';
 import { historyBytes } from '../../state/deployments.js';
 import type { ApplyContext, ClusterState } from '../../state/state.js';
@@ -23,14 +24,14 @@ const MAX_DEPLOYMENTS = 20;
 const MAX_ROLLBACK_STEPS = 10;
 const MAX_HISTORY_BYTES = 1 << 20;
 
-/** Stores a history, and holds back the runs of exactly those schedules that its plan prunes. */
+/** Stores a history, and holds back the runs of exactly those schedules that must wait for it. */
 export function putHistory({ state, index }: ApplyContext, history: DeploymentHistory): void {
-  const wasPruned = findPlan(state, history.application)?.prunedSchedules ?? [];
-  const pruned = new Set(history.plan?.prunedSchedules);
-  for (const id of [...wasPruned, ...pruned]) {
+  const mayHaveBeenHeld = listPlannedSchedules(findPlan(state, history.application));
+  const held = new Set(listHeldSchedules(state, history));
+  for (const id of [...mayHaveBeenHeld, ...held]) {
     const schedule = state.schedules.get(id);
     if (schedule?.task.options.application !== history.application) continue;
-    const isPruned = pruned.has(id);
+    const isPruned = held.has(id);
     // The new revision makes a run stale that the leader has already proposed.
     if (isPruned !== (schedule.isPruned ?? false))
       state.schedules.update(id, { isPruned, revision: index });

@@ -69,7 +69,12 @@ import {
   planServiceRemovals,
 } from '../../../services/membership.js';
 import { FileNames } from '../../../services/names.js';
-import { describeMemoryLimit, describePorts, describeTag } from '../../../services/notes.js';
+import {
+  describeMemoryLimit,
+  describePorts,
+  describeTag,
+  withPauseNotes,
+} from '../../../services/notes.js';
 import { planRegistries } from '../../../services/registries.js';
 import { checkNewServiceId, checkSideEffects } from '../../../services/rights.js';
 import { withRouteWarnings } from '../../../services/routes.js';
@@ -221,6 +226,7 @@ function listChanges(
   let changes = items.map(({ change }) => change);
   changes = withRouteWarnings(replica, parts, scopeOf(caller), changes);
   changes = withHostWarnings(state, manifest, changes);
+  changes = withPauseNotes(state, command, changes);
   // This step also throws if the file's `singleNode` cannot be honoured.
   changes = withSingleNode(state, command, changes);
 

@@ -178,6 +178,23 @@ t.test('with fresh, the child runs once, for the new run of its parent', async (
   t.same(await effectsOf(() => client.retryTasks(FAILED, { fresh: true })), ['ship']);
 });
 
+t.test('a child is left out if its parent gives up between the search and the retry', async (t) => {
+  const runs: Record<string, Run> = {
+    order: ({ children, orUndo }) => orUndo('refund', () => children('ship', 'slow')),
+    slow: ({ sleep }) => sleep('long', '1d'),
+  };
+  const { client, effectsOf, findId } = await start(t, runs, ['ship']);
+
+  // The first progress comes after the search, and the cancel is sent before the next request.
+  const cancels: Promise<unknown>[] = [];
+  const onProgress = (): void => {
+    if (cancels.length === 0) cancels.push(client.cancel('order'));
+  };
+  const retry = () => client.retryTasks(FAILED, { onProgress });
+  t.same(await effectsOf(retry), ['refund']);
+  t.match(await client.getTask(await findId('ship')), { state: 'failed', retriedAt: 0 });
+});
+
 const PARENTS_THAT_WAIT: Record<string, Record<string, Run>> = {
   'has failed with it': { order: ({ children }) => children('ship') },
   'has failed with it, as has the grandparent': {
@@ -266,14 +283,6 @@ const FAILED_UNDOINGS: Record<string, { order: Run; isCancelled?: boolean }> = {
   'a cancel': { order: reserve('1d'), isCancelled: true },
   'an error of the handler itself': {
     order: ({ orUndo }) => orUndo('release', () => Promise.reject(new Error('declined'))),
-  },
-  'a step, beside which another step fails later': {
-    order: ({ act, orUndo, sleep, nonCancellable }) => {
-      const late = sleep('1s', '1s').then(() => act('pack'));
-      const release = () => nonCancellable(() => sleep('2s', '2s'));
-      const ship = act('ship').catch(() => release().then(() => Promise.reject(new Error('no'))));
-      return Promise.all([late.catch(() => {}), orUndo('release', () => ship)]);
-    },
   },
   'a step, in a child': {
     order: ({ act, children, nonCancellable }) =>
@@ -381,6 +390,15 @@ t.test(
     t.same(await effectsOf(() => client.retryTasks({ kind: 'job' })), ['release']);
   },
 );
+
+t.test('a cancelled parent is not retried if a child has undone after its own error', async (t) => {
+  const seat: Run = ({ orUndo }) => orUndo('release', () => Promise.reject(new Error('sold out')));
+  const { client, effects, cancel } = await start(t, { ...TRIP, seat }, []);
+  await cancel();
+
+  t.same(effects, ['release']);
+  await t.rejects(client.retry('order'), { message: containing('has begun to undo its work') });
+});
 
 t.test('a failed parent is not retried if any failed child has undone its work', async (t) => {
   const runs: Record<string, Run> = {

@@ -77,14 +77,9 @@ function findErrors(context: Reader, task: Task, header: HistoryHeader) {
     errors.push({ ...fields, index: lastError });
     lastError = previousError;
   }
-
   errors.reverse();
 
-  const undoingErrors = errors.filter(
-    (error) =>
-      (error.ref === undefined ? error : readEntry(context, header, error.ref).entry)
-        .nonCancellable,
-  );
+  const undoingErrors = errors.filter((error) => findCall(context, header, error).nonCancellable);
   const hasFailedUndoing = undoingErrors.length > 0;
   const hasLateUndoing = hasRule(context.state, 'lateUndoing');
   const undoesLate = hasLateUndoing && hasFailedUndoing && isPastDeadline(context, task);
@@ -99,6 +94,10 @@ function findErrors(context: Reader, task: Task, header: HistoryHeader) {
   const isCancelled = header.isCancelled && cancelIndex === undefined;
   return { withdrawn, lastError, isCancelled, cancelIndex, hasFailedUndoing };
 }
+
+/** The entry of the step or wait that has ended with this error. */
+const findCall = (reader: Reader, header: HistoryHeader, error: HistoryEntry): HistoryEntry =>
+  error.ref === undefined ? error : readEntry(reader, header, error.ref).entry;
 
 /** Whether the undoing of this finished task is incomplete, and a plain retry runs nothing else. */
 export function onlyUndoes(reader: Reader, task: Task): boolean {
@@ -200,7 +199,7 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
   const hasActedOnAllErrors = withdrawn.length === 0 && lastError >= 0;
   if (!hasActedOnAllErrors) return null;
   const { entry } = readEntry(context, header, lastError);
-  const { name } = entry.ref === undefined ? entry : readEntry(context, header, entry.ref).entry;
+  const { name } = findCall(context, header, entry);
   const what = name === '' ? 'the cancel' : `the failure of ${JSON.stringify(name)}`;
   return `its handler has begun other work after ${what}, so it would only fail again. ${advice}`;
 }
@@ -217,7 +216,9 @@ function hasBegunUndoing(reader: Reader, task: Task): boolean {
   const header = task.status.history;
   if (header === null || header.isDiscarded) return false;
   const { hasFailedUndoing, isCancelled } = findErrors(reader, task, header);
-  return hasFailedUndoing || isCancelled;
+  if (hasFailedUndoing || isCancelled) return true;
+  // A handler can also undo after an error of its own, which its history does not show.
+  return task.status.state === 'failed' && endsInUndoing(reader, header);
 }
 
 /** Whether the task has finished in a way that fails its parent's `runChildren`. */

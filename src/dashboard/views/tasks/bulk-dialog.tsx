@@ -24,6 +24,9 @@ interface BulkProps extends BulkOptions {
   readonly onClose: (hasRun: boolean) => void;
 }
 
+/** A longer list would push the button that confirms the action out of view. */
+const MAX_LEFT_OUT_SHOWN = 3;
+
 const EXIT_LABELS = { search: 'Back', confirm: 'Back', run: 'Stop', report: 'Close' };
 
 const formatTitle = (action: TaskAction, tasks: string): string =>
@@ -159,7 +162,11 @@ const Confirmation = ({
     {leftOut.rejectedCount > 0 && (
       <>
         <p>{pluralize(leftOut.rejectedCount, 'task')} will be left out:</p>
-        <Rejections label="Left out" {...leftOut} />
+        <Rejections
+          label="Left out"
+          rejected={leftOut.rejected.slice(0, MAX_LEFT_OUT_SHOWN)}
+          rejectedCount={leftOut.rejectedCount}
+        />
       </>
     )}
     {skipped > 0 && total > 0 && (

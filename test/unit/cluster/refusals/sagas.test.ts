@@ -10,6 +10,7 @@ import { A, cancel, children, type Entry, job, type Options, Story } from './sto
 const RETRY = { type: 'retry', taskId: A } as const;
 const TICK = { type: 'tick' } as const;
 const HOLD: Entry = { kind: 'step', name: 'hold', payload: '1' };
+const PAY_FAILS: Entry = { kind: 'failure', name: 'pay', error: 'no' };
 /** The handler has seen all earlier entries, and begins its undoing. */
 const BEGIN_RELEASE: Entry = { kind: 'begin', name: 'release', seen: 99, nonCancellable: true };
 const RELEASE_FAILS: Entry = {
@@ -42,19 +43,19 @@ for (const version of [7, 8] as const) {
   t.test(`a failed undoing after the deadline, at version ${version}`, async (t) => {
     const deadline = 2_000_000;
     const cluster = start(version, { deadline });
-    cluster.append('a', HOLD, BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed');
+    cluster.append('a', HOLD, BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
     cluster.at = deadline;
     cluster.apply(TICK);
 
     if (version === 7) return cluster.refuses(RETRY, { code: 'deadlineExceeded' });
     cluster.accepts(RETRY).run('a');
-    t.equal(cluster.task('a').status.history?.isCancelled, true);
+    // The history has gained a `reopen` for the release and a cancel, but no `reopen` for `pay`.
+    t.match(cluster.task('a').status.history, { isCancelled: true, length: 6 });
   });
 
   t.test(`an ordinary step that fails during an undoing, at version ${version}`, async (t) => {
     const cluster = start(version).append('a', HOLD).accepts(cancel('a'));
-    const payFails: Entry = { kind: 'failure', name: 'pay', error: 'no' };
-    cluster.append('a', BEGIN_RELEASE, payFails, RELEASE_FAILS).end('a', 'failed');
+    cluster.append('a', BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
     const getLength = () => cluster.task('a').status.history?.length ?? 0;
     const before = getLength();
 

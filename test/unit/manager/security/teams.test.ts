@@ -736,3 +736,19 @@ t.test('children stay within the scope of the submitter, and of the worker', asy
     message: containing('the join token of node n2 does not cover queue foreign'),
   });
 });
+
+t.test('a bulk retry does not name an ancestor outside the scope of its caller', async (t) => {
+  const token = await createToken('packer', 'submit', ['billing-unserved']);
+  const packer = closing(new QuorateClient({ managers: [m1.apiAddress], token }));
+  const parent = await team.submit('billing-parent', 'billing-unserved');
+  await until(() => m1.replica.state.queues.byName.has('billing-unserved'), 'the child');
+  const [childId = ''] = (await packer.listTasks()).map(({ id }) => id);
+
+  await team.cancel(childId);
+  await team.waitFor(parent.id);
+  await team.retry(parent.id, { fresh: true });
+
+  const { rejected } = await packer.retryTasks({ ids: [childId] });
+  await team.cancel(parent.id, { force: true });
+  t.match(rejected, [{ id: childId, error: { message: /one of its ancestors no longer waits/ } }]);
+});

@@ -59,6 +59,7 @@ import { PauseActors } from './queues/pause-actors.js';
 import { listStoredBlockingQueues, StallWatch } from './queues/stall-watch.js';
 import { TaskUsages } from './task-usage.js';
 import { WaitSets } from './wait-sets.js';
+import { WaitingMachines } from './waiting-machines.js';
 import { toStopRequest, type Watch, type WatchSource } from './watch.js';
 import { Watches } from './watches.js';
 
@@ -124,6 +125,7 @@ export class Leadership implements ControllerContext {
   readonly startedAt: MonotonicTime;
   /** The leases by which this leader decides that a node is lost. */
   readonly liveness: Liveness;
+  readonly waitingMachines = new WaitingMachines();
   /** The streams through which connected workers get their assignments. */
   readonly watches: Watches;
   /** What the latest leader has told its successors outside of the log, such as the time. */
@@ -445,6 +447,7 @@ export class Leadership implements ControllerContext {
   /** Called for each request of the node's worker. */
   recordHeartbeat(nodeId: NodeId, session: Session): void {
     this.liveness.recordHeartbeat(nodeId, session, this.host.clock.nowMs());
+    this.waitingMachines.recordHeartbeat(nodeId);
   }
 
   /** Heartbeats of old sessions are ignored. */
@@ -456,6 +459,7 @@ export class Leadership implements ControllerContext {
       if (session === null) continue;
 
       this.liveness.recordHeartbeat(nodeId, session, nowMs);
+      this.waitingMachines.recordHeartbeat(nodeId);
       this.busy.recordHeartbeat(nodeId, session, heartbeat.blockedMs, nowMs);
     }
   }

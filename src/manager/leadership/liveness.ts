@@ -113,6 +113,12 @@ export class Liveness {
     return this.#leases.has(nodeId);
   }
 
+  /** For how long the node's lease has not been renewed. Null once the node is declared lost. */
+  getSilentMs(nodeId: NodeId, nowMs: MonotonicTime): number | null {
+    const lease = this.#leases.get(nodeId);
+    return lease === undefined ? null : this.#toLeaseTime(nowMs) - lease.lastSeenAt;
+  }
+
   /** Starts a leadership. `silent` has the sessions that were silent under the previous leader. */
   begin(
     nodes: Iterable<{ readonly id: NodeId; readonly session: Session }>,

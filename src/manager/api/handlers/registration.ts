@@ -13,7 +13,13 @@ import { resumeSession } from '../../../cluster/commands/nodes.js';
 import { isSame } from '../../../cluster/queries/services.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import type { Command, Outcome } from '../../../model/command.js';
-import { epoch, parseWorkerId, taskId, nodeId as toNodeId } from '../../../model/ids.js';
+import {
+  epoch,
+  parseBootId,
+  parseWorkerId,
+  taskId,
+  nodeId as toNodeId,
+} from '../../../model/ids.js';
 import { NODE_SPEC } from '../../../model/node.js';
 import { hasRule } from '../../../model/versions.js';
 import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
@@ -30,6 +36,11 @@ import { getClusterRef, requireLeadership } from './reads.js';
 
 /** The limit for what a worker declares about its node. */
 const MAX_NODE_BYTES = 4 << 20;
+
+/** After this share of a lease without a heartbeat, a node's machine counts as rebooted. */
+const REBOOT_SILENCE = 0.9;
+/** A worker that must wait asks again after one or two times this pause. */
+const MAX_RETRY_AFTER_MS = 1000;
 
 type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
 
@@ -114,6 +125,54 @@ export function describeOutage(
 
   const isFirst = !leadership.registeredNodes.has(toNodeId(id)) && hasRule(state, 'nodeCrashes');
   return { outageAt: leadership.time.outageAt, ...(isFirst && { isFirstSinceOutage: true }) };
+}
+
+/**
+ * Throws if the worker has the key of the node's worker, but runs under another boot, and the node
+ * may still be working (leadership/waiting-machines.ts).
+ */
+export function requireOnlyMachine(options: HandlersOptions, body: RegisterBody): void {
+  const { replica } = options;
+  const node = replica.state.nodes.get(toNodeId(body.id));
+  if (node === undefined || !isOtherBoot(node.incarnation, body.incarnation)) return;
+  // The copy of a sole agent would have a manager of its own, so this agent has rebooted.
+  if (body.agent === true && replica.members.managers.length === 1) return;
+
+  const waitMs = getTakeoverWaitMs(options, node);
+  if (waitMs <= 0) {
+    requireLeadership(replica).waitingMachines.delete(node.id);
+    return;
+  }
+
+  throw new QuorateError(
+    'nodeConflict',
+    `node ${node.id} is served by a worker with the same data directory, but on another machine or from before a reboot. This worker waits until that worker is lost, which takes a few seconds after a reboot. If this machine is a clone, stop this worker, and start it with an empty data directory and a name of its own`,
+    Math.ceil(Math.min(MAX_RETRY_AFTER_MS, waitMs / 2)),
+  );
+}
+
+/** Whether both incarnations have the same worker's key, and boot ids that differ. */
+function isOtherBoot(current: string, next: string): boolean {
+  const [currentBoot, nextBoot] = [parseBootId(current), parseBootId(next)];
+  if (currentBoot === null || nextBoot === null) return false;
+  return parseWorkerId(current) === parseWorkerId(next) && currentBoot !== nextBoot;
+}
+
+/** For how much longer another machine must wait for the node, unless the node is heard again. */
+function getTakeoverWaitMs({ replica, config, clock }: HandlersOptions, node: NodeEntry): number {
+  const { liveness, waitingMachines } = requireLeadership(replica);
+  const nowMs = clock.nowMs();
+  const rebootSilenceMs = REBOOT_SILENCE * config.timing.leaseMs;
+  const { isCopy } = waitingMachines.recordRequest(node.id, nowMs);
+
+  // A worker that has stopped in order may be restarting, so its machine keeps the node for a while.
+  if (node.state === 'lost')
+    return node.stopping ? node.updatedAt + rebootSilenceMs - replica.clusterMs() : 0;
+
+  const silentMs = liveness.getSilentMs(node.id, nowMs);
+  const isBeingLost = silentMs === null;
+  if (isBeingLost) return 0;
+  return isCopy ? Number.POSITIVE_INFINITY : rebootSilenceMs - silentMs;
 }
 
 /** Continues the worker's session. Returns undefined if the command must go through the log. */

@@ -60,6 +60,7 @@ import {
   describeOutage,
   recordNodeFacts,
   requireClaimable,
+  requireOnlyMachine,
   resumeWithoutWrite,
   takeOverNode,
   toNodeSpec,
@@ -132,6 +133,7 @@ export function workerHandlers(options: HandlersOptions) {
       };
 
       requireClaimable(replica, command);
+      if (isNewProcess) requireOnlyMachine(options, body);
       const releases = isNewProcess ? takeOverNode(replica, command) : [];
 
       let reply = isNewProcess ? undefined : await resumeWithoutWrite(replica, command);
@@ -247,9 +249,12 @@ export function workerHandlers(options: HandlersOptions) {
         endsInstances: true,
         actor,
       };
-      const commands: Command[] = [...requireLeadership(replica).releaseUnsent(nodeId), lost];
-      // A drained node is kept, so that it is still drained when its worker returns.
-      if (!draining) commands.push({ type: 'removeNode', nodeId, session, actor });
+      const leadership = requireLeadership(replica);
+      const commands: Command[] = [...leadership.releaseUnsent(nodeId), lost];
+      // A drained node is kept, so that it is still drained when its worker returns. A node is also
+      // kept while a clone of its machine waits, or the clone would get the node during a restart.
+      const isKept = draining || leadership.waitingMachines.has(nodeId, clock.nowMs());
+      if (!isKept) commands.push({ type: 'removeNode', nodeId, session, actor });
 
       const outcome = (await replica.propose(commands, COMMAND_BYTES, 'worker')).at(-1);
       if (outcome?.code !== 'ok')

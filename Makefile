@@ -6,7 +6,7 @@ DIST := dist/.built
 DASHBOARD := dist/src/dashboard/index.html
 PERL_SOURCES := $(shell find src -name '*.pl')
 SOURCES := $(PERL_SOURCES) $(shell find python/quorate* -name '*.py') src/build/prom-client.cjs $(shell find raft system storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
-DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) $(shell find src/protocol src/model -type f 2>/dev/null) package.json
+DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) $(shell find src/protocol src/model -type f 2>/dev/null) docs/operations/alerts.md package.json
 
 SEEDS ?= 1..300
 PROFILE ?=

@@ -79,6 +79,8 @@ class Context(_Stoppable):
         self.max_attempts: int = fields["maxAttempts"]
         self.queue: str = fields["queue"]
         self.group: str = fields["group"]
+        self.priority: int = fields.get("priority", 0)
+        """The priority that the task had when this attempt was assigned."""
         self.labels: dict[str, str] = fields["labels"]
         self.headers: dict[str, str] = fields["headers"]
         self.submitted_at: int = fields["submittedAt"]

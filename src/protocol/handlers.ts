@@ -91,6 +91,8 @@ export interface HandlerContext {
   readonly queue: string;
   /** The `group` that the task was submitted with, or an empty string. */
   readonly group: string;
+  /** The task's `priority` when this attempt was assigned. Under managers of 0.10.0, it is 0. */
+  readonly priority: number;
   /** The `labels` of the task. */
   readonly labels: { readonly [name: string]: string };
   /** When the task was submitted, in milliseconds since 1970. A retry does not change it. */

@@ -19,6 +19,7 @@ export const PAGE_ASSETS = {
   'app.js': 'text/javascript; charset=utf-8',
   'app.css': 'text/css; charset=utf-8',
   'icon.svg': 'image/svg+xml',
+  'alerts.md': 'text/markdown; charset=utf-8',
 } as const;
 
 /** The query parameter with the key, in an address from `quorate dashboard`. */

@@ -1,13 +1,14 @@
 /* Logs go to stderr only through this file. Each record is a line of JSON, except on a terminal. */
 
 import type { Writable } from 'node:stream';
+import { inspect } from 'node:util';
 import { pino } from 'pino';
 
 /** How important a log record is. */
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
 /** Receives log records: a message for people, and fields for programs. */
 export interface Logger {
-  /** Writes one record. Must not throw. */
+  /** Writes one record. If a logger that you have passed throws, the record is dropped. */
   log(level: LogLevel, message: string, fields?: Record<string, unknown>): void;
   /** Returns a logger that adds these fields to each record. */
   child(fields: Record<string, unknown>): Logger;
@@ -91,7 +92,41 @@ export type ExternalLogger = { debug?: LogMethod; warn: LogMethod; error: LogMet
 /** Adapts another logger to our interface. Without one, warnings and errors go to stderr. */
 export function toLogger(logger: Logger | ExternalLogger | undefined): Logger {
   if (logger === undefined) return stderrLogger('warn');
-  return 'warn' in logger ? adaptLogger(logger, {}) : logger;
+  return guardLogger('warn' in logger ? adaptLogger(logger, {}) : logger);
+}
+
+/**
+ * A user's logger can throw or reject, for example because its stream has been closed. That must
+ * not end the process, so the record is dropped. The first such error is reported on stderr.
+ */
+function guardLogger(root: Logger): Logger {
+  let hasFailed = false;
+  const onError = (error: unknown): void => {
+    if (hasFailed) return;
+    hasFailed = true;
+    const message = 'the logger has thrown an error: records that it cannot take are dropped';
+    stderrLogger('warn').log('warn', message, { error: inspect(error) });
+  };
+
+  const guard = (logger: Logger): Logger => ({
+    log(level, message, fields) {
+      try {
+        const result: unknown = logger.log(level, message, fields);
+        if (result !== undefined) Promise.resolve(result).catch(onError);
+      } catch (error) {
+        onError(error);
+      }
+    },
+    child(fields) {
+      try {
+        return guard(logger.child(fields));
+      } catch (error) {
+        onError(error);
+        return guard(logger);
+      }
+    },
+  });
+  return guard(root);
 }
 
 function adaptLogger(external: ExternalLogger, fields: Record<string, unknown>): Logger {
@@ -101,10 +136,11 @@ function adaptLogger(external: ExternalLogger, fields: Record<string, unknown>):
   return {
     log(level, message, more) {
       const all = { ...fields, ...more };
-      if (fieldsFirst) methods[level]?.(all, message);
-      else if ('info' in external) methods[level]?.(message, all);
+      // The result is passed on, because the method may be async, and may reject.
+      if (fieldsFirst) return methods[level]?.(all, message);
+      if ('info' in external) return methods[level]?.(message, all);
       // NestJS reads a second argument as a stack or another message, so the fields go in the text.
-      else methods[level === 'info' ? 'log' : level]?.(`${message} ${JSON.stringify(all)}`);
+      return methods[level === 'info' ? 'log' : level]?.(`${message} ${JSON.stringify(all)}`);
     },
     child: (more) => adaptLogger(external, { ...fields, ...more }),
   };

@@ -24,7 +24,10 @@ export const command = (): Command =>
     'audit',
     'The newest action comes first. Without a filter, the list has everything that users did, except for submitting tasks.',
   )
-    .option('--since <duration>', 'only changes within this time before now, such as 2h or 7d')
+    .option(
+      '--since <time>',
+      'only changes since this time, such as 2h (ago), 14:05 (local time) or 2026-12-24T18:00:00Z',
+    )
     .option(
       '--actor <name>',
       'only changes by this caller: the name of a token, "worker NODE", anybody, or - for changes that the managers made themselves',

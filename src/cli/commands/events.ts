@@ -27,7 +27,10 @@ export const command = (): Command =>
     'By default you see the events of the last few minutes. With -f, new events are printed as they happen.',
   )
     .option('-f, --follow', 'keep printing new events until Ctrl-C, even across a failover')
-    .option('--since <duration>', `how far back to begin (default: ${SINCE}; with -f: now)`)
+    .option(
+      '--since <time>',
+      `when to begin, such as 2h (ago) or 14:05 (local time). Default: ${SINCE}, or now with -f`,
+    )
     .option(
       '--after <cursor>',
       'begin after the event that has this cursor. Use --json to see the cursors',

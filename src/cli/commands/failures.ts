@@ -50,7 +50,7 @@ export const command = (): Command =>
     .option('--handler <name>', 'only tasks of this handler')
     .option(
       '--since <time>',
-      'only tasks that failed since this time, such as 2h (ago) or 2026-12-24T18:00:00Z',
+      'only tasks that failed since this time, such as 2h (ago), 14:05 (local time) or 2026-12-24T18:00:00Z',
     )
     .option('--until <time>', 'like --since, but only tasks before this time')
     .option('--limit <n>', 'the maximum number of groups; 0 for all', '50')

@@ -48,13 +48,26 @@ const UNIX_SECONDS = /^(0|\d{9,10})(\.\d+)?$/;
  * as in RFC 3339, a number of seconds since 1970, or a time of day (`14:05`), which means its
  * latest occurrence. A time without a zone is local.
  */
-export function parseSince(text: string): WallTime {
+export function parseSince(text: string, flag = '--since'): WallTime {
   const time = toTime(text);
   if (Number.isNaN(time))
     throw new UsageError(
-      `--since ${text}: not a duration or a time; write 10m, 1h30m, 14:05, 2026-03-01T14:05:00 in local time, or 2026-03-01T14:05:00Z`,
+      `${flag} ${text}: not a duration or a time; write 10m, 1h30m, 14:05, 2026-03-01T14:05:00 in local time, or 2026-03-01T14:05:00Z`,
     );
   return Math.max(0, Math.round(time));
+}
+
+/**
+ * Parses --until, which has the same forms as --since. A time of day never lies before `since`. For
+ * example, at 14:30 the flags `--since 14:00 --until 15:00` both mean today.
+ */
+export function parseUntil(text: string, since: WallTime | undefined): WallTime {
+  const until = parseSince(text, '--until');
+  const meansNextDay = since !== undefined && until < since && TIME_OF_DAY.test(text);
+  if (!meansNextDay) return until;
+
+  const date = new Date(until);
+  return date.setDate(date.getDate() + 1);
 }
 
 /** Like `parseSince`, for a command that has sent no request yet, and whose flag may be absent. */

@@ -9,12 +9,11 @@ import {
   PENDING_FILTERS,
   type PendingFilter,
 } from '../../model/task-condition.js';
-import type { WallTime } from '../../model/time.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { UsageError } from '../../terminal/exit.js';
 import { formatTime } from '../../terminal/output.js';
-import { clusterNowMs, fetchClusterClock } from './date.js';
-import { omitUndefined, parseDurationFlag, parseId, parseOptional, parsePair } from './parse.js';
+import { fetchClusterClock, parseSince, parseUntil } from './date.js';
+import { omitUndefined, parseId, parseOptional, parsePair } from './parse.js';
 import { ProgressBar } from './progress.js';
 
 /** The flags that select tasks, for `tasks`, `retry` and `cancel`. */
@@ -69,7 +68,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .option('--at-most-once', 'only tasks that have a single attempt, even if their worker is lost')
     .option(
       '--since <time>',
-      'only tasks that finished since this time, such as 2h (ago) or 2026-12-24T18:00:00Z. For an unfinished task, the time of its submit counts',
+      'only tasks that finished since this time, such as 2h (ago), 14:05 (local time) or 2026-12-24T18:00:00Z. For an unfinished task, the time of its submit counts',
     )
     .option('--until <time>', 'like --since, but only tasks before this time')
     .option(
@@ -86,7 +85,7 @@ export type Filter = Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistenc
 
 /** Throws UsageError for an invalid flag, without a request. Returns whether any flag is given. */
 export const checkFilter = (flags: FilterFlags): boolean =>
-  Object.keys(parseFilter(flags, clusterNowMs())).length > 0;
+  Object.keys(parseFilter(flags)).length > 0;
 
 /** Turns the flags into a filter. A time such as `--until 2h` counts from the cluster's clock. */
 export async function resolveFilter(client: Client, flags: FilterFlags): Promise<Filter> {
@@ -95,10 +94,10 @@ export async function resolveFilter(client: Client, flags: FilterFlags): Promise
 
   const hasTime = flags.since !== undefined || flags.until !== undefined;
   if (hasTime) await fetchClusterClock(client);
-  return parseFilter(flags, clusterNowMs());
+  return parseFilter(flags);
 }
 
-function parseFilter(flags: FilterFlags, wallMs: WallTime): Filter {
+function parseFilter(flags: FilterFlags): Filter {
   const { state, pendingReason, node, handler, queue, group, key, label, since, until, text } =
     flags;
   const { kind, service, fingerprint, atMostOnce } = flags;
@@ -109,6 +108,7 @@ function parseFilter(flags: FilterFlags, wallMs: WallTime): Filter {
   // This only checks the form. The manager takes the label as one text.
   if (label !== undefined) parsePair(label, '--label');
 
+  const sinceMs = since === undefined ? undefined : parseSince(withUnit(since));
   return omitUndefined({
     kind,
     serviceId: parseOptional(parseId, service, '--service'),
@@ -121,16 +121,15 @@ function parseFilter(flags: FilterFlags, wallMs: WallTime): Filter {
     key,
     label,
     atMostOnce,
-    since: parseOptional(parseTime, since, '--since', wallMs),
-    until: parseOptional(parseTime, until, '--until', wallMs),
+    since: sinceMs,
+    until: until === undefined ? undefined : parseUntil(withUnit(until), sinceMs),
     text,
     fingerprint,
   });
 }
 
-/** `2h` means two hours ago. The manager parses a date. */
-const parseTime = (text: string, flag: string, wallMs: WallTime): number | string =>
-  /^\d{4}-/.test(text) ? text : Math.floor(wallMs - parseDurationFlag(text, flag));
+/** For `logs`, 0 means 1970. Here it means now, so `cancel --since 0` does not select every task. */
+const withUnit = (time: string): string => (time === '0' ? '0s' : time);
 
 /** Finds all matching tasks. Shows the progress of a long search. */
 export async function* search(

@@ -1,5 +1,4 @@
 /** The start page, which sums up the whole cluster. */
-import { getRunbookPath } from '../../model/alert.js';
 import { formatStore } from '../../model/backups/store.js';
 import { pluralize } from '../../model/counts.js';
 import { isUserActor } from '../../model/event.js';
@@ -13,6 +12,7 @@ import { PageLink, Section, State, TaskLink } from '../components/common.js';
 import { type Figure, FigureList } from '../components/figure.js';
 import { NodeGrid } from '../components/node-grid.js';
 import { QueueTable } from '../components/queues/table.js';
+import { Runbook } from '../components/runbook.js';
 import { type Column, Table } from '../components/table.js';
 import { ChartSection, Outcomes, readRange } from '../components/throughput.js';
 import { countConditions, toListFilter } from '../conditions.js';
@@ -94,10 +94,12 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
           <State of={level === 'bad' ? 'failed' : 'warn'}>
             {level === 'bad' ? 'Problem' : 'Warning'}
           </State>
-          <p>
-            {text} {about !== null && <a href={`/${about}`}>See why</a>}{' '}
-            <small class="quiet">{getRunbookPath(code)}</small>
-          </p>
+          <div>
+            <p>
+              {text} {about !== null && <a href={`/${about}`}>See why</a>}
+            </p>
+            <Runbook code={code} />
+          </div>
         </li>
       ))}
     </ul>

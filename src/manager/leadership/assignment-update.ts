@@ -117,7 +117,7 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
  */
 function addSubmit(
   assignment: Assignment,
-  { run, options: { queue }, own: { group, labels }, submitted }: FullTask,
+  { run, options: { queue, priority }, own: { group, labels }, submitted }: FullTask,
   { clockSegments }: ClusterState,
 ): void {
   if (run.type !== 'handler') {
@@ -128,6 +128,7 @@ function addSubmit(
     submittedAt: toWallTime(clockSegments, submitted.at),
     ...(queue !== '' && { queue }),
     ...(group !== '' && { group }),
+    ...(priority !== 0 && { priority }),
     ...(labels !== EMPTY_MAP && { labels }),
   });
 }

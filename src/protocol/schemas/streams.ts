@@ -74,6 +74,7 @@ const OptionalFields = {
       "The task's queue. Only set for handlers, and left out if the queue has the handler's name",
   }),
   group: Type.String(),
+  priority: Type.Integer({ description: 'Only set for handlers, and left out if it is 0' }),
   labels: Type.Record(Type.String(), Type.String()),
   headers: TaskViewFields.headers,
   leaseDuration: Type.Integer({

@@ -133,7 +133,8 @@ export const RegisterBodySchema = Type.Object({
    * - KEY stays the same over restarts of the worker. The registration is rejected (nodeConflict)
    *   if a connected worker with another key serves the node.
    * - START is new each time that the worker starts.
-   * - BOOT identifies the boot of the machine, so that tasks are not blamed for a reboot.
+   * - BOOT identifies the boot of the machine, so that tasks are not blamed for a reboot. A worker
+   *   with the same KEY and another BOOT must wait (nodeConflict) until the node has fallen silent.
    *
    * An incarnation without a dot always takes the node over.
    */
@@ -419,6 +420,8 @@ export interface Assignment extends RunOptions {
   /** `group` and `labels` are sent only for a handler, and only if they are not empty. */
   readonly group?: string;
   readonly labels?: { readonly [name: string]: string };
+  /** Sent only for a handler, and only if it is not 0. */
+  readonly priority?: number;
   /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */
   readonly leaseDuration?: number;
   /** Set if the task, or its array, is a member of a workflow. `member` is that member's name. */

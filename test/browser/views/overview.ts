@@ -27,6 +27,11 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     .first();
   t.match(await workflow.getByRole('link').getAttribute('href'), /^\/workflows\/release-\d+$/);
 
+  t.notMatch(await attention.innerText(), /alerts\.md/);
+  await late.getByText('What to do').press('Enter');
+  await late.locator('.runbook code').first().waitFor();
+  t.notMatch(await late.innerText(), /Level:|`|\]\(/, 'the advice is shown without its markup');
+
   t.equal(await page.title(), 'Overview · demo · Quorate');
   t.equal(await page.getByRole('banner').getByRole('link').first().innerText(), 'demo');
 

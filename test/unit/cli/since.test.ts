@@ -1,4 +1,5 @@
 import { clusterNowMs, parseSince } from '../../../src/cli/lib/date.js';
+import { resolveFilter } from '../../../src/cli/lib/task-filter.js';
 import t from '../../exact-tap.js';
 
 t.test('--since takes a duration', async (t) => {
@@ -40,4 +41,25 @@ t.test('--since refuses other texts, and dates that do not exist', async (t) => 
     '',
   ])
     t.throws(() => parseSince(text), { message: /not a duration or a time/ }, text);
+});
+
+const toFilter = (flags: { since?: string; until?: string }) =>
+  resolveFilter({ cluster: { get: async () => ({}) } } as never, flags);
+
+t.test('the filters of tasks take the same times as the logs', async (t) => {
+  for (const text of ['00:50', '2026-03-01', '2026-03-01T14:05', '1772373900']) {
+    t.same(await toFilter({ since: text }), { since: parseSince(text) }, text);
+    t.same(await toFilter({ until: text }), { until: parseSince(text) }, text);
+  }
+  await t.rejects(toFilter({ until: 'noon' }), { message: /^--until noon: not a duration or/ });
+
+  const before = clusterNowMs();
+  const { since } = await toFilter({ since: '0' });
+  t.ok(Number(since) >= Math.floor(before), '0 does not select the tasks of all times');
+});
+
+t.test('a range of two times of day may end in the future', async (t) => {
+  const toClock = (offsetMs: number) => new Date(Date.now() + offsetMs).toTimeString().slice(0, 5);
+  const { since, until } = await toFilter({ since: toClock(-600_000), until: toClock(600_000) });
+  t.ok(Number(since) < Date.now() && Date.now() < Number(until));
 });

@@ -176,6 +176,16 @@ export async function sdkContract(
     }
   });
 
+  await t.test('the context has the priority, also after it was changed', async (t) => {
+    await serve({ urgency: (_, { priority }) => priority });
+    t.equal(await client.run('urgency', null), 0);
+    t.equal(await client.run('urgency', null, { priority: -3 }), -3);
+
+    const { id } = await client.submit('urgency', null, { priority: 1, delay: '1h' });
+    await client.updateTask(id, { priority: 7, runAt: 'now' });
+    t.equal((await client.waitFor(id)).result?.value, 7);
+  });
+
   await t.test('a paused worker takes no task, not even one without slots', async (t) => {
     const worker = await serve({ held: () => 'ran' });
     await worker.pause();

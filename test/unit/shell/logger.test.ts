@@ -1,5 +1,11 @@
 import { Writable } from 'node:stream';
-import { stderrLogger } from '../../../src/shared/logger.js';
+import { mock } from 'node:test';
+import {
+  type ExternalLogger,
+  type Logger,
+  stderrLogger,
+  toLogger,
+} from '../../../src/shared/logger.js';
 import t from '../../exact-tap.js';
 
 /** A stream that fails while `state.full` is set. */
@@ -77,4 +83,32 @@ t.test('a terminal gets text, with a stack on lines of its own', async (t) => {
     lines.map((line) => line.replace(/^[\d:]{8} /, '')),
     ['warn  a handler failed  nodeId=n1 held=[1]\n  Error: ?[2Jno\n      at f\n'],
   );
+});
+
+t.test('a logger that throws or rejects loses its records, and is reported once', async (t) => {
+  const fail = (): never => {
+    throw new Error('the stream is closed');
+  };
+  const reject = async () => fail();
+  const loggers: Record<string, Logger | ExternalLogger> = {
+    'like console': { info: fail, warn: fail, error: fail },
+    'like pino': { info: fail, warn: fail, error: fail, child: fail },
+    'like NestJS': { log: reject, warn: reject, error: reject },
+    'with async methods': { info: reject, warn: reject, error: reject },
+    'with our interface': { log: fail, child: fail },
+  };
+
+  for (const [name, given] of Object.entries(loggers)) {
+    const written: unknown[] = [];
+    const write = mock.method(process.stderr, 'write', (line: string) => written.push(line) > 0);
+    try {
+      const logger = toLogger(given);
+      logger.child({ nodeId: 'w1' }).log('warn', 'first');
+      logger.log('info', 'second');
+      await settled();
+    } finally {
+      write.mock.restore();
+    }
+    t.match(written, [/the stream is closed/], name);
+  }
 });

@@ -51,11 +51,28 @@ export function parseDate(text: string): number {
   return isRealDay ? Date.parse(`${day}T${time}${offset}`) : Number.NaN;
 }
 
-/** Like `parseDate`, but `2h` means two hours ago. */
-function parseTime(text: string): number {
+const TIME_OF_DAY = /^([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?$/;
+
+/**
+ * Like `parseDate`, but `2h` means two hours ago, and `14:05` the latest time at which it was 14:05.
+ * If that time lies before `notBefore`, the next day is meant.
+ */
+function parseTime(text: string, notBefore = 0): number {
+  const [, hours, minutes, seconds = 0] = TIME_OF_DAY.exec(text) ?? [];
+  if (hours !== undefined) {
+    const date = new Date(clusterNow());
+    date.setHours(Number(hours), Number(minutes), Number(seconds), 0);
+    if (date.getTime() > clusterNow()) date.setDate(date.getDate() - 1);
+    if (date.getTime() < notBefore) date.setDate(date.getDate() + 1);
+    return date.getTime();
+  }
+
   const agoMs = parseDurationMs(text);
   return Math.max(0, Number.isNaN(agoMs) ? parseDate(text) : Math.floor(clusterNow() - agoMs));
 }
+
+const parseUntil = (until: string, since: string | undefined): number =>
+  parseTime(until, since === undefined ? 0 : parseTime(since));
 
 type Rule = readonly [isValid: (value: string) => boolean, advice: string];
 const oneOf = (values: readonly string[]): Rule => [
@@ -69,7 +86,7 @@ const atMost = (max: number): Rule => [
 const NAME: Rule = [isId, 'Give the whole name, which has only letters, digits and . _ : -'];
 const TIME: Rule = [
   (value) => !Number.isNaN(parseTime(value)),
-  'Give a time ago such as 15m, 2h or 7d, or a date such as 2026-12-24 18:00.',
+  'Give a time ago such as 15m, 2h or 7d, a time such as 14:05, or a date such as 2026-12-24 18:00.',
 ];
 const RULES: { readonly [Name in FilterName]: Rule } = {
   kind: oneOf(KIND_FILTERS),
@@ -121,7 +138,7 @@ export function findFilterError(filter: Filter): FilterError | null {
     return { name: 'pendingReason', message: 'Only pending tasks have a pending reason.' };
 
   const hasBothTimes = since !== undefined && until !== undefined;
-  if (hasBothTimes && parseTime(since) > parseTime(until))
+  if (hasBothTimes && parseTime(since) > parseUntil(until, since))
     return { name: 'until', message: 'Since is later than Until, so no task can match.' };
   return null;
 }
@@ -131,6 +148,6 @@ export const toApiQuery = ({ schedule, since, until, ...rest }: Filter): QueryOf
   ({
     ...(schedule !== undefined && { label: `schedule=${schedule}` }),
     ...(since !== undefined && { since: parseTime(since) }),
-    ...(until !== undefined && { until: parseTime(until) }),
+    ...(until !== undefined && { until: parseUntil(until, since) }),
     ...rest,
   }) as QueryOf<'listTasks'>;

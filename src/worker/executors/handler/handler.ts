@@ -440,6 +440,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       handler: name,
       queue: this.#assignment.queue ?? name,
       group: this.#assignment.group ?? '',
+      priority: this.#assignment.priority ?? 0,
       labels: this.#assignment.labels ?? EMPTY_MAP,
       submittedAt: this.#assignment.submittedAt ?? 0,
       headers,

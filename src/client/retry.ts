@@ -307,11 +307,16 @@ class Operation<Name extends RouteName> {
   toTimeoutError(): QuorateError {
     const { method, path } = routes[this.#name];
     const summary = `${method} ${path} did not succeed within ${this.#limits.timeoutMs} ms. Last: ${this.#lastFailure}. Managers: ${this.#context.managers.summary()}.`;
-    if (isWrite(this.#name) && this.isAmbiguous)
+    if (isWrite(this.#name) && this.isAmbiguous) {
+      // Only a submit has an id that the caller can use again.
+      const next = isSubmit(this.#name)
+        ? 'repeating it with the same id is safe'
+        : 'check whether it has taken effect before you repeat it';
       return new QuorateError(
         'outcomeUnknown',
-        `${summary} The request may have been carried out: repeating it with the same id is safe.`,
+        `${summary} The request may have been carried out: ${next}.`,
       );
+    }
 
     const advice =
       this.#timeoutCode === 'overloaded'

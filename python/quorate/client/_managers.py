@@ -292,7 +292,9 @@ class Managers:
     def _give_up(self, call: _Call, code: str, failures: dict[str, Exception]) -> QuorateError:
         method, _ = ROUTES[call.route]
         if call.is_write and call.unanswered_since is not None:
-            code, advice = "outcomeUnknown", "It may have been carried out: repeat it with the same id"
+            is_submit = call.route.startswith("submit")
+            next_step = "repeat it with the same id" if is_submit else "check that before you repeat it"
+            code, advice = "outcomeUnknown", f"It may have been carried out: {next_step}"
         elif call.waits_until is not None and self._are_all_foreign(failures):
             code, advice = "certificateUntrusted", "Check that these are the managers of the task's cluster"
         elif code == "overloaded":

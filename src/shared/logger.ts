@@ -90,22 +90,25 @@ export type ExternalLogger = { debug?: LogMethod; warn: LogMethod; error: LogMet
 );
 
 /** Adapts another logger to our interface. Without one, warnings and errors go to stderr. */
-export function toLogger(logger: Logger | ExternalLogger | undefined): Logger {
-  if (logger === undefined) return stderrLogger('warn');
-  return guardLogger('warn' in logger ? adaptLogger(logger, {}) : logger);
+export function toLogger(
+  logger: Logger | ExternalLogger | undefined,
+  stderr: Writable = process.stderr,
+): Logger {
+  if (logger === undefined) return stderrLogger('warn', {}, stderr);
+  return guardLogger('warn' in logger ? adaptLogger(logger, {}) : logger, stderr);
 }
 
 /**
  * A user's logger can throw or reject, for example because its stream has been closed. That must
  * not end the process, so the record is dropped. The first such error is reported on stderr.
  */
-function guardLogger(root: Logger): Logger {
+function guardLogger(root: Logger, stderr: Writable): Logger {
   let hasFailed = false;
   const onError = (error: unknown): void => {
     if (hasFailed) return;
     hasFailed = true;
     const message = 'the logger has thrown an error: records that it cannot take are dropped';
-    stderrLogger('warn').log('warn', message, { error: inspect(error) });
+    stderrLogger('warn', {}, stderr).log('warn', message, { error: inspect(error) });
   };
 
   const guard = (logger: Logger): Logger => ({

@@ -1,5 +1,4 @@
 import { Writable } from 'node:stream';
-import { mock } from 'node:test';
 import {
   type ExternalLogger,
   type Logger,
@@ -99,16 +98,11 @@ t.test('a logger that throws or rejects loses its records, and is reported once'
   };
 
   for (const [name, given] of Object.entries(loggers)) {
-    const written: unknown[] = [];
-    const write = mock.method(process.stderr, 'write', (line: string) => written.push(line) > 0);
-    try {
-      const logger = toLogger(given);
-      logger.child({ nodeId: 'w1' }).log('warn', 'first');
-      logger.log('info', 'second');
-      await settled();
-    } finally {
-      write.mock.restore();
-    }
-    t.match(written, [/the stream is closed/], name);
+    const { lines, stream } = createStream();
+    const logger = toLogger(given, stream);
+    logger.child({ nodeId: 'w1' }).log('warn', 'first');
+    logger.log('info', 'second');
+    await settled();
+    t.match(lines, [/the stream is closed.*the logger has thrown an error/], name);
   }
 });

@@ -91,7 +91,7 @@ t.test('a bulk change with a long search reports its total after a lost response
   const { replica, process } = cluster.sim.leader;
   const resume = replica.work.resume.bind(replica.work);
   replica.work.resume = async (...args) => {
-    await new Promise<void>((resolve) => process.clock.after(300, resolve));
+    await new Promise<void>((resolve) => process.clock.after(600, resolve));
     return resume(...args);
   };
 

@@ -7,7 +7,7 @@
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
-import { firstIdOf, ServiceCluster } from './helpers.js';
+import { firstIdOf, idsOf, ServiceCluster } from './helpers.js';
 
 /** The version and state of each instance, sorted, as in `v1 healthy`. */
 async function describe(cluster: ServiceCluster): Promise<string[]> {
@@ -243,6 +243,22 @@ t.test('the third crash of the old version gives its replica to the update', asy
   t.same(await describe(cluster), ['v1 healthy', 'v1 healthy', 'v2 starting', 'v2 starting']);
 });
 
+t.test('a crash loop is noticed even if many replicas crash together', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(1, { slots: 20 });
+  await cluster.deploy('web', { replicas: 12 });
+
+  // The service remembers only ten failures, which all belong to the last round.
+  for (const waitMs of [5000, 5000, 0]) {
+    for (const id of idsOf(await cluster.get('web'))) await cluster.crash(id);
+    await cluster.elapse(waitMs);
+  }
+  await cluster.apply('web', { command: ['slow'] });
+  await cluster.elapse(500);
+
+  const instances = await describe(cluster);
+  t.equal(instances.filter((each) => each === 'v2 starting').length, 12);
+});
+
 t.test('a rollback by hand does not start the version that it leaves', async (t) => {
   const cluster = await ServiceCluster.withWorkers(2);
   await cluster.deploy('web', {});
@@ -253,6 +269,18 @@ t.test('a rollback by hand does not start the version that it leaves', async (t)
   await cluster.crash(firstIdOf(bad));
   await cluster.elapse(3000);
   t.same(await describe(cluster), ['v1 starting']);
+});
+
+t.test('a crash on the node with the surge does not pass the surge to another node', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(2);
+  await beginBadUpdate(cluster, { mode: 'global' });
+  const { nodeId } = await findInstance(cluster, 2);
+  const { instances } = await cluster.get('web');
+
+  const old = instances.find((each) => each.version === 1 && each.nodeId === nodeId);
+  await cluster.crash(old?.id ?? '');
+  await cluster.elapse(3000);
+  t.same(await describe(cluster), ['v1 healthy', 'v1 healthy', 'v2 starting']);
 });
 
 t.test('a global service keeps the old version on each node, within its surge', async (t) => {

@@ -3,7 +3,7 @@ import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { QUEUE_ROWS } from '../../model/options/queue.js';
 import { NO_LIMITS } from '../../model/queue.js';
-import { formatResume } from '../../protocol/group-text.js';
+import { formatResume } from '../../protocol/queue-text.js';
 import type { GroupView, QueueView } from '../../protocol/schemas/queues.js';
 import { UsageError } from '../../terminal/exit.js';
 import { printStderr } from '../../terminal/output.js';

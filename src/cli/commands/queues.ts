@@ -10,12 +10,14 @@ import { formatExactDuration } from '../../model/durations.js';
 import { formatOptions } from '../../model/options/option.js';
 import { QUEUE_ROWS } from '../../model/options/queue.js';
 import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
+import { formatStarvation } from '../../protocol/queue-text.js';
 import { THROUGHPUT_RANGES, type ThroughputRange } from '../../protocol/schemas/overview.js';
 import {
   GROUP_ORDERS,
   type GroupOrder,
   type QueueOptions,
   type QueueView,
+  type StarvedBy,
 } from '../../protocol/schemas/queues.js';
 import { UsageError } from '../../terminal/exit.js';
 import {
@@ -338,6 +340,7 @@ function formatQueue(queue: QueueView): string {
     ...formatFailing(queue),
     ['oldest due', formatOldest(queue)],
     ['held back by', queue.bottleneck?.detail ?? '-'],
+    ...formatStarvedBy(queue.bottleneck?.starvedBy),
     ...formatSpentQuota(queue.bottleneck?.quotaSpentUntil),
     ...formatRecent(queue),
     ...formatQueueTimes(queue),
@@ -366,6 +369,9 @@ function formatFailing({ name, failingSince }: QueueView): [string, string][] {
   const text = `since ${formatTime(failingSince)}. See the errors with: quorate failures --queue ${name}`;
   return [['failing', text]];
 }
+
+const formatStarvedBy = (starvedBy: StarvedBy | undefined): [string, string][] =>
+  starvedBy === undefined ? [] : [['starved', formatStarvation(starvedBy)]];
 
 const formatSpentQuota = (until: number | undefined): [string, string][] =>
   until === undefined ? [] : [['quota', `spent until ${formatTime(until)}. ${SPENT_QUOTA_ADVICE}`]];

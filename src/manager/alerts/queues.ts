@@ -10,15 +10,18 @@ import { isFailure } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import { isFull } from '../../model/queue.js';
 import { inScope, type Scope } from '../../model/scope.js';
-import { formatPausedGroups } from '../../protocol/group-text.js';
+import { formatPausedGroups, formatStarvation } from '../../protocol/queue-text.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
-import type { QueueView } from '../../protocol/schemas/queues.js';
+import type { QueueView, StarvedBy } from '../../protocol/schemas/queues.js';
 import { formatHalts } from '../leadership/queues/bottleneck.js';
+import { findStarvation } from '../leadership/queues/starvation.js';
 import type { Replica } from '../replica/replica.js';
 import { listPauses } from '../summaries/pauses.js';
 import { describeRecentDeployment } from './recent-deployment.js';
 
 const MAX_NAMED_QUEUES = 3;
+/** PERF: the search for the queue that holds the slots visits all running tasks. */
+const MAX_EXPLAINED_QUEUES = 10;
 const MAX_SAMPLED_GROUPS = 100;
 
 const createQueueAlert = (code: AlertCode, text: string, queue: string | null = null): Alert =>
@@ -64,7 +67,7 @@ export function computeQueueAlerts(
   maxNamed = MAX_NAMED_QUEUES,
 ): Alert[] {
   const { listed } = summary;
-  const late = listLateAlerts(replica, summary, maxNamed);
+  const late = listLateAlerts(replica, summary, scope, maxNamed);
   const full = listed.filter(isFull).slice(0, maxNamed).map(describeFull);
   const halted = listed.flatMap(describeHalts);
 
@@ -83,11 +86,19 @@ export function computeQueueAlerts(
 function listLateAlerts(
   replica: Replica,
   { listed, late: lateCount }: QueueSummary,
+  scope: Scope,
   maxNamed: number,
 ): Alert[] {
   // `listed` is sorted by urgency, so the late queues come first.
   const named = listed.slice(0, Math.min(lateCount, maxNamed));
-  const alerts = named.map((queue) => describeLate(replica, queue));
+  const alerts = named.map((queue, index) => {
+    const isExplained = index < MAX_EXPLAINED_QUEUES;
+    return describeLate(
+      replica,
+      queue,
+      isExplained ? findStarvation(replica.state, queue, scope) : null,
+    );
+  });
   if (lateCount > maxNamed) {
     const text = `${count(lateCount - maxNamed, 'more queue is', 'more queues are')} late.`;
     alerts.push(createQueueAlert('queueLate', text));
@@ -200,7 +211,7 @@ function nameBlockers(failing: number, sampled: number): string {
   return 'The tasks that block the others are';
 }
 
-function describeLate(replica: Replica, queue: QueueView): Alert {
+function describeLate(replica: Replica, queue: QueueView, starvedBy: StarvedBy | null): Alert {
   const { name, backlog, pendingReasons, oldestDueAgeMs, bottleneck } = queue;
   const cause = bottleneck == null ? '' : ` (${bottleneck.detail})`;
   const tasks = count(
@@ -208,9 +219,10 @@ function describeLate(replica: Replica, queue: QueueView): Alert {
     'task has been waiting',
     'tasks are waiting, the oldest',
   );
+  const starvation = starvedBy === null ? '' : ` ${formatStarvation(starvedBy)}`;
   return createQueueAlert(
     'queueLate',
-    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeFailingBlockers(replica, queue)}${describeHeldGroup(replica, queue)}`,
+    `Queue ${name} is late${cause}: ${tasks} for ${formatDuration(oldestDueAgeMs)}.${describeFailingBlockers(replica, queue)}${describeHeldGroup(replica, queue)}${starvation}`,
     name,
   );
 }

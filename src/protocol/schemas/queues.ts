@@ -18,6 +18,24 @@ export const QueueOptionsSchema = Type.Unsafe<QueueOptions>(QUEUE_PATCH.schema);
 /** The limits of one group in a request. null removes a limit, so that `perGroup` applies again. */
 export type GroupLimitOptions = NonNullable<QueueOptions['perGroup']>;
 
+const StarvedBySchema = Type.Object(
+  {
+    queue: Type.String(),
+    running: Type.Integer({ description: 'How many tasks of that queue are in the way' }),
+    advisedConcurrency: Nullable(
+      Type.Integer({
+        description:
+          'A concurrency limit for that queue that would leave room. It is null if that queue runs only one task, or has already been paused or limited to fewer tasks',
+      }),
+    ),
+  },
+  {
+    description:
+      'Another queue that uses far more than its share of the slots or other resources which the waiting tasks need. Only set with the code `capacity`, only when you get a single queue, and never for a queue outside your scope',
+  },
+);
+export type StarvedBy = Static<typeof StarvedBySchema>;
+
 const BottleneckSchema = Type.Object(
   {
     code: Type.Enum([
@@ -37,6 +55,7 @@ const BottleneckSchema = Type.Object(
     detail: Type.String({
       description: 'A readable description, such as "rate limit: 2 a second"',
     }),
+    starvedBy: Type.Optional(StarvedBySchema),
     quotaSpentUntil: Type.Optional(
       Type.Number({
         description:

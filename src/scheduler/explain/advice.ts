@@ -22,7 +22,7 @@ import { findMissingGrantFlags } from '../../model/options/engine.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
 import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.js';
-import { formatResume } from '../../protocol/group-text.js';
+import { formatResume } from '../../protocol/queue-text.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 import type { ExplainContext } from './context.js';
 import { formatAmount, formatConstraint, formatDevices, type ReasonCode } from './filters.js';

@@ -6,7 +6,8 @@ import { QUEUE_ROWS } from '../../../model/options/queue.js';
 import { isFull, type PendingReason, type RateLimit } from '../../../model/queue.js';
 import { isQuota, SPENT_QUOTA_ADVICE } from '../../../model/rate.js';
 import { listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
-import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
+import { formatStarvation } from '../../../protocol/queue-text.js';
+import type { Bottleneck, QueueView, StarvedBy } from '../../../protocol/schemas/queues.js';
 import { formatReason } from '../../conditions.js';
 import { linkTo } from '../../router.js';
 import { capitalize, count, duration, formatDateTime } from '../../text.js';
@@ -25,7 +26,7 @@ const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   perGroup:
     'More workers would not help. The list of groups below shows who is held back, and by which tasks. If those tasks hang, cancel them or give them a timeout. If they are healthy, a higher limit for each group would help.',
   capacity:
-    'More workers would help. You can also give this queue a higher weight than the other queues.',
+    'More workers would help. A higher weight gives this queue more of the slots that become free. If long tasks of another queue hold the slots, limit that queue instead.',
   nodeSlowed: 'Open the page of the slowed node to see its errors.',
   noSuchNode: 'Open a pending task to see what the nodes are missing.',
 };
@@ -69,7 +70,7 @@ export function Cause({
 
 function BottleneckAdvice({
   queue: { name, backlog, oldestDueAgeMs, settings },
-  bottleneck: { code, detail, quotaSpentUntil },
+  bottleneck: { code, detail, quotaSpentUntil, starvedBy },
   seesNodes,
 }: {
   readonly queue: QueueView;
@@ -84,7 +85,7 @@ function BottleneckAdvice({
 
   const longestWait =
     code === 'groupPaused' ? '' : `, and the longest wait is ${duration(oldestDueAgeMs)}`;
-  const isCausedByNodes = code === 'capacity' || code === 'nodeSlowed';
+  const isCausedByNodes = (code === 'capacity' && !starvedBy) || code === 'nodeSlowed';
   const backlogAddress = linkTo(['tasks'], {
     queue: name,
     state: 'pending',
@@ -98,7 +99,7 @@ function BottleneckAdvice({
       {backlog > 0 && `${pluralize(backlog, 'task is', 'tasks are')} due${longestWait}. `}
       {lastStartsInMs !== null &&
         `At this rate the last of them starts in about ${duration(lastStartsInMs)}. `}
-      {REMEDIES[code]}{' '}
+      {starvedBy === undefined ? REMEDIES[code] : <Starvation starvedBy={starvedBy} />}{' '}
       {isQuotaSpent &&
         `The quota is spent until ${formatDateTime(quotaSpentUntil)}. ${SPENT_QUOTA_ADVICE} `}
       {mayGroupQuotaBeSpent &&
@@ -107,6 +108,15 @@ function BottleneckAdvice({
     </p>
   );
 }
+
+/** The page of the other queue has the button that sets the advised limit. */
+const Starvation = ({ starvedBy }: { readonly starvedBy: StarvedBy }) => (
+  <>
+    {formatStarvation(starvedBy)}
+    <br />
+    <a href={linkTo(['queues', starvedBy.queue])}>Open queue {starvedBy.queue}</a> ·
+  </>
+);
 
 const LATER_STATES = ['assigned', 'running', 'succeeded', 'failed', 'cancelled'] as const;
 

@@ -7,6 +7,7 @@ import { QUEUE_CHANGES } from '../../../model/options/queue.js';
 import type { QueuePatch } from '../../../model/queue.js';
 import { inScope, scopeOf } from '../../../model/scope.js';
 import type { QueueOptions } from '../../../protocol/schemas/queues.js';
+import { findStarvation } from '../../leadership/queues/starvation.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_TEXT_DEPTH, measureJson } from '../../shared/json-size.js';
 import { requireQueueInScope } from '../../shared/roles.js';
@@ -65,7 +66,11 @@ export function queueHandlers({ replica }: HandlersOptions) {
     getQueue: async ({ params }, { caller }) => {
       requireQueueInScope(caller, params.id);
       await replica.read();
-      return { ...getView(params.id), slowest: listSlowest(replica, params.id) };
+
+      const view = { ...getView(params.id), slowest: listSlowest(replica, params.id) };
+      const starvedBy = findStarvation(replica.state, view, scopeOf(caller));
+      if (starvedBy === null || view.bottleneck == null) return view;
+      return { ...view, bottleneck: { ...view.bottleneck, starvedBy } };
     },
 
     getQueueHistory: async ({ params, query: { range = '1h' } }, { caller }) => {

@@ -6,7 +6,7 @@ import { formatDuration, formatExactDuration } from '../../../model/durations.js
 import type { RateLimit, StartLimits } from '../../../model/queue.js';
 import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { formatPausedGroups } from '../../../protocol/group-text.js';
+import { formatPausedGroups } from '../../../protocol/queue-text.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 
 /** A rate limit that reopened within this time still counts as the bottleneck. */

@@ -164,10 +164,7 @@ class BlockerSearch {
    */
   #findOnNode(node: NodeEntry, waiting: SchedulingClass): NodeBlockers {
     for (const [key, amount] of this.#getAmounts(waiting)) {
-      // `getKeptFrom` is the room that the node keeps free for services.
-      const free =
-        getCapacity(node, key) - getUsed(node, key) - getKeptFrom(node, waiting, key, amount);
-      if (amount <= free) continue;
+      if (!lacksResource(node, waiting, key, amount)) continue;
 
       const users = this.#findIfAllHung(node, (job) =>
         this.#getAmounts(job.schedulingClass).has(key),
@@ -210,6 +207,17 @@ function waitsForOwnAttempts(group: GroupEntry, nowMs: ClusterTime): boolean {
   return limit === 'ordered' || (concurrency !== null && group.active >= concurrency);
 }
 
+/** Whether the node has less than `amount` free of one resource, such as `slots`. */
+export function lacksResource(
+  node: NodeEntry,
+  waiting: SchedulingClass,
+  key: string,
+  amount: number,
+): boolean {
+  const keptForServices = getKeptFrom(node, waiting, key, amount);
+  return amount > getCapacity(node, key) - getUsed(node, key) - keptForServices;
+}
+
 /** A prefetched task is already on its node, but still waits there for a slot. */
-const usesRoom = ({ options, status }: TaskEntry): boolean =>
+export const usesRoom = ({ options, status }: TaskEntry): boolean =>
   isJob(options) && status.prefetch !== 'waiting';

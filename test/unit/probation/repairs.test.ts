@@ -103,7 +103,7 @@ t.test('they stay off a new version that has failed, even when they are retried'
 });
 
 t.test('they stay on an old version whose failures were retried with success', async (t) => {
-  const mail = (_: unknown, { attempt }: HandlerContext) => (attempt === 1 ? throws() : works());
+  const mail = (_: unknown, { attempt }: HandlerContext) => (attempt < 3 ? throws() : works());
   const v2 = { mail: (): Promise<void> => fleet.sleep(40_000).then(throws) };
   const fleet: Fleet = await openFleet(t, { v1: { mail }, v2 });
   await listRuns(fleet, await fleet.submit());
@@ -126,7 +126,7 @@ t.test(
 
     await fleet.elapse(400);
     t.same(fleet.states, { mail: 'passed' });
-    t.ok(fleet.cluster.state.counts.running < 3 + 6, 'the old workers have run some of the jobs');
+    t.ok(fleet.cluster.state.counts.running < 6, 'the old workers have run some of the jobs');
   },
 );
 

@@ -64,14 +64,16 @@ t.test('a bad input just after the warm-up does not confirm the failures before 
   const mail = (input: number) => (input === badInput ? throws() : works());
   const fleet = await openColdFleet(t, 29_000, mail, { oldMail: mail });
   await fleet.begin('v2');
-  for (let i = 0; i < 10; i++) {
+  for (let i = 0; i < 8; i++) {
     await fleet.submit();
-    await fleet.elapse(i < 5 ? 1000 : 5200);
+    await fleet.elapse(2000);
   }
+  await fleet.elapse(15_000);
+  t.same(fleet.states, { mail: 'comparing' });
 
   badInput = fleet.jobIds.length;
-  await fleet.submit();
-  await fleet.elapse(4000);
+  await fleet.submit('mail', { backoff: { delay: 4000, jitter: 0 } });
+  await fleet.elapse(6000);
   await fleet.submit();
   t.equal(await fleet.untilRolledOut(), 'complete');
 });

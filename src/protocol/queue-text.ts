@@ -3,13 +3,6 @@ import { pluralize } from '../model/counts.js';
 import { formatWords } from './run-text.js';
 import type { StarvedBy } from './schemas/queues.js';
 
-/** Such as `group "acme" is paused`. */
-export function formatPausedGroups([first, ...others]: readonly string[]): string {
-  const group = `group ${JSON.stringify(first)}`;
-  if (others.length === 0) return `${group} is paused`;
-  return `${group} and ${others.length} more are paused`;
-}
-
 /** The command that resumes a group. A group may be any text, so it is quoted for a shell. */
 export const formatResume = (queue: string, group: string): string =>
   formatWords(['quorate', 'queues', 'resume', queue, '--group', group]);

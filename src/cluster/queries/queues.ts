@@ -67,7 +67,7 @@ export function queueView(
 export const countDelayed = ({ counts }: QueueEntry): number =>
   counts.scheduled + counts.backoff - counts.retryBackoff;
 
-export const listPausedGroups = ({ pausedGroups }: QueueEntry): string[] =>
+const listPausedGroups = ({ pausedGroups }: QueueEntry): string[] =>
   Array.from(pausedGroups, ({ name }) => name).sort();
 
 const MAX_LISTED_HALTS = 20;

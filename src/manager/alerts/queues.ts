@@ -4,16 +4,15 @@
  * queue, each group runs its tasks one after another, and a failed task can halt its group.
  */
 import { findMostHeldGroup } from '../../cluster/queries/groups.js';
-import { listPausedGroups } from '../../cluster/queries/queues.js';
 import { type Alert, type AlertCode, createAlert, type DetailedAlert } from '../../model/alert.js';
 import { isFailure } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import { isFull } from '../../model/queue.js';
 import { inScope, type Scope } from '../../model/scope.js';
-import { formatPausedGroups, formatStarvation } from '../../protocol/queue-text.js';
+import { formatStarvation } from '../../protocol/queue-text.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import type { QueueView, StarvedBy } from '../../protocol/schemas/queues.js';
-import { formatHalts } from '../leadership/queues/bottleneck.js';
+import { formatHalts, formatPausedGroups } from '../leadership/queues/bottleneck.js';
 import { findStarvation } from '../leadership/queues/starvation.js';
 import type { Replica } from '../replica/replica.js';
 import { listPauses } from '../summaries/pauses.js';
@@ -150,7 +149,7 @@ function describePausedGroups({ state }: Replica, scope: Scope, maxNamed: number
     const { name, due } = queue;
     const waiting =
       due.paused === 0 ? '' : `, and ${count(due.paused, 'task is waiting', 'tasks are waiting')}`;
-    const text = `In queue ${name}, ${formatPausedGroups(listPausedGroups(queue))}${waiting}.`;
+    const text = `In queue ${name}, ${formatPausedGroups(queue)}${waiting}.`;
     return createQueueAlert('queuePaused', text, name);
   });
 }

@@ -91,6 +91,7 @@ t.test('a paused group does not make its queue late, and hides no other wait', a
   for (const id of 'abc') await submit(id, 'acme');
   await cluster.advance('5s');
   await queues.pauseGroup('export', 'acme');
+  await queues.pauseGroup('export', 'abandoned');
   await cluster.advance('5m');
 
   t.match(await queues.get('export'), { backlog: 2, oldestDueAgeMs: 0 });
@@ -98,7 +99,7 @@ t.test('a paused group does not make its queue late, and hides no other wait', a
     {
       code: 'queuePaused',
       subject: 'export',
-      text: 'In queue export, group "acme" is paused, and 2 tasks are waiting.',
+      text: 'In queue export, group "acme" and 1 more are paused, and 2 tasks are waiting.',
     },
   ]);
 

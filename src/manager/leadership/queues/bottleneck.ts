@@ -1,3 +1,4 @@
+import type { QueueEntry } from '../../../cluster/state/entries.js';
 import { ALL_TASKS } from '../../../cluster/state/queues/paused.js';
 import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
@@ -6,7 +7,6 @@ import { formatDuration, formatExactDuration } from '../../../model/durations.js
 import type { RateLimit, StartLimits } from '../../../model/queue.js';
 import { quotaSpentUntil, rateOpensAt } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
-import { formatPausedGroups } from '../../../protocol/queue-text.js';
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 
 /** A rate limit that reopened within this time still counts as the bottleneck. */
@@ -18,7 +18,7 @@ const RATE_OPEN_MS = 1000;
  */
 export function findBottleneck(
   state: ClusterState,
-  { name, settings, backlog, pendingReasons, halted, pausedGroups = [] }: QueueView,
+  { name, settings, backlog, pendingReasons, halted }: QueueView,
   nowMs: ClusterTime,
   pausedBy: string | null,
 ): Bottleneck | null {
@@ -38,7 +38,7 @@ export function findBottleneck(
   if (halted !== undefined) return { code: 'halted', detail: formatHalts(halted) };
   if (backlog === 0) return null;
   if (backlog === pendingReasons.paused)
-    return { code: 'groupPaused', detail: formatPausedGroups(pausedGroups) };
+    return { code: 'groupPaused', detail: formatPausedGroups(queue) };
 
   const { concurrency, rateLimit } = settings;
   // A *quota* is a rate limit over a long period, such as a day, which can be used up early.
@@ -100,6 +100,17 @@ function describeGroupLimits({ ordered, perGroup }: QueueView['settings']): Bott
 export function formatHalts({ groups, listed: [first] }: NonNullable<QueueView['halted']>): string {
   const others = groups === 1 ? '' : ` (${groups.toLocaleString('en')} halted groups in all)`;
   return `group ${JSON.stringify(first?.group)} is halted at the failed task ${first?.taskId}${others}`;
+}
+
+/** Such as `group "acme" is paused`. Of several groups, it names that with the largest backlog. */
+export function formatPausedGroups({ pausedGroups }: QueueEntry): string {
+  const [largest, ...others] = [...pausedGroups].sort(
+    (a, b) => b.due - a.due || (a.name < b.name ? -1 : 1),
+  );
+  const group = `group ${JSON.stringify(largest?.name)}`;
+  return others.length === 0
+    ? `${group} is paused`
+    : `${group} and ${others.length} more are paused`;
 }
 
 const PERIODS: { readonly [ms: number]: string } = {

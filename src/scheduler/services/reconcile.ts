@@ -14,6 +14,7 @@
 
 import { followReferences } from '../../cluster/queries/addresses.js';
 import { findApplicationMove } from '../../cluster/queries/application-node.js';
+import { isAboutToReturn } from '../../cluster/queries/deployments.js';
 import { findPlaces } from '../../cluster/queries/places.js';
 import {
   findBeforeRollout,
@@ -168,7 +169,11 @@ function planRollout(plan: Plan): Outcome {
   // A version that has never had an instance is unproven, and must not become the stable version.
   const hasRun = plan.counted().length > 0 || stableVersion === version;
   const hasEnded = rollout.state === 'complete' || rollout.state === 'rolledBack';
-  if (isAtGoal && hasRun && !hasEnded) return DONE;
+  // An unhealthy instance can fail a rollout when its replacement is already serving. Completing
+  // that rollout at once would erase the failure before the deployment has acted on it.
+  const mustStayFailed =
+    rollout.state === 'failed' && isAboutToReturn(plan.context.state, plan.service);
+  if (isAtGoal && hasRun && !hasEnded && !mustStayFailed) return DONE;
 
   if (!isOverdue(plan)) return NO_OUTCOME;
   if (isNoWorseThanRollback(plan)) return DONE;

@@ -37,6 +37,23 @@ t.test('9: the crashes count towards maxFailures, and everything goes back', asy
   await t.resolves(shop.deploy(release('v2')), 'the file can be applied again');
 });
 
+t.test('9: an unhealthy instance counts, although its replacement serves already', async (t) => {
+  // The leader's controllers must come to the same result, whichever of them acts first.
+  for (const delayMs of [0, 50, 100, 150]) {
+    const shop = await Shop.open(release('v1'));
+    const { cluster } = shop;
+    await shop.apply(slowly('v2'));
+    const webId = firstIdOf(await cluster.settle('shop.web'));
+
+    cluster.holdsStops = true;
+    await cluster.setHealth(webId, 'unhealthy');
+    await cluster.elapse(1000 + delayMs);
+    cluster.holdsStops = false;
+    await cluster.elapse(100);
+    t.equal(await getState(shop), 'failed');
+  }
+});
+
 t.test('9, 17: the crashes still count in a deployment that has taken over', async (t) => {
   const shop = await Shop.open(release('v1'));
   await shop.apply(slowly('v2'));

@@ -45,6 +45,8 @@ const MIN_CONFIRMED = 5;
 /** These two limits bound the record. Step names can be computed, so a handler may have many. */
 const MAX_COMPARISONS = 8;
 const MAX_ERROR_CHARS = 500;
+/** Further queues are stored as `*`, which only an unlimited token covers. */
+const MAX_QUEUES = 64;
 
 /** `handler` is the code outside any step, and `replay` is continuing an older version's history. */
 export type HandlerPart = 'handler' | 'replay' | `step '${string}'`;
@@ -114,6 +116,8 @@ export interface HandlerProbation {
   /** May include tasks that have been cancelled since. */
   readonly trials: readonly Trial[];
   readonly comparisons: readonly Comparison[];
+  /** The queues of the tasks that have failed. Only a token that covers them sees the details. */
+  readonly queues?: readonly string[];
 }
 
 /** What is known about a version. It stays until a worker of a later version registers. */
@@ -149,6 +153,21 @@ function withComparison(record: HandlerProbation, changed: Comparison): HandlerP
   const others = record.comparisons.filter(({ part }) => part !== changed.part);
   if (others.length >= MAX_COMPARISONS) return record;
   return { ...record, comparisons: [...others, changed] };
+}
+
+export function withQueue(record: HandlerProbation, queue: string): HandlerProbation {
+  const { queues = [] } = record;
+  const added = queues.length < MAX_QUEUES ? queue : '*';
+  const isKnown = queues.includes(queue) || queues.includes(added);
+  return isKnown ? record : { ...record, queues: [...queues, added] };
+}
+
+/** The queues of the tasks that a verdict may name or quote. */
+export function listVerdictQueues({ handlers }: Probation): string[] {
+  const suspects = handlers.filter((record) =>
+    listOpenComparisons(record).some(({ taskIds }) => taskIds.length > 0),
+  );
+  return [...new Set(suspects.flatMap(({ queues = [] }) => queues))];
 }
 
 /** A success says nothing about the histories of other tasks, so a replay never passes. */

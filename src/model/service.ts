@@ -394,6 +394,8 @@ export interface Rollout {
 export interface RolloutFailure extends Omit<InstanceFailure, 'instanceId'> {
   readonly instanceId: TaskId | null;
   readonly output: string;
+  /** Set if `reason` may name or quote tasks of these queues, as the verdict of a probation does. */
+  readonly queues?: readonly string[];
 }
 
 /** When a `beforeRollout` task has succeeded. */

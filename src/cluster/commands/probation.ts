@@ -27,9 +27,11 @@ import {
   withFirstTryOnOld,
   withOutcomeOnOld,
   withoutTrial,
+  withQueue,
   withSuccessOnNew,
   withWholeTaskOnOld,
 } from '../../model/probation.js';
+import { queueOf } from '../../model/queue.js';
 import { findCurrentProbation, type Service } from '../../model/service.js';
 import { hasRule } from '../../model/versions.js';
 import { findInstanceOf, listOfferedHandlers } from '../queries/instance-workers.js';
@@ -212,9 +214,16 @@ function recordFailureOnNew(
   // The first error is worth showing even if its task cannot be compared.
   if (findTrial(enlisted, task.id) === undefined && record.comparisons.length > 0) return;
 
+  const withTaskQueue = hasRule(state, 'probationQueues')
+    ? withQueue(enlisted, queueOf(task))
+    : enlisted;
   const located = { ...failure, historyLength: getHistoryLength(task) };
   const warmUpMs = hasRule(state, 'probationWarmUp') ? WARM_UP_MS : null;
-  putRecord(context, service, withFailureOnNew(enlisted, task.id, located, state.nowMs, warmUpMs));
+  putRecord(
+    context,
+    service,
+    withFailureOnNew(withTaskQueue, task.id, located, state.nowMs, warmUpMs),
+  );
 }
 
 /** `isFinal` means that the task will not be retried. */

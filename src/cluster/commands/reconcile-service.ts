@@ -10,8 +10,10 @@
 
 import type { CommandOf, Outcome } from '../../model/command.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
+import { listVerdictQueues } from '../../model/probation.js';
 import {
   asRunning,
+  findCurrentProbation,
   getDataNodeIds,
   getVersion,
   type InstancePlacement,
@@ -243,7 +245,10 @@ function storeProgress(
 
   if (change.failure !== null) {
     const failure = { instanceId: null, version, nodeId: null, at: state.nowMs, output: '' };
-    failRollout(context, updated, { ...failure, reason: change.failure });
+    const probation = findCurrentProbation(service);
+    const queues = probation ? listVerdictQueues(probation) : [];
+    const quoted = queues.length > 0 && { queues };
+    failRollout(context, updated, { ...failure, reason: change.failure, ...quoted });
   } else if (!change.isDone) putService(context, updated, { isQuiet: true });
   else if (service.isRemoving) finishRemoval(state, service);
   else putService(context, completeRollout(updated));

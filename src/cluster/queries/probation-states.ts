@@ -7,6 +7,7 @@ import {
   isConclusive,
   listOpenComparisons,
 } from '../../model/probation.js';
+import { isWithin, type Scope } from '../../model/scope.js';
 import { isJudged, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { ClusterState } from '../state/state.js';
@@ -34,6 +35,7 @@ export function describeProbation(
   state: ClusterState,
   service: Service,
   nowMs: ClusterTime,
+  scope: Scope,
 ): ProbationState | null {
   const { probation, rollout } = service;
   if (probation === undefined) return null;
@@ -48,7 +50,8 @@ export function describeProbation(
       (comparison) => failure && isConclusive(record, comparison, failure.at),
     );
     const [strongest] = open.toSorted((a, b) => b.taskIds.length - a.taskIds.length);
-    const { error = null, taskIds = [] } = conclusive ?? strongest ?? {};
+    const shown = isWithin(record.queues ?? [], scope) ? (conclusive ?? strongest) : undefined;
+    const { error = null, taskIds = [] } = shown ?? {};
     const details = { handler, error, taskIds };
 
     if (conclusive !== undefined) return { ...details, state: 'failed' };

@@ -15,7 +15,12 @@ import { asRunning, getVersion } from '../../model/service.js';
 import { formatRun } from '../../protocol/run-text.js';
 import type { DeploymentView } from '../../protocol/schemas/deployments.js';
 import type { Replica } from '../replica/replica.js';
-import { failureView, listFailureAdvice, toDate } from '../summaries/services.js';
+import {
+  failureView,
+  listFailureAdvice,
+  toDate,
+  withoutForeignTasks,
+} from '../summaries/services.js';
 import { describeRun } from './views.js';
 
 /** Each deployment in a list repeats what its parts run, and a command can be very long. */
@@ -60,7 +65,7 @@ export function toDeploymentView(
       kept: change.kept && { code: change.kept, text: KEPT_TEXTS[change.kept] },
       now: describeNow(replica.state, change, scope),
     })),
-    failure: failure && describeFailure(replica, failure, visibleIds),
+    failure: failure && describeFailure(replica, withoutForeignTasks(failure, scope), visibleIds),
   };
 }
 

@@ -113,7 +113,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
   return {
     ...summary,
     ...(warnings.length > 0 && { warnings }),
-    ...toProbationField(replica, service),
+    ...toProbationField(replica, service, scopeOf(caller)),
     definition,
     versions: service.versions.map((version, index) => ({
       number: version.number,
@@ -131,8 +131,12 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
   };
 }
 
-function toProbationField(replica: Replica, service: Service): Pick<ServiceView, 'probation'> {
-  const probation = describeProbation(replica.state, service, replica.clusterMs());
+function toProbationField(
+  replica: Replica,
+  service: Service,
+  scope: Scope,
+): Pick<ServiceView, 'probation'> {
+  const probation = describeProbation(replica.state, service, replica.clusterMs(), scope);
   if (probation === null) return {};
   const handlers = probation.handlers.map((each) => ({ ...each, taskIds: [...each.taskIds] }));
   return { probation: { ...probation, handlers } };

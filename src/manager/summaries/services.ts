@@ -5,11 +5,12 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import { toWallTime } from '../../model/dates.js';
 import { summarizeError } from '../../model/error-text.js';
 import { findVerdict } from '../../model/probation.js';
-import type { Scope } from '../../model/scope.js';
+import { isWithin, type Scope } from '../../model/scope.js';
 import {
   getVersion,
   type InstanceFailure,
   isRollingOut,
+  type RolloutFailure,
   type Service,
 } from '../../model/service.js';
 import { ADVICE_FOR_GOOD_RELEASE } from '../../protocol/probation-text.js';
@@ -75,7 +76,7 @@ export function getServiceStatus(
     blocked: service.isRemoving
       ? null
       : findObstacle(replica.state, service, nowMs, scope, instances),
-    rollout: describeRollout(replica, service, hasWork),
+    rollout: describeRollout(replica, service, hasWork, scope),
     ...(isHeld && { held: true }),
   };
 }
@@ -113,11 +114,13 @@ function describeRollout(
   replica: Replica,
   service: Service,
   hasWork: boolean,
+  scope: Scope,
 ): ServiceStatus['rollout'] {
   const { rollout } = service;
   // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
   const isIdle = service.replicas === 0 && !hasWork;
-  const failure = rollout.failure && failureView(replica, rollout.failure);
+  const failure =
+    rollout.failure && failureView(replica, withoutForeignTasks(rollout.failure, scope));
   const secrets = listRotatedSecrets(service);
 
   return {
@@ -140,6 +143,17 @@ export function listFailureAdvice(state: ClusterState, service: Service): string
 
   const hasFailedProbation = findVerdict(probation, rollout.failure.at) !== null;
   return hasFailedProbation ? [...advice, ADVICE_FOR_GOOD_RELEASE] : advice;
+}
+
+const HIDDEN_REASON =
+  'an error in tasks of queues that your token cannot see, which an unlimited token can show';
+
+/** The worker of one team's service may have run, and failed, the tasks of another team. */
+export function withoutForeignTasks<Failure extends Pick<RolloutFailure, 'queues' | 'reason'>>(
+  { queues = [], ...failure }: Failure,
+  scope: Scope,
+) {
+  return { ...failure, reason: isWithin(queues, scope) ? failure.reason : HIDDEN_REASON };
 }
 
 /** Shortens the reason so that it fits into a sentence. The instance's task has the stack trace. */

@@ -8,7 +8,12 @@ const HandlerStateSchema = Type.Object({
     description:
       '`untried`: no task has succeeded or failed on the new version. `passed`: a task has succeeded there. `comparing`: tasks have failed there, and are being tried on the old version. `failed`: those tasks have succeeded on the old version. `inconclusive`: they have failed there too, or were too few. `notCompared`: there was no old worker',
   }),
-  error: Nullable(Type.String({ description: 'The latest error on the new version' })),
+  error: Nullable(
+    Type.String({
+      description:
+        "The latest error on the new version. If the handler has failed in a queue outside the token's scope, this is null and `taskIds` is empty",
+    }),
+  ),
   taskIds: Type.Array(Type.String(), {
     description:
       'A few tasks that failed on the new version, and then succeeded on the old version',

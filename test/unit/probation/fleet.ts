@@ -10,6 +10,7 @@ import { Replies } from '../../../src/manager/api/http/replies.js';
 import { LocalServer } from '../../../src/manager/api/local.js';
 import { nodeId, session } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/invariant.js';
+import { EVERYTHING } from '../../../src/model/scope.js';
 import { isRollingOut, type RolloutState } from '../../../src/model/service.js';
 import type { Handlers } from '../../../src/protocol/handlers.js';
 import { formatRun } from '../../../src/protocol/run-text.js';
@@ -81,7 +82,8 @@ export class Fleet {
   /** The state of each handler in the latest probation. */
   get states(): Record<string, string> {
     const { state } = this.cluster;
-    const handlers = describeProbation(state, this.service, state.nowMs)?.handlers ?? [];
+    const handlers =
+      describeProbation(state, this.service, state.nowMs, EVERYTHING)?.handlers ?? [];
     return Object.fromEntries(handlers.map((each) => [each.handler, each.state]));
   }
 

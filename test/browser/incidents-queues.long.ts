@@ -76,7 +76,7 @@ async function startWebhooks(t: Test, respond: (customer: string) => number | nu
     /** Runs `quorate status`, and then the command that its alert names. */
     async followStatus(): Promise<{ status: string; next: string }> {
       const status = await run('status');
-      const [, command = ''] = /with: quorate (.*)/.exec(status) ?? [];
+      const [, command = ''] = /with: quorate (.*) \(docs/.exec(status) ?? [];
       const next = await run(...command.split(' '));
       t.comment(`${status}\n${next}`);
       return { status, next };

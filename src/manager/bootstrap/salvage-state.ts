@@ -83,7 +83,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   const hasMeta = records.get(META_KEY) !== undefined;
   const assumedVersion = hasMeta
     ? undefined
-    : (inferVersionFromRecords(records, entries) ?? inferVersion(remains, appliedIndex));
+    : getNewer(inferVersion(remains, appliedIndex), inferVersionFromRecords(records, entries));
   const reconciled = merged.needsReconciling
     ? reconcile(records, revision(appliedIndex), assumedVersion)
     : { losses: [], returned: [], findings: [] };
@@ -152,6 +152,11 @@ function mayHaveLostInitialVersion(
 ): boolean {
   if (gapIndex === undefined) return false;
   return findLastVersion(entries.filter(({ index }) => index < gapIndex)) === null;
+}
+
+/** A record shows only the version that introduced its kind, so the log may know a newer version. */
+function getNewer(fromLog: ClusterVersion, fromRecords: ClusterVersion | null): ClusterVersion {
+  return fromRecords !== null && fromRecords.number > fromLog.number ? fromRecords : fromLog;
 }
 
 /** The cluster version at `appliedIndex`, as far as the surviving log shows it. */

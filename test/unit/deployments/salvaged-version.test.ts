@@ -44,11 +44,21 @@ const salvage = (remains: Pick<Remains, 'lastIndex'> & Partial<Remains>) =>
     ...remains,
   });
 
-t.test('the records of deployments show the version, if the log was compacted', async (t) => {
-  const { records, lastIndex, version } = await readDisk();
+t.test('the records of deployments show cluster version 7, if the log was compacted', async (t) => {
+  const { records, lastIndex } = await readDisk();
   records.delete(META_KEY);
 
   const { state } = await salvage({ records, lastIndex, hasLostRecords: () => true });
+
+  t.same(state.version, { number: 7, release: '0.10.0', next: null });
+});
+
+t.test('the log decides if it shows a newer version than the records do', async (t) => {
+  const { log, records, lastIndex, version } = await readDisk();
+  const entries = new Map(log.slice(-1).map((entry) => [entry.index, () => entry]));
+  records.delete(META_KEY);
+
+  const { state } = await salvage({ records, entries, lastIndex, hasLostRecords: () => true });
 
   t.same(state.version, version);
 });

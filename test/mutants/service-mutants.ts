@@ -44,8 +44,8 @@ export const SERVICES: readonly Mutant[] = [
     'surge-not-limited',
     'an update starts one instance more than maxSurge allows',
     REPLICATED,
-    'desired + maxSurge - this.#listCountedForSurge().length',
-    'desired + maxSurge + 1 - this.#listCountedForSurge().length',
+    'desired + maxSurge - taken',
+    'desired + maxSurge + 1 - taken',
     SIMULATION,
   ),
   mutant(

@@ -121,7 +121,11 @@ t.test(
     log({ ...levels, child() {} } as never);
     log({ warn: levels.warn, error() {}, log() {} });
     t.same(calls, [['words', { a: 1, b: 2 }], [{ a: 1, b: 2 }, 'words'], ['words {"a":1,"b":2}']]);
-    t.equal(toLogger(silentLogger), silentLogger);
+
+    const records: unknown[] = [];
+    const own = toLogger({ ...silentLogger, log: (...record) => void records.push(record) });
+    own.log('info', 'words', { a: 1 });
+    t.same(records, [['info', 'words', { a: 1 }]], 'our own kind of logger is not adapted');
   },
 );
 

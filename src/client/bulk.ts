@@ -21,8 +21,8 @@ export interface BulkResult {
   /** The first 100 of the tasks that could not be changed, with their errors. */
   readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
   /**
-   * Only after a `dryRun`, and only if there are any: the ids of all child tasks that the retry
-   * would leave out. These tasks also count as rejected.
+   * Only after a `dryRun`, and only if there are any: the ids of all tasks that the retry would
+   * leave out. These tasks also count as rejected.
    */
   readonly leftOut?: readonly string[];
 }

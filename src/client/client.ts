@@ -533,8 +533,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    *
    * A child task is left out, and counts as rejected, if one of its ancestors no longer waits for
    * it, for example because the parent has refunded the order. `retry` still runs such a child.
-   * With `dryRun`, the call changes nothing, and reports how many tasks match and which children
-   * would be left out. A dry run does not predict other refusals, such as a full queue.
+   * With `dryRun`, the call changes nothing, and reports how many tasks match and which of them
+   * would be left out. A dry run does not predict a full queue or a unique key that is taken.
    * @throws QuorateError invalidRequest if the filter is empty, has an undefined field, or matches
    * more than 500,000 tasks. After any other error, repeat the call to retry the remaining tasks.
    */

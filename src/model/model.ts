@@ -235,6 +235,8 @@ export interface TaskLinks extends LinkState {
   readonly stepKey?: string;
   /** Only with `owner`: the workflow was accepted although the cluster state was full. */
   readonly isOverdraft?: true;
+  /** Only with `owner`: the owner has started these children in `nonCancellable`, after an error. */
+  readonly isUndoing?: true;
   /** Set only for tasks of the kind `workflow`. */
   readonly workflow?: WorkflowSpec;
   /** The queues that the task's dependencies must be in. Set only in a submit or a schedule. */

@@ -95,6 +95,8 @@ export interface EntryRecord {
   readonly isWithdrawn?: true;
   /** For children: the workflow that has the children as its members. */
   readonly workflowId?: TaskId;
+  /** For children: the handler has undone its work beside them, so a retry leaves them finished. */
+  readonly isAbandoned?: true;
   /** For a wait: the index of the `end` entry. Missing while the wait is open. */
   readonly end?: number;
 }

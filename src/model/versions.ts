@@ -120,9 +120,12 @@ export const RULES = {
   lateChildren: { since: 8 },
   /** A retry can complete a failed undoing after the deadline (commands/history/reopen.ts). */
   lateUndoing: { since: 8 },
-  /** A parent is not retried if a child has undone its work (commands/history/reopen.ts). */
+  /**
+   * A parent is not retried if a child has undone its work, and a parent that has undone its own
+   * work marks its running children with `isAbandoned` (commands/history/reopen.ts).
+   */
   undoneChildren: { since: 8 },
-  /** The command `retry` can have `unlessGivenUp` (commands/history/given-up.ts). */
+  /** `retry` can have `unlessGivenUp`, and children `isUndoing` (commands/history/given-up.ts). */
   givenUpChildren: { since: 8 },
   /** Old instances get old successors, unless the rollout stores `startsFromZero` (old-version.ts). */
   oldSuccessors: { since: 8 },

@@ -24,8 +24,8 @@ export const RETRY: TaskAction<Flags> = {
   example: '--state failed --handler resize --since 2h',
   actOnAll: (client, filter, { dependents = false, fresh = false, abortedSteps }, onProgress) =>
     client.retryTasks(filter, { dependents, fresh, abortedSteps, onProgress }),
-  preview: (client, filter, { fresh = false }) =>
-    client.retryTasks(filter, { fresh, dryRun: true }),
+  preview: (client, filter, { fresh = false, abortedSteps }) =>
+    client.retryTasks(filter, { fresh, abortedSteps, dryRun: true }),
   act: async (client, taskId, { dependents = false, fresh = false, abortedSteps }) => {
     const task = await client.retry(taskId, { dependents, fresh, abortedSteps });
     const ids = task.dependents ?? [];

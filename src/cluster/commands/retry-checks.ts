@@ -19,7 +19,7 @@ import { hasRule } from '../../model/versions.js';
 import { dependencyId } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
 import { findAwaited } from '../queries/waits.js';
-import { findTaskOrRemains } from '../queries/workflows.js';
+import { findTaskOrRemains, type Reader } from '../queries/workflows.js';
 import { withCorrection } from '../state/corrections.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findOldPlace } from '../state/queues/groups.js';
@@ -41,7 +41,9 @@ export interface StepChoices {
   readonly abortedSteps?: AbortedStepsChoice | undefined;
 }
 
-export const rejected = (taskId: TaskId, reason: string): Outcome => ({
+type TaskRefusal = Extract<Outcome, { readonly code: 'retryRejected' | 'deadlineExceeded' }>;
+
+export const rejected = (taskId: TaskId, reason: string): TaskRefusal => ({
   code: 'retryRejected',
   taskId,
   reason,
@@ -52,8 +54,24 @@ export function checkRetry(
   context: ApplyContext,
   finished: Task,
   cost: Cost,
-  { fresh, abortedSteps }: StepChoices,
+  choices: StepChoices,
 ): Outcome | null {
+  return (
+    checkTaskItself(context, finished, choices) ??
+    checkRetrySpace(context.state, finished, choices.fresh) ??
+    checkLinks(context, finished, cost)
+  );
+}
+
+/**
+ * The refusals that follow from the task's own past, such as an undoing or a missed deadline. They
+ * do not depend on which tasks are retried before this task, so a dry run can predict them.
+ */
+export function checkTaskItself(
+  context: Reader,
+  finished: Task,
+  { fresh, abortedSteps }: StepChoices,
+): TaskRefusal | null {
   const { state } = context;
   const { id } = finished;
   const wrongKind = checkRetriedKind(finished);
@@ -83,13 +101,11 @@ export function checkRetry(
     };
 
   const missingChoice = fresh || abortedSteps ? null : findMissingChoice(context, finished);
-  if (missingChoice !== null) return rejected(id, missingChoice);
-
-  return checkRetrySpace(state, finished, fresh) ?? checkLinks(context, finished, cost);
+  return missingChoice === null ? null : rejected(id, missingChoice);
 }
 
 /** The tasks that the cluster creates for services and volumes cannot be retried. */
-function checkRetriedKind({ id, options: { kind, serviceId } }: Task): Outcome | null {
+function checkRetriedKind({ id, options: { kind, serviceId } }: Task): TaskRefusal | null {
   if (kind === 'instance')
     return rejected(id, `it was an instance of service ${serviceId}, which replaces it`);
   if (kind === 'backup')

@@ -29,7 +29,8 @@ import {
   findAncestorThatGaveUp,
   findWorkflowToCheck,
 } from './history/given-up.js';
-import { endChildren, endStepBackoff, isCancelled } from './history/waits.js';
+import { stillWaits } from './history/reopen.js';
+import { endChildren, endStepBackoff } from './history/waits.js';
 import { recheckJoins } from './member-keys.js';
 import { requeue } from './pending-tasks.js';
 import { reopen } from './reopen-task.js';
@@ -156,7 +157,7 @@ export function retryChildren(context: ApplyContext, task: TaskEntry): void {
     if (id === null) continue;
     const workflow = findChildren(context, task, id);
     const needsRetry = workflow !== null && workflow.status.state !== 'succeeded';
-    if (needsRetry && !isCancelled(task, wait)) {
+    if (needsRetry && stillWaits(context, task, wait)) {
       // Unlike `retryTask`, this also reopens a workflow that is kept only for its owner.
       if (!tasks.has(id)) reopenOnRequest(context, workflow, { dependents: false });
       if (!tasks.get(id)?.status.cancelRequested)

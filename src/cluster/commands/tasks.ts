@@ -55,7 +55,7 @@ import {
 } from './attempts.js';
 import { onBackupTaskFinished } from './backups/tasks.js';
 import { haltGroup } from './halts.js';
-import { noteUndoneChild } from './history/reopen.js';
+import { abandonChildren, noteUndoneChild } from './history/reopen.js';
 import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { onBeforeRolloutFinished, onInstanceFinished, onPreflightFinished } from './instances.js';
 import { hasBudget, scheduleNextAttempt } from './next-attempt.js';
@@ -433,7 +433,10 @@ export function finishTask(
     logs: state.attemptLogs.take(task.id),
     result,
   });
-  if (hasHistory(task)) noteUndoneChild(context, task);
+  if (hasHistory(task)) {
+    abandonChildren(context, task);
+    noteUndoneChild(context, task);
+  }
   archiveTask(context, task, finalState, ranMs);
   notifyOwner(context, task);
 }

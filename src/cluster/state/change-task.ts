@@ -122,8 +122,10 @@ export function changeLinks(context: ApplyContext, task: TaskEntry, changes: Lin
 }
 
 /** The task with this id if it has finished, even if it was purged but is still needed; or null. */
-export const findEnded = (context: ApplyContext, id: TaskId): Task | null =>
-  context.state.tasks.has(id) ? null : findRemains(context, id);
+export const findEnded = (
+  context: Pick<ApplyContext, 'state' | 'lookup'>,
+  id: TaskId,
+): Task | null => (context.state.tasks.has(id) ? null : findRemains(context, id));
 
 /** Changes options on which the task's class and group do not depend. Dequeue the task first. */
 export function changeOptions(

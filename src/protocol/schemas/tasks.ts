@@ -528,7 +528,7 @@ export const BulkProgressSchema = Type.Object({
   leftOut: Type.Optional(
     Type.Array(Type.String(), {
       description:
-        'Only in a dry run of a retry: the ids of all child tasks that will be left out, because an ancestor no longer waits for them. These tasks also count as rejected',
+        'Only in a dry run of a retry: the ids of all tasks that will be left out, such as a task that has undone its work, or a child for which an ancestor no longer waits. These tasks also count as rejected',
     }),
   ),
   cursor: Nullable(

@@ -61,8 +61,8 @@ t.test('a bulk retry does not ship a refunded order, and completes a late undoin
     .trim()
     .split('\n')
     .map((line) => JSON.parse(line).id);
-  t.same(listed.toSorted(), ['order', 'seat']);
-  t.match(preview.stderr, containing(`${PARCELS} tasks would be left out`));
+  t.same(listed.toSorted(), ['seat']);
+  t.match(preview.stderr, containing(`${PARCELS + 1} tasks would be left out`));
 
   await t.test('the dashboard', async (t) => {
     const browser = await openBrowser(t);
@@ -72,10 +72,10 @@ t.test('a bulk retry does not ship a refunded order, and completes a late undoin
     await page.getByLabel('Select this page').check();
     await page.getByRole('button', { name: 'Select all that match' }).click();
     await page.getByRole('button', { name: 'Retry…' }).click();
-    await page.getByRole('button', { name: 'Retry 2 tasks' }).waitFor();
+    await page.getByRole('button', { name: 'Retry 1 task' }).waitFor();
     t.match(
       await page.getByRole('dialog').innerText(),
-      containing(`${PARCELS} tasks will be left out`),
+      containing(`${PARCELS + 1} tasks will be left out`),
     );
 
     await page.goto(`${local.addresses[0]}/tasks/seat`);

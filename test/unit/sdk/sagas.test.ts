@@ -238,6 +238,110 @@ for (const [what, order] of Object.entries(PARENTS_THAT_UNDO_IN_A_CHILD)) {
   });
 }
 
+/** The step `ship` fails, and then the child `refund` that undoes the order fails too. */
+const refundInChild: Run = ({ act, children, nonCancellable }) =>
+  act('ship').catch(() => nonCancellable(() => children('refund')));
+
+t.test('a bulk retry runs an undoing whose parent has continued as new', async (t) => {
+  const order: Run = async (saga) =>
+    saga.input === null ? refundInChild(saga).catch(() => saga.continueAsNew('again')) : null;
+  const { client, effectsOf } = await start(t, { order }, ['ship', 'refund']);
+  t.same(await effectsOf(() => client.retryTasks(FAILED)), ['refund']);
+});
+
+t.test('a bulk retry runs an undoing whose parent has been deleted', async (t) => {
+  const { client, effectsOf } = await start(t, { order: refundInChild }, ['ship', 'refund']);
+  await client.deleteTask('order');
+  t.same(await effectsOf(() => client.retryTasks(FAILED)), ['refund']);
+});
+
+t.test('a bulk retry with fresh completes the undoing of the earlier run', async (t) => {
+  const { client, effectsOf } = await start(t, { order: refundInChild }, ['ship', 'refund']);
+  const effects = await effectsOf(() => client.retryTasks(FAILED, { fresh: true }));
+  t.same(effects.toSorted(), ['refund', 'ship']);
+});
+
+t.test('with fresh, ordinary work in nonCancellable is left out, also in a dry run', async (t) => {
+  const order: Run = ({ children, nonCancellable }) => nonCancellable(() => children('ship'));
+  const { client, effectsOf, findId } = await start(t, { order }, ['ship']);
+
+  const preview = await client.retryTasks(FAILED, { fresh: true, dryRun: true });
+  t.same(preview.leftOut, [await findId('ship')]);
+  t.same(await effectsOf(() => client.retryTasks(FAILED, { fresh: true })), ['ship']);
+});
+
+t.test('a dry run reports the same refusals as the retry', async (t) => {
+  const { cluster, client, findId } = await start(t, { order: refundingOrder }, ['ship', 'pack']);
+  await client.submit('pack', null, { id: 'late', ...IN_AN_HOUR });
+  await client.submit('pack', null, { id: 'retried' });
+  await cluster.advance('2h');
+
+  const preview = await client.retryTasks(FAILED, { dryRun: true });
+  t.same(preview.leftOut, ['order', await findId('ship'), 'late']);
+
+  const { changed, rejected } = await client.retryTasks(FAILED);
+  t.equal(changed, 1);
+  const describe = (list: typeof rejected) => list.map(({ error }) => [error.code, error.message]);
+  t.same(describe(preview.rejected), describe(rejected));
+});
+
+t.test('in an idle cluster, a bulk retry completes the undoing of a late child', async (t) => {
+  const runs: Record<string, Run> = {
+    order: ({ act, runChildren }) =>
+      runChildren('all', [{ name: 'seat', input: null, ...IN_AN_HOUR }]).catch(() => act('alert')),
+    seat: ({ act, orUndo }) => orUndo('release', () => act('pack')),
+  };
+  const { cluster, client, effectsOf } = await start(t, runs, ['pack', 'release']);
+  await cluster.advance('2h');
+
+  t.same(await effectsOf(() => client.retryTasks(FAILED)), ['release']);
+});
+
+/** The step `pack` fails while the child `ship` is still running. */
+const PARALLEL_ORDER = {
+  order: ({ act, children, orUndo }) =>
+    orUndo('refund', () => Promise.all([children('ship'), act('pack')])),
+  ship: ({ sleep, act }) => sleep('queue', '30s').then(() => act('ship')),
+} satisfies Record<string, Run>;
+
+t.test('completing an undoing does not run the children of a parallel branch', async (t) => {
+  const { cluster, client, effectsOf } = await start(t, PARALLEL_ORDER, ['pack', 'refund']);
+  t.same((await client.retryTasks(CANCELLED)).changed, 0);
+
+  // The first retry comes too early, so the undoing fails again.
+  await client.retry('order');
+  await cluster.advance('1m');
+
+  t.same(await effectsOf(() => client.retry('order')), ['refund']);
+  t.same(await effectsOf(() => client.retryTasks({ kind: 'job' })), []);
+});
+
+t.test('children that have failed during the undoing are not run again', async (t) => {
+  const order: Run = ({ act, children, nonCancellable, sleep }) =>
+    Promise.all([children('ship'), act('pack')]).catch(async (error) => {
+      await nonCancellable(() => act('refund').then(() => sleep('settle', '40s')));
+      throw error;
+    });
+  const story = await start(t, { ...PARALLEL_ORDER, order }, ['pack', 'ship']);
+
+  t.same(story.effects, ['refund']);
+  t.same(await story.effectsOf(() => story.client.retryTasks(FAILED)), []);
+});
+
+t.test('children are retried if their parent awaits them after undoing other work', async (t) => {
+  const order: Run = ({ act, children, orUndo }) =>
+    Promise.all([children('ship'), orUndo('unpack', () => act('pack')).catch(() => {})]);
+  const { client, effectsOf } = await start(t, { ...PARALLEL_ORDER, order }, ['pack', 'ship']);
+  t.same(await effectsOf(() => client.retry('order')), ['ship']);
+});
+
+t.test('children are retried if ordinary work in nonCancellable fails beside them', async (t) => {
+  const order: Run = ({ act, children, nonCancellable }) =>
+    Promise.all([children('ship'), nonCancellable(() => act('pack'))]);
+  const { client, effectsOf } = await start(t, { ...PARALLEL_ORDER, order }, ['pack']);
+  t.same((await effectsOf(() => client.retry('order'))).toSorted(), ['pack', 'ship']);
+});
+
 for (const option of ['deadline', 'startDeadline']) {
   t.test(`a child whose ${option} has passed fails by itself, and its parent undoes`, async (t) => {
     const late = { name: 'ship', input: null, [option]: START - 1 };

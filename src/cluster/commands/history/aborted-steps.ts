@@ -12,6 +12,7 @@ import { ABORTED_STEPS_FLAG } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
+import type { Reader } from '../../queries/workflows.js';
 import { changeHeader, headerOf, putEntry, readEntry } from '../../state/history/records.js';
 import type { ApplyContext, ClusterState, TaskEntry } from '../../state/state.js';
 import { deliver } from './waits.js';
@@ -30,7 +31,7 @@ export interface AbortedStep {
 
 /** Lists the steps that the cancel at `cancelIndex` has aborted. */
 export function listAbortedSteps(
-  context: ApplyContext,
+  context: Reader,
   header: HistoryHeader,
   cancelIndex: number | undefined,
 ): AbortedStep[] {

@@ -23,8 +23,10 @@ export function submitChildren(
   context: ApplyContext,
   task: TaskEntry,
   template: TaskTemplate,
+  { isUndoing }: { readonly isUndoing: boolean },
 ): WriteRefusal | null {
-  const spec = fromTemplate(template);
+  const requested = fromTemplate(template);
+  const spec = isUndoing ? withLinks(requested, { isUndoing }) : requested;
   if (wouldWaitFor(context, spec, task.id))
     return refused(
       'a child would wait forever: its unique key or ordered group is held by an ancestor, or by a task that waits for one',
@@ -39,9 +41,11 @@ export function submitChildren(
       'they are nested too deeply for a full cluster: end the recursion, or raise the limit of the state',
     );
 
-  const links = { ...(spec.own.links as TaskLinks), isOverdraft: true } as const;
-  return toRefusal(submit(context, withOptions(spec, { links })));
+  return toRefusal(submit(context, withLinks(spec, { isOverdraft: true })));
 }
+
+const withLinks = (spec: FullSpec, added: Pick<TaskLinks, 'isOverdraft' | 'isUndoing'>): FullSpec =>
+  withOptions(spec, { links: { ...(spec.own.links as TaskLinks), ...added } });
 
 /** Whether a child would wait for `parent`, through its unique key or its ordered group. */
 function wouldWaitFor(context: ApplyContext, children: FullSpec, parent: TaskId): boolean {

@@ -15,8 +15,13 @@ import type { Task } from '../../../model/model.js';
 import type { HistoryHeader } from '../../../model/stored-history.js';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows.js';
 import { readEntry } from '../../state/history/records.js';
-import { findRetryObstacle, isPastDeadline, listReopenedChildren, onlyUndoes } from './reopen.js';
-import { isCancelled } from './waits.js';
+import {
+  findRetryObstacle,
+  isPastDeadline,
+  listReopenedChildren,
+  onlyUndoes,
+  stillWaits,
+} from './reopen.js';
 
 /**
  * The workflow through which a parent may have given up on this finished task. Returns null if the
@@ -42,14 +47,17 @@ export function findAncestorThatGaveUp(
   let workflow = findTaskOrRemains(reader, firstWorkflowId);
 
   while (workflow?.own.links?.owner !== undefined) {
-    const parentId = workflow.own.links.owner;
+    const { owner: parentId, isUndoing } = workflow.own.links;
+    if (isUndoing) return null;
+
     const parent = findTaskOrRemains(reader, parentId);
     const header = parent?.status.history;
     // A parent gets a new history from `continueAsNew` or `fresh`, or if its id is used again.
     if (!parent || !header || header.since > workflow.submitted.revision) return parentId;
+    if (startsAfresh(parentId)) return parentId;
 
     if (wasStartedToUndo(reader, header, workflow)) return null;
-    if (startsAfresh(parentId) || !waitsFor(reader, parent, workflow.id)) return parentId;
+    if (!waitsFor(reader, parent, workflow.id)) return parentId;
 
     const nextId = parent.options.allowFailure ? undefined : parent.own.links?.parent;
     workflow = nextId === undefined ? null : findTaskOrRemains(reader, nextId);
@@ -68,7 +76,7 @@ function waitsFor(reader: Reader, parent: Task, workflowId: TaskId): boolean {
   const { state, finishedAt } = parent.status;
   if (finishedAt === null) {
     const wait = reader.state.histories.findByWorkflow(workflowId);
-    return wait !== undefined && !isCancelled(parent, wait);
+    return wait !== undefined && stillWaits(reader, parent, wait);
   }
 
   const isDeleted = parent.own.links?.isDigest === true;
@@ -83,6 +91,9 @@ function waitsFor(reader: Reader, parent: Task, workflowId: TaskId): boolean {
  * Whether the parent has started these children in order to undo its work. Such children are inside
  * `nonCancellable`, but ordinary work can be there too. The children count as ordinary work if
  * their failure is the parent's first error, and the parent has reacted to that error.
+ *
+ * This finds the undoings that lack `isUndoing`: those that follow an error of the handler's own
+ * code, which leaves no entry, and those that began before cluster version 8.
  */
 function wasStartedToUndo(reader: Reader, header: HistoryHeader, workflow: Task): boolean {
   const index = findWaitIndex(reader, header, workflow);

@@ -15,7 +15,7 @@
 import type { AbortedStepsChoice, HistoryEntry } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import type { HistoryHeader } from '../../../model/stored-history.js';
+import type { HistoryHeader, OpenWait } from '../../../model/stored-history.js';
 import { hasRule } from '../../../model/versions.js';
 import { getCause, getEnding } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/history.js';
@@ -23,7 +23,14 @@ import { findTaskOrRemains, type Reader } from '../../queries/workflows.js';
 import { changeTask, findEnded } from '../../state/change-task.js';
 import { withCorrection } from '../../state/corrections.js';
 import { findRemains } from '../../state/finished.js';
-import { changeHeader, findRow, putEntry, putRow, readEntry } from '../../state/history/records.js';
+import {
+  changeHeader,
+  findRow,
+  headerOf,
+  putEntry,
+  putRow,
+  readEntry,
+} from '../../state/history/records.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import {
   describeAbortedSteps,
@@ -32,7 +39,7 @@ import {
   withChild,
   withdrawStep,
 } from './aborted-steps.js';
-import { deliver, openWait } from './waits.js';
+import { deliver, isCancelled, openWait } from './waits.js';
 
 interface StoredError extends HistoryEntry {
   readonly index: number;
@@ -132,9 +139,36 @@ export function listReopenedChildren(reader: Reader, task: Task): TaskId[] {
 
   const { withdrawn, isCancelled } = findErrors(reader, task, header);
   return listReopenedWaits(reader, header, withdrawn).flatMap((index) => {
-    const { entry, workflowId } = readEntry(reader, header, index);
-    return isCancelled && !entry.nonCancellable ? [] : (workflowId ?? []);
+    const { entry, workflowId, isAbandoned } = readEntry(reader, header, index);
+    const staysCancelled = isCancelled && !entry.nonCancellable;
+    return staysCancelled || isAbandoned ? [] : (workflowId ?? []);
   });
+}
+
+/** Whether an unfinished task still wants the children of this open wait to do their work. */
+export const stillWaits = (reader: Reader, task: Task, wait: OpenWait): boolean =>
+  !isCancelled(task, wait) && !readEntry(reader, headerOf(task), wait.index).isAbandoned;
+
+/**
+ * Suppose that a handler awaits a step and the child `ship` with `Promise.all`. The step fails, so
+ * the handler refunds the order and fails, without waiting for `ship`. A retry opens the wait for
+ * `ship` again, but must not run that child. So if a task has just failed in or after an undoing,
+ * this marks the ordinary children that it had started before the error.
+ */
+export function abandonChildren(context: ApplyContext, task: Task): void {
+  const { history: header, state, result } = task.status;
+  if (header === null || state !== 'failed' || !hasRule(context.state, 'undoneChildren')) return;
+  const { withdrawn, lastError, hasFailedUndoing } = findErrors(context, task, header);
+  if (lastError < 0 || !endsInUndoing(context, header)) return;
+
+  // If the handler has failed with the error of children, it has gone on to await those children.
+  const hasAwaitedChildren = !hasFailedUndoing && result?.errors[0]?.code === 'childFailed';
+  for (const index of listReopenedWaits(context, header, hasAwaitedChildren ? [] : withdrawn)) {
+    const record = readEntry(context, header, index);
+    const { kind, nonCancellable } = record.entry;
+    if (kind === 'children' && !nonCancellable && index < lastError)
+      putEntry(context, header, index, { ...record, isAbandoned: true });
+  }
 }
 
 /** *Parked* waits were still open when the task ended. An error's `ref` is the wait that it ended. */
@@ -250,7 +284,7 @@ function listUndoneChildren(reader: Reader, header: HistoryHeader, workflowIds: 
 }
 
 /** Why a retry of this finished task must say what happens to aborted steps, or null. */
-export function findMissingChoice(context: ApplyContext, task: Task): RetryRefusal | null {
+export function findMissingChoice(context: Reader, task: Task): RetryRefusal | null {
   const childIds = task.status.history?.abortedChildren ?? [];
   const children = childIds.flatMap((id) => findEnded(context, id) ?? []);
 

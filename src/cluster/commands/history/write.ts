@@ -21,6 +21,7 @@
 import { getOpenPreemption } from '../../../model/attempts.js';
 import type { WriteRefusal } from '../../../model/command.js';
 import { HISTORY_LIMITS, isWait } from '../../../model/history.js';
+import { hasRule } from '../../../model/versions.js';
 import { headerOf } from '../../state/history/records.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.js';
 import { markInProgress } from '../attempts.js';
@@ -128,8 +129,14 @@ function admitWaitsAndSubmitChildren(
   if (!hasRoomForWaits(context.state, task, waitCount)) return { verdict: 'stateFull' };
 
   // Only the last entry of a write can start children.
-  const children = entries.at(-1)?.children;
-  return children ? submitChildren(context, task, children) : null;
+  const { children, nonCancellable = false } = entries.at(-1) ?? {};
+  if (!children) return null;
+
+  // The error may be a step's failure in this very write.
+  const hasError =
+    (task.status.history?.lastError ?? -1) >= 0 || entries.some(({ kind }) => kind === 'failure');
+  const isUndoing = nonCancellable && hasError && hasRule(context.state, 'givenUpChildren');
+  return submitChildren(context, task, children, { isUndoing });
 }
 
 /**

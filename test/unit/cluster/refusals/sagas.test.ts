@@ -63,6 +63,20 @@ for (const version of [7, 8] as const) {
     t.equal(getLength() - before, version === 8 ? 1 : 2, 'the number of withdrawn errors');
   });
 
+  t.test(`children that undo work are marked, at version ${version}`, async (t) => {
+    const undoing = { ...children('a', 'w'), nonCancellable: true };
+    const cluster = start(version).append('a', PAY_FAILS, undoing);
+    t.equal(cluster.task('w').own.links?.isUndoing, version === 8 || undefined);
+  });
+
+  t.test(`children that run beside an undoing, at version ${version}`, async (t) => {
+    const cluster = start(version).append('a', children('a', 'w')).append('a', PAY_FAILS);
+    cluster.append('a', BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed').accepts(TICK);
+
+    cluster.accepts(RETRY).run('a');
+    t.equal(cluster.state.tasks.has(taskId('w:0')), version === 7, 'whether the child runs again');
+  });
+
   t.test(`a cancelled parent whose child is undone, at version ${version}`, async (t) => {
     const cluster = start(version).append('a', children('a', 'w')).run('w:0').append('w:0', HOLD);
     cluster.accepts(cancel('a')).append('w:0', BEGIN_RELEASE).end('w:0', 'cancelled');

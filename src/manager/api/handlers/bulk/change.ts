@@ -18,7 +18,6 @@ import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Clock } from '../../../../shared/clock.js';
 import type { OpenChange } from '../../../leadership/bulk-changes.js';
 import { taskNotFound } from '../../../shared/errors.js';
-import type { Caller } from '../../../shared/roles.js';
 import { formatCursor, invalidCursor } from '../cursors.js';
 import { requireSuccess, withCaller } from '../outcomes.js';
 import { requireLeadership } from '../reads.js';
@@ -96,7 +95,6 @@ export class BulkChange implements OpenChange {
   /** How many targets the search has found. */
   size = 0;
   readonly #selection: Selection;
-  readonly #caller: Caller | null;
   readonly #clock: Clock;
   /** The progress that earlier calls had made before this object was created. */
   readonly #earlierProgress: Position;
@@ -119,10 +117,9 @@ export class BulkChange implements OpenChange {
   constructor(
     selection: Selection,
     planner: Planner,
-    { from, caller, clock }: { from: Position; caller: Caller | null; clock: Clock },
+    { from, clock }: { from: Position; clock: Clock },
   ) {
     this.#selection = selection;
-    this.#caller = caller;
     this.#clock = clock;
     this.#earlierProgress = from;
     this.#changed = from.changed;
@@ -223,7 +220,7 @@ export class BulkChange implements OpenChange {
     const commands = decided.map(({ decision }) => decision).filter(isCommand);
     let outcomes: readonly Outcome[] = [];
     if (commands.length > 0) {
-      const proposed = commands.map((command) => withCaller(command, this.#caller));
+      const proposed = commands.map((command) => withCaller(command, this.#selection.caller));
       const bytes = this.#slice.reduce((sum, target) => sum + target.bytes, 0);
       outcomes = await this.#selection.replica.propose(proposed, bytes);
     }
@@ -256,8 +253,10 @@ export class BulkChange implements OpenChange {
       return outcome.state === 'cancelled' ? 'changed' : 'skipped';
     // The task was waiting on a worker (prefetched), and started before the cancel was committed.
     if (outcome?.code === 'stale' && command.type === 'cancel') return 'skipped';
+
+    const { replica, caller } = this.#selection;
     try {
-      requireSuccess(outcome, { replica: this.#selection.replica, command, caller: this.#caller });
+      requireSuccess(outcome, { replica, command, caller });
       return 'changed';
     } catch (error) {
       if (error instanceof QuorateError) return error;

@@ -2,7 +2,8 @@
  * Plans a retry by filter, which change.ts then carries out. If task B has ended because task A
  * failed, then A is the cause, and B is a dependent. With `dependents`, B is retried along with A.
  *
- * A child on which an ancestor has given up is left out (cluster/commands/history/given-up.ts).
+ * The search leaves out the tasks whose refusal it can foresee, so that a dry run shows them. One
+ * example is a child on which an ancestor has given up (cluster/commands/history/given-up.ts).
  */
 
 import {
@@ -10,6 +11,7 @@ import {
   findAncestorThatGaveUp,
   findWorkflowToCheck,
 } from '../../../../cluster/commands/history/given-up.js';
+import { checkTaskItself } from '../../../../cluster/commands/retry-checks.js';
 import { ANY_TASK, matches } from '../../../../cluster/queries/pages.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
@@ -21,6 +23,7 @@ import { canSee } from '../../../../model/scope.js';
 import { hasRule } from '../../../../model/versions.js';
 import { getCause } from '../../../../model/workflow.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import { describeRejection } from '../rejections.js';
 import type { Planner, Refusal, Target } from './change.js';
 import type { Search, Selection } from './selection.js';
 
@@ -44,6 +47,8 @@ interface Found {
   readonly orderedGroup: string | null;
   /** The workflow through which a parent may have given up on the task, or null. */
   readonly workflowId: TaskId | null;
+  /** Why the task cannot be retried, whatever its ancestors have done, or null. */
+  readonly ownRefusal: Refusal | null;
   readonly options: Options;
 }
 
@@ -74,6 +79,7 @@ export const planRetry = (requested: Options): Planner =>
         bytes: taskBytes(task),
         orderedGroup,
         workflowId: findWorkflowToCheck(createReader(selection), task, options.fresh === true),
+        ownRefusal: findOwnRefusal(selection, task, options),
         options,
       });
       if (options.dependents) causes.add(getCause(task) ?? id);
@@ -96,10 +102,20 @@ export const planRetry = (requested: Options): Planner =>
     return { targets, leftOut, maxChangedBefore: Number.POSITIVE_INFINITY };
   };
 
+/** The time in the state of an idle cluster stands still, and would hide a missed deadline. */
 const createReader = ({ replica }: Selection) => ({
-  state: replica.state,
+  state: { ...replica.state, nowMs: replica.clusterMs() },
   lookup: replica.finished,
 });
+
+function findOwnRefusal(selection: Selection, task: Task, options: Options): Refusal | null {
+  const rejection = checkTaskItself(createReader(selection), task, options);
+  if (rejection === null) return null;
+
+  const { replica, caller } = selection;
+  const command = { type: 'retry', taskId: task.id, ...options } as const;
+  return describeRejection(rejection, { replica, command, caller });
+}
 
 /** Returns why a task must be left out, or null. */
 type AncestorCheck = (task: Found) => Refusal | null;
@@ -140,7 +156,7 @@ async function* findLeftOut(
   const leftOut = new Map<TaskId, Refusal>();
   let workflows = 0;
   for (const [index, task] of sorted.entries()) {
-    const refusal = checkAncestors(task);
+    const refusal = task.ownRefusal ?? checkAncestors(task);
     if (refusal !== null) leftOut.set(task.id, refusal);
 
     const isLastSibling =

@@ -50,6 +50,7 @@ const IDS_PER_PAGE = 100;
 /** Finds the tasks that match the filter of a bulk change, within the caller's scope. */
 export class Selection {
   readonly replica: Replica;
+  readonly caller: Caller | null;
   readonly start: Start;
   readonly query: TaskQuery;
   /** The ids of the filter that name no task which the caller can see. */
@@ -71,6 +72,7 @@ export class Selection {
       throw fieldError(['filter'], 'give either ids or other fields, not both');
 
     this.replica = replica;
+    this.caller = caller;
     this.start = start;
     this.query = taskFilter(filter, replica.state.clockSegments, scopeOf(caller));
     this.#source = source;

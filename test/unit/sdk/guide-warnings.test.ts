@@ -1,0 +1,77 @@
+/** Plays the surprises of which the guides warn, together with the way out that each guide names. */
+import { type Handlers, NonRetryableError } from '../../../src/index.js';
+import { createTestCluster } from '../../../src/testing/index.js';
+import t, { type Test } from '../../exact-tap.js';
+import { START } from './step-cluster.js';
+
+async function start(t: Test, handlers: Handlers) {
+  const cluster = await createTestCluster({ now: START, handlerWait: '1m' });
+  t.teardown(() => cluster.close());
+  await cluster.startWorker({ handlers });
+  return { cluster, client: cluster.client };
+}
+
+t.test('the retry of a failed debounced task runs the old input last', async (t) => {
+  const inputs: unknown[] = [];
+  let isDown = true;
+  const { cluster, client } = await start(t, {
+    reindex(input) {
+      if (isDown) throw new NonRetryableError('the index is down');
+      inputs.push(input);
+    },
+  });
+  const debounce = { delay: '5s', unique: { key: 'shop', onConflict: 'coalesce' } } as const;
+
+  await client.submit('reindex', 'old', debounce);
+  await cluster.advance('10s');
+  isDown = false;
+  await client.submit('reindex', 'new', debounce);
+  await cluster.advance('10s');
+
+  await client.retryTasks({ state: 'failed' });
+  await cluster.advance('10s');
+  t.same(inputs, ['new', 'old']);
+});
+
+t.test('a corrected schedule skips its runs until the waiting run is cancelled', async (t) => {
+  let runs = 0;
+  const { cluster, client } = await start(t, { report: () => void runs++ });
+  const options = { every: '1m', overlap: 'skip' } as const;
+
+  await client.schedule('nightly', 'reprot', null, options);
+  await cluster.advance('90s');
+  await client.schedule('nightly', 'report', null, options);
+  await cluster.advance('3m');
+  t.equal(runs, 0);
+
+  await client.cancelTasks({ handler: 'reprot' });
+  await cluster.advance('3m');
+  t.equal(runs, 3);
+});
+
+const UNDOING_ORDERS = { all: ['undo', 'slow'], allSettled: ['slow', 'undo'] };
+
+for (const [method, expected] of Object.entries(UNDOING_ORDERS)) {
+  t.test(`with Promise.${method}, the steps end in the order ${expected}`, async (t) => {
+    const effects: string[] = [];
+    const { cluster, client } = await start(t, {
+      async order(_, { step, nonCancellable }) {
+        const steps = [
+          step('slow', () => cluster.sleep('10s').then(() => void effects.push('slow'))),
+          step('broken', () => Promise.reject(new NonRetryableError('sold out'))),
+        ];
+        try {
+          if (method === 'allSettled') await Promise.allSettled(steps);
+          await Promise.all(steps);
+        } catch (error) {
+          await nonCancellable(() => step('undo', () => void effects.push('undo')));
+          throw error;
+        }
+      },
+    });
+
+    await client.submit('order', null);
+    await cluster.advance('1m');
+    t.same(effects, expected);
+  });
+}

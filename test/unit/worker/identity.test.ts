@@ -123,7 +123,10 @@ t.test(
     t.same(calls, [['words', { a: 1, b: 2 }], [{ a: 1, b: 2 }, 'words'], ['words {"a":1,"b":2}']]);
 
     const records: unknown[] = [];
-    const own = toLogger({ ...silentLogger, log: (...record) => void records.push(record) });
+    const own = toLogger({
+      ...silentLogger,
+      log: (...record: unknown[]) => void records.push(record),
+    });
     own.log('info', 'words', { a: 1 });
     t.same(records, [['info', 'words', { a: 1 }]], 'our own kind of logger is not adapted');
   },

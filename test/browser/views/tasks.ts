@@ -252,7 +252,8 @@ async function checkSelection(t: Test, demo: Demo, page: Page): Promise<void> {
   await client.deleteTask('retrying');
 
   await button(page, 'Retry…').click();
-  await button(page, 'Retry 2 tasks').click();
+  await page.getByText('1 task will be left out').waitFor();
+  await button(page, 'Retry 1 task').click();
   await page.getByText('1 of 2 retried, 1 failed.').waitFor();
   t.match(await page.getByRole('dialog').getByRole('listitem').innerText(), /no task retrying/);
   t.equal((await client.getTask('due')).state, 'pending');

@@ -38,7 +38,8 @@ export function checkRetryRights(
   subject: Subject,
 ): Rejection | null {
   const rejection = checkTask(reader, command, subject);
-  if (rejection !== null || !hasRule(reader.state, 'retryRights')) return rejection;
+  if (rejection !== null) return rejection;
+  if (!hasRule(reader.state, 'retryRights')) return null;
 
   const { taskId } = command;
   const task = findTaskOrRemains(reader, taskId);

@@ -292,6 +292,25 @@ export const scenarios: Scenario[] = [
     }),
   },
   {
+    name: 'deployment: the new web servers crash together with an unchanged database',
+    max: {},
+    ...play(async (shop) => {
+      const file = (number: number) =>
+        release(number, {
+          db: runs('postgres', { replicas: 1, volumes: [{ name: 'data' }] }),
+          worker: runs(`worker${number}`, { update: { minHealthyTime: '45s' } }),
+        });
+      await shop.deploy(file(1));
+      await shop.apply(file(2));
+      await shop.elapse(40);
+
+      const { cluster } = shop;
+      await cluster.crashInstanceOf('shop.db');
+      for (const { id } of (await cluster.get('shop.web')).instances) await cluster.crash(id);
+      return { failedDeploys: await shop.finishDeploy() };
+    }),
+  },
+  {
     name: 'deployment: a service is rolled back while its broken version is being fixed',
     max: {},
     ...play(async (shop) => {

@@ -22,10 +22,11 @@ import {
   needsMigration,
   type Service,
 } from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
 import { hasRule } from '../../model/versions.js';
 import { areRivals, volumesOf } from '../../model/volume.js';
 import type { ClusterState } from '../state/state.js';
-import { isSame, isWithin, observeAll, runsTheSame } from './services.js';
+import { isAvailable, isSame, isWithin, observeAll, runsTheSame } from './services.js';
 
 /** The plan of the application's deployment, if that deployment can still succeed. */
 export const findPlan = ({ deployments }: ClusterState, application = ''): DeploymentPlan | null =>
@@ -150,17 +151,24 @@ export function isLateCrash(state: ClusterState, service: Service, instance: Ins
 
   // An unhealthy instance ends some time after its trouble has begun.
   const troubleAt = instance.failure === null ? state.nowMs : (instance.status?.since ?? 0);
-  return !rollouts.some(({ id }) => wasWriterAway(state, id, troubleAt));
+  const writers = [...state.services.byId.values()].filter(
+    (other) => other.application === service.application && isOtherWriter(other, service),
+  );
+  return !writers.some((writer) => wasAway(state, writer, troubleAt));
 }
 
-/** A database is down while it is being replaced, which can make even a good client crash. */
-function wasWriterAway(state: ClusterState, id: string, at: number): boolean {
-  const service = findLiveService(state, id);
-  if (service === null) return false;
+const isOtherWriter = (other: Service, { id }: Service): boolean =>
+  other.id !== id && !other.isRemoving && isSingleWriter(getVersion(other));
 
-  const version = getVersion(service);
-  if (!isSingleWriter(version) || version.hold !== undefined) return false;
-  return !isRolledOut(state, service) || at <= service.rollout.progressAt;
+/** A database that is being replaced, or that has crashed, can make even a good client crash. */
+function wasAway(state: ClusterState, writer: Service, at: ClusterTime): boolean {
+  const isAtGate = getVersion(writer).hold !== undefined;
+  const wasBeingReplaced = !isRolledOut(state, writer) || at <= writer.rollout.progressAt;
+  if (wasBeingReplaced && !isAtGate) return true;
+
+  const shouldServe = writer.servedVersions.length > 0 && writer.replicas !== 0;
+  const instances = observeAll(state, writer.id);
+  return shouldServe && !instances.some((observed) => isAvailable(state, writer, observed, at));
 }
 
 /** Whether the service's deployment has failed, and the leader has yet to take it back. */

@@ -276,9 +276,9 @@ const mayBeSameImage = (a: string | null, b: string | null): boolean =>
 
 /**
  * The service's `servedVersions`, without those that have served since the stable version, and so
- * have not completed a rollout. Suppose that v1 is stable, and that v2 serves on one instance when a user applies
- * v3 to fix it. A rollback must then go to v1. A single writer's version stays in the list, because
- * it may have changed the data.
+ * have not completed a rollout. Suppose that v1 is stable, and that v2 serves on one instance when a
+ * user applies v3 to fix it. A rollback must then go to v1. A single writer's version stays in the
+ * list, because it may have changed the data.
  */
 export function listServedVersions(state: ClusterState, service: Service) {
   const { servedVersions, stableVersion } = service;

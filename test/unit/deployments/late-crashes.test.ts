@@ -132,6 +132,32 @@ t.test('9: no crash counts while the database is being replaced', async (t) => {
   t.equal(await crash(shop), 'failed', 'crashes count again');
 });
 
+t.test('9: no crash counts while a database that the file has not changed is down', async (t) => {
+  const db = runs('v1', DATA);
+  const shop = await Shop.open(release('v1', { db }));
+  const { cluster } = shop;
+  await shop.apply(slowly('v2', { db }));
+  await cluster.settle('shop.web');
+
+  await cluster.crashInstanceOf('shop.db');
+  t.equal(await crash(shop), 'progressing');
+
+  await cluster.settle('shop.db');
+  t.equal(await crash(shop), 'failed', 'crashes count again');
+});
+
+t.test('9: a database that is scaled to 0 excuses no crash', async (t) => {
+  const shop = await Shop.open(release('v1', { db: runs('v1', DATA) }));
+  await shop.apply(slowly('v2', { db: runs('v1', { ...DATA, replicas: 0 }) }));
+  t.equal(await crash(shop), 'failed');
+});
+
+t.test('9: a new database that has yet to be started excuses no crash', async (t) => {
+  const shop = await Shop.open(release('v1'));
+  await shop.apply(slowly('v2', { db: runs('v1', { ...DATA, dependsOn: ['worker'] }) }));
+  t.equal(await crash(shop), 'failed');
+});
+
 t.test('9: a crash counts while the database has yet to be stopped', async (t) => {
   const shop = await Shop.open(release('v1', { db: runs('v1', DATA) }));
   await shop.apply(slowly('v2', { db: runs('v2', { ...DATA, dependsOn: ['worker'] }) }));

@@ -16,7 +16,9 @@ import { hasOutdatedReference } from '../../cluster/queries/addresses.js';
 import { findDraining, isSlowToStop } from '../../cluster/queries/draining.js';
 import {
   awaitsAdoption,
+  countDesired,
   fitsLater,
+  getInstanceLoad,
   getRestartTime,
   hasDataOnNode,
   hasUnsuitableNode,
@@ -26,7 +28,7 @@ import {
   observeAll,
 } from '../../cluster/queries/services.js';
 import type { TaskEntry } from '../../cluster/state/state.js';
-import type { NodeId } from '../../model/ids.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import {
   findFallback,
@@ -38,7 +40,7 @@ import {
   withoutSurge,
 } from '../../model/service.js';
 import { Room } from './room.js';
-import type { ServiceContext } from './spread.js';
+import { fitInstances, type ServiceContext } from './spread.js';
 
 /** An instance that has been pending for this long is assumed to lack room. */
 export const PATIENCE_MS = 5000;
@@ -74,8 +76,8 @@ export class ServiceFacts {
   /** The update settings that apply now, which can differ from those of the service. */
   readonly update: Service['update'];
   readonly #rooms = new Map<ServiceVersion, Room>();
-  /** Whether some node could run the desired version once its jobs have ended. Set on first use. */
-  #fitsLater: boolean | undefined;
+  /** The instances on unsuitable nodes for which a suitable node has room. Set on first use. */
+  #movableIds: ReadonlySet<TaskId> | undefined;
 
   constructor(context: ServiceContext, service: Service) {
     this.context = context;
@@ -180,15 +182,31 @@ export class ServiceFacts {
     return this.fallback !== null && this.room(this.fallback).fitsReplacementOf(observed);
   }
 
-  /** If no node could run a replacement, as after a mistyped label, none is created. */
   #hasMoreSuitableNode(observed: ObservedInstance): boolean {
-    const { context, service, spec } = this;
-    if (!hasUnsuitableNode(context.state, service, observed)) return false;
+    if (!hasUnsuitableNode(this.context.state, this.service, observed)) return false;
 
-    this.#fitsLater ??= [...this.room().nodes.values()].some((node) =>
-      fitsLater(node, service, spec),
-    );
-    return this.#fitsLater;
+    this.#movableIds ??= this.#findMovableIds();
+    return this.#movableIds.has(observed.instance.id);
+  }
+
+  /**
+   * Suppose that three replicas must leave their node, and the suitable nodes can hold only two. The
+   * third replica then stays without a replacement, because that replacement would be pending forever.
+   */
+  #findMovableIds(): Set<TaskId> {
+    const { service, spec } = this;
+    const { state } = this.context;
+    const unsuitedIds = this.instances
+      .filter((observed) => hasUnsuitableNode(state, service, observed))
+      .map(({ instance }) => instance.id);
+
+    const desired = countDesired(state, service);
+    const nodes = [...this.room().nodes.values()].filter((node) => fitsLater(node, service, spec));
+    const loads = new Map(nodes.map((node) => [node, getInstanceLoad(node, service.id)]));
+    const fitting = fitInstances(nodes, spec, loads, desired);
+
+    const otherReplicas = Math.max(0, desired - unsuitedIds.length);
+    return new Set(unsuitedIds.sort().slice(0, Math.max(0, fitting - otherReplicas)));
   }
 
   #isLost(observed: ObservedInstance): boolean {

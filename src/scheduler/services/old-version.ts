@@ -4,6 +4,9 @@
  * If v2 took over that replica, nothing would serve until the update has failed. So v1 is started
  * again, and the same happens if its node is lost or drained.
  *
+ * A broken worker can be available while it is still on probation. For as long as probation needs
+ * the old version, a replicated service therefore keeps one old instance.
+ *
  * The old version is not kept in these cases:
  *
  * - The update may stop instances first. The user may rely on the old code having ended.
@@ -16,6 +19,7 @@
 
 import { findCrashLoop } from '../../cluster/queries/crash-loops.js';
 import { keepsFailing } from '../../cluster/queries/places.js';
+import { isKeptForProbation } from '../../cluster/queries/probation.js';
 import type { ObservedInstance } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
 import { fitsLoad } from '../../cluster/state/fit.js';
@@ -25,6 +29,7 @@ import { must } from '../../model/invariant.js';
 import {
   mustRunAlone,
   type Place,
+  type Service,
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
@@ -57,14 +62,21 @@ export interface OldReplicas {
 
 export const NO_OLD_REPLICAS: OldReplicas = { kept: [], started: 0, inBackoff: 0 };
 
+/** Whether the desired version has had an available instance. */
+export const hasServed = ({ servedVersions, version }: Service): boolean =>
+  servedVersions.includes(version);
+
 /** The version that succeeds an old instance now, or null if the desired version does. */
 export function findVersionToKeep(plan: Plan): ServiceVersion | null {
   const { service, fallback, instances, context } = plan;
   if (fallback === null || !hasRule(context.state, 'oldSuccessors')) return null;
 
-  const hasServed = service.servedVersions.includes(service.version);
+  const isNeededForProbation =
+    service.replicas !== null &&
+    isKeptForProbation(context.state, service, fallback.number, context.nowMs);
+  const isProven = hasServed(service) && !isNeededForProbation;
   const hasOtherMode = (fallback.settings.replicas === null) !== (service.replicas === null);
-  if (hasServed || hasOtherMode || service.rollout.startsFromZero) return null;
+  if (isProven || hasOtherMode || service.rollout.startsFromZero) return null;
 
   const versions = [plan.version, fallback, ...instances.map((each) => plan.versionOf(each))];
   if (plan.update.maxUnavailable > 0 || versions.some(mustRunAlone)) return null;

@@ -41,6 +41,7 @@ import type { NodeId } from '../../model/ids.js';
 import { isBoundToData, type Place, type ServiceVersion } from '../../model/service.js';
 import {
   findVersionToKeep,
+  hasServed,
   keepOldVersion,
   NO_OLD_REPLICAS,
   type OldReplicas,
@@ -96,7 +97,8 @@ class ReplicatedPlanner {
     this.#startCurrent(plan.active(kept), failed, misplaced, old.inBackoff);
 
     const counted = plan.counted();
-    const isSettled = counted.length === desired && failed.length === 0 && plan.starts.length === 0;
+    const awaitsRestart = failed.length > 0 || old.inBackoff > 0;
+    const isSettled = counted.length === desired && !awaitsRestart && plan.starts.length === 0;
     return (
       isSettled &&
       counted.every((observed) => plan.isCurrent(observed) && plan.isAvailable(observed))
@@ -168,10 +170,11 @@ class ReplicatedPlanner {
     if (old === null) return NO_OLD_REPLICAS;
 
     const { total, maxSurge } = this.#targets;
+    // Probation needs only one old worker. The replicas that the update adds had no old instance.
+    const oldReplicas = hasServed(plan.service) ? 1 : (old.settings.replicas ?? 0);
     return keepOldVersion(plan, old, {
       instances: plan.instances,
-      // The replicas that the update adds have no old instance to succeed.
-      wanted: Math.min(total, old.settings.replicas ?? 0),
+      wanted: Math.min(total, oldReplicas),
       allowed: total + maxSurge - this.#listCountedForSurge().length,
     });
   }

@@ -260,3 +260,18 @@ t.test('a failed version gets no task while it waits for its replacement', async
   t.equal(calls, callsAtVerdict);
   t.same(await fleet.finish(), []);
 });
+
+for (const replicas of [1, 2])
+  slow.test(
+    `a broken version is rolled back although all ${replicas} old workers crash`,
+    async (t) => {
+      const fleet = await openFleet(t, MAILERS, { service: { replicas } });
+      fleet.addLoad(2);
+      await fleet.begin('v2');
+      await fleet.until(() => fleet.service.servedVersions.includes(2));
+
+      await fleet.crash('v1');
+      t.equal(await fleet.untilRolledOut(), 'rolledBack');
+      t.same(await fleet.finish(), []);
+    },
+  );

@@ -85,6 +85,49 @@ for (const [kind, [definition, otherZone, why]] of Object.entries(STAYING))
     t.match(await cluster.get('web'), { blocked: null, instances: [{ id: ids[0] }] });
   });
 
+t.test('only as many replicas move as the suitable nodes can hold', async (t) => {
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('web', { ...inZone('a'), replicas: 3 });
+  await cluster.join('w2', 'a', 2);
+
+  await cluster.join('w1', 'b');
+  await cluster.elapse(10_000);
+  const view = await cluster.get('web');
+  t.same([view.state, view.instances.length, nodesOf(view)], ['ready', 3, ['w1', 'w2', 'w2']]);
+  t.match(view.blocked, /stays on node w1 because it has no other place yet/);
+
+  await cluster.join('w3', 'a');
+  await cluster.until('web', (later) => nodesOf(later).join() === 'w2,w2,w3');
+});
+
+t.test('a replica gets no replacement if the other replica has the only static port', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(2);
+  const ports = [{ name: 'http', static: 8080 }];
+  const ids = idsOf(await cluster.deploy('web', { ...inZone('a'), replicas: 2, ports }));
+
+  await cluster.join('w1', 'b');
+  await cluster.elapse(10_000);
+  t.same(idsOf(await cluster.get('web')), ids);
+});
+
+t.test('a replica that must stop first gets room on a node that is full of jobs', async (t) => {
+  const cluster = await ServiceCluster.open(['a'], 1);
+  await cluster.deploy('web', { ...inZone('a'), exclusive: true, leaseDuration: '5m' });
+  await cluster.join('w2', 'a', 1);
+  const constraints = inZone('a').constraints;
+  for (let i = 0; i < 10; i++)
+    await cluster.call('submitTask', {
+      body: { run: { type: 'handler', name: 'work' }, constraints },
+    });
+
+  await cluster.join('w1', 'b', 1);
+  await cluster.elapse(2000);
+  const job = cluster.listAssignments().find(({ instance }) => instance === undefined);
+  await cluster.succeed(job?.taskId ?? '');
+  await cluster.elapse(5000);
+  t.same(nodesOf(await cluster.get('web')), ['w2']);
+});
+
 t.test('an adopted container that is starting again is not stopped', async (t) => {
   const { cluster } = await deployOnFirstNode({}, 'a');
   const id = firstIdOf(await cluster.get('web'));

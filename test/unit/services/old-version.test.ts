@@ -271,6 +271,12 @@ t.test('a rollback by hand does not start the version that it leaves', async (t)
   t.same(await describe(cluster), ['v1 starting']);
 });
 
+t.test('an update to the mode global does not spread the old version', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(3);
+  await beginBadUpdate(cluster, {}, { mode: 'global' });
+  t.same(await describe(cluster), ['v1 healthy', 'v2 starting', 'v2 starting', 'v2 starting']);
+});
+
 t.test('a crash on the node with the surge does not pass the surge to another node', async (t) => {
   const cluster = await ServiceCluster.withWorkers(2);
   await beginBadUpdate(cluster, { mode: 'global' });

@@ -13,7 +13,7 @@
 import type { NodeId } from '../../../model/ids.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { HandlerRunTime } from '../../../protocol/schemas/times.js';
-import { RecentPeriods } from './recent-periods.js';
+import { PERIODS, RecentPeriods } from './recent-periods.js';
 
 /** A period has room for this many pairs of a handler and a node. Each takes about 300 bytes. */
 export const MAX_PAIRS = 10_000;
@@ -89,37 +89,48 @@ function compareAll(periods: readonly Period[]): Map<NodeId, HandlerRunTime[]> {
   return byNode;
 }
 
-function joinPeriods(periods: readonly Period[], handler: string): Map<NodeId, Runs> {
-  const joined = new Map<NodeId, Runs>();
+/** Each node's runs of the handler, with one entry for each period in which the node has any. */
+function joinPeriods(periods: readonly Period[], handler: string): Map<NodeId, Runs[]> {
+  const joined = new Map<NodeId, Runs[]>();
   for (const { byHandler } of periods) {
-    for (const [nodeId, { count, samples }] of byHandler.get(handler) ?? []) {
-      const earlier = joined.get(nodeId) ?? { count: 0, samples: [] };
-      joined.set(nodeId, {
-        count: earlier.count + count,
-        samples: earlier.samples.concat(samples),
-      });
+    for (const [nodeId, runs] of byHandler.get(handler) ?? []) {
+      const earlier = joined.get(nodeId);
+      if (earlier === undefined) joined.set(nodeId, [runs]);
+      else earlier.push(runs);
     }
   }
   return joined;
+}
+
+/** PERF: sorting one reused typed array is much faster than 10,000 sorts with a comparator. */
+const sortBuffer = new Float64Array(PERIODS * MAX_SAMPLES_PER_PERIOD);
+
+function summarizeNode(nodeId: NodeId, runsByPeriod: readonly Runs[]) {
+  let count = 0;
+  let length = 0;
+  for (const runs of runsByPeriod) {
+    count += runs.count;
+    for (const ranMs of runs.samples) sortBuffer[length++] = ranMs;
+  }
+
+  const sorted = sortBuffer.subarray(0, length).sort();
+  const percentile = (share: number) => sorted[Math.ceil(share * length) - 1] ?? 0;
+  return {
+    nodeId,
+    count,
+    p20Ms: percentile(0.2),
+    medianMs: percentile(0.5),
+    p80Ms: percentile(0.8),
+  };
 }
 
 const ascending = (a: number, b: number): number => a - b;
 
 function* compareNodes(
   handler: string,
-  byNode: ReadonlyMap<NodeId, Runs>,
+  byNode: ReadonlyMap<NodeId, readonly Runs[]>,
 ): Iterable<[NodeId, HandlerRunTime]> {
-  const nodes = Array.from(byNode, ([nodeId, { count, samples }]) => {
-    const sorted = samples.toSorted(ascending);
-    const percentile = (share: number) => sorted[Math.ceil(share * sorted.length) - 1] ?? 0;
-    return {
-      nodeId,
-      count,
-      p20Ms: percentile(0.2),
-      medianMs: percentile(0.5),
-      p80Ms: percentile(0.8),
-    };
-  });
+  const nodes = Array.from(byNode, ([nodeId, runs]) => summarizeNode(nodeId, runs));
   const medians = nodes.map(({ medianMs }) => medianMs).sort(ascending);
   const p80s = nodes.map(({ p80Ms }) => p80Ms).sort(ascending);
   const totalCount = nodes.reduce((sum, { count }) => sum + count, 0);

@@ -39,6 +39,10 @@ export function isWorkerTooOld(features: readonly string[] = []): boolean {
   return isOurWorker && !features.includes('checkedRestores' satisfies Feature);
 }
 
+/** A worker of 0.10.0 that calls `process.exit(0)` announces its shutdown only if it has tasks. */
+export const exitsSilentlyWhenIdle = (features: readonly string[] = []): boolean =>
+  features.includes('release-0.10.0');
+
 /** The part of a task's `run` that matters for placement. Every stored run fits this type. */
 export type RunKind =
   | WorkflowRun

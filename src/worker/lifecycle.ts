@@ -27,7 +27,7 @@ import { addGpus, loadIdentity, openSecrets, openVolumes, type Startup } from '.
 /** How long a stopping worker waits for its last acknowledgements. */
 const LAST_ACKS_MS = 5000;
 const REMOVE_NODE_MS = 2000;
-/** If a handler ends the process, the worker waits this long for a response to its last report. */
+/** If the process may be about to end, the worker blocks this long for each of its last requests. */
 const LAST_REPORT_MS = 2000;
 /** How long attempts get to stop when the worker gives up, and their results no longer count. */
 const ABANDON_GRACE_MS = 5000;
@@ -145,7 +145,7 @@ export class WorkerLifecycle {
     });
     const removeSignalHandlers = closeOnSignals({
       close: this.#closeOnSignal,
-      announceShutdown: () => session.announceShutdown(),
+      announceShutdown: () => session.announceShutdown(LAST_REPORT_MS),
     });
 
     this.#unhookProcess = () => {

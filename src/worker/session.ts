@@ -113,6 +113,11 @@ export class WorkerSession {
   #endServing: ((endReason: SessionEnd) => void) | null = null;
   /** The manager that the worker is registered with now, or null. */
   #leaderAddress: string | null = null;
+  /**
+   * Where a process that is about to end sends its last requests. Unlike `#leaderAddress`, this stays
+   * set while the worker registers a change, which is the first thing that a shutdown does.
+   */
+  #lastLeader: string | null = null;
   /** The session number from the last registration, or null before the first registration. */
   #session: number | null = null;
   #heartbeatMs = FIRST_HEARTBEAT_MS;
@@ -216,7 +221,7 @@ export class WorkerSession {
    */
   reportSync(timeoutMs: number, isShutdown: boolean): void {
     this.#isShutdownAnnounced ||= isShutdown;
-    const leader = this.#leaderAddress;
+    const leader = this.#lastLeader;
     if (leader === null) return;
 
     const connection = this.#connection;
@@ -241,10 +246,19 @@ export class WorkerSession {
     if (reports.length > 0) connection.callSync(leader, 'reportNode', reports, timeoutMs);
   }
 
-  /** Tells the cluster that a kill may follow, for which no task is to blame. */
-  announceShutdown(): void {
+  /**
+   * Tells the cluster that a kill may follow, which is no crash, and for which no task is to blame.
+   * This blocks the thread for at most `timeoutMs`, because the application's own listener may end
+   * the process at once and without an `exit` event, as the package signal-exit does.
+   */
+  announceShutdown(timeoutMs: number): void {
     this.#isShutdownAnnounced = true;
+    // The blocking call replaces the session, so a process that lives on needs another session.
     this.reregister();
+    if (this.#lastLeader === null || this.#isLeaving) return;
+
+    const registration = { params: {}, query: {}, body: this.#buildRegistration() };
+    this.#connection.callSync?.(this.#lastLeader, 'registerNode', [registration], timeoutMs);
   }
 
   /** Registers again, because the node spec has changed. Attempts keep running. */
@@ -406,6 +420,7 @@ export class WorkerSession {
       return result.response;
     }
 
+    this.#lastLeader = null;
     if (result.kind === 'unreachable') {
       this.#warnIfStuck(leader, result.reason);
       this.#connection.markFailed(leader, describeFailure(result));
@@ -480,6 +495,7 @@ export class WorkerSession {
     this.#rejectedWith = null;
     this.#warnAt = null;
     this.#session = response.session;
+    this.#lastLeader = leader;
 
     // The cluster may have been restored from a backup, so the cached results of children may no
     // longer be valid.
@@ -562,6 +578,7 @@ export class WorkerSession {
     // The session outlives its leader, and must not expire while the worker waits to resume it.
     if (endReason === 'lost' || endReason === 'changed') this.#sendHeartbeats(leader, registered);
     else this.#connection.setHeartbeat(null);
+    if (endReason !== 'changed') this.#lastLeader = null;
     this.#leaderAddress = null;
     this.#endServing = null;
     this.#outbox.requeue();

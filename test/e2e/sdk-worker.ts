@@ -12,9 +12,19 @@ const handlers = defineHandlers({
 // As an application whose own cleanup takes long.
 if (process.argv.includes('--own-listener')) process.on('SIGTERM', () => {});
 if (process.argv.includes('--exit')) process.on('SIGTERM', () => process.exit(143));
-await new Worker({
+// As a library that cleans up, and then lets the signal end the process without an `exit` event.
+if (process.argv.includes('--raise'))
+  process.once('SIGTERM', () => process.kill(process.pid, 'SIGTERM'));
+const worker = new Worker({
   nodeId: 'images-1',
   managers: (process.env['QUORATE_MANAGERS'] ?? '').split(','),
   token: process.env['QUORATE_TOKEN'],
   handlers,
-}).start();
+});
+// As an application that does not wait for `close`. SIGHUP itself announces no shutdown.
+if (process.argv.includes('--close-and-exit'))
+  process.on('SIGHUP', () => {
+    void worker.close();
+    setImmediate(() => process.exit(0));
+  });
+await worker.start();

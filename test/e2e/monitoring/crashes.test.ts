@@ -5,7 +5,7 @@ import { startCli, TestCluster, temporary, waitFor } from '../cluster.js';
 
 t.setTimeout(300_000);
 
-/** On SIGTERM, this application calls process.exit() without closing its worker. */
+/** The flags of this application choose how it ends without waiting for its worker to close. */
 const APPLICATION = join(import.meta.dirname, '../sdk-worker.js');
 
 t.test('kills of an idle worker raise an alert, and its clean exits do not', async (t) => {
@@ -13,25 +13,29 @@ t.test('kills of an idle worker raise an alert, and its clean exits do not', asy
   const env = { QUORATE_DATA_DIR: temporary(t) };
   const findNode = async () => (await cluster.client.nodes.list())[0];
 
-  const startWorker = async () => {
+  const startWorker = async (flag: string) => {
     const previous = (await findNode())?.incarnation;
     const managers = cluster.local.addresses;
-    const started = startCli(t, ['--exit'], { main: APPLICATION, managers, env });
+    const started = startCli(t, [flag], { main: APPLICATION, managers, env });
     const isRegistered = async () => (await findNode())?.incarnation !== previous;
     await waitFor('the worker registers', isRegistered, started.stderr);
     // A finished task shows that the worker has heard that it is registered.
     await cluster.client.run('untilThere', { file: APPLICATION });
     return started;
   };
-  let worker = await startWorker();
-  const restartWorker = async (signal: NodeJS.Signals) => {
+  let worker = await startWorker('--exit');
+  const restartWorker = async (signal: NodeJS.Signals, nextFlag = '--exit') => {
     worker.process.kill(signal);
     await worker.done;
-    worker = await startWorker();
+    worker = await startWorker(nextFlag);
   };
 
-  await restartWorker('SIGTERM');
-  t.equal((await findNode())?.crashes, undefined);
+  await restartWorker('SIGTERM', '--raise');
+  t.equal((await findNode())?.crashes, undefined, 'after process.exit()');
+  await restartWorker('SIGTERM', '--close-and-exit');
+  t.equal((await findNode())?.crashes, undefined, 'after a signal that was raised again');
+  await restartWorker('SIGHUP');
+  t.equal((await findNode())?.crashes, undefined, 'after an exit during close()');
 
   for (let kills = 0; kills < 3; kills++) await restartWorker('SIGKILL');
   const details = await cluster.cli('nodes', 'images-1');

@@ -4,6 +4,8 @@
  */
 
 import { computeNodeCrashAlerts } from '../../../../src/manager/alerts/nodes.js';
+import { nodeId } from '../../../../src/model/ids.js';
+import { must } from '../../../../src/model/invariant.js';
 import { EVERYTHING } from '../../../../src/model/scope.js';
 import t from '../../../exact-tap.js';
 import { Cluster } from '../../cluster/helpers.js';
@@ -62,6 +64,20 @@ t.test('before cluster version 8, a crash is stored as 0.10.0 stores it', async 
 
   t.equal(cluster.node('n').crashes, undefined);
   t.match(cluster.task('a').status.attempts, [{ reason: 'the worker was restarted' }]);
+});
+
+t.test('a worker of 0.10.0 has crashed only if it has lost a task', async (t) => {
+  const cluster = new Cluster();
+  const capabilities = { programs: false, handlers: ['work'], features: ['release-0.10.0'] };
+  const restart = () => cluster.register('n', { incarnation: nextStart(), capabilities });
+  restart();
+  restart();
+  t.equal(cluster.node('n').crashes, undefined);
+
+  cluster.submit('a');
+  t.same(cluster.place(), { a: 'n' });
+  restart();
+  t.equal(cluster.node('n').crashes?.count, 1);
 });
 
 t.test('the alert begins at the third crash, and ends an hour after the last', async (t) => {
@@ -146,4 +162,21 @@ t.test('an outage of all managers excuses only the workers that ended in it', as
     await restartWorker(sim, id);
     t.equal(await countCrashes(id), 1, id);
   }
+});
+
+t.test('a worker that returns before the leader has taken over is excused too', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  await restartWorker(sim, 'n');
+  for (const manager of sim.managers) sim.crash(manager);
+  for (const manager of sim.managers) await sim.wait(sim.boot(manager));
+
+  const findElected = () => sim.managers.find(({ replica }) => replica.isLeader);
+  await sim.until(() => findElected() !== undefined, 'a manager has won the election');
+  const elected = must(findElected(), 'a manager has won the election');
+  t.equal(elected.replica.leadership, null, 'it has not applied its first entry yet');
+
+  const askedAt = sim.scheduler.nowMs;
+  await sim.wait(sim.register(elected, 'n', { incarnation: nextStart() }));
+  t.ok(sim.scheduler.nowMs - askedAt < 20, 'the worker waits only for a few round trips');
+  t.equal(elected.replica.state.nodes.get(nodeId('n'))?.crashes, undefined);
 });

@@ -73,13 +73,14 @@ function MarkdownTable({ lines }: { readonly lines: readonly string[] }) {
   );
 }
 
-/** Formats code and bold text. A link leads to a page that is not served, so only its label stays. */
+/** Formats code and emphasis. A link leads to a page that is not served, so only its label stays. */
 const formatText = (text: string): ComponentChild[] =>
   text
     .replace(/\[([^\]]+)\]\([^)]+\)/g, '$1')
-    .split(/(`[^`]+`|\*\*.+?\*\*)/)
+    .split(/(`[^`]+`|\*\*.+?\*\*|\*\w[^*`]*\*)/)
     .map((part, index) => {
       if (part.startsWith('`')) return <code key={index}>{part.slice(1, -1)}</code>;
       if (part.startsWith('**')) return <b key={index}>{formatText(part.slice(2, -2))}</b>;
+      if (part.startsWith('*')) return <i key={index}>{part.slice(1, -1)}</i>;
       return part;
     });

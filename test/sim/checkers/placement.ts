@@ -5,6 +5,7 @@
  */
 
 import { excludesNode, isPaced, isPausedFor } from '../../../src/cluster/queries/avoid.js';
+import { hasInstances } from '../../../src/cluster/queries/services.js';
 import {
   addUsage,
   canColocate,
@@ -100,6 +101,21 @@ function waitsBehindHolder(
   );
 }
 
+/**
+ * EXCUSE(quarantine-spares-services): A task that must run alone stays off an idle node with
+ * instances while it can wait for a node without instances, or for the node that it has crashed.
+ */
+function sparesServices(state: ClusterState, task: Task, node: NodeEntry): boolean {
+  if (task.status.quarantinedUntil <= state.nowMs || !hasInstances(state, node)) return false;
+
+  const crashedNodeId = task.status.attempts.at(-1)?.nodeId;
+  const isSafer = (other: NodeEntry): boolean =>
+    !hasInstances(state, other) || other.id === crashedNodeId;
+  return [...state.nodes.values()].some(
+    (other) => other !== node && isSafer(other) && canEverFit(other, task),
+  );
+}
+
 /** Tries every task on every node, after a complete pass that has placed nothing. */
 export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.state.nowMs): void {
   const { state, reservations } = scheduler;
@@ -150,6 +166,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
         !canPlace(node, task) ||
         !canColocate(state, node, task) ||
         excludesNode(state, task, node) ||
+        sparesServices(state, task, node) ||
         // A slowed node is offered only to the first task of a class.
         isPaced(state, task, node) ||
         isPausedFor(state, task, node)

@@ -109,7 +109,7 @@ const findCall = (reader: Reader, header: HistoryHeader, error: HistoryEntry): H
 /** Whether the undoing of this finished task is incomplete, and a plain retry runs nothing else. */
 export function onlyUndoes(reader: Reader, task: Task): boolean {
   const { history: header, state, attempts, result } = task.status;
-  if (header === null || header.isDiscarded) return false;
+  if (header === null) return false;
 
   const { hasFailedUndoing, isCancelled } = findErrors(reader, task, header);
   const mayRunOtherSteps = !isCancelled && !isPastDeadline(reader, task);

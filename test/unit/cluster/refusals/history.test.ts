@@ -25,6 +25,7 @@ import t from '../../../exact-tap.js';
 import { item, submit } from '../helpers.js';
 import {
   A,
+  array,
   cancel,
   children,
   deleteTask,
@@ -252,5 +253,10 @@ t.test('a recursion ends after 16 generations, if the state is far above its lim
   cluster
     .append('w16:0', BEGIN)
     .refuses(write(cluster, 'w16:0', [descend(17)]), childRefused(/too deeply/));
-  cluster.fill(0.9).append('w16:0', descend(17));
+
+  // With some room the depth is no obstacle, but the ids of an array's elements must still be free.
+  const elements = children('w16:0', 'x', array(':0', 1));
+  cluster.fill(9).accepts(submit('x:0:0')).fill(0.9);
+  cluster.refuses(write(cluster, 'w16:0', [elements]), childRefused(/rejected with taskConflict/));
+  cluster.append('w16:0', descend(17));
 });

@@ -7,7 +7,8 @@
  * 3. A trial that fails twice moves to v1. A success there counts against v2, and a failure there
  *    shows only that the input is bad or that something else is down.
  * 4. A good version can fail too while it connects or fills a cache. So the comparison begins with
- *    a *warm-up*, during which there is no verdict.
+ *    a *warm-up*, during which there is no verdict. No further task may come, so the latest trial
+ *    saves its retry for the end of the warm-up.
  * 5. If trials still fail on v2 afterwards, and succeed on v1, `findVerdict` fails the rollout.
  *
  * A handler that sleeps for a day cannot succeed during a rollout. So each comparison is about one
@@ -183,6 +184,12 @@ export const listOpenComparisons = (record: HandlerProbation): Comparison[] =>
 export const isFailingOnNew = (record: HandlerProbation): boolean =>
   listOpenComparisons(record).length > 0;
 
+/** Whether every part that is failing on the new version, if any, only fails on the old version too. */
+export const isOldVersionNoBetter = (record: HandlerProbation): boolean =>
+  listOpenComparisons(record).every(
+    ({ worksAtFirstTry, oldWorkedAt }) => worksAtFirstTry === false && oldWorkedAt === null,
+  );
+
 export const isOnProbation = (record: HandlerProbation): boolean =>
   !record.hasPassed || isFailingOnNew(record);
 
@@ -241,6 +248,21 @@ export function getTrialPauseEnd(record: HandlerProbation): ClusterTime {
       Math.min(lastFailedAt + TRIAL_PAUSE_MS, warmUpEndsAt),
     );
   return Math.max(0, ...ends);
+}
+
+/**
+ * Until when the trial's retry waits. The time may have passed. After a burst of tasks, only this
+ * retry can tell a cold version from a broken version. It waits only while it could decide the
+ * verdict, and only until a later trial has failed and can wait in its place.
+ */
+export function getRetryHoldEnd(record: HandlerProbation, id: TaskId): ClusterTime {
+  const comparison = findComparison(record, 'handler');
+  if (comparison === undefined || hasPartPassed(record, 'handler')) return 0;
+
+  const { taskIds, hasFailedOnOld, warmUpEndsAt = 0 } = comparison;
+  const failed = record.trials.filter(({ failedPart }) => failedPart === 'handler');
+  const couldDecide = !hasFailedOnOld && taskIds.length + failed.length >= MIN_COMPARED;
+  return couldDecide && failed.at(-1)?.taskId === id ? warmUpEndsAt : 0;
 }
 
 /** A part of a trial has failed on the new version. `warmUpMs` is null if the rules have no warm-up. */
@@ -348,9 +370,12 @@ export const needsFirstTryOnOld = (record: HandlerProbation): boolean =>
     .filter(hasFailedSinceOldWorked)
     .some(({ taskIds, worksAtFirstTry }) => taskIds.length >= MIN_COMPARED && !worksAtFirstTry);
 
+const hasFailedSinceWarmUp = ({ lastFailedAt, warmUpEndsAt = 0 }: Comparison): boolean =>
+  lastFailedAt >= warmUpEndsAt;
+
 /** Whether the new version has failed when neither an outage nor a cold process could be the cause. */
 const hasFailedWithoutExcuse = (comparison: Comparison): boolean =>
-  hasFailedSinceOldWorked(comparison) && comparison.lastFailedAt >= (comparison.warmUpEndsAt ?? 0);
+  hasFailedSinceOldWorked(comparison) && hasFailedSinceWarmUp(comparison);
 
 /** The earliest time for a verdict that has too few confirmations. */
 function getSlowVerdictTime(comparison: Comparison): ClusterTime {
@@ -371,11 +396,11 @@ export function isConclusive(
   if (oldWorkedAt === null || taskIds.length < MIN_COMPARED) return false;
   // A mismatch depends only on the code and the history, so it cannot be bad luck.
   if (part === 'replay') return true;
-  if (comparison.worksAtFirstTry === false) return false;
+  if (comparison.worksAtFirstTry === false || !hasFailedSinceWarmUp(comparison)) return false;
   if (confirmations >= MIN_CONFIRMED) return true;
 
   // Few or slow jobs cannot give that many in time. The evidence must then be unanimous, and the new
-  // version must have had the chance to show that an outage or its warm-up has ended.
+  // version must have had the chance to show that an outage has ended.
   if (nowMs < getSlowVerdictTime(comparison) || hasFailedOnOld) return false;
   if (hasFailedWithoutExcuse(comparison)) return true;
   const isBeingTriedAgain = trials.some(

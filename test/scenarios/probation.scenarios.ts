@@ -105,7 +105,7 @@ const COLD_STARTS: Scenario[] = [
   },
 ];
 
-/** Runs `code`, which throws on the old version. */
+/** Runs `code`, which throws on one of the versions. */
 type Shape = (code: () => Promise<void>, context: HandlerContext) => Promise<unknown>;
 
 const PLAIN: Shape = (code) => code();
@@ -116,23 +116,28 @@ const AFTER_SLEEP: Shape = async (code, { step, sleep }) => {
   await step('render', code);
 };
 
-function openRepair(app: Application, shape: Shape, slots: number): Shop {
-  const toProgram = (code: () => Promise<void>) => () => ({
-    report: (_: unknown, context: HandlerContext) => shape(code, context),
-  });
-  const programs = { v1: toProgram(throws), v2: toProgram(() => app.cluster.sleep('40s')) };
-  return new Shop(app, programs, slots);
+function openRepair(app: Application, shape: Shape, slots: number, coldMs = 0): Shop {
+  const toProgram =
+    (code: (ageMs: number) => Promise<void>): Program =>
+    ({ ageMs }) => ({
+      report: (_: unknown, context: HandlerContext) => shape(() => code(ageMs()), context),
+    });
+  const repaired = (ageMs: number) => (ageMs < coldMs ? throws() : app.cluster.sleep('40s'));
+  return new Shop(app, { v1: toProgram(throws), v2: toProgram(repaired) }, slots);
 }
 
 interface Repair {
   readonly shape?: Shape;
   readonly slots?: number;
   readonly maxAttempts?: number;
+  /** How long each process of the repair fails too. */
+  readonly coldMs?: number;
 }
 
 /** `failedOnceUp` counts only the jobs that were submitted after the first new worker was up. */
-async function repair(app: Application, { shape = PLAIN, slots = 100, maxAttempts = 3 }: Repair) {
-  const shop = openRepair(app, shape, slots);
+async function repair(app: Application, options: Repair) {
+  const { shape = PLAIN, slots = 100, maxAttempts = 3, coldMs } = options;
+  const shop = openRepair(app, shape, slots, coldMs);
   const ids: string[] = [];
   await shop.open(worker('v1'));
   shop.setLoad(JOBS_PER_SECOND, async () => {
@@ -149,6 +154,9 @@ async function repair(app: Application, { shape = PLAIN, slots = 100, maxAttempt
 
 /** The jobs that fail were submitted before the repair was up. */
 const REPAIRED = { failed: 11, rolloutSeconds: 45, longestSeconds: 50 };
+
+/** While a new process is cold, jobs fail on both versions. That happens once for each replica. */
+const COLD_REPAIR = { failed: 24, failedOnceUp: 13, rolloutSeconds: 50, longestSeconds: 50 };
 
 const NO_ROOM = 'a repair can save a job only while a new worker has room for that job';
 
@@ -183,6 +191,21 @@ const REPAIRS: Scenario[] = [
     run: (app) => repair(app, { shape: AFTER_SLEEP }),
   },
   {
+    name: 'probation: the same repair is cold for 3 s',
+    max: COLD_REPAIR,
+    run: (app) => repair(app, { coldMs: 3000 }),
+  },
+  {
+    name: 'probation: the same repair of a step is cold for 3 s',
+    max: COLD_REPAIR,
+    run: (app) => repair(app, { shape: IN_STEP, coldMs: 3000 }),
+  },
+  {
+    name: 'probation: the same repair for jobs with one attempt is cold for 3 s',
+    max: COLD_REPAIR,
+    run: (app) => repair(app, { maxAttempts: 1, coldMs: 3000 }),
+  },
+  {
     name: 'probation: 30 workflows wake at once when that repair is just up',
     max: { rolloutSeconds: 45, longestSeconds: 50 },
     async run(app) {
@@ -201,9 +224,9 @@ const REPAIRS: Scenario[] = [
 function breakHandler(name: string, fields: ServiceDefinition): Scenario {
   return {
     name: `probation: ${name}`,
-    max: { rolloutSeconds: 40, longestSeconds: 3, brokenRuns: 30 },
+    max: { rolloutSeconds: 40, longestSeconds: 7, brokenRuns: 30 },
     worse: {
-      before: { rolloutSeconds: 6, brokenRuns: 16 },
+      before: { rolloutSeconds: 6, longestSeconds: 1, brokenRuns: 16 },
       why: 'the verdict waits for 30 s, because a good version may need that long to warm up',
     },
     async run(app) {
@@ -224,6 +247,56 @@ const BROKEN_RELEASES: Scenario[] = [
   breakHandler('the new worker throws, with a minHealthyTime of 2 minutes', {
     update: { minHealthyTime: '2m' },
   }),
+];
+
+/** Ten jobs arrive as soon as the first new worker is up, and no job arrives afterwards. */
+async function deployDuringBurst(app: Application, shape: Shape, coldMs: number) {
+  const toProgram =
+    (readyAtMs: number): Program =>
+    ({ ageMs }) => ({
+      mail: (_: unknown, context: HandlerContext) =>
+        shape(async () => (ageMs() < readyAtMs ? throws() : app.cluster.sleep(100)), context),
+    });
+  const shop = new Shop(app, { v1: toProgram(0), v2: toProgram(coldMs) });
+  await shop.open(worker('v1'));
+  await shop.apply(worker('v2'));
+  await shop.until(() => shop.hasWorker('v2'));
+  await Promise.all(range(10).map((n) => app.client.submit('mail', n)));
+
+  const figures = await shop.untilRolledOut();
+  await shop.finish();
+  return figures;
+}
+
+const NO_BURST = 'behind a backlog, the jobs do not start together';
+
+const BURSTS: Scenario[] = [
+  {
+    name: 'probation: a burst of jobs meets a connect of 8 s, and no further job comes',
+    max: { rolloutSeconds: 45, longestSeconds: 31 },
+    worse: {
+      before: { longestSeconds: 2 },
+      why: 'one job waits for the end of the warm-up, and shows that the release is good',
+    },
+    run: (app) => deployDuringBurst(app, PLAIN, 8000),
+  },
+  {
+    name: 'probation: the same burst of jobs with a step',
+    max: GOOD_RELEASE,
+    run: (app) => deployDuringBurst(app, IN_STEP, 8000),
+  },
+  {
+    name: 'probation: the same burst meets a worker that always throws',
+    max: { rolloutSeconds: 45, longestSeconds: 31 },
+    worse: {
+      before: { rolloutSeconds: 31, longestSeconds: 2 },
+      why: 'one job waits for the end of the warm-up, and shows that the release is broken',
+    },
+    async run(app) {
+      const { rolledBack, ...figures } = await deployDuringBurst(app, PLAIN, Infinity);
+      return { ...figures, gotThrough: 1 - rolledBack };
+    },
+  },
 ];
 
 const STOP_FIRST = { update: { maxSurge: 0 } };
@@ -265,5 +338,6 @@ export const scenarios: Scenario[] = [
   ...REPAIRS.map((scenario) => ({ ...scenario, under: { oneSlot: NO_ROOM, backlog: NO_ROOM } })),
   ...COLD_STARTS,
   ...BROKEN_RELEASES,
+  ...BURSTS.map((scenario) => ({ ...scenario, under: { backlog: NO_BURST } })),
   ...ADVISED,
 ];

@@ -17,6 +17,8 @@ import {
   type HandlerProbation,
   hasPartPassed,
   isBeyondFailures,
+  isFailingOnNew,
+  isOldVersionNoBetter,
   isOnProbation,
   isStepPart,
   listOpenComparisons,
@@ -313,5 +315,10 @@ export function judgeFailedRun(
   // The same version would refuse the same history or input again, so a second try is pointless.
   if (part === 'replay' || isRejected) return 'moves';
   if (nonRetryable) return null;
+
+  // The task has come back because nothing works on the old version, so a second move cannot help.
+  const hasComeBack = role === 'new' && hasMoved(task) && isOldVersionNoBetter(record);
+  if (hasComeBack && isFailingOnNew(record) && hasRule(state, 'probationOfRepairs'))
+    return 'retries';
   return role === 'abandoned' || isRetry(task) || isLastAttempt ? 'moves' : 'retries';
 }

@@ -21,10 +21,12 @@ import {
   findTrial,
   getComparisonEnd,
   getHandler,
+  getRetryHoldEnd,
   getTrialLimitEnd,
   getTrialPauseEnd,
   type HandlerProbation,
   isFailingOnNew,
+  isOldVersionNoBetter,
   isOnProbation,
   listOpenComparisons,
   MAX_PROBATION_WAIT_MS,
@@ -33,11 +35,13 @@ import {
   type Probation,
   type Trial,
 } from '../../model/probation.js';
+import { queueOf } from '../../model/queue.js';
 import { findCurrentProbation, isJudged, isRollingOut, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import { hasRule } from '../../model/versions.js';
 import { canEverFit } from '../state/fit.js';
 import { describeWork, failsMost, findRate, hasNoSuccessSinceFailure } from '../state/health.js';
+import { getQueueSettings } from '../state/queues/queue-table.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { findInstanceOf, listServiceWorkers, listWorkersOf } from './instance-workers.js';
 import { observe } from './services.js';
@@ -172,13 +176,19 @@ function isSaferOnNew(state: ClusterState, { service, record }: RolloutWorker, t
     return record.hasLostTaskOnOld === true || isFailingOnAllOldWorkers(state, service, task);
   }
 
-  // The new version may only have been cold, or have met a bad input. If a last attempt fails there,
-  // it moves back without being used up, so the task has nothing to lose.
+  // The new version may only have been cold, or have met a bad input. If nothing works on the old
+  // version, the tries that cannot be repeated are better spent on the new version.
   const { maxAttempts } = task.options;
+  const isOldNoBetter = isOldVersionNoBetter(record);
+  if (maxAttempts === 1)
+    return isOldNoBetter && !isRetry(task) && isFailingOnAllOldWorkers(state, service, task);
+
   const { attempt, lostAttempts } = task.status;
-  const hasOneAttemptLeft = attempt + 1 >= attemptLimit({ maxAttempts, lostAttempts });
-  const mayMoveBack = maxAttempts > 1 && !hasMoved(task);
-  return hasOneAttemptLeft && mayMoveBack && hasJustFailedOnOld(state, task);
+  const isLastTry =
+    attempt + 1 >= attemptLimit({ maxAttempts, lostAttempts }) ||
+    getLastOutcome(task) === 'rejected';
+  // A task that has not moved yet loses nothing, because it moves back if it fails there.
+  return isLastTry && (isOldNoBetter || !hasMoved(task)) && hasJustFailedOnOld(state, task);
 }
 
 /**
@@ -219,7 +229,7 @@ export function isUnprovenFor(state: ClusterState, task: TaskSpec, node: NodeEnt
 
 /** Why a task stays off a node. The exclusion ends at `until`, or else with a change of the state. */
 export interface RolloutExclusion {
-  readonly cause: 'awaitsNewVersion' | 'moved' | 'abandoned' | 'noTrial' | 'standby';
+  readonly cause: 'awaitsNewVersion' | 'moved' | 'abandoned' | 'noTrial' | 'standby' | 'warmUp';
   readonly until?: ClusterTime;
 }
 
@@ -235,9 +245,27 @@ export function findRolloutExclusion(
   if (isLeftToRestoredVersion(state, task, node)) return { cause: 'standby' };
 
   const worker = findRolloutWorker(state, task, node);
-  if (worker === null || worker.role === 'old') return null;
+  if (worker === null) return null;
+  const holdEndsAt = getWarmUpHoldEnd(state, worker, task);
+  if (holdEndsAt > state.nowMs) return { cause: 'warmUp', until: holdEndsAt };
+
+  if (worker.role === 'old') return null;
   const exclusion = findProbationExclusion(state, worker, task, planned);
   return exclusion !== null && hasOldWorker(state, worker.service, task) ? exclusion : null;
+}
+
+/** Until when the task stays off all workers of the service, to test the warm version afterwards. */
+function getWarmUpHoldEnd(
+  state: ClusterState,
+  { service, record }: RolloutWorker,
+  task: PlannedTask,
+): ClusterTime {
+  const endsAt = getRetryHoldEnd(record, task.id);
+  if (endsAt === 0 || hasMoved(task) || findCurrentProbation(service) === null) return 0;
+
+  // The wait must neither fail the task, nor hold up the tasks behind it.
+  const isUrgent = task.own.deadline !== 0 || getQueueSettings(state.queues, queueOf(task)).ordered;
+  return !isUrgent && hasOldWorker(state, service, task) ? endsAt : 0;
 }
 
 function findProbationExclusion(
@@ -324,7 +352,7 @@ export function movesFailingSteps(state: ClusterState, task: Task, node: NodeEnt
   if (role !== 'old') return isUnprovenFor(state, task, node) && hasOldWorker(state, service, task);
 
   const hasNewVersion = findCurrentProbation(service) !== null;
-  return hasNewVersion && !isFailingOnNew(record) && hasRule(state, 'probationOfRepairs');
+  return hasNewVersion && isOldVersionNoBetter(record) && hasRule(state, 'probationOfRepairs');
 }
 
 /** Whether the handler's comparisons still need the old workers. */

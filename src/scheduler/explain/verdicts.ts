@@ -59,6 +59,8 @@ const ROLLOUT_DETAILS: Record<RolloutExclusion['cause'], string> = {
     'its version has not passed its probation and is being replaced, so the task is waiting for another worker',
   standby:
     'its version is being rolled back, so it gets only the tasks that the restored version cannot run',
+  warmUp:
+    'the task has failed on a new version that may still be warming up, so its retry waits for up to 30 s to test that version again',
   noTrial:
     'its version is on probation for this handler, so it gets only a few tasks at a time, and none with maxAttempts: 1',
 };

@@ -63,6 +63,18 @@ t.test('a task that fails on both versions moves only once', async (t) => {
   t.same(await listRuns(fleet, id), ['failed', 'rejected', 'failed', 'failed']);
 });
 
+t.test('a trial that has met a cold repair returns there for its last attempt', async (t) => {
+  let calls = 0;
+  const v2 = { mail: (): Promise<void> => (++calls <= 2 ? throws() : fleet.sleep(40_000)) };
+  const fleet: Fleet = await openFleet(t, { v1: { mail: throws }, v2 });
+  await fleet.begin('v2');
+  const id = await fleet.submit();
+  await fleet.elapse(400);
+  await fleet.submit('mail', { maxAttempts: 1 });
+
+  t.same(await listRuns(fleet, id), ['failed', 'rejected', 'failed', 'running']);
+});
+
 t.test('an old worker leaves the last try of a step to the new version', async (t) => {
   const fleet = await openRepair(t, IN_STEP);
   await occupyTrials(fleet);
@@ -72,9 +84,30 @@ t.test('an old worker leaves the last try of a step to the new version', async (
 t.test('an old worker keeps that try if the new version has failed', async (t) => {
   const fleet = await openRepair(t, IN_STEP);
   await fleet.begin('v2');
-  await fleet.submit('mail', { ...BAD_JOB, backoff: { delay: 20_000 } });
-  await occupyTrials(fleet);
+  for (let i = 0; i < 3; i++) await fleet.submit('mail', BAD_JOB);
+  await fleet.elapse(400);
   t.same(await listRuns(fleet, await fleet.submit()), ['failed']);
+});
+
+t.test('it leaves that try again once the step has failed on both versions', async (t) => {
+  const fleet = await openRepair(t, IN_STEP);
+  await fleet.begin('v2');
+  await listRuns(fleet, await fleet.submit('mail', BAD_JOB));
+  await occupyTrials(fleet);
+
+  t.same(await listRuns(fleet, await fleet.submit()), ['failed'], 'the first try is tested');
+  t.same(await listRuns(fleet, await fleet.submit()), ['rejected', 'running']);
+});
+
+t.test('jobs with one attempt return to a repair that has met a bad input', async (t) => {
+  const fleet = await openRepair(t, PLAIN);
+  await listRuns(fleet, await fleet.submit());
+  await fleet.begin('v2');
+  await fleet.submit('mail', { ...BAD_JOB, maxAttempts: 1 });
+  await fleet.elapse(400);
+
+  t.same(await listRuns(fleet, await fleet.submit('mail', { maxAttempts: 1 })), ['failed']);
+  t.same(await listRuns(fleet, await fleet.submit('mail', { maxAttempts: 1 })), ['running']);
 });
 
 t.test('jobs with one attempt go to the new version once the old has failed a job', async (t) => {

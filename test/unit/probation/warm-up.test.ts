@@ -1,5 +1,8 @@
 /** A cold process is not a bad version (docs/reference/probation-rules.md#the-verdict). */
 
+import { taskId } from '../../../src/model/ids.js';
+import { must } from '../../../src/model/invariant.js';
+import { findVerdict } from '../../../src/model/probation.js';
 import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { slow } from '../../slow.js';
@@ -41,6 +44,60 @@ for (const perSecond of [2, 1 / 8]) {
   });
 }
 
+async function submitBurst(fleet: Fleet, options = {}): Promise<void> {
+  await fleet.begin('v2');
+  for (let i = 0; i < 3; i++) await fleet.submit('mail', options);
+  await fleet.elapse(10_000);
+}
+
+/** A job with a deadline never waits for the end of a warm-up. */
+const withDeadline = ({ nowMs }: Fleet) => ({
+  deadline: new Date(1_700_000_025_000 + nowMs).toISOString(),
+});
+
+const countUnfinished = ({ jobIds, cluster }: Fleet): number =>
+  jobIds.filter((id) => cluster.state.tasks.has(taskId(id))).length;
+
+t.test('the last job of a burst waits for the warm-up, and the version passes', async (t) => {
+  const fleet = await openColdFleet(t, 8000, works);
+  await submitBurst(fleet);
+  t.equal(countUnfinished(fleet), 1);
+  t.match(await fleet.explain('job-2'), /warming up/);
+
+  await fleet.elapse(21_000);
+  t.same(fleet.states, { mail: 'passed' });
+  t.equal(await fleet.untilRolledOut(), 'complete');
+  t.same(await fleet.finish(), []);
+});
+
+t.test('that job stops waiting when another job has succeeded on the new version', async (t) => {
+  const fleet = await openColdFleet(t, 8000, works);
+  await submitBurst(fleet);
+  await fleet.submit();
+  await fleet.elapse(1000);
+  t.equal(countUnfinished(fleet), 0);
+});
+
+t.test('that job does not wait if jobs fail on the old version too', async (t) => {
+  const fleet = await openColdFleet(t, 8000, throws, { oldMail: throws });
+  await submitBurst(fleet);
+  t.equal(countUnfinished(fleet), 0);
+});
+
+t.test('a job with a deadline does not wait, and a cold version is not blamed', async (t) => {
+  const fleet = await openColdFleet(t, 8000, works);
+  await submitBurst(fleet, withDeadline(fleet));
+  t.equal(countUnfinished(fleet), 0);
+  t.equal(await fleet.untilRolledOut(), 'complete');
+});
+
+t.test('a job of an ordered queue does not wait', async (t) => {
+  const fleet = await openColdFleet(t, 8000, works);
+  await fleet.cluster.call('apply', { body: { queues: { mail: { ordered: true } } } });
+  await submitBurst(fleet);
+  t.equal(countUnfinished(fleet), 0);
+});
+
 t.test('a warm version gets the time to finish a slow job', async (t) => {
   const fleet: Fleet = await openColdFleet(t, 25_000, () => fleet.sleep(40_000));
   fleet.addLoad(1);
@@ -65,7 +122,7 @@ t.test('a bad input just after the warm-up does not confirm the failures before 
   const fleet = await openColdFleet(t, 29_000, mail, { oldMail: mail });
   await fleet.begin('v2');
   for (let i = 0; i < 8; i++) {
-    await fleet.submit();
+    await fleet.submit('mail', withDeadline(fleet));
     await fleet.elapse(2000);
   }
   await fleet.elapse(15_000);
@@ -73,7 +130,9 @@ t.test('a bad input just after the warm-up does not confirm the failures before 
 
   badInput = fleet.jobIds.length;
   await fleet.submit('mail', { backoff: { delay: 4000, jitter: 0 } });
-  await fleet.elapse(6000);
+  await fleet.elapse(3000);
+  t.equal(findVerdict(must(fleet.service.probation, 'it has begun'), fleet.nowMs), null);
+  await fleet.elapse(3000);
   await fleet.submit();
   t.equal(await fleet.untilRolledOut(), 'complete');
 });

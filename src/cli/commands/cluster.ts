@@ -6,7 +6,6 @@ import { readCredentials } from '../../terminal/token-file.js';
 import { collect } from '../lib/command.js';
 import { listSettings } from '../lib/config/configuration.js';
 import { confirm } from '../lib/confirm.js';
-import { refuseFlags } from '../lib/flag-use.js';
 import { parseDurationFlag } from '../lib/parse.js';
 import { recoveryKeyOption } from '../lib/recovery-key.js';
 
@@ -154,10 +153,7 @@ const install = (): Command =>
     .option('--out <file>', 'with --create: write the first admin token into this file')
     .addOption(recoveryKeyOption('with --create: write the recovery key into this file'))
     .addOption(timeoutOption())
-    .action(async (path: string, name: string, flags: InstallFlags, self: Command) => {
-      if (flags.create !== true)
-        refuseFlags(self, ['--out', '--recovery-key-file'], 'needs --create');
-
+    .action(async (path: string, name: string, flags: InstallFlags) => {
       const { token } = flags.create ? { token: undefined } : readCredentials(flags.tokenFile);
       const options = {
         ...prepareRun(flags),

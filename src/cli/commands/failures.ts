@@ -15,7 +15,7 @@ import {
 import { sanitize } from '../../terminal/text.js';
 import { type ClusterFlags, createListCommand, withClient } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
-import { refuseFlags } from '../lib/flag-use.js';
+import { refuseFlags, refuseRepeats } from '../lib/flag-use.js';
 import { parseLimit } from '../lib/parse.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
 import {
@@ -37,8 +37,8 @@ interface Flags
   dryRun?: boolean;
 }
 
-export const command = (): Command =>
-  createListCommand(
+export function command(): Command {
+  const failures = createListCommand(
     'failures',
     'The groups of failed tasks come first, followed by those of tasks that wait for a retry, each with the largest group first. When you show a single group, you also see its stack trace.',
   )
@@ -63,8 +63,10 @@ export const command = (): Command =>
     .addHelpText(
       'after',
       '\nExamples:\n  quorate failures --queue mail --since 2h\n  quorate failures 3f9c2a71b0de\n  quorate failures 3f9c2a71b0de --retry',
-    )
-    .action(async (fingerprint: string | undefined, flags: Flags, self: Command) => {
+    );
+
+  return refuseRepeats(failures).action(
+    async (fingerprint: string | undefined, flags: Flags, self: Command) => {
       if (flags.retry === true && fingerprint === undefined)
         throw new UsageError('--retry needs the fingerprint of a group: see quorate failures');
       if (flags.dryRun === true && flags.retry !== true)
@@ -93,7 +95,9 @@ export const command = (): Command =>
         const count = await applyToMatches(client, failed, RETRY, { ...flags, dependents: true });
         if (count === 0) throw noSuchGroup(fingerprint as string);
       });
-    });
+    },
+  );
+}
 
 function noSuchGroup(fingerprint: string): ExitError {
   printStderr(`no failed task matches the fingerprint ${fingerprint}: see quorate failures`);

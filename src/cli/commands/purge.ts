@@ -3,6 +3,7 @@ import { pluralize } from '../../model/counts.js';
 import type { PurgeFilter } from '../../protocol/schemas/tasks.js';
 import { printResult } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { refuseRepeats } from '../lib/flag-use.js';
 import { omitUndefined, parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
 import { ProgressBar } from '../lib/progress.js';
 import { createKindOption } from '../lib/task-filter.js';
@@ -11,8 +12,8 @@ interface Flags extends ClusterFlags, PurgeFilter {
   readonly olderThan: string;
 }
 
-export const command = (): Command =>
-  createClusterCommand(
+export function command(): Command {
+  const purge = createClusterCommand(
     'purge',
     'The tasks and their results are deleted now instead of at the end of their retention, which frees space on the disks of the managers.',
   )
@@ -28,29 +29,31 @@ export const command = (): Command =>
         'failed',
         'cancelled',
       ]),
-    )
-    .action(async (flags: Flags) => {
-      const olderThan = parseDurationFlag(flags.olderThan, '--older-than');
-      const filter = omitUndefined({
-        kind: flags.kind,
-        queue: parseOptional(parseId, flags.queue, '--queue'),
-        state: flags.state,
-      });
+    );
 
-      await withClient(flags, async (client) => {
-        let purged = 0;
-        const bar = new ProgressBar('deleting', () => ({ done: purged, note: 'tasks' }));
-        try {
-          for (let more = true; more; ) {
-            const response = await client.purgeTasks(olderThan, filter);
-            purged += response.purged;
-            more = response.more;
-          }
-        } finally {
-          bar.stop();
-        }
-
-        const deleted = `${pluralize(purged, 'finished task')} deleted`;
-        printResult(flags, { purged }, purged === 0 ? 'no task finished that long ago' : deleted);
-      });
+  return refuseRepeats(purge).action(async (flags: Flags) => {
+    const olderThan = parseDurationFlag(flags.olderThan, '--older-than');
+    const filter = omitUndefined({
+      kind: flags.kind,
+      queue: parseOptional(parseId, flags.queue, '--queue'),
+      state: flags.state,
     });
+
+    await withClient(flags, async (client) => {
+      let purged = 0;
+      const bar = new ProgressBar('deleting', () => ({ done: purged, note: 'tasks' }));
+      try {
+        for (let more = true; more; ) {
+          const response = await client.purgeTasks(olderThan, filter);
+          purged += response.purged;
+          more = response.more;
+        }
+      } finally {
+        bar.stop();
+      }
+
+      const deleted = `${pluralize(purged, 'finished task')} deleted`;
+      printResult(flags, { purged }, purged === 0 ? 'no task finished that long ago' : deleted);
+    });
+  });
+}

@@ -36,6 +36,7 @@ import {
   createListCommand,
   withClient,
 } from '../lib/command.js';
+import { refuseRepeats } from '../lib/flag-use.js';
 import { formatGroup, formatGroups } from '../lib/group-table.js';
 import { addFlags, type FlagValues, listFlags, parseFlags } from '../lib/option-flags.js';
 import { parseId } from '../lib/parse.js';
@@ -75,7 +76,7 @@ export function command(): Command {
   );
   addFlags(set, listFlags(QUEUE_ROWS), AS_PATCH);
 
-  return createListCommand('queues', 'Name a queue to see its details.')
+  const queues = createListCommand('queues', 'Name a queue to see its details.')
     .argument(
       '[name]',
       'show this queue, with its settings and the reasons why its tasks are pending',
@@ -143,6 +144,8 @@ export function command(): Command {
         ).conflicts('group'),
       ),
     );
+  // This command parses --group for its subcommands too.
+  return refuseRepeats(queues);
 }
 
 async function pause(client: Client, name: string): Promise<QueueView> {

@@ -1,5 +1,5 @@
 /** Lets a command wait for a rollout, which replaces the instances of a service by new ones. */
-import { type Command, Option } from 'commander';
+import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { RolloutError } from '../../client/rollout.js';
 import { formatProbation } from '../../protocol/probation-text.js';
@@ -15,7 +15,7 @@ export interface RolloutFlags {
 
 export const addRolloutOptions = (command: Command): Command =>
   command
-    .addOption(new Option('-d, --detach', 'do not wait for the rollout').conflicts('timeout'))
+    .option('-d, --detach', 'do not wait for the rollout')
     .option(
       '--timeout <duration>',
       'how long to wait for the rollout. The rollout itself continues after this time',

@@ -5,12 +5,16 @@
  * A flag can get lost in two ways. A parent command can take it from its subcommand, which
  * `passFlagsDown` prevents for all commands. And a command with several forms, such as
  * `quorate tasks` and `quorate tasks ID`, can have flags that only one form reads. The other forms
- * must call `refuseFlags`.
+ * must call `refuseFlags`. A flag can also lose its first value if it is typed twice, which
+ * `refuseRepeats` prevents for the flags that select what a command acts on.
  */
-import type { Command, Option } from 'commander';
+import { type Command, InvalidArgumentError, type Option } from 'commander';
 import { UsageError } from '../../terminal/exit.js';
 
-/** The flags that say how to reach a cluster. */
+/**
+ * The flags that say how to reach a cluster. Scripts often pass them to every command, so a command
+ * that needs no cluster, such as `quorate backup inspect`, has no reason to refuse them.
+ */
 export const CONNECTION_FLAGS = ['--managers', '--token-file', '--request-timeout'];
 
 /** Such as `quorate queues pause`. */
@@ -31,7 +35,8 @@ const listTypedOptions = (command: Command): Option[] =>
  */
 export function passFlagsDown(parent: Command, subcommand: Command): void {
   for (const option of listTypedOptions(parent)) {
-    if (!subcommand.options.some(({ long }) => long === option.long))
+    const isKnown = subcommand.options.some(({ long }) => long === option.long);
+    if (!isKnown && !CONNECTION_FLAGS.includes(option.long ?? ''))
       throw new UsageError(
         `${option.long} is a flag of ${getFullName(parent)}, and does not apply to ${getFullName(subcommand)}. Nothing was done`,
       );
@@ -45,6 +50,28 @@ export function passFlagsDown(parent: Command, subcommand: Command): void {
 export function refuseFlags(command: Command, flags: readonly string[], reason: string): void {
   const typed = listTypedOptions(command).find(({ long = '' }) => flags.includes(long));
   if (typed !== undefined) throw new UsageError(`${typed.long} ${reason}`);
+}
+
+/**
+ * Makes each flag that the command has so far refuse a second value. Commander would keep only the
+ * last value, so `cancel --label a=1 --label b=2` would also cancel tasks that lack the first label.
+ * Flags with a default are left alone, because their first value would look like a second one.
+ */
+export function refuseRepeats(command: Command): Command {
+  const ownFlags = listOwnFlags(command);
+  for (const option of command.options) {
+    const { long = '', required: takesValue, defaultValue, parseArg } = option;
+    if (!ownFlags.includes(long) || !takesValue || defaultValue !== undefined) continue;
+
+    option.argParser<string | undefined>((value, previous) => {
+      if (previous !== undefined && previous !== value)
+        throw new InvalidArgumentError(
+          `${long} takes only one value, and you have already given '${previous}'. Nothing was done`,
+        );
+      return parseArg?.(value, previous) ?? value;
+    });
+  }
+  return command;
 }
 
 /** The flags of a command, without those that all commands for a cluster have. */

@@ -13,6 +13,7 @@ import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { UsageError } from '../../terminal/exit.js';
 import { formatTime } from '../../terminal/output.js';
 import { fetchClusterClock, parseSince, parseUntil } from './date.js';
+import { refuseRepeats } from './flag-use.js';
 import { omitUndefined, parseId, parseOptional, parsePair } from './parse.js';
 import { ProgressBar } from './progress.js';
 
@@ -56,7 +57,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
       ).choices(PENDING_FILTERS),
     );
 
-  return command
+  command
     .addOption(createKindOption())
     .option('--service <id>', 'only instances of this service, such as shop.db')
     .option('--node <id>', 'only tasks on this node')
@@ -79,6 +80,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
       '--fingerprint <id>',
       'only the failed tasks of this error group, or its retrying tasks with --state retrying. quorate failures lists the groups',
     );
+  return refuseRepeats(command);
 }
 
 export type Filter = Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'>;

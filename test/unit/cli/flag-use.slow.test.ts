@@ -1,7 +1,7 @@
 /** Every flag is obeyed or refused, in the whole tree of commands. */
 import type { Command, Option } from 'commander';
 import { COMMANDS } from '../../../src/cli/commands.js';
-import { listOwnFlags } from '../../../src/cli/lib/flag-use.js';
+import { CONNECTION_FLAGS, listOwnFlags } from '../../../src/cli/lib/flag-use.js';
 import { ListCommand } from '../../../src/cli/lib/list-command.js';
 import { program } from '../../../src/cli/program.js';
 import t from '../../exact-tap.js';
@@ -81,8 +81,10 @@ slow.test('a flag of a parent command reaches the subcommand, or is refused', as
             [...outer, ...type(option), ...all.slice(outer.length), ...required],
           ]) {
             const { value, refusal } = await parse(words, option);
-            const isRight =
-              own === undefined ? refusal?.startsWith(`${option.long} `) : value !== undefined;
+            const mustRefuse = own === undefined && !CONNECTION_FLAGS.includes(option.long ?? '');
+            const isRight = mustRefuse
+              ? refusal?.startsWith(`${option.long} `)
+              : value !== undefined;
             if (isRight !== true) swallowed.push(`${words.join(' ')}: ${refusal ?? 'ignored'}`);
             count++;
           }
@@ -149,12 +151,10 @@ t.test('a flag that another flag or argument makes meaningless is refused', asyn
     'failures 3f9c2a71b0de --retry --limit 5': /^--limit does not limit --retry/,
     'failures 3f9c2a71b0de --retry --scan 5': /^--scan does not limit --retry/,
     'workflows x --graph --limit 5': /'--graph' cannot be used with option '--limit/,
-    'services restart x --detach --timeout 1m': /--detach' cannot be used with option '--timeout/,
     'queues resume x --group acme --after t1': /'--after <task>' cannot be used with/,
     'apply --schema --prune': /^--prune does not apply to --schema/,
     'apply --schema app.yaml': /^--schema applies no file/,
-    'backup file --data-dir data': /^--managers does not apply to --data-dir/,
-    'backup list --from s3://bucket': /^--managers does not apply to --from/,
+    'backup file --data-dir data': /^--managers and --data-dir name two sources/,
     'tokens reset --data-dir data': /^--managers does not apply/,
   };
   for (const [line, message] of Object.entries(cases))
@@ -163,10 +163,47 @@ t.test('a flag that another flag or argument makes meaningless is refused', asyn
   const localCases: Record<string, RegExp> = {
     'login --token-file token': /^--token-file needs the address/,
     'restore file --data-dir data --backup b1': /^--backup is for a store/,
-    'cluster install cluster.yaml a1 --out token': /^--out needs --create/,
   };
   for (const [line, message] of Object.entries(localCases))
     t.match(await findRefusal(line.split(' ')), message, line);
+});
+
+t.test(
+  'a second value of a selecting flag is refused, and does not replace the first',
+  async (t) => {
+    const lines = [
+      'queues pause export --group acme --group globex',
+      'queues --group acme reset export --group globex',
+      'cancel --state pending --label tenant=acme --label plan=free',
+      'delete --state failed --state succeeded',
+      'tasks ls --queue mail --queue export',
+      'purge --older-than 1d --queue mail --queue export',
+      'failures 3f9c2a71b0de --retry --node a --node b',
+    ];
+    for (const line of lines)
+      t.match(await findRefusal([...line.split(' '), ...NO_CLUSTER]), /takes only one value/, line);
+
+    t.match(await findRefusal(['tasks', '--state', 'odd', ...NO_CLUSTER]), /Allowed choices/);
+    const harmless = ['tasks', '--queue=a', '--queue=a', '--managers=http://127.0.0.1:1'];
+    t.equal(await findRefusal([...harmless, ...NO_CLUSTER]), null);
+  },
+);
+
+t.test('a script may always pass the flags that only say how to do something', async (t) => {
+  const connection = NO_CLUSTER.join(' ');
+  const lines = [
+    `services restart x --detach --timeout 1m ${connection}`,
+    `backup inspect missing.backup ${connection}`,
+    `backup list --from invalid ${connection}`,
+    // The guide says to take --create out of a script after its first run.
+    'cluster install missing.yaml a1 --out token --recovery-key-file key',
+  ];
+  for (const line of lines)
+    t.notMatch(
+      (await findRefusal(line.split(' '))) ?? '',
+      /does not apply|cannot be used|needs --create/,
+      line,
+    );
 });
 
 t.test('flags that have an effect are still accepted', async (t) => {

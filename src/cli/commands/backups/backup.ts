@@ -27,7 +27,7 @@ import {
   withClient,
 } from '../../lib/command.js';
 import { rethrowReadError } from '../../lib/file-error.js';
-import { CONNECTION_FLAGS, refuseFlags } from '../../lib/flag-use.js';
+import { refuseFlags } from '../../lib/flag-use.js';
 import { readRecoveryKeys, recoveryKeyOption, recoveryKeysOption } from '../../lib/recovery-key.js';
 import { downloadBackup, requireNewFile, withProgress } from './files.js';
 import { storeCommand } from './store.js';
@@ -61,7 +61,7 @@ export const command = (): Command =>
     .action(async (file: string, flags: Flags, self: Command) => {
       rejectMistypedCommand(file, flags, self);
       if (flags.dataDir !== undefined)
-        refuseFlags(self, CONNECTION_FLAGS, 'does not apply to --data-dir, which needs no cluster');
+        refuseFlags(self, ['--managers'], 'and --data-dir name two sources: leave out one of them');
       requireNewFile(file, flags);
 
       const bytes = await withProgress('backup', async (onBytes) =>

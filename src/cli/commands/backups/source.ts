@@ -32,7 +32,6 @@ import {
 import { UsageError } from '../../../terminal/exit.js';
 import { formatTime, printStderr } from '../../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
-import { CONNECTION_FLAGS, refuseFlags } from '../../lib/flag-use.js';
 import { downloadBackup, withProgress } from './files.js';
 
 export interface StoreFlags {
@@ -72,10 +71,7 @@ export const createSourceCommand = (name: string, description: string): Command 
       '--from <store>',
       'use this store (s3://BUCKET/PREFIX) directly, without a cluster. The credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY',
     ),
-  ).hook('preAction', (self) => {
-    if (self.getOptionValue('from') !== undefined)
-      refuseFlags(self, CONNECTION_FLAGS, 'does not apply to --from, which needs no cluster');
-  });
+  );
 
 /** The flags take precedence over the variables. An empty `--endpoint` means AWS. */
 export function resolveAddress(storeUrl: string, { endpoint, region }: StoreFlags): StoreAddress {

@@ -22,6 +22,12 @@ const StarvedBySchema = Type.Object(
   {
     queue: Type.String(),
     running: Type.Integer({ description: 'How many tasks of that queue are in the way' }),
+    runningElsewhere: Type.Optional(
+      Type.Integer({
+        description:
+          'How many further tasks that queue runs, for example on other nodes. A limit would count those too. Missing if there are none',
+      }),
+    ),
     advisedConcurrency: Nullable(
       Type.Integer({
         description:

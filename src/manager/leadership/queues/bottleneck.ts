@@ -53,7 +53,7 @@ export function findBottleneck(
     return { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` };
 
   const opensAt = rateOpensAt(queue.bucket, rateLimit);
-  return findCommonestReason(pendingReasons, settings, {
+  return findCommonestReason(pendingReasons, queue, {
     isClosed: blockingLimit === 'rateLimit',
     wasClosedLately: opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS,
   });
@@ -62,7 +62,7 @@ export function findBottleneck(
 /** The reason for which the most tasks are waiting. `rate` describes the queue's rate limit. */
 function findCommonestReason(
   pendingReasons: QueueView['pendingReasons'],
-  settings: QueueView['settings'],
+  { settings, groups, pausedGroups }: QueueEntry,
   rate: { readonly isClosed: boolean; readonly wasClosedLately: boolean },
 ): Bottleneck {
   const { limit: heldByLimit, nodeSlowed, noSuchNode } = pendingReasons;
@@ -76,12 +76,17 @@ function findCommonestReason(
   if (rate.isClosed || isThrottled)
     return { code: 'rateLimit', detail: `rate limit: ${formatRate(settings.rateLimit)}` };
 
-  if (lackingRoom > heldByLimit && nodeSlowed >= pendingReasons.capacity)
+  // In an ordered queue, only the first task of a group can lack room. The tasks behind it count as
+  // held back by the order, although they wait for room too. So groups are compared, not tasks.
+  const otherGroups = groups.size - pausedGroups.size - lackingRoom;
+  const mostGroupsLackRoom = settings.ordered && lackingRoom > Math.max(0, otherGroups);
+  const lacksRoom = lackingRoom > heldByLimit || mostGroupsLackRoom;
+  if (lacksRoom && nodeSlowed >= pendingReasons.capacity)
     return {
       code: 'nodeSlowed',
       detail: 'a node has room, but is slowed because tasks have failed there',
     };
-  if (lackingRoom > heldByLimit) return { code: 'capacity', detail: 'no node has room' };
+  if (lacksRoom) return { code: 'capacity', detail: 'no node has room' };
 
   return describeGroupLimits(settings);
 }

@@ -54,7 +54,13 @@ export function findStarvation(
   if (largest === undefined || !inScope(scope, largest.queue.name)) return null;
 
   const { queue, tasks } = largest;
-  return { queue: queue.name, running: tasks, advisedConcurrency: adviseLimit(state, largest) };
+  const runningElsewhere = queue.counts.running - tasks;
+  return {
+    queue: queue.name,
+    running: tasks,
+    ...(runningElsewhere > 0 && { runningElsewhere }),
+    advisedConcurrency: adviseLimit(state, largest),
+  };
 }
 
 /** Of the kinds of tasks in the queue that need only room on a node, the kind with the most tasks. */

@@ -87,6 +87,31 @@ t.test('only the nodes that could run the waiting tasks count', async (t) => {
   t.match(await findStarvedBy('mail'), { queue: 'export' });
 });
 
+t.test('an ordered queue that gets no slot does not blame its order', async (t) => {
+  const { cluster, client, submit, findStarvedBy } = await start(t);
+  await client.queues.update('mail', { ordered: true });
+  await submit('export', 8);
+  for (const group of ['acme', 'globex']) await submit('mail', 5, { group });
+  t.match(await findStarvedBy('mail'), { queue: 'export' });
+
+  await cluster.advance('10m');
+  t.match(await client.queues.get('mail'), { bottleneck: { code: 'ordered' } }, 'with free slots');
+});
+
+t.test('the advice says what a limit would cost on other nodes', async (t) => {
+  const { cluster, client, handlers, submit } = await start(t);
+  await cluster.startWorker({ capacity: { slots: 20 }, handlers: { export: handlers.export } });
+  await submit('export', 28);
+  await submit('mail', 1);
+  await cluster.advance('40s');
+
+  const alerts = await client.cluster.getAlerts();
+  t.match(
+    alerts.find(({ subject }) => subject === 'mail'),
+    { text: /with 8 running tasks\. That queue also runs 20 tasks elsewhere.* --concurrency 6$/ },
+  );
+});
+
 t.test('a limited token learns nothing about a queue outside its scope', async (t) => {
   const sim = await VirtualCluster.open({ managers: 1, timing: { leaseMs: 600_000 } });
   await sim.wait(sim.register(sim.leader, 'n', { slots: 2 }));

@@ -292,6 +292,8 @@ const BURSTS: Scenario[] = [
       before: { rolloutSeconds: 31, longestSeconds: 2 },
       why: 'one job waits for the end of the warm-up, and shows that the release is broken',
     },
+    // With one slot, this burst gives too little evidence, as it does on 0.10.0.
+    under: { oneSlot: { gotThrough: 1 } },
     async run(app) {
       const { rolledBack, ...figures } = await deployDuringBurst(app, PLAIN, Infinity);
       return { ...figures, gotThrough: 1 - rolledBack };
@@ -338,6 +340,6 @@ export const scenarios: Scenario[] = [
   ...REPAIRS.map((scenario) => ({ ...scenario, under: { oneSlot: NO_ROOM, backlog: NO_ROOM } })),
   ...COLD_STARTS,
   ...BROKEN_RELEASES,
-  ...BURSTS.map((scenario) => ({ ...scenario, under: { backlog: NO_BURST } })),
+  ...BURSTS.map((scenario) => ({ ...scenario, under: { ...scenario.under, backlog: NO_BURST } })),
   ...ADVISED,
 ];

@@ -293,7 +293,7 @@ const BURSTS: Scenario[] = [
       why: 'one job waits for the end of the warm-up, and shows that the release is broken',
     },
     // With one slot, this burst gives too little evidence, as it does on 0.10.0.
-    under: { oneSlot: { gotThrough: 1 } },
+    under: { oneSlot: { max: { gotThrough: 1 } } },
     async run(app) {
       const { rolledBack, ...figures } = await deployDuringBurst(app, PLAIN, Infinity);
       return { ...figures, gotThrough: 1 - rolledBack };

@@ -105,3 +105,7 @@ export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
 
 /** The name of the caller in the event log. */
 export const getActor = (caller: Caller | null): string => caller?.name ?? ANONYMOUS_ACTOR;
+
+/** Tells callers apart. A name is not enough, because a later token may get the same name. */
+export const toCallerKey = (caller: Caller | null): string =>
+  caller === null ? ANONYMOUS_ACTOR : `${caller.name}/${caller.token}`;

@@ -129,7 +129,8 @@ function handleOrForward<Name extends JsonRoute>(
 
     if (where !== 'leader') return handle(input, context);
 
-    const refusal = context.stamp === undefined ? null : lateWrites.admit(name, context.stamp);
+    const { stamp, caller } = context;
+    const refusal = stamp === undefined ? null : lateWrites.admit(name, stamp, caller);
     if (refusal !== null) return Promise.reject(refusal);
 
     // The empty proposal serves only to wait until a batch has been applied.

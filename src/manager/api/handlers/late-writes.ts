@@ -17,6 +17,7 @@ import { QuorateError, WrongTermError } from '../../../protocol/errors.js';
 import { isSubmit, type RouteName } from '../../../protocol/routes.js';
 import { type CallTry, TERM_HEADER, type WriteStamp } from '../../../protocol/write-stamp.js';
 import type { Replica } from '../../replica/replica.js';
+import { type Caller, toCallerKey } from '../../shared/roles.js';
 
 /** A `RecentTries` remembers at least this many calls, and at most twice as many. */
 export const MIN_REMEMBERED_CALLS = 10_000;
@@ -53,7 +54,7 @@ export class LateWrites {
   }
 
   /** Returns the error for a write that must not be carried out or forwarded, and otherwise null. */
-  admit(name: RouteName, { term, call }: WriteStamp): QuorateError | null {
+  admit(name: RouteName, { term, call }: WriteStamp, caller: Caller | null): QuorateError | null {
     const replica = this.#replica;
     if (term !== null && this.#isWrongTerm(term))
       return new WrongTermError(
@@ -61,7 +62,9 @@ export class LateWrites {
         replica.term,
       );
 
-    return call !== null && replica.isLeader ? this.#admitTry(name, call) : null;
+    if (call === null || !replica.isLeader) return null;
+    // Otherwise a caller who knows the id of another team's call could have that call refused.
+    return this.#admitTry(name, { ...call, id: `${toCallerKey(caller)} ${call.id}` });
   }
 
   #isWrongTerm(term: number): boolean {

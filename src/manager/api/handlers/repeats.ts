@@ -3,7 +3,7 @@
 import type { Call, RecordedCall } from '../../../model/call.js';
 import { hasRule } from '../../../model/versions.js';
 import type { Replica } from '../../replica/replica.js';
-import { getActor } from '../../shared/roles.js';
+import { toCallerKey } from '../../shared/roles.js';
 import type { CallContext } from '../api.js';
 
 /**
@@ -17,7 +17,7 @@ export function identifyCall(
   subject: string,
 ): Call | undefined {
   if (stamp?.call == null || !hasRule(state, 'recordedCalls')) return undefined;
-  return { key: `${getActor(caller)} ${subject} ${stamp.call.id}` };
+  return { key: `${toCallerKey(caller)} ${subject} ${stamp.call.id}` };
 }
 
 /** Returns the record of the call, if one of its tries has taken effect. */

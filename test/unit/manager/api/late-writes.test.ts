@@ -15,9 +15,10 @@ function createManager(role: 'leader' | 'follower' | 'candidate') {
   const leader = role === 'candidate' ? null : ({} as never);
   const writes = new LateWrites({ isLeader: role === 'leader', leader, term: 5 });
   return {
-    sendInTerm: (term: number | null) => writes.admit('pause', { term, call: null })?.code ?? 'ok',
+    sendInTerm: (term: number | null) =>
+      writes.admit('pause', { term, call: null }, null)?.code ?? 'ok',
     sendTry: (id: string, tryNumber: number) =>
-      writes.admit('pause', { term: 5, call: { id, tryNumber } })?.code ?? 'ok',
+      writes.admit('pause', { term: 5, call: { id, tryNumber } }, null)?.code ?? 'ok',
   };
 }
 

@@ -17,19 +17,23 @@ import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { addTo } from '../../model/multimap.js';
 import type { Restrictions } from '../../model/permissions.js';
-import { canSee, isWithin, toScope } from '../../model/scope.js';
+import { canSee, isWithin, type Scope, toScope } from '../../model/scope.js';
 import { hasRule } from '../../model/versions.js';
-import { getCause, getEnding, workflowOf } from '../../model/workflow.js';
+import { fromTemplate, getCause, getEnding, workflowOf } from '../../model/workflow.js';
 import { findChildren } from '../queries/history.js';
 import { findTaskOrRemains, listMembers, type Reader } from '../queries/workflows.js';
 import { countRows, readEntry } from '../state/history/records.js';
 import type { ClusterState } from '../state/state.js';
+import { listReopenedChildren } from './history/reopen.js';
 import { checkRun, checkTask } from './permissions.js';
 import { listDependencyIds } from './retry-checks.js';
 
 type Retry = CommandOf<'retry'> & Restrictions;
 
-/** How many tasks and history entries one search for children reads. SECURITY.md states this. */
+/**
+ * How many tasks and history entries one search for children may read. The search runs inside
+ * `apply`, so it must be short. If it cannot finish, the retry is refused.
+ */
 const MAX_CHILD_SEARCH_READS = 2000;
 
 export function checkRetryRights(
@@ -140,19 +144,30 @@ function indexFollowers(reader: Reader, workflow: Task): FollowerIndex {
   return index;
 }
 
+/** A workflow stores no scope, so it counts as unlimited. An array's template has the scope. */
+function getSubmitterScope(task: Task): Scope {
+  const template = workflowOf(task)?.template;
+  const { options } = template ? fromTemplate(template) : task;
+  return toScope(options.submitterScope ?? undefined);
+}
+
 /** Searches the children of the task, or of its members, and then the children of those. */
 function findEffectOnChildren(reader: Reader, command: Retry, retried: Task): string | null {
   const scope = toScope(command.scope);
+  // Children run only handlers, and only within the scope of their parent's submitter.
+  const staysInScope = (task: Task): boolean => isWithin(getSubmitterScope(task), scope);
   const tasks = [retried];
   let reads = 0;
 
   for (const task of tasks) {
-    // Children run only handlers, and only within the scope of their parent's submitter.
-    if (isWithin(toScope(task.options.submitterScope ?? undefined), scope)) continue;
+    if (staysInScope(task)) continue;
     if (!mayRetry(reader, command, task)) return 'run its children in other queues again';
 
-    for (const next of readDescendants(reader, task)) {
-      if (++reads > MAX_CHILD_SEARCH_READS) break;
+    for (const next of readDescendants(reader, task, command)) {
+      // All members of a workflow have the same submitter.
+      if (next !== null && staysInScope(next)) break;
+      if (++reads > MAX_CHILD_SEARCH_READS)
+        return `reach over ${MAX_CHILD_SEARCH_READS} tasks and steps, which are too many to search for children in other queues`;
       // A fresh retry forgets the children that have succeeded, so the handler starts them again.
       const runsAgain = next !== null && (command.fresh || next.status.state !== 'succeeded');
       if (runsAgain) tasks.push(next);
@@ -162,10 +177,10 @@ function findEffectOnChildren(reader: Reader, command: Retry, retried: Task): st
 }
 
 /**
- * Yields the members of a workflow, or the workflows of a finished handler's children, newest
- * first. Yields null for each read that has found neither.
+ * Yields the members of a workflow, or the workflows of a finished handler's children. Yields
+ * null for each read that has found neither.
  */
-function* readDescendants(reader: Reader, task: Task): Generator<Task | null> {
+function* readDescendants(reader: Reader, task: Task, { fresh }: Retry): Generator<Task | null> {
   if (workflowOf(task)) {
     for (const member of listMembers(reader, task, 0)) yield member.task;
     return;
@@ -173,6 +188,11 @@ function* readDescendants(reader: Reader, task: Task): Generator<Task | null> {
 
   const { history } = task.status;
   if (history === null || reader.state.tasks.has(task.id)) return;
+  if (!fresh) {
+    for (const id of listReopenedChildren(reader, task)) yield findChildren(reader, task, id);
+    return;
+  }
+
   // A wait for children has succeeded, has ended with an error, or was still open (*parked*).
   const mayHaveChildren =
     countRows(history, 'children') + countRows(history, 'parked') > 0 || history.lastError >= 0;

@@ -85,7 +85,7 @@ const REJECTIONS: {
   }),
   retryDenied: ({ taskId, effect }, { caller }) => ({
     code: 'permissionDenied',
-    message: `a retry of task ${taskId} would ${effect}, and token ${caller?.name} does not have the role or the queues for all of those tasks: ask the submitter or an admin to retry the task`,
+    message: `a retry of task ${taskId} would ${effect}, and token ${caller?.name} does not have the role or the queues for that: ask the submitter or an admin to retry the task`,
   }),
   retryRejected: ({ code, taskId, reason }) => ({
     code,

@@ -262,6 +262,40 @@ t.test('a bulk retry is refused for each such member', async (t) => {
   });
 });
 
+t.test('the dry run of a bulk retry foresees a refusal for lack of rights', async (t) => {
+  const story = await Story.open([OWN, { ...OTHER, ...AFTER_OWN }]);
+  await story.cancel('w');
+
+  const body = { filter: { queue: 'a-work', state: 'cancelled' }, dryRun: true };
+  t.match(await story.cluster.call('retryTasks', { body }, TEAM), {
+    leftOut: ['w:own'],
+    rejected: [{ id: 'w:own', code: 'permissionDenied' }],
+  });
+});
+
+t.test('a retry is refused if its tasks are too many to search for children', async (t) => {
+  const story = await Story.open([]);
+  const { cluster } = story;
+  const tasks = [{ ...OWN, run: handler('a-idle'), array: { from: 0, to: 2000 } }];
+  await cluster.call('submitWorkflow', { body: { id: 'w', tasks } });
+  await cluster.call('submitWorkflow', { body: { id: 'mine', tasks } }, TEAM);
+  await cluster.elapse(1000);
+  for (const id of ['w', 'mine']) await story.cancel(id);
+
+  t.match(await story.retry('w', TEAM), /too many to search/);
+  t.equal(await story.retry('w:own:7', TEAM), 'ok', 'one element is quickly checked');
+  t.equal(await story.retry('mine', TEAM), 'ok', 'what the team has submitted needs no search');
+});
+
+t.test('a team retries its own workflow, however many members it has', async (t) => {
+  const story = await Story.open([]);
+  const idle = { run: handler('a-idle') };
+  const tasks = Array.from({ length: 2001 }, (_, index) => ({ ...idle, id: `m${index}` }));
+  await story.cluster.call('submitWorkflow', { body: { id: 'w', tasks } }, TEAM);
+  await story.cancel('w');
+  t.equal(await story.retry('w', TEAM), 'ok');
+});
+
 t.test('the dependents of a task are not a way into a workflow', async (t) => {
   const story = await Story.open([]);
   await story.cluster.call('submitTask', { body: { ...OWN, id: 'first' } });

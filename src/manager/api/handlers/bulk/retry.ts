@@ -12,7 +12,9 @@ import {
   findWorkflowToCheck,
 } from '../../../../cluster/commands/history/given-up.js';
 import { checkTaskItself } from '../../../../cluster/commands/retry-checks.js';
+import { checkPermission } from '../../../../cluster/commands/table.js';
 import { ANY_TASK, matches } from '../../../../cluster/queries/pages.js';
+import type { Reader } from '../../../../cluster/queries/workflows.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
 import type { CommandOf } from '../../../../model/command.js';
@@ -23,6 +25,7 @@ import { canSee } from '../../../../model/scope.js';
 import { hasRule } from '../../../../model/versions.js';
 import { getCause } from '../../../../model/workflow.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import { withCaller } from '../outcomes.js';
 import { describeRejection } from '../rejections.js';
 import type { Planner, Refusal, Target } from './change.js';
 import type { Search, Selection } from './selection.js';
@@ -58,6 +61,8 @@ export const planRetry = (requested: Options): Planner =>
     const { replica, start } = selection;
     const found = new Map<TaskId, Found>();
     const causes = new Set<TaskId>();
+    // PERF: the check of a member's rights indexes its workflow once for each reader.
+    const rightsReader = { state: replica.state, lookup: replica.finished };
 
     const add = (task: Task, options: Options): void => {
       const { id, queuedSeq, submitted } = task;
@@ -79,7 +84,7 @@ export const planRetry = (requested: Options): Planner =>
         bytes: taskBytes(task),
         orderedGroup,
         workflowId: findWorkflowToCheck(createReader(selection), task, options.fresh === true),
-        ownRefusal: findOwnRefusal(selection, task, options),
+        ownRefusal: findOwnRefusal(selection, rightsReader, task, options),
         options,
       });
       if (options.dependents) causes.add(getCause(task) ?? id);
@@ -108,13 +113,20 @@ const createReader = ({ replica }: Selection) => ({
   lookup: replica.finished,
 });
 
-function findOwnRefusal(selection: Selection, task: Task, options: Options): Refusal | null {
-  const rejection = checkTaskItself(createReader(selection), task, options);
-  if (rejection === null) return null;
-
+function findOwnRefusal(
+  selection: Selection,
+  rightsReader: Reader,
+  task: Task,
+  options: Options,
+): Refusal | null {
   const { replica, caller } = selection;
   const command = { type: 'retry', taskId: task.id, ...options } as const;
-  return describeRejection(rejection, { replica, command, caller });
+
+  // The rights come first, because the other refusals may quote the steps of another team's child.
+  const rejection =
+    checkPermission(rightsReader, withCaller(command, caller)) ??
+    checkTaskItself(createReader(selection), task, options);
+  return rejection && describeRejection(rejection, { replica, command, caller });
 }
 
 /** Returns why a task must be left out, or null. */

@@ -19,7 +19,7 @@
  * Rules: docs/reference/probation-rules.md. Reasons: docs/decisions/probation.md.
  */
 
-import type { TaskId } from './ids.js';
+import { type TaskId, taskId as toTaskId } from './ids.js';
 import type { ClusterTime } from './time.js';
 
 /** A handler can have this many trials that are new tasks, and as many that continue a history. */
@@ -422,4 +422,12 @@ export function findVerdict({ version, handlers }: Probation, nowMs: ClusterTime
     return `an error in ${place}the handler ${record.handler}, whose tasks failed on version ${version} and then succeeded on the old version (such as ${taskIds[0]}): ${error}`;
   }
   return null;
+}
+
+/** The handler and the task that a verdict names. Returns null for any other reason of a failure. */
+export function parseVerdict(reason: string): { handler: string; taskId: TaskId } | null {
+  const [, handler, id] =
+    /^an error in .*?the handler (\S+), whose tasks failed .*? \(such as (\S+)\): /s.exec(reason) ??
+    [];
+  return handler === undefined || id === undefined ? null : { handler, taskId: toTaskId(id) };
 }

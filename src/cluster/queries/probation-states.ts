@@ -7,12 +7,13 @@ import {
   isConclusive,
   listOpenComparisons,
 } from '../../model/probation.js';
+import { queueOf } from '../../model/queue.js';
 import { isWithin, type Scope } from '../../model/scope.js';
 import { isJudged, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { ClusterState } from '../state/state.js';
 import { listOfferedHandlers, listServiceWorkers } from './instance-workers.js';
 import { isComparing } from './probation.js';
+import { findTaskOrRemains, type Reader } from './workflows.js';
 
 export interface HandlerState {
   readonly handler: string;
@@ -30,13 +31,23 @@ export interface ProbationState {
   readonly handlers: readonly HandlerState[];
 }
 
+/**
+ * The queues of a probation that has stored none, because it ran before cluster version 8. If its
+ * tasks are gone, the handler's name stands in: a team can submit only handlers within its scope.
+ */
+export function guessQueues(reader: Reader, handler: string, taskIds: readonly TaskId[]): string[] {
+  const tasks = taskIds.flatMap((id) => findTaskOrRemains(reader, id) ?? []);
+  return tasks.length === 0 ? [handler] : tasks.map(queueOf);
+}
+
 /** Returns null if the latest rollout is not judged, or if none of its workers has registered. */
 export function describeProbation(
-  state: ClusterState,
+  reader: Reader,
   service: Service,
   nowMs: ClusterTime,
   scope: Scope,
 ): ProbationState | null {
+  const { state } = reader;
   const { probation, rollout } = service;
   if (probation === undefined) return null;
   const { version, hadOldWorker, startedAt } = probation;
@@ -50,7 +61,13 @@ export function describeProbation(
       (comparison) => failure && isConclusive(record, comparison, failure.at),
     );
     const [strongest] = open.toSorted((a, b) => b.taskIds.length - a.taskIds.length);
-    const shown = isWithin(record.queues ?? [], scope) ? (conclusive ?? strongest) : undefined;
+
+    const namedIds = [
+      ...open.flatMap(({ taskIds }) => taskIds),
+      ...record.trials.map(({ taskId }) => taskId),
+    ];
+    const queues = record.queues ?? guessQueues(reader, handler, namedIds);
+    const shown = isWithin(queues, scope) ? (conclusive ?? strongest) : undefined;
     const { error = null, taskIds = [] } = shown ?? {};
     const details = { handler, error, taskIds };
 

@@ -136,7 +136,8 @@ function toProbationField(
   service: Service,
   scope: Scope,
 ): Pick<ServiceView, 'probation'> {
-  const probation = describeProbation(replica.state, service, replica.clusterMs(), scope);
+  const reader = { state: replica.state, lookup: replica.finished };
+  const probation = describeProbation(reader, service, replica.clusterMs(), scope);
   if (probation === null) return {};
   const handlers = probation.handlers.map((each) => ({ ...each, taskIds: [...each.taskIds] }));
   return { probation: { ...probation, handlers } };

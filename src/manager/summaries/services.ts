@@ -1,10 +1,11 @@
 import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
 import { findDraining } from '../../cluster/queries/draining.js';
+import { guessQueues } from '../../cluster/queries/probation-states.js';
 import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { toWallTime } from '../../model/dates.js';
 import { summarizeError } from '../../model/error-text.js';
-import { findVerdict } from '../../model/probation.js';
+import { findVerdict, parseVerdict } from '../../model/probation.js';
 import { isWithin, type Scope } from '../../model/scope.js';
 import {
   getVersion,
@@ -120,7 +121,7 @@ function describeRollout(
   // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
   const isIdle = service.replicas === 0 && !hasWork;
   const failure =
-    rollout.failure && failureView(replica, withoutForeignTasks(rollout.failure, scope));
+    rollout.failure && failureView(replica, withoutForeignTasks(replica, rollout.failure, scope));
   const secrets = listRotatedSecrets(service);
 
   return {
@@ -150,10 +151,18 @@ const HIDDEN_REASON =
 
 /** The worker of one team's service may have run, and failed, the tasks of another team. */
 export function withoutForeignTasks<Failure extends Pick<RolloutFailure, 'queues' | 'reason'>>(
-  { queues = [], ...failure }: Failure,
+  replica: Replica,
+  { queues, ...failure }: Failure,
   scope: Scope,
 ) {
-  return { ...failure, reason: isWithin(queues, scope) ? failure.reason : HIDDEN_REASON };
+  const isVisible = isWithin(queues ?? guessQuotedQueues(replica, failure.reason), scope);
+  return { ...failure, reason: isVisible ? failure.reason : HIDDEN_REASON };
+}
+
+function guessQuotedQueues({ state, finished }: Replica, reason: string): string[] {
+  const verdict = parseVerdict(reason);
+  if (verdict === null) return [];
+  return guessQueues({ state, lookup: finished }, verdict.handler, [verdict.taskId]);
 }
 
 /** Shortens the reason so that it fits into a sentence. The instance's task has the stack trace. */

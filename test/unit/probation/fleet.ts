@@ -83,7 +83,12 @@ export class Fleet {
   get states(): Record<string, string> {
     const { state } = this.cluster;
     const handlers =
-      describeProbation(state, this.service, state.nowMs, EVERYTHING)?.handlers ?? [];
+      describeProbation(
+        { state, lookup: this.cluster.sim.leader.replica.finished },
+        this.service,
+        state.nowMs,
+        EVERYTHING,
+      )?.handlers ?? [];
     return Object.fromEntries(handlers.map((each) => [each.handler, each.state]));
   }
 

@@ -48,11 +48,21 @@ slow.test("a probation shows another team's tasks only to those who may see them
   t.same(await listRevealing(fleet, ['shop.*']), [], 'nor in the history, after a later release');
 });
 
-slow.test('before cluster version 8, a probation stores no queues', async (t) => {
+slow.test('before cluster version 8, a probation stores no queues, but still hides', async (t) => {
   const fleet = await openFleet(t, MAILERS);
   await fleet.cluster.setVersion(VERSION_7);
   fleet.addLoad(2, 'mail', { queue: 'b-mail' });
 
-  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  await fleet.begin('v2');
+  await fleet.until(() => fleet.states['mail'] === 'comparing');
+  t.same(await listRevealing(fleet, ['shop.*']), [], 'during the comparison');
+
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  await fleet.finish();
+  t.same(await listRevealing(fleet, ['shop.*']), []);
+  t.same(
+    await listRevealing(fleet, ['shop.*', 'b-*']),
+    READS.map(([name]) => name),
+  );
   t.notMatch(JSON.stringify([fleet.service.probation, fleet.service.rollout]), /b-mail/);
 });

@@ -2,6 +2,7 @@
 
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import type { AcceptedConnection } from '../../src/manager/api/workers/gateway.js';
+import type { Caller } from '../../src/manager/shared/roles.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import type { RequestInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
@@ -42,11 +43,20 @@ export function simLines(
   return client;
 }
 
-/** Persistent connections from one machine to the managers, over the faulty network. */
+/**
+ * Persistent connections from one machine to the managers, over the faulty network. `getCaller`
+ * returns the token with which the next connection is opened.
+ */
 export const simDial =
-  (network: Network, process: Process, endpoint: string, servers: ServerTable): Dial =>
+  (
+    network: Network,
+    process: Process,
+    endpoint: string,
+    servers: ServerTable,
+    getCaller = (): Caller | null => null,
+  ): Dial =>
   (address, events) =>
-    new SimSocket(network, process, endpoint, servers.get(address) ?? null, events);
+    new SimSocket(network, process, endpoint, servers.get(address) ?? null, events, getCaller());
 
 /** RFC 6298, section 2.1. */
 const FIRST_SYN_TIMEOUT_MS = 1000;
@@ -59,6 +69,7 @@ class SimSocket implements Socket {
   /** The manager process at the other end. The line does not survive a restart. */
   readonly #manager: Process | null;
   readonly #events: SocketEvents;
+  readonly #caller: Caller | null;
   #accepted: AcceptedConnection | null = null;
   /** Delivery has stopped, and neither end has noticed. */
   #stalled = false;
@@ -73,6 +84,7 @@ class SimSocket implements Socket {
     from: string,
     server: Server | null,
     events: SocketEvents,
+    caller: Caller | null,
   ) {
     this.#network = network;
     this.#worker = worker;
@@ -80,6 +92,7 @@ class SimSocket implements Socket {
     this.#server = server;
     this.#manager = server?.process ?? null;
     this.#events = events;
+    this.#caller = caller;
     this.#toManager = new OrderedStream(network.scheduler);
     this.#toWorker = new OrderedStream(network.scheduler);
 
@@ -119,18 +132,23 @@ class SimSocket implements Socket {
         return;
       }
 
-      this.#accepted = server.lines.accept({
-        send: (text, written) => {
-          network.scheduler.note(text);
-          this.#sendToWorker(() => events.onText(text));
-          written?.();
+      const caller = this.#caller;
+      const peer = { caller, admit: caller && (() => caller) };
+      this.#accepted = server.lines.accept(
+        {
+          send: (text, written) => {
+            network.scheduler.note(text);
+            this.#sendToWorker(() => events.onText(text));
+            written?.();
+          },
+          close: () => {
+            this.#accepted?.closed();
+            this.#accepted = null;
+            this.#sendToWorker(() => this.#broken('closed by the manager'));
+          },
         },
-        close: () => {
-          this.#accepted?.closed();
-          this.#accepted = null;
-          this.#sendToWorker(() => this.#broken('closed by the manager'));
-        },
-      });
+        peer,
+      );
       this.#sendToWorker(() => events.onOpen());
     });
   }

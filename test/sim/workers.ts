@@ -1,3 +1,4 @@
+import type { Caller } from '../../src/manager/shared/roles.js';
 import type { Json } from '../../src/model/model.js';
 import { sleep } from '../../src/shared/clock.js';
 import type { ConnectionPort } from '../../src/worker/connection/port.js';
@@ -31,6 +32,8 @@ const SLOTS = 6;
 export class SimWorker {
   /** What the machine measures. */
   usage = USAGE;
+  /** The worker's token. A change takes effect with the worker's next connection. */
+  caller: Caller | null = null;
   readonly nodeId: string;
   readonly #zone: string;
   readonly #world: World;
@@ -100,7 +103,7 @@ export class SimWorker {
         }),
         connection: this.#overhear(
           process,
-          world.lines(process, this.nodeId, this.#random.fork('lines')),
+          world.lines(process, this.nodeId, this.#random.fork('lines'), () => this.caller),
         ),
         identity: this.#identity,
         ...(world.plan.services && { volumeStore: this.#volumes, measureUsage: () => this.usage }),

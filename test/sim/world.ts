@@ -15,6 +15,7 @@ import { BootCounters } from '../../src/manager/peers/starts.js';
 import { Replica } from '../../src/manager/replica/replica.js';
 import type { ManagerConfig } from '../../src/manager/shared/config.js';
 import { LimitedLog } from '../../src/manager/shared/log-limit.js';
+import type { Caller } from '../../src/manager/shared/roles.js';
 import { TooOldError } from '../../src/manager/shared/too-old.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import { QuorateError } from '../../src/protocol/errors.js';
@@ -250,10 +251,15 @@ export class World {
   }
 
   /** One worker's lines to the managers. */
-  lines(process: Process, endpoint: string, random: SimRandom): ConnectionPort {
+  lines(
+    process: Process,
+    endpoint: string,
+    random: SimRandom,
+    getCaller?: () => Caller | null,
+  ): ConnectionPort {
     return simLines(
       this.addresses,
-      simDial(this.network, process, endpoint, this.#servers),
+      simDial(this.network, process, endpoint, this.#servers, getCaller),
       process.clock,
       random,
     );

@@ -73,6 +73,12 @@ for (const [name, before, after] of [
 
 for (const [name, before, after, fields] of [
   ['an equal token', { ...B, labels: { zone: 'a' } }, { ...B, labels: { zone: 'a' } }, {}],
+  [
+    'an equal token with several labels',
+    { labels: { zone: 'a', disk: 'ssd' } },
+    { labels: { zone: 'a', disk: 'ssd' } },
+    {},
+  ],
   ['a wider token', B, { queues: ['b*', 'c'] }, {}],
   ['an unlimited token', B, {}, {}],
   ['a token that fixes the labels that the node has', B, { ...B, labels: { zone: 'a' } }, {}],

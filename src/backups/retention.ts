@@ -4,6 +4,7 @@
  * of the last 48 hours and 30 days that have a backup.
  */
 import type { BackupManifest, BackupName, Retention } from '../model/backups/store.js';
+import { KEEPS_OLD_MS } from '../model/backups/volumes.js';
 import { type BackupObjects, deleteBackup, listObjects } from './catalog.js';
 import { toFolder, toKey } from './layout.js';
 import type { ObjectStore } from './object-store.js';
@@ -34,6 +35,17 @@ export function selectKept(backups: readonly BackupName[], keep: Retention): Set
   return kept;
 }
 
+/**
+ * Returns the newest backup that is a day older than `latest`, and the backup that will take its
+ * place. However many backups follow, one of today's backups or an older one thus stays for a day.
+ */
+function selectOld(backups: readonly BackupName[], latest: BackupName): BackupName[] {
+  const isOld = ({ createdAt }: BackupName): boolean =>
+    latest.createdAt - createdAt >= KEEPS_OLD_MS;
+  const successor = backups.findLast((backup) => !isOld(backup));
+  return [backups.find(isOld), successor].filter((backup) => backup !== undefined);
+}
+
 /** Whether the store has both the manifest and the data. */
 const isComplete = ({ sizes }: BackupObjects): boolean => Boolean(sizes.json && sizes.age);
 
@@ -41,12 +53,14 @@ const isComplete = ({ sizes }: BackupObjects): boolean => Boolean(sizes.json && 
  * Call this after the backup `latest` has succeeded. Deletes the expired backups of the same
  * source, and what earlier uploads have left unfinished. Touches nothing that is newer than
  * `latest`, because another upload may be in progress, and keeps the backups that the `collapses`
- * of `latest` protect. Returns the number of backups that were deleted.
+ * of `latest` protect. With `keepsOld`, up to two older backups stay too. Returns the
+ * number of backups that were deleted.
  */
 export async function prune(
   store: ObjectStore,
   latest: BackupName & Pick<BackupManifest, 'collapses'>,
   keep: Retention,
+  { keepsOld = false } = {},
 ): Promise<number> {
   const all = await listObjects(store, toFolder(latest.source));
   const start = all.findIndex((backup) => backup.name.id === latest.id && isComplete(backup));
@@ -56,6 +70,7 @@ export async function prune(
   const upToLatest = all.slice(start);
   const complete = upToLatest.filter(isComplete).map(({ name }) => name);
   const kept = selectKept(complete, keep).add(latest.id);
+  for (const { id } of keepsOld ? selectOld(complete, latest) : []) kept.add(id);
   // Each collapse names the last backup from before a volume shrank suddenly (collapses.ts).
   for (const { backupId } of latest.collapses ?? []) {
     if (complete.some(({ id }) => id === backupId)) kept.add(backupId);

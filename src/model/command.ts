@@ -269,7 +269,7 @@ type CommandBody =
     }
   | { readonly type: 'deleteVolume'; readonly id: string }
   /** Submits a task that backs the volume up, unless the volume has such a task already. */
-  | { readonly type: 'backUpVolume'; readonly id: string }
+  | { readonly type: 'backUpVolume'; readonly id: string; readonly keepsOld?: true }
   /** The store has the backup that this attempt has made. */
   | {
       readonly type: 'recordVolumeBackup';
@@ -420,6 +420,8 @@ interface ApplyManifest {
     readonly policy: DeclaredPolicy;
     /** The caller's token, if the policy has new commands. */
     readonly tokenId?: string;
+    /** Set if the caller is no admin. See `keepsOldUntil` in the record of the volume's backups. */
+    readonly keepsOld?: true;
   }[];
   /** The ids of the secrets that the file declares. Each of these secrets must have a value. */
   readonly secrets?: readonly string[];

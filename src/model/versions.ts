@@ -137,7 +137,7 @@ export const RULES = {
   nodesKeepTheirScope: { since: 8 },
   /** A member's retry may need the right to retry its workflow (commands/retry-rights.ts). */
   retryRights: { since: 8 },
-  /** The record of a volume's backups has `formerKeep` and `tokenId`. */
+  /** The record of a volume's backups has `formerKeep`, `tokenId` and `keepsOldUntil`. */
   backupPolicyOrigins: { since: 8 },
   /** The rollback history keeps the previous release (commands/deployments/history.ts). */
   previousReleaseIsKept: { since: 8 },

@@ -6,6 +6,8 @@ import type { ClusterTime, WallTime } from '../time.js';
 import type { Collapse, Retention, StoredBackup } from './store.js';
 
 export const DEFAULT_VOLUME_BACKUP_EVERY_MS = 3_600_000;
+/** For how long a volume's old backup outlives the backups that are forced (`keepsOldUntil`). */
+export const KEEPS_OLD_MS = 24 * 3_600_000;
 export const DEFAULT_DUMP_IDLE_TIMEOUT_MS = 3_600_000;
 
 /**
@@ -113,6 +115,11 @@ export interface VolumeBackups {
   readonly formerKeep?: Partial<Retention>;
   /** The token that has stored the policy's commands. Missing if that is unknown. */
   readonly tokenId?: string;
+  /**
+   * Somebody other than an admin has forced a backup or changed the policy. Many quick backups could
+   * push out all earlier ones, so until this time a backup from a day ago is kept in addition.
+   */
+  readonly keepsOldUntil?: ClusterTime;
   readonly last: LastBackup | null;
   /** When `last` was begun or, without a backup, since when a backup has been due. */
   readonly sinceAt: ClusterTime;

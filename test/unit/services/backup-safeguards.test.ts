@@ -418,3 +418,31 @@ t.test('forced backups push out only those of the same hour', async (t) => {
   const ids = await listBackupIds(cluster);
   t.same([ids.includes(ofEarlierHour), ids.includes(ofThisHour)], [true, false]);
 });
+
+for (const [number, isKept] of [
+  [8, true],
+  [7, false],
+] as const)
+  t.test(`backups that the role execute forces, under cluster version ${number}`, async (t) => {
+    const cluster = await open({ db: { ...ONLY_LAST, every: '7d' } });
+    const good = await backUp(cluster);
+    await cluster.setVersion({ ...cluster.state.version, number });
+
+    for (let count = 0; count < 4; count++) {
+      await cluster.call('backUpVolume', named('shop.db'), callerOf('execute'));
+      await backUp(cluster);
+    }
+    const ids = await listBackupIds(cluster);
+    t.same([ids.includes(good), ids.length], [isKept, isKept ? 2 : 1]);
+  });
+
+t.test('nor does a shorter `every` of the role execute push out all backups', async (t) => {
+  const cluster = await open({ db: ONLY_LAST });
+  const good = await backUp(cluster);
+  await applyAs(cluster, 'execute', ONLY_LAST);
+  t.equal(cluster.state.volumes.backups.get('shop.db')?.keepsOldUntil, undefined, 'the same file');
+
+  await applyAs(cluster, 'execute', { ...ONLY_LAST, every: '1m' });
+  for (let count = 0; count < 3; count++) await backUp(cluster);
+  t.ok((await listBackupIds(cluster)).includes(good));
+});

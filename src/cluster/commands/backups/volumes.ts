@@ -40,6 +40,7 @@
 import {
   createVolumeBackups,
   type DeclaredPolicy,
+  KEEPS_OLD_MS,
   toRestoredId,
   type VolumeBackups,
 } from '../../../model/backups/volumes.js';
@@ -95,21 +96,25 @@ export function storePolicies(
   forgetUnusedRecords(state);
 }
 
-/** Updates `formerKeep` and `tokenId` for a policy that is about to be stored. */
+/** Updates `formerKeep`, `tokenId` and `keepsOldUntil` for a policy that is about to be stored. */
 function withOrigins(
   state: ClusterState,
   record: VolumeBackups,
-  update: Pick<VolumeBackups, 'policy' | 'tokenId'>,
+  update: Pick<VolumeBackups, 'policy' | 'tokenId'> & { readonly keepsOld?: true },
 ): VolumeBackups {
   if (!hasRule(state, 'backupPolicyOrigins')) return record;
 
-  const { formerKeep, tokenId: formerTokenId, ...rest } = record;
+  const { formerKeep, tokenId: formerTokenId, keepsOldUntil: _, ...others } = record;
+  const rest = update.keepsOld ? withOldKept(state, others) : others;
   const keep = record.policy ? record.policy.keep : formerKeep;
   if (!update.policy) return { ...rest, ...(keep && { formerKeep: keep }) };
 
   const tokenId = update.tokenId ?? formerTokenId;
   return { ...rest, ...(update.policy.commands && tokenId && { tokenId }) };
 }
+
+const withOldKept = ({ nowMs }: ClusterState, record: VolumeBackups): VolumeBackups =>
+  record.last === null ? record : { ...record, keepsOldUntil: nowMs + KEEPS_OLD_MS };
 
 /** Forgets the names that were declared once, but never became volumes. */
 function forgetUnusedRecords(state: ClusterState): void {
@@ -179,7 +184,7 @@ function addBackupTask(
 
 export function backUpVolume(
   context: ApplyContext,
-  { id: name }: CommandOf<'backUpVolume'>,
+  { id: name, keepsOld }: CommandOf<'backUpVolume'>,
 ): Outcome {
   const { state, index } = context;
   const volume = state.volumes.byName.get(name);
@@ -200,7 +205,7 @@ export function backUpVolume(
     // The task mounts the volume, so it never runs while the volume is missing or outdated.
     const volumes = [{ name, target: null, readOnly: true, shared: false }];
     const taskId = addBackupTask(context, 'backup', name, { volumes, timeout: BACKUP_TIMEOUT_MS });
-    state.volumes.putBackups({ ...record, taskId });
+    state.volumes.putBackups({ ...(keepsOld ? withOldKept(state, record) : record), taskId });
   }
   return { code: 'ok', revision: index };
 }

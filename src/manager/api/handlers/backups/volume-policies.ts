@@ -85,14 +85,15 @@ export class VolumePolicies {
     const file = { manifest, parts, names, mounted, writers: groupWritersByVolume(parts) };
 
     this.#state = state;
-    this.#decisions = decidePolicies(state, file, caller === null || caller.role === 'admin');
+    this.#decisions = decidePolicies(state, file, isAdmin(caller));
     this.updates = this.#decisions
       .filter(({ name, policy }) => !isSame(policy, getStoredPolicy(state, name)))
       .map(({ name, policy }) => {
         const commands = getDumpCommands(policy);
         const hasNewCommands = !isSame(commands, getDumpCommands(getStoredPolicy(state, name)));
         const storesToken = hasNewCommands && hasRule(state, 'backupPolicyOrigins');
-        return { name, policy, ...(storesToken && { tokenId: caller?.token ?? '' }) };
+        const tokenId = storesToken && { tokenId: caller?.token ?? '' };
+        return { name, policy, ...tokenId, ...toKeepsOld(state, caller) };
       });
 
     const lacksRole = caller !== null && !allows(caller.role, 'execute');
@@ -134,12 +135,18 @@ function groupWritersByVolume(parts: readonly ManifestPart[]): Map<string, strin
   return writers;
 }
 
-function decidePolicies(state: ClusterState, file: AppliedFile, isAdmin: boolean): Decision[] {
+const isAdmin = (caller: Caller | null): boolean => caller === null || caller.role === 'admin';
+
+/** The field with which a command says that its caller must not push out a volume's old backups. */
+export const toKeepsOld = (state: ClusterState, caller: Caller | null): { keepsOld?: true } =>
+  !isAdmin(caller) && hasRule(state, 'backupPolicyOrigins') ? { keepsOld: true } : {};
+
+function decidePolicies(state: ClusterState, file: AppliedFile, mayShorten: boolean): Decision[] {
   return Array.from(readDeclaredPolicies(state, file), ([name, declared]) => {
     const stored = getStoredPolicy(state, name);
     const isKept = isUndeclared(declared) && makesBackups(stored);
     const wanted = isKept ? stored : declared;
-    const policy = isAdmin ? wanted : withoutShorterRetention(state, name, wanted);
+    const policy = mayShorten ? wanted : withoutShorterRetention(state, name, wanted);
     return {
       name,
       policy,

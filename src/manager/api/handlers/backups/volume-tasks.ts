@@ -290,9 +290,11 @@ class BackupSteps {
       last: this.#toLastBackup(manifest, formatStore(settings)),
     });
 
+    const keep = { ...settings.keep, ...policy.keep };
+    const keepsOld = replica.clusterMs() < (this.#attempt.record.keepsOldUntil ?? 0);
     // The backup has succeeded whatever happens here, and the next backup will try again.
     this.#attempt
-      .withStore((store) => prune(store, manifest, { ...settings.keep, ...policy.keep }))
+      .withStore((store) => prune(store, manifest, keep, { keepsOld }))
       .catch((error: Error) =>
         logger.log(
           'warn',

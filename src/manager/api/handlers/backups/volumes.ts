@@ -31,6 +31,7 @@ import { proposeOrThrow } from '../outcomes.js';
 import { originIsProtected, withStore } from './backups.js';
 import { listNodesWithOtherCopy, planRestore } from './restore-plan.js';
 import { cannotRestore, listOwnBackups, type PlannedVolume } from './restore-sources.js';
+import { toKeepsOld } from './volume-policies.js';
 
 /** An estimate of what each volume adds to the size of the command `restoreVolume`. */
 const COMMAND_BYTES_PER_VOLUME = 1024;
@@ -57,7 +58,8 @@ export function volumeBackupHandlers(options: HandlersOptions) {
 
       const getTaskId = () => replica.state.volumes.backups.get(id)?.taskId ?? null;
       const earlierTaskId = getTaskId();
-      await proposeOrThrow(replica, { type: 'backUpVolume', id }, caller);
+      const command = { type: 'backUpVolume', id, ...toKeepsOld(replica.state, caller) } as const;
+      await proposeOrThrow(replica, command, caller);
       // The command submits no task if the volume has a task already. That earlier task may have
       // finished in the same batch of the log.
       const taskId = getTaskId() ?? earlierTaskId ?? '';

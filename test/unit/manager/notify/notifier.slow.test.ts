@@ -165,7 +165,8 @@ t.test('instances that end with their worker are no crash loop', async (t) => {
   t.equal((await cluster.services.get('web')).failureCount, 4);
   t.same(
     (await cluster.services.call('getAlerts')).alerts.map(({ code }) => code),
-    ['secretsNotBackedUp'],
+    ['nodeCrashLooping', 'secretsNotBackedUp'],
+    'the node is blamed, and the service is not',
   );
 });
 

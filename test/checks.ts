@@ -38,7 +38,7 @@ export const listParts: ListParts = () => [
     name: 'slow-cases',
     what: 'The slow tests, files and sizes pass, which `make test` leaves out.',
     tier: 'gate',
-    guards: ['src', 'raft', 'storage', 'system', 'test/unit'],
+    guards: ['src', 'raft', 'storage', 'system', 'test/unit', 'test/integration'],
     command: [
       'sh',
       '-c',

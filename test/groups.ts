@@ -19,7 +19,7 @@ const COMPILED = join(import.meta.dirname, '..');
 const ISOLATED = [
   'test/unit/cli/wrong-clock.test.js',
   'test/unit/cluster/fields.test.js',
-  'test/unit/manager/security/teams.test.js',
+  'test/integration/manager/security/teams.test.js',
   'test/unit/shell/clock.test.js',
 ];
 /** The slow cases of these are so long that one process would leave the other cores idle. */
@@ -41,7 +41,7 @@ const JOINED: Readonly<Record<string, string>> = {
 
 function getGroup(name: string, isolated: readonly string[]): string {
   if (isolated.some((path) => name.startsWith(path))) return name.replaceAll('/', '-');
-  const folder = /^test\/(?:unit\/)?([\w-]+)\//.exec(name)?.[1] ?? 'root';
+  const folder = /^test\/(?:unit\/|integration\/)?([\w-]+)\//.exec(name)?.[1] ?? 'root';
   return `${JOINED[folder] ?? folder}.test.js`;
 }
 

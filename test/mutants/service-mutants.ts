@@ -37,7 +37,7 @@ export const SERVICES: readonly Mutant[] = [
     'src/cluster/commands/attempts.ts',
     "=== 'instance') updateKeptRoom(",
     "=== 'workflow') updateKeptRoom(",
-    unit('no job delays a replica', 'test/unit/services/places.test.ts'),
+    unit('no job delays a replica', 'test/integration/services/places.test.ts'),
     SIMULATION,
   ),
   mutant(

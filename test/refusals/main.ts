@@ -9,7 +9,7 @@ import { IMPOSSIBLE } from './impossible.js';
 import { instrument, listGaps } from './instrument.js';
 
 const COMMANDS = 'src/cluster/commands/';
-const TESTS = 'test/unit/cluster/refusals';
+const TESTS = 'test/integration/cluster/refusals';
 
 const read = (file: string): string => readFileSync(join(packageRoot(), file), 'utf8');
 const list = (folder: string, ending: string): string[] =>

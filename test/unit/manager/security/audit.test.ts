@@ -34,9 +34,9 @@ type Change = {
     ? never
     : Name;
 }[JsonRoute];
-/** These need a worker with an instance, so unit/services/exec.test.ts checks their record. */
+/** These need a worker with an instance, so integration/services/exec.test.ts checks their record. */
 type Exec = 'createExec' | 'continueExec';
-/** These need a store, so unit/services/volume-backups.test.ts checks their record. */
+/** These need a store, so integration/services/volume-backups.test.ts checks their record. */
 type OfVolumes = 'backUpVolume' | 'restoreVolume';
 type ByPeople = Exclude<Change, Machine | Exec | OfVolumes | 'createLogin' | 'deleteLogin'>;
 

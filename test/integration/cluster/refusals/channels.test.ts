@@ -1,0 +1,44 @@
+/**
+ * Refused commands about notification channels.
+ *
+ * A `Story` is a cluster in memory with one node, `n`. `refuses` asserts the outcome of a command,
+ * and that nothing has changed.
+ */
+
+import { MAX_CHANNELS } from '../../../../src/model/channel.js';
+import type { Command } from '../../../../src/model/command.js';
+import { revision } from '../../../../src/model/ids.js';
+import t from '../../../exact-tap.js';
+import { Story, times } from '../../../unit/cluster/refusals/story.js';
+
+const putChannel = (name: string): Command => ({
+  type: 'putChannel',
+  settings: { name, format: 'slack', include: [], exclude: [] },
+  target: { url: 'https://example.com', authorization: null },
+});
+
+t.test('a channel that does not exist, or has another receiver by now', async () => {
+  const cluster = new Story();
+  const notFound = { code: 'channelNotFound', id: 'ops' } as const;
+  // `recordChannel` stores what was delivered. It must name the channel's current revision.
+  const progress = { id: 'ops', revision: revision(0), problems: [], lastDelivery: null };
+
+  cluster.refuses({ type: 'removeChannel', id: 'ops' }, notFound);
+  cluster.refuses({ type: 'recordChannel', ...progress }, notFound);
+  cluster.accepts(putChannel('ops')).refuses({ type: 'recordChannel', ...progress }, notFound);
+
+  const current = {
+    type: 'recordChannel',
+    ...progress,
+    revision: cluster.one(putChannel('new'), 'ok').revision,
+    id: 'new',
+  } as const;
+  cluster.accepts(current, { type: 'removeChannel', id: 'new' });
+  cluster.refuses(current, { ...notFound, id: 'new' });
+});
+
+t.test('a full list of channels still lets a channel be replaced', async () => {
+  const cluster = new Story().accepts(...times(MAX_CHANNELS, (index) => putChannel(`c${index}`)));
+  cluster.refuses(putChannel('more'), { code: 'tooManyChannels' });
+  cluster.accepts(putChannel('c1'));
+});

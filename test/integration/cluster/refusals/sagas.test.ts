@@ -1,0 +1,219 @@
+/**
+ * The rules for sagas that came with cluster version 8, under that version and the one before.
+ * history.test.ts explains `Story`, and sdk/sagas.test.ts has real handlers.
+ */
+
+import { taskId } from '../../../../src/model/ids.js';
+import t from '../../../exact-tap.js';
+import { item, submit } from '../../../unit/cluster/helpers.js';
+import {
+  A,
+  array,
+  cancel,
+  children,
+  type Entry,
+  FINAL,
+  job,
+  type Options,
+  retry,
+  Story,
+  times,
+  verdict,
+} from '../../../unit/cluster/refusals/story.js';
+
+const RETRY = { type: 'retry', taskId: A } as const;
+const LATE = { code: 'deadlineExceeded', deadline: 'deadline' } as const;
+const DEADLINE = 2_000_000;
+const TICK = { type: 'tick' } as const;
+const HOLD: Entry = { kind: 'step', name: 'hold', payload: '1' };
+const PAY_FAILS: Entry = { kind: 'failure', name: 'pay', error: 'no' };
+/** The handler has seen all earlier entries, and begins its undoing. */
+const BEGIN_RELEASE: Entry = { kind: 'begin', name: 'release', seen: 99, nonCancellable: true };
+const RELEASE_FAILS: Entry = {
+  kind: 'failure',
+  name: 'release',
+  error: 'no',
+  nonCancellable: true,
+};
+
+/** A cluster in which the task `a` is running. */
+function start(version: 7 | 8, options: Options = {}): Story {
+  const cluster = new Story();
+  if (version === 7) {
+    for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+      state.version = { number: 7, release: '0.10.0', next: null };
+  }
+  return cluster.start('a', options);
+}
+
+/** Lets the time pass until `DEADLINE`. */
+const reachDeadline = (cluster: Story): Story => cluster.wait(DEADLINE - cluster.at).accepts(TICK);
+
+/** Asserts that the running task `a` cannot start these children. */
+function refuseChildren(cluster: Story, entry: Entry, error: RegExp): void {
+  const write = { seq: cluster.index, entries: [entry], values: [] };
+  const reported = { ...item('a', cluster.task('a').status.epoch, 'running'), write };
+  cluster.refuses(cluster.reportOf(reported), { ...verdict('childRefused'), writes: [{ error }] });
+}
+
+for (const version of [7, 8] as const) {
+  t.test(`a child whose deadline has passed, at version ${version}`, async (t) => {
+    const cluster = start(version);
+    const late = children('a', 'w', job(':0', { deadline: 1 }));
+
+    t.equal(cluster.write('a', [late]), version === 8 ? 'accepted' : 'childRefused');
+    cluster.apply(TICK);
+    t.equal(cluster.state.histories.listWaits(A).length, 0);
+  });
+
+  t.test(`a failed undoing after the deadline, at version ${version}`, async (t) => {
+    const cluster = start(version, { deadline: DEADLINE });
+    cluster.append('a', HOLD, BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
+    reachDeadline(cluster);
+
+    if (version === 7) return cluster.refuses(RETRY, { code: 'deadlineExceeded' });
+    cluster.accepts(RETRY).run('a');
+    // The history has gained a `reopen` for the release and a cancel, but no `reopen` for `pay`.
+    t.match(cluster.task('a').status.history, { isCancelled: true, length: 6 });
+  });
+
+  t.test(`an ordinary step that fails during an undoing, at version ${version}`, async (t) => {
+    const cluster = start(version).append('a', HOLD).accepts(cancel('a'));
+    cluster.append('a', BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
+    const getLength = () => cluster.task('a').status.history?.length ?? 0;
+    const before = getLength();
+
+    cluster.accepts(RETRY);
+    t.equal(getLength() - before, version === 8 ? 1 : 2, 'the number of withdrawn errors');
+  });
+
+  t.test(`children that undo work are marked, at version ${version}`, async (t) => {
+    const undoing = { ...children('a', 'w'), nonCancellable: true };
+    const cluster = start(version).append('a', PAY_FAILS, undoing);
+    t.equal(cluster.task('w').own.links?.isUndoing, version === 8 || undefined);
+  });
+
+  t.test(`children that run beside an undoing, at version ${version}`, async (t) => {
+    const cluster = start(version).append('a', children('a', 'w')).append('a', PAY_FAILS);
+    cluster.append('a', BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed').accepts(TICK);
+
+    cluster.accepts(RETRY).run('a');
+    t.equal(cluster.state.tasks.has(taskId('w:0')), version === 7, 'whether the child runs again');
+  });
+
+  t.test(`a cancelled parent whose child is undone, at version ${version}`, async (t) => {
+    const cluster = start(version).append('a', children('a', 'w')).run('w:0').append('w:0', HOLD);
+    cluster.accepts(cancel('a')).append('w:0', BEGIN_RELEASE).end('w:0', 'cancelled');
+    cluster.end('a', 'cancelled');
+
+    const noted = cluster.task('a').status.history?.undoneChildren;
+    t.same(noted, version === 8 ? ['w:0'] : undefined);
+    if (version === 7) cluster.accepts(RETRY);
+    else
+      cluster.refuses(RETRY, { code: 'retryRejected', reason: /child w:0 must be retried first/ });
+  });
+}
+
+t.test('a bulk retry is refused if the parent has given up since the leader checked', async () => {
+  const cluster = start(8).append('a', children('a', 'w')).run('w:0').end('w:0', 'failed');
+  const retry = { type: 'retry', taskId: taskId('w:0') } as const;
+
+  cluster.refuses(
+    { ...retry, unlessGivenUp: true },
+    { code: 'retryRejected', reason: /no longer waits/ },
+  );
+  cluster.accepts(retry);
+});
+
+t.test(
+  'a bulk retry takes a task that has no parent, and a child whose parent would wait again',
+  async () => {
+    const cluster = start(8).end('a', 'failed');
+    cluster.accepts({ ...RETRY, unlessGivenUp: true }).run('a');
+
+    cluster.append('a', children('a', 'w')).run('w:0').end('w:0', 'failed').end('a', 'failed');
+    cluster.accepts({ ...retry('w:0'), unlessGivenUp: true });
+  },
+);
+
+t.test(
+  'at version 7, the refusal of a late child names the deadline and changes nothing',
+  async () => {
+    const late = children('a', 'w', job(':0', { deadline: 1 }));
+    refuseChildren(start(7).append('a', HOLD), late, /the deadline of a child has passed/);
+  },
+);
+
+t.test('children that may exceed a full state still need free ids for their elements', async () => {
+  const cluster = start(8).append('a', HOLD).accepts(submit('w:0:1'));
+  // The other tasks make the limit large enough for the children by themselves.
+  cluster.accepts(...times(20, (i) => submit(`t${i}`))).fill(0.6);
+
+  refuseChildren(cluster, children('a', 'w', array(':0', 2)), /rejected with taskConflict/);
+  cluster.append('a', children('a', 'w', array(':0', 1)));
+});
+
+for (const ending of ['cancelled', 'failed'] as const) {
+  t.test(
+    `a parent that ends as ${ending} after a cancel waits for the undoing of its child`,
+    async () => {
+      const cluster = start(8).append('a', children('a', 'w')).run('w:0').append('w:0', HOLD);
+      cluster.accepts(cancel('a')).append('w:0', BEGIN_RELEASE, RELEASE_FAILS).end('w:0', 'failed');
+      cluster.end('a', ending);
+
+      cluster.refuses(RETRY, { code: 'retryRejected', reason: /child w:0 has begun to undo/ });
+      cluster.accepts(retry('w:0'));
+    },
+  );
+}
+
+t.test('a fresh retry does not pass the deadline, even after a failed undoing', async () => {
+  const cluster = start(8, { deadline: DEADLINE });
+  cluster.append('a', HOLD, BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed');
+
+  reachDeadline(cluster).refuses({ ...RETRY, fresh: true }, LATE);
+  cluster.accepts(RETRY);
+});
+
+t.test(
+  'an undoing that has broken off is retried after the deadline, but ordinary work is not',
+  async () => {
+    const errors = [{ name: 'Error', message: 'the code has changed', code: 'stepMismatch' }];
+    const breakOffs = [
+      (cluster: Story) => cluster.accepts(cluster.lossOf()),
+      (cluster: Story) => cluster.report('a', 'failed', { ...FINAL, errors }),
+    ];
+
+    for (const breakOff of breakOffs) {
+      const failAfter = (...entries: Entry[]): Story => {
+        const cluster = start(8, { deadline: DEADLINE, maxAttempts: 1 }).append('a', ...entries);
+        breakOff(cluster);
+        return reachDeadline(cluster);
+      };
+
+      failAfter(HOLD).refuses(RETRY, LATE);
+      failAfter(HOLD, BEGIN_RELEASE).accepts(RETRY);
+    }
+  },
+);
+
+t.test('a task that has ended without an error in its undoing is not retried late', async () => {
+  for (const ending of ['failed', 'cancelled'] as const) {
+    const cluster = start(8, { deadline: DEADLINE }).append('a', HOLD, BEGIN_RELEASE);
+    if (ending === 'cancelled') cluster.accepts(cancel('a'));
+
+    reachDeadline(cluster.end('a', ending)).refuses(RETRY, LATE);
+  }
+});
+
+t.test(
+  'a task that has only received a signal is not retried after its start deadline',
+  async () => {
+    for (const deadline of [0, 2 * DEADLINE]) {
+      const cluster = new Story().accepts(submit('a', { startDeadline: DEADLINE, deadline }));
+      cluster.accepts({ type: 'signal', taskId: A, name: 'go', payload: '1' });
+
+      reachDeadline(cluster).refuses(RETRY, { ...LATE, deadline: 'startDeadline' });
+    }
+  },
+);

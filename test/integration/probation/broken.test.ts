@@ -1,0 +1,277 @@
+/** Broken versions are rolled back, and no job fails (docs/reference/probation-rules.md). */
+
+import { listProbationRemarks } from '../../../src/cli/commands/rollout.js';
+import { batched } from '../../../src/worker/executors/handler/batches/batched.js';
+import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
+import {
+  type Fleet,
+  type FleetOptions,
+  getVerdictMs,
+  MAILERS,
+  openFleet,
+  throws,
+  works,
+} from '../../unit/probation/fleet.js';
+
+const SITUATIONS: Record<
+  string,
+  FleetOptions & { perSecond?: number; job?: object; withinMs?: number }
+> = {
+  'with default settings': {},
+  'with one replica': { service: { replicas: 1 } },
+  'with two replicas and no surge': { service: { update: { maxSurge: 0 } } },
+  'with a surge of all replicas': { service: { update: { maxSurge: 2 } } },
+  'with two attempts': { job: { maxAttempts: 2 } },
+  'with twenty attempts': { job: { maxAttempts: 20 } },
+  'with a backoff of 15 s': { job: { backoff: { delay: 15_000, jitter: 0 } }, withinMs: 42_000 },
+  'with a job every 8 s': { perSecond: 1 / 8, withinMs: 50_000 },
+  'with a job every 20 s': {
+    perSecond: 1 / 20,
+    service: { update: { minHealthyTime: 12_000 } },
+    withinMs: 85_000,
+  },
+  'with a short progress deadline': {
+    service: { update: { progressDeadline: 2000 } },
+    perSecond: 1 / 8,
+    withinMs: 50_000,
+  },
+};
+
+for (const [situation, { perSecond = 5, job, withinMs = 36_000, ...options }] of Object.entries(
+  SITUATIONS,
+)) {
+  slow.test(`a handler that always throws is rolled back ${situation}`, async (t) => {
+    const fleet = await openFleet(t, MAILERS, options);
+    fleet.addLoad(perSecond, 'mail', job);
+
+    t.equal(await fleet.rollOut('v2'), 'rolledBack');
+    t.match(fleet.service.rollout.failure?.reason, /handler mail.*job-\d+.*user is undefined/);
+    t.ok(getVerdictMs(fleet) < withinMs, `after ${getVerdictMs(fleet)} ms`);
+    t.same(fleet.states, { mail: 'failed' });
+    t.same(await fleet.finish(), []);
+  });
+}
+
+slow.test('a single replica whose jobs throw after 20 s is rolled back', async (t) => {
+  const mail = (): Promise<void> => fleet.sleep(20_000);
+  const programs = { v1: { mail }, v2: { mail: () => mail().then(throws) } };
+  const service = { replicas: 1, update: { progressDeadline: 2000 } };
+  const fleet: Fleet = await openFleet(t, programs, { service });
+  fleet.addLoad(0.5);
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.match(fleet.service.rollout.failure?.reason, /user is undefined/);
+  t.same(await fleet.finish(), []);
+});
+
+t.test('a last attempt moves even if it fails after the rollback has ended', async (t) => {
+  let calls = 0;
+  const render = (): Promise<void> => (++calls === 1 ? throws() : fleet.sleep(18_000).then(throws));
+  const programs = { v1: { mail: works, render: works }, v2: { mail: throws, render } };
+  const fleet: Fleet = await openFleet(t, programs);
+  await fleet.begin('v2');
+  fleet.addLoad(5);
+  await fleet.elapse(25_000);
+  const id = await fleet.submit('render', { maxAttempts: 2 });
+
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.equal((await fleet.getTask(id)).state, 'running');
+  t.same(await fleet.finish(), []);
+});
+
+t.test('one job is too few for a verdict, but causes a warning', async (t) => {
+  const fleet = await openFleet(t, MAILERS, { service: { replicas: 1 } });
+  await fleet.begin('v2');
+  await fleet.submit();
+
+  t.equal(await fleet.untilRolledOut(), 'complete');
+  const remarks = listProbationRemarks(await fleet.cluster.get('shop.worker'));
+  t.match(remarks, [/user is undefined/, /warning: handler mail may be broken.*job-0.*rollback/]);
+});
+
+t.test('three jobs are enough for a verdict, and each keeps its second attempt', async (t) => {
+  const fleet = await openFleet(t, MAILERS);
+  await fleet.begin('v2');
+  for (let i = 0; i < 3; i++) await fleet.submit();
+
+  await fleet.elapse(20_000);
+  t.same([fleet.states, fleet.programs], [{ mail: 'comparing' }, ['v1', 'v1', 'v2']]);
+  t.equal(fleet.cluster.state.health.rates, 0, 'the breaker has seen no failure');
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+
+  const { attempts } = await fleet.getTask('job-0');
+  const runs = attempts.map(({ attempt, outcome }) => `${attempt} ${outcome}`);
+  t.same(runs, ['1 failed', '2 rejected', '2 succeeded']);
+});
+
+slow.test('one broken handler is found among good handlers that keep all slots full', async (t) => {
+  const quick = (): Promise<void> => fleet.sleep(10);
+  const slow = (): Promise<void> => fleet.sleep(1000);
+  let brokenCalls = 0;
+  const broken = () => {
+    brokenCalls++;
+    throws();
+  };
+  const v1 = { mail: quick, index: quick, resize: slow, rare: works };
+  const fleet: Fleet = await openFleet(t, { v1, v2: { ...v1, mail: broken } }, { slots: 2 });
+  fleet.addLoad(20, 'mail');
+  fleet.addLoad(20, 'index');
+  fleet.addLoad(8, 'resize');
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.same(fleet.states, { index: 'passed', mail: 'failed', resize: 'passed' });
+  t.same(await fleet.finish(), []);
+  t.ok(brokenCalls < 60, `${brokenCalls} calls have reached the broken code`);
+});
+
+t.test('a backlog that is prefetched gives the new version three tasks at a time', async (t) => {
+  const triedInputs = new Set<unknown>();
+  const broken = (input: unknown) => triedInputs.add(input) && throws();
+  const programs = { v1: { mail: () => fleet.sleep(5) }, v2: { mail: broken } };
+  const fleet: Fleet = await openFleet(t, programs, { slots: 4 });
+  await fleet.begin('v2');
+
+  const runAt = new Date(1_700_000_000_000 + fleet.nowMs + 2000).toISOString();
+  for (let i = 0; i < 200; i++) await fleet.submit('mail', { runAt });
+  t.same(await fleet.finish(), []);
+  t.equal(triedInputs.size, 3);
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+});
+
+t.test('a broken batch handler is rolled back', async (t) => {
+  const inBatches = (send: () => string) => ({
+    mail: batched({ size: 10, wait: 300, run: (inputs: unknown[]) => inputs.map(send) }),
+  });
+  const fleet = await openFleet(t, { v1: inBatches(works), v2: inBatches(throws) });
+  fleet.addLoad(10);
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.same(await fleet.finish(), []);
+});
+
+t.test('a handler that always times out is rolled back', async (t) => {
+  const fleet: Fleet = await openFleet(t, { ...MAILERS, v2: { mail: () => fleet.sleep(2100) } });
+  fleet.addLoad(2, 'mail', { timeout: 2000 });
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.same(await fleet.finish(), []);
+});
+
+t.test('a handler that crashes its worker is rolled back', async (t) => {
+  let isCrashing = false;
+  const crashes = () => {
+    isCrashing = true;
+    return new Promise(() => {});
+  };
+  const fleet = await openFleet(t, { ...MAILERS, v2: { mail: crashes } });
+  fleet.addLoad(5);
+  await fleet.apply('v2');
+
+  for (let i = 0; i < 2; i++) {
+    await fleet.until(() => isCrashing);
+    await fleet.crash('v2');
+    isCrashing = false;
+  }
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.same(await fleet.finish(), []);
+});
+
+t.test('a new leader continues with the evidence of the old leader', async (t) => {
+  const fleet = await openFleet(t, MAILERS, { managers: 3 });
+  await fleet.begin('v2');
+  for (let i = 0; i < 3; i++) {
+    await fleet.submit();
+    await fleet.elapse(400);
+    await fleet.failOver();
+    await fleet.elapse(3000);
+  }
+
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.same(await fleet.finish(), []);
+});
+
+t.test('two services with the same broken handler do not pass tasks to each other', async (t) => {
+  const fleet = await openFleet(t, MAILERS);
+  await fleet.rollOut('v1', {}, { spare: { command: ['v1'] } });
+  fleet.addLoad(10, 'mail', { maxAttempts: 2 });
+
+  t.equal(await fleet.rollOut('v2', {}, { spare: { command: ['v2'] } }), 'rolledBack');
+  t.same(await fleet.finish(), []);
+  t.same(fleet.programs, ['v1', 'v1', 'v1']);
+});
+
+t.test('a worker outside the service neither passes nor fails a version', async (t) => {
+  for (const [outside, program, end] of [
+    ['v1', 'v2', 'rolledBack'],
+    ['v2', 'v3', 'complete'],
+  ] as const) {
+    const fleet = await openFleet(t, MAILERS);
+    fleet.startWorker(outside);
+    fleet.addLoad(5);
+    t.equal(await fleet.rollOut(program), end);
+  }
+});
+
+for (const [next, end] of [
+  ['v3', 'complete'],
+  ['v4', 'rolledBack'],
+  ['v1', 'complete'],
+] as const) {
+  slow.test(`${next} is applied while the broken v2 is being compared`, async (t) => {
+    const fleet = await openFleet(
+      t,
+      { ...MAILERS, v4: { mail: throws } },
+      { service: { replicas: 1 } },
+    );
+    fleet.addLoad(5, 'mail', { maxAttempts: 2 });
+    fleet.addLoad(1, 'mail', { maxAttempts: 1 });
+    await fleet.apply('v2');
+    await fleet.until(() => fleet.states['mail'] === 'comparing');
+
+    t.equal(await fleet.rollOut(next), end);
+    t.same(await fleet.finish(), []);
+  });
+}
+
+t.test('the same broken file fails again, and its repair succeeds', async (t) => {
+  const fleet = await openFleet(t, MAILERS);
+  fleet.addLoad(3);
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.equal(await fleet.rollOut('v3'), 'complete');
+  t.same(fleet.states, { mail: 'passed' });
+  t.same(await fleet.finish(), []);
+  t.equal(fleet.cluster.state.services.onProbation.size, 0, 'nothing is routed any more');
+});
+
+t.test('a failed version gets no task while it waits for its replacement', async (t) => {
+  let calls = 0;
+  const programs = { ...MAILERS, v2: { mail: () => ++calls && throws() } };
+  const fleet = await openFleet(t, programs, { slots: 1 });
+  await fleet.apply('v2');
+  await fleet.until(() => fleet.programs.join() === 'v1,v2,v2');
+  fleet.addLoad(10);
+  await fleet.until(() => fleet.service.rollout.state === 'rollingBack');
+
+  const callsAtVerdict = calls;
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.equal(calls, callsAtVerdict);
+  t.same(await fleet.finish(), []);
+});
+
+for (const replicas of [1, 2])
+  slow.test(
+    `a broken version is rolled back although all ${replicas} old workers crash`,
+    async (t) => {
+      const fleet = await openFleet(t, MAILERS, { service: { replicas } });
+      fleet.addLoad(2);
+      await fleet.begin('v2');
+      await fleet.until(() => fleet.service.servedVersions.includes(2));
+
+      await fleet.crash('v1');
+      t.equal(await fleet.untilRolledOut(), 'rolledBack');
+      t.same(await fleet.finish(), []);
+    },
+  );

@@ -1,0 +1,197 @@
+/** Probation of handlers with steps (docs/reference/probation-rules.md#steps). */
+
+import type { HandlerContext, StepOptions } from '../../../src/protocol/handlers.js';
+import t from '../../exact-tap.js';
+import { slow } from '../../slow.js';
+import { type Fleet, getVerdictMs, openFleet, throws, works } from '../../unit/probation/fleet.js';
+
+interface OrderOptions {
+  readonly step?: StepOptions;
+  readonly sleepsBefore?: number;
+  readonly sleepsAfter?: number;
+}
+
+/** An order that refunds its charge if the shipment fails. */
+const orders = (ship: () => unknown, effects: string[], options: OrderOptions = {}) => ({
+  async order(input: unknown, { step, sleep }: HandlerContext) {
+    await step('charge', () => void effects.push(`charge ${input}`));
+    if (options.sleepsBefore) await sleep('before', options.sleepsBefore);
+    try {
+      await step('ship', ship, options.step);
+    } catch {
+      await step('refund', () => void effects.push('refund'));
+    }
+    if (options.sleepsAfter) await sleep('after', options.sleepsAfter);
+  },
+});
+
+const ORDERS: Record<string, OrderOptions> = {
+  'default tries': {},
+  'two tries': { step: { maxAttempts: 2 } },
+  'ten tries': { step: { maxAttempts: 10 } },
+  'a sleep before it': { sleepsBefore: 5000 },
+  'a short sleep after it': { sleepsAfter: 5000 },
+  'a long sleep after it': { sleepsAfter: 60_000 },
+};
+
+for (const [situation, options] of Object.entries(ORDERS)) {
+  slow.test(`a broken step with ${situation} is rolled back without a refund`, async (t) => {
+    const effects: string[] = [];
+    const fleet = await openFleet(t, {
+      v1: orders(works, effects, options),
+      v2: orders(throws, effects, options),
+    });
+    fleet.addLoad(3, 'order');
+    await fleet.elapse(6000);
+
+    t.equal(await fleet.rollOut('v2'), 'rolledBack');
+    t.match(fleet.service.rollout.failure?.reason, /step 'ship' of the handler order.*undefined/);
+    t.ok(getVerdictMs(fleet) < 45_000, `after ${getVerdictMs(fleet)} ms`);
+    t.same(await fleet.finish(), []);
+    t.same(effects.sort(), fleet.jobIds.map((_, index) => `charge ${index}`).sort());
+  });
+}
+
+/** Each handler runs `code`, which throws on the new version. */
+const PLACES: Record<string, (code: () => string, context: HandlerContext) => Promise<unknown>> = {
+  'in a step that the release adds': async (code, { step }) => code === throws && step('tax', code),
+  'in a renamed step': (code, { step }) => step(code.name, code),
+  'in a step with a computed name': (code, { step, taskId }) => step(`ship-${taskId}`, code),
+  'after a sleep': (code, { sleep }) => sleep('pause', 3000).then(code),
+  'after a child task': (code, { runChildren }) =>
+    runChildren('mails', [{ name: 'mail' }]).then(code),
+};
+
+for (const [place, run] of Object.entries(PLACES)) {
+  slow.test(`an error ${place} is rolled back`, async (t) => {
+    const toHandlers = (code: () => string) => ({
+      order: (_: unknown, context: HandlerContext) => run(code, context),
+      mail: works,
+    });
+    const fleet = await openFleet(t, { v1: toHandlers(works), v2: toHandlers(throws) });
+    fleet.addLoad(2, 'order');
+    await fleet.elapse(4000);
+
+    t.equal(await fleet.rollOut('v2'), 'rolledBack');
+    t.same(await fleet.finish(), []);
+  });
+}
+
+t.test('a step that always times out is rolled back', async (t) => {
+  const effects: string[] = [];
+  const hangs = () => fleet.sleep(1100).then(throws);
+  const fleet: Fleet = await openFleet(t, {
+    v1: orders(works, effects),
+    v2: orders(hangs, effects),
+  });
+  fleet.addLoad(2, 'order', { timeout: 1000 });
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.same(await fleet.finish(), []);
+  t.notOk(effects.includes('refund'));
+});
+
+t.test('a step with one try is not repeated', async (t) => {
+  let tries = 0;
+  const once = { step: { maxAttempts: 1 } };
+  const v1 = orders(() => ++tries, [], once);
+  const fleet = await openFleet(t, { v1, v2: orders(() => ++tries && throws(), [], once) });
+  await fleet.begin('v2');
+  await fleet.submit('order');
+
+  await fleet.finish();
+  t.equal(tries, 1);
+});
+
+t.test('a step that fails on both versions keeps its tries, and blames no version', async (t) => {
+  let tries = 0;
+  const handlers = orders(() => ++tries && throws(), []);
+  const fleet = await openFleet(t, { v1: handlers, v2: handlers });
+  fleet.addLoad(1, 'order');
+
+  t.equal(await fleet.rollOut('v2'), 'complete');
+  t.same(await fleet.finish(), []);
+  t.equal(tries, 3 * fleet.jobIds.length);
+});
+
+for (const [perSecond, isNameComputed] of [
+  [0.07, true],
+  [0.3, false],
+  [2, false],
+] as const) {
+  slow.test(
+    `a step that always needs three tries blames no version (${perSecond}/s)`,
+    async (t) => {
+      const order = (input: unknown, { step }: HandlerContext) =>
+        step(isNameComputed ? `poll-${input}` : 'poll', ({ attempt }) =>
+          attempt < 3 ? throws() : works(),
+        );
+      const fleet = await openFleet(t, { v1: { order }, v2: { order } });
+      fleet.addLoad(perSecond, 'order');
+
+      t.equal(await fleet.rollOut('v2'), 'complete');
+      t.same(await fleet.finish(), []);
+    },
+  );
+}
+
+/** The name `pause` is a sleep in v1 and a step in v2, so neither version can replay the other. */
+const incompatible = (newSleepMs: number) => ({
+  v1: { order: (_: unknown, { sleep }: HandlerContext) => sleep('pause', 8000) },
+  v2: {
+    async order(_: unknown, { step, sleep }: HandlerContext) {
+      await step('pause', works);
+      if (newSleepMs > 0) await sleep('rest', newSleepMs);
+    },
+  },
+});
+
+t.test('a stepMismatch counts after the handler has passed', async (t) => {
+  const fleet = await openFleet(t, incompatible(0));
+  for (let i = 0; i < 10; i++) await fleet.submit('order');
+  await fleet.begin('v2');
+  await fleet.submit('order');
+  await fleet.until(() => fleet.states['order'] === 'passed');
+
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.match(fleet.service.rollout.failure?.reason, /replay of the handler order.*stored as sleep/);
+  t.same(await fleet.finish(), []);
+});
+
+t.test('workflows that have begun on incompatible code finish before it stops', async (t) => {
+  const fleet = await openFleet(t, incompatible(8000));
+  fleet.addLoad(3, 'order');
+  await fleet.elapse(5000);
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  t.same(await fleet.finish(), []);
+});
+
+t.test('if they sleep for longer, only the three trials fail, and none is stuck', async (t) => {
+  const fleet = await openFleet(t, incompatible(60_000));
+  fleet.addLoad(2, 'order');
+  await fleet.elapse(5000);
+
+  t.equal(await fleet.rollOut('v2'), 'rolledBack');
+  const errors = await fleet.finish();
+  t.equal(errors.length, 3);
+  t.match(errors[0], /'pause' is stored as step/);
+});
+
+t.test('a workflow that has passed added steps continues after the rollback', async (t) => {
+  const effects: string[] = [];
+  const v1 = { ...orders(works, effects, { sleepsBefore: 20_000 }), mail: works };
+  const order = async (input: unknown, context: HandlerContext) => {
+    await context.step('check', () => void effects.push('check'));
+    await context.sleep('added', 20_000);
+    return v1.order(input, context);
+  };
+  const fleet = await openFleet(t, { v1, v2: { order, mail: throws } });
+  await fleet.begin('v2');
+  await fleet.submit('order');
+  fleet.addLoad(5);
+
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.same(await fleet.finish(), []);
+  t.same(effects, ['check', 'charge 0']);
+});

@@ -1,0 +1,190 @@
+/** What the managers check of the options for container engines, and of `stopScope`. */
+import { isOlder } from '../../../src/installer/facts.js';
+import { FEATURES } from '../../../src/model/features.js';
+import { findMissingGrantFlags, parseGrant } from '../../../src/model/options/engine.js';
+import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
+import t from '../../exact-tap.js';
+import { callerOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
+
+const OPTIONS = {
+  privileged: true,
+  capAdd: ['cap_net_admin'],
+  devicePaths: ['/dev/fuse:/dev/other:r'],
+  sysctls: { 'net.core.somaxconn': 99 },
+  groupAdd: [44],
+  containerLabels: { 'traefik.enable': true },
+};
+
+/** What a worker must grant before it gets a task with `OPTIONS`. */
+const GRANTS = [
+  'privileged',
+  'cap=NET_ADMIN',
+  'device=/dev/fuse',
+  'sysctl=net.core.somaxconn',
+  'group=44',
+  'label=traefik.enable',
+];
+
+/**
+ * A cluster whose worker w1 declares no features. `join` registers a worker with these grants.
+ */
+async function open() {
+  const cluster = await ServiceCluster.withWorkers(0);
+  await cluster.joinWith('w1', {
+    capabilities: { programs: true, containers: true, handlers: [] },
+  });
+
+  const capabilities = {
+    programs: true,
+    containers: true,
+    handlers: [],
+    features: Object.keys(FEATURES),
+  };
+  const join = async (id: string, grants: string[] = []) => {
+    await cluster.joinWith(id, { capabilities: { ...capabilities, allows: { grants } } });
+    await cluster.elapse(200);
+  };
+  const submit = (id: string, options: object, context = {}) => {
+    const run = 'argv' in options ? { type: 'exec' } : { type: 'container', image: 'x' };
+    return cluster.call(
+      'submitTask',
+      { body: { id, queue: 'q', run: { ...run, ...options } } },
+      context,
+    );
+  };
+  const findNode = async (id: string) => (await cluster.call('getTask', { params: { id } })).nodeId;
+  const explain = (id: string) => cluster.call('explainTask', { params: { id } });
+
+  return { cluster, join, submit, findNode, explain };
+}
+
+t.test('a worker from before the previous release is refused at its registration', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(0);
+  const joinAs = (release: string) => {
+    const known = Object.entries(FEATURES).filter(
+      ([, feature]) => !isOlder(release, feature.release),
+    );
+    const features = known.map(([name]) => name);
+    return cluster.joinWith('w1', { capabilities: { programs: true, handlers: [], features } });
+  };
+
+  for (const release of ['0.7.0', '0.8.0'])
+    await t.rejects(joinAs(release), {
+      code: 'invalidRequest',
+      message: /older than Quorate 0\.9\.0.*Upgrade the package/,
+    });
+  t.equal(cluster.state.nodes.size, 0);
+
+  await joinAs('0.9.0');
+  const capabilities = { programs: true, handlers: [], features: ['prefetch'] };
+  await cluster.joinWith('third-party', { capabilities });
+  t.equal(cluster.state.nodes.size, 2);
+});
+
+t.test('a worker without features gets no task whose options it would ignore', async (t) => {
+  const { cluster, join, submit, findNode, explain } = await open();
+  const tasks = {
+    hosts: { extraHosts: ['a:10.0.0.1'] },
+    tmpfs: { tmpfs: ['/run'] },
+    drop: { capDrop: ['ALL'] },
+    plain: { tmpfs: [], sysctls: {}, privileged: false },
+    main: { argv: ['x'], stopScope: 'main' },
+    all: { argv: ['x'], stopScope: 'all' },
+  };
+  const listNodes = async () => {
+    const nodes = [];
+    for (const id in tasks) nodes.push(await findNode(id));
+    return nodes;
+  };
+
+  for (const [id, options] of Object.entries(tasks)) await submit(id, options);
+  await cluster.elapse(200);
+  // Only `plain` and `all` get a node, because their options equal the defaults.
+  t.same(await listNodes(), [null, null, null, 'w1', null, 'w1']);
+  t.match((await explain('main')).nodes, [
+    { reasons: [{ code: 'featureMissing', detail: /upgrade it to 0.6.0/ }] },
+  ]);
+
+  await join('w1');
+  t.same(new Set(await listNodes()), new Set(['w1']));
+});
+
+t.test('a task waits for a node with every grant, and none implies another', async (t) => {
+  const { cluster, join, submit, findNode, explain } = await open();
+  await submit('job', OPTIONS);
+  await cluster.apply('web', { image: 'x', ...OPTIONS });
+
+  for (const grant of GRANTS) {
+    await join('w1', ['cap=ALL', ...GRANTS.filter((each) => each !== grant)]);
+    const detail = `its worker needs --grant ${grant}`;
+    t.match((await explain('job')).nodes, [{ reasons: [{ code: 'grantMissing', detail }] }]);
+    t.match(await cluster.get('web'), { blocked: new RegExp(`on w1, ${detail}$`) });
+  }
+
+  // w1 now lacks only the last grant, which this task does not need.
+  await submit('modest', { groupAdd: ['44'] });
+  await cluster.elapse(200);
+  await join('w2', GRANTS);
+  t.same([await findNode('job'), await findNode('modest')], ['w2', 'w1']);
+  t.same(nodesOf(await cluster.settle('web')), ['w2']);
+
+  t.match(await cluster.apply('web', { image: 'x', ...OPTIONS }), {
+    changes: [{ action: 'none' }],
+  });
+});
+
+t.test('only the grant of labels has a wildcard', async (t) => {
+  const grants = ['cap=cap_chown', 'label=a.*', 'cap=*', 'label=quorate.*', 'device=/etc/x', 'all'];
+  t.same(grants.map(parseGrant), ['cap=CHOWN', 'label=a.*', null, null, null, null]);
+
+  t.equal(
+    findMissingGrantFlags(
+      ['label=a.b', 'label=ab', 'device=/dev/a'],
+      ['label=a.*', 'device=/dev/*'],
+    ),
+    '--grant label=ab --grant device=/dev/a',
+  );
+});
+
+t.test('invalid options are refused with their path', async (t) => {
+  const { cluster } = await open();
+  const cases: [ServiceDefinition, RegExp][] = [
+    [{ containerLabels: { 'quorate.worker': 'x' } }, /containerLabels.*belong to the worker/],
+    [{ tmpfs: ['/run:suid'] }, /tmpfs.*expected a path/],
+    [{ tmpfs: ['/run:size=1m,dev'] }, /tmpfs.*expected a path/],
+    [{ tmpfs: ['/v/'], volumes: [{ name: 'v', target: '/v' }] }, /tmpfs.*has \/v\/ too/],
+    [{ tmpfs: ['/run'], files: [{ target: '/run/a', content: '' }] }, /files.*overlaps \/run/],
+    [{ extraHosts: ['a:example.com'] }, /extraHosts.*NAME:IP/],
+    [{ devicePaths: ['/etc/passwd'] }, /devicePaths.*in \/dev/],
+    [{ stopScope: 'main' }, /stopScope.*for programs/],
+  ];
+
+  for (const [options, message] of cases)
+    await t.rejects(cluster.apply('web', { image: 'x', ...options }), {
+      code: 'invalidRequest',
+      message,
+    });
+});
+
+t.test('a limited token cannot set containerLabels', async (t) => {
+  const { cluster, join, submit } = await open();
+  await join('w1', GRANTS);
+  const team = callerOf('execute', ['q']);
+  const { containerLabels, ...others } = OPTIONS;
+  const denied = { code: 'permissionDenied', message: /cannot have containerLabels/ };
+
+  await t.rejects(submit('a', { containerLabels }, team), denied);
+  await t.rejects(cluster.apply('q', { image: 'x', containerLabels }, team), denied);
+  const task = { queue: 'q', run: { type: 'container', image: 'x', containerLabels } };
+  await t.rejects(
+    cluster.call('upsertSchedule', { params: { id: 'q' }, body: { every: '1h', task } }, team),
+    denied,
+  );
+
+  await t.resolves(submit('b', others, team));
+
+  // Nor can the token bring labels back by a rollback.
+  await cluster.deploy('q', { image: 'x', containerLabels });
+  await cluster.deploy('q', { image: 'x' });
+  await t.rejects(cluster.rollback('q', {}, team), denied);
+});

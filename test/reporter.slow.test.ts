@@ -15,22 +15,28 @@ const REPORTER = join(import.meta.dirname, 'reporter.js');
 const TAP = join(packageRoot(), 'node_modules/tap/dist/esm/index.js');
 const IMPORT = `import t from ${JSON.stringify(TAP)};`;
 
-/** Runs one test file, and returns the reporter's output. `requiredTools` may not be skipped. */
+/**
+ * Runs a test file for each body, and returns the reporter's output. `requiredTools` may not be
+ * skipped.
+ */
 function run(
   t: { teardown(handler: () => void): void },
-  body: string,
+  bodies: string | readonly string[],
   requiredTools = '',
 ): { readonly code: number | null; readonly output: string } {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-reporter-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  const file = join(directory, 'sample.test.mjs');
-  writeFileSync(file, `${IMPORT}\n${body}`);
+  const files = [bodies].flat().map((body, at) => {
+    const file = join(directory, `${at}-sample.test.mjs`);
+    writeFileSync(file, `${IMPORT}\n${body}`);
+    return file;
+  });
 
   // With these two variables, the child would take itself for a part of this test run.
   const { NODE_TEST_CONTEXT: _, TAP: __, ...env } = process.env;
   const { status, stdout } = spawnSync(
     process.execPath,
-    ['--test', `--test-reporter=${REPORTER}`, file],
+    ['--test', `--test-reporter=${REPORTER}`, ...files],
     {
       env: { ...env, REQUIRED_TOOLS: requiredTools },
       encoding: 'utf8',
@@ -101,6 +107,18 @@ t.test('a file whose process died is named', async (t) => {
   t.equal(code, 1);
   t.match(output, /FAILED:\n\n {2}.*sample\.test\.mjs\n/);
   t.match(output, /its process ended with SIGKILL/);
+});
+
+t.test('the files after a timeout are still listed and counted', async (t) => {
+  // The first test outlives the timeout of its file, and fails while the second test is running.
+  const timesOut = `t.setTimeout(100); setTimeout(() => {}, 1000);
+    const secondHasBegun = new Promise((resolve) => { globalThis.begin = resolve; });
+    t.test('first', async (t) => { await secondHasBegun; await t.test('late', async () => {}); });
+    t.test('second', async () => { begin(); await new Promise((next) => setTimeout(next, 1000)); });`;
+  const { code, output } = run(t, [timesOut, `t.test('passes', async (t) => { t.ok(1); });`]);
+
+  t.equal(code, 1);
+  t.match(output, /^ok +\S+1-sample\.test\.mjs \(1 test, /m);
 });
 
 t.test('a long error is cut to its beginning, and a long stderr to its end', async (t) => {

@@ -90,7 +90,12 @@ export default async function* report(
   let outcome: Outcome = 'passed';
 
   for await (const { type, data } of events) {
-    if (type === 'test:start') titles.push(data.name);
+    if (type === 'test:start') {
+      // After a file has timed out, tap may report the start of a test and never its end. Without
+      // this reset, the tests of all later files would be taken for parts of that test.
+      if (data.nesting === 0) titles.length = 0;
+      titles.push(data.name);
+    }
     if (type === 'test:stderr') {
       const file = relative('.', data.file ?? '');
       const lines = `${stderr.get(file) ?? ''}${data.message}`.split('\n');

@@ -1,0 +1,125 @@
+/** The subjects in which faults are generated, and the tests that should notice those faults. */
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { packageRoot } from '../../support/package-root.js';
+
+export interface Subject {
+  readonly name: string;
+  /** Files and folders. */
+  readonly sources: readonly string[];
+  /** A file of test/unit, test/integration or test/sim belongs to the subject if one of these matches. */
+  readonly tests: readonly RegExp[];
+}
+
+export const SUBJECTS: readonly Subject[] = [
+  {
+    name: 'mask',
+    sources: ['src/worker/executors/mask.ts', 'src/worker/service-secrets.ts'],
+    tests: [
+      /mask|worker\/(service-secrets|resources|resolve-run|log-times)\./,
+      /errors\/error-text|sdk\/step-values/,
+    ],
+  },
+  {
+    name: 'batches',
+    sources: [
+      'src/worker/executors/handler/batches',
+      'src/worker/executors/handler/processes/batches.ts',
+    ],
+    tests: [/(sdk|worker)\/.*batch/],
+  },
+  {
+    name: 'sagas',
+    sources: [
+      'src/cluster/commands/history/children.ts',
+      'src/cluster/commands/history/given-up.ts',
+      'src/cluster/commands/history/reopen.ts',
+      'src/worker/executors/handler/steps/failed-children.ts',
+    ],
+    tests: [
+      /saga/,
+      /cluster\/(refusals\/)?(history|retry)/,
+      /sdk\/(in-progress|step-replay|step-stories|steps)\./,
+    ],
+  },
+  {
+    name: 'retries',
+    sources: [
+      'src/model/attempts.ts',
+      'src/cluster/commands/next-attempt.ts',
+      'src/cluster/commands/reopen-task.ts',
+      'src/cluster/commands/retry.ts',
+      'src/cluster/commands/retry-checks.ts',
+      'src/cluster/commands/retry-members.ts',
+      'src/cluster/commands/history/retry-limits.ts',
+      'src/manager/api/handlers/bulk/retry.ts',
+      'src/worker/executors/handler/steps/backoffs.ts',
+      'src/worker/executors/handler/steps/retries.ts',
+    ],
+    tests: [
+      /(unit|integration)\/.*(retry|retries|saga)/,
+      /cluster\/(attempts|tasks)\.|api\/bulk/,
+      /sdk\/(step-backoffs|step-limits|steps|workflow-failures)\./,
+    ],
+  },
+  {
+    name: 'probation',
+    sources: [
+      'src/model/probation.ts',
+      'src/cluster/commands/probation.ts',
+      'src/cluster/queries/probation.ts',
+      'src/cluster/queries/probation-states.ts',
+      'src/scheduler/rollout-search.ts',
+    ],
+    tests: [/probation/, /deployments\/registration/, /services\/old-version/],
+  },
+  {
+    name: 'deployments',
+    sources: [
+      'src/model/deployment.ts',
+      'src/cluster/commands/deployments',
+      'src/cluster/queries/deployments.ts',
+      'src/cluster/state/deployments.ts',
+      'src/manager/leadership/controllers/deployments.ts',
+      'src/manager/api/handlers/services/deployments.ts',
+    ],
+    tests: [/deployments/],
+  },
+  {
+    name: 'permissions',
+    sources: [
+      'src/model/permissions.ts',
+      'src/model/scope.ts',
+      'src/cluster/commands/permissions.ts',
+      'src/cluster/commands/retry-rights.ts',
+      'src/manager/api/access',
+      'src/manager/services/rights.ts',
+      'src/manager/shared/roles.ts',
+    ],
+    tests: [
+      /manager\/security\//,
+      /permissions|rights|cluster\/scope|refusals\/retry|api\/proxy-port/,
+    ],
+  },
+  {
+    name: 'services',
+    sources: ['src/scheduler/services'],
+    tests: [/\/services[/.]/, /probation\/standby/],
+  },
+];
+
+/** The TypeScript files at a path, which names a file or a folder. */
+function listFiles(path: string): string[] {
+  if (path.endsWith('.ts')) return [path];
+  return readdirSync(join(packageRoot(), path), { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith('.ts'))
+    .map((name) => `${path}/${name}`)
+    .sort();
+}
+
+export const listSources = ({ sources }: Subject): string[] => sources.flatMap(listFiles);
+
+export const listTestFiles = ({ tests }: Subject): string[] =>
+  ['test/unit', 'test/integration', 'test/sim']
+    .flatMap(listFiles)
+    .filter((path) => path.endsWith('.test.ts') && tests.some((pattern) => pattern.test(path)));

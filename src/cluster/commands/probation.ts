@@ -17,13 +17,10 @@ import {
   type HandlerProbation,
   hasPartPassed,
   isBeyondFailures,
-  isFailingOnNew,
-  isOldVersionNoBetter,
   isOnProbation,
   isStepPart,
   listOpenComparisons,
   type Probation,
-  STEP_MOVED,
   WARM_UP_MS,
   withFailureOnNew,
   withFirstTryOnOld,
@@ -42,7 +39,6 @@ import {
   findRolloutWorker,
   getRole,
   hasMoved,
-  hasOldWorker,
   isRetry,
   listOldWorkers,
   listUnfinishedTrials,
@@ -254,71 +250,28 @@ export interface FailedRun {
   readonly isRejected: boolean;
   /** The handler has thrown a RetryAfterError. */
   readonly hasDelay: boolean;
+  /** The run has been told to stop, for another reason than its timeout. */
+  readonly wasStopped: boolean;
 }
 
-export const isStepMismatch = ({ errors }: AttemptResult): boolean =>
-  errors[0]?.code === 'stepMismatch';
+export const getFailedPart = ({ result }: FailedRun): 'replay' | 'handler' =>
+  result.errors[0]?.code === 'stepMismatch' ? 'replay' : 'handler';
 
-/** Whether the worker has ended the run in order to leave the next try of a step to others. */
-export const isStepMove = (node: NodeEntry, { errors }: AttemptResult): boolean =>
-  Boolean(node.instance) && errors[0]?.code === STEP_MOVED;
-
-/** A rollback does not wait for long jobs, so a task may still be running on the failed version. */
-function hasOutlivedRollback(state: ClusterState, task: TaskEntry, node: NodeEntry): boolean {
-  const instance = findInstanceOf(state, node);
-  const service = instance && state.services.byId.get(instance.serviceId);
-  if (instance === undefined || service?.rollout.state !== 'rolledBack') return false;
-
-  const { version } = instance;
-  const hasFailed = version === service.probation?.version && version !== service.version;
-  return hasFailed && node.stopping && hasOldWorker(state, service, task);
-}
-
-/**
- * Called before a failed run ends. The result says what probation does with the failure:
- *
- * - moves: The task goes to a worker of the other version, and this run uses up no attempt.
- * - retries: The task is retried as usual, but the failure does not count against the node.
- * - null: The failure is none of probation's business.
- */
-export function judgeFailedRun(
+/** Called before a failed run ends. blame.ts decides what becomes of the task. */
+export function recordFailedRun(
   context: ApplyContext,
   task: TaskEntry,
   node: NodeEntry,
-  { result, nonRetryable, isRejected, hasDelay }: FailedRun,
-): 'moves' | 'retries' | null {
-  const { state } = context;
-  // The step has a try left, so it continues even if the rollout has ended in the meantime.
-  if (isStepMove(node, result)) return 'moves';
-  const worker = findRolloutWorker(state, task, node);
-  if (worker === null) {
-    const mayRepeat = task.options.maxAttempts > 1 && !nonRetryable && !hasDelay;
-    return mayRepeat && hasOutlivedRollback(state, task, node) ? 'moves' : null;
-  }
+  failure: FailedRun,
+): void {
+  const worker = findRolloutWorker(context.state, task, node);
+  const { result, nonRetryable, isRejected, hasDelay } = failure;
 
-  const { service, role, record } = worker;
-  const isLastAttempt = task.status.attempt >= attemptLimit(task);
-  if (role === 'old') {
+  if (worker?.role === 'old') {
+    const isLastAttempt = task.status.attempt >= attemptLimit(task);
     recordFailureOnOld(context, worker, task, !isRejected && (nonRetryable || isLastAttempt));
-    return null;
-  }
-
-  // After the delay that a receiver has asked for, any version would succeed.
-  if (hasDelay) return null;
-  const part = isStepMismatch(result) ? 'replay' : 'handler';
-  if (role === 'new') {
-    if (hasPartPassed(record, part)) return null;
+  } else if (worker?.role === 'new' && !hasDelay) {
+    const part = getFailedPart(failure);
     recordFailureOnNew(context, worker, task, { part, error: result.error ?? '' });
   }
-  if (task.options.maxAttempts === 1 || !hasOldWorker(state, service, task)) return null;
-
-  // The same version would refuse the same history or input again, so a second try is pointless.
-  if (part === 'replay' || isRejected) return 'moves';
-  if (nonRetryable) return null;
-
-  // The task has come back because nothing works on the old version, so a second move cannot help.
-  const hasComeBack = role === 'new' && hasMoved(task) && isOldVersionNoBetter(record);
-  if (hasComeBack && isFailingOnNew(record) && hasRule(state, 'probationOfRepairs'))
-    return 'retries';
-  return role === 'abandoned' || isRetry(task) || isLastAttempt ? 'moves' : 'retries';
 }

@@ -25,32 +25,22 @@ import type { NodeId, Session } from '../../model/ids.js';
 import { unreachable } from '../../model/invariant.js';
 import { isJob } from '../../model/kind.js';
 import type { AttemptOutcome, AttemptResult, Progress, Task } from '../../model/model.js';
-import { variantOf } from '../../model/node.js';
-import { withStatus } from '../../model/spec.js';
-import { hasRule } from '../../model/versions.js';
 import type { VolumeRef } from '../../model/volume.js';
 import { ENDING_CODES } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
-import { hasUntriedNode } from '../queries/avoid.js';
-import { awaitsNewVersion, findRollingService } from '../queries/probation.js';
 import { changeTask } from '../state/change-task.js';
 import { findFinished } from '../state/finished.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
 import { endPrefetch, lastAttempt, markStuck, withLastAttempt } from './attempts.js';
+import { judgeFailure } from './blame.js';
 import { applyGenerations } from './declared-volumes.js';
-import { recordFailure, recordSuccess } from './health.js';
+import { recordSuccess } from './health.js';
 import { resume, suspend } from './history/suspend.js';
 import { writeHistory } from './history/write.js';
 import { onInstanceReleased, reportInstance } from './instances.js';
 import { applyDelay } from './next-attempt.js';
 import { PREEMPTED } from './preemption.js';
-import {
-  type FailedRun,
-  isStepMismatch,
-  isStepMove,
-  judgeFailedRun,
-  judgeGoodRun,
-} from './probation.js';
+import { judgeGoodRun } from './probation.js';
 import { retryChildren } from './retry.js';
 import { abandonAttempt, endAttempt } from './tasks.js';
 
@@ -64,8 +54,6 @@ const REPORTED_AS: { readonly [Outcome in AttemptOutcome]?: FinalItem['state'] }
   skipped: 'failed',
 };
 
-/** How many times nodes may reject a task without that counting as an attempt. */
-const MAX_REJECTIONS = 8;
 /** A report is accepted even if the state is full, so the reason that it adds must be short. */
 const MAX_REVOCATION_CHARS = 200;
 
@@ -215,11 +203,9 @@ function applyFailure(
     nonRetryable,
     isRejected: rejected === true,
     hasDelay: postpone !== undefined,
+    wasStopped,
   };
-  // A drain or a preemption may overtake the report of a move. The step still has a try left.
-  const isOvertakenMove =
-    task.status.evicted && isStepMove(node, result) && hasRule(context.state, 'probationOfRepairs');
-  const moves = isOvertakenMove || (!wasStopped && assignBlame(context, node, task, failure));
+  const moves = judgeFailure(context, node, task, failure) === 'rejected';
 
   const delayMs = postpone && isJob(task.options) ? applyDelay(context, task, postpone) : null;
   const outcome = moves ? 'rejected' : state;
@@ -228,32 +214,6 @@ function applyFailure(
     delayMs,
     ranMs,
   });
-}
-
-/**
- * Records a failure against the node or its version. Returns whether the task moves to another node
- * without using up an attempt.
- */
-function assignBlame(
-  context: ApplyContext,
-  node: NodeEntry,
-  task: TaskEntry,
-  failure: FailedRun,
-): boolean {
-  const onProbation = judgeFailedRun(context, task, node, failure);
-  if (onProbation !== null) return onProbation === 'moves';
-
-  // A non-retryable error is the task's own, so it is not recorded against the node's health.
-  const blamesNode = failure.nonRetryable ? false : recordFailure(context, task, node);
-  const mayRepeat = task.options.maxAttempts > 1;
-  // During a rollout, the version that has written a history may still be able to continue it.
-  const needsOtherVersion =
-    mayRepeat && isStepMismatch(failure.result) && findRollingService(context.state, node) !== null;
-
-  // A refusal also counts against all workers of the same variant (queries/avoid.ts).
-  if (failure.isRejected || needsOtherVersion)
-    return addRejection(context, task, node, variantOf(node));
-  return blamesNode && mayRepeat && addRejection(context, task, node, null);
 }
 
 /** The result with the code `skipped`, if its error or exit code asks for a skip; else null. */
@@ -268,23 +228,6 @@ function toSkip(task: TaskEntry, result: AttemptResult): AttemptResult | null {
     error: `${code}: ${message}`,
     errors: [{ name: 'SkipError', message, code }],
   };
-}
-
-/** Returns false, and changes nothing, if the task cannot move to another node. */
-function addRejection(
-  context: ApplyContext,
-  task: TaskEntry,
-  node: NodeEntry,
-  variant: string | null,
-): boolean {
-  const { state } = context;
-  const rejections = [...task.status.rejections, { nodeId: node.id, variant }];
-  if (rejections.length > MAX_REJECTIONS) return false;
-
-  const rejected = withStatus(task, { rejections });
-  if (!awaitsNewVersion(state, rejected, node) && !hasUntriedNode(state, rejected)) return false;
-  changeTask(context, task, { rejections });
-  return true;
 }
 
 /** A release is free, unless it interrupted a task that must not start twice. */

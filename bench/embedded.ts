@@ -2,7 +2,8 @@
  * An application with `startAgent`, beside the same application on BullMQ with one Redis that syncs
  * every write, and beside the build in `--base`. The sides alternate. Memory is that of the
  * application and its Redis. BullMQ keeps 2,000 finished jobs, and Quorate all.
- * `node dist/bench/embedded.js --base CLONE [--rounds 5] [--seconds 1.5] [--node 24]`
+ * `node dist/bench/embedded.js --base CLONE [--rounds 5] [--seconds 1.5] [--node 24] [--only TEXT]`
+ * `--only` runs just the loads whose names contain the text, and records no result.
  */
 import { join, resolve } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
@@ -27,9 +28,11 @@ const { values } = parseArgs({
     seconds: { type: 'string', default: '1.5' },
     base: { type: 'string' },
     node: { type: 'string' },
+    only: { type: 'string', default: '' },
   },
 });
 const [rounds, seconds] = [Number(values.rounds), Number(values.seconds)];
+const isComplete = values.only === '';
 if (values.base === undefined) throw new Error('give --base, or run make bench NAME=embedded');
 
 const bin =
@@ -81,14 +84,20 @@ async function startApplication(build: string, side: number) {
 }
 
 const running: Awaited<ReturnType<typeof startApplication>>[] = [];
+
+async function measureMemory(figure: string, restMs: number): Promise<void> {
+  await setTimeout(restMs);
+  for (const { side, readMiB } of running) record(figure, side, readMiB());
+}
+
 try {
-  for (let round = 0; round < rounds; round++)
+  for (let round = 0; round < (isComplete ? rounds : 1); round++)
     for (const [side, build] of BUILDS.entries()) running.push(await startApplication(build, side));
-  await setTimeout(REST_MS);
-  for (const { side, readMiB } of running) record('memory at rest, MiB', side, readMiB());
+  if (isComplete) await measureMemory('memory at rest, MiB', REST_MS);
   await Promise.all(running.splice(BUILDS.length).map(({ stop }) => stop()));
 
   for (const [figure, load] of Object.entries(LOADS)) {
+    if (!figure.includes(values.only)) continue;
     progress(figure);
     // Round 0 warms up.
     for (let round = 0; round <= rounds; round++)
@@ -99,8 +108,7 @@ try {
         await setTimeout(load.callers > 1 ? 500 : 100);
       }
   }
-  await setTimeout(REST_AFTER_LOAD_MS);
-  for (const { side, readMiB } of running) record('memory after these loads, MiB', side, readMiB());
+  if (isComplete) await measureMemory('memory after these loads, MiB', REST_AFTER_LOAD_MS);
 } finally {
   await Promise.all(running.map(({ stop }) => stop()));
 }
@@ -117,4 +125,4 @@ printTable(
   ['', 'Quorate', 'over BullMQ with its Redis', 'over base'],
   rows.map(({ figure, ...row }) => [figure, ...Object.values(row).map(spread)]),
 );
-writeResult(`embedded-node${release}`, { rounds, seconds, rows });
+if (isComplete) writeResult(`embedded-node${release}`, { rounds, seconds, rows });

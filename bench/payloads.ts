@@ -5,6 +5,7 @@
  * an idle machine. `node dist/bench/payloads.js [--rounds 5] [--warm 1] [--seconds 2] [--only
  * TEXT,TEXT] [--managers 3,1] [--no-tls] [--slow-syncs] [--base CLONE] [--profile FOLDER]`
  * With `--no-peers`, every row is compared with the build in `--base` instead of BullMQ.
+ * With `--rabbitmq`, the rates are compared with those of three nodes of RabbitMQ instead.
  */
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
@@ -25,6 +26,7 @@ import { atRest } from '../test/support/stolen.js';
 import type { Pickup } from './support/latency.js';
 import type { Completed, PayloadWindow } from './support/payload.js';
 import { peer, peersInstalled } from './support/peers.js';
+import { startRabbitMq } from './support/rabbitmq.js';
 import { startRedis } from './support/redis.js';
 import { script } from './support/sides.js';
 import { delaySyncs } from './support/sync-delay.js';
@@ -38,6 +40,7 @@ const { values } = parseArgs({
     managers: { type: 'string', default: '3,1' },
     base: { type: 'string' },
     'no-peers': { type: 'boolean', default: false },
+    rabbitmq: { type: 'boolean', default: false },
     'no-tls': { type: 'boolean', default: false },
     'slow-syncs': { type: 'boolean', default: false },
     profile: { type: 'string' },
@@ -48,6 +51,7 @@ const rounds = Number(values.rounds);
 const warm = Number(values.warm);
 const seconds = Number(values.seconds);
 const hasPeers = !values['no-peers'];
+const peerName = values.rabbitmq ? 'RabbitMQ' : 'BullMQ';
 const sizes = values.managers.split(',').map(Number);
 const isWanted = (row: string): boolean =>
   values.only.split(',').some((text) => row.includes(text));
@@ -58,7 +62,7 @@ const SYNC_DELAY_MS = 2;
 /** A manager writes its state at the latest after this time. */
 const STATE_WRITE_MS = 1500;
 const PICKUP = "submit to start in the managers' first minute, ms";
-/** The only window that the other build runs beside BullMQ. */
+/** The only window that the other build runs beside the peer. */
 const BASE_ROW = 'tasks/s, 128 KiB';
 /** Small tasks come first: V8 compiles after a number of calls, which large ones take long to reach. */
 const WINDOWS: Record<string, Omit<PayloadWindow, 'seconds' | 'tag'>> = {
@@ -71,7 +75,7 @@ const WINDOWS: Record<string, Omit<PayloadWindow, 'seconds' | 'tag'>> = {
 
 interface System {
   readonly name: string;
-  /** The process of the leader; null for BullMQ. */
+  /** The process of the leader; null for the peer. */
   findLeader(): Promise<number | null>;
   /** Starts a process with workers and callers. */
   load<Reply>(kind: 'payload' | 'latency'): {
@@ -113,6 +117,36 @@ async function startQuorate(managers: number, variant: '' | 'TLS' | 'base'): Pro
   };
 }
 
+async function startBullMq(): Promise<System | null> {
+  const redis = await startRedis();
+  if (redis === null) return null;
+
+  const load = <Reply>(kind: string) => {
+    const remote = peer<object, Reply>('bullmq.mjs') as Remote<object, Reply>;
+    const request = (window: object) =>
+      kind === 'payload' ? { type: 'payloads', window } : { type: 'pickup', ...window };
+    return {
+      ask: (window: object) => remote.ask({ ...request(window), queue: kind, port: redis.port }),
+      end: () => remote.end(),
+    };
+  };
+  return { name: peerName, findLeader: async () => null, load, stop: redis.stop };
+}
+
+async function startQuorumQueues(): Promise<System | null> {
+  const cluster = await startRabbitMq();
+  if (cluster === null) return null;
+
+  const load = <Reply>() => {
+    const remote = peer<object, Reply>('rabbitmq.mjs') as Remote<object, Reply>;
+    return {
+      ask: (window: object) => remote.ask({ ...window, ports: cluster.ports }),
+      end: () => remote.end(),
+    };
+  };
+  return { name: peerName, findLeader: async () => null, load, stop: cluster.stop };
+}
+
 const isOnlyForCosts = ({ name }: System): boolean => hasPeers && name.startsWith('base');
 
 async function startSystems(): Promise<System[]> {
@@ -125,22 +159,13 @@ async function startSystems(): Promise<System[]> {
   }
 
   if (!hasPeers) return systems;
-  const redis = peersInstalled() ? await startRedis() : null;
-  if (redis === null) {
-    process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
-    return systems;
-  }
+  const startPeer = values.rabbitmq ? startQuorumQueues : startBullMq;
+  const other = peersInstalled() ? await startPeer() : null;
+  if (other !== null) return [...systems, other];
 
-  const load = <Reply>(kind: string) => {
-    const remote = peer<object, Reply>('bullmq.mjs') as Remote<object, Reply>;
-    const request = (window: object) =>
-      kind === 'payload' ? { type: 'payloads', window } : { type: 'pickup', ...window };
-    return {
-      ask: (window: object) => remote.ask({ ...request(window), queue: kind, port: redis.port }),
-      end: () => remote.end(),
-    };
-  };
-  return [...systems, { name: 'BullMQ', findLeader: async () => null, load, stop: redis.stop }];
+  const server = values.rabbitmq ? 'rabbitmq-server' : 'redis-server';
+  process.stderr.write(`${server} or the peers’ packages are missing: no ${peerName} column\n`);
+  return systems;
 }
 
 /** By row and system. */
@@ -203,19 +228,20 @@ async function measureRates(systems: readonly System[]): Promise<void> {
 if (values['slow-syncs']) delaySyncs(SYNC_DELAY_MS);
 const systems = await startSystems();
 try {
-  if (isWanted(PICKUP)) await measurePickup(systems.filter((system) => !isOnlyForCosts(system)));
+  if (isWanted(PICKUP) && !values.rabbitmq)
+    await measurePickup(systems.filter((system) => !isOnlyForCosts(system)));
   await measureRates(systems);
 } finally {
   progress('');
   await Promise.all(systems.map((system) => system.stop()));
 }
 
-/** Rates are compared with BullMQ's, and the leader's costs with those of the other build. */
-const COLUMNS = ['Quorate', 'TLS', 'BullMQ or base', 'Quorate / that', 'TLS / that'];
+/** Rates are compared with the peer's, and the leader's costs with those of the other build. */
+const COLUMNS = ['Quorate', 'TLS', `${peerName} or base`, 'Quorate / that', 'TLS / that'];
 const tabulate = (managers: number) =>
   Object.entries(samples).map(([row, bySystem]) => {
     const [plain = [], tls] = [bySystem[nameOf(managers)], bySystem[nameOf(managers, 'TLS')]];
-    const other = bySystem['BullMQ'] ?? bySystem[nameOf(managers, 'base')];
+    const other = bySystem[peerName] ?? bySystem[nameOf(managers, 'base')];
     return {
       row,
       cells: [
@@ -230,7 +256,7 @@ const tabulate = (managers: number) =>
 
 for (const managers of sizes)
   printTable(
-    `Managers: ${managers}. Median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s, ${hasPeers ? 'beside BullMQ; CPU and disk ' : ''}beside the base`,
+    `Managers: ${managers}. Median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s, ${hasPeers ? `beside ${peerName}; CPU and disk ` : ''}beside the base`,
     ['', ...COLUMNS],
     tabulate(managers).map(({ row, cells }) => [
       row,
@@ -238,10 +264,15 @@ for (const managers of sizes)
     ]),
   );
 
-if (hasPeers && values['slow-syncs']) {
-  if (sizes.includes(3) && Object.keys(WINDOWS).every(isWanted))
-    writeResult('slow-syncs', { rounds, warm, seconds, columns: COLUMNS, results: tabulate(3) });
-} else if (hasPeers && values.only === '' && values.managers === '3,1') {
+const hasMeasuredPeer = systems.some(({ name }) => name === peerName);
+const hasAllRates = hasMeasuredPeer && sizes.includes(3) && Object.keys(WINDOWS).every(isWanted);
+const settings = { rounds, warm, seconds, columns: COLUMNS };
+if (values.rabbitmq) {
+  if (hasAllRates && !values['slow-syncs'])
+    writeResult('rabbitmq', { ...settings, results: tabulate(3) });
+} else if (values['slow-syncs']) {
+  if (hasAllRates) writeResult('slow-syncs', { ...settings, results: tabulate(3) });
+} else if (hasMeasuredPeer && values.only === '' && values.managers === '3,1') {
   const [results, oneManager] = sizes.map(tabulate);
-  writeResult('payloads', { rounds, warm, seconds, columns: COLUMNS, results, oneManager });
+  writeResult('payloads', { ...settings, results, oneManager });
 }

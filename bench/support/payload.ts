@@ -1,4 +1,4 @@
-/** Inputs and timed loops that Quorate's load and BullMQ's (bench/peers/bullmq.mjs) share. */
+/** Inputs and timed loops that Quorate's load shares with the loads in bench/peers. */
 import { randomUUID } from 'node:crypto';
 
 const ROW_BYTES = 128;

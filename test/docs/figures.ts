@@ -5,6 +5,7 @@ import { LOADS } from '../support/step-loads.js';
 import { formatTable } from './generated.js';
 import {
   type DensityFigure,
+  isRecorded,
   type Result,
   type ResultName,
   readResult,
@@ -23,6 +24,17 @@ const tabulateEmbedded = (release: number, { rows }: Result<'embedded-node20'>):
   [`Node.js ${release}`, 'Quorate', 'over BullMQ with its Redis', 'over `baseline`'],
   ...rows.map((measured) =>
     row(measured.figure, measured.quorate, measured.overBullmq, measured.overBase),
+  ),
+];
+
+const tabulateRates = (
+  title: string,
+  peer: string,
+  { results }: Result<'slow-syncs'>,
+): string[][] => [
+  [title, 'three managers', peer, 'ratio'],
+  ...results.flatMap(({ row: name, cells }) =>
+    /^(tasks|run)\/s/.test(name) ? [row(name, cells[0], cells[2], cells[3])] : [],
   ),
 ];
 
@@ -89,12 +101,8 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
         : [],
     ),
   ],
-  'slow-syncs': ({ results }) => [
-    ['2 ms more for a sync', 'three managers', 'BullMQ', 'ratio'],
-    ...results.flatMap(({ row: name, cells }) =>
-      /^(tasks|run)\/s/.test(name) ? [row(name, cells[0], cells[2], cells[3])] : [],
-    ),
-  ],
+  'slow-syncs': (result) => tabulateRates('2 ms more for a sync', 'BullMQ', result),
+  rabbitmq: (result) => tabulateRates('three copies each', 'RabbitMQ', result),
   'embedded-node20': (result) => tabulateEmbedded(20, result),
   'embedded-node24': (result) => tabulateEmbedded(24, result),
   aged: ({ rows }) => [
@@ -255,6 +263,8 @@ export const FIGURE_NAMES: readonly ResultName[] = (Object.keys(TABLES) as Resul
  * `baseline` are replaced by the numbers of the releases, because their meaning changes with each release.
  */
 export function renderFigures<Name extends ResultName>(name: Name, resultsPath: string): string {
+  if (!isRecorded(name)) return 'We have not recorded this measurement yet.';
+
   const result = readResult(name);
   const { release, baseRelease } = result;
   const nameReleases = (cell: string): string =>

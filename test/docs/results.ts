@@ -39,6 +39,7 @@ interface Results {
   /** The cells are: without TLS, with it, the peer, and the two ratios. */
   payloads: { results: PayloadRows; oneManager: PayloadRows };
   'slow-syncs': { results: PayloadRows };
+  rabbitmq: { results: PayloadRows };
   'embedded-node20': { rows: EmbeddedRow[] };
   'embedded-node24': { rows: EmbeddedRow[] };
   aged: { rows: ({ figure: string } & Record<'ours' | 'base' | 'ratio', Series>)[] };
@@ -102,5 +103,7 @@ export const listResults = (): string[] =>
     .filter((file) => file.endsWith('.json'))
     .map((file) => basename(file, '.json'))
     .sort();
+
+export const isRecorded = (name: ResultName): boolean => listResults().includes(name);
 
 export const shortRevision = ({ revision }: Provenance): string => `${revision}`.slice(0, 8);

@@ -1,6 +1,6 @@
 /** Draws the chart of README.md from bench/results/. */
 import { ratios, type Series } from '../support/report.js';
-import { readResult, shortRevision } from './results.js';
+import { isRecorded, readResult, shortRevision } from './results.js';
 
 type Spread = Pick<Series, 'median' | 'lowest' | 'highest'>;
 type Figures = readonly [ours: Spread, theirs: Spread, oursOverTheirs: Spread];
@@ -19,6 +19,7 @@ const latency = readResult('latency');
 const payloads = readResult('payloads');
 const workflows = readResult('workflows');
 const queues = readResult('queues');
+const rabbitMq = isRecorded('rabbitmq') ? readResult('rabbitmq') : null;
 
 function required<Value>(value: Value | undefined, name: string): Value {
   if (value === undefined) throw new Error(`the results in bench/ have no figure "${name}"`);
@@ -49,6 +50,14 @@ function payloadRow(label: string, name: string, results = payloads.results): Ro
   return { label, unit: name.endsWith('ms') ? 'ms' : '/s', figures: [cell(0), cell(2), cell(3)] };
 }
 
+const listRateRows = (results: typeof payloads.results): Row[] => [
+  payloadRow('Submit and await, 64 callers', 'run/s, 64 callers', results),
+  payloadRow('Submit and await, one caller', 'run/s, one caller', results),
+  ...[2, 16, 128].map((size) =>
+    payloadRow(`Tasks with ${size} KiB of input`, `tasks/s, ${size} KiB`, results),
+  ),
+];
+
 function workflowRow(label: string, name: string): Row {
   const found = workflows.rows.find(({ shape }) => shape === name);
   const { quorate, bullmq, ratio } = required(found, name);
@@ -66,6 +75,8 @@ interface Section {
   readonly title: string;
   readonly peer: string;
   readonly rows: readonly Row[];
+  /** A line below the bars. */
+  readonly note?: string;
 }
 
 const SECTIONS: readonly Section[] = [
@@ -107,13 +118,13 @@ const SECTIONS: readonly Section[] = [
   {
     title: 'The same, if a sync takes 2 ms more',
     peer: 'BullMQ',
-    rows: [
-      payloadRow('Submit and await, 64 callers', 'run/s, 64 callers', slowSyncs.results),
-      payloadRow('Submit and await, one caller', 'run/s, one caller', slowSyncs.results),
-      ...[2, 16, 128].map((size) =>
-        payloadRow(`Tasks with ${size} KiB of input`, `tasks/s, ${size} KiB`, slowSyncs.results),
-      ),
-    ],
+    rows: listRateRows(slowSyncs.results),
+  },
+  {
+    title: 'Three copies each: quorum queues',
+    peer: 'RabbitMQ',
+    rows: rabbitMq === null ? [] : listRateRows(rabbitMq.results),
+    note: 'Quorum queues also sync each task on a majority, but RabbitMQ keeps no record of a task that you could look up later.',
   },
   {
     title: 'Three managers, one PostgreSQL',
@@ -125,6 +136,8 @@ const SECTIONS: readonly Section[] = [
     ],
   },
 ];
+
+const MEASURED_SECTIONS = SECTIONS.filter(({ rows }) => rows.length > 0);
 
 const WIDTH = 860;
 const LINE = 24;
@@ -180,15 +193,24 @@ rect { fill: var(--page, #fff) } text { fill: var(--text, #000) } path { fill: n
 .faster { stroke: var(--faster, #79b8ff); stroke-width: 15 } .slower { stroke: var(--slower, #ffb066); stroke-width: 15 }`;
 
 function listConditions(): string[] {
-  const results = [embedded, lifecycle, latency, payloads, slowSyncs, workflows, queues];
+  const results = [
+    embedded,
+    lifecycle,
+    latency,
+    payloads,
+    slowSyncs,
+    workflows,
+    queues,
+    rabbitMq,
+  ].filter((result) => result !== null);
   const machines = new Set(
     results.map(({ machine }) => `${machine.cores} cores, Node.js ${machine.node.slice(1)}`),
   );
   return [
     'Bars: the median of the ratios of alternating rounds, on a logarithmic scale. Whiskers: the lowest and highest round.',
-    `Servers, workers and callers share one machine (${[...machines].join('; ')}). Handlers do no work. No TLS.`,
-    'Redis syncs every write. Three managers keep three copies on the one disk; Redis and PostgreSQL keep one.',
-    `Measured on revision ${[...new Set(results.map(shortRevision))].join(', ')}.`,
+    `Servers, workers and callers share one machine (${[...machines].join('; ')}).`,
+    'Redis syncs every write. Three managers keep three copies, while Redis and PostgreSQL keep one.',
+    `Handlers do no work. No TLS. Measured on revision ${[...new Set(results.map(shortRevision))].join(', ')}.`,
   ];
 }
 
@@ -200,9 +222,14 @@ export function drawSpeedChart(): string {
   ];
 
   let y = 58;
-  for (const section of SECTIONS) {
+  for (const section of MEASURED_SECTIONS) {
     parts.push(drawSection(section, y));
-    y += (section.rows.length + 1.5) * LINE;
+    y += section.rows.length * LINE;
+    if (section.note !== undefined) {
+      y += LINE;
+      parts.push(text(COLUMN.label, y, 'muted', section.note));
+    }
+    y += 1.5 * LINE;
   }
   for (const line of listConditions()) {
     parts.push(text(COLUMN.label, y, 'muted', line));
@@ -211,7 +238,7 @@ export function drawSpeedChart(): string {
 
   return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${y}" width="${WIDTH}" font-family="Helvetica, Arial, sans-serif" font-size="13">
 <!-- Generated from test/docs/ by make docs. Do not edit. -->
-<title>Quorate's speed, relative to BullMQ and pg-boss</title>
+<title>Quorate's speed, relative to other job queues</title>
 <style>${STYLE}</style>
 <rect width="100%" height="100%" rx="6"/>
 ${parts.join('\n')}

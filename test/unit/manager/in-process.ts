@@ -11,6 +11,7 @@ import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstr
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { type OpenOptions, openManager } from '../../../src/manager/open.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
+import { QuorateError } from '../../../src/protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
@@ -233,10 +234,20 @@ export async function startTlsCluster(t: Owner, flags: ManagerOptions = {}, cloc
 
   async function joinManager(): Promise<RunningManager> {
     const id = await cluster.add();
-    await prepareDirectory(
-      cluster.directoryOf(id),
-      await createJoinIntent(withToken(managerToken), m1.apiAddress, systemRandom),
-    );
+
+    // `createJoinIntent` waits five seconds for one response, and a starved machine can stall for
+    // longer. So the call is repeated, as a manager that joins by itself would repeat it.
+    await until(async () => {
+      try {
+        const intent = await createJoinIntent(withToken(managerToken), m1.apiAddress, systemRandom);
+        await prepareDirectory(cluster.directoryOf(id), intent);
+        return true;
+      } catch (error) {
+        if (error instanceof QuorateError && error.code === 'noLeader') return false;
+        throw error;
+      }
+    }, 'a response from the first manager');
+
     return cluster.start(id, {}, { clock, token: () => managerToken });
   }
 

@@ -11,6 +11,7 @@ import type { Logger } from '../../shared/logger.js';
 import type { Members } from '../members/members.js';
 import type { PeerTransport } from '../peers/transport.js';
 import { type DiskSpace, safeWriteRate } from '../shared/disk-space.js';
+import type { ApplyDelay } from './apply-delay.js';
 import type { GroupCommit, StateWrite } from './group-commit.js';
 import { type HeartbeatDelay, isLongAppend } from './heartbeat-delay.js';
 import type { LeaderRole } from './leader-role.js';
@@ -35,6 +36,7 @@ export interface EffectRunnerOptions {
   readonly clock: Clock;
   readonly disk: () => DiskSpace | null;
   readonly machine: StateMachine;
+  readonly applyDelay: ApplyDelay;
   readonly groupCommit: GroupCommit;
   readonly heartbeatDelay: HeartbeatDelay;
   readonly proposals: Proposals;
@@ -65,7 +67,7 @@ export class EffectRunner {
   }
 
   run(raft: Raft, effects: Effects): void {
-    const { machine, groupCommit, transport, counters, snapshots } = this.#options;
+    const { machine, applyDelay, groupCommit, transport, counters, snapshots } = this.#options;
     const { proposals, reads, storage, step, fail, heartbeatDelay, clock } = this.#options;
 
     for (const write of effects.writes) {
@@ -86,7 +88,10 @@ export class EffectRunner {
 
     for (const { to, term } of effects.snapshots) snapshots.send(to, term);
     for (const { index, term } of effects.rejected) proposals.abandonEntry(index, term);
-    for (const entry of effects.apply) machine.queued.push(entry);
+    for (const entry of effects.apply) {
+      machine.queued.push(entry);
+      applyDelay.onCommitted(entry);
+    }
     for (const { context, granted, index } of effects.reads)
       reads.onResponse(context, granted, index);
     reads.applied(machine.index);
@@ -144,11 +149,20 @@ export class EffectRunner {
   }
 
   /**
-   * Applies committed entries until `deadline`, and at least one unless the disk is behind. Returns
-   * whether it did any work.
+   * Whether the core may hand out further committed entries. A backlog stays in the core, which can
+   * drop it from memory. Entries that only wait for the tick are no backlog.
+   */
+  get acceptsEntries(): boolean {
+    const { machine, applyDelay } = this.#options;
+    return machine.queued.isEmpty() || applyDelay.isDelaying;
+  }
+
+  /**
+   * Applies committed entries until `deadline`, and at least one unless the disk is behind or the
+   * entries wait for the tick. Returns whether it did any work.
    */
   applyQueued(raft: Raft, deadline: MonotonicTime): boolean {
-    const { machine, waiters, reads, role, clock } = this.#options;
+    const { machine, applyDelay, waiters, reads, role, clock } = this.#options;
     if (machine.replacing !== null) return false;
 
     const { writer } = machine;
@@ -159,7 +173,12 @@ export class EffectRunner {
       return true;
     }
 
-    if (machine.queued.isEmpty()) return false;
+    if (machine.queued.isEmpty()) {
+      applyDelay.onAllApplied();
+      return false;
+    }
+    if (applyDelay.isDelaying) return false;
+
     // Only followers pace applying. A leader paces its proposals instead.
     const isPaced = role.leadership === null;
     const indexBefore = machine.index;

@@ -19,6 +19,7 @@ import { getClusterFlags } from '../shared/cluster-flags.js';
 import type { ManagerConfig } from '../shared/config.js';
 import { canStageSnapshot, type DiskSpace } from '../shared/disk-space.js';
 import { LimitedLog } from '../shared/log-limit.js';
+import { ApplyDelay } from './apply-delay.js';
 import { EffectRunner } from './effect-runner.js';
 import { Failover } from './failover.js';
 import { GroupCommit } from './group-commit.js';
@@ -114,7 +115,7 @@ export function createCore(options: ReplicaOptions): Raft {
   const { recovered } = options.storage;
   const { electionTicks, heartbeatTicks } = timing;
   // PERF: commitWithTick saves two messages each way per commit (bench/README.md). In exchange,
-  // followers apply entries up to a tick later.
+  // followers learn of a commit up to a tick later.
   const raftOptions: RaftOptions = {
     ...DEFAULT_OPTIONS,
     electionTicks,
@@ -231,6 +232,11 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
   const readTimeoutMs = Math.min(timing.writeTimeoutMs, MAX_READ_MS);
   const readRetryMs = 2 * electionTimeoutMs;
   const reads = new Reads(readTimeoutMs, readRetryMs);
+  const applyDelay = new ApplyDelay(() => {
+    // A manager that has just lost its leadership may still owe its callers their outcomes.
+    const hasCallers = reads.isBusy || !waiters.isEmpty || proposals.batchesInFlight > 0;
+    return core().isLeader || hasCallers || !isRunning();
+  });
 
   const snapshots: Snapshots = new Snapshots({
     storage,
@@ -331,6 +337,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     clock,
     disk: monitor.disk,
     machine,
+    applyDelay,
     groupCommit,
     heartbeatDelay,
     proposals,
@@ -361,6 +368,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
   return {
     admission: new WriteAdmission(clock, monitor, machine, () => isAlive() && core().isLeader),
     repairLog: new RepairLog(logger),
+    applyDelay,
     counters,
     effectRunner,
     failover,

@@ -449,6 +449,8 @@ export class Replica {
     const awaitsCommits = () => this.isLeader && proposals.batchesInFlight > 0;
     while (awaitsCommits() && clock.nowMs() < deadline) await sleep(clock, 5);
 
+    // A follower may have committed entries that were waiting for its tick.
+    if (!machine.queued.isEmpty()) this.#iterate();
     machine.writer.writeSoon();
     const awaitsWrite = () => this.#alive && (groupCommit.busy || !machine.writer.clean);
     while (awaitsWrite() && clock.nowMs() < deadline) {
@@ -574,8 +576,7 @@ export class Replica {
     let hasMoreWork = true;
     while (hasMoreWork) {
       const packed = role.proposeQueued(raft);
-      // The core hands out further committed entries only once the previous ones are applied.
-      const drained = raft.drain(this.#effects, this.#machine.queued.isEmpty());
+      const drained = raft.drain(this.#effects, effectRunner.acceptsEntries);
       if (drained) effectRunner.run(raft, this.#effects);
       const applied = effectRunner.applyQueued(raft, startedAt + MAX_ITERATION_MS);
       this.#checkRole(raft);
@@ -658,6 +659,7 @@ export class Replica {
     if (!this.#parts.heartbeatDelay.isLongMessageInTransit(nowMs))
       this.#parts.proposals.expire(nowMs);
     this.#parts.reads.expire(nowMs);
+    this.#parts.applyDelay.onTick();
     // Iterate now, so that heartbeats do not have to wait for another pass over the sockets.
     this.#iterate();
   }

@@ -161,6 +161,11 @@ export class Waiters {
     this.events = new EventWaiters(clock);
   }
 
+  get isEmpty(): boolean {
+    const { finished, attempts, progress, streams, events } = this;
+    return finished.size + attempts.size + progress.size + streams.size + events.size === 0;
+  }
+
   event(event: ClusterEvent): void {
     if (event.type === 'finished') this.finished.wake(event.taskId);
     if (event.type === 'finished' || event.type === 'started') this.attempts.wake(event.taskId);

@@ -27,6 +27,7 @@ const ISOLATED_IF_SLOW = ['test/sim/', 'test/chaos/'];
 /** Folders that join the process of another, because they run the same code or very little. */
 const JOINED: Readonly<Record<string, string>> = {
   scheduler: 'cluster',
+  probation: 'cluster',
   services: 'sdk',
   deployments: 'sdk',
   errors: 'sdk',

@@ -66,6 +66,7 @@ export const SUBJECTS: readonly Subject[] = [
     name: 'probation',
     sources: [
       'src/model/probation.ts',
+      'src/cluster/commands/blame.ts',
       'src/cluster/commands/probation.ts',
       'src/cluster/queries/probation.ts',
       'src/cluster/queries/probation-states.ts',

@@ -55,7 +55,7 @@ export class Slot {
     const root = packageRoot();
     cpSync(join(root, 'package.json'), join(directory, 'package.json'));
     // Link the packages and the files that tests read.
-    for (const name of ['node_modules', 'python', ...FOLDERS])
+    for (const name of ['node_modules', 'python', 'docs', 'examples', 'deploy', ...FOLDERS])
       symlinkSync(join(root, name), join(directory, name));
     for (const folder of FOLDERS) {
       cpSync(join(COMPILED, folder), join(directory, 'dist', folder), {

@@ -29,6 +29,11 @@ t.test('guards are deleted, conditions are negated, and boundaries are moved', a
   ]);
 });
 
+t.test('a value beside a condition is no guard', async (t) => {
+  const module = parseModule('options.ts', 'run({ ...(hasGroup && { group }) });');
+  t.same(findFaults(module).map(describeFault), ['options.ts:1 | hasGroup → true']);
+});
+
 /** Calls the example with the fault that has this description, or without any fault. */
 async function admit(description: string | null, ...args: unknown[]): Promise<string> {
   const fault = FAULTS.find((each) => describeFault(each) === `admit.ts:${description}`);

@@ -18,6 +18,8 @@ export interface Fault {
 }
 
 const EXITS = ['ReturnStatement', 'ThrowStatement', 'ContinueStatement', 'BreakStatement'];
+/** These operands are values and no conditions, as in `...(hasGroup && { group })`. */
+const VALUES = ['ObjectExpression', 'ArrayExpression', 'Literal', 'TemplateLiteral'];
 
 function leavesEarly({ consequent }: IfStatement): boolean {
   const last = consequent.type === 'BlockStatement' ? consequent.body.at(-1) : consequent;
@@ -41,6 +43,7 @@ function listChanges(node: AnyNode): [AnyNode, Change][] {
     // `a && b && c` has three operands, and `a && b` is not among them.
     return [node.left, node.right]
       .filter((side) => side.type !== 'LogicalExpression' || side.operator !== node.operator)
+      .filter((operand) => !VALUES.includes(operand.type))
       .map((operand) => [operand, deleted]);
   }
 

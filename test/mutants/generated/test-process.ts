@@ -3,6 +3,7 @@
  * loading the product costs more than most tests. It reports on descriptor 3.
  */
 import { readFileSync, writeFileSync, writeSync } from 'node:fs';
+import module from 'node:module';
 import t, { type Test } from '../../exact-tap.js';
 import type { Job, TestResult } from './run.js';
 import { noted } from './switches.js';
@@ -24,6 +25,9 @@ async function load(file: string): Promise<Declaration[]> {
     setTimeout: () => {},
   });
   await import(`../../../${file.replace(/\.ts$/, '.js')}`);
+
+  // Node.js 22 would save its compile cache on exit, but the parent kills this process.
+  (module as { flushCompileCache?(): void }).flushCompileCache?.();
   return declared;
 }
 

@@ -59,7 +59,7 @@ export const SUBJECTS: readonly Subject[] = [
     tests: [
       /(unit|integration)\/.*(retry|retries|saga)/,
       /cluster\/(attempts|tasks)\.|api\/bulk/,
-      /sdk\/(step-backoffs|step-limits|steps|workflow-failures)\./,
+      /sdk\/(batch-isolation|step-backoffs|step-limits|steps|workflow-failures)\./,
     ],
   },
   {

@@ -8,6 +8,7 @@ import { MEMBERSHIP } from './membership-mutants.js';
 import type { Mutant } from './mutant.js';
 import { NOTIFICATIONS } from './notification-mutants.js';
 import { OVERLOAD } from './overload-mutants.js';
+import { PROBATION } from './probation-mutants.js';
 import { QUEUES } from './queue-mutants.js';
 import { RAFT } from './raft-mutants.js';
 import { SCHEDULER } from './scheduler-mutants.js';
@@ -36,6 +37,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...UPGRADE,
   ...WORKFLOWS,
   ...SERVICES,
+  ...PROBATION,
   ...NOTIFICATIONS,
   ...BACKUPS,
   ...STEPS,

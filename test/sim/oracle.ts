@@ -42,6 +42,7 @@ import { PlaceChecker } from './checkers/places.js';
 import { PrefetchChecker } from './checkers/prefetch.js';
 import { QueueChecker } from './checkers/queues.js';
 import { ReadChecker } from './checkers/reads.js';
+import { RepeatChecker } from './checkers/repeats.js';
 import { RolloutChecker } from './checkers/rollouts.js';
 import { ScheduleChecker } from './checkers/schedules.js';
 import { ServiceChecker } from './checkers/services.js';
@@ -77,6 +78,7 @@ export class Oracle {
   readonly versions = new VersionChecker();
   readonly rollouts = new RolloutChecker();
   readonly deployments = new DeploymentChecker();
+  readonly repeats = new RepeatChecker();
   readonly manifests = new ManifestChecker();
   readonly events = new EventChecker();
   /** The records that a disk must hold, including those of finished tasks. */
@@ -170,6 +172,7 @@ export class Oracle {
     this.services.batch(block, this.state);
     this.versions.batch(block, outcomes, this.state);
     this.rollouts.batch(block, outcomes, this.state);
+    this.repeats.batch(block, outcomes, this.state);
     this.queues.batch(block, outcomes);
     this.prefetch.batch(block, outcomes, this.state, this.finished);
     this.schedules.block(block, outcomes, entry.index);

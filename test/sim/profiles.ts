@@ -236,6 +236,8 @@ export interface Plan {
   readonly services: boolean;
   /** With `services`: the first client deploys one application instead. */
   readonly deployments: boolean;
+  /** With `services`: the first client instead updates a service whose instances run workers. */
+  readonly mailers?: boolean;
   /** Half of the jobs are preemptible, at a low priority. */
   readonly preemption: boolean;
   /** The first client keeps a backlog of quick tasks, so that workers prefetch. */

@@ -145,6 +145,7 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   addCounts('services.', oracle.versions.stats);
   addCounts('services.', oracle.rollouts.stats);
   addCounts('deployments.', oracle.deployments.stats);
+  addCounts('repeats.', oracle.repeats.stats);
   addCounts('asked.', oracle.asked.stats);
   addCounts('reads.', oracle.reads.stats);
   addCounts('schedules.', oracle.schedules.stats);

@@ -2,6 +2,7 @@ import type { QuorateClient } from '../../src/client/index.js';
 import { hasFailedAtGate } from '../../src/cluster/queries/rollout-gates.js';
 import { ALL_TASKS } from '../../src/cluster/state/queues/paused.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
+import { handlerOf } from '../../src/model/model.js';
 import { getVersion } from '../../src/model/service.js';
 import { getNewestVersion } from '../../src/model/versions.js';
 import type { Verification } from '../../src/protocol/schemas/managers.js';
@@ -11,6 +12,7 @@ import { findDeviation } from './checkers/services.js';
 import { checkState } from './checkers/states.js';
 import { DeploymentWorkload } from './deployments.js';
 import { fail } from './failure.js';
+import { MAIL } from './mailers.js';
 import { incomplete } from './new-disks.js';
 import { LIMITED_QUEUES } from './queue-settings.js';
 import { SimRandom } from './random.js';
@@ -88,6 +90,7 @@ export async function settle(world: World): Promise<void> {
       `operations that never end: ${world.clients.flatMap((client) => [...client.underWay.values()].map((operation) => operation.what)).join('; ')}`,
   );
 
+  if (world.plan.mailers) await untilMailsSent(world);
   if (world.plan.services) await endServices(world);
   await until(
     world,
@@ -283,6 +286,13 @@ async function endDeployments(world: World): Promise<void> {
     await client.applications.delete(SHOP);
   };
   await operate(world, deployAndRemove, []);
+}
+
+/** Checks that probation leaves no job waiting. Only the mailer's workers can run those jobs. */
+async function untilMailsSent(world: World): Promise<void> {
+  const { tasks } = world.oracle.state;
+  const isDone = (): boolean => ![...tasks.values()].some(({ run }) => handlerOf(run) === MAIL);
+  await until(world, 'liveness', 240_000, isDone, () => describeUnfinished(world));
 }
 
 /** Checks that every service converges, then removes them all so that the cluster becomes idle. */

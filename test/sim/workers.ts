@@ -14,6 +14,7 @@ import type { Heard } from './checkers/prefetch.js';
 import { isWorkflowId } from './checkers/workflows.js';
 import { SimFailure } from './failure.js';
 import { checkResults } from './graphs.js';
+import { simulateMailers } from './mailers.js';
 import { simulatePrograms } from './programs.js';
 import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
@@ -97,7 +98,9 @@ export class SimWorker {
               logger: world.logger(process),
               maxBlockMs: 300_000,
             }),
-            exec: servers,
+            exec: world.plan.mailers
+              ? simulateMailers(world, process, this.nodeId, servers)
+              : servers,
             ...(world.plan.services && { container: servers }),
           },
         }),

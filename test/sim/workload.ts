@@ -13,6 +13,7 @@ import { canonical } from './checkers/ledger.js';
 import { DeploymentWorkload } from './deployments.js';
 import { fail, SimFailure } from './failure.js';
 import { GraphWorkload } from './graphs.js';
+import { MailerWorkload } from './mailers.js';
 import { exclusiveProgram } from './programs.js';
 import { drawQueueSettings, LIMITED_QUEUES } from './queue-settings.js';
 import { SimRandom } from './random.js';
@@ -182,6 +183,9 @@ export class Workload {
     if (plan.deployments && clients[0] === this) {
       const random = new SimRandom(plan.seed, 'deployments');
       this.#keepGraphs(new DeploymentWorkload(this.client, random), random, 300);
+    } else if (plan.mailers && clients[0] === this) {
+      const random = new SimRandom(plan.seed, 'mailers');
+      this.#keepGraphs(new MailerWorkload(this.#world, this.client, random), random, 300);
     } else if (plan.services && clients[0] === this) {
       const random = new SimRandom(plan.seed, 'services');
       this.#keepServices(new ServiceWorkload(this.client, random, plan.workers), random);
@@ -311,7 +315,7 @@ export class Workload {
 
   /** In the background, works on workflows until the cluster is healed. */
   #keepGraphs(
-    graphs: GraphWorkload | StepWorkload | DeploymentWorkload,
+    graphs: GraphWorkload | StepWorkload | DeploymentWorkload | MailerWorkload,
     random: SimRandom,
     everyMs = 1000,
   ): void {

@@ -5,6 +5,7 @@
  */
 
 import { excludesNode, isPaced, isPausedFor } from '../../../src/cluster/queries/avoid.js';
+import { findRolloutExclusion } from '../../../src/cluster/queries/probation.js';
 import { hasInstances } from '../../../src/cluster/queries/services.js';
 import {
   addUsage,
@@ -116,6 +117,25 @@ function sparesServices(state: ClusterState, task: Task, node: NodeEntry): boole
   );
 }
 
+/**
+ * EXCUSE(order-during-probation): If a rollout keeps a first attempt off a free worker, the similar
+ * tasks behind that attempt wait too. A task that has run before may be anywhere in its queue.
+ */
+function waitsBehindExcluded(
+  state: ClusterState,
+  due: readonly TaskEntry[],
+  task: TaskEntry,
+  node: NodeEntry,
+): boolean {
+  return due.some(
+    (other) =>
+      other.schedulingClass === task.schedulingClass &&
+      other.status.attempts.length === 0 &&
+      (other.queuedSeq < task.queuedSeq || task.status.attempts.length > 0) &&
+      findRolloutExclusion(state, other, node) !== null,
+  );
+}
+
 /** Tries every task on every node, after a complete pass that has placed nothing. */
 export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.state.nowMs): void {
   const { state, reservations } = scheduler;
@@ -167,6 +187,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
         !canColocate(state, node, task) ||
         excludesNode(state, task, node) ||
         sparesServices(state, task, node) ||
+        waitsBehindExcluded(state, due, task, node) ||
         // A slowed node is offered only to the first task of a class.
         isPaced(state, task, node) ||
         isPausedFor(state, task, node)

@@ -29,5 +29,9 @@ export function uuidBytes(random: Random): Uint8Array {
 const LETTERS = 'abcdefghjkmnpqrstuvwxyz23456789';
 
 /** A random string without letters that are easily confused. */
-export const randomString = (random: Random, length: number): string =>
-  Array.from({ length }, () => LETTERS[Math.floor(fraction(random) * LETTERS.length)]).join('');
+export function randomString(random: Random, length: number): string {
+  // PERF: each write of a client needs such a string as its id, and `Array.from` is slow.
+  let text = '';
+  while (text.length < length) text += LETTERS[Math.floor(fraction(random) * LETTERS.length)];
+  return text;
+}

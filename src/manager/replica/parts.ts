@@ -232,11 +232,9 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
   const readTimeoutMs = Math.min(timing.writeTimeoutMs, MAX_READ_MS);
   const readRetryMs = 2 * electionTimeoutMs;
   const reads = new Reads(readTimeoutMs, readRetryMs);
-  const applyDelay = new ApplyDelay(() => {
-    // A manager that has just lost its leadership may still owe its callers their outcomes.
-    const hasCallers = reads.isBusy || !waiters.isEmpty || proposals.batchesInFlight > 0;
-    return core().isLeader || hasCallers || !isRunning();
-  });
+  const applyDelay = new ApplyDelay(
+    () => core().isLeader || reads.isBusy || !waiters.isEmpty || !isRunning(),
+  );
 
   const snapshots: Snapshots = new Snapshots({
     storage,

@@ -114,9 +114,11 @@ export async function awaitResults(
   const hasFirstResult = unfinished.length < results.length;
   const timeoutMs = hasFirstResult ? Math.min(waitMs, LINGER_MS) : waitMs;
   if (unfinished.length > 0 && !finished.full) {
+    const isFirstWaiter = finished.size === 0;
     await finished.waitForAll(unfinished, timeoutMs, call, LINGER_MS);
-    // One log entry can end thousands of waits, so take turns in the work queue.
-    await replica.work.yield('request');
+    // One log entry can end thousands of waits, so take turns in the work queue. PERF: at most one
+    // of those callers was the first to wait, so a lone caller needs no turn.
+    if (!isFirstWaiter) await replica.work.yield('request');
   }
   // Finished tasks cannot be read while a snapshot replaces the state, or during a shutdown.
   if (replica.isReplacing || replica.isStopping) return;

@@ -309,23 +309,21 @@ function show(value: unknown): string {
 
 /**
  * Converts query strings to the numbers and booleans of the schema. The validator rejects the rest.
+ * PERF: it looks only at the fields that a query has, which are few or none.
  */
 export function queryCoercion(schema: TSchema): (query: { [name: string]: unknown }) => void {
-  const findFields = (...types: unknown[]): string[] =>
-    Object.entries((schema as JsonSchema).properties ?? {})
-      .filter(([, field]) => (field.anyOf ?? [field]).some(({ type }) => types.includes(type)))
-      .map(([name]) => name);
-  const numbers = findFields('integer', 'number');
-  const booleans = findFields('boolean');
+  const accepts = (name: string, ...types: unknown[]): boolean => {
+    const field = (schema as JsonSchema).properties?.[name] ?? {};
+    return (field.anyOf ?? [field]).some(({ type }) => types.includes(type));
+  };
 
   return (query) => {
-    for (const name of booleans) {
-      if (query[name] === 'true' || query[name] === 'false') query[name] = query[name] === 'true';
-    }
-    for (const name of numbers) {
+    for (const name in query) {
       const text = query[name];
-      if (typeof text === 'string' && /^-?\d{1,16}(\.\d{1,16})?$/.test(text))
-        query[name] = Number(text);
+      const isBoolean = text === 'true' || text === 'false';
+      const isNumber = typeof text === 'string' && /^-?\d{1,16}(\.\d{1,16})?$/.test(text);
+      if (isBoolean && accepts(name, 'boolean')) query[name] = text === 'true';
+      if (isNumber && accepts(name, 'integer', 'number')) query[name] = Number(text);
     }
   };
 }

@@ -1,5 +1,7 @@
 /** The messages of request validation, and the scan that measures JSON before it is parsed. */
+
 import fc from 'fast-check';
+import { Type } from 'typebox';
 import { scanJson } from '../../../../src/manager/api/http/parse-budget.js';
 import { compileValidator, queryCoercion } from '../../../../src/manager/api/http/validate.js';
 import { formatFieldProblem } from '../../../../src/protocol/errors.js';
@@ -256,6 +258,13 @@ t.test('in a query, only plain integers in numeric fields become numbers', async
     coerce(query);
     t.same(query, { limit: value, cursor: '5' });
   }
+});
+
+t.test('in a query, only true and false in boolean fields become booleans', async (t) => {
+  const flag = Type.Boolean();
+  const query = { on: 'true', off: 'false', count: '1', name: 'true', constructor: 'true' };
+  queryCoercion(Type.Object({ on: flag, off: flag, count: flag, name: Type.String() }))(query);
+  t.strictSame(query, { on: true, off: false, count: '1', name: 'true', constructor: 'true' });
 });
 
 t.test('JSON that is nested too deeply is detected without parsing it', async (t) => {

@@ -56,6 +56,8 @@ t.test('a follower collects no more than 32 KiB', async (t) => {
   // The input cannot be compressed, and only one such entry fits into the limit.
   const input = createHash('shake256', { outputLength: 17_000 }).digest('base64');
   t.equal(await submitInTurn(30, input), 1);
+
+  t.ok((await submitInTurn(10)) > 3, 'the bytes that were applied no longer count');
 });
 
 t.test('a linearizable read on a follower does not wait for the tick', async (t) => {

@@ -37,6 +37,9 @@ export const peekReason = (signal: AbortSignal): unknown =>
  * listener. In Node.js it fills in a hidden field instead, which was absent or, in newer releases,
  * undefined. We find that field by trying the function on a probe. If a runtime has no such field,
  * the answer is true.
+ *
+ * Node.js 24.16 fills in the field only once the derived signal has a listener. Until then, each
+ * read of the derived signal reads `aborted` of the original, which our callers watch.
  */
 function mayHaveDependents(signal: AbortSignal): boolean {
   const listFilled = (target: AbortSignal) =>
@@ -44,8 +47,12 @@ function mayHaveDependents(signal: AbortSignal): boolean {
 
   const probe = new AbortController().signal;
   const before = listFilled(probe);
-  AbortSignal.any([probe]);
+  const derived = AbortSignal.any([probe]);
+  const listener = (): void => {};
+  derived.addEventListener('abort', listener);
   const added = listFilled(probe).filter((key) => !before.includes(key));
+  // Node.js never frees a derived signal that has a listener.
+  derived.removeEventListener('abort', listener);
 
   return added.length === 0 || listFilled(signal).some((key) => added.includes(key));
 }

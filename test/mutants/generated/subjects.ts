@@ -38,7 +38,7 @@ export const SUBJECTS: readonly Subject[] = [
     ],
     tests: [
       /saga/,
-      /cluster\/(refusals\/)?(history|retry)/,
+      /cluster\/(refusals\/)?(history|retry|bulk-retry)/,
       /sdk\/(in-progress|step-replay|step-stories|steps)\./,
     ],
   },
@@ -58,7 +58,7 @@ export const SUBJECTS: readonly Subject[] = [
     ],
     tests: [
       /(unit|integration)\/.*(retry|retries|saga)/,
-      /cluster\/(attempts|tasks)\.|api\/bulk/,
+      /cluster\/(attempts|tasks)\.|refusals\/halts|api\/bulk/,
       /sdk\/(batch-isolation|step-backoffs|step-limits|steps|workflow-failures)\./,
     ],
   },

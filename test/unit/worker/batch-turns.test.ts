@@ -126,6 +126,12 @@ t.test('refusals are free for ten pauses, and for an hour', async (t) => {
   t.equal(await createReceiver().refuse(22, HOUR_MS / 20), 20);
 });
 
+t.test('successes before the first refusal add no free pause', async (t) => {
+  const { call, refuse } = createReceiver();
+  await call(SUCCESS);
+  t.equal(await refuse(12, HOUR_MS), 10);
+});
+
 t.test('a pause of 0 counts as a tenth of a second', async (t) => {
   const { refuse } = createReceiver();
   await refuse(10, (HOUR_MS - 200) / 10);

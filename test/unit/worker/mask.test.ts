@@ -148,7 +148,9 @@ t.test('every part of an error is masked', async (t) => {
     message: `wrong password ${text}`,
     status: 401,
     details: JSON.stringify({ fields: { command: `login ${text}`, tries: 2 } }),
-    frames: [{ functionName: `login ${text}`, file: `/${text}.js`, line: 1, column: 2 }],
+    frames: [
+      { functionName: `login ${text}`, file: `/${text}.js`, line: 1, column: 2, isUser: true },
+    ],
     members: [{ ...ERROR, message: text }],
   });
 
@@ -181,6 +183,12 @@ t.test('an outcome keeps everything except for the secrets in its error', async 
     postpone: { delay: 5, queue: false },
   });
   t.same(maskOf(LONG).outcome(postponed(LONG)), postponed('***'));
+});
+
+t.test('a result with a secret is dropped, and its task is not retried', async (t) => {
+  const { state, result } = maskOf(LONG).outcome(createOutcome('succeeded', { payload: LONG }));
+  t.equal(state, 'failed');
+  t.match(result, { payload: undefined, nonRetryable: true, errors: [{ code: 'secretInResult' }] });
 });
 
 t.test('the output of a process hides every secret that the process has received', async (t) => {

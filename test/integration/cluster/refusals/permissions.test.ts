@@ -6,6 +6,7 @@
  */
 
 import type { Command } from '../../../../src/model/command.js';
+import { nodeId } from '../../../../src/model/ids.js';
 import { queueOf } from '../../../../src/model/queue.js';
 import t from '../../../exact-tap.js';
 import { submit } from '../../../unit/cluster/helpers.js';
@@ -17,6 +18,7 @@ import {
   PROGRAM,
   putSchedule,
   putService,
+  putToken,
   retry,
   Story,
   trigger,
@@ -41,7 +43,7 @@ t.test('a limited caller changes only its own tasks', async () => {
   cluster.refuses(limited(cancel('b')), outOfScope('handler other'));
   cluster.refuses(
     { ...cancel('c'), handlersOnly: true },
-    { code: 'permissionDenied', kind: 'task', id: 'c' },
+    { code: 'permissionDenied', kind: 'task', id: 'c', usesSecret: undefined },
   );
   cluster.accepts(limited(cancel('own')));
 });
@@ -113,3 +115,17 @@ t.test('a limited caller does not revive a workflow that it may not retry', asyn
     .accepts(limited(retry('w:own')));
   cluster.refuses(limited(retry('missing')), { code: 'taskNotFound' });
 });
+
+t.test(
+  'a limited caller creates schedules, and obtains certificates only for workers',
+  async () => {
+    const cluster = new Story().accepts(limited(putSchedule()), putToken('join'));
+    const worker = { nodeId: nodeId('new'), tokenId: 'join', key: 'k', renewsKey: null };
+
+    cluster.refuses(
+      limited({ type: 'issueCertificate', id: '1' }),
+      outOfScope('the whole cluster'),
+    );
+    cluster.accepts(limited({ type: 'issueCertificate', id: '1', worker }));
+  },
+);

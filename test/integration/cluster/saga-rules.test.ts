@@ -1,0 +1,471 @@
+/**
+ * The rules for the retry of a saga (docs/reference/step-rules.md), each in a story in which no
+ * other rule gives the same answer. The parent is `a`, and its first child is `w:0`.
+ * refusals/sagas.test.ts compares cluster versions, and sdk/sagas.test.ts has real handlers.
+ */
+import type { CommandOf } from '../../../src/model/command.js';
+import { taskId } from '../../../src/model/ids.js';
+import t from '../../exact-tap.js';
+import { submit } from '../../unit/cluster/helpers.js';
+import {
+  A,
+  cancel,
+  children,
+  deleteTask,
+  type Entry,
+  FINAL,
+  job,
+  type Options,
+  retry,
+  setQueue,
+  times,
+} from '../../unit/cluster/refusals/story.js';
+import {
+  begun,
+  failed,
+  RetryStory,
+  startChildren,
+  succeeded,
+  undoing,
+} from '../../unit/cluster/retry-story.js';
+
+const MINUTE_MS = 60_000;
+/** A minute after the beginning of a story. */
+const DEADLINE = { deadline: 1_000_000 + MINUTE_MS };
+const ALLOWED = { allowFailure: true };
+const ONE_CHILD = children('a', 'w');
+const TWO_CHILDREN = startChildren('a', 'w', job(':0'), job(':1'));
+const REFUND = undoing(begun('refund'));
+const FAILED_REFUND = [REFUND, undoing(failed('refund'))];
+
+const start = (options: Options = {}) => new RetryStory().start('a', options);
+const retryFresh = (id: string) => ({ ...retry(id), fresh: true }) as const;
+
+/** Lets a pending task append these entries, and then fail for good. */
+function fail(cluster: RetryStory, id: string, ...entries: Entry[]): RetryStory {
+  cluster.run(id);
+  if (entries.length > 0) cluster.append(id, ...entries);
+  return cluster.end(id, 'failed');
+}
+
+/** Lets a running task fail with an error that has this code. */
+function failWith(cluster: RetryStory, id: string, code: string): RetryStory {
+  cluster.report(id, 'failed', { ...FINAL, errors: [{ name: 'Error', message: '', code }] });
+  return cluster;
+}
+
+/** The parent is still running, and its child `w:0` has failed. */
+const afterChildFailed = (entry = ONE_CHILD, parent: Options = {}) =>
+  fail(start(parent).append('a', entry), 'w:0');
+
+/** Applies a retry, and returns `ok` or why it was refused. */
+function tryRetry(cluster: RetryStory, command: CommandOf<'retry'> = retry('a')): string {
+  const [outcome] = cluster.apply(command);
+  return outcome?.code === 'retryRejected' ? outcome.reason : `${outcome?.code}`;
+}
+
+const tryInBulk = (cluster: RetryStory, command: CommandOf<'retry'> = retry('w:0')): string =>
+  tryRetry(cluster, { ...command, unlessGivenUp: true });
+
+const GIVEN_UP = /^one of its ancestors no longer waits for it/;
+
+/** The child `w:0` has a child `x:0`. Both have failed, and `a` has then refunded. */
+function afterGrandchildFailed(child: Options): RetryStory {
+  const cluster = start().append('a', children('a', 'w', job(':0', child)));
+  fail(cluster.run('w:0').append('w:0', children('w:0', 'x')), 'x:0').end('w:0', 'failed');
+  return cluster.append('a', REFUND);
+}
+
+/** The parent starts its child inside `nonCancellable`. Other entries have the same time or not. */
+function afterProtectedChildFailed(cluster: RetryStory, ...earlier: Entry[]): RetryStory {
+  cluster
+    .append('a', ...earlier, succeeded('first'))
+    .wait(1)
+    .append('a', succeeded('second'));
+  cluster.wait(1).append('a', succeeded('third'), undoing(ONE_CHILD));
+  return fail(cluster.wait(1), 'w:0');
+}
+
+const LEFT_OUT: Record<string, () => RetryStory> = {
+  'has gone on after the error': () => afterChildFailed(),
+  'has been cancelled while it waits for a sibling': () =>
+    afterChildFailed(TWO_CHILDREN).run('w:1').accepts(cancel('a')),
+  'has refunded, and has then failed with an error of its own step': () =>
+    afterChildFailed()
+      .append('a', ...FAILED_REFUND)
+      .end('a', 'failed'),
+  'has succeeded': () => afterChildFailed().end('a', 'succeeded'),
+  'is past its deadline': () =>
+    afterChildFailed(ONE_CHILD, DEADLINE).end('a', 'failed').pass(MINUTE_MS),
+  'was deleted': () => afterChildFailed().end('a', 'failed').accepts(deleteTask('a')),
+  'is about to start afresh': () => afterChildFailed().end('a', 'failed').accepts(retryFresh('a')),
+  'has started afresh, and has begun other steps': () => {
+    const cluster = afterChildFailed(undoing(ONE_CHILD)).end('a', 'failed');
+    return cluster.accepts(retryFresh('a')).run('a').append('a', begun('pay'));
+  },
+  'cannot be retried because of another child': () =>
+    fail(afterChildFailed(TWO_CHILDREN), 'w:1', failed('ship'), REFUND).end('a', 'failed'),
+  'has reacted to the failure of ordinary work in nonCancellable': () =>
+    afterProtectedChildFailed(start()).append('a', REFUND),
+};
+
+for (const [what, createStory] of Object.entries(LEFT_OUT))
+  t.test(`a bulk retry leaves out the child of a parent that ${what}`, async (t) => {
+    t.match(tryInBulk(createStory()), GIVEN_UP);
+  });
+
+const RETRIED: Record<string, () => RetryStory> = {
+  'waits for a sibling': () => afterChildFailed(TWO_CHILDREN),
+  'has failed before its deadline': () => afterChildFailed(ONE_CHILD, DEADLINE).end('a', 'failed'),
+  'was cancelled': () => start().append('a', ONE_CHILD).accepts(cancel('a')).end('a', 'cancelled'),
+  'has allowed the failure': () =>
+    afterChildFailed(children('a', 'w', job(':0', ALLOWED))).end('a', 'succeeded'),
+  'has started it after an error, and has since started afresh': () =>
+    afterProtectedChildFailed(start(), failed('pay')).end('a', 'failed').accepts(retryFresh('a')),
+  'has started it in nonCancellable, and has begun nothing since': () =>
+    afterProtectedChildFailed(start()).end('a', 'succeeded'),
+  'has started it in nonCancellable, and has not seen its failure': () =>
+    afterProtectedChildFailed(start()).append('a', { ...begun('log'), seen: 4 }),
+  'has started it in nonCancellable, and is past its deadline': () =>
+    afterChildFailed(undoing(TWO_CHILDREN), DEADLINE).pass(MINUTE_MS).end('a', 'failed'),
+  'has started it after an error at cluster version 7': () =>
+    afterProtectedChildFailed(start().useVersion7(), failed('pay')).append('a', REFUND),
+};
+
+for (const [what, createStory] of Object.entries(RETRIED))
+  t.test(`a bulk retry runs the child of a parent that ${what}`, async (t) => {
+    t.equal(tryInBulk(createStory()), 'ok');
+  });
+
+t.test('a bulk retry leaves out the whole workflow of such children too', async (t) => {
+  t.match(tryInBulk(afterChildFailed(), retry('w')), GIVEN_UP);
+});
+
+t.test('a grandparent can give up on a child, unless it allows its parent to fail', async (t) => {
+  t.match(tryInBulk(afterGrandchildFailed({}), retry('x:0')), GIVEN_UP);
+  t.equal(tryInBulk(afterGrandchildFailed(ALLOWED), retry('x:0')), 'ok');
+});
+
+t.test('a bulk retry completes the undoing of a child, but repeats no other step', async (t) => {
+  const failWhileUndoing = (isCancelled: boolean): RetryStory => {
+    const cluster = start().append('a', ONE_CHILD).run('w:0').append('w:0', succeeded('ship'));
+    if (isCancelled) cluster.accepts(cancel('w:0'));
+    return cluster.append('w:0', ...FAILED_REFUND).end('w:0', 'failed');
+  };
+
+  t.equal(tryInBulk(failWhileUndoing(true)), 'ok');
+  t.match(tryInBulk(failWhileUndoing(true), retryFresh('w:0')), GIVEN_UP);
+  t.match(tryInBulk(failWhileUndoing(false)), GIVEN_UP);
+});
+
+t.test('a retry withdraws the errors from the first that the handler had not seen', async (t) => {
+  const cluster = start().append('a', failed('seen'), failed('unseen'));
+  cluster.append('a', { ...begun('log'), seen: 1 }).end('a', 'failed');
+  t.same(cluster.accepts(retry('a')).listWithdrawn('a'), ['unseen']);
+});
+
+t.test('before the deadline, a retry repeats other failed steps beside an undoing', async (t) => {
+  const cluster = start(DEADLINE).append('a', ...FAILED_REFUND, failed('mail'));
+  cluster.end('a', 'failed').accepts(retry('a'));
+  t.same(cluster.listWithdrawn('a'), ['refund', 'mail']);
+});
+
+t.test('a handler that has acted on an error is retried if a deploy can repair it', async (t) => {
+  const afterRefund = () => start({ maxAttempts: 1 }).append('a', failed('pay'), REFUND);
+  t.match(tryRetry(failWith(afterRefund(), 'a', 'declined')), /would only fail again/);
+  t.equal(tryRetry(failWith(afterRefund(), 'a', 'stepMismatch')), 'ok');
+
+  const crashed = afterRefund();
+  crashed.report('a', 'failed', { error: 'a TypeError' });
+  t.equal(tryRetry(crashed), 'ok');
+});
+
+t.test('a cancelled task is retried unless its cancel stays and nothing has failed', async (t) => {
+  const afterCancel = (...entries: Entry[]) =>
+    start()
+      .append('a', succeeded('pay'))
+      .accepts(cancel('a'))
+      .append('a', ...entries);
+
+  t.match(tryRetry(afterCancel(REFUND).end('a', 'cancelled')), /would only be cancelled again/);
+  t.equal(tryRetry(afterCancel(...FAILED_REFUND).end('a', 'cancelled')), 'ok');
+
+  // A forced cancel leaves no entry in the history.
+  const forced = start().append('a', failed('pay'), begun('fallback'));
+  forced.accepts({ ...cancel('a'), force: true }).report('a', 'cancelled', FINAL);
+  t.equal(tryRetry(forced), 'ok');
+});
+
+t.test('an undoing that has broken off is recognised behind notes and ends of waits', async (t) => {
+  const breakOff = (...entries: Entry[]): string => {
+    const cluster = start(DEADLINE)
+      .append('a', ...entries)
+      .pass(10);
+    return tryRetry(failWith(cluster, 'a', 'stepMismatch').pass(MINUTE_MS));
+  };
+
+  t.equal(breakOff(REFUND), 'ok');
+  t.equal(breakOff(REFUND, { kind: 'note', name: 'refund', payload: '1' }), 'ok');
+  t.equal(breakOff(undoing({ kind: 'sleep', name: 'nap', delay: 10 })), 'ok');
+  t.equal(breakOff(REFUND, begun('ship')), 'deadlineExceeded');
+});
+
+/** Retries the finished parent, and returns the children that then run. */
+const listRetriedChildren = (cluster: RetryStory): string =>
+  cluster.accepts(retry('a')).run('a').drain();
+
+t.test('a retry runs no child that the handler has left behind to undo its work', async (t) => {
+  const failAfter = (first: Entry, second: Entry, ...rest: Entry[]) =>
+    start()
+      .append('a', first)
+      .append('a', second)
+      .append('a', ...rest)
+      .end('a', 'failed');
+  const leftBehind = () => failAfter(ONE_CHILD, failed('pay'), ...FAILED_REFUND);
+
+  t.equal(listRetriedChildren(leftBehind()), '');
+  t.match(tryInBulk(leftBehind()), GIVEN_UP);
+
+  const noUndoing = failAfter(ONE_CHILD, failed('pay'), begun('mail'), failed('mail'));
+  t.equal(listRetriedChildren(noUndoing), 'w:0');
+  t.equal(listRetriedChildren(failAfter(ONE_CHILD, succeeded('pay'), ...FAILED_REFUND)), 'w:0');
+  t.equal(listRetriedChildren(failAfter(failed('pay'), ONE_CHILD, ...FAILED_REFUND)), 'w:0');
+});
+
+t.test('children in nonCancellable are never left behind', async (t) => {
+  const cluster = afterChildFailed(undoing(ONE_CHILD));
+  const unaware = { ...REFUND, seen: 1 };
+  t.equal(listRetriedChildren(cluster.append('a', unaware).end('a', 'failed')), 'w:0');
+
+  const waiting = start().append('a', undoing(TWO_CHILDREN));
+  waiting.append('a', failed('pay'), ...FAILED_REFUND).end('a', 'failed');
+  t.equal(listRetriedChildren(waiting), 'w:0 w:1');
+});
+
+t.test(
+  'children that fail after an undoing run again only if the handler awaited them',
+  async (t) => {
+    function listRetried(code: string, ...undoingEntries: Entry[]): string {
+      const cluster = start()
+        .append('a', ONE_CHILD)
+        .append('a', failed('pay'), ...undoingEntries);
+      return listRetriedChildren(failWith(fail(cluster, 'w:0'), 'a', code));
+    }
+
+    t.equal(listRetried('childFailed', REFUND), 'w:0');
+    t.equal(listRetried('declined', REFUND), '');
+    t.equal(listRetried('childFailed', ...FAILED_REFUND), '');
+  },
+);
+
+t.test('after a cancel that stays, a retry runs only the children of the undoing', async (t) => {
+  const cluster = start().append('a', ONE_CHILD).run('w:0').accepts(cancel('a'));
+  cluster.append('a', undoing({ ...children('a', 'undo'), seen: 99 }));
+  fail(cluster, 'undo:0').end('a', 'cancelled').end('w:0', 'cancelled');
+
+  t.match(tryInBulk(cluster), GIVEN_UP);
+  t.equal(listRetriedChildren(cluster), 'undo:0');
+});
+
+t.test('children that have succeeded meanwhile only end the wait of their parent', async (t) => {
+  const cluster = afterChildFailed().end('a', 'failed').accepts(retry('w:0'));
+  t.equal(cluster.drain(), 'w:0');
+
+  t.equal(listRetriedChildren(cluster), '');
+  t.same(cluster.state.histories.listWaits(A), []);
+});
+
+t.test('a retried parent waits for children that were retried before it', async (t) => {
+  const cluster = fail(afterChildFailed(TWO_CHILDREN), 'w:1').append('a', {
+    kind: 'sleep',
+    name: 'nap',
+    delay: MINUTE_MS,
+  });
+  cluster.end('a', 'failed').accepts(retry('w:0')).run('w:0');
+
+  t.equal(listRetriedChildren(cluster), 'w:1');
+  t.match(cluster.state.histories.listWaits(A), [{ kind: 'children' }, { kind: 'sleep' }]);
+});
+
+/** Cancels `a` while its child `w:1` runs. Before that, `w:0` has failed after these entries. */
+function cancelAfterChildFailed(child: Options, ...entries: Entry[]): RetryStory {
+  const cluster = start().append('a', startChildren('a', 'w', job(':0', child), job(':1')));
+  return fail(cluster, 'w:0', ...entries)
+    .accepts(cancel('a'))
+    .end('a', 'cancelled');
+}
+
+t.test('a cancelled parent is not retried beside a child that has undone its work', async (t) => {
+  const HALF_UNDONE = /child w:0 has begun to undo/;
+  t.match(tryRetry(cancelAfterChildFailed({}, REFUND)), HALF_UNDONE);
+  t.match(tryRetry(cancelAfterChildFailed({}, ...FAILED_REFUND, succeeded('log'))), HALF_UNDONE);
+  t.match(tryRetry(cancelAfterChildFailed({}, failed('pay'), begun('log'))), /be retried first/);
+
+  t.equal(tryRetry(cancelAfterChildFailed({}, failed('pay'))), 'ok');
+  t.equal(tryRetry(cancelAfterChildFailed(ALLOWED, REFUND)), 'ok');
+});
+
+t.test('that child is no obstacle once it runs again, or has succeeded', async (t) => {
+  const running = cancelAfterChildFailed({}, ...FAILED_REFUND).accepts(retry('w:0'));
+  t.equal(tryRetry(running), 'ok');
+
+  const completed = cancelAfterChildFailed({}, ...FAILED_REFUND).accepts(retry('w:0'));
+  completed
+    .run('w:0')
+    .append('w:0', ...FAILED_REFUND)
+    .end('w:0', 'succeeded');
+  t.equal(tryRetry(completed), 'ok');
+});
+
+t.test('a child that was cancelled during protected work has not begun to undo', async (t) => {
+  const cancelChild = (...afterCancel: Entry[]): string => {
+    const cluster = start({ maxAttempts: 1 }).append('a', ONE_CHILD).run('w:0');
+    cluster.append('w:0', undoing(begun('pay'))).accepts(cancel('a'));
+    if (afterCancel.length > 0) cluster.append('w:0', ...afterCancel);
+    cluster.end('w:0', 'cancelled').end('a', 'cancelled');
+    return tryRetry(cluster);
+  };
+
+  t.equal(cancelChild(), 'ok');
+  t.match(cancelChild(REFUND), /child w:0 must be retried first/);
+});
+
+t.test('only the children for which a parent would wait again can be its obstacle', async (t) => {
+  const cluster = fail(start().append('a', ONE_CHILD), 'w:0', failed('pay'), REFUND);
+  cluster.append('a', { ...children('a', 'fallback'), seen: 99 });
+  t.equal(tryRetry(fail(cluster, 'fallback:0').end('a', 'failed')), 'ok');
+});
+
+t.test('a parent is retried for an error of its own, whatever its children need', async (t) => {
+  const cluster = fail(start().append('a', ONE_CHILD), 'w:0', failed('pay'), REFUND);
+  t.equal(tryRetry(cluster.append('a', failed('mail')).end('a', 'failed')), 'ok');
+});
+
+t.test('a retry keeps the date of a sleep, and begins the timeout of a signal anew', async (t) => {
+  const cluster = start().append(
+    'a',
+    { kind: 'sleep', name: 'nap', delay: 5000 },
+    { kind: 'wait', name: 'approval', delay: 5000 },
+    { kind: 'wait', name: 'without a timeout' },
+  );
+  cluster.end('a', 'failed').pass(1000).accepts(retry('a'));
+
+  t.same(
+    cluster.state.histories.listWaits(A).map(({ until }) => Math.min(until - cluster.at, 1e9)),
+    [4000, 5000, 1e9],
+  );
+});
+
+t.test('a wait that has ended after a retry is not opened by the next retry', async (t) => {
+  const cluster = start().append('a', { kind: 'sleep', name: 'nap', delay: 10 });
+  cluster.end('a', 'failed').accepts(retry('a')).pass(10).run('a').end('a', 'failed');
+
+  const { length } = cluster.task('a').status.history ?? {};
+  t.equal(cluster.accepts(retry('a')).pass(10).task('a').status.history?.length, length);
+});
+
+t.test('an aborted step runs again only with `repeat`, also in a child', async (t) => {
+  for (const [abortedSteps, withdrawn] of [
+    ['keep', ['cancel']],
+    ['repeat', ['cancel', 'answer']],
+  ] as const) {
+    const cluster = start().append('a', ONE_CHILD).run('w:0').append('w:0', begun('answer'));
+    cluster.accepts(cancel('a')).append('w:0', { ...succeeded('answer'), wasAborted: true });
+    cluster.end('w:0', 'cancelled').end('a', 'cancelled');
+
+    cluster.accepts({ ...retry('a'), abortedSteps }).run('a');
+    t.same(cluster.listWithdrawn('w:0'), withdrawn);
+  }
+});
+
+t.test('a fresh retry gives new keys only to a task that had begun its steps', async (t) => {
+  const getGeneration = (cluster: RetryStory) =>
+    cluster.end('a', 'failed').accepts(retryFresh('a')).task('a').status.generation;
+  t.equal(getGeneration(start().append('a', succeeded('pay'))), 1);
+
+  const withCheckpoint = start();
+  withCheckpoint.write('a', [], { values: [{ name: 'page', payload: '1', seen: 0 }] });
+  t.equal(getGeneration(withCheckpoint), 0);
+});
+
+t.test('a child may share the group of its parent, unless that group runs in order', async (t) => {
+  for (const ordered of [true, false]) {
+    const GROUPED = { group: 'g' };
+    const cluster = new RetryStory().accepts(setQueue('work', { ordered }), submit('a', GROUPED));
+    const verdict = cluster.run('a').write('a', [children('a', 'w', job(':0', GROUPED))]);
+    t.equal(verdict, ordered ? 'childRefused' : 'accepted');
+    t.equal(cluster.state.tasks.has(taskId('w:0')), !ordered);
+  }
+});
+
+t.test('a parent that was cancelled by force is not retried beside an undone child', async (t) => {
+  const cluster = fail(start().append('a', TWO_CHILDREN), 'w:0', REFUND);
+  cluster.accepts({ ...cancel('a'), force: true }).end('a', 'cancelled');
+  t.match(tryRetry(cluster), /child w:0 has begun to undo/);
+});
+
+t.test(
+  'a child that has acted on its cancel counts as undone, even if it then fails',
+  async (t) => {
+    const cluster = start().append('a', children('a', 'w', job(':0', { maxAttempts: 1 })));
+    cluster.run('w:0').append('w:0', succeeded('ship')).accepts(cancel('a'));
+    failWith(cluster.append('w:0', begun('log')), 'w:0', 'stepMismatch').end('a', 'cancelled');
+    t.match(tryRetry(cluster), /child w:0 has begun to undo/);
+  },
+);
+
+t.test('harmless children do not make a parent forget the child that is undone', async (t) => {
+  const HARMLESS: [options: Options, entry: Entry][] = [
+    [{}, failed('pay')],
+    [ALLOWED, REFUND],
+  ];
+
+  for (const [options, entry] of HARMLESS) {
+    // A parent notes only ten children.
+    const others = times(10, (index) => job(`:${index + 1}`, options));
+    const cluster = start().append('a', startChildren('a', 'w', job(':0'), ...others));
+    fail(cluster, 'w:0', REFUND);
+    for (const { id } of others) fail(cluster, `w${id}`, entry);
+    t.same(cluster.task('a').status.history?.undoneChildren, ['w:0']);
+  }
+});
+
+t.test('a parent learns the obstacle of its child also at cluster version 7', async (t) => {
+  const cluster = start().useVersion7().append('a', ONE_CHILD);
+  fail(cluster, 'w:0', failed('pay'), REFUND).end('a', 'failed');
+  t.match(tryRetry(cluster), /child w:0 must be retried first/);
+});
+
+t.test('a retry looks for obstacles in sixteen generations of children', async (t) => {
+  const cluster = new RetryStory();
+  cluster.register('n', { capacity: { slots: 18 } });
+  cluster.start('a');
+
+  const line = ['a', ...times(17, (index) => `w${index}:0`)];
+  for (const [index, child] of line.slice(1).entries()) {
+    const parent = line[index] as string;
+    cluster.append(parent, children(parent, `w${index}`)).run(child);
+  }
+  cluster.append('w16:0', failed('pay'), REFUND);
+  for (const id of [...line].reverse()) cluster.end(id, 'failed');
+
+  t.match(tryRetry(cluster, retry('w0:0')), /child w16:0 must be retried first/);
+  t.equal(tryRetry(cluster), 'ok');
+});
+
+t.test('the readers of a stream learn that a fresh retry has dropped it', async (t) => {
+  for (const segments of [[{ name: 'answer', chunks: ['1'] }], []]) {
+    const cluster = start();
+    cluster.write('a', [begun('answer')], { segments });
+    cluster.end('a', 'failed').accepts(retryFresh('a'));
+
+    const notices = cluster.events.filter(({ type }) => type === 'streamed');
+    t.equal(notices.length, segments.length);
+  }
+});
+
+t.test('a cancelled handler leaves no children behind, even after an undoing', async (t) => {
+  const cluster = start().append('a', ONE_CHILD).append('a', failed('pay'), REFUND);
+  cluster.accepts(cancel('a')).end('a', 'cancelled');
+  t.equal(listRetriedChildren(cluster), 'w:0');
+});

@@ -469,3 +469,41 @@ t.test('a cancelled handler leaves no children behind, even after an undoing', a
   cluster.accepts(cancel('a')).end('a', 'cancelled');
   t.equal(listRetriedChildren(cluster), 'w:0');
 });
+
+t.test('after a cancel, a failed child of the undoing can be an obstacle too', async (t) => {
+  const cluster = start().append('a', succeeded('pay')).accepts(cancel('a'));
+  cluster.append('a', undoing({ ...ONE_CHILD, seen: 99 }));
+  fail(cluster, 'w:0', failed('refund'), begun('alert')).end('a', 'cancelled');
+  t.match(tryRetry(cluster), /child w:0 must be retried first/);
+});
+
+t.test('a task that has skipped itself after an error can be retried', async (t) => {
+  const cluster = start().append('a', failed('pay'), begun('fallback'));
+  t.equal(failWith(cluster, 'a', 'skipped').stateOf('a'), 'cancelled');
+  t.equal(tryRetry(cluster), 'ok');
+});
+
+t.test('a retried parent repeats no allowed failure among children that are done', async (t) => {
+  const entry = startChildren('a', 'w', job(':0'), job(':1', ALLOWED));
+  const cluster = fail(afterChildFailed(entry), 'w:1').end('a', 'failed');
+  t.equal(cluster.accepts(retry('w:0')).drain(), 'w:0');
+  t.equal(listRetriedChildren(cluster), '');
+});
+
+t.test('a retried parent does not revive children that are being cancelled', async (t) => {
+  const cluster = fail(afterChildFailed(TWO_CHILDREN), 'w:1').end('a', 'failed');
+  cluster.accepts(retry('w:0')).run('w:0').accepts(retry('a')).accepts(cancel('w')).run('a');
+
+  t.equal(cluster.end('w:0', 'cancelled').drain(), '');
+  t.match(cluster.task('w:1').status, { state: 'failed', retriedAt: 0 });
+});
+
+t.test('a task whose steps an upgrade has dropped gets new keys too', async (t) => {
+  const cluster = start();
+  cluster.write('a', [], { values: [{ name: 'page', payload: '1', seen: 0 }] });
+  // Only the import of a backup sets this.
+  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+    Object.assign(state.tasks.get(A)?.status.history ?? {}, { isDiscarded: true });
+
+  t.equal(cluster.end('a', 'failed').accepts(retryFresh('a')).task('a').status.generation, 1);
+});

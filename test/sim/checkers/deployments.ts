@@ -59,6 +59,7 @@ export class DeploymentChecker {
 
     for (const deployment of deployments) this.#follow(deployment, file);
     this.#checkReleases(state, latest, services);
+    this.#checkPrunes(state, latest, services);
     this.#checkDatabase(state, file !== undefined);
     if (file === undefined) this.#checkSecrets(services);
     this.#lastServices = services;
@@ -117,6 +118,24 @@ export class DeploymentChecker {
         RULE,
         `deployment ${latest.number} is ${latest.state}, and ${SHOP} has ${JSON.stringify(found)} instead of ${JSON.stringify(expected)}`,
       );
+  }
+
+  /**
+   * A pruned service stays until the deployment has succeeded, because no simulated service is in
+   * the way of another. A schedule is held back exactly while a deployment is about to remove it.
+   */
+  #checkPrunes(state: ClusterState, latest: Deployment, services: readonly Service[]): void {
+    for (const id of Object.keys(this.#good?.services ?? {}))
+      if (!services.some((service) => service.id === id))
+        fail(RULE, `${id} is gone, although deployment ${latest.number} is ${latest.state}`);
+
+    const wanted = latest.state === 'progressing' ? this.#files.get(latest.number) : undefined;
+    for (const { id, task, isPruned = false } of state.schedules.values()) {
+      if (task.options.application !== SHOP) continue;
+      const mustWait = wanted !== undefined && !(id in wanted.schedules);
+      if (isPruned !== mustWait)
+        fail(RULE, `${id} is ${isPruned ? '' : 'not '}held back in deployment ${latest.number}`);
+    }
   }
 
   /** Only a user's file may give the data to older code than that which has opened it. */

@@ -527,7 +527,7 @@ t.test('a draining instance does not keep maxUnavailable from being used', async
   }
 });
 
-t.test('a version that fits nowhere still stops the unproven instance of another', async (t) => {
+t.test('an oversized new version still stops the unproven instance of another one', async (t) => {
   for (const fields of [{}, GLOBAL]) {
     const cluster = await serving([4], program('v1', fields));
     await cluster.define(program('slow', fields));

@@ -141,6 +141,8 @@ export const RULES = {
   backupPolicyOrigins: { since: 8 },
   /** The rollback history keeps the previous release (commands/deployments/history.ts). */
   previousReleaseIsKept: { since: 8 },
+  /** The removal of a single writer can keep a pruned one from returning (manual-changes.ts). */
+  removedWritersAreRemembered: { since: 8 },
   /** A probation, and the failure that it causes, store the `queues` of the tasks that failed. */
   probationQueues: { since: 8 },
 } as const satisfies Record<string, { readonly since: number }>;

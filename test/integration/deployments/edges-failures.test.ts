@@ -250,6 +250,18 @@ t.test('10: a database that was only renamed gets its old name and its node back
   t.equal(shop.instances('shop.old'), 'v1@n1');
 });
 
+t.test(
+  '10: a pruned database does not return after a user has removed its successor',
+  async (t) => {
+    const shop = await StateShop.open(file({ web: runs('v1'), old: database('v1') }));
+    await shop.begin(file({ web: runs('slow'), next: database('v2') }), PRUNE);
+    shop.remove('next');
+    shop.untilState('failed');
+    t.same(shop.running(), { web: 'v1' });
+    t.same(shop.kept, { next: 'changedByUser', old: 'singleWriter' });
+  },
+);
+
 t.test('10: a database that was updated and then pruned returns with its newer code', async (t) => {
   const withPort = (image: string) => ({ ...database(image), ...PORT });
   const shop = await StateShop.open(file({ web: runs('v1'), db: withPort('v1') }));

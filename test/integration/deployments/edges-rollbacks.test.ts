@@ -216,6 +216,24 @@ t.test('26: a pruned database leaves its data to the writer of a failed deployme
   t.same(shop.kept, { old: 'dataTakenOver' });
 });
 
+for (const [name, next, version, returns] of [
+  ['has written to its data', database('v2'), 8, false],
+  ['has written to its data at cluster version 7', database('v2'), 7, true],
+  ['had the same code', database('v1'), 8, true],
+  ['had other data', database('v2', '/srv/other'), 8, true],
+  ['has never run', { ...database('v2'), replicas: 0 }, 8, true],
+] as const) {
+  const verb = returns ? 'returns' : 'does not return';
+  t.test(`26: a database ${verb} if a removed service ${name}`, async (t) => {
+    const shop = await StateShop.open(release('v1', { old: database('v1') }));
+    shop.useVersion(version);
+    await shop.deploy(release('v1', { next }), PRUNE);
+    shop.remove('next');
+    await shop.rollBack();
+    t.equal('old' in shop.running(), returns);
+  });
+}
+
 t.test('26: a service that is being removed does not keep a database from its data', async (t) => {
   const shop = await StateShop.open(release('v1', { old: database('v1') }));
   await shop.deploy(release('v1'), PRUNE);

@@ -3,9 +3,11 @@
 import type { Outcome } from '../../../model/command.js';
 import type { DeploymentHistory, FormerService } from '../../../model/deployment.js';
 import { getMaxReplicas, type Service } from '../../../model/service.js';
+import { hasRule } from '../../../model/versions.js';
 import type { ApplyContext } from '../../state/state.js';
 import { changeService } from '../change-service.js';
 import { putHistory } from './history.js';
+import { mayHaveOverwritten } from './return-services.js';
 
 type Command = Parameters<typeof changeService>[1];
 
@@ -13,8 +15,28 @@ type Command = Parameters<typeof changeService>[1];
 export function changeServiceByHand(context: ApplyContext, command: Command): Outcome {
   const before = context.state.services.byId.get(command.id);
   const outcome = changeService(context, command);
-  if (outcome.code === 'ok' && before) recordChange(context, command, before);
+  if (outcome.code !== 'ok' || before === undefined) return outcome;
+
+  recordChange(context, command, before);
+  if (command.type === 'removeService') recordRemovedWriter(context, before);
   return outcome;
+}
+
+/**
+ * Suppose that a file replaces the database `old` by `next`, which has newer code and the same data,
+ * and that a user removes `next`. Nothing would then show that `old` is no longer the last writer of
+ * that data, and a rollback would start its old code there.
+ */
+function recordRemovedWriter(context: ApplyContext, removed: Service): void {
+  const { state } = context;
+  const history = state.deployments.byApplication.get(removed.application ?? '');
+  if (history === undefined || !hasRule(state, 'removedWritersAreRemembered')) return;
+
+  const correct = (former: FormerService): FormerService => {
+    const { isPrunedWriter: _, ...unmarked } = former;
+    return mayHaveOverwritten(state, removed, former) ? unmarked : former;
+  };
+  putHistory(context, mapFormerServices(history, correct));
 }
 
 function recordChange(context: ApplyContext, command: Command, before: Service): void {
@@ -49,11 +71,17 @@ function withReplicas(history: DeploymentHistory, id: string, count: number): De
     const replicas = Math.min(count, getMaxReplicas(before.template));
     return { ...former, before: { ...before, settings: { ...before.settings, replicas } } };
   };
+  return mapFormerServices(history, scale);
+}
 
+function mapFormerServices(
+  history: DeploymentHistory,
+  change: (former: FormerService) => FormerService,
+): DeploymentHistory {
   const { plan, steps } = history;
   return {
     ...history,
-    plan: plan && { ...plan, former: plan.former.map(scale) },
-    steps: steps.map((step) => ({ ...step, services: step.services.map(scale) })),
+    plan: plan && { ...plan, former: plan.former.map(change) },
+    steps: steps.map((step) => ({ ...step, services: step.services.map(change) })),
   };
 }

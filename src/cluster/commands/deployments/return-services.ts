@@ -157,14 +157,23 @@ function hasTakenData(
   return writeSameData(before.template, template) && !stillHasData;
 }
 
+const mayHaveRun = (state: ClusterState, service: Service): boolean =>
+  service.stableVersion !== null || mayHaveRunUnstable(state, service);
+
+/** Whether `taker` may have written to the former service's data with other code. */
+export function mayHaveOverwritten(state: ClusterState, taker: Service, former: FormerService) {
+  const { before } = former;
+  if (before === null || runsTheSame(before, getVersion(taker))) return false;
+  return mayHaveRun(state, taker) && hasTakenData(state, taker, { ...former, before });
+}
+
 function mustKeepNewWriter(
   state: ClusterState,
   service: Service,
   returning: readonly ReturningService[],
 ): boolean {
   const version = getVersion(service);
-  const mayHaveRun = service.stableVersion !== null || mayHaveRunUnstable(state, service);
-  if (!isSingleWriter(version) || !mayHaveRun) return false;
+  if (!isSingleWriter(version) || !mayHaveRun(state, service)) return false;
 
   // A database that was only renamed can go back, because both names stand for the same code.
   const predecessors = returning.filter((entry) => hasTakenData(state, service, entry));

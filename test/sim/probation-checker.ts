@@ -41,6 +41,22 @@ const hasFailed = ({ task }: Job): boolean => task.state === 'failed';
 const beganInProbation = ({ calls: [first] }: Job, { registeredAt }: Rollout): boolean =>
   first !== undefined && first.startedAt > registeredAt;
 
+/**
+ * A job that has moved returns to the new version for its last try if nothing works on the old
+ * version. If the old version then begins to work, the job moves a second time.
+ */
+function hasMovedToRecoveredOld({ calls, task }: Job, { jobs }: Rollout): boolean {
+  const moves = task.attempts.filter(({ outcome }) => outcome === 'rejected');
+  const firstOnNew = calls.find(({ version }) => version === 'new');
+  const last = calls.at(-1);
+  if (moves.length !== 2 || firstOnNew === undefined || last?.version !== 'old') return false;
+
+  return jobs
+    .flatMap((other) => other.calls)
+    .filter(({ version, outcome }) => version === 'old' && outcome === 'succeeded')
+    .some(({ startedAt }) => startedAt > firstOnNew.startedAt && startedAt < last.startedAt);
+}
+
 /** Each function returns whether the job has broken the promise. */
 const PROMISES: Record<string, Checker> = {
   'a job with one attempt is not repeated': ({ calls, task }) => {
@@ -51,8 +67,10 @@ const PROMISES: Record<string, Checker> = {
   'a NonRetryableError is not repeated': ({ calls }) =>
     calls.slice(0, -1).some(({ outcome }) => outcome === 'nonRetryable'),
 
-  'probation adds at most one run to a job, and no try to a step': (job, { extraFailures }) =>
-    countFailures(job) > job.task.maxAttempts + extraFailures,
+  'probation adds one run to a job for each move, and no try to a step': (job, rollout) => {
+    const moveCount = hasMovedToRecoveredOld(job, rollout) ? 2 : 1;
+    return countFailures(job) > job.task.maxAttempts + moveCount * rollout.extraFailures;
+  },
 
   'a broken version that is rolled back fails no job that may be repeated': (job, rollout) =>
     rollout.onlyBroken === 'new' &&

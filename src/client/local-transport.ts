@@ -22,7 +22,10 @@ type Result = RequestResult<RouteName>;
 const SENT = true;
 const NOT_SENT = false;
 
-/** Calls a manager in this process (src/manager/api/local.ts), whatever the address is. */
+/**
+ * Calls a manager in this process (src/manager/api/local.ts), or at the other end of a submit
+ * socket, whatever the address is.
+ */
 export class LocalTransport implements Transport {
   readonly #postToManager: (request: LocalRequest) => void;
   readonly #clock: Clock | null;
@@ -45,9 +48,10 @@ export class LocalTransport implements Transport {
 
   /** The owner of this transport calls this with each message from the manager. */
   onResponse(response: LocalResponse): void {
+    const busy = response.isBusy && { isBusy: response.isBusy };
     this.#pending.get(response.id)?.(
       'text' in response
-        ? { kind: 'ok', response: JSON.parse(response.text) as never }
+        ? { kind: 'ok', response: JSON.parse(response.text) as never, ...busy }
         : { kind: 'rejected', problem: response.problem },
     );
   }
@@ -131,6 +135,7 @@ export class LocalTransport implements Transport {
         body: encoded.body,
         authorization: this.#authorization,
         stamp: options.stamp,
+        timeoutMs: options.timeoutMs,
       },
       options,
     );

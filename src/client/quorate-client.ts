@@ -32,10 +32,10 @@ import type {
   TaskWithId,
   WithDates,
 } from './handler-types.js';
-import { createHttpTransport } from './http-call.js';
 import { getGiveUpOptions } from './join.js';
 import { SchedulesApi } from './resources/schedules.js';
 import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/workflows.js';
+import { SubmitTransport } from './submit-transport.js';
 import type { WaitOptions } from './wait.js';
 import { Workflow, type WorkflowOptions } from './workflow.js';
 
@@ -159,9 +159,7 @@ export class QuorateClient<
       throw new QuorateError('invalidRequest', 'middleware: expected an array of functions');
 
     const ownTransport =
-      options.transport === undefined
-        ? createHttpTransport(options.token === undefined ? {} : { token: options.token })
-        : null;
+      options.transport === undefined ? new SubmitTransport(options.token) : null;
     super({ ...options, transport: options.transport ?? (ownTransport as UnaryTransport) });
     this.#ownTransport = ownTransport;
     this.#clock = options.clock ?? systemClock;

@@ -69,6 +69,8 @@ export interface HttpTransportOptions {
   readonly onDate?: (date: string | undefined) => void;
 }
 
+export const MAX_RESPONSE_BYTES = 256 << 20;
+
 type Failure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
 /** `bytes` rejects if the response is incomplete. */
 export type Download = { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint8Array> } | Failure;
@@ -163,6 +165,18 @@ export class HttpTransport implements Transport {
     for (const pool of this.#pools.values()) pool.close();
   }
 
+  /** Lets a subclass take over a call. Returns null if the call is to use HTTP. */
+  protected callWithoutHttp?<Name extends RouteName>(
+    address: string,
+    name: Name,
+    input: RequestInput<Name>,
+    body: string | null,
+    options: RequestOptions,
+  ): Promise<RequestResult<Name>> | null;
+
+  /** Shows a subclass the headers of each successful response. */
+  protected onSuccess?(address: string, response: IncomingMessage): void;
+
   #stream<Name extends RouteName, Line>(
     address: string,
     name: Name,
@@ -198,9 +212,12 @@ export class HttpTransport implements Transport {
     if (this.#closing.signal.aborted) return Promise.resolve(unreachable(false, 'closed'));
     if (options.signal?.aborted === true) return Promise.resolve(unreachable(false, 'aborted'));
 
+    const takenOver = this.callWithoutHttp?.(address, name, input, outgoing.body, options);
+    if (takenOver != null) return takenOver as Promise<Result | Failure>;
+
     let pool: ConnectionPool;
     try {
-      pool = this.#getOrCreatePool(
+      pool = this.getOrCreatePool(
         address,
         openStream !== null ? 'stream' : getPoolKind(name, input.query),
         options.getPatience?.(),
@@ -247,6 +264,7 @@ export class HttpTransport implements Transport {
       const onResponse = (response: IncomingMessage): void => {
         const isSuccess = (response.statusCode ?? 0) < 300;
         if (isSuccess) this.#servedAddresses.add(address);
+        if (isSuccess) this.onSuccess?.(address, response);
         onDate?.(response.headers.date);
         response.on('error', fail).on('close', cleanUp);
 
@@ -297,7 +315,7 @@ export class HttpTransport implements Transport {
   ): void {
     const {
       parseNumber = toBigInt,
-      maxResponseBytes = 256 << 20,
+      maxResponseBytes = MAX_RESPONSE_BYTES,
       decodePayloads = decodeToValues,
     } = this.#options;
     const label = `${outgoing.label} at ${address}`;
@@ -347,7 +365,7 @@ export class HttpTransport implements Transport {
     return httpRequest({ agent, method, path: target, headers }).end(body);
   }
 
-  #getOrCreatePool(address: string, kind: PoolKind, patience = ''): ConnectionPool {
+  protected getOrCreatePool(address: string, kind: PoolKind, patience = ''): ConnectionPool {
     // Only the short calls of users compete for a few connections during a flood.
     const key = `${this.#generation} ${kind} ${kind === 'short' ? patience : ''} ${address}`;
     let pool = this.#pools.get(key);

@@ -115,6 +115,7 @@ function createHttpLoader(
     acceptWorkerConnections(http.app.server, gateway, {
       ...access,
       work,
+      submitSockets: http.submitSockets,
       maxMessageBytes: config.limits.maxBodyBytes,
     });
     servers.push(http.stats);

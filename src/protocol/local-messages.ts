@@ -1,4 +1,7 @@
-/** Calls of the API within one process. Bodies and responses are JSON text, as over HTTP. */
+/**
+ * Calls of the API within one process, or on a submit socket (submit-socket.ts). Bodies and
+ * responses are JSON text, as over HTTP.
+ */
 import type { Problem } from './errors.js';
 import type { RouteName } from './routes.js';
 import type { WriteStamp } from './write-stamp.js';
@@ -12,6 +15,8 @@ export interface LocalCall {
   readonly body: string | null;
   readonly authorization: string | undefined;
   readonly stamp?: WriteStamp | undefined;
+  /** How long the caller will wait for the response. It counts only on a submit socket. */
+  readonly timeoutMs?: number;
 }
 
 /** `next` requests the next lines of a stream, so a slow reader is sent nothing in advance. */
@@ -20,7 +25,9 @@ export type LocalRequest = LocalCall | { readonly type: 'next' | 'cancel'; reado
 /**
  * Each `call` and `next` gets one response. For a stream, `text` is an array of lines, which is
  * empty in the response to `call`. A problem in response to `next` ends the stream.
+ * `isBusy` tells a caller on a submit socket that its call had to wait long for its turn.
  */
-export type LocalResponse =
-  | { readonly id: number; readonly text: string }
-  | { readonly id: number; readonly problem: Problem };
+export type LocalResponse = { readonly id: number; readonly isBusy?: true } & (
+  | { readonly text: string }
+  | { readonly problem: Problem }
+);

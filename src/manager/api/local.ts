@@ -1,13 +1,16 @@
 import { EventEmitter } from 'node:events';
+import type { Socket } from 'node:net';
 import { problem, QuorateError } from '../../protocol/errors.js';
 import { contracts } from '../../protocol/http.js';
 import type { LocalCall, LocalRequest, LocalResponse } from '../../protocol/local-messages.js';
-import { routes } from '../../protocol/routes.js';
+import { isLongPoll, routes } from '../../protocol/routes.js';
 import type { WriteStamp } from '../../protocol/write-stamp.js';
 import type { Clock, Timer } from '../../shared/clock.js';
+import { toPatience } from '../overload/patience.js';
+import { MAX_DELAY_MS, type Patience } from '../overload/work-lane.js';
 import type { WorkQueue } from '../overload/work-queue.js';
 import type { Caller } from '../shared/roles.js';
-import type { Authorizer } from './access/authorizer.js';
+import type { Admission } from './access/authorizer.js';
 import { reauthorizePeriodically } from './access/reauthorize.js';
 import type { ApiHandlers, CallContext } from './api.js';
 import { JsonBody } from './http/bodies.js';
@@ -25,7 +28,7 @@ export interface LocalServerOptions {
   readonly handlers: ApiHandlers;
   readonly work: WorkQueue;
   /** Null if all callers are allowed. */
-  readonly authorizer: Authorizer | null;
+  readonly authorizer: Admission | null;
   readonly bodies: BodyBudget;
   readonly replies: Replies;
   readonly clock: Clock;
@@ -38,18 +41,24 @@ class OpenCall extends EventEmitter implements CallContext {
   readonly forwarded = false;
   readonly request: LocalCall;
   readonly respond: (response: LocalResponse) => void;
+  /** The caller's connection, or null for a caller in this process. */
+  readonly socket: Socket | null;
   caller: Caller | null = null;
+  beginForwarding: CallContext['beginForwarding'];
+  isBusy = false;
   destroyed = false;
   /**
    * The lines of a streaming route, which the client pulls one request at a time. Otherwise null.
    */
   stream: AsyncIterator<unknown> | null = null;
   #controller: AbortController | null = null;
+  #isAborted = false;
 
-  constructor(request: LocalCall, respond: OpenCall['respond']) {
+  constructor(request: LocalCall, respond: OpenCall['respond'], socket: Socket | null) {
     super();
     this.request = request;
     this.respond = respond;
+    this.socket = socket;
   }
 
   get stamp(): WriteStamp | undefined {
@@ -63,16 +72,22 @@ class OpenCall extends EventEmitter implements CallContext {
 
   get signal(): AbortSignal {
     this.#controller ??= new AbortController();
-    if (this.destroyed) this.#controller.abort(ENDED);
+    if (this.#isAborted) this.#controller.abort(ENDED);
     return this.#controller.signal;
+  }
+
+  /** Ends the wait of a long poll, even if that wait has not begun yet. */
+  abort(): void {
+    this.#isAborted = true;
+    this.#controller?.abort(ENDED);
   }
 
   /** Sends the last response, or none if it is null. Does nothing if the call has already ended. */
   end(response: LocalResponse | null): void {
     if (this.destroyed) return;
     this.destroyed = true;
-    if (response !== null) this.respond(response);
-    this.#controller?.abort(ENDED);
+    if (response !== null) this.respond(this.isBusy ? { ...response, isBusy: true } : response);
+    this.abort();
     this.stream?.return?.().catch(() => {});
     this.emit('close');
   }
@@ -80,7 +95,8 @@ class OpenCall extends EventEmitter implements CallContext {
 
 /**
  * Serves the API to callers in this process (src/client/local-transport.ts), in the steps of the
- * HTTP server: authorizer, body budget, work queue, parser, validation, handler.
+ * HTTP server: authorizer, body budget, work queue, parser, validation, handler. The calls on a
+ * submit socket (http/submit-sockets.ts) take the same steps.
  */
 export class LocalServer {
   readonly #options: LocalServerOptions;
@@ -93,7 +109,10 @@ export class LocalServer {
   }
 
   /** Returns the function that takes the requests of one transport. It never throws. */
-  connect(respond: (response: LocalResponse) => void): (request: LocalRequest) => void {
+  connect(
+    respond: (response: LocalResponse) => void,
+    socket: Socket | null = null,
+  ): (request: LocalRequest) => void {
     const { authorizer, clock } = this.#options;
     if (authorizer !== null)
       this.#reauthorization ??= reauthorizePeriodically(clock, this.#open, (call) =>
@@ -104,7 +123,7 @@ export class LocalServer {
     return (request) => {
       const { id } = request;
       if (request.type === 'call') {
-        const call = new OpenCall(request, respond);
+        const call = new OpenCall(request, respond, socket);
         calls.set(id, call);
         this.#open.add(call);
         call.on('close', () => {
@@ -123,6 +142,13 @@ export class LocalServer {
     };
   }
 
+  /** Refuses new calls, and lets the open calls respond without any further long poll. */
+  drain(): void {
+    this.#isClosed = true;
+    this.#reauthorization?.cancel();
+    for (const call of this.#open) call.abort();
+  }
+
   close(): void {
     this.#isClosed = true;
     this.#reauthorization?.cancel();
@@ -130,9 +156,9 @@ export class LocalServer {
       this.#fail(call, new QuorateError('outcomeUnknown', 'the manager stopped during the call'));
   }
 
-  #authorize({ request }: OpenCall): Caller | Promise<Caller> | null {
+  #authorize({ request, socket }: OpenCall): Caller | Promise<Caller> | null {
     const { route, authorization } = request;
-    return this.#options.authorizer?.admit(routes[route], authorization, null) ?? null;
+    return this.#options.authorizer?.admit(routes[route], authorization, socket) ?? null;
   }
 
   async #reauthorize(call: OpenCall): Promise<void> {
@@ -151,15 +177,31 @@ export class LocalServer {
       call.caller = admitted instanceof Promise ? await admitted : admitted;
       if (call.destroyed) return;
 
-      const request = { body: this.#holdBody(call) as unknown };
-      const workClass = classifyRoute(routes[call.request.route]);
-      parseInTurn(this.#options.work, workClass, request, call, (error) => {
-        if (error === undefined) void this.#handle(call, request.body);
-        else this.#fail(call, error);
-      });
+      this.#enqueue(call);
     } catch (error) {
       this.#fail(call, error);
     }
+  }
+
+  #enqueue(call: OpenCall): void {
+    const { work, clock } = this.#options;
+    const { query, timeoutMs = 0 } = call.request;
+    const isRemote = call.socket !== null;
+    const route = routes[call.request.route];
+    const request = { body: this.#holdBody(call) as unknown };
+
+    const queuedAt = clock.nowMs();
+    const getPatience = (): Patience =>
+      toPatience(timeoutMs - (clock.nowMs() - queuedAt), isLongPoll(route, query));
+    if (isRemote) call.beginForwarding = () => getPatience;
+
+    const onTurn = (error?: Error): void => {
+      call.isBusy = isRemote && clock.nowMs() - queuedAt > MAX_DELAY_MS;
+      if (error === undefined) void this.#handle(call, request.body);
+      else this.#fail(call, error);
+    };
+    const patience = isRemote ? getPatience() : 'short';
+    parseInTurn(work, classifyRoute(route), request, call, onTurn, patience);
   }
 
   #holdBody(call: OpenCall): JsonBody | undefined {
@@ -184,6 +226,10 @@ export class LocalServer {
     const startedAt = clock.nowMs();
 
     try {
+      // The token may have been revoked while the call was waiting for its turn.
+      const admitted = call.socket === null ? null : this.#authorize(call);
+      if (admitted instanceof Promise) await admitted;
+
       queryCoercion(contracts[route].query)(query);
       const response = await handle(getInputParser(route)({ params, query, body }), call);
       replies.count(route, 200);

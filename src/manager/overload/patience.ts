@@ -105,7 +105,11 @@ export function classifyByTimeout(
   if (headers[TIMEOUT_HEADER] === undefined) return null;
   const timeoutMs = Number(headers[TIMEOUT_HEADER]) - elapsedMs;
   const isUpload = Number(headers['content-length']) > MIN_UPLOAD_BYTES;
+  return toPatience(timeoutMs, isLongPoll, isUpload);
+}
 
+/** The patience of a caller that will wait for another `timeoutMs`. */
+export function toPatience(timeoutMs: number, isLongPoll: boolean, isUpload = false): Patience {
   // Most of a long poll's timeout is meant for the wait that begins after the queue.
   if (timeoutMs >= MIN_VERY_LONG_TIMEOUT_MS && !isLongPoll && !isUpload) return 'veryLong';
   return timeoutMs >= MIN_LONG_TIMEOUT_MS ? 'long' : 'short';

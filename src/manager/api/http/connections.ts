@@ -97,6 +97,11 @@ export class Connections {
     if (response.socket === null) this.#addQueuedResponse(socket, response);
   }
 
+  /** For an upgraded connection whose calls may finish when the server closes. */
+  markUsed(socket: Socket): void {
+    this.#unused.delete(socket);
+  }
+
   #addQueuedResponse(socket: Socket, response: ServerResponse): void {
     const queued = this.#queuedResponses.get(socket) ?? new Set<ServerResponse>();
     this.#queuedResponses.set(socket, queued.add(response));

@@ -11,6 +11,7 @@ import { drained, RequestContext } from './context.js';
 import type { EventStreams } from './events.js';
 import { getInputParser } from './input.js';
 import type { Replies } from './replies.js';
+import type { SubmitSockets } from './submit-sockets.js';
 import { queryCoercion } from './validate.js';
 
 export interface RoutesOptions {
@@ -18,6 +19,7 @@ export interface RoutesOptions {
   readonly replies: Replies;
   readonly assignments: AssignmentStreams;
   readonly events: EventStreams;
+  readonly submitSockets: SubmitSockets | null;
   /** The open calls that must be aborted when the server closes. */
   readonly inFlight: Set<RequestContext>;
   readonly clock: Clock;
@@ -25,7 +27,7 @@ export interface RoutesOptions {
 
 /** Registers all routes of the table, with validation. */
 export function registerRoutes(app: FastifyInstance, options: RoutesOptions): void {
-  const { handlers, replies, assignments, events, inFlight, clock } = options;
+  const { handlers, replies, assignments, events, submitSockets, inFlight, clock } = options;
   for (const name of Object.keys(routes) as RouteName[]) {
     const route: Route = routes[name];
     const coerceQuery = queryCoercion(contracts[name].query);
@@ -46,6 +48,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         const { params, query, body } = request;
         coerceQuery(query as { [name: string]: unknown });
         const input = getInputParser(name)({ params, query, body });
+        if (name === 'submitTasks') submitSockets?.offer(reply);
 
         if (name === 'watchAssignments')
           void assignments.serve(

@@ -28,6 +28,7 @@ import { type OperationsOptions, registerOperations } from './operations.js';
 import { queueRequests } from './queueing.js';
 import { Replies, type ResponseCounts } from './replies.js';
 import { registerRoutes } from './routes.js';
+import { SubmitSockets } from './submit-sockets.js';
 import { rejectPlainHttp, type ServerTls, tlsOptions, watchCertificates } from './tls.js';
 
 const MAX_DATE_ERROR_MS = 1000;
@@ -70,6 +71,8 @@ export interface HttpStats {
 export interface HttpServer {
   readonly app: FastifyInstance;
   readonly stats: HttpStats;
+  /** Null on the port for proxies. */
+  readonly submitSockets: SubmitSockets | null;
   /** Rejects with the socket's error (EADDRINUSE, ...). Resolves to the base URL. */
   listen(): Promise<string>;
   /** Ends all streams, waits up to `graceMs` for open requests, and closes all connections. */
@@ -90,6 +93,12 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   let closing = false;
 
   const { tls = null, authorizer = null } = options;
+  const shared = { handlers, work: options.work, authorizer, bodies, replies, clock };
+  const submitSockets =
+    options.isForProxies === true
+      ? null
+      : new SubmitSockets(shared, connections, limits.maxConnections);
+
   const fail = (error: unknown, request: FastifyRequest, reply: FastifyReply): void => {
     if (authorizer !== null && getCaller(request) == null) closeIfBodyIsLarge(reply);
     // Most rejections bypass the work queue, which would normally let Raft's messages go first.
@@ -134,6 +143,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     replies,
     assignments,
     events,
+    submitSockets,
     inFlight,
     clock,
   });
@@ -152,6 +162,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
 
   return {
     app,
+    submitSockets,
     stats: {
       responses: replies.counts,
       get watchers() {
@@ -181,6 +192,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       certificateWatcher?.close();
       closeSilentConnections();
       assignments.end();
+      submitSockets?.close();
       for (const context of [...inFlight]) context.abort();
       connections.destroyUnused();
 

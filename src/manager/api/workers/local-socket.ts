@@ -2,14 +2,14 @@ import { errorToProblem, isPermanent, type QuorateError } from '../../../protoco
 import type { Socket, SocketEvents } from '../../../protocol/worker-messages.js';
 import type { WorkQueue } from '../../overload/work-queue.js';
 import type { Caller } from '../../shared/roles.js';
-import type { AccessRule, Authorizer } from '../access/authorizer.js';
+import type { AccessRule, Admission } from '../access/authorizer.js';
 import { type AcceptedConnection, CONNECT_RULE, type WorkerGateway } from './gateway.js';
 import { createInbox, createMessageBudget } from './inbox.js';
 
 /** Replaces the WebSocket of a worker whose connections run in the manager's thread. */
 export function openLocalSocket(
   gateway: WorkerGateway,
-  { authorizer, work }: { readonly authorizer: Authorizer | null; readonly work: WorkQueue },
+  { authorizer, work }: { readonly authorizer: Admission | null; readonly work: WorkQueue },
   authorization: string | undefined,
   events: SocketEvents,
 ): Socket {

@@ -3,6 +3,7 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { type Problem, problem, QuorateError } from '../../../protocol/errors.js';
+import { SUBMIT_SOCKET_PATH } from '../../../protocol/submit-socket.js';
 import {
   type Socket as MessageSocket,
   WORKER_CONNECT_PATH,
@@ -12,6 +13,7 @@ import type { Caller } from '../../shared/roles.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
 import { writeProblem } from '../http/errors.js';
 import type { HostCheck } from '../http/host-check.js';
+import type { SubmitSockets } from '../http/submit-sockets.js';
 import { ANONYMOUS_PEER, CONNECT_RULE, type RemotePeer, type WorkerGateway } from './gateway.js';
 import { createInbox, createMessageBudget } from './inbox.js';
 
@@ -23,13 +25,15 @@ export interface UpgradeOptions {
   readonly authorizer: Admission | null;
   readonly work: WorkQueue;
   readonly maxMessageBytes: number;
+  /** Takes the WebSockets of clients. Missing or null if this port has none. */
+  readonly submitSockets?: SubmitSockets | null;
 }
 
 /** Accepts workers' WebSockets. Ignores other upgrades, such as curl --http2 (RFC 9110, 7.8). */
 export function acceptWorkerConnections(
   server: Server,
   gateway: WorkerGateway,
-  { hostCheck, authorizer, work, maxMessageBytes }: UpgradeOptions,
+  { hostCheck, authorizer, work, maxMessageBytes, submitSockets = null }: UpgradeOptions,
 ): void {
   const budget = createMessageBudget();
   const sockets = new WebSocketServer({
@@ -50,9 +54,16 @@ export function acceptWorkerConnections(
       return;
     }
 
-    const refusal = checkUpgrade(request, hostCheck);
+    const isSubmitSocket = submitSockets !== null && request.url === SUBMIT_SOCKET_PATH;
+    const refusal = checkHost(request, hostCheck) ?? (isSubmitSocket ? null : checkPath(request));
     if (refusal !== null) {
       reject(request, socket, refusal);
+      return;
+    }
+    if (isSubmitSocket) {
+      submitSockets
+        .accept(request, head)
+        .catch((error: unknown) => reject(request, socket, toRefusal(error)));
       return;
     }
     if (authorizer === null) {
@@ -84,13 +95,15 @@ export function acceptWorkerConnections(
   };
 }
 
-function checkUpgrade(
-  { headers, url }: IncomingMessage,
+function checkHost(
+  { headers }: IncomingMessage,
   hostCheck: UpgradeOptions['hostCheck'],
 ): Problem | null {
   const validationError = hostCheck.check(headers.host, headers.origin);
-  if (validationError !== null) return problem('invalidRequest', validationError);
+  return validationError === null ? null : problem('invalidRequest', validationError);
+}
 
+function checkPath({ url }: IncomingMessage): Problem | null {
   if (url?.split('?', 1)[0] === WORKER_CONNECT_PATH) return null;
   return problem(
     'routeNotFound',

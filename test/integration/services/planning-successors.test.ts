@@ -9,7 +9,9 @@ import {
   on,
   program,
   replicas,
+  STOPS_FIRST,
   serving,
+  slots,
 } from '../../unit/services/definitions.js';
 import { StateCluster, UPDATE } from '../../unit/services/state-cluster.js';
 
@@ -255,4 +257,17 @@ t.test('an old successor of a global service waits on its own node', async (t) =
   cluster.crash('v1@n2');
   cluster.run(2);
   t.equal(cluster.instances(), 'v1@n1 v1@n2:pending v2@n1:starting');
+});
+
+t.test('an old instance for a version without room counts only its own restarts', async (t) => {
+  const cluster = await serving([1, 1, 1], program('v1', replicas(2)));
+  await cluster.define(program('v2', replicas(2), slots(5), STOPS_FIRST));
+
+  cluster.lose('n1');
+  cluster.run(1);
+  t.equal(cluster.find('v1@n3').instance.restarts, 0, 'the healthy instance on n2 has not failed');
+
+  cluster.crash('v1@n3');
+  cluster.run(2);
+  t.equal(cluster.find('v1@n3').instance.restarts, 1);
 });

@@ -32,14 +32,15 @@ interface SubmitSocket {
   readonly calls: LocalTransport;
   hasOpenCall: boolean;
   closeCode: number | null;
+  idleTimer?: Timer;
 }
 
 /** HTTP, and a submit socket (protocol/submit-socket.ts) while the client keeps submitting. */
 export class SubmitTransport extends HttpTransport {
   readonly #headers: Record<string, string>;
   readonly #clock: Clock;
+  /** The newest socket. An older socket gets no further call, and closes when it is idle. */
   #socket: SubmitSocket | null = null;
-  #idleTimer: Timer | null = null;
   #offers = 0;
   #lastOfferAt = Number.NEGATIVE_INFINITY;
   #ignoresOffersUntil = Number.NEGATIVE_INFINITY;
@@ -60,13 +61,12 @@ export class SubmitTransport extends HttpTransport {
     body: string | null,
     options: RequestOptions,
   ): Promise<RequestResult<Name>> | null {
-    const socket = this.#socket;
-    if (name !== 'submitTasks' || socket?.address !== address) return null;
-    const isFree = !socket.hasOpenCall && socket.webSocket.readyState === socket.webSocket.OPEN;
-    if (!isFree || Buffer.byteLength(body ?? '') > MAX_SOCKET_BODY_BYTES) return null;
+    const socket = this.#findOpenSocket(address);
+    if (name !== 'submitTasks' || socket === null || socket.hasOpenCall) return null;
+    if (Buffer.byteLength(body ?? '') > MAX_SOCKET_BODY_BYTES) return null;
 
     const deadlineAt = this.#clock.nowMs() + options.timeoutMs;
-    this.#idleTimer?.cancel();
+    socket.idleTimer?.cancel();
     socket.hasOpenCall = true;
     return socket.calls.call(address, name, input, options).then((result) => {
       socket.hasOpenCall = false;
@@ -81,8 +81,9 @@ export class SubmitTransport extends HttpTransport {
   protected override onSuccess(address: string, { headers, socket }: IncomingMessage): void {
     // A proxy keeps getting HTTP requests, because its logs and limits would miss other calls.
     const isDirectOffer = headers[OFFER_HEADER] === String(socket.localPort);
+    const hasSocket = this.#findOpenSocket(address) !== null;
     const nowMs = this.#clock.nowMs();
-    if (!isDirectOffer || this.#socket !== null || nowMs < this.#ignoresOffersUntil) return;
+    if (!isDirectOffer || hasSocket || nowMs < this.#ignoresOffersUntil) return;
 
     this.#offers = nowMs - this.#lastOfferAt <= MAX_GAP_MS ? this.#offers + 1 : 1;
     this.#lastOfferAt = nowMs;
@@ -92,6 +93,12 @@ export class SubmitTransport extends HttpTransport {
     this.#offers = 0;
     this.#ignoresOffersUntil = nowMs + PAUSE_AFTER_REFUSAL_MS;
     this.#open(address).catch(() => {});
+  }
+
+  #findOpenSocket(address: string): SubmitSocket | null {
+    const socket = this.#socket;
+    if (socket?.address !== address) return null;
+    return socket.webSocket.readyState === socket.webSocket.OPEN ? socket : null;
   }
 
   /** The socket never keeps the process running. During a call, the timer of that call does so. */
@@ -128,15 +135,14 @@ export class SubmitTransport extends HttpTransport {
       }
     });
     webSocket.on('close', (code) => {
-      this.#socket = null;
       socket.closeCode = code;
       void calls.close();
     });
     this.#closeWhenIdle(socket);
   }
 
-  #closeWhenIdle({ webSocket }: SubmitSocket): void {
-    this.#idleTimer = this.#clock.after(MAX_IDLE_MS, () => webSocket.terminate());
-    this.#idleTimer.unref?.();
+  #closeWhenIdle(socket: SubmitSocket): void {
+    socket.idleTimer = this.#clock.after(MAX_IDLE_MS, () => socket.webSocket.terminate());
+    socket.idleTimer.unref?.();
   }
 }

@@ -37,10 +37,13 @@ t.test('a socket keeps the limits of its token, and the client survives its lead
       return httpSubmits === before;
     }, 'a submit over a socket');
 
+  await client.submit('mail', null, { id: 'over-http' });
   await untilSocket();
   const input = { text: 'ä"'.repeat(500) };
   await client.submit('mail', input, { id: 'first' });
   t.match(await admin.getTask('first'), { run: { input } });
+  for (const task of ['over-http', 'first'])
+    t.match(await admin.listAuditEvents({ task }), [{ action: 'submit', actor: 'shop' }]);
   await t.rejects(client.submit('other'), { code: 'permissionDenied' });
 
   await cluster.stop(await cluster.leads());

@@ -37,6 +37,12 @@ interface SubmitOptions extends Partial<RequestOptions> {
   readonly address?: string;
 }
 
+/** Rejects before the manager would close the socket for being idle. */
+async function untilClosed(webSocket: WebSocket): Promise<number> {
+  const [code] = await once(webSocket, 'close', { signal: AbortSignal.timeout(20_000) });
+  return code;
+}
+
 async function open(t: Test, options: Partial<HttpOptions> = {}) {
   const state = {
     /** The time of both sides, which moves only when a test says so. Timers are real. */
@@ -80,7 +86,8 @@ async function open(t: Test, options: Partial<HttpOptions> = {}) {
   };
   const served = await serve({ submitTasks }, { work, clock, authorizer, ...options });
   const { server, base } = served;
-  t.teardown(() => server.close());
+  // The clock stands still, so a time of grace would never end.
+  t.teardown(() => server.close(0));
   acceptWorkerConnections(server.app.server, null as never, {
     hostCheck: {
       check: (_host, origin) => (state.refusesUpgrades || origin !== undefined ? 'no' : null),
@@ -196,6 +203,30 @@ t.test(
     t.ok(await usesHttp(), 'while the socket has a call');
   },
 );
+
+t.test('a new leader gets a socket while a call still waits at the old leader', async (t) => {
+  const { untilSocket, startWaiting, submit, fireTimers, upgrades } = await open(t);
+  const next = await open(t);
+  const atNext = { address: next.base };
+  await untilSocket();
+  const controller = new AbortController();
+  const { result } = await startWaiting({ signal: controller.signal });
+
+  const usesSocket = async (): Promise<boolean> => {
+    const before = next.requests.length;
+    await submit(atNext);
+    return next.requests.length === before;
+  };
+  await until(usesSocket, 'a submit over a socket to the new leader', 20_000);
+
+  controller.abort();
+  await result;
+  await until(() => upgrades[0]?.destroyed === true, 'the old socket is closed');
+  t.ok(await usesSocket(), 'the end of the old socket leaves the new socket in use');
+
+  next.state.during = () => fireTimers(10_000);
+  t.same(await submit(atNext), ACCEPTED, 'no idle timer cuts a call on the new socket');
+});
 
 t.test('rare or large submits open no socket', async (t) => {
   const { keepSubmitting, upgrades } = await open(t);
@@ -330,9 +361,9 @@ t.test('a revoked token fails a queued call and a waiting call, and ends its soc
   t.match(await result, refused);
 
   const idle = await open(t);
-  const closed = once(await idle.connect(), 'close');
+  const closed = untilClosed(await idle.connect());
   idle.state.isRevoked = true;
-  t.equal((await closed)[0], GOING_AWAY);
+  t.equal(await closed, GOING_AWAY);
 });
 
 t.test('a call without a response may have been carried out, and ends its wait', async (t) => {
@@ -392,7 +423,7 @@ t.test('a socket serves no other route, no malformed call and no second call', a
   const getCloseCode = async (...messages: unknown[]): Promise<number> => {
     const webSocket = await connect();
     for (const message of messages) webSocket.send(JSON.stringify(message));
-    return (await once(webSocket, 'close'))[0];
+    return untilClosed(webSocket);
   };
 
   const malformed = [
@@ -414,7 +445,7 @@ t.test('a socket serves no other route, no malformed call and no second call', a
   webSocket.send(JSON.stringify({ ...MESSAGE, id: 2 }));
   await until(() => calls.length > 0, 'the first call');
   webSocket.emit('sentBoth');
-  t.same([(await once(webSocket, 'close'))[0], calls.length], [GOING_AWAY, 1]);
+  t.same([await untilClosed(webSocket), calls.length], [GOING_AWAY, 1]);
 });
 
 t.test('a caller that does not read its responses gets no further response', async (t) => {

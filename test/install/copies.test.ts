@@ -60,8 +60,11 @@ t.test(
   },
 );
 
-/** About a tenth above the size in 0.9.0. Before you raise this limit, look at what has come in. */
-const MAX_CLIENT_BYTES = 260_000;
+/**
+ * In 0.11.0, the bundle has 309,000 bytes, of which the library `ws` takes 50,000. Before you raise
+ * this limit, look at what has come in.
+ */
+const MAX_CLIENT_BYTES = 320_000;
 
 t.test('a minified bundle of the client is small, and lacks the library for age', async (t) => {
   const { metafile, outputFiles } = await build({

@@ -15,10 +15,10 @@ type Command = Parameters<typeof changeService>[1];
 export function changeServiceByHand(context: ApplyContext, command: Command): Outcome {
   const before = context.state.services.byId.get(command.id);
   const outcome = changeService(context, command);
-  if (outcome.code !== 'ok' || before === undefined) return outcome;
-
-  recordChange(context, command, before);
-  if (command.type === 'removeService') recordRemovedWriter(context, before);
+  if (outcome.code === 'ok' && before) {
+    recordChange(context, command, before);
+    if (command.type === 'removeService') recordRemovedWriter(context, before);
+  }
   return outcome;
 }
 

@@ -99,7 +99,7 @@ t.test('a token that has been used ends at once with its date, record or agent',
 t.test('a token is hashed only at its first request', async (t) => {
   const { authorizer, console } = new Gatekeeper();
   const first = authorizer.admit(READ, console.header, null);
-  authorizer.admit(READ, console.header.replace('Bearer', 'bearer'), null);
+  void authorizer.admit(READ, console.header.replace('Bearer', 'bearer'), null);
   t.equal(authorizer.admit(READ, console.header, null), first);
 });
 

@@ -3,8 +3,8 @@
  * declares its *features* when it registers, and a task is placed only on a node whose worker has
  * declared every feature that the task needs.
  *
- * Our own supported workers have all features up to 0.9.0. The checks remain for third-party
- * workers, and because a log of 0.9.0 can contain the nodes of older workers.
+ * Our own supported workers have all these features. The checks remain for third-party workers, and
+ * because the records of an upgraded cluster can contain the nodes of older workers.
  */
 import type { ProgramOptions, ServiceRunMarks, WorkflowRun } from './model.js';
 import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
@@ -26,17 +26,22 @@ export const FEATURES = {
 } as const;
 export type Feature = keyof typeof FEATURES;
 
+const MARK_PREFIX = 'release-';
+
 /** A worker declares this beside its features, so that later managers can tell how old it is. */
-export const RELEASE_MARK = `release-${VERSIONS.releases.at(-1)}`;
+const RELEASE_MARK = `${MARK_PREFIX}${VERSIONS.releases.at(-1)}`;
+
+/** What a worker of this build always declares. */
+export const OWN_FEATURES: readonly string[] = [...Object.keys(FEATURES), RELEASE_MARK];
 
 /**
- * Whether a worker is older than the previous release. Workers of 0.9.0 have no RELEASE_MARK
- * yet, so this looks for a feature that came with that release. A third-party worker that declares
- * none of FEATURES is accepted (docs/reference/worker-protocol.md).
+ * Whether a worker is older than the previous release, which was the first to declare a
+ * RELEASE_MARK. A third-party worker that declares none of FEATURES is accepted
+ * (docs/reference/worker-protocol.md).
  */
 export function isWorkerTooOld(features: readonly string[] = []): boolean {
   const isOurWorker = features.some((name) => Object.hasOwn(FEATURES, name));
-  return isOurWorker && !features.includes('checkedRestores' satisfies Feature);
+  return isOurWorker && !features.some((name) => name.startsWith(MARK_PREFIX));
 }
 
 /** A worker of 0.10.0 that calls `process.exit(0)` announces its shutdown only if it has tasks. */

@@ -239,7 +239,7 @@ export interface InstanceStatus {
 export const isAdoptable = (run: { readonly type: string }, exclusive: boolean): boolean =>
   run.type === 'container' && !exclusive;
 
-// `probation` is stored only if it is false, because the records of 0.9.0 lack the field.
+// `probation` is stored only if it is false, because older records lack the field.
 const { probation: _probation, ...storedUpdate } = SERVICE_ROWS.update.default;
 export const DEFAULT_UPDATE = storedUpdate;
 

@@ -33,7 +33,7 @@ export const VERSIONS: Versions = {
     ...versionsOf(PROGRAM_ROWS, 'run.'),
     ...versionsOf(CONTAINER_ROWS, 'run.'),
   },
-  nodeSpecs: { instance: 7 },
+  nodeSpecs: {},
   results: {},
 };
 
@@ -56,7 +56,7 @@ export const FIRST_VERSION: ClusterVersion = {
 };
 
 /** The version of the previous release. Older data is refused (manager/replica/old-data.ts). */
-export const OLDEST_VERSION: ClusterVersion = { number: 6, release: '0.9.0', next: null };
+export const OLDEST_VERSION: ClusterVersion = { number: 7, release: '0.10.0', next: null };
 
 export const isBeforeOldest = ({ number }: ClusterVersion): boolean =>
   number < OLDEST_VERSION.number;
@@ -70,26 +70,6 @@ export const isBeforeOldest = ({ number }: ClusterVersion): boolean =>
  * Each release deletes the rules of the release before it (docs/internals/releasing.md).
  */
 export const RULES = {
-  /**
-   * The log has set its first version. Release 0.9.0 could write requests before that command, and
-   * applied them without route claims, quotas or separate limits for texts. The records show this,
-   * so a replay must do the same (manager/replica/old-data.ts).
-   */
-  afterFirstVersion: { since: 6 },
-  /** A rollout can complete while old instances are still stopping (queries/draining.ts). */
-  drainingInstances: { since: 7 },
-  /** A log entry names the cluster version under which it was proposed, for a salvage. */
-  versionedEntries: { since: 7 },
-  /** A record of finished tasks has hashes of their groups and nodes (state/pack-header.ts). */
-  groupAndNodeHashes: { since: 7 },
-  /** A route can have `sticky`. */
-  stickyRoutes: { since: 7 },
-  /** The failure of an instance stores its `cause`. */
-  failureCauses: { since: 7 },
-  /** A new leader records its election in the event log. */
-  electionEvents: { since: 7 },
-  /** The changes of an application's file form one deployment (commands/deployments/). */
-  deployments: { since: 7 },
   /** A deployment holds back the runs of a schedule whose handler it changes. */
   handlerChangesHoldSchedules: { since: 8 },
   /** A service that a deployment scales to 0 stops its instances without waiting at its gate. */
@@ -100,10 +80,6 @@ export const RULES = {
   lateCrashesCount: { since: 8 },
   /** A rollback skips a version that was superseded before its rollout was complete. */
   supersededVersionsAreSkipped: { since: 8 },
-  /** A submit with `ignore` never joins a cancelled task (commands/unique-keys.ts). */
-  cancelledTasksAreNotJoined: { since: 7 },
-  /** A service can have `update.probation`, and a rollout stores whether it is a rollback. */
-  probation: { since: 7 },
   /** A comparison has a warm-up, whose failures do not count against the new version. */
   probationWarmUp: { since: 8 },
   /** Probation sends the tasks that fail on the old version to the new version. */

@@ -1,4 +1,4 @@
-import { FEATURES, RELEASE_MARK } from '../model/features.js';
+import { OWN_FEATURES } from '../model/features.js';
 import type { Capabilities } from '../model/node.js';
 import { PREFETCH_FEATURE } from '../model/prefetch.js';
 import { QuorateError } from '../protocol/errors.js';
@@ -142,8 +142,7 @@ function toCapabilities(
   const limits = Object.entries(concurrency).filter(([, max]) => max > 0);
   return {
     features: [
-      ...Object.keys(FEATURES),
-      RELEASE_MARK,
+      ...OWN_FEATURES,
       ...(options.prefetch === false ? [] : [PREFETCH_FEATURE]),
     ],
     allows: listAllowed(options),

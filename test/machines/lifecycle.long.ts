@@ -270,7 +270,7 @@ await runInBed(async (bed) => {
   await t.test('a release that cannot read the data is refused before any change', async (t) => {
     await client.cluster.finishUpgrade();
     const second = file.package;
-    file.package = packBuild(home('old.tgz'), { version: '0.9.0' });
+    file.package = packBuild(home('old.tgz'), { version: '0.10.0' });
     t.match(await apply(), { code: 1, stdout: '', stderr: containing('cannot read the data') });
     file.package = second;
   });

@@ -38,8 +38,8 @@ export const UPGRADE: readonly Mutant[] = [
     'old-log-is-replayed',
     'entries of an unsupported cluster version are applied under the rules of this build',
     'src/manager/replica/old-data.ts',
-    'raise.number < OLDEST_VERSION.number',
-    'raise.number < 0',
+    'first.number >= OLDEST_VERSION.number',
+    'first.number >= 0',
     unit('the first version decides, even if the log raises it later'),
   ),
 ];

@@ -2,7 +2,6 @@ import type { ClusterState } from '../../src/cluster/state/state.js';
 import { createCa } from '../../src/manager/keys/certificates.js';
 import type { Command, CommandOf, ManifestPart } from '../../src/model/command.js';
 import { epoch, nodeId, type Revision, taskId } from '../../src/model/ids.js';
-import { hasRule } from '../../src/model/versions.js';
 import { STORE, toStoredBackup } from '../backups/examples.js';
 import { SimRandom } from '../sim/random.js';
 import { register, submit } from '../unit/cluster/helpers.js';
@@ -87,9 +86,6 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
   },
   // Random files rarely succeed twice. These do so at once, because their service has no replicas.
   rollbackApplication(state, { newId }) {
-    // The API refuses this command until the upgrade is finished.
-    if (!hasRule(state, 'deployments')) return null;
-
     const application = `app${state.revision}`;
     const prelude = [1, 2].map((shutdownDelay): Command => {
       const part = putService(

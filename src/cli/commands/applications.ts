@@ -65,7 +65,7 @@ async function show({ applications }: Client, name: string, flags: ClusterFlags)
   const application = await applications.get(name);
   const deployments = await applications.deployments(name).catch((error: unknown) => {
     // A token that covers only a part of the application can see that part, but not the history.
-    if (isOldManager(error) || hasCode(error, 'applicationNotFound')) return [];
+    if (error instanceof QuorateError && error.code === 'applicationNotFound') return [];
     throw error;
   });
 
@@ -74,25 +74,13 @@ async function show({ applications }: Client, name: string, flags: ClusterFlags)
   printResult(flags, { ...application, deployments }, sections.join('\n\n'));
 }
 
-const hasCode = (error: unknown, code: QuorateError['code']): boolean =>
-  error instanceof QuorateError && error.code === code;
-
-/** Managers of 0.9.0 lack the routes for deployments. */
-const isOldManager = (error: unknown): boolean => hasCode(error, 'routeNotFound');
-
 function rollBack(given: string, flags: RollbackFlags): Promise<void> {
   const name = parseId(given, 'application');
   const to = parseOptional(parseInteger, flags.to, '--to', 0, 2 ** 31);
   const timeoutMs = parseRolloutFlags(flags);
 
   return withClient(flags, async (client) => {
-    const begun = await client.applications.rollback(name, { to }).catch((error: unknown) => {
-      if (!isOldManager(error)) throw error;
-      throw new QuorateError(
-        'upgradeUnfinished',
-        'the rollback of an application needs managers of 0.10.0 or later: until you have upgraded them, run quorate services rollback for each service',
-      );
-    });
+    const begun = await client.applications.rollback(name, { to });
     const { number, rollbackTo } = begun;
     const announcement = `deployment ${number} returns ${name} to ${describeTarget(rollbackTo ?? 0)}`;
     if (timeoutMs === null) return printResult(flags, begun, announcement);

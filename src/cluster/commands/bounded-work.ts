@@ -1,4 +1,3 @@
-import { hasRule } from '../../model/versions.js';
 import { PackBudget } from '../state/pack-budget.js';
 import type { ApplyContext } from '../state/state.js';
 
@@ -15,11 +14,12 @@ export function doBoundedWork(
   step: (unitsLeft: number) => number,
 ): void {
   if (!isDue()) return;
-  const { state } = context;
+
   // A PackBudget limits how many records (packs) of tasks the steps may touch. The steps charge it
   // through the context.
-  context.packBudget = hasRule(state, 'afterFirstVersion') ? new PackBudget(state.tasks) : null;
+  const budget = new PackBudget(context.state.tasks);
+  context.packBudget = budget;
   let unitsLeft = maxUnits;
-  while (unitsLeft > 0 && !context.packBudget?.isSpent && isDue()) unitsLeft -= step(unitsLeft);
+  while (unitsLeft > 0 && !budget.isSpent && isDue()) unitsLeft -= step(unitsLeft);
   context.packBudget = null;
 }

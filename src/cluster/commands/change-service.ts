@@ -158,7 +158,7 @@ export function returnToVersion(
 ): Service {
   const pins = pinSecrets(context.state, target.template, getServingPins(service));
   const restored = restoreVersion(context, service, target);
-  if (isSame(pins.secrets, target.secrets)) return asRollback(context.state, restored);
+  if (isSame(pins.secrets, target.secrets)) return asRollback(restored);
 
   const current = getVersion(service);
   // A twin runs exactly what the copy will run, so its instances are kept instead of replaced.
@@ -169,5 +169,5 @@ export function returnToVersion(
     { ...getVersion(restored), ...pins },
     isTwin ? current : undefined,
   );
-  return asRollback(context.state, withCopy);
+  return asRollback(withCopy);
 }

@@ -19,8 +19,8 @@ export function onWorkerRegistered(
 }
 
 /**
- * The SDK of 0.9.0 cannot name its instance. If such a worker starts during a rollout, and may run
- * one of the service's handlers, the running instances get the benefit of the doubt.
+ * A third-party worker might not name its instance. If such a worker starts during a rollout, and
+ * may run one of the service's handlers, the running instances get the benefit of the doubt.
  */
 function acceptUnnamedWorker(state: ClusterState, node: NodeEntry): void {
   const offered = new Set(listOfferedHandlers(node));

@@ -21,10 +21,9 @@ import {
   type Service,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { isLateCrash } from '../queries/deployments.js';
 import { isExempt, wasStable } from '../queries/services.js';
-import type { ApplyContext, ClusterState } from '../state/state.js';
+import type { ApplyContext } from '../state/state.js';
 import { failRollout, passMigration, withVersion } from './rollouts.js';
 
 /** A service keeps this many failures. `reconcileService` deletes the tasks of older failures. */
@@ -56,7 +55,7 @@ export function reportInstance({ state }: ApplyContext, task: Task, status: Inst
   });
 
   const before = services.byId.get(instance.serviceId) as Service;
-  let service = health === 'waiting' ? before : withRun(state, before, instance, nodeId as NodeId);
+  let service = health === 'waiting' ? before : withRun(before, instance, nodeId as NodeId);
   service = withReportedImage(service, instance, nodeId as NodeId, status);
 
   const wasStarting = !last?.wasHealthy;
@@ -112,12 +111,11 @@ export function onInstanceReleased({ state }: ApplyContext, task: Task): void {
   const { services } = state;
   const instance = services.instances.get(task.id) as Instance;
   const service = services.byId.get(instance.serviceId) as Service;
-  services.put(withRun(state, service, instance, task.status.nodeId as NodeId));
+  services.put(withRun(service, instance, task.status.nodeId as NodeId));
 }
 
 /** Records that the instance has run on this node, or may have. */
 function withRun(
-  state: ClusterState,
   service: Service,
   { version }: Instance,
   nodeId: NodeId,
@@ -125,7 +123,6 @@ function withRun(
   const { dataNodeIds, replicas, stableVersion } = service;
   // A draining instance outlives the rollout that has replaced it, and writes no data of its own.
   const isLeftOver =
-    hasRule(state, 'drainingInstances') &&
     service.version === stableVersion &&
     !isSingleWriter(getVersion(service, version));
   const hasUnstableRun = service.hasUnstableRun || (version !== stableVersion && !isLeftOver);
@@ -155,7 +152,7 @@ const toFailure = (
   nodeId,
   at: state.nowMs,
   reason: reason.slice(0, MAX_REASON_CHARS),
-  ...(hasRule(state, 'failureCauses') && { cause }),
+  cause,
 });
 
 const withFailure = (service: Service, failure: InstanceFailure): Service => ({
@@ -206,7 +203,7 @@ export function onInstanceFinished(context: ApplyContext, task: Task): void {
   const nodeId = task.status.attempts.at(-1)?.nodeId ?? null;
   const before = services.byId.get(instance.serviceId) as Service;
   const isCurrent = instance.version === before.version;
-  let service = hasNeverRun(task) ? before : withRun(state, before, instance, nodeId as NodeId);
+  let service = hasNeverRun(task) ? before : withRun(before, instance, nodeId as NodeId);
 
   const wasCancelled = task.status.cancelRequested || task.status.state === 'cancelled';
   const wasStoppedAsPlanned = wasCancelled && instance.failure === null;

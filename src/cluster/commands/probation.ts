@@ -3,7 +3,7 @@
  * The record is part of the service, so a new leader continues with the same evidence. The service
  * controller reads the verdict from the record (scheduler/services/reconcile.ts).
  *
- * Only workers that have named their instance take part. They cannot do so before cluster version 7.
+ * Only workers that have named their instance take part.
  */
 
 import { attemptLimit, hasHistory } from '../../model/attempts.js';

@@ -142,15 +142,6 @@ const hasQuota = (settings: QueueSettings): boolean =>
     isQuota(rateLimit ?? null),
   );
 
-/** Called when the cluster leaves version 1, which has kept no record of earlier starts. */
-export function beginCountingQuotas({ queues, nowMs }: ClusterState): void {
-  for (const queue of queues.byName.values()) {
-    if (!hasQuota(queue.settings)) continue;
-    queue.countedSince = nowMs;
-    markQueue(queues, queue);
-  }
-}
-
 function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings): void {
   const { queues, nowMs } = state;
   const before = queue.settings;

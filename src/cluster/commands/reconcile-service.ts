@@ -22,7 +22,6 @@ import {
   toBeforeRolloutSpec,
   toInstanceSpec,
 } from '../../model/service.js';
-import { hasRule } from '../../model/versions.js';
 import { findApplicationMove } from '../queries/application-node.js';
 import { findGateAction } from '../queries/rollout-gates.js';
 import { hasWorked, listServedVersions, observe, observeAll } from '../queries/services.js';
@@ -169,7 +168,7 @@ function stopInstances(
     state.services.putInstance({
       ...instance,
       ...(isFailure && { failure: reason }),
-      ...(hasRule(state, 'drainingInstances') && { stopRequestedAt: state.nowMs }),
+      stopRequestedAt: state.nowMs,
     });
     if (current === 'unknown')
       abandonAttempt(context, state.tasks.get(instanceId) as TaskEntry, 'lost', reason);

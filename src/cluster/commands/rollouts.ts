@@ -81,7 +81,7 @@ export function putService(
   const before = state.services.byId.get(service.id)?.rollout.state ?? null;
   // Every change also updates what is derived: the service's claims to its route, the addresses of
   // other services that it uses, and its places.
-  const claimed = hasRule(state, 'afterFirstVersion') ? withRouteClaims(state, service) : service;
+  const claimed = withRouteClaims(state, service);
   const rollout = markStartFromZero(state, service);
   putWithPlaces(context, {
     ...followReferences(state, claimed, state.nowMs),
@@ -133,7 +133,6 @@ export function putWithPlaces(
 }
 
 export function beginRollout({ state }: ApplyContext, id: string): Rollout {
-  // The list is empty before cluster version 7, because no node names an instance until then.
   const previousHandlers = listPreviousHandlers(state, id);
   return {
     state: 'progressing',
@@ -255,10 +254,10 @@ export function restoreVersion(
 }
 
 /** Marks the rollout that has just begun as a rollback, which probation does not judge. */
-export const asRollback = (state: ClusterState, service: Service): Service =>
-  hasRule(state, 'probation')
-    ? { ...service, rollout: { ...service.rollout, isRollback: true } }
-    : service;
+export const asRollback = (service: Service): Service => ({
+  ...service,
+  rollout: { ...service.rollout, isRollback: true },
+});
 
 /**
  * Call this function before a new version interrupts a rollout. Suppose that a user rolls back from
@@ -266,7 +265,7 @@ export const asRollback = (state: ClusterState, service: Service): Service =>
  * again, v1 becomes the stable version. The fix is then compared with v1, and cannot fall back to v2.
  */
 export function settleRollback(state: ClusterState, service: Service): Service {
-  if (!hasRule(state, 'probation') || !isGoingBack(service)) return service;
+  if (!isGoingBack(service)) return service;
   // For a single writer, the stable version also tells which code may have changed the data.
   if (service.versions.some(isSingleWriter)) return service;
 

@@ -30,7 +30,6 @@ import {
   type TaskStatus,
 } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { STOP_LEVELS, type Stop, workflowOf } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
 import { changeTask, removeEntry } from '../state/change-task.js';
@@ -479,7 +478,7 @@ function archiveTask(
     state.uniqueKeys.getExpiry(task),
     getMembersExpiry(context, task, finalState),
   );
-  addFinished(state.finished, finished, keepUntil, hasRule(state, 'groupAndNodeHashes'));
+  addFinished(state.finished, finished, keepUntil);
   if (
     nextKeyHolder !== null &&
     enqueueUnlessBlocked(state, state.tasks.get(nextKeyHolder) as TaskEntry)

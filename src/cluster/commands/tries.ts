@@ -54,8 +54,8 @@ const MAX_SEARCHED_ENTRIES = 16;
  * write without the flag `isPostponed`. It relies on the fact that a postponed try leaves the
  * step's number of tries as it was.
  *
- * Our workers send the flag. The fallback must stay for as long as logs of 0.9.0 are applied,
- * because that release accepted workers of any age, and the result is stored.
+ * Our workers send the flag, but other workers might not. The result is stored, and the previous
+ * release computes it too, so only a new rule could remove the fallback.
  */
 export function isPostponement(
   context: ApplyContext,

@@ -46,7 +46,6 @@ import { findOutOfScope, toScope } from '../../model/scope.js';
 import { listSecretIds, toSecretOwner } from '../../model/secret.js';
 import { withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { getEnding, workflowOf } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
 import { isBeingCancelled } from '../queries/cancellation.js';
@@ -138,7 +137,6 @@ export function checkRival(context: ApplyContext, spec: TaskSpec, rival: Rival):
 
 /** Whether the rival is being cancelled, or was cancelled and has kept its key for a `ttl`. */
 function isCancelled(context: ApplyContext, { task, taskId, state, revision }: Rival): boolean {
-  if (!hasRule(context.state, 'cancelledTasksAreNotJoined')) return false;
   if (task !== null) return isBeingCancelled(context.state, task);
   if (state !== 'cancelled') return false;
 

@@ -11,13 +11,11 @@ import type { ClusterTime } from '../../model/time.js';
 import {
   type ClusterVersion,
   getNewestVersion,
-  hasRule,
   OLDEST_VERSION,
   type Versions,
 } from '../../model/versions.js';
 import { sameJson } from '../codec/json.js';
 import type { ApplyContext } from '../state/state.js';
-import { beginCountingQuotas } from './queues.js';
 
 /** Sets or cancels the next version. */
 export function planVersion(
@@ -36,11 +34,6 @@ export function setVersion(
 ): Outcome {
   if (number > state.version.number) {
     state.recorder.record('version', String(number), null, null);
-    if (!hasRule(state, 'afterFirstVersion')) {
-      // Any tasks and quotas that came before the first version keep their old accounting.
-      state.upgradeSeq = state.queuedSeq;
-      beginCountingQuotas(state);
-    }
     state.version = { number, release, next: null };
   }
   return { code: 'ok', revision: index };

@@ -9,15 +9,6 @@ export const CRASH_LOOP_WINDOW_MS = 600_000;
 const CALM_MS = 300_000;
 /** Replicas that fail together, as when their database restarts, count as one crash. */
 const MIN_GAP_MS = 1000;
-/**
- * A failure that was stored under cluster version 6 has no `cause`, but that version's reasons for a
- * lost instance can no longer change. Delete this pattern together with the rule `failureCauses`.
- */
-const LOST_UNDER_VERSION_6 =
-  /^(?:node \S+ was (?:lost|removed)|the worker (?:was restarted|does not have)|the machine was rebooted|the drain deadline|preempted:)/;
-
-const isCrash = ({ cause, reason }: InstanceFailure): boolean =>
-  cause === undefined ? !LOST_UNDER_VERSION_6.test(reason) : cause === 'crash';
 
 /** Returns the latest crash if the version has crashed three times within ten minutes, or else null. */
 export function findCrashLoop(
@@ -39,7 +30,7 @@ export function findCrashLoop(
 function listCrashes({ failures }: Service, version: number): InstanceFailure[] {
   const crashes: InstanceFailure[] = [];
   for (const failure of failures) {
-    if (failure.version !== version || !isCrash(failure)) continue;
+    if (failure.version !== version || failure.cause !== 'crash') continue;
     const before = crashes.at(-1);
     if (before === undefined || failure.at - before.at >= MIN_GAP_MS) crashes.push(failure);
   }

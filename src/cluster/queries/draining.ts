@@ -9,8 +9,6 @@
  */
 
 import { getVersion, mustRunAlone, type Service } from '../../model/service.js';
-import { hasRule } from '../../model/versions.js';
-import type { ClusterState } from '../state/state.js';
 import type { ObservedInstance } from './services.js';
 
 /** Most programs end within this time after their stop signal, so a rollout still waits for them. */
@@ -18,12 +16,11 @@ const PROMPT_EXIT_MS = 3000;
 
 /** The stopping instances for which nothing waits. `all` are the instances of the service. */
 export function findDraining(
-  state: ClusterState,
   service: Service,
   all: readonly ObservedInstance[],
   nowMs: number,
 ): ReadonlySet<ObservedInstance> {
-  const slow = all.filter((observed) => isSlowToStop(state, service, observed, nowMs));
+  const slow = all.filter((observed) => isSlowToStop(service, observed, nowMs));
   // Whoever scales a service to zero or removes it needs to know when its last process has ended.
   const mustEndAll = service.replicas === 0 || service.isRemoving;
   return new Set(slow.length === 0 || mustEndAll || !mayOverlap(service, all) ? [] : slow);
@@ -31,12 +28,11 @@ export function findDraining(
 
 /** Whether the instance has had its stop signal, and has not ended promptly. */
 export function isSlowToStop(
-  state: ClusterState,
   service: Service,
   observed: ObservedInstance,
   nowMs: number,
 ): boolean {
-  if (observed.state !== 'stopping' || !hasRule(state, 'drainingInstances')) return false;
+  if (observed.state !== 'stopping') return false;
 
   // If a user or a worker has stopped the instance, the time is unknown, and there is no wait.
   const { version, stopRequestedAt } = observed.instance;

@@ -304,8 +304,9 @@ function isLeftToRestoredVersion(state: ClusterState, task: PlannedTask, node: N
 }
 
 /**
- * The SDK of 0.9.0 cannot name its instance. So if no worker names an instance of the restored
- * version, any worker without an instance may belong to that version. PERF: O(nodes) in that case.
+ * A third-party worker might not name its instance. So if no worker names an instance of the
+ * restored version, any worker without an instance may belong to that version. PERF: O(nodes) in
+ * that case.
  */
 function listRestoredWorkers(state: ClusterState, serviceId: string): NodeEntry[] {
   const restoredVersion = state.services.byId.get(serviceId)?.version;

@@ -110,7 +110,7 @@ function isStandingStill(state: ClusterState, service: Service, nowMs: number): 
 
   return observeAll(state, service.id).every((observed) => {
     const { state: phase, instance } = observed;
-    if (isSlowToStop(state, service, observed, nowMs)) return true;
+    if (isSlowToStop(service, observed, nowMs)) return true;
     if (instance.version !== service.version) return phase !== 'stopping';
     return phase === 'pending' || phase === 'healthy';
   });

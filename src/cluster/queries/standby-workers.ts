@@ -64,7 +64,7 @@ export function findOutgoingSubmitter(state: ClusterState, service: Service, now
       const { instance } = observed;
       if (instance.version === other.version || isOnStandby(state, instance)) return false;
       const isInLastRequests =
-        observed.state === 'stopping' && !isSlowToStop(state, other, observed, nowMs);
+        observed.state === 'stopping' && !isSlowToStop(other, observed, nowMs);
       return observed.state === 'healthy' || isInLastRequests;
     });
   });

@@ -72,9 +72,6 @@ const UNREADABLE = 'its record is unreadable';
 
 export const hasCalls = (records: Records): boolean => records.entities(PREFIX.calls).length > 0;
 
-export const hasDeployments = (records: Records): boolean =>
-  records.entities(PREFIX.deployments).length > 0;
-
 /** Replaces a lost meta record. */
 export const encodeDefaultMeta = (version: ClusterVersion): Uint8Array =>
   encodeMeta({ ...createState(), version });

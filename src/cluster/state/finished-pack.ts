@@ -69,7 +69,7 @@ export class FinishedPack {
   }
 
   /** `first` is the number of the pack's first task, in the order in which tasks have finished. */
-  static create(first: number, hasShortHashes: boolean): FinishedPack {
+  static create(first: number): FinishedPack {
     return new FinishedPack(
       {
         first,
@@ -81,7 +81,7 @@ export class FinishedPack {
         heldUntil: [],
         members: [],
         hashes: [],
-        shortHashes: hasShortHashes ? '' : null,
+        shortHashes: '',
       },
       // The last task may cross the limit, so the buffer has some spare room.
       Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10)),

@@ -186,17 +186,15 @@ export const createFinishedTasks = (): FinishedTasks => ({
 
 /**
  * Adds a task to the open pack. The task will not be purged before `keepUntil`. PERF: the task is
- * encoded at once, so that its objects are freed while they are young. `hasShortHashes` says
- * whether the cluster version allows a new pack to store the hashes of groups and nodes.
+ * encoded at once, so that its objects are freed while they are young.
  */
 export function addFinished(
   finished: FinishedTasks,
   task: FullTask,
   keepUntil: ClusterTime,
-  hasShortHashes = false,
 ): void {
   if (finished.open === null || finished.open.full) {
-    finished.open = FinishedPack.create(task.status.finishedSeq, hasShortHashes);
+    finished.open = FinishedPack.create(task.status.finishedSeq);
     markPack(finished, finished.open);
   }
 

@@ -71,7 +71,7 @@ export interface ClusterState {
   /** Limits what may be written to the log (model/versions.ts). */
   version: ClusterVersion;
   settings: ClusterSettings;
-  /** The last queuedSeq before the rule `textsCountAsPayloads` took effect, or 0 (usage.ts). */
+  /** The last queuedSeq at cluster version 1, or 0. Only older releases set it (usage.ts). */
   upgradeSeq: number;
   readonly usage: Usage;
   /**

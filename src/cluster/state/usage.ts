@@ -16,7 +16,6 @@ import type { Task, TaskSpec } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { getStateLimit } from '../../model/settings.js';
-import { hasRule } from '../../model/versions.js';
 import {
   expandedBytes,
   expandedPayloadBytes,
@@ -61,7 +60,7 @@ export function dropStoredTexts(state: ClusterState): void {
  * cluster version 1 is exempt.
  */
 export const countsTexts = (state: ClusterState, { queuedSeq }: Task): boolean =>
-  hasRule(state, 'afterFirstVersion') && queuedSeq > state.upgradeSeq;
+  queuedSeq > state.upgradeSeq;
 
 /**
  * By how much `usage.taskBytes` overstates the memory of a large backlog. Dropped texts take no
@@ -75,8 +74,6 @@ const overstatedBytes = ({ usage, tasks }: ClusterState): number =>
 
 /** The size that counts towards the limit of the state. Texts count only up to their budget. */
 export function stateBytes(state: ClusterState): number {
-  if (!hasRule(state, 'afterFirstVersion')) return bytesWithTexts(state);
-
   const beyondBudget = Math.max(0, overstatedBytes(state) - getTextBudget(state));
   return bytesWithTexts(state) - beyondBudget;
 }

@@ -26,7 +26,6 @@ import { listMissingSecrets } from '../../cluster/queries/secrets.js';
 import {
   encodeDefaultMeta,
   hasCalls,
-  hasDeployments,
   type Reconciliation,
   reconcile,
 } from '../../cluster/salvage/reconcile.js';
@@ -171,8 +170,8 @@ function inferVersion(remains: Remains, appliedIndex: number): ClusterVersion {
 }
 
 /**
- * The whole log may have been compacted, but the record of a call or of a deployment shows the
- * version too. `entries` are those that will be replayed. Returns null if nothing is known.
+ * The whole log may have been compacted, but the record of a call shows the version too.
+ * `entries` are those that will be replayed. Returns null if nothing is known.
  */
 function inferVersionFromRecords(
   records: Records,
@@ -180,8 +179,7 @@ function inferVersionFromRecords(
 ): ClusterVersion | null {
   const isUpgradeAhead = entries.some((entry) => findUpgrade(tryReadBatch(entry)) !== undefined);
   if (isUpgradeAhead) return null;
-  if (hasCalls(records)) return toVersion(RULES.recordedCalls.since);
-  return hasDeployments(records) ? toVersion(RULES.deployments.since) : null;
+  return hasCalls(records) ? toVersion(RULES.recordedCalls.since) : null;
 }
 
 /**

@@ -291,7 +291,8 @@ function isHidden(
     const standsForAllQueues = key === code;
     return keysAndCodes.has('noNodeReady') || (standsForAllQueues && keysAndCodes.has(code));
   }
-  // Release 0.9.0 had one problem for all failed workflows, which must not look solved either.
+  // Release 0.9.0 had one problem for all failed workflows. A channel's record keeps that problem
+  // for as long as any workflow's alert lasts, even across later upgrades.
   if (code === 'workflowFailed') return key === code && keysAndCodes.has(code);
 
   const kind = ALERT_KINDS[code].subject;

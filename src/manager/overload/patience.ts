@@ -87,7 +87,6 @@ export class PatienceTracker {
  * then get `outcomeUnknown` instead of a rejection.
  */
 function classifyForwarded(request: IncomingMessage, isLongPoll: boolean): Patience {
-  // A follower of release 0.9.0 names no patience.
   const named = request.headers[PATIENCE_HEADER];
   const ofCaller = PATIENCES.find((patience) => patience === named) ?? 'short';
   if (ofCaller !== 'long' && ofCaller !== 'veryLong') return ofCaller;

@@ -9,7 +9,7 @@ import { formatManagers } from '../../model/cluster-managers.js';
 import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { hasRule, isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
+import { isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -173,7 +173,8 @@ export class LeaderRole {
 
   #encode(batch: CommandBatch): Uint8Array {
     const { state } = this.#options.machine;
-    if (!hasRule(state, 'versionedEntries')) return encodeBatch(batch);
+    // An entry names its cluster version for a salvage. A new log has no version to name yet.
+    if (isBeforeOldest(state.version)) return encodeBatch(batch);
     return encodeBatch({ at: batch.at, commands: batch.commands, version: state.version.number });
   }
 

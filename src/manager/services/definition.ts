@@ -40,7 +40,6 @@ import { parseBytes } from '../../protocol/sizes.js';
 import type { Replica } from '../replica/replica.js';
 import { requireSize } from '../shared/json-size.js';
 import type { Caller } from '../shared/roles.js';
-import { requireRule } from '../shared/rules.js';
 import { parseOptions } from '../specs/task-options.js';
 import { toTaskSpec, validateTask } from '../specs/task-spec.js';
 import { checkRoute } from './routes.js';
@@ -106,7 +105,6 @@ export function parseService(
   const withPlainEnv = { ...definition, ...variables };
   const task = parseTask(replica, id, queue, withPlainEnv, caller);
   const update = parseUpdate(definition, options.update, findSingleWriterData(task));
-  if (update.probation === false) requireRule(replica.state, 'probation', 'update.probation');
   const dependsOn = [...new Set(definition.dependsOn?.map((name) => find(name)?.id ?? name))];
   const { timeout } = options.beforeRollout ?? SERVICE_ROWS.beforeRollout.default;
   const beforeRollout = parseBeforeRollout(replica, id, queue, withPlainEnv, caller);

@@ -22,7 +22,6 @@ import type { ApplyResult } from '../../protocol/schemas/services.js';
 import { findProxyProblem } from '../alerts/proxy.js';
 import type { Replica } from '../replica/replica.js';
 import type { Caller } from '../shared/roles.js';
-import { requireRule } from '../shared/rules.js';
 
 type Change = ApplyResult['changes'][number];
 type Warning = NonNullable<Change['warnings']>[number];
@@ -51,7 +50,6 @@ export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Call
       `it contains the character ${invalid.character}, which is not allowed here and may be invisible in your editor: remove that character`,
     );
 
-  if (route.sticky !== undefined) requireRule(state, 'stickyRoutes', 'route.sticky');
   if (caller?.queues !== undefined) checkGrants(state, hosts ?? (host ? [host] : []), caller);
 }
 

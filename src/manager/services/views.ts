@@ -89,7 +89,7 @@ function diffVersions(before: ServiceVersion, after: ServiceVersion) {
 
 export function toView(replica: Replica, service: Service, caller: Caller | null): ServiceView {
   const all = observeInOrder(replica, service.id);
-  const draining = findDraining(replica.state, service, all, replica.clusterMs());
+  const draining = findDraining(service, all, replica.clusterMs());
   const { tokenId } = getVersion(service);
   // The definition shows the addresses that a new instance would get.
   const template = rebindManagers(getVersion(service), formatManagers(replica.members.managers));

@@ -45,7 +45,7 @@ export function getServiceStatus(
   const unproven = healthy.filter(
     (observed) => !isAvailable(replica.state, service, observed, nowMs),
   );
-  const draining = findDraining(replica.state, service, instances, nowMs).size;
+  const draining = findDraining(service, instances, nowMs).size;
   const unregistered = unproven.filter(({ instance }) =>
     awaitsWorker(replica.state, service, instance),
   ).length;

@@ -77,7 +77,7 @@ export const ClusterViewSchema = Type.Object({
   failureTolerance: Type.Optional(
     Type.Integer({
       description:
-        'How many more managers may fail before the cluster stops. Only a leader of release 0.10.0 or later reports this number',
+        'How many more managers may fail before the cluster stops. Only the leader reports this number',
     }),
   ),
   tasks: Type.Object({

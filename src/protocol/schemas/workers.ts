@@ -397,7 +397,7 @@ export interface Assignment extends RunOptions {
   readonly slots?: number;
   /** The default `maxAttempts` of its steps. Missing if that is the `maxAttempts` of the task. */
   readonly maxStepAttempts?: number;
-  /** Set if the previous attempt threw a RetryAfterError. Managers of 0.9.0 never set this field. */
+  /** Set if the previous attempt threw a RetryAfterError. */
   readonly followsRetryAfter?: boolean;
   /** Set if a step that keeps failing must be left to the other version (model/probation.ts). */
   readonly onProbation?: boolean;

@@ -89,7 +89,7 @@ export class ServiceFacts {
     const all = observeAll(context.state, service.id);
     this.instances = all.filter((observed) => !this.#isLost(observed));
     this.lost = all.filter((observed) => this.#isLost(observed));
-    this.draining = findDraining(context.state, service, all, context.nowMs);
+    this.draining = findDraining(service, all, context.nowMs);
 
     const live = this.instances.filter(({ state }) => state !== 'failed');
     this.hasSingleWriter =
@@ -131,8 +131,8 @@ export class ServiceFacts {
 
   /** Whether the instance is slow to stop, and no instance may start beside it. */
   delaysStarts(observed: ObservedInstance): boolean {
-    const { state, nowMs } = this.context;
-    return isSlowToStop(state, this.service, observed, nowMs) && !this.draining.has(observed);
+    const { nowMs } = this.context;
+    return isSlowToStop(this.service, observed, nowMs) && !this.draining.has(observed);
   }
 
   /** Whether a failed instance may be restarted now. */

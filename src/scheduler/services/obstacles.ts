@@ -385,7 +385,7 @@ function blockedInstance(shortage: Shortage): string | null {
   const couldStopFirst = service.update.maxUnavailable === 0 && fitsInsteadOfOld(shortage);
   const advice = couldStopFirst ? ', or set update.maxSurge to 0' : '';
   const misfit = node ? explainOn(shortage, [node]) : explainAnywhere(shortage);
-  const [draining] = findDraining(state, service, all, nowMs);
+  const [draining] = findDraining(service, all, nowMs);
   if (draining !== undefined)
     return `no room for instance ${pending.id}: ${misfit}. Instance ${draining.instance.id} is still draining, and keeps its room until it ends: wait for that, or add a node`;
   return `no room for instance ${pending.id}: ${misfit}. Add a node, or ask for less${advice}`;

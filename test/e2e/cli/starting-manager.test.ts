@@ -36,7 +36,7 @@ async function startManager(t: Test, bodies: string[] = []): Promise<string> {
     if (path === '/v1/cluster') {
       const paused = hasAppliedLog ? [{ queue: null, pausedAt: 1 }] : [];
       const revision = hasAppliedLog ? 2 : 0;
-      const clusterVersion = { number: hasAppliedLog ? 6 : 1 };
+      const clusterVersion = { number: hasAppliedLog ? 7 : 1 };
       return { role: 'leader', managers: [], paused, revision, clusterVersion };
     }
     if (path === '/v1/managers') return { managers: [{ api: address }] };

@@ -241,25 +241,3 @@ t.test('8: an unchanged file is no deployment, and a schedule alone changes at o
   t.same(shop.running(), { ...allAt('v1'), report: 'v2' });
   t.match(await shop.history(), [{ number: 2, state: 'succeeded' }, { number: 1 }]);
 });
-
-t.test('32, 33: deployments begin with the first apply after the upgrade', async (t) => {
-  const shop = await Shop.open();
-  await shop.cluster.setVersion({ number: 6, release: '0.9.0', next: null });
-  await shop.apply(release('v1'));
-  await shop.cluster.settle('shop.web');
-
-  const { deployment } = await shop.apply(release('v2', { web: runs('v2', MIGRATES) }));
-  await shop.untilRunning('worker', 'v2');
-  t.same([deployment, shop.running()], [undefined, { ...allAt('v2'), web: 'v1' }]);
-  await t.rejects(shop.rollback(), { code: 'upgradeUnfinished' });
-
-  await shop.cluster.setVersion({ number: 7, release: '0.10.0', next: null });
-  await shop.cluster.succeed(await shop.untilMigrating('web'));
-  await shop.cluster.settle('shop.web');
-  t.same(await shop.history(), []);
-
-  await shop.deploy(release('v3'));
-  t.match(await shop.rollback(), { rollbackTo: 0 });
-  await shop.until('succeeded');
-  t.same(shop.running(), allAt('v2'));
-});

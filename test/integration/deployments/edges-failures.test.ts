@@ -49,12 +49,12 @@ t.test('9: a service returns to the target of a rollback that was under way', as
 
 t.test('9: a version that has served is a target, even if its rollout is unfinished', async (t) => {
   const shop = await StateShop.open();
-  shop.useVersion(6);
+  shop.recordsDeployments = false;
   shop.holdsStarts = true;
   await shop.begin(file({ web: runs('v1'), mail: runs('v1', { replicas: 2 }) }));
   for (const id of ['shop.web', 'shop.mail']) shop.setHealth('v1@n1:starting', 'healthy', id);
   shop.run(1);
-  shop.useVersion(8);
+  shop.recordsDeployments = true;
 
   shop.holdsStarts = false;
   await shop.begin(file({ web: runs('slow'), mail: runs('v2') }));

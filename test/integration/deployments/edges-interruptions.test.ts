@@ -240,25 +240,13 @@ t.test('23: a schedule that the removal has not seen is no longer held back', as
   t.equal(shop.schedule().isPruned, false);
 });
 
-t.test(
-  '32: before the upgrade is finished, schedules and removals take effect at once',
-  async (t) => {
-    const shop = await StateShop.open();
-    shop.useVersion(6);
-    await shop.begin({ ...release('v1'), schedules: { digest: scheduled('v1') } });
-    await shop.begin({ ...STUCK, services: { web: runs('slow') } }, PRUNE);
-    t.same(shop.running(), { web: 'slow v1', report: 'v2' });
-    t.equal(shop.state.deployments.byApplication.size, 0);
-  },
-);
-
 t.test('33: the first deployment can return to any part that ran before', async (t) => {
   for (const before of [file({ mail: runs('v1') }), { schedules: { digest: scheduled('v1') } }]) {
     const shop = await StateShop.open();
-    shop.useVersion(6);
+    shop.recordsDeployments = false;
     await shop.begin(before);
     const running = shop.running();
-    shop.useVersion(8);
+    shop.recordsDeployments = true;
     await shop.deploy(release('v2'));
     await shop.rollBack();
     t.same(shop.running(), running);
@@ -267,10 +255,10 @@ t.test('33: the first deployment can return to any part that ran before', async 
 
 t.test('33: a version that is unproven at the first deployment is no target', async (t) => {
   const shop = await StateShop.open();
-  shop.useVersion(6);
+  shop.recordsDeployments = false;
   await shop.begin(release('v1'));
   await shop.begin(STUCK);
-  shop.useVersion(8);
+  shop.recordsDeployments = true;
   await shop.begin(file({ web: runs('v3'), worker: runs('slow') }));
   shop.crash('v3@n1:starting', 'shop.worker');
   shop.untilState('failed');

@@ -426,13 +426,14 @@ t.test('a team neither sees nor restores what is outside its scope', async (t) =
 t.test('an application is known if it has a history or any part', async (t) => {
   const shop = await StateShop.open();
   const list = (id: string) => shop.call('listDeployments', { params: { id } });
-  shop.useVersion(6);
-  shop.createVolume('c.data');
+  shop.recordsDeployments = false;
   await shop.apply({ name: 'a', services: { web: idle('v1') } });
   await shop.apply({ name: 'b', schedules: { report: scheduled('v1') } });
+  shop.recordsDeployments = true;
+  shop.createVolume('c.data');
   await shop.apply({ name: 'c', services: { web: idle('v1', DATA) } }, { adopt: 'true' });
   await shop.apply({ name: 'c' }, PRUNE);
-  shop.useVersion(8);
+  shop.state.deployments.byApplication.delete('c');
   await shop.apply({ name: 'd', schedules: { report: scheduled('v1') } });
   shop.accept({ type: 'removeSchedule', id: scheduleId('d.report') });
   shop.settle();

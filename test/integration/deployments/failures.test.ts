@@ -43,7 +43,7 @@ t.test('9: a service whose rollout was complete goes back, with its settings', a
     await shop.apply(release('v2', { web, cache, worker: crashesAfter('web') }));
     t.match(await shop.until('failed'), { failure: { serviceId: 'shop.worker', output: 'boom' } });
     t.same(shop.running(), { ...allAt('v1'), cache: 'v1' });
-    // The command line of 0.9.0 recognizes a failure by its version.
+    // A client that follows only the service recognizes a failure by its version.
     t.match(await shop.cluster.get('shop.web'), {
       rollout: { state: 'rolledBack', failure: { version, reason: /rollout of shop.worker/ } },
     });

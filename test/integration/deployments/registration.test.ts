@@ -10,7 +10,6 @@ import { nodeId } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/invariant.js';
 import { INSTANCE_PROOF_VARIABLE } from '../../../src/model/node.js';
 import { toScope } from '../../../src/model/scope.js';
-import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import t from '../../exact-tap.js';
 import { DATA, runs, Shop, UPDATE } from '../../unit/deployments/shop.js';
@@ -166,16 +165,6 @@ t.test('an instance of the same name in another cluster is not linked', async (t
     undefined,
   );
   await shop.deploy(file('v2'));
-});
-
-t.test('nothing is linked or awaited until the upgrade is finished', async (t) => {
-  const shop = await Shop.open();
-  await shop.cluster.setVersion(OLDEST_VERSION);
-  await shop.cluster.deploy('worker', runs('v1'));
-  await startWorker(shop, 'v1');
-
-  t.equal(shop.cluster.state.nodes.get(nodeId('v1'))?.instance, undefined);
-  t.match(await shop.cluster.deploy('worker', runs('v2')), { version: 2 });
 });
 
 t.test('no worker is expected if only some instances have run one', async (t) => {

@@ -44,7 +44,7 @@ const salvage = (remains: Pick<Remains, 'lastIndex'> & Partial<Remains>) =>
     ...remains,
   });
 
-t.test('the records of deployments show cluster version 7, if the log was compacted', async (t) => {
+t.test('without any trace of the version, the oldest supported version is assumed', async (t) => {
   const { records, lastIndex } = await readDisk();
   records.delete(META_KEY);
 

@@ -75,12 +75,12 @@ t.test('a broken worker on standby gets no ordinary job', async (t) => {
   t.equal(calls, 0);
 });
 
-slow.test('standby also works if the restored version has the SDK of 0.9.0', async (t) => {
+slow.test('standby also works if the restored workers do not name their instances', async (t) => {
   let calls = 0;
   const fleet = await beginRollback(t, {
     v1: { mail: works, pay: { input: z.string(), run: works } },
     v2: { mail: () => ++calls && throws(), pay: works },
-    options: { programWithOldSdk: 'v1' },
+    options: { programWithoutInstance: 'v1' },
   });
   await fleet.elapse(5000);
   t.same(fleet.programs, ['v1', 'v1', 'v2']);

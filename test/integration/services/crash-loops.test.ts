@@ -22,12 +22,10 @@ const crashWith =
     }
   };
 
-/** Lets the service fail once under each of the cluster versions. */
-async function fail(fault: Fault, versions: readonly number[]) {
+async function failThreeTimes(fault: Fault) {
   const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('web', {});
-  for (const number of versions) {
-    await cluster.setVersion({ ...cluster.state.version, number });
+  for (let count = 0; count < 3; count++) {
     await fault(cluster);
     await cluster.elapse(20_000);
   }
@@ -38,20 +36,12 @@ async function fail(fault: Fault, versions: readonly number[]) {
 }
 
 t.test("a crash counts even if the program's error resembles a message of ours", async (t) => {
-  t.same(await fail(crashWith('node redis-2 was lost'), [7, 7, 7]), {
+  t.same(await failThreeTimes(crashWith('node redis-2 was lost')), {
     causes: ['crash', 'crash', 'crash'],
     codes: ['serviceCrashLooping'],
   });
 });
 
-t.test('crashes from before cluster version 7 still count', async (t) => {
-  t.same(await fail(crashWith('broken'), [6, 6, 7]), {
-    causes: [undefined, undefined, 'crash'],
-    codes: ['serviceCrashLooping'],
-  });
-});
-
-t.test('instances that end with their worker count under neither version', async (t) => {
-  t.match(await fail(restartWorker, [6, 6, 6]), { codes: [] });
-  t.same(await fail(restartWorker, [7, 7, 7]), { causes: ['lost', 'lost', 'lost'], codes: [] });
+t.test('instances that end with their worker do not count', async (t) => {
+  t.same(await failThreeTimes(restartWorker), { causes: ['lost', 'lost', 'lost'], codes: [] });
 });

@@ -99,7 +99,4 @@ t.test('a sticky route gets a cookie of its own, and replaces no instance', asyn
 
   await cluster.deploy('api', withSticky(false));
   t.same(await readService(), plain);
-
-  await cluster.setVersion({ number: 6, release: '0.9.0', next: null });
-  await t.rejects(cluster.apply('api', withSticky(true)), { code: 'upgradeUnfinished' });
 });

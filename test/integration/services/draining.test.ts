@@ -138,13 +138,3 @@ t.test('scaling to zero still waits for the last process', async (t) => {
   await cluster.elapse(10_000);
   await t.rejects(judge(await cluster.get('jobs')), { code: 'rolloutIncomplete' });
 });
-
-t.test('at cluster version 6, the records and the wait stay as in 0.9.0', async (t) => {
-  const cluster = await openBusy();
-  await cluster.setVersion({ number: 6, release: '0.9.0', next: null });
-
-  await cluster.apply('jobs', release('second'));
-  await cluster.elapse(10_000);
-  t.same(describe(await cluster.get('jobs')), ['v1 stopping', 'v2 healthy']);
-  t.notOk([...cluster.state.services.instances.values()].some((each) => 'stopRequestedAt' in each));
-});

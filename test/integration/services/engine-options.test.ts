@@ -1,6 +1,5 @@
 /** What the managers check of the options for container engines, and of `stopScope`. */
-import { isOlder } from '../../../src/installer/facts.js';
-import { FEATURES } from '../../../src/model/features.js';
+import { FEATURES, OWN_FEATURES } from '../../../src/model/features.js';
 import { findMissingGrantFlags, parseGrant } from '../../../src/model/options/engine.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
@@ -38,7 +37,7 @@ async function open() {
     programs: true,
     containers: true,
     handlers: [],
-    features: Object.keys(FEATURES),
+    features: [...OWN_FEATURES],
   };
   const join = async (id: string, grants: string[] = []) => {
     await cluster.joinWith(id, { capabilities: { ...capabilities, allows: { grants } } });
@@ -60,25 +59,20 @@ async function open() {
 
 t.test('a worker from before the previous release is refused at its registration', async (t) => {
   const cluster = await ServiceCluster.withWorkers(0);
-  const joinAs = (release: string) => {
-    const known = Object.entries(FEATURES).filter(
-      ([, feature]) => !isOlder(release, feature.release),
-    );
-    const features = known.map(([name]) => name);
-    return cluster.joinWith('w1', { capabilities: { programs: true, handlers: [], features } });
-  };
+  const join = (id: string, features: readonly string[]) =>
+    cluster.joinWith(id, { capabilities: { programs: true, handlers: [], features } });
 
-  for (const release of ['0.7.0', '0.8.0'])
-    await t.rejects(joinAs(release), {
-      code: 'invalidRequest',
-      message: /older than Quorate 0\.9\.0.*Upgrade the package/,
-    });
+  // A worker of 0.9.0 has every feature, but does not name its release.
+  await t.rejects(join('old', Object.keys(FEATURES)), {
+    code: 'invalidRequest',
+    message: /older than Quorate 0\.10\.0.*Upgrade the package/,
+  });
   t.equal(cluster.state.nodes.size, 0);
 
-  await joinAs('0.9.0');
-  const capabilities = { programs: true, handlers: [], features: ['prefetch'] };
-  await cluster.joinWith('third-party', { capabilities });
-  t.equal(cluster.state.nodes.size, 2);
+  await join('previous', [...Object.keys(FEATURES), 'release-0.10.0']);
+  await join('next', [...Object.keys(FEATURES), 'release-0.12.0']);
+  await join('third-party', ['prefetch']);
+  t.equal(cluster.state.nodes.size, 3);
 });
 
 t.test('a worker without features gets no task whose options it would ignore', async (t) => {

@@ -271,9 +271,9 @@ t.test(
     });
 
     t.match(plan({ ...THREE_MANAGERS, release: '0.5.0-cccc' }), refused('cannot read the data'));
-    t.match(plan({ ...THREE_MANAGERS, release: '0.11.0-cccc' }), refused('Upgrade through 0.9.0'));
+    t.match(plan({ ...THREE_MANAGERS, release: '0.11.0-cccc' }), refused('Upgrade through 0.10.0'));
 
-    const clusterVersion = { number: 6, release: '0.9.0', next: null };
+    const clusterVersion = { number: 7, release: '0.10.0', next: null };
     t.match(plan({ ...THREE_MANAGERS, release: '0.11.0-cccc', clusterVersion }), { refusals: [] });
   },
 );

@@ -51,7 +51,7 @@ import { checkInvariants, checkPayloads } from '../../invariants.js';
 /** A task for a handler without a name, with the default options. */
 export const BLANK_SPEC = createSpec('' as TaskId, { type: 'handler', name: '' });
 
-/** The version of a new cluster. A test of the rules before an upgrade sets `FIRST_VERSION`. */
+/** The version of a new cluster. */
 export const NEWEST_VERSION: ClusterVersion = {
   number: getNewestVersion(VERSIONS),
   release: VERSIONS.releases.at(-1) as string,

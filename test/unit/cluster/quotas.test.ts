@@ -6,10 +6,10 @@
  * the whole hour instead, 720 s apart. A `Fleet` runs the tasks in virtual time.
  */
 
-import { raiseVersion } from '../../../src/cluster/commands/versions.js';
+import { markQueue } from '../../../src/cluster/state/queues/queue-table.js';
+import { must } from '../../../src/model/invariant.js';
 import type { QueuePatch, RateBucket } from '../../../src/model/queue.js';
 import { chargeStart, countAllowed, rateOpensAt } from '../../../src/model/rate.js';
-import { FIRST_VERSION, VERSIONS } from '../../../src/model/versions.js';
 import t from '../../exact-tap.js';
 import { draw, Fleet } from './fleet.js';
 
@@ -26,9 +26,8 @@ const OWNERS = {
 const ANN = { group: 'ann' };
 
 /** A fleet whose queue has `settings`. `starts` collects the time of each start, in seconds. */
-function open(settings: QueuePatch, { isUpgraded = true } = {}) {
+function open(settings: QueuePatch) {
   const fleet = Object.assign(new Fleet(1), { runMs: 0 });
-  if (!isUpgraded) fleet.state.version = FIRST_VERSION;
   const starts: number[] = [];
   fleet.fate = (_, __, ms) => {
     starts.push(ms / 1000);
@@ -62,9 +61,13 @@ for (const [owner, limit] of Object.entries(OWNERS)) {
   });
 
   t.test(`a ${owner} with a quota from version 1 keeps its pace for one period`, async (t) => {
-    const { starts, idle } = open(limit(5), { isUpgraded: false });
+    const { fleet, starts, idle } = open(limit(5));
 
-    idle(0).apply(raiseVersion(6, VERSIONS));
+    // An earlier release has stored this time when it left version 1.
+    const queue = must(fleet.state.queues.byName.get('work'), 'the queue has settings');
+    queue.countedSince = fleet.state.nowMs;
+    markQueue(fleet.state.queues, queue);
+
     idle(0)
       .submit(5, ANN)
       .run(2 * HOUR);

@@ -17,47 +17,47 @@ import t from '../../exact-tap.js';
 
 interface StoredNames {
   readonly list: readonly string[];
-  /** The names that release 0.9.0 knows. Never change this text. */
-  readonly version6: string;
+  /** The names that release 0.10.0 knows. Never add a name to this text. */
+  readonly version7: string;
   /** Each later name, with the rule that keeps the name out of the log during an upgrade. */
   readonly later?: Readonly<Record<string, Rule>>;
 }
 
 const STORED_NAMES: readonly StoredNames[] = [
-  { list: ROLES, version6: 'metrics read submit execute operate admin worker manager' },
-  { list: APPENDED_KINDS, version6: 'begin step failure backoff sleep wait children note' },
-  { list: TASK_KINDS, version6: 'job workflow instance rollout backup' },
+  { list: ROLES, version7: 'metrics read submit execute operate admin worker manager' },
+  { list: APPENDED_KINDS, version7: 'begin step failure backoff sleep wait children note' },
+  { list: TASK_KINDS, version7: 'job workflow instance rollout backup' },
   {
     list: CONDITIONS,
-    version6: 'succeeded succeededOrSkipped failed ranAndFailed finished always',
+    version7: 'succeeded succeededOrSkipped failed ranAndFailed finished always',
   },
-  { list: TASK_STATES, version6: 'pending assigned running succeeded failed cancelled' },
+  { list: TASK_STATES, version7: 'pending assigned running succeeded failed cancelled' },
   {
     list: ATTEMPT_OUTCOMES,
-    version6:
+    version7:
       'succeeded failed timedOut cancelled released postponed suspended skipped rejected lost',
   },
   {
     list: RUN_OUTCOMES,
-    version6: 'succeeded failed cancelled overlap paused missed expired rejected changed',
+    version7: 'succeeded failed cancelled overlap paused missed expired rejected changed',
   },
-  { list: HEALTH_STATES, version6: 'waiting starting healthy unhealthy restarting stopping' },
-  { list: ROLLOUT_STATES, version6: 'progressing complete rollingBack rolledBack failed' },
-  { list: VOLUME_CONTENTS, version6: 'tar.gz dump.gz' },
+  { list: HEALTH_STATES, version7: 'waiting starting healthy unhealthy restarting stopping' },
+  { list: ROLLOUT_STATES, version7: 'progressing complete rollingBack rolledBack failed' },
+  { list: VOLUME_CONTENTS, version7: 'tar.gz dump.gz' },
 ];
 
-t.test('each stored name is known to 0.9.0, or has a rule', async (t) => {
-  for (const { list, version6, later = {} } of STORED_NAMES)
+t.test('each stored name is known to 0.10.0, or has a rule', async (t) => {
+  for (const { list, version7, later = {} } of STORED_NAMES)
     t.same(
       list.filter((name) => !(name in later)),
-      version6.split(' '),
+      version7.split(' '),
     );
 });
 
-t.test('no new alert code or format claims to be known to 0.9.0', async (t) => {
+t.test('no new alert code or format claims to be known to 0.10.0', async (t) => {
   const countOld = (table: Record<string, { since: number }>): number =>
-    Object.values(table).filter(({ since }) => since <= 6).length;
+    Object.values(table).filter(({ since }) => since <= 7).length;
 
-  t.equal(countOld(ALERT_KINDS), 57);
+  t.equal(countOld(ALERT_KINDS), 58);
   t.equal(countOld(FORMAT_VERSIONS), 5);
 });

@@ -20,18 +20,16 @@ import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import type { ClusterSettings } from '../../../src/model/settings.js';
-import { FIRST_VERSION } from '../../../src/model/versions.js';
 import t from '../../exact-tap.js';
-import { Cluster, handler, NEWEST_VERSION, Replica, submit } from './helpers.js';
+import { Cluster, handler, Replica, submit } from './helpers.js';
 
 const MIB = 1 << 20;
 const toInput = (id: string): string => id.padEnd(2000, '.');
 const submitReminder = (id: string, options: Parameters<typeof submit>[1] = {}): Command =>
   submit(id, { run: { ...handler, input: toInput(id) }, labels: { id }, delay: 1e9, ...options });
 
-function open(settings: Partial<ClusterSettings>, version = NEWEST_VERSION) {
+function open(settings: Partial<ClusterSettings>) {
   const replica = new Replica();
-  replica.state.version = version;
   const apply = (...commands: Command[]) => replica.applyUnchecked({ at: 1, commands }).outcomes;
   const find = (id: string) => replica.state.tasks.get(taskId(id)) as Task;
   apply({ type: 'updateSettings', settings: { maxStateBytes: 2 * MIB, ...settings } });
@@ -126,14 +124,15 @@ t.test('texts are found after a salvage has brought back a part of a split pack'
 });
 
 t.test('the texts of tasks from version 1 fill neither limit', async (t) => {
-  const { replica, apply, fill, write } = open({ maxPayloadStorageBytes: MIB }, FIRST_VERSION);
-  t.match(fill(800), { code: 'stateFull', of: 'tasks' });
-  write();
-  t.match(fill(1), { code: 'stateFull', of: 'tasks' }, 'version 1 counts dropped texts too');
-
+  const { replica, apply, fill, write } = open({ maxPayloadStorageBytes: 4 * MIB });
+  t.match(fill(600), { code: 'submitted' });
   const onDisk = backlogBytes(replica.state);
-  apply({ type: 'setVersion', number: 6, release: '0.9.0' });
-  replica.restart();
+
+  // An earlier release has stored this number when it left version 1.
+  replica.state.upgradeSeq = replica.state.queuedSeq;
+  apply({ type: 'updateSettings', settings: { maxPayloadStorageBytes: MIB } });
+  write();
+  replica.state = replica.restore();
   t.same([backlogBytes(replica.state), payloadStorageBytes(replica.state)], [onDisk, 0]);
   // The texts of 450 tasks fit into 1 MiB, and those of 500 do not.
   t.match(fill(450), { code: 'submitted' });

@@ -240,17 +240,3 @@ for (const role of ['holds', 'waits for'])
       t.same(cluster.place(), { b: 'n' });
     },
   );
-
-t.test('before cluster version 7, ignore joins a cancelled task', async () => {
-  const cluster = new Cluster();
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = { number: 6, release: '0.9.0', next: null };
-  cluster.register('n');
-  cluster.submit('a', unique('ignore', 60_000));
-  cluster.place();
-
-  cluster.one(cancel('a'), 'ok');
-  cluster.one(submit('b', unique('ignore')), 'existing');
-  cluster.report('a', 'cancelled');
-  cluster.one(submit('b', unique('ignore')), 'existing');
-});

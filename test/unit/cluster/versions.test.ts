@@ -78,7 +78,7 @@ t.test('newer features are not written before their version takes effect', async
   );
   t.equal(findGatedOption({ priority: 5 }, 6, gates), null);
   t.equal(findGatedOption({ logRetention: 5 }, 7, gates), null);
-  t.equal(findGatedOption({ logRetention: 5 }, 1, NEXT), null, 'no cluster runs below version 6');
+  t.equal(findGatedOption({ logRetention: 5 }, 1, NEXT), null, 'no cluster runs below the oldest');
 
   const offer = { ...NODE_SPEC, metrics: 'a:1', limits: true };
   t.same(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 1), { ...offer, metrics: null });

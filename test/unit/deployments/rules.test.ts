@@ -546,12 +546,12 @@ t.test('32: in a file without a name, each service succeeds or fails on its own'
   t.equal(shop.state.deployments.byApplication.size, 0);
 });
 
-t.test('33: a rollout from before the upgrade ends on its own', async (t) => {
+t.test('33: a rollout from before the first deployment ends on its own', async (t) => {
   const shop = await StateShop.open();
-  shop.useVersion(6);
+  shop.recordsDeployments = false;
   await shop.begin(release('v1'));
   await shop.begin(STUCK);
-  shop.useVersion(8);
+  shop.recordsDeployments = true;
   shop.crash('v2@n1:starting', 'shop.web');
   shop.run(2);
   t.same(shop.running(), { ...allAt('v2'), web: 'v1' });

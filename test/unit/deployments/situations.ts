@@ -30,9 +30,9 @@ export async function openInRollback(v1 = release('v1')): Promise<StateShop> {
 /** An application whose service `mail` has never worked, and whose other parts are at v1. */
 export async function openWithBrokenMail(mail = runs('crash')): Promise<StateShop> {
   const shop = await StateShop.open();
-  shop.useVersion(6);
+  shop.recordsDeployments = false;
   await shop.begin(release('v1', { mail }));
-  shop.useVersion(8);
+  shop.recordsDeployments = true;
   return shop;
 }
 

@@ -5,6 +5,7 @@
 
 import { findBeforeRollout } from '../../../src/cluster/queries/rollout-gates.js';
 import { observeAll } from '../../../src/cluster/queries/services.js';
+import type { Command, Outcome } from '../../../src/model/command.js';
 import { type DeploymentState, getLatest } from '../../../src/model/deployment.js';
 import { scheduleId } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/invariant.js';
@@ -23,11 +24,24 @@ export const database = (image: string, source = '/srv/db'): ServiceDefinition =
 export const file = (services: NonNullable<Manifest['services']>): Manifest => ({ services });
 
 export class StateShop extends StateCluster {
+  /**
+   * While this is false, the parts of a file are stored at once, and without a deployment. That is
+   * how an application was stored if its file was last applied before release 0.10.0.
+   */
+  recordsDeployments = true;
+
   /** Starts a cluster with one large node, and deploys these files in turn. */
   static async open(...files: Manifest[]): Promise<StateShop> {
     const shop = new StateShop(20);
     for (const each of files) await shop.deploy(each);
     return shop;
+  }
+
+  override propose(command: Command): Outcome {
+    if (command.type !== 'applyManifest' || this.recordsDeployments) return super.propose(command);
+
+    for (const part of command.parts) this.accept(part);
+    return { code: 'ok', revision: this.state.revision };
   }
 
   /** Stores a file. The leader has yet to act on it. */

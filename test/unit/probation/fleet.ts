@@ -42,8 +42,8 @@ export interface FleetOptions {
   /** Of each worker. */
   readonly slots?: number;
   readonly service?: ServiceDefinition;
-  /** The program whose workers cannot name their instance, as with the SDK of 0.9.0. */
-  readonly programWithOldSdk?: string;
+  /** The program whose workers do not name their instance, like some third-party workers. */
+  readonly programWithoutInstance?: string;
 }
 
 export class Fleet {
@@ -258,14 +258,14 @@ export class Fleet {
     const clockOptions = { clockRate: 1, clockStartMs: 0, wallStartMs: 1_700_000_000_000 };
     const process = this.cluster.sim.scheduler.newProcess(id, clockOptions);
     const transport = { current: this.#connect(process), heartbeat: null };
-    const hasOldSdk = program === this.#options.programWithOldSdk;
+    const omitsInstance = program === this.#options.programWithoutInstance;
 
     const worker = new Worker({
       nodeId: id.replace(':', '-'),
       capacity: { cpuMillis: 1000, memoryMiB: 1024, slots: this.#options.slots ?? 20 },
       handlers: must(this.#programs[program], 'the program exists'),
       managers: [ADDRESS],
-      connection: toConnection(transport, hasOldSdk ? undefined : instance),
+      connection: toConnection(transport, omitsInstance ? undefined : instance),
       clock: process.clock,
       logger: silentLogger,
     });

@@ -4,7 +4,7 @@ import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import type { Caller } from '../../../src/manager/shared/roles.js';
 import type { Role } from '../../../src/model/access.js';
 import type { ApplicationHosts } from '../../../src/model/addresses.js';
-import { FEATURES } from '../../../src/model/features.js';
+import { OWN_FEATURES } from '../../../src/model/features.js';
 import type { NodeId } from '../../../src/model/ids.js';
 import type { ClusterVersion } from '../../../src/model/versions.js';
 import { isSameVolume, type VolumeRef } from '../../../src/model/volume.js';
@@ -136,7 +136,7 @@ export class ServiceCluster {
           programs: true,
           containers: true,
           handlers: ['work'],
-          features: Object.keys(FEATURES),
+          features: [...OWN_FEATURES],
         },
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
         incarnation: `${id}.1`,

@@ -36,8 +36,7 @@ type Upsert = CommandOf<'upsertService'>;
 /** Whether the file's services and schedules are stored by `beginDeployment`, and not at once. */
 export function isDeployed(state: ClusterState, manifest: Manifest): boolean {
   const { application, parts } = manifest;
-  if (application === '' || !hasRule(state, 'deployments')) return false;
-  if (removesApplication(state, manifest)) return false;
+  if (application === '' || removesApplication(state, manifest)) return false;
 
   // A token that may only change schedules must not be able to end a deployment of services.
   const hasServices = parts.some(

@@ -218,7 +218,7 @@ export function restoreService(
     const scaled = { ...service, replicas: settings.replicas };
     return returnToVersion(context, scaled, { ...stored, settings });
   }
-  const withCopy = asRollback(state, addVersion(context, service, { ...before, ...pins }));
+  const withCopy = asRollback(addVersion(context, service, { ...before, ...pins }));
   return withSettings(context, withCopy, settings, { isScale: false });
 }
 

@@ -35,8 +35,7 @@ function History({ application }: { readonly application: string }) {
     return (
       <p class="quiet">To see the deployments, your token must cover the whole application.</p>
     );
-  // During an upgrade, the leader may still run a release that has no deployments.
-  if (error?.code === 'routeNotFound' || response?.deployments.length === 0)
+  if (response?.deployments.length === 0)
     return <p class="quiet">No deployment has been recorded yet.</p>;
 
   const all = response?.deployments ?? [];

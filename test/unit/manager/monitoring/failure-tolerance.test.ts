@@ -46,18 +46,16 @@ t.test('a manager whose disk hangs does not count', async (t) => {
   t.match(await read(), [0, /^2 of 3/]);
 });
 
-for (const number of [6, 7])
-  t.test(`a failover is an event only from cluster version 7: version ${number}`, async (t) => {
-    const { sim, cluster } = await open({ managers: 3 });
-    await sim.elapse(3000);
-    await cluster.setVersion({ ...cluster.state.version, number });
+t.test('a failover is an event, but the first election is not', async (t) => {
+  const { sim, cluster } = await open({ managers: 3 });
+  await sim.elapse(3000);
 
-    sim.crash(sim.leader);
-    await sim.elapse(5000);
+  sim.crash(sim.leader);
+  await sim.elapse(5000);
 
-    const { events } = await cluster.call('listAuditEvents', { query: { action: 'becomeLeader' } });
-    t.same(
-      events.map(({ id }) => id),
-      number === 7 ? [sim.leader.config.name] : [],
-    );
-  });
+  const { events } = await cluster.call('listAuditEvents', { query: { action: 'becomeLeader' } });
+  t.same(
+    events.map(({ id }) => id),
+    [sim.leader.config.name],
+  );
+});

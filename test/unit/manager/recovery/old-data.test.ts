@@ -1,21 +1,17 @@
 /** Which beginnings of a log this build can replay. Each list of commands is one entry. */
 import { logIndex, term } from '../../../../raft/ids.js';
+import { applyBatch } from '../../../../src/cluster/commands/apply.js';
+import { createState } from '../../../../src/cluster/state/state.js';
+import { revision } from '../../../../src/model/ids.js';
 import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
 import { raiseVersion } from '../../../../src/cluster/commands/versions.js';
-import { isLogTooOld } from '../../../../src/manager/replica/old-data.js';
+import { isLogTooOld, refuseOldState } from '../../../../src/manager/replica/old-data.js';
 import type { Command } from '../../../../src/model/command.js';
 import { VERSIONS } from '../../../../src/model/versions.js';
 import t from '../../../exact-tap.js';
-import { EARLY_REQUESTS } from '../../../upgrade/early-requests.js';
 import { submit } from '../../cluster/helpers.js';
-import { add, array, cancel, deleteTask } from '../../cluster/refusals/story.js';
 
 const raise = (number: number): Command => raiseVersion(number, VERSIONS);
-const CONTAINER = {
-  run: { type: 'container', image: 'x', tmpfs: ['/'.padEnd(20_000, 'x')] },
-} as const;
-const SMALL_STATE: Command = { type: 'updateSettings', settings: { maxStateBytes: 10_000 } };
-const DELETION = [submit('a'), cancel('a'), deleteTask('a')];
 
 const isTooOld = (...batches: (readonly Command[])[]): Promise<boolean> =>
   isLogTooOld(
@@ -28,30 +24,26 @@ const isTooOld = (...batches: (readonly Command[])[]): Promise<boolean> =>
   );
 
 t.test('the first version decides, even if the log raises it later', async (t) => {
-  t.notOk(await isTooOld([raise(6)]));
   t.notOk(await isTooOld([raise(7)]));
-  t.ok(await isTooOld([raise(5)], [raise(6)]));
+  t.notOk(await isTooOld([raise(8)]));
+  t.ok(await isTooOld([raise(6)], [raise(7)]));
 });
 
-t.test('ordinary requests may come before the first version', async (t) => {
-  t.notOk(await isTooOld([...EARLY_REQUESTS, raise(6)]));
-  t.notOk(await isTooOld(EARLY_REQUESTS, [raise(6)]));
-  t.notOk(await isTooOld([add(array('a', 2, CONTAINER)), raise(6)]));
+t.test('no request may come before the first version', async (t) => {
+  t.ok(await isTooOld([submit('a'), raise(7)]));
+  t.ok(await isTooOld([submit('a')], [raise(7)]));
+  t.notOk(await isTooOld([raise(7), submit('a')]));
 });
 
-t.test(
-  'what version 1 may have decided differently must come after the first version',
-  async (t) => {
-    const cases: Record<string, Command[]> = {
-      'an assignment': [{ type: 'assign', pairs: [] }],
-      'a deletion': DELETION,
-      'a container that no longer fits': [SMALL_STATE, submit('a', CONTAINER)],
-      'the expansion of an array of containers': [add(array('a', 2, CONTAINER))],
-    };
+t.test('a recovery may come before the first version', async (t) => {
+  t.notOk(await isTooOld([{ type: 'beginTimeline' }], [raise(7)]));
+  t.ok(await isTooOld([{ type: 'beginTimeline' }], [raise(6)]));
+});
 
-    for (const [name, commands] of Object.entries(cases)) {
-      t.ok(await isTooOld(commands, [raise(6)]), name);
-      t.notOk(await isTooOld([raise(6), ...commands]), name);
-    }
-  },
-);
+t.test('records without a version are accepted only if they are empty', async (t) => {
+  const state = createState();
+  t.doesNotThrow(() => refuseOldState(state));
+
+  applyBatch(state, { at: 1, commands: [submit('a')] }, revision(1), () => undefined);
+  t.throws(() => refuseOldState(state), { code: 'dataTooOld' });
+});

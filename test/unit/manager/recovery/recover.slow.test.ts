@@ -119,13 +119,13 @@ const assign = (...ids: string[]): Command => ({
   pairs: ids.map((id) => ({ taskId: taskId(id), nodeId: nodeId('n') })),
 });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
-const RAISE_VERSION: Command = { type: 'setVersion', number: 6, release: '0.9.0' };
+const RAISE_VERSION: Command = { type: 'setVersion', number: 7, release: '0.10.0' };
 /** Names a command by its log entry and its position in that entry. Both count from 1. */
 const commandAt = (index: number, position: number) => ({ index: logIndex(index), position });
 
 t.test('recover counts the tasks that are only in the log', async (t) => {
   const twenty = Array.from({ length: 20 }, (_, at) => submit(`t${at}`));
-  const log = [[submit('stored')], twenty, [cancel('stored'), register('n', {})]];
+  const log = [[RAISE_VERSION, submit('stored')], twenty, [cancel('stored'), register('n', {})]];
 
   const recovery = await Recovery.open(await withLog(t, log, 1));
   await recovery.close();
@@ -176,7 +176,7 @@ for (const stored of [0, 1])
 t.test('recover voids only a single command that the stored state lacks', async (t) => {
   const directory = await withLog(
     t,
-    [[submit('a')], [submit('b')], [{ type: 'beginTimeline' }]],
+    [[RAISE_VERSION, submit('a')], [submit('b')], [{ type: 'beginTimeline' }]],
     1,
   );
 

@@ -2,6 +2,8 @@
 import type { Configuration, Entry, SnapshotMeta } from '../../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../../raft/ids.js';
 import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
+import { raiseVersion } from '../../../../src/cluster/commands/versions.js';
+import { OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
 import { StateMachine } from '../../../../src/manager/replica/state-machine.js';
 import type { Storage } from '../../../../storage/storage.js';
 import t from '../../../exact-tap.js';
@@ -19,11 +21,11 @@ const meta = (index: number, term: number): SnapshotMeta => ({
   term: term as Term,
   configuration: {} as Configuration,
 });
-const tickEntry = (index: number): Entry => ({
+const toEntry = (index: number): Entry => ({
   index: index as LogIndex,
   term: 1 as Term,
   kind: 'command',
-  data: encodeBatch({ at: 1000 + index, commands: [{ type: 'tick' }] }),
+  data: encodeBatch({ at: 1000 + index, commands: [raiseVersion(OLDEST_VERSION.number, VERSIONS)] }),
 });
 
 t.test('the old state is not written during or after the installation of a snapshot', async (t) => {
@@ -46,7 +48,7 @@ t.test('the old state is not written during or after the installation of a snaps
     LOG_RETENTION_BYTES,
   );
   // With null in place of a decoded batch, the machine decodes the entry itself.
-  for (let index = 1; index <= 3; index += 1) machine.apply(tickEntry(index), null);
+  for (let index = 1; index <= 3; index += 1) machine.apply(toEntry(index), null);
   await clock.advance(2 * FLUSH_MS);
 
   // The switch to the snapshot is pending, and the old state has overdue changes. Writing them in
@@ -55,7 +57,7 @@ t.test('the old state is not written during or after the installation of a snaps
   t.equal(machine.takeWrite(), null, 'while the switch is being written');
   t.equal(machine.takeCompaction(NOT_STREAMING), null);
 
-  for (const index of [4, 10]) machine.queued.push(tickEntry(index));
+  for (const index of [4, 10]) machine.queued.push(toEntry(index));
   const replaced = machine.replace(meta(9, 2));
   await clock.advance(2 * FLUSH_MS);
   t.equal(machine.takeWrite(), null, 'while the new state is read');
@@ -73,7 +75,7 @@ t.test('the old state is not written during or after the installation of a snaps
   t.equal(machine.takeWrite(), null, 'changes of the old state are discarded');
   t.equal(machine.index, 9);
 
-  machine.apply(tickEntry(10), null);
+  machine.apply(toEntry(10), null);
   await clock.advance(2 * FLUSH_MS);
   t.match(machine.takeWrite(), { applied: { index: 10 } }, 'the new state is written as usual');
 });
@@ -98,7 +100,7 @@ t.test('a write that has begun reads no texts from the records of a snapshot', a
 
   const commands = Array.from({ length: 200 }, (_, n) => submit(`t${n}`));
   // The write becomes due, but is not ready: it still has slices to encode.
-  machine.apply(tickEntry(1), { at: 1, commands });
+  machine.apply(toEntry(1), { at: 1, commands });
   t.equal(machine.takeWrite(), null);
   t.equal(machine.encodeSlice(), true);
 

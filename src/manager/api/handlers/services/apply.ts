@@ -39,7 +39,6 @@ import { scopeOf } from '../../../../model/scope.js';
 import { listSecretIds } from '../../../../model/secret.js';
 import { getVersion, type Service, type ServiceVersion } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
-import { hasRule } from '../../../../model/versions.js';
 import { fieldError, nestError, QuorateError } from '../../../../protocol/errors.js';
 import type { QueryOf } from '../../../../protocol/http.js';
 import type { QueueOptions } from '../../../../protocol/schemas/queues.js';
@@ -150,8 +149,7 @@ export async function applyManifest(
     ...(policies.updates.length > 0 && { backups: policies.updates }),
     ...(secrets.ids.length > 0 && { secrets: secrets.ids }),
     ...(registries.updates.length > 0 && { registries: registries.updates }),
-    ...(application !== '' &&
-      hasRule(replica.state, 'deployments') && { changedFields: listChangedFields(items) }),
+    ...(application !== '' && { changedFields: listChangedFields(items) }),
     ...(caller?.queues && { scope: caller.queues }),
   };
 

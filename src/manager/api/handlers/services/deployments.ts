@@ -21,7 +21,6 @@ import type { Replica } from '../../../replica/replica.js';
 import { toDeploymentView } from '../../../services/deployment-views.js';
 import { checkVersionRights } from '../../../services/rights.js';
 import { type Caller, checkContainerLabels, outOfScope } from '../../../shared/roles.js';
-import { requireRule } from '../../../shared/rules.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
@@ -45,7 +44,6 @@ export function deploymentHandlers({ replica, random }: HandlersOptions) {
 
     rollbackApplication: async ({ params: { id }, body }, { caller = null }) => {
       await replica.read();
-      requireRule(replica.state, 'deployments', 'the rollback of an application');
       const requestId = body.requestId ?? randomString(random, REQUEST_ID_LENGTH);
       const history = requireHistory(replica.state, id, caller);
       const begun = findRequest(history, requestId) ?? findRunningRollback(history, body.to);

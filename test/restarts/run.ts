@@ -247,7 +247,7 @@ const LIFECYCLE_WEIGHTS = {
 /**
  * Makes `rounds` rounds of random calls. Throws at the first difference between the replicas. With
  * `previous`, the first three quarters of the rounds run at a cluster version which that release
- * knows. This is its newest version, except that every fifth seed stays at version 4.
+ * knows.
  */
 export async function runSeed(
   seed: number,

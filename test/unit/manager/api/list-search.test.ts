@@ -18,6 +18,7 @@ import {
   type TaskQuery,
 } from '../../../../src/cluster/queries/pages.js';
 import { findTask } from '../../../../src/cluster/queries/views.js';
+import { FinishedPack } from '../../../../src/cluster/state/finished-pack.js';
 import { createListSource, readTaskPage } from '../../../../src/manager/api/handlers/list-tasks.js';
 import { formatErrorChain } from '../../../../src/model/error-text.js';
 import { taskId } from '../../../../src/model/ids.js';
@@ -25,7 +26,7 @@ import type { FullTask } from '../../../../src/model/model.js';
 import { queueOf } from '../../../../src/model/queue.js';
 import { EVERYTHING } from '../../../../src/model/scope.js';
 import { decodeValue, payloadContains } from '../../../../src/shared/payload.js';
-import t from '../../../exact-tap.js';
+import t, { type Test } from '../../../exact-tap.js';
 import { isQuick } from '../../../slow.js';
 import { VirtualCluster } from '../helpers.js';
 
@@ -46,12 +47,8 @@ class Archive {
     this.sim = sim;
   }
 
-  /** Without its version controller, a cluster writes the records of the previous release. */
-  static async open({ hasOldRecords = false } = {}): Promise<Archive> {
-    const sim = await VirtualCluster.open({
-      managers: 1,
-      disabledControllers: hasOldRecords ? ['version'] : [],
-    });
+  static async open(): Promise<Archive> {
+    const sim = await VirtualCluster.open({ managers: 1 });
     await sim.elapse(100);
     return new Archive(sim);
   }
@@ -256,11 +253,23 @@ async function addWorkflows({ sim, ids }: Archive, queueLists: readonly string[]
   }
 }
 
+/** Records from before cluster version 7 have no hashes of groups and nodes. */
+function writeOldRecords(t: Test): void {
+  const { create } = FinishedPack;
+  const creation = mock.method(FinishedPack, 'create', (first: number) => {
+    const pack = create(first);
+    pack.header.shortHashes = null;
+    return pack;
+  });
+  t.teardown(() => creation.mock.restore());
+}
+
 for (const hasOldRecords of [false, true]) {
-  const records = hasOldRecords ? "the previous release's records" : 'new records';
+  const records = hasOldRecords ? 'old records' : 'new records';
 
   t.test(`random filters find the same tasks as a plain scan, in ${records}`, async (t) => {
-    const archive = await Archive.open({ hasOldRecords });
+    if (hasOldRecords) writeOldRecords(t);
+    const archive = await Archive.open();
     const { sim } = archive;
     const seed = hasOldRecords ? 100 : 200;
     for (const [index, numRuns] of [70, 1, 2, 3, 5, 8, 13].entries())
@@ -290,7 +299,8 @@ for (const hasOldRecords of [false, true]) {
   });
 
   t.test(`a search decodes only the tasks that it finds, in ${records}`, async (t) => {
-    const archive = await Archive.open({ hasOldRecords });
+    if (hasOldRecords) writeOldRecords(t);
+    const archive = await Archive.open();
     for (const pack of [0, 1, 2]) await archive.run(`n${pack}`, createOrders(10 * pack, 10));
     await archive.restart();
 

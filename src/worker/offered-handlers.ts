@@ -141,10 +141,7 @@ function toCapabilities(
   const { containers, labels } = options;
   const limits = Object.entries(concurrency).filter(([, max]) => max > 0);
   return {
-    features: [
-      ...OWN_FEATURES,
-      ...(options.prefetch === false ? [] : [PREFETCH_FEATURE]),
-    ],
+    features: [...OWN_FEATURES, ...(options.prefetch === false ? [] : [PREFETCH_FEATURE])],
     allows: listAllowed(options),
     // A limit of 0 means that none of the handler's processes is ready.
     handlers: names.filter((name) => concurrency[name] !== 0),

@@ -115,16 +115,11 @@ export function onInstanceReleased({ state }: ApplyContext, task: Task): void {
 }
 
 /** Records that the instance has run on this node, or may have. */
-function withRun(
-  service: Service,
-  { version }: Instance,
-  nodeId: NodeId,
-): Service {
+function withRun(service: Service, { version }: Instance, nodeId: NodeId): Service {
   const { dataNodeIds, replicas, stableVersion } = service;
   // A draining instance outlives the rollout that has replaced it, and writes no data of its own.
   const isLeftOver =
-    service.version === stableVersion &&
-    !isSingleWriter(getVersion(service, version));
+    service.version === stableVersion && !isSingleWriter(getVersion(service, version));
   const hasUnstableRun = service.hasUnstableRun || (version !== stableVersion && !isLeftOver);
   // Replicas must return to the nodes with their data. A global service (null) runs everywhere.
   const leavesData =

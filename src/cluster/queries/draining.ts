@@ -27,11 +27,7 @@ export function findDraining(
 }
 
 /** Whether the instance has had its stop signal, and has not ended promptly. */
-export function isSlowToStop(
-  service: Service,
-  observed: ObservedInstance,
-  nowMs: number,
-): boolean {
+export function isSlowToStop(service: Service, observed: ObservedInstance, nowMs: number): boolean {
   if (observed.state !== 'stopping') return false;
 
   // If a user or a worker has stopped the instance, the time is unknown, and there is no wait.

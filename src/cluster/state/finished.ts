@@ -188,11 +188,7 @@ export const createFinishedTasks = (): FinishedTasks => ({
  * Adds a task to the open pack. The task will not be purged before `keepUntil`. PERF: the task is
  * encoded at once, so that its objects are freed while they are young.
  */
-export function addFinished(
-  finished: FinishedTasks,
-  task: FullTask,
-  keepUntil: ClusterTime,
-): void {
+export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: ClusterTime): void {
   if (finished.open === null || finished.open.full) {
     finished.open = FinishedPack.create(task.status.finishedSeq);
     markPack(finished, finished.open);

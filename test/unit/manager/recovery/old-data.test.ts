@@ -1,12 +1,12 @@
 /** Which beginnings of a log this build can replay. Each list of commands is one entry. */
 import { logIndex, term } from '../../../../raft/ids.js';
 import { applyBatch } from '../../../../src/cluster/commands/apply.js';
-import { createState } from '../../../../src/cluster/state/state.js';
-import { revision } from '../../../../src/model/ids.js';
 import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
 import { raiseVersion } from '../../../../src/cluster/commands/versions.js';
+import { createState } from '../../../../src/cluster/state/state.js';
 import { isLogTooOld, refuseOldState } from '../../../../src/manager/replica/old-data.js';
 import type { Command } from '../../../../src/model/command.js';
+import { revision } from '../../../../src/model/ids.js';
 import { VERSIONS } from '../../../../src/model/versions.js';
 import t from '../../../exact-tap.js';
 import { submit } from '../../cluster/helpers.js';

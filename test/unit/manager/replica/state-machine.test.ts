@@ -3,8 +3,8 @@ import type { Configuration, Entry, SnapshotMeta } from '../../../../raft/entry.
 import type { LogIndex, Term } from '../../../../raft/ids.js';
 import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
 import { raiseVersion } from '../../../../src/cluster/commands/versions.js';
-import { OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
 import { StateMachine } from '../../../../src/manager/replica/state-machine.js';
+import { OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
 import type { Storage } from '../../../../storage/storage.js';
 import t from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';
@@ -25,7 +25,10 @@ const toEntry = (index: number): Entry => ({
   index: index as LogIndex,
   term: 1 as Term,
   kind: 'command',
-  data: encodeBatch({ at: 1000 + index, commands: [raiseVersion(OLDEST_VERSION.number, VERSIONS)] }),
+  data: encodeBatch({
+    at: 1000 + index,
+    commands: [raiseVersion(OLDEST_VERSION.number, VERSIONS)],
+  }),
 });
 
 t.test('the old state is not written during or after the installation of a snapshot', async (t) => {

@@ -42,6 +42,9 @@ t.test("a crash counts even if the program's error resembles a message of ours",
   });
 });
 
-t.test('instances that end with their worker do not count', async (t) => {
-  t.same(await failThreeTimes(restartWorker), { causes: ['lost', 'lost', 'lost'], codes: [] });
+t.test('instances that end with their worker count only against the node', async (t) => {
+  t.same(await failThreeTimes(restartWorker), {
+    causes: ['lost', 'lost', 'lost'],
+    codes: ['nodeCrashLooping'],
+  });
 });

@@ -21,13 +21,15 @@ const meta = (index: number, term: number): SnapshotMeta => ({
   term: term as Term,
   configuration: {} as Configuration,
 });
+/** A log must begin with this command, which has no effect when it is repeated. */
+const SET_VERSION = raiseVersion(OLDEST_VERSION.number, VERSIONS);
 const toEntry = (index: number): Entry => ({
   index: index as LogIndex,
   term: 1 as Term,
   kind: 'command',
   data: encodeBatch({
     at: 1000 + index,
-    commands: [raiseVersion(OLDEST_VERSION.number, VERSIONS)],
+    commands: [SET_VERSION],
   }),
 });
 
@@ -103,7 +105,7 @@ t.test('a write that has begun reads no texts from the records of a snapshot', a
 
   const commands = Array.from({ length: 200 }, (_, n) => submit(`t${n}`));
   // The write becomes due, but is not ready: it still has slices to encode.
-  machine.apply(toEntry(1), { at: 1, commands });
+  machine.apply(toEntry(1), { at: 1, commands: [SET_VERSION, ...commands] });
   t.equal(machine.takeWrite(), null);
   t.equal(machine.encodeSlice(), true);
 

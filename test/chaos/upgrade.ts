@@ -4,6 +4,7 @@ import { devNull } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs, promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
+import { VERSIONS } from '../../src/model/versions.js';
 import { waitFor } from '../e2e/cluster.js';
 import { fetchWith } from '../e2e/http.js';
 import { packageRoot } from '../support/package-root.js';
@@ -128,7 +129,7 @@ class Fleet {
   }
 }
 
-interface CliResult {
+export interface CliResult {
   readonly code: number;
   readonly stdout: string;
   readonly stderr: string;
@@ -192,22 +193,29 @@ const NEW_FIELD: Feature = {
   body: { id: 'trial', trial: 'new', run: { type: 'exec', argv: ['true'] } },
 };
 
-/** This service needs cluster version 7. */
-export const STICKY_SERVICE = {
-  command: ['serve'],
-  replicas: 0,
-  ports: [{ name: 'http' }],
-  route: { host: 'trial.example', sticky: true },
-};
-
-/** For each earlier release, a feature that the cluster version of that release lacks. */
-const FEATURES_AFTER: { readonly [release: string]: Feature } = {
-  '0.9.0': {
-    name: 'a sticky route',
-    path: '/v1/apply',
-    body: { services: { trial: STICKY_SERVICE } },
+/** For each earlier minor release, a feature that the cluster version of that release lacks. */
+const FEATURES_AFTER: { readonly [minor: string]: Feature } = {
+  '0.10': {
+    name: 'the pause of a group',
+    path: '/v1/queues/trial/groups/pause',
+    body: { group: 'tenant' },
   },
 };
+
+/** Turns 0.10.1 into 0.10. A patch release never has a cluster version of its own. */
+const toMinor = (release: string): string => release.split('.').slice(0, 2).join('.');
+
+/** Whether a release has the newest cluster version of this build. */
+export const hasNewestVersion = (release: string): boolean =>
+  toMinor(release) === toMinor(VERSIONS.releases.at(-1) ?? '');
+
+function findFeatureAfter({ release }: Build): Feature | null {
+  if (hasNewestVersion(release)) return null;
+  const feature = FEATURES_AFTER[toMinor(release)];
+  if (feature === undefined)
+    throw new Error(`add a feature that ${release} lacks to FEATURES_AFTER in ${import.meta.url}`);
+  return feature;
+}
 
 /** The feature is accepted only once the upgrade is finished, and the older build only before. */
 const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void): Phase => {
@@ -303,7 +311,7 @@ async function main(): Promise<number> {
   const next = makeNextBuild();
   const base = values.base === undefined ? null : buildIn('base', resolve(values.base));
   const pairs: readonly (readonly [Build, Build, Feature | null])[] = [
-    ...(base === null ? [] : [[base, own, FEATURES_AFTER[base.release] ?? null] as const]),
+    ...(base === null ? [] : [[base, own, findFeatureAfter(base)] as const]),
     [own, buildIn('the next build', next), NEW_FIELD],
   ];
 

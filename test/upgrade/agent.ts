@@ -90,6 +90,8 @@ async function checkAgent(t: Test, overlaps: boolean): Promise<void> {
   await restart('1s');
   await work.drainAndJudge(t);
   if (!overlaps) t.same(await listNodes(), nodes, 'its node has kept its name');
+  const crashed = (await work.client.nodes.list()).filter(({ crashes }) => crashes !== undefined);
+  t.same(crashed, [], 'a restart is no crash');
   await stop(app);
 }
 

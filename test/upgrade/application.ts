@@ -40,7 +40,7 @@ export const describeApplication = (webVersion: number): object => ({
     },
     db: {
       ...container('db'),
-      // The new cluster version stores this variable differently, which must not replace the container.
+      // The managers resolve this variable, and their restarts must not replace the container.
       env: { MANAGERS: MANAGERS_VARIABLE },
       volumes: [{ name: 'data', target: '/data' }],
       healthCheck: { ...healthCheck, port: 5432 },

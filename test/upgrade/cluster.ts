@@ -10,9 +10,12 @@ import t, { type Test } from '../exact-tap.js';
 import { describeApplication } from './application.js';
 import { ContainerWatch } from './containers.js';
 import { type Deployment, MANAGERS, startDeployment } from './deployment.js';
-import { Features } from './features.js';
+import { checkNewFeatures } from './features.js';
+import { LastingFeatures } from './lasting-features.js';
 import { type Release, readReleaseNumber } from './machine.js';
 import { checkTasks, startCopy } from './restored-copy.js';
+import type { Stage } from './stage.js';
+import { Submitter } from './submitter.js';
 import { repeat, Workload } from './workload.js';
 
 t.setTimeout(0);
@@ -29,8 +32,7 @@ interface Upgrade {
   readonly deployment: Deployment;
   readonly work: Workload;
   readonly containers: ContainerWatch;
-  /** Null unless the previous release is the release whose table features.ts knows. */
-  readonly features: Features | null;
+  readonly submitter: Submitter;
 }
 
 /** Runs after every step. */
@@ -46,9 +48,10 @@ async function changeManagers(t: Test, upgrade: Upgrade, release: Release): Prom
   const leader = await cluster.leader();
   for (const id of [...MANAGERS.filter((id) => id !== leader), leader]) {
     await run(`m${id}`, 'managers', 'ok-to-stop', `m${id}`, '--wait', '5m');
-    await (await restartManager(id, release)).ready;
+    await upgrade.submitter.submitDuring(async () => (await restartManager(id, release)).ready);
     const { version } = await cluster.client.cluster.getAt(cluster.addressOf(id));
     t.equal(version, readReleaseNumber(release));
+    await upgrade.submitter.checkSocket();
     await verify(t, upgrade, `m${id} is ${release}`);
   }
 }
@@ -113,13 +116,19 @@ async function checkUpgrade(t: Test): Promise<void> {
     'requests to containers': repeat(t, 50, () => get(`${url}/web`).then(() => visits++)),
   };
 
-  const features = readReleaseNumber('old') === '0.9.0' ? new Features(t, deployment) : null;
   const containers = new ContainerWatch(t, deployment);
-  const upgrade: Upgrade = { deployment, work, containers, features };
+  const submitter = new Submitter(t, cluster, work.ledger);
+  const upgrade: Upgrade = { deployment, work, containers, submitter };
   const applyFiles = () =>
     Promise.all([apply(describeApplication(webVersion)), applyTraefik('old')]);
 
-  await features?.prepare();
+  const lastingFeatures = new LastingFeatures(t, deployment);
+  const checkFeatures = async (stage: Stage): Promise<void> => {
+    t.comment(`the features with ${JSON.stringify(stage)}`);
+    await Promise.all([checkNewFeatures(t, deployment, stage), lastingFeatures.check(stage)]);
+  };
+
+  await lastingFeatures.prepare();
   await work.enterStage(t, 'old');
   await verify(t, upgrade, 'before the upgrade');
   await checkBackup(t, deployment);
@@ -128,7 +137,7 @@ async function checkUpgrade(t: Test): Promise<void> {
     const previous = release === 'new' ? 'old' : 'new';
     for (const { name } of nodes) await work.startEndless(previous, name);
     await changeManagers(t, upgrade, release);
-    await features?.check({ managers: release, worker: previous, isFinished: false });
+    await checkFeatures({ managers: release, worker: previous, isFinished: false });
     for (const node of nodes) await changeWorker(t, upgrade, node, release);
 
     work.client = clients[release];
@@ -138,7 +147,7 @@ async function checkUpgrade(t: Test): Promise<void> {
     webVersion += 1;
     await Promise.all([work.enterStage(t, release), applyFiles()]);
     await containers.noteUpdate();
-    await features?.check({ managers: release, worker: release, isFinished: false });
+    await checkFeatures({ managers: release, worker: release, isFinished: false });
     await verify(t, upgrade, `all is ${release}, and the application was updated`);
   }
 
@@ -153,7 +162,7 @@ async function checkUpgrade(t: Test): Promise<void> {
   const useOldWorker = async (): Promise<void> => {
     for (const release of ['old', 'new'] as const) {
       await changeWorker(t, upgrade, nodes[0] as NetworkNode, release);
-      await features?.check({ managers: 'new', worker: release, isFinished: true });
+      await checkFeatures({ managers: 'new', worker: release, isFinished: true });
     }
   };
   await Promise.all([work.outlastQuota(), useOldWorker()]);
@@ -166,7 +175,10 @@ async function checkUpgrade(t: Test): Promise<void> {
   for (const [id, version] of Object.entries(versions))
     t.match(await clients.new.services.get(id), { version, failureCount: 0 });
 
-  await features?.cleanUp();
+  for (const { name } of nodes)
+    t.equal((await clients.new.nodes.get(name)).crashes, undefined, 'a restart is no crash');
+
+  await lastingFeatures.cleanUp();
   await work.drainAndJudge(t);
 
   // The records that only the new cluster version has must also survive a restart.

@@ -2,17 +2,20 @@ import { writeFileSync } from 'node:fs';
 import { devNull } from 'node:os';
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/children.js';
-import type { QuorateClient } from '../../src/client/index.js';
+import type * as Sdk from '../../src/client/index.js';
 import { quorate } from '../chaos/upgrade.js';
 import { temporary } from '../e2e/cluster.js';
 import { addImage, writeApiCertificate } from '../e2e/https.js';
 import { NetworkNode } from '../engine/network-node.js';
 import type { Test } from '../exact-tap.js';
 import { LocalCluster } from '../support/local-cluster.js';
-import { BUILDS, Machine, type Release } from './machine.js';
+import { BUILDS, Machine, type Release, toMain } from './machine.js';
 
 export const MANAGERS = [1, 2, 3];
 const SLOTS = 20;
+
+const importSdk = (release: Release): Promise<typeof Sdk> =>
+  import(join(BUILDS[release], 'dist/lib/client.js'));
 
 export type Deployment = Awaited<ReturnType<typeof startDeployment>>;
 
@@ -29,7 +32,7 @@ export async function startDeployment(t: Test) {
     managers: MANAGERS.length,
     workers: [],
     directory: folder,
-    mainOf: (name) => getMachine(name.replace('manager ', 'm')).main,
+    mainOf: (name) => getMachine(name.replace('manager ', 'm').replace('worker ', '')).main,
     onLog: (name, line) => t.comment(`${name}: ${line}`),
   });
   t.teardown(async () => void (await cluster.close()));
@@ -54,9 +57,10 @@ export async function startDeployment(t: Test) {
     return node;
   };
 
-  const connect = async (release: Release): Promise<QuorateClient> => {
-    const sdk = await import(join(BUILDS[release], 'dist/lib/client.js'));
-    const client = new sdk.QuorateClient({ managers: cluster.addresses, ...cluster.credentials });
+  const sdks = { old: await importSdk('old'), new: await importSdk('new') };
+  const connect = (release: Release, options: Partial<Sdk.QuorateClientOptions> = {}) => {
+    const access = { managers: cluster.addresses, ...cluster.credentials };
+    const client = new sdks[release].QuorateClient({ ...access, ...options });
     t.teardown(() => client.close());
     return client;
   };
@@ -74,8 +78,14 @@ export async function startDeployment(t: Test) {
     folder,
     cluster,
     nodes: [await startNode(), await startNode()],
-    clients: { old: await connect('old'), new: await connect('new') },
+    sdks,
+    connect,
+    clients: { old: connect('old'), new: connect('new') },
     run,
+    /** Runs the command of a release, whichever releases the machines have installed. */
+    runRelease: (release: Release, ...args: string[]) =>
+      quorate({ main: toMain(BUILDS[release]) }, cluster, args),
+    install: (machine: string, release: Release): void => getMachine(machine).install(release),
     apply(file: object): Promise<string> {
       writeFileSync(join(folder, 'shop.yaml'), JSON.stringify(file));
       return run('m1', 'apply', join(folder, 'shop.yaml'), '--timeout', '3m');

@@ -1,226 +1,264 @@
 /**
- * Checks the table "From 0.9.0 to 0.10.0" of docs/operations/upgrade.md. At each stage of the upgrade,
- * a feature must be available if it has what the table says that it needs, and must not be otherwise.
+ * Checks the section "From 0.10.0 to 0.11.0" of docs/operations/upgrade.md. At each stage of the
+ * upgrade, a feature must be available if it has what the guide says that it needs, and must not be
+ * available otherwise.
+ *
+ * The checks run on a worker of their own, because some of them drain or kill that worker.
  */
-import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import type { Child } from '../../src/cli/lib/children.js';
 import type { QuorateClient } from '../../src/client/index.js';
-import { ALERT_KINDS, type AlertCode } from '../../src/model/alert-kinds.js';
-import type { QuorateError } from '../../src/protocol/errors.js';
-import { sleep, systemClock } from '../../src/shared/clock.js';
-import { startStore } from '../backups/stores.js';
-import { STICKY_SERVICE } from '../chaos/upgrade.js';
-import { waitFor } from '../e2e/cluster.js';
-import { startReceiver } from '../e2e/monitoring/receiver.js';
+import { getNewestVersion, VERSIONS } from '../../src/model/versions.js';
+import type { UnaryTransport } from '../../src/protocol/transport.js';
+import { hasNewestVersion } from '../chaos/upgrade.js';
 import type { Test } from '../exact-tap.js';
 import type { Deployment } from './deployment.js';
-import type { Release } from './machine.js';
+import { type Release, readReleaseNumber } from './machine.js';
+import { PROBE_QUEUE, SKIPPED_MS } from './probes.js';
+import { getOutcome, type Stage } from './stage.js';
+import { poll } from './workload.js';
 
-export interface Stage {
-  readonly managers: Release;
-  /** The release of the worker w1, on which the checks run. */
-  readonly worker: Release;
-  readonly isFinished: boolean;
+/** The cluster version whose features this file checks. */
+const VERSION = 8;
+const NODE = 'spare';
+const ONCE = { queue: PROBE_QUEUE, maxAttempts: 1 };
+const RELEASES = ['old', 'new'] as const;
+
+/** Commands that show the new features, and that must work with the managers of either release. */
+const VIEWS = [
+  ['status'],
+  ['nodes'],
+  ['nodes', NODE],
+  ['queues'],
+  ['queues', PROBE_QUEUE],
+  ['tasks', '--queue', PROBE_QUEUE],
+  ['events', '--queue', PROBE_QUEUE],
+];
+
+interface Scene {
+  readonly t: Test;
+  readonly deployment: Deployment;
+  /** A client of this build. */
+  readonly client: QuorateClient;
+  /** Which of the things that a feature can need are there. */
+  readonly has: { readonly leader: boolean; readonly worker: boolean; readonly version: boolean };
 }
 
-const onNode = (id: string) => [{ label: 'node.id', operator: 'in' as const, values: [id] }];
-const ON_W1 = onNode('w1');
-const NEW_CODES = (Object.keys(ALERT_KINDS) as AlertCode[]).filter(
-  (code) => ALERT_KINDS[code].since === 7,
-);
+/** The base of a patch release has the same features as this build. */
+const isUpgraded = (release: Release): boolean => hasNewestVersion(readReleaseNumber(release));
 
-/** Resolves to 'accepted', or to the code of the call's error. */
-const getOutcome = (call: Promise<unknown>): Promise<string> =>
-  call.then(
-    () => 'accepted',
-    (error: QuorateError) => error.code,
+export async function checkNewFeatures(t: Test, deployment: Deployment, stage: Stage) {
+  if (getNewestVersion(VERSIONS) !== VERSION)
+    throw new Error(`port ${import.meta.url} to the features of the newest cluster version`);
+
+  const has = {
+    leader: isUpgraded(stage.managers),
+    worker: isUpgraded(stage.worker),
+    version: stage.isFinished || isUpgraded('old'),
+  };
+  const scene: Scene = { t, deployment, client: deployment.clients.new, has };
+  deployment.install(NODE, stage.worker);
+  await startWorker(scene);
+
+  await checkPriority(scene);
+  await checkAlertCode(scene);
+  await checkRevocation(scene);
+  for (const release of RELEASES) await checkRepeatedRetry(scene, release);
+  await checkBulkRetry(scene);
+  await checkLateChild(scene);
+  await checkGroupLimit(scene);
+  await checkRepeatedDrain(scene);
+  await checkWorkerMemory(scene);
+  await checkRunTime(scene);
+  await checkCrashes(scene);
+
+  // The node is now crashing and a group is paused, if the cluster version allows that.
+  await checkGroupPause(scene, () => checkViews(scene, stage));
+
+  await cleanUp(scene);
+}
+
+async function startWorker({ deployment }: Scene): Promise<void> {
+  const flags = ['--handlers', join(import.meta.dirname, 'probes.js'), '--allow', 'handlers'];
+  await deployment.cluster.startWorker(NODE, flags).ready;
+}
+
+const getWorker = ({ deployment }: Scene) => deployment.cluster.workers.get(NODE) as Child;
+
+async function runToEnd({ client }: Scene, handler: string, input: unknown = null, options = {}) {
+  const { id } = await client.submit(handler, input, { ...ONCE, ...options });
+  return client.waitFor(id, { timeout: '2m' });
+}
+
+/** The ledger would take a task that has not succeeded for a fault. */
+async function cleanUp(scene: Scene): Promise<void> {
+  const { t, deployment, client } = scene;
+  t.ok((await deployment.cluster.stopOne(getWorker(scene))).clean, `${NODE} stops cleanly`);
+
+  await poll('the tasks of the checks to be deleted', async () => {
+    await client.purgeTasks(0, { queue: PROBE_QUEUE });
+    return (await client.listTasks({ queue: PROBE_QUEUE })).length === 0;
+  });
+}
+
+async function checkPriority(scene: Scene): Promise<void> {
+  const { t, has } = scene;
+  const { result } = await runToEnd(scene, 'readsPriority', null, { priority: 7 });
+  const onNewWorker = has.leader ? 7 : 0;
+  t.equal(result?.value, has.worker ? onNewWorker : null, `the priority is ${result?.value}`);
+}
+
+async function checkAlertCode({ t, client, has }: Scene): Promise<void> {
+  const channel = { name: 'crashes', format: 'alertmanager', url: 'http://127.0.0.1:1' } as const;
+  const outcome = await getOutcome(
+    client.channels.upsert({ ...channel, exclude: ['nodeCrashLooping'] }),
   );
-
-/** The outcome of a call whose new field or value needs a finished upgrade. */
-function expectOutcome({ managers, isFinished }: Stage): string {
-  if (isFinished) return 'accepted';
-  return managers === 'new' ? 'upgradeUnfinished' : 'invalidRequest';
+  const refusal = has.leader ? 'upgradeUnfinished' : 'invalidRequest';
+  t.equal(outcome, has.version ? 'accepted' : refusal, `the new alert code: ${outcome}`);
+  if (outcome === 'accepted') await client.channels.delete(channel.name);
 }
 
-const poll = <T>(what: string, look: () => Promise<T | false | null | undefined>): Promise<T> =>
-  waitFor(what, () => sleep(systemClock, 250).then(look), undefined, 300_000);
+async function checkRevocation({ t, client, has }: Scene): Promise<void> {
+  const { id } = await client.tokens.create({ name: 'stolen', role: 'submit' });
+  const { leftovers } = await client.tokens.revoke(id);
+  t.same(leftovers, has.leader ? [] : undefined, 'what a revoked token has left');
+}
 
-/** An application with one service, which mounts the volume `files`. */
-const withVolume = (name: string, backup: object) => ({
-  name,
-  services: {
-    keeper: {
-      command: ['sleep', '1h'],
-      volumes: [{ name: 'files' }],
-      constraints: ON_W1,
-    },
-  },
-  volumes: { files: { backup } },
-});
+/** The response to a retry is lost, and the task fails again before the client repeats its call. */
+async function checkRepeatedRetry(scene: Scene, release: Release): Promise<void> {
+  const { t, deployment, client, has } = scene;
+  const { id } = await runToEnd(scene, 'fails');
+  const getFinalEpoch = async () => (await client.waitFor(id, { timeout: '2m' })).epoch;
 
-export class Features {
-  readonly #t: Test;
-  readonly #deployment: Deployment;
-  readonly #client: QuorateClient;
-  readonly #recoveryKey: string;
-  #receiver!: Awaited<ReturnType<typeof startReceiver>>;
-  /** What the newest backup of the volume `vault.files` contains. */
-  #savedText = '';
-  #count = 0;
+  const http = deployment.sdks[release].createHttpTransport(deployment.cluster.credentials);
+  let epochAtLoss: number | null = null;
+  const call: UnaryTransport['call'] = async (address, route, input, options) => {
+    const result = await http.call(address, route, input, options);
+    if (route !== 'retryTask' || result.kind !== 'ok' || epochAtLoss !== null) return result;
+    epochAtLoss = await getFinalEpoch();
+    return { kind: 'unreachable', sent: true, reason: 'the response was lost' };
+  };
+  const transport = { call, close: () => http.close() };
+  await deployment.connect(release, { transport, requestTimeout: '5m' }).retry(id);
+  await transport.close();
 
-  constructor(t: Test, deployment: Deployment) {
-    this.#t = t;
-    this.#deployment = deployment;
-    this.#client = deployment.clients.new;
-    this.#recoveryKey = readFileSync(deployment.cluster.recoveryKeyFile, 'utf8').trim();
+  const hasActedOnce = (await getFinalEpoch()) === epochAtLoss;
+  t.equal(hasActedOnce, has.version, `the ${release} client's retry acts once: ${hasActedOnce}`);
+}
+
+async function checkBulkRetry(scene: Scene): Promise<void> {
+  const { t, deployment, client, has } = scene;
+  const listFailed = () => client.listTasks({ queue: PROBE_QUEUE, state: 'failed' });
+  const earlierIds = (await listFailed()).map(({ id }) => id);
+  await runToEnd(scene, 'refunds', false);
+  const children = (await listFailed()).filter(({ id }) => !earlierIds.includes(id));
+  const ids = children.map(({ id }) => id);
+
+  const { total, leftOut } = await client.retryTasks({ ids }, { dryRun: true });
+  t.same({ total, leftOut }, { total: 1, leftOut: has.leader ? ids : undefined }, 'a dry run');
+  for (const { id, epoch } of children)
+    t.match(await client.getTask(id), { state: 'failed', epoch }, 'the dry run changes nothing');
+
+  const { changed } = await deployment.clients.old.retryTasks({ ids });
+  t.equal(changed, has.leader ? 0 : 1, `a bulk retry runs ${changed} refunded children`);
+  for (const id of ids) await client.waitFor(id, { timeout: '2m' });
+}
+
+async function checkLateChild(scene: Scene): Promise<void> {
+  const { t, has } = scene;
+  const expected = has.version
+    ? { state: 'succeeded', result: { value: 'childFailed' } }
+    : { state: 'failed', result: { errors: [{ code: 'childRefused' }] } };
+  const parent = await runToEnd(scene, 'refunds', true);
+  t.match(parent, expected, `the parent of a late child has ${parent.state}`);
+}
+
+async function checkGroupLimit({ t, client }: Scene): Promise<void> {
+  const { settings } = await client.queues.updateGroup(PROBE_QUEUE, 'noisy', { concurrency: 2 });
+  t.match(settings.groupLimits, { noisy: { concurrency: 2 } }, 'one group has a limit');
+  await client.queues.reset(PROBE_QUEUE);
+}
+
+async function checkRepeatedDrain({ t, client, has }: Scene): Promise<void> {
+  const first = await client.nodes.drain(NODE, { deadline: '1h' });
+  const second = await client.nodes.drain(NODE, { deadline: '1d' });
+  await client.nodes.undrain(NODE);
+
+  const isPostponed = second.drainDeadline - first.drainDeadline > 3_600_000;
+  t.equal(isPostponed, has.version, `a repeated drain postpones the deadline: ${isPostponed}`);
+}
+
+async function checkWorkerMemory({ t, client, has }: Scene): Promise<void> {
+  const usage = await poll('a measurement', async () => (await client.nodes.get(NODE)).usage);
+  const isShown = usage.worker !== undefined;
+  t.equal(isShown, has.leader && has.worker, `the worker's memory is shown: ${isShown}`);
+}
+
+async function checkRunTime(scene: Scene): Promise<void> {
+  const { t, client, has } = scene;
+  const { id } = await runToEnd(scene, 'skipsTime');
+  const { times, slowest = [] } = await client.queues.get(PROBE_QUEUE);
+  t.equal(times?.run != null, has.leader, `run times are shown: ${has.leader}`);
+
+  const isFromWorker = slowest.some((task) => task.id === id && task.ranMs >= SKIPPED_MS);
+  t.equal(isFromWorker, has.version && has.worker, `the worker measures them: ${isFromWorker}`);
+}
+
+/** The worker is killed twice while it is idle, and once while it runs a task. */
+async function checkCrashes(scene: Scene): Promise<void> {
+  const { t, deployment, client, has } = scene;
+  const crash = async (): Promise<void> => {
+    await deployment.cluster.kill(getWorker(scene));
+    await startWorker(scene);
+  };
+
+  await crash();
+  await crash();
+  const { id } = await client.submit('staysBusy', null, ONCE);
+  await poll('the task to run', async () => (await client.getTask(id)).state === 'running');
+  await crash();
+  await getOutcome(client.cancel(id));
+
+  const { count = 0, isLooping = false } = (await client.nodes.get(NODE)).crashes ?? {};
+  const atNewVersion = has.worker ? { count: 3, isLooping: true } : { count: 1, isLooping: false };
+  const expected = has.version ? atNewVersion : { count: 0, isLooping: false };
+  t.same({ count, isLooping }, expected, `${count} of 3 crashes are counted`);
+}
+
+/** Calls `look` while the group is paused, or after the pause has been refused. */
+async function checkGroupPause(scene: Scene, look: () => Promise<void>): Promise<void> {
+  const { t, client, has } = scene;
+  const outcome = await getOutcome(client.queues.pauseGroup(PROBE_QUEUE, 'noisy'));
+  t.equal(outcome, has.version ? 'accepted' : 'upgradeUnfinished', `a group's pause: ${outcome}`);
+
+  const { id } = await client.submit('readsPriority', null, { ...ONCE, group: 'noisy' });
+  const other = await runToEnd(scene, 'readsPriority', null, { group: 'quiet' });
+  t.equal(other.state, 'succeeded', 'the other groups continue');
+  await look();
+
+  if (has.version) {
+    t.match(await client.getTask(id), { state: 'pending', attempts: [] }, 'the group waits');
+    await client.queues.resumeGroup(PROBE_QUEUE, 'noisy');
   }
+  t.match(await client.waitFor(id, { timeout: '2m' }), { state: 'succeeded' });
+}
 
-  /** Gives the old release a store, a volume with a backup, and a channel with an open problem. */
-  async prepare(): Promise<void> {
-    const client = this.#deployment.clients.old;
+/**
+ * Runs the command line of the release that the managers do not have. A value that this release does
+ * not know must not appear as `undefined`, or end the command.
+ */
+async function checkViews({ t, deployment }: Scene, { managers, worker }: Stage): Promise<void> {
+  // Each command starts a process, so two stages with the same managers share one check.
+  if (worker !== managers) return;
 
-    this.#receiver = await startReceiver(this.#t);
-    await this.#moveChannel();
-    await client.services.upsert('homeless', { command: ['true'], constraints: onNode('none') });
-
-    const { address, credentials } = await startStore(this.#t, 'minio');
-    await client.backups.setStore({ ...address, credentials, recoveryKey: this.#recoveryKey });
-    await this.#deployment.apply(withVolume('vault', { live: true }));
-    await this.#saveVolume();
-  }
-
-  async check(stage: Stage): Promise<void> {
-    this.#t.comment(`the features with ${JSON.stringify(stage)}`);
-    await Promise.all([this.#checkChannel(stage), this.#checkRestore()]);
-    await this.#checkNewFields(stage);
-    await this.#checkDeployments(stage);
-
-    // Both releases have these features, so they must work in every mix of the two.
-    await this.#checkSharedTask();
-    await this.#checkAbortedStep();
-    await this.#checkStream();
-  }
-
-  /** Ends the problem that `prepare` has caused. */
-  async cleanUp(): Promise<void> {
-    await this.#client.services.delete('homeless');
-  }
-
-  /** Gives the channel a new URL, and returns the path of that URL. */
-  async #moveChannel(include: AlertCode[] = []): Promise<string> {
-    const path = `/${++this.#count}`;
-    await this.#client.channels.upsert({
-      name: 'ops',
-      format: 'alertmanager',
-      url: this.#receiver.url(path),
-      include: ['serviceBlocked', ...include],
-    });
-    return path;
-  }
-
-  /** The channel must still announce its open problem after every change of release. */
-  async #checkChannel(stage: Stage): Promise<void> {
-    const outcome = await getOutcome(this.#moveChannel(NEW_CODES));
-    this.#t.equal(outcome, expectOutcome(stage), `a channel for ${NEW_CODES}: ${outcome}`);
-
-    const path = await this.#moveChannel();
-    // An announcement takes a while, so the stages with mixed releases do not wait for it.
-    if (stage.managers !== stage.worker) return;
-    await poll('the open problem to be announced at the new URL', async () =>
-      this.#receiver.to(path).some(({ body }) => body.includes('homeless')),
+  const release = managers === 'new' ? 'old' : 'new';
+  for (const args of VIEWS) {
+    const { code, stdout, stderr } = await deployment.runRelease(release, ...args);
+    const brokenLines = stdout.split('\n').filter((line) => /undefined|NaN/.test(line));
+    t.same(
+      { code, brokenLines },
+      { code: 0, brokenLines: [] },
+      `the ${release} quorate ${args.join(' ')} ${stderr}`,
     );
-    this.#t.pass('the channel announces its open problem');
-  }
-
-  get #volumeFile(): string {
-    return join(this.#deployment.folder, 'w1/data/volumes/w1/vault.files/data/file');
-  }
-
-  async #saveVolume(): Promise<void> {
-    this.#savedText = `text ${++this.#count}`;
-    writeFileSync(this.#volumeFile, this.#savedText);
-    await this.#client.volumes.backup('vault.files');
-  }
-
-  /** Each stage restores the backup that the previous stage has made. */
-  async #checkRestore(): Promise<void> {
-    const { volumes, services } = this.#client;
-    writeFileSync(this.#volumeFile, 'a mistake');
-
-    await volumes.restore(await volumes.planRestore('vault.files'), {
-      recoveryKeys: [this.#recoveryKey],
-    });
-    this.#t.equal(
-      readFileSync(this.#volumeFile, 'utf8'),
-      this.#savedText,
-      'the volume is restored',
-    );
-
-    await services.waitFor('vault.keeper');
-    await this.#saveVolume();
-  }
-
-  async #checkNewFields(stage: Stage): Promise<void> {
-    const file = { services: { trial: STICKY_SERVICE } };
-    const outcome = await getOutcome(this.#client.apply(file, { dryRun: true }));
-    this.#t.equal(outcome, expectOutcome(stage), `a sticky route: ${outcome}`);
-  }
-
-  /** The application `wiki` exists from the first stage on, so it is older than its deployments. */
-  async #checkDeployments({ managers, isFinished }: Stage): Promise<void> {
-    for (const version of ['1', '2']) {
-      const web = { command: ['serve', version], replicas: 0 };
-      await this.#deployment.apply({ name: 'wiki', services: { web } });
-    }
-
-    const outcome = await getOutcome(this.#client.applications.rollback('wiki'));
-    const refusal = managers === 'new' ? 'upgradeUnfinished' : 'routeNotFound';
-    this.#t.equal(outcome, isFinished ? 'accepted' : refusal, `a rollback: ${outcome}`);
-  }
-
-  async #checkSharedTask(): Promise<void> {
-    const client = this.#client;
-    const options = { id: `shared-${++this.#count}`, delay: '1d' };
-    const first = new AbortController();
-    const running = getOutcome(client.run('echo', null, { ...options, signal: first.signal }));
-    await poll('the shared task', () => client.getTask(options.id).catch(() => null));
-
-    await this.#deployment.clients.old.submit('echo', null, options);
-    first.abort();
-    await running;
-
-    const { state } = await client.getTask(options.id);
-    this.#t.equal(state, 'pending', `a shared task is ${state}`);
-    await this.#remove(options.id);
-  }
-
-  async #checkAbortedStep(): Promise<void> {
-    const client = this.#client;
-    const { id } = await client.submit('endsQuietly', null, { constraints: ON_W1 });
-    await poll('the step to run', async () => (await client.getTask(id)).progress);
-    await client.cancel(id);
-    await client.waitFor(id);
-
-    const outcome = await getOutcome(client.retry(id));
-    this.#t.equal(outcome, 'retryRejected', `the retry of an aborted step: ${outcome}`);
-    await this.#remove(id);
-  }
-
-  async #checkStream(): Promise<void> {
-    const client = this.#client;
-    const { id } = await client.submit('emits', 'hello', { constraints: ON_W1, maxAttempts: 1 });
-    await client.waitFor(id);
-
-    const events = [];
-    for await (const event of client.stream(id)) events.push(event);
-    this.#t.match(events, [{ type: 'chunk', value: 'hello' }, { type: 'end' }], 'a stream');
-    await this.#remove(id);
-  }
-
-  /** The ledger would take a task that has not succeeded for a fault. */
-  async #remove(id: string): Promise<void> {
-    await getOutcome(this.#client.cancel(id));
-    await this.#client.waitFor(id);
-    await this.#client.deleteTask(id);
   }
 }

@@ -1,5 +1,4 @@
 /** A manager with an empty disk replays the leader's log from its beginning, whoever has written it. */
-import { join } from 'node:path';
 import type { Child, LocalManager } from '../../src/cli/lib/children.js';
 import { CLI, cli, temporary, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
@@ -9,7 +8,7 @@ import { BUILDS, getFounderBuild, toMain } from './machine.js';
 t.setTimeout(0);
 
 const OLD = toMain(BUILDS.old);
-const JOIN_ADVICE = /start this manager with 0\.9\.0, run quorate verify/;
+const JOIN_ADVICE = /start this manager with 0\.10\.0, run quorate verify/;
 const MANAGERS = [1, 2, 3];
 
 async function found(t: Test, main: string, managerArgs: string[] = []) {
@@ -54,9 +53,8 @@ async function expectAgreement(t: Test, { client }: LocalCluster, what: string):
   t.equal(outcome, 'consistent', what);
 }
 
-t.test('a log of the previous release begins with requests', { timeout: 0 }, async (t) => {
-  const cluster = await found(t, join(import.meta.dirname, 'founder.js'));
-  t.match(await cluster.client.getTask('early'), { state: 'pending' });
+t.test('the previous release founds a cluster', { timeout: 0 }, async (t) => {
+  const cluster = await found(t, OLD);
 
   await (await rejoin(t, cluster, CLI)).child.ready;
   await expectAgreement(t, cluster, 'this build joins under the previous release');

@@ -8,6 +8,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/children.js';
+import { WARM_UP_MS } from '../../src/model/probation.js';
 import { cli, TestCluster, temporary, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { BUILDS, getFounderBuild, toMain } from './machine.js';
@@ -24,7 +25,7 @@ interface Version {
   readonly number: number;
   /** The command line of the build that runs the handlers. */
   readonly sdk: string;
-  /** Whether the handler of `current` throws. */
+  /** Whether the handler of `lagging` throws. */
   readonly isBroken?: boolean;
 }
 
@@ -73,7 +74,7 @@ async function foundCluster(t: Test) {
 function writeVersion({ folder, cluster }: Site, { number, sdk, isBroken }: Version): string {
   const toService = (name: string) => {
     const handlers = join(folder, `${name}-${number}.mjs`);
-    const throws = isBroken && name === 'current';
+    const throws = isBroken && name === 'lagging';
     writeFileSync(
       handlers,
       `import { appendFileSync } from 'node:fs';
@@ -194,7 +195,9 @@ async function checkRollouts(t: Test): Promise<void> {
 
   await rollOutDuring(t, site, { number: 4, sdk: NEW }, () => succeed('upgrade', 'finish'));
 
-  // The workers that the broken version is compared with have registered at the old cluster version.
+  // The broken worker has the previous release's SDK. So does the worker that it is compared with,
+  // which has registered at the old cluster version.
+  const startedAt = performance.now();
   const { code, stderr } = await deploy(site, { number: 5, sdk: NEW, isBroken: true });
   t.comment(stderr);
   t.match(
@@ -202,6 +205,7 @@ async function checkRollouts(t: Test): Promise<void> {
     { code: 1, stderr: /a slip of the pen/ },
     'the first deploy after the upgrade is protected by probation',
   );
+  t.ok(performance.now() - startedAt > WARM_UP_MS, 'the broken version had time to warm up');
   await expectVersion(t, site, 4);
 
   await judgeJobs();

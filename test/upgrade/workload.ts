@@ -24,7 +24,7 @@ const EXPECTED_ORDER = {
 };
 
 /** Like `waitFor`, for conditions that are costly to check or take minutes. */
-const poll = <T>(what: string, look: () => Promise<T | false | undefined>): Promise<T> =>
+export const poll = <T>(what: string, look: () => Promise<T | false | undefined>): Promise<T> =>
   waitFor(what, () => sleep(systemClock, 250).then(look), undefined, 300_000);
 
 /** Calls `action` again and again. The returned function stops that, and resolves to the errors. */

@@ -173,13 +173,10 @@ export class Leadership implements ControllerContext {
   readonly #isPlacing: boolean;
   readonly #runner: ControllerRunner;
   #isIterationScheduled = false;
-  /** The cluster version at the last iteration. */
-  #clusterVersion: number;
 
   constructor(host: LeadershipHost, term: Term, handoffCache: HandoffCache) {
     this.host = host;
     this.term = term;
-    this.#clusterVersion = host.state.version.number;
     this.images = new NeededImages(host);
     this.handoffCache = handoffCache;
 
@@ -345,25 +342,7 @@ export class Leadership implements ControllerContext {
 
   /** Called in each iteration of the replica's loop that has applied entries. */
   iterate(): void {
-    const { number } = this.host.state.version;
-    if (number > this.#clusterVersion) this.#renewRegistrations();
-    this.#clusterVersion = number;
-
     this.#runner.iterate();
-  }
-
-  /**
-   * Until the upgrade was finished, the managers dropped the instance that a worker had named, so
-   * probation would find no old worker in the next deploy. A worker whose watch closes registers
-   * again, and keeps its attempts running.
-   */
-  #renewRegistrations(): void {
-    const { nodes, services } = this.host.state;
-    if (services.instances.size === 0) return;
-
-    for (const { id, capabilities } of nodes.values()) {
-      if (capabilities?.handlers.length) this.watches.get(id)?.close();
-    }
   }
 
   /** Called once for each tick of the replica. */

@@ -4,6 +4,7 @@ import {
   ABORTED_STEPS_FLAG,
   type AbortedStepsChoice,
 } from '../../model/history.js';
+import { QuorateError } from '../../protocol/errors.js';
 import { colorizeState, printStderr } from '../../terminal/output.js';
 import { createBulkCommand, type SelectionFlags, type TaskAction } from '../lib/task-selection.js';
 
@@ -13,6 +14,15 @@ interface Flags extends SelectionFlags {
   dependents?: boolean;
   fresh?: boolean;
   abortedSteps?: AbortedStepsChoice;
+}
+
+/** A token with the role `read` may list the matching tasks, but may not ask for a prediction. */
+function skipIfDenied(error: unknown): null {
+  const isDenied = error instanceof QuorateError && error.code === 'permissionDenied';
+  if (!isDenied) throw error;
+
+  printStderr('this token may not retry tasks, so the list includes tasks that a retry leaves out');
+  return null;
 }
 
 export const RETRY: TaskAction<Flags> = {
@@ -25,7 +35,7 @@ export const RETRY: TaskAction<Flags> = {
   actOnAll: (client, filter, { dependents = false, fresh = false, abortedSteps }, onProgress) =>
     client.retryTasks(filter, { dependents, fresh, abortedSteps, onProgress }),
   preview: (client, filter, { fresh = false, abortedSteps }) =>
-    client.retryTasks(filter, { fresh, abortedSteps, dryRun: true }),
+    client.retryTasks(filter, { fresh, abortedSteps, dryRun: true }).catch(skipIfDenied),
   act: async (client, taskId, { dependents = false, fresh = false, abortedSteps }) => {
     const task = await client.retry(taskId, { dependents, fresh, abortedSteps });
     const ids = task.dependents ?? [];

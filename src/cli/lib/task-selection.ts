@@ -62,8 +62,15 @@ export interface TaskAction<Flags extends SelectionFlags> {
     flags: Flags,
     onProgress: (progress: BulkResult) => void,
   ) => Promise<BulkResult>;
-  /** For `--dry-run`: asks the leader which of the matching tasks `actOnAll` would leave out. */
-  readonly preview?: (client: Client, filter: BulkFilter, flags: Flags) => Promise<BulkResult>;
+  /**
+   * For `--dry-run`: asks the leader which of the matching tasks `actOnAll` would leave out.
+   * Returns null if the caller may not ask that.
+   */
+  readonly preview?: (
+    client: Client,
+    filter: BulkFilter,
+    flags: Flags,
+  ) => Promise<BulkResult | null>;
   /** Called with all given ids, before `act` is called for each. */
   readonly prepare?: (client: Client, taskIds: string[], flags: Flags) => Promise<void>;
   readonly act: (client: Client, taskId: string, flags: Flags) => Promise<TaskView>;

@@ -92,7 +92,7 @@ export const RULES = {
   groupPauses: { since: 8 },
   /** A command can name its `call`, and then takes effect only once (model/call.ts). */
   recordedCalls: { since: 8 },
-  /** A child whose deadline has passed is accepted, and then fails (commands/submit.ts). */
+  /** A child whose deadline has passed is accepted, and fails without replacing another task. */
   lateChildren: { since: 8 },
   /** A retry can complete a failed undoing after the deadline (commands/history/reopen.ts). */
   lateUndoing: { since: 8 },

@@ -42,7 +42,7 @@ function blameUnmetDependency(context: ApplyContext, task: TaskEntry): void {
   if (unmet !== undefined) changeLinks(context, task, { causedBy: unmet.target.id });
 }
 
-function missDeadline(context: ApplyContext, id: TaskId): void {
+export function missDeadline(context: ApplyContext, id: TaskId): void {
   const { state } = context;
   const task = state.tasks.get(id);
   const missed = task === undefined ? null : nextDeadline(task);

@@ -13,14 +13,17 @@
 
 import type { TaskId } from '../../model/ids.js';
 import type { FinishedState, Task, Unique } from '../../model/model.js';
+import { hasRule } from '../../model/versions.js';
 import { getEnding, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
 import { recordBytes } from '../codec/payload.js';
 import { listOpenChildren } from '../queries/history.js';
 import { findAwaited } from '../queries/waits.js';
 import { changeLinks, changeTask, findEnded } from '../state/change-task.js';
+import { isOverdue } from '../state/deadlines.js';
 import { copyResult } from '../state/payloads.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { replacesOthers, scopedKey } from '../state/unique-keys.js';
+import { missDeadline } from './deadlines.js';
 import { BYTES_PER_WORK_UNIT, endTask, getSearchCost } from './members.js';
 import { setKeyClaim } from './pending-tasks.js';
 import { finishTask, stopWorkflow } from './tasks.js';
@@ -50,6 +53,13 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
   const { joined } = task.own.links ?? {};
   const ended = joined === undefined ? null : findEnded(context, joined);
   if (ended !== null && canShare(task, ended)) return shareEnd(context, task, ended);
+
+  // A child is accepted after its deadline. It will never run, so it must not cancel a task that can.
+  const isTooLateToReplace = replacesOthers(unique) && isOverdue(task, state.nowMs);
+  if (isTooLateToReplace && hasRule(state, 'lateChildren')) {
+    missDeadline(context, task.id);
+    return 0;
+  }
 
   // With `replace` or `coalesce`, the newest task wins. A task that was submitted after this member
   // may have claimed the key while the member was waiting for its dependencies.

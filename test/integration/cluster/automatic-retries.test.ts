@@ -47,6 +47,16 @@ t.test('a loss is no repeat after a new step, and losses count from a manual ret
   t.equal(lose(losingTwice.run('a')), 200, 'both losses came in the moment of the retry');
 });
 
+t.test('the first loss after a manual retry is no repeat of an earlier loss', async (t) => {
+  const cluster = start({ maxLostAttempts: 1 });
+  lose(cluster);
+  lose(cluster.run('a'));
+  t.equal(cluster.stateOf('a'), 'failed');
+
+  t.equal(lose(cluster.pass(1).accepts(retry('a')).run('a')), 0);
+  t.equal(cluster.stateOf('a'), 'pending');
+});
+
 t.test('a loss does not lengthen the backoff after a failure', async (t) => {
   const cluster = start();
   lose(cluster);

@@ -6,7 +6,7 @@
 import type { CommandOf } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
 import t from '../../exact-tap.js';
-import { submit } from '../../unit/cluster/helpers.js';
+import { item, submit } from '../../unit/cluster/helpers.js';
 import {
   A,
   cancel,
@@ -48,9 +48,10 @@ function fail(cluster: RetryStory, id: string, ...entries: Entry[]): RetryStory 
   return cluster.end(id, 'failed');
 }
 
-/** Lets a running task fail with an error that has this code. */
-function failWith(cluster: RetryStory, id: string, code: string): RetryStory {
-  cluster.report(id, 'failed', { ...FINAL, errors: [{ name: 'Error', message: '', code }] });
+/** Lets a running task fail with an error that has the first code. The others are its causes. */
+function failWith(cluster: RetryStory, id: string, ...codes: string[]): RetryStory {
+  const errors = codes.map((code) => ({ name: 'Error', message: '', code }));
+  cluster.report(id, 'failed', { ...FINAL, errors });
   return cluster;
 }
 
@@ -86,6 +87,24 @@ function afterProtectedChildFailed(cluster: RetryStory, ...earlier: Entry[]): Re
   return fail(cluster.wait(1), 'w:0');
 }
 
+/**
+ * The parent starts its child and continues as new within one entry of the log. The new history is
+ * then as old as the child, but does not have the wait for that child.
+ */
+function afterContinuingAtOnce(): RetryStory {
+  const cluster = start();
+  const { id: nodeId, session } = cluster.node('n');
+  const { epoch } = cluster.task('a').status;
+  const nextInput: Entry = { kind: 'note', name: '', payload: '1' };
+
+  const items = [
+    { ...item('a', epoch, 'running'), write: { seq: 1, entries: [ONE_CHILD], values: [] } },
+    { ...item('a', epoch, 'running'), write: { seq: 2, entries: [nextInput], values: [] } },
+    { ...item('a', epoch, 'released'), suspend: { length: 2, nextInputIndex: 1 } },
+  ];
+  return cluster.accepts({ type: 'report', nodeId, session, items });
+}
+
 const LEFT_OUT: Record<string, () => RetryStory> = {
   'has gone on after the error': () => afterChildFailed(),
   'has been cancelled while it waits for a sibling': () =>
@@ -103,6 +122,7 @@ const LEFT_OUT: Record<string, () => RetryStory> = {
     const cluster = afterChildFailed(undoing(ONE_CHILD)).end('a', 'failed');
     return cluster.accepts(retryFresh('a')).run('a').append('a', begun('pay'));
   },
+  'has continued as new in the moment in which it started the child': afterContinuingAtOnce,
   'cannot be retried because of another child': () =>
     fail(afterChildFailed(TWO_CHILDREN), 'w:1', failed('ship'), REFUND).end('a', 'failed'),
   'has reacted to the failure of ordinary work in nonCancellable': () =>
@@ -245,16 +265,17 @@ t.test('children in nonCancellable are never left behind', async (t) => {
 t.test(
   'children that fail after an undoing run again only if the handler awaited them',
   async (t) => {
-    function listRetried(code: string, ...undoingEntries: Entry[]): string {
+    function listRetried(codes: string[], ...undoingEntries: Entry[]): string {
       const cluster = start()
         .append('a', ONE_CHILD)
         .append('a', failed('pay'), ...undoingEntries);
-      return listRetriedChildren(failWith(fail(cluster, 'w:0'), 'a', code));
+      return listRetriedChildren(failWith(fail(cluster, 'w:0'), 'a', ...codes));
     }
 
-    t.equal(listRetried('childFailed', REFUND), 'w:0');
-    t.equal(listRetried('declined', REFUND), '');
-    t.equal(listRetried('childFailed', ...FAILED_REFUND), '');
+    t.equal(listRetried(['childFailed'], REFUND), 'w:0');
+    t.equal(listRetried(['exportFailed', 'childFailed'], REFUND), 'w:0', 'as a cause');
+    t.equal(listRetried(['declined'], REFUND), '');
+    t.equal(listRetried(['childFailed'], ...FAILED_REFUND), '');
   },
 );
 
@@ -295,8 +316,21 @@ function cancelAfterChildFailed(child: Options, ...entries: Entry[]): RetryStory
     .end('a', 'cancelled');
 }
 
+for (const onConflict of ['replace', 'coalesce'] as const)
+  t.test(`a late child with ${onConflict} leaves the holder of its key alone`, async (t) => {
+    const unique = { key: 'index', onConflict };
+    const startChild = (options: Options): RetryStory =>
+      start()
+        .accepts(submit('holder', { unique }))
+        .append('a', children('a', 'w', job(':0', { unique, ...options })));
+
+    const late = startChild({ deadline: 1 });
+    t.same([late.stateOf('holder'), late.stateOf('w:0')], ['pending', 'failed']);
+    t.equal(startChild(DEADLINE).stateOf('holder'), 'cancelled', 'a child in time replaces it');
+  });
+
 t.test('a cancelled parent is not retried beside a child that has undone its work', async (t) => {
-  const HALF_UNDONE = /child w:0 has begun to undo/;
+  const HALF_UNDONE = /child w:0 has begun to undo.*retry the child, and then this task/;
   t.match(tryRetry(cancelAfterChildFailed({}, REFUND)), HALF_UNDONE);
   t.match(tryRetry(cancelAfterChildFailed({}, ...FAILED_REFUND, succeeded('log'))), HALF_UNDONE);
   t.match(tryRetry(cancelAfterChildFailed({}, failed('pay'), begun('log'))), /be retried first/);

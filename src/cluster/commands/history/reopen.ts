@@ -162,7 +162,9 @@ export function abandonChildren(context: ApplyContext, task: Task): void {
   if (lastError < 0 || !endsInUndoing(context, header)) return;
 
   // If the handler has failed with the error of children, it has gone on to await those children.
-  const hasAwaitedChildren = !hasFailedUndoing && result?.errors[0]?.code === 'childFailed';
+  // That error may be the `cause` of an error that the handler has made.
+  const isChildFailure = result?.errors.some(({ code }) => code === 'childFailed');
+  const hasAwaitedChildren = !hasFailedUndoing && isChildFailure;
   for (const index of listReopenedWaits(context, header, hasAwaitedChildren ? [] : withdrawn)) {
     const record = readEntry(context, header, index);
     const { kind, nonCancellable } = record.entry;
@@ -209,7 +211,8 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
     if (obstacle !== null) return obstacle;
 
     const halfUndone = undone.find((child) => hasBegunUndoing(context, child));
-    if (halfUndone) return `its child ${halfUndone.id} has begun to undo its work. ${advice}`;
+    if (halfUndone)
+      return `its child ${halfUndone.id} has begun to undo its work. If that child has only failed at ordinary work inside nonCancellable, retry the child, and then this task. ${advice}`;
   }
   if (!mayBeReplayed || state !== 'failed') return null;
 

@@ -1,4 +1,5 @@
 import type { IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
 import type { WebSocket } from 'ws';
 import type { RequestInput } from '../protocol/http.js';
 import type { LocalRequest } from '../protocol/local-messages.js';
@@ -29,6 +30,11 @@ const MAX_IDLE_MS = 10_000;
 interface SubmitSocket {
   readonly address: string;
   readonly webSocket: WebSocket;
+  /**
+   * Keeps the process running only while a call is open. The timer of the call is not enough for
+   * that, because a test may have replaced `setTimeout` with a fake.
+   */
+  readonly tcp: Socket;
   readonly calls: LocalTransport;
   hasOpenCall: boolean;
   closeCode: number | null;
@@ -68,8 +74,10 @@ export class SubmitTransport extends HttpTransport {
     const deadlineAt = this.#clock.nowMs() + options.timeoutMs;
     socket.idleTimer?.cancel();
     socket.hasOpenCall = true;
+    socket.tcp.ref();
     return socket.calls.call(address, name, input, options).then((result) => {
       socket.hasOpenCall = false;
+      socket.tcp.unref();
       this.#closeWhenIdle(socket);
       const wasNotBegun = result.kind === 'unreachable' && socket.closeCode === GOING_AWAY;
       if (!wasNotBegun) return result;
@@ -101,7 +109,6 @@ export class SubmitTransport extends HttpTransport {
     return socket.webSocket.readyState === socket.webSocket.OPEN ? socket : null;
   }
 
-  /** The socket never keeps the process running. During a call, the timer of that call does so. */
   async #open(address: string): Promise<void> {
     // The pool connects, adds TLS, and verifies the server, as it does for any request.
     const { agent, url } = this.getOrCreatePool(address, 'stream');
@@ -116,14 +123,23 @@ export class SubmitTransport extends HttpTransport {
     });
 
     webSocket.on('error', () => webSocket.terminate());
-    webSocket.once('open', () => this.#onOpen(address, webSocket));
+    webSocket.once('upgrade', ({ socket: tcp }) =>
+      webSocket.once('open', () => this.#onOpen(address, webSocket, tcp)),
+    );
   }
 
-  #onOpen(address: string, webSocket: WebSocket): void {
+  #onOpen(address: string, webSocket: WebSocket, tcp: Socket): void {
     const post = (request: LocalRequest): void =>
       request.type === 'call' ? webSocket.send(JSON.stringify(request)) : webSocket.terminate();
     const calls = new LocalTransport(post, this.#clock);
-    const socket: SubmitSocket = { address, webSocket, calls, hasOpenCall: false, closeCode: null };
+    const socket: SubmitSocket = {
+      address,
+      webSocket,
+      tcp,
+      calls,
+      hasOpenCall: false,
+      closeCode: null,
+    };
     this.#socket = socket;
     this.#ignoresOffersUntil = Number.NEGATIVE_INFINITY;
 

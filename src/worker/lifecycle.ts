@@ -145,7 +145,7 @@ export class WorkerLifecycle {
     });
     const removeSignalHandlers = closeOnSignals({
       close: this.#closeOnSignal,
-      announceShutdown: () => session.announceShutdown(LAST_REPORT_MS),
+      announceShutdown: (timeoutMs) => session.announceShutdown(timeoutMs),
     });
 
     this.#unhookProcess = () => {

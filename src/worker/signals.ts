@@ -1,4 +1,5 @@
 import { isWindows } from '../../system/platform.js';
+import { systemClock } from '../shared/clock.js';
 import { getProcessWide } from '../shared/process-wide.js';
 import { DRAIN_MS, type WorkerCloseOptions } from './options.js';
 import { findOwnInstance } from './own-instance.js';
@@ -10,6 +11,8 @@ const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT'];
  * terminal sends SIGHUP, and nodemon restarts with SIGUSR2.
  */
 const SIGNALS: readonly NodeJS.Signals[] = [...SHUTDOWN_SIGNALS, 'SIGHUP', 'SIGUSR2'];
+/** How long all workers together may delay the application's own listener. */
+const ANNOUNCE_MS = 2000;
 
 /** Whether this signal may mean a restart, after which the next process adopts the containers. */
 export const isRestartSignal = (signal: string): boolean =>
@@ -17,11 +20,13 @@ export const isRestartSignal = (signal: string): boolean =>
 
 interface Closable {
   /** Tells the cluster that a kill may follow, for which no task is to blame. */
-  announceShutdown(): void;
+  announceShutdown(timeoutMs: number): void;
   close(options: WorkerCloseOptions): Promise<void>;
 }
 const workers = new Set<Closable>();
 let draining = false;
+/** Those of SIGHUP and SIGUSR2 that have arrived while the application was listening for them. */
+const leftToApplication = new Set<NodeJS.Signals>();
 
 /**
  * Closes a worker when the process is told to end, and returns a function that undoes this. An
@@ -34,6 +39,7 @@ function addWorker(worker: Closable): () => void {
   // are removed when they run.
   if (workers.size === 0) {
     for (const signal of SIGNALS) process.prependListener(signal, onSignal);
+    process.on('removeListener', onListenerRemoved);
   }
   workers.add(worker);
   return () => {
@@ -43,7 +49,26 @@ function addWorker(worker: Closable): () => void {
 }
 
 function removeListeners(): void {
+  leftToApplication.clear();
+  process.off('removeListener', onListenerRemoved);
   for (const signal of SIGNALS) process.off(signal, onSignal);
+}
+
+/**
+ * An application's listener for SIGHUP may only reload a file, so that signal announces no shutdown.
+ * But signal-exit and nodemon's recipe remove their listener, and then send the signal again to end
+ * the process. Without a listener for that second signal, each restart would count as a crash.
+ */
+function onListenerRemoved(event: string | symbol): void {
+  const signal = SIGNALS.find((each) => each === event);
+  if (signal === undefined || !leftToApplication.has(signal)) return;
+  if (process.listenerCount(signal) === 0) process.on(signal, onSignal);
+}
+
+function announceShutdown(): void {
+  removeListeners();
+  const deadline = systemClock.nowMs() + ANNOUNCE_MS;
+  for (const worker of workers) worker.announceShutdown(deadline - systemClock.nowMs());
 }
 
 /** Closes the workers, then lets the signal end the process. A second signal ends it at once. */
@@ -58,9 +83,12 @@ function onSignal(signal: NodeJS.Signals): void {
   if (hasOtherListeners) {
     // Remove this listener, because some libraries end the process only if theirs is the last one.
     process.off(signal, onSignal);
-    if (!SHUTDOWN_SIGNALS.includes(signal)) return;
-    removeListeners();
-    for (const worker of workers) worker.announceShutdown();
+    if (SHUTDOWN_SIGNALS.includes(signal)) announceShutdown();
+    else leftToApplication.add(signal);
+  } else if (leftToApplication.has(signal)) {
+    // The application has cleaned up, so its handlers may be unable to finish their tasks.
+    announceShutdown();
+    raise();
   } else if (draining) {
     raise();
   } else {

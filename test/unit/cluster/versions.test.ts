@@ -7,7 +7,12 @@ import {
   type VersionReport,
 } from '../../../src/cluster/commands/versions.js';
 import { NODE_SPEC } from '../../../src/model/node.js';
-import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
+import {
+  FIRST_VERSION,
+  OLDEST_VERSION,
+  VERSIONS,
+  type Versions,
+} from '../../../src/model/versions.js';
 import { packageVersion } from '../../../src/shared/package.js';
 import t from '../../exact-tap.js';
 import { Cluster } from './helpers.js';
@@ -69,15 +74,17 @@ t.test(
 );
 
 t.test('newer features are not written before their version takes effect', async (t) => {
-  const gates = { options: { logRetention: 7 } };
-  t.same(findGatedOption({ logRetention: 5 }, 6, gates), { option: 'logRetention', version: 7 });
+  const oldest = OLDEST_VERSION.number;
+  const version = oldest + 1;
+  const gates = { options: { logRetention: version } };
+  t.same(findGatedOption({ logRetention: 5 }, oldest, gates), { option: 'logRetention', version });
   t.equal(
-    findGatedOption({ logRetention: 0 }, 6, gates),
+    findGatedOption({ logRetention: 0 }, oldest, gates),
     null,
     'a default value is not written, so it is allowed',
   );
-  t.equal(findGatedOption({ priority: 5 }, 6, gates), null);
-  t.equal(findGatedOption({ logRetention: 5 }, 7, gates), null);
+  t.equal(findGatedOption({ priority: 5 }, oldest, gates), null);
+  t.equal(findGatedOption({ logRetention: 5 }, version, gates), null);
   t.equal(findGatedOption({ logRetention: 5 }, 1, NEXT), null, 'no cluster runs below the oldest');
 
   const offer = { ...NODE_SPEC, metrics: 'a:1', limits: true };

@@ -94,7 +94,7 @@ site/node_modules/.package-lock.json: site/package-lock.json
 site: site/node_modules/.package-lock.json ## build the documentation as a site with search, in .out/site
 	cd site && node prepare.js && npx --no-install vitepress build
 
-screenshots: build ## take the screenshots in docs/images from the demo, after it has run for MINUTES=15
+screenshots: build ## take the screenshots in docs/images from two clusters, after they have run for MINUTES=15
 	MINUTES=$(MINUTES) node dist/test/browser/screenshots.js
 
 BENCHES := $(sort scheduler $(basename $(notdir $(wildcard bench/*.ts))))

@@ -5,9 +5,10 @@ import type { AxeResults } from 'axe-core';
 import type { Browser, Page } from 'playwright-core';
 import { runDemo } from '../../src/cli/lib/demo/demo.js';
 import { DEMO_MANAGER_ARGS, DEMO_WORKERS } from '../../src/cli/lib/demo/machines.js';
-import type { QuorateClient } from '../../src/client/index.js';
-import { TestCluster } from '../e2e/cluster.js';
+import { QuorateClient } from '../../src/client/index.js';
+import { TestCluster, WAIT_MS } from '../e2e/cluster.js';
 import type { Test } from '../exact-tap.js';
+import type { LocalCluster } from '../support/local-cluster.js';
 import { packageRoot } from '../support/package-root.js';
 import { openPage } from './browser.js';
 import { waitUntilFilled } from './filled.js';
@@ -39,14 +40,14 @@ const NARROW = { width: 320, height: 700 };
 
 /** Starts the demo and waits until it is filled. The result makes the `Demo` for one subtest. */
 export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) => Demo> {
-  const cluster = await TestCluster.start(t, {
+  const { local } = await TestCluster.start(t, {
     managers: Number(process.env['MANAGERS'] ?? 1),
     workers: [],
     // A busy machine must not lose nodes.
     managerArgs: [...DEMO_MANAGER_ARGS, '--lease', '1m'],
     workerArgs: ['--drain-timeout', '0s'],
   });
-  const { client, local } = cluster;
+  const { client, token: adminToken } = await createAlice(t, local);
   await Promise.all([...DEMO_WORKERS].map(([node, args]) => local.startWorker(node, args).ready));
 
   const stop = new AbortController();
@@ -56,7 +57,7 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
 
   const address = local.addresses[0] as string;
   const tokens: Record<User, string> = {
-    admin: local.credentials.token as string,
+    admin: adminToken,
     read: (await client.tokens.create({ name: 'reader', role: 'read' })).token,
     submit: (await client.tokens.create({ name: 'submitter', role: 'submit' })).token,
     scoped: (await client.tokens.create({ name: 'mail-team', role: 'operate', queues: ['mail'] }))
@@ -67,34 +68,61 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
     client,
     address,
     inspect,
-    async open(as, path, timezoneId = 'UTC') {
-      const { page, wrong } = await openPage(browser, 'about:blank', {
-        ignoreHTTPSErrors: true,
-        timezoneId,
-      });
-      t.teardown(async () => {
-        // Shows where a failed test stood.
-        if (!t.passing() && !page.isClosed())
-          await page.screenshot({ path: join(SCREENSHOTS, `failed-${t.name}-${as}.png`) });
-        await page.context().close();
-        if (wrong.length > 0) throw new Error(`${path} as ${as}: ${wrong.join('\n')}`);
-      });
-
-      const login = await page.request.post(`${address}/v1/login`, {
-        headers: { authorization: `Bearer ${tokens[as]}` },
-      });
-      if (!login.ok()) throw new Error(`the login as ${as} failed: ${await login.text()}`);
-      const { credential } = (await login.json()) as { credential: string };
-      await page
-        .context()
-        .addInitScript(
-          `if (origin !== 'null') localStorage.setItem('quorate-login', '${credential}')`,
-        );
-
-      await page.goto(new URL(path, address).href);
-      return page;
-    },
+    open: (as, path, timezoneId) =>
+      openLoggedIn(t, browser, { address, as, token: tokens[as] }, path, timezoneId),
   });
+}
+
+interface Login {
+  /** The base URL of a manager. */
+  readonly address: string;
+  /** Names the user in error messages and in the names of files. */
+  readonly as: string;
+  readonly token: string;
+}
+
+/** Does what `Demo.open` describes, for any cluster with TLS and tokens. */
+export async function openLoggedIn(
+  t: Test,
+  browser: Browser,
+  { address, as, token }: Login,
+  path: string,
+  timezoneId = 'UTC',
+): Promise<Page> {
+  const { page, wrong } = await openPage(browser, 'about:blank', {
+    ignoreHTTPSErrors: true,
+    timezoneId,
+  });
+  t.teardown(async () => {
+    // Shows where a failed test stood.
+    if (!t.passing() && !page.isClosed())
+      await page.screenshot({ path: join(SCREENSHOTS, `failed-${t.name}-${as}.png`) });
+    await page.context().close();
+    if (wrong.length > 0) throw new Error(`${path} as ${as}: ${wrong.join('\n')}`);
+  });
+
+  const login = await page.request.post(`${address}/v1/login`, {
+    headers: { authorization: `Bearer ${token}` },
+  });
+  if (!login.ok()) throw new Error(`the login as ${as} failed: ${await login.text()}`);
+  const { credential } = (await login.json()) as { credential: string };
+  await page
+    .context()
+    .addInitScript(`if (origin !== 'null') localStorage.setItem('quorate-login', '${credential}')`);
+
+  await page.goto(new URL(path, address).href);
+  return page;
+}
+
+/** Creates the admin `alice`, because pages show who has acted, and the first token is `first`. */
+export async function createAlice(
+  t: Test,
+  local: LocalCluster,
+): Promise<{ readonly client: QuorateClient; readonly token: string }> {
+  const { token } = await local.client.tokens.create({ name: 'alice', role: 'admin' });
+  const client = new QuorateClient({ managers: local.addresses, token, requestTimeout: WAIT_MS });
+  t.teardown(() => client.close());
+  return { client, token };
 }
 
 export async function inspect(t: Test, page: Page, name: string): Promise<void> {

@@ -14,8 +14,8 @@ import { type Clock, sleep } from '../shared/clock.js';
 
 export interface DrainOptions {
   /**
-   * After this time (`'10m'`, or milliseconds), remaining tasks are stopped and run elsewhere. It
-   * replaces the deadline of an earlier drain. Without this option, an earlier deadline stays.
+   * After this time (`'10m'`, or milliseconds), remaining tasks are stopped and run elsewhere. If
+   * the node is already draining, the earlier of the two deadlines holds.
    */
   readonly deadline?: number | string | undefined;
   /** Resolves only when the node has no tasks. */

@@ -107,8 +107,6 @@ export const RULES = {
   oldSuccessors: { since: 8 },
   /** A replica leaves a node whose labels no longer satisfy its constraints. */
   replicasFollowLabels: { since: 8 },
-  /** A repeated drain can move the deadline back, and not only forward. */
-  laterDrainDecides: { since: 8 },
   /** A node passes only to a token that covers its queues and labels (commands/node-owners.ts). */
   nodesKeepTheirScope: { since: 8 },
   /** A member's retry may need the right to retry its workflow (commands/retry-rights.ts). */

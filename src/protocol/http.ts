@@ -471,7 +471,7 @@ const ROWS = {
     query: Query({
       deadline: Duration(
         'deadline',
-        "How long the node's tasks may keep running. Tasks that remain after this time are stopped, and will run elsewhere. This replaces the deadline of an earlier drain, which otherwise stays",
+        "How long the node's tasks may keep running. Tasks that remain after this time are stopped, and will run elsewhere. If the node is already draining, the earlier of the two deadlines holds",
       ),
     }),
     response: nodes.NodeViewSchema,

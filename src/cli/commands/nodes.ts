@@ -91,7 +91,7 @@ function drain(): Command {
     .argument('<id...>', 'the nodes')
     .option(
       '--deadline <duration>',
-      'after this time, stop the remaining tasks and run them elsewhere. This replaces the deadline of an earlier drain',
+      'after this time, stop the remaining tasks and run them elsewhere. To postpone the deadline of an earlier drain, undrain the node first',
     )
     .option(
       '--wait',

@@ -222,7 +222,10 @@ function findLossCause({ stopping, incarnation: previous }: NodeEntry, next: str
   return parseBootId(next) === parseBootId(previous) ? 'restarted' : 'rebooted';
 }
 
-/** A repeated drain replaces the deadline if it has a deadline of its own, and otherwise keeps it. */
+/**
+ * A repeated drain can bring the deadline forward, but cannot postpone it. Otherwise the deadline
+ * would never arrive while a script keeps repeating the drain.
+ */
 export function setDraining(
   context: ApplyContext,
   { nodeId: id, draining, deadlineMs }: CommandOf<'setDraining'>,
@@ -233,8 +236,7 @@ export function setDraining(
   const { nowMs, health } = context.state;
   if (node.draining !== draining || deadlineMs !== undefined) {
     // A `drainDeadline` of 0 means that there is none.
-    const mayPostpone = node.drainDeadline === 0 || hasRule(context.state, 'laterDrainDecides');
-    const latestAt = mayPostpone ? Number.POSITIVE_INFINITY : node.drainDeadline;
+    const latestAt = node.drainDeadline || Number.POSITIVE_INFINITY;
     node.drainDeadline =
       draining && deadlineMs !== undefined ? Math.min(nowMs + deadlineMs, latestAt) : 0;
     health.update(node);

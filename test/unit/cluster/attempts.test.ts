@@ -199,11 +199,9 @@ t.test("a handler's concurrency holds on its worker, and leaves the slots to oth
   t.same(cluster.place(), { d: 'n' });
 });
 
-t.test('a later drain moves the deadline back, but not under cluster version 7', async (t) => {
-  const measureDeadline = (version: number, deadlinesMs: number[]): number => {
+t.test('a repeated drain can bring the deadline forward, but cannot postpone it', async (t) => {
+  const measureDeadline = (deadlinesMs: number[]): number => {
     const cluster = new Cluster();
-    for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-      state.version = { ...state.version, number: version };
     cluster.register('n');
     cluster.apply(submit('a'));
     cluster.place();
@@ -216,10 +214,8 @@ t.test('a later drain moves the deadline back, but not under cluster version 7',
     return elapsedMs;
   };
 
-  t.equal(measureDeadline(8, [100, 500]), 500);
-  t.equal(measureDeadline(8, [500, 100]), 100);
-  t.equal(measureDeadline(7, [100, 500]), 100);
-  t.equal(measureDeadline(7, [500, 100]), 100);
+  t.equal(measureDeadline([100, 500]), 100);
+  t.equal(measureDeadline([500, 100]), 100);
 });
 
 t.test('at a drain deadline, tasks are stopped and run elsewhere at no cost', async (t) => {

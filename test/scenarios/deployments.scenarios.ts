@@ -225,6 +225,16 @@ export const scenarios: Scenario[] = [
     })),
   },
   {
+    name: 'deployment: the web server has been crashing every 25 s since an earlier release',
+    max: {},
+    ...play(async (shop) => {
+      shop.programs = { web1: exitsAfter(25, 1), web2: exitsAfter(25, 1) };
+      await shop.deploy(withSlowWorkers(1));
+      await shop.elapse(45);
+      return { failedDeploys: await shop.deploy(withSlowWorkers(2)) };
+    }),
+  },
+  {
     name: 'deployment: the new web server recycles itself every 25 s',
     max: {},
     ...play(async (shop) => ({ failedDeploys: await deployWebServer(shop, exitsAfter(25, 0)) })),

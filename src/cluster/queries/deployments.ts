@@ -26,6 +26,7 @@ import type { ClusterTime } from '../../model/time.js';
 import { hasRule } from '../../model/versions.js';
 import { areRivals, volumesOf } from '../../model/volume.js';
 import type { ClusterState } from '../state/state.js';
+import { findCrashLoop } from './crash-loops.js';
 import { isAvailable, isSame, isWithin, observeAll, runsTheSame } from './services.js';
 
 /** The plan of the application's deployment, if that deployment can still succeed. */
@@ -148,6 +149,8 @@ export function isLateCrash(state: ClusterState, service: Service, instance: Ins
   const version = getVersion(service);
   if (before && runsTheSame(before, version) && isSame(before.secrets, version.secrets))
     return false;
+  // If the old version kept crashing too, going back would only keep every release from deploying.
+  if (before && findCrashLoop(service, before.number, getLatest(history).startedAt)) return false;
 
   // An unhealthy instance ends some time after its trouble has begun.
   const troubleAt = instance.failure === null ? state.nowMs : (instance.status?.since ?? 0);

@@ -128,6 +128,23 @@ t.test('9: a late crash does not count if the release cannot be at fault', async
   t.equal(unchanged.service('shop.worker').rollout.state, 'complete');
 });
 
+t.test('9: a late crash does not count if the old version kept crashing too', async (t) => {
+  const countsAfter = async (oldCrashes: number, calmMs = 0) => {
+    const shop = await StateShop.open(release('v1'));
+    for (let count = 0; count < oldCrashes; count++) {
+      shop.crash('v1@n1', 'shop.worker');
+      shop.nowMs += 20_000;
+      shop.run(2);
+    }
+    shop.nowMs += calmMs;
+    return countsCrash(shop, {});
+  };
+
+  t.equal(await countsAfter(3), false);
+  t.equal(await countsAfter(2), true, 'two crashes are no crash loop');
+  t.equal(await countsAfter(3, 300_000), true, 'the crash loop was over');
+});
+
 t.test('9: a late crash does not count in a rollback', async (t) => {
   const shop = await StateShop.open(release('v1'), release('v2'));
   shop.holdsStarts = true;

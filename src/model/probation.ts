@@ -230,20 +230,42 @@ export function getLatestWaitEnd({ startedAt, handlers }: Probation): ClusterTim
   return Math.max(0, ...ends);
 }
 
+/** Whether the part looks broken, unless the new version is still warming up. */
+const isSuspect = (comparison: Comparison): boolean =>
+  comparison.warmUpEndsAt !== undefined &&
+  comparison.taskIds.length >= MIN_COMPARED &&
+  hasFailedSinceOldWorked(comparison);
+
+/**
+ * Until when the whole version is *suspect*. The time may have passed. Suppose that v2 lacks an API
+ * key, and so fails both `mail` and `charge`. While the verdict on `mail` waits for the warm-up,
+ * `charge` must not keep losing payments on v2 that cannot be retried.
+ */
+export function getSuspicionEnd({ handlers }: Probation): ClusterTime {
+  const suspects = handlers.flatMap(listOpenComparisons).filter(isSuspect);
+  return Math.max(0, ...suspects.map(getComparisonEnd));
+}
+
 /** Until when the new workers get only the trials of this handler. The time may have passed. */
-export function getTrialLimitEnd({ startedAt }: Probation, record: HandlerProbation): ClusterTime {
-  const initialEnd = record.hasPassed ? 0 : startedAt + MAX_PROBATION_WAIT_MS;
-  return Math.max(initialEnd, ...listOpenComparisons(record).map(getComparisonEnd));
+export function getTrialLimitEnd(probation: Probation, record: HandlerProbation): ClusterTime {
+  const ends = listOpenComparisons(record).map(getComparisonEnd);
+  if (!record.hasPassed)
+    ends.push(probation.startedAt + MAX_PROBATION_WAIT_MS, getSuspicionEnd(probation));
+  return Math.max(0, ...ends);
 }
 
 /**
  * Until when the handler gets no further trial. The time may have passed. Each trial runs code that
  * is probably broken, so trials are spaced out while the verdict only waits for the warm-up to end.
+ * If the old version has saved none of the failed trials, a suspect version gets no further trial.
  */
-export function getTrialPauseEnd(record: HandlerProbation): ClusterTime {
-  const ends = listOpenComparisons(record)
-    .filter(hasFailedSinceOldWorked)
-    .filter(({ taskIds }) => taskIds.length >= MIN_COMPARED)
+export function getTrialPauseEnd(probation: Probation, record: HandlerProbation): ClusterTime {
+  const open = listOpenComparisons(record);
+  const isLosingTrials = open.length > 0 && open.every(({ oldWorkedAt }) => oldWorkedAt === null);
+  if (isLosingTrials) return getSuspicionEnd(probation);
+
+  const ends = open
+    .filter(isSuspect)
     .map(({ lastFailedAt, warmUpEndsAt = 0 }) =>
       Math.min(lastFailedAt + TRIAL_PAUSE_MS, warmUpEndsAt),
     );

@@ -249,6 +249,59 @@ const BROKEN_RELEASES: Scenario[] = [
   }),
 ];
 
+interface Payments {
+  /** The code of the handler `charge` in each version. */
+  readonly v1: () => unknown;
+  readonly v2: () => unknown;
+  readonly maxAttempts: number;
+}
+
+/** A release lacks an API key, which breaks both `mail` and `charge`. Each order needs both. */
+async function breakTwoHandlers(app: Application, { v1, v2, maxAttempts }: Payments) {
+  const shop = new Shop(app, {
+    v1: () => ({ mail() {}, charge: v1 }),
+    v2: () => ({ mail: throws, charge: v2 }),
+  });
+  await shop.open(worker('v1'));
+  shop.setLoad(JOBS_PER_SECOND, async () => {
+    await app.client.submit('mail');
+    await app.client.submit('charge', null, { maxAttempts });
+  });
+  await shop.elapse(2000);
+
+  const { rolledBack } = await shop.deploy(worker('v2'));
+  await shop.finish();
+  return { gotThrough: 1 - rolledBack };
+}
+
+const SLOW_VERDICT = {
+  before: { longestSeconds: 2 },
+  why: 'a trial may save its retry for the end of the warm-up',
+};
+
+const TWO_HANDLERS: Scenario[] = [
+  {
+    name: 'probation: a broken release also fails payments with a NonRetryableError',
+    max: { failed: 11, longestSeconds: 7 },
+    worse: SLOW_VERDICT,
+    run: (app) =>
+      breakTwoHandlers(app, {
+        v1() {},
+        v2() {
+          throw new app.sdk.NonRetryableError('401 Unauthorized');
+        },
+        maxAttempts: 3,
+      }),
+  },
+  {
+    name: 'probation: a broken release also fails payments of 2 s that have one attempt',
+    max: { longestSeconds: 7 },
+    worse: SLOW_VERDICT,
+    run: (app) =>
+      breakTwoHandlers(app, { v1: () => app.cluster.sleep('2s'), v2: throws, maxAttempts: 1 }),
+  },
+];
+
 /** Ten jobs arrive as soon as the first new worker is up, and no job arrives afterwards. */
 async function deployDuringBurst(app: Application, shape: Shape, coldMs: number) {
   const toProgram =
@@ -340,6 +393,7 @@ export const scenarios: Scenario[] = [
   ...REPAIRS.map((scenario) => ({ ...scenario, under: { oneSlot: NO_ROOM, backlog: NO_ROOM } })),
   ...COLD_STARTS,
   ...BROKEN_RELEASES,
+  ...TWO_HANDLERS,
   ...BURSTS.map((scenario) => ({ ...scenario, under: { ...scenario.under, backlog: NO_BURST } })),
   ...ADVISED,
 ];

@@ -95,9 +95,10 @@ function putRecord(context: ApplyContext, service: Service, record: HandlerProba
   putProbation(context, { ...service, revision }, { ...probation, handlers: [...others, record] });
 }
 
-/** Makes the task a trial if there is room for another trial. Otherwise returns `record`. */
-function withTrial(state: ClusterState, record: HandlerProbation, task: TaskEntry) {
-  if (findTrial(record, task.id) || countFreeTrials(state, record, task) <= 0) return record;
+/** Makes the task a trial if there is room for another trial. Otherwise returns `worker.record`. */
+function withTrial(state: ClusterState, worker: RolloutWorker, task: TaskEntry) {
+  const { record } = worker;
+  if (findTrial(record, task.id) || countFreeTrials(state, worker, task) <= 0) return record;
   const isResumed = hasHistory(task);
   const trial = { taskId: task.id, isResumed, startedAt: state.nowMs, failedPart: null };
   return { ...record, trials: [...listUnfinishedTrials(state, record), trial] };
@@ -118,9 +119,9 @@ export function updateTrials(context: ApplyContext, task: TaskEntry, node: NodeE
     if (findTrial(record, task.id) !== undefined) {
       const expectedRole = hasMoved(task) ? 'old' : 'new';
       if (role !== expectedRole) putRecord(context, service, withoutTrial(record, task.id));
-    } else if (role === 'new' && isOnProbation(record)) {
-      const changed = withTrial(state, record, task);
-      if (changed !== record) putRecord(context, service, changed);
+    } else if (worker && role === 'new' && isOnProbation(record)) {
+      const changed = withTrial(state, worker, task);
+      if (changed !== worker.record) putRecord(context, service, changed);
     }
   }
 }
@@ -202,13 +203,14 @@ export function judgeStepTry(context: ApplyContext, task: TaskEntry, entry: Hist
 
 function recordFailureOnNew(
   context: ApplyContext,
-  { service, record }: RolloutWorker,
+  worker: RolloutWorker,
   task: TaskEntry,
   failure: Pick<Comparison, 'part' | 'error'>,
 ): void {
   const { state } = context;
+  const { service, record } = worker;
   if (hasPartPassed(record, failure.part)) return;
-  const enlisted = withTrial(state, record, task);
+  const enlisted = withTrial(state, worker, task);
   // The first error is worth showing even if its task cannot be compared.
   if (findTrial(enlisted, task.id) === undefined && record.comparisons.length > 0) return;
 

@@ -22,6 +22,7 @@ import {
   getComparisonEnd,
   getHandler,
   getRetryHoldEnd,
+  getSuspicionEnd,
   getTrialLimitEnd,
   getTrialPauseEnd,
   type HandlerProbation,
@@ -127,9 +128,10 @@ export const listUnfinishedTrials = (state: ClusterState, { trials }: HandlerPro
   trials.filter(({ taskId }) => state.tasks.has(taskId));
 
 /** How many more trials like this task the handler may have now. */
-export function countFreeTrials(state: ClusterState, record: HandlerProbation, task: PlannedTask) {
+export function countFreeTrials(state: ClusterState, worker: RolloutWorker, task: PlannedTask) {
+  const { probation, record } = worker;
   if (!mayBeTrial(task) || needsFirstTryOnOld(record)) return 0;
-  if (state.nowMs < getTrialPauseEnd(record)) return 0;
+  if (state.nowMs < getTrialPauseEnd(probation, record)) return 0;
   const trials = listUnfinishedTrials(state, record);
   return MAX_TRIALS - trials.filter(({ isResumed }) => isResumed === hasHistory(task)).length;
 }
@@ -137,12 +139,12 @@ export function countFreeTrials(state: ClusterState, record: HandlerProbation, t
 /** Whether the task is a trial, or can become a trial beside `planned` starts of its handler. */
 function isWantedAsTrial(
   state: ClusterState,
-  record: HandlerProbation,
+  worker: RolloutWorker,
   task: PlannedTask,
   planned: number,
 ): boolean {
-  if (findTrial(record, task.id) === undefined)
-    return countFreeTrials(state, record, task) > planned;
+  if (findTrial(worker.record, task.id) === undefined)
+    return countFreeTrials(state, worker, task) > planned;
   // A second crash in a row would put the task into quarantine.
   return !hasMoved(task) && getLastOutcome(task) !== 'lost';
 }
@@ -167,13 +169,17 @@ function isFailingOnAllOldWorkers(state: ClusterState, service: Service, task: P
 }
 
 /** Whether the task has a better chance on the new version, and goes there without being a trial. */
-function isSaferOnNew(state: ClusterState, { service, record }: RolloutWorker, task: PlannedTask) {
+function isSaferOnNew(state: ClusterState, worker: RolloutWorker, task: PlannedTask) {
   if (!hasRule(state, 'probationOfRepairs')) return false;
+  const { service, probation, record } = worker;
 
   if (!isFailingOnNew(record)) {
     if (isRetry(task)) return hasJustFailedOnOld(state, task);
     if (record.hasPassed) return false;
-    return record.hasLostTaskOnOld === true || isFailingOnAllOldWorkers(state, service, task);
+
+    // One lost task may only have had a bad input, so it is no reason to trust a suspect version.
+    const mayBeRepair = record.hasLostTaskOnOld && getSuspicionEnd(probation) <= state.nowMs;
+    return mayBeRepair || isFailingOnAllOldWorkers(state, service, task);
   }
 
   // The new version may only have been cold, or have met a bad input. If nothing works on the old
@@ -208,7 +214,7 @@ export function isPreferredInRollout(
 
   // Even after a handler has passed, only the tasks that wake can reveal a `stepMismatch`.
   const isWanted = isOnProbation(record)
-    ? isWantedAsTrial(state, record, task, planned)
+    ? isWantedAsTrial(state, worker, task, planned)
     : hasHistory(task) && mayBeTrial(task);
   return (isWanted || isSaferOnNew(state, worker, task)) && hasOldWorker(state, service, task);
 }
@@ -287,8 +293,8 @@ function findProbationExclusion(
   }
 
   const limitEndsAt = getTrialLimitEnd(probation, record);
-  if (limitEndsAt <= state.nowMs || isWantedAsTrial(state, record, task, planned)) return null;
-  const pauseEndsAt = getTrialPauseEnd(record);
+  if (limitEndsAt <= state.nowMs || isWantedAsTrial(state, worker, task, planned)) return null;
+  const pauseEndsAt = getTrialPauseEnd(probation, record);
   return { cause: 'noTrial', until: pauseEndsAt > state.nowMs ? pauseEndsAt : limitEndsAt };
 }
 

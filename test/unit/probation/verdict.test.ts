@@ -184,11 +184,16 @@ t.test('only an opened or closed comparison voids a plan of the service', async 
 t.test(
   'in the warm-up, trials pause for 5 s once three have succeeded on the old version',
   async (t) => {
-    t.equal(getTrialPauseEnd(toRecord({ lastFailedAt: 1001 })), 6001);
-    t.equal(getTrialPauseEnd(toRecord({ lastFailedAt: 1000 })), 0, 'no failure since that success');
-    t.equal(getTrialPauseEnd(toRecord({ lastFailedAt: 1001, oldWorkedAt: null })), 0);
-    t.equal(getTrialPauseEnd(toRecord({ lastFailedAt: 1001, taskIds: [A, B] })), 0);
-    t.equal(getTrialPauseEnd(toRecord({ lastFailedAt: 28_000 })), 30_000);
+    const getPauseEnd = (fields: Parameters<typeof toRecord>[0]) => {
+      const record = toRecord(fields);
+      const probation = { version: 2, startedAt: 0, hadOldWorker: true, handlers: [record] };
+      return getTrialPauseEnd(probation, record);
+    };
+    t.equal(getPauseEnd({ lastFailedAt: 1001 }), 6001);
+    t.equal(getPauseEnd({ lastFailedAt: 1000 }), 0, 'no failure since that success');
+    t.equal(getPauseEnd({ lastFailedAt: 1001, oldWorkedAt: null }), 0);
+    t.equal(getPauseEnd({ lastFailedAt: 1001, taskIds: [A, B] }), 0);
+    t.equal(getPauseEnd({ lastFailedAt: 28_000 }), 30_000);
   },
 );
 

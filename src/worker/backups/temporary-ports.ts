@@ -71,10 +71,17 @@ async function areAllClosed(
     return !open.includes(true);
   }
 
+  // Node.js 20 can collect an `AbortSignal.timeout` that only `AbortSignal.any` refers to, and the
+  // timeout then never fires.
+  const giveUp = new AbortController();
+  const timer = context.instanceHost.clock.after(EXEC_MS, () => giveUp.abort());
+  const signal = AbortSignal.any([context.signal, giveUp.signal]);
+
   // The ports of an offline container can only be seen from within, and only if its image has sh.
-  const signal = AbortSignal.any([context.signal, AbortSignal.timeout(EXEC_MS)]);
   const argv = ['sh', '-c', PRINT_FILES, 'sh', ...TCP_TABLES];
   const result = await exec(argv, signal, () => {}).catch(() => null);
+  timer.cancel();
+
   // `local_address` is a heading in these tables.
   const hasReadTables = result !== null && /local_address/.test(result.output);
   if (!hasReadTables) return false;

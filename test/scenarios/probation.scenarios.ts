@@ -274,16 +274,13 @@ async function breakTwoHandlers(app: Application, { v1, v2, maxAttempts }: Payme
   return { gotThrough: 1 - rolledBack };
 }
 
-const SLOW_VERDICT = {
-  before: { longestSeconds: 2 },
-  why: 'a trial may save its retry for the end of the warm-up',
-};
+const SLOW_VERDICT = 'a trial may save its retry for the end of the warm-up';
 
 const TWO_HANDLERS: Scenario[] = [
   {
     name: 'probation: a broken release also fails payments with a NonRetryableError',
-    max: { failed: 11, longestSeconds: 7 },
-    worse: SLOW_VERDICT,
+    max: { failed: 10, longestSeconds: 7 },
+    worse: { before: { longestSeconds: 1 }, why: SLOW_VERDICT },
     run: (app) =>
       breakTwoHandlers(app, {
         v1() {},
@@ -296,7 +293,7 @@ const TWO_HANDLERS: Scenario[] = [
   {
     name: 'probation: a broken release also fails payments of 2 s that have one attempt',
     max: { longestSeconds: 7 },
-    worse: SLOW_VERDICT,
+    worse: { before: { longestSeconds: 2 }, why: SLOW_VERDICT },
     run: (app) =>
       breakTwoHandlers(app, { v1: () => app.cluster.sleep('2s'), v2: throws, maxAttempts: 1 }),
   },

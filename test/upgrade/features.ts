@@ -179,13 +179,12 @@ async function checkGroupLimit({ t, client }: Scene): Promise<void> {
   await client.queues.reset(PROBE_QUEUE);
 }
 
-async function checkRepeatedDrain({ t, client, has }: Scene): Promise<void> {
+async function checkRepeatedDrain({ t, client }: Scene): Promise<void> {
   const first = await client.nodes.drain(NODE, { deadline: '1h' });
   const second = await client.nodes.drain(NODE, { deadline: '1d' });
   await client.nodes.undrain(NODE);
 
-  const isPostponed = second.drainDeadline - first.drainDeadline > 3_600_000;
-  t.equal(isPostponed, has.version, `a repeated drain postpones the deadline: ${isPostponed}`);
+  t.equal(second.drainDeadline, first.drainDeadline, 'the earlier deadline of two drains holds');
 }
 
 async function checkWorkerMemory({ t, client, has }: Scene): Promise<void> {

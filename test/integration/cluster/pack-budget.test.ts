@@ -20,10 +20,10 @@ const NODE = nodeId('n');
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
 /** One replica holds all its texts. The other is restarted before each batch, and holds none. */
-function open(version = NEWEST_VERSION.number) {
+function open() {
   const replicas = [new Replica(), new Replica()] as const;
   const [live, restarted] = replicas;
-  for (const { state } of replicas) state.version = { ...NEWEST_VERSION, number: version };
+  for (const { state } of replicas) state.version = NEWEST_VERSION;
   const apply = (at: number, commands: Command[] = []) =>
     replicas.map((replica) => replica.applyUnchecked({ at, commands }).outcomes)[0];
   apply(1, [{ type: 'updateSettings', settings: { maxStateBytes: 32 << 20 } }]);
@@ -63,13 +63,12 @@ const withDeadline = (id: string): Command => ({
   task: withOptions(job(id, RUN), { deadline: 1000 }),
 });
 
-for (const [what, version, gap, batches] of [
-  ['scattered overdue tasks take several batches', 6, 16, 3],
-  ['neighbours take one', 6, 0, 1],
-  ['a batch before the first version counts only tasks', 1, 16, 1],
+for (const [what, gap, batches] of [
+  ['scattered overdue tasks take several batches', 16, 3],
+  ['neighbours take one', 0, 1],
 ] as const)
   t.test(what, async (t) => {
-    const { scatter, drain } = open(version);
+    const { scatter, drain } = open();
 
     scatter(withDeadline, gap);
     t.equal(drain(countUnfinished).length, batches);

@@ -294,6 +294,14 @@ t.test('a worker learns of managers that join later, and outlives its first mana
     operator.addresses.every((address) => readFileSync(file, 'utf8').includes(address)),
   );
 
+  // The list already shows followers during the joint change, when no election can succeed without
+  // m1. The verification returns once the followers have the entry that ends that change.
+  await waitFor('a spare voter', async () => {
+    const { cluster } = await operator.client.cluster.getOverview();
+    return cluster.failureTolerance === 1;
+  });
+  await operator.client.cluster.verify();
+
   const before = countRegistrations();
   operator.process('m1').kill('SIGKILL');
   await waitFor('the next registration', () => countRegistrations() > before, worker.stderr);

@@ -26,7 +26,7 @@ import { StorageError } from '../../../../storage/storage.js';
 import { founded } from '../../../bootstrapped.js';
 import { cli, temporary } from '../../../e2e/cluster.js';
 import t, { type Test } from '../../../exact-tap.js';
-import { item, register, submit } from '../../cluster/helpers.js';
+import { item, NEWEST_VERSION, register, submit } from '../../cluster/helpers.js';
 import { batch, entry, hard } from '../../storage/helpers.js';
 
 /** Opens the storage of m2, the survivor of three managers. */
@@ -197,7 +197,7 @@ t.test('recover voids only a single command that the stored state lacks', async 
 t.test('a throw outside the commands blames none of them, and disk damage keeps its code', (t) => {
   /** Makes one field of the state throw. `deadlines` is read before the commands, `graph` after. */
   const apply = (key: 'deadlines' | 'graph', error: Error) => () => {
-    const state = Object.defineProperty(createState(), key, {
+    const state = Object.defineProperty({ ...createState(), version: NEWEST_VERSION }, key, {
       get() {
         throw error;
       },

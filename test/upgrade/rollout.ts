@@ -18,6 +18,8 @@ t.setTimeout(0);
 
 const [FOUNDER, OLD, NEW] = [toMain(getFounderBuild()), toMain(BUILDS.old), toMain(BUILDS.new)];
 const MANAGERS = [1, 2, 3];
+/** The exit code of `quorate verify` if a manager has sent no digest. */
+const NO_VERDICT = 3;
 /** Each service has one handler of the same name. `lagging` never gets the SDK of this build. */
 const SERVICES = ['current', 'lagging'];
 
@@ -54,6 +56,12 @@ async function foundCluster(t: Test) {
       await succeed('managers', 'ok-to-stop', `m${id}`, '--wait', '5m');
       await cluster.stopOne(cluster.managers.get(id) as Child);
       await cluster.startManager(id).ready;
+
+      // Until the leader has heard from the restarted manager, `verify` cannot give a verdict.
+      await waitFor('a verdict of verify', async () => {
+        cluster.assertNobodyDied();
+        return (await run('verify')).code !== NO_VERDICT;
+      });
       await succeed('verify');
     }
   };

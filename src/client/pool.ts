@@ -61,6 +61,10 @@ export class ConnectionPool {
   readonly #socketPath: string | null;
   readonly #options: PoolOptions;
   readonly #sockets = new Set<Socket>();
+  /** Those of `#sockets` whose handshake is not complete yet. */
+  readonly #openingSockets = new Set<Socket>();
+  /** The `start` callbacks of the open requests that must keep the process running. */
+  readonly #foreground = new Set<() => void>();
   /** The `start` callbacks of the requests that wait for a connection, oldest first. */
   readonly #waiting = new Set<() => void>();
   /** False if the pool serves long polls or streams. */
@@ -116,15 +120,34 @@ export class ConnectionPool {
       });
   };
 
-  /** Calls `start` when a connection is available. The caller must then call release() once. */
-  acquire(start: () => void): void {
+  /**
+   * Calls `start` when a connection is available. The caller must then call release() once. In any
+   * case, the caller must call forget() when its request has ended.
+   */
+  acquire(start: () => void, isBackground: boolean): void {
+    if (!isBackground) this.#foreground.add(start);
+    this.#refOpeningSockets();
+
     const hasStarted = this.#waiting.size === 0 && this.#tryStart(start);
     if (!hasStarted) this.#waiting.add(start);
   }
 
-  /** Withdraws a `start` that is still waiting. */
-  cancel(start: () => void): void {
+  /** Forgets a request that has ended. If its `start` is still waiting, it will not be called. */
+  forget(start: () => void): void {
     this.#waiting.delete(start);
+    this.#foreground.delete(start);
+    this.#refOpeningSockets();
+  }
+
+  /**
+   * A handshake can outlast its request, so it keeps the process running only while a request is
+   * open. The timer of the request is not enough for that, because a test may have faked timers.
+   */
+  #refOpeningSockets(): void {
+    for (const socket of this.#openingSockets) {
+      if (this.#foreground.size > 0) socket.ref();
+      else socket.unref();
+    }
   }
 
   // Deferred, because a request emits `close` just before the agent gets its socket back.
@@ -225,9 +248,9 @@ export class ConnectionPool {
     this.#sockets.add(socket);
     socket.setNoDelay().on('close', () => this.#sockets.delete(socket));
 
-    // A handshake can outlast its request, and must not keep the process running by itself. While
-    // a request is waiting, the timer of that request does so.
-    await this.#awaitHandshake(socket.unref());
+    this.#openingSockets.add(socket);
+    this.#refOpeningSockets();
+    await this.#awaitHandshake(socket).finally(() => this.#openingSockets.delete(socket));
     return socket.ref();
   }
 

@@ -246,6 +246,7 @@ export class HttpTransport implements Transport {
       const cleanUp = (): void => {
         timer.cancel();
         signal?.removeEventListener('abort', onAbort);
+        pool.forget(start);
       };
 
       const fail = (error: unknown, cause?: 'timeout'): void => {
@@ -253,7 +254,6 @@ export class HttpTransport implements Transport {
         const wasSent = request?.socket != null;
         resolve(this.#toFailure(wasSent, error, address));
         cleanUp();
-        pool.cancel(start);
 
         const mayReuseConnection = cause === 'timeout' && openStream === null;
         if (mayReuseConnection && request !== null) pool.giveUp(request);
@@ -294,7 +294,7 @@ export class HttpTransport implements Transport {
       );
       if (isBackground) timer.unref?.();
       signal?.addEventListener('abort', onAbort);
-      pool.acquire(start);
+      pool.acquire(start, isBackground);
     });
   }
 

@@ -17,7 +17,7 @@ import type { Endpoint } from '../shared/endpoint.js';
 import { describeThrown } from './executors/describe-thrown.js';
 import { InstanceHint } from './executors/docker/instance-hint.js';
 import type { CodeOwner } from './executors/handler/code-owner.js';
-import { installFaultHandlers } from './executors/handler/faults.js';
+import { installFaultHandlers, type ProcessExit } from './executors/handler/faults.js';
 import { LAST_ASSIGNMENTS_MS } from './offered-handlers.js';
 import { parseCloseOptions, type WorkerCloseOptions } from './options.js';
 import { WorkerParts } from './parts.js';
@@ -140,7 +140,7 @@ export class WorkerLifecycle {
   #hookProcess(): void {
     const { options, session } = this.parts;
     const removeFaultHandlers = installFaultHandlers({
-      onProcessExit: (...exit) => this.#onProcessExit(...exit),
+      onProcessExit: (exit) => this.#onProcessExit(exit),
       onBlocked: options.embedded === undefined ? null : (...block) => this.#onBlocked(...block),
     });
     const removeSignalHandlers = closeOnSignals({
@@ -241,12 +241,7 @@ export class WorkerLifecycle {
   }
 
   /** Sends the last reports. This must be synchronous, because the process ends when it returns. */
-  #onProcessExit(
-    owner: CodeOwner | null,
-    state: 'failed' | 'timedOut',
-    cause: Error,
-    isShutdown: boolean,
-  ): void {
+  #onProcessExit({ owner, state, cause, isShutdown, announceMs }: ProcessExit): void {
     const { parts } = this;
     if (owner !== null) {
       const { taskId, epoch } = owner;
@@ -259,7 +254,7 @@ export class WorkerLifecycle {
     }
 
     parts.logs.printer?.flush();
-    parts.session.reportSync(LAST_REPORT_MS, isShutdown && owner === null);
+    parts.session.reportSync({ isShutdown, reportMs: LAST_REPORT_MS, announceMs });
   }
 
   #fatal(error: Error): void {

@@ -217,10 +217,15 @@ export class WorkerSession {
   /**
    * Sends the last reports of a process that is about to end. It first registers the node without
    * capacity, because the leader would otherwise assign the released tasks to this same node again.
-   * Both steps block the thread, for at most `timeoutMs` each.
+   * Both steps block the thread, for at most `reportMs` each. If the worker has no reports, and only
+   * announces its shutdown, it blocks for at most `announceMs`.
    */
-  reportSync(timeoutMs: number, isShutdown: boolean): void {
-    this.#isShutdownAnnounced ||= isShutdown;
+  reportSync(exit: {
+    readonly isShutdown: boolean;
+    readonly reportMs: number;
+    readonly announceMs: number;
+  }): void {
+    this.#isShutdownAnnounced ||= exit.isShutdown;
     const leader = this.#lastLeader;
     if (leader === null) return;
 
@@ -233,6 +238,7 @@ export class WorkerSession {
     const hasNews = outbox.size > 0 || announcesShutdown;
     if (connection.callSync === undefined || !hasNews) return;
 
+    const timeoutMs = outbox.size > 0 ? exit.reportMs : exit.announceMs;
     const registration = { params: {}, query: {}, body };
     const [registered] = connection.callSync(leader, 'registerNode', [registration], timeoutMs);
     const session = registered?.session ?? body.session;

@@ -11,8 +11,8 @@ const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT'];
  * terminal sends SIGHUP, and nodemon restarts with SIGUSR2.
  */
 const SIGNALS: readonly NodeJS.Signals[] = [...SHUTDOWN_SIGNALS, 'SIGHUP', 'SIGUSR2'];
-/** How long all workers together may delay the application's own listener. */
-const ANNOUNCE_MS = 2000;
+/** How long all workers together may block the process in order to announce their shutdown. */
+export const ANNOUNCE_MS = 2000;
 
 /** Whether this signal may mean a restart, after which the next process adopts the containers. */
 export const isRestartSignal = (signal: string): boolean =>

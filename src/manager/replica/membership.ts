@@ -24,6 +24,8 @@ export interface MembershipHost {
   readonly members: Members;
   /** Null while this manager does not lead. */
   status(): RaftStatus | null;
+  /** The newest configuration that this manager knows to be committed. */
+  committedConfiguration(): Configuration | null;
   step(event: RaftEvent): StepResult;
   requestTick(): void;
   /** For how long the server has been disconnected, or 0 while it is connected. */
@@ -90,6 +92,15 @@ export class Membership {
 
   get isBusy(): boolean {
     return this.#pending.length > 0;
+  }
+
+  /**
+   * Whether the server was a voter after the last complete change. A new voter already votes during
+   * its promotion, but the old voters cannot be spared before the promotion's last entry is committed.
+   */
+  isEstablishedVoter(server: ServerId): boolean {
+    const committed = this.#host.committedConfiguration();
+    return committed === null || (committed.outgoing ?? committed.voters).includes(server);
   }
 
   get health(): PeerHealth {

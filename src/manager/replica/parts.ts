@@ -265,6 +265,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     logger,
     members,
     status: () => (isRunning() && core().isLeader ? core().status() : null),
+    committedConfiguration: () => core().configurationAt(core().status().commit),
     step,
     requestTick: () => ticker.wake(),
     silentMs: (server) => transport.silentMs(server),

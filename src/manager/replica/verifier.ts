@@ -31,6 +31,7 @@ import type { MonotonicTime, WallTime } from '../../model/time.js';
 import type { Verification } from '../../protocol/schemas/managers.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
+import { REPORT_TTL_MS } from '../leadership/machines.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
 import type { DigestReport, StateDigest } from '../peers/transport.js';
@@ -93,6 +94,8 @@ export class Verifier {
   readonly #abort = new AbortController();
   /** Resolves when `#scans` has been worked off. */
   #running: Promise<void> = Promise.resolve();
+  /** The revision of the last `verify` entry, whose application began the current interval. */
+  #newestRevision = 0;
   /** When the current interval between two periodic verifications began. */
   #intervalBeganAt: MonotonicTime;
   /** The newest revision that has at least two digests, and whether any of its digests differ. */
@@ -137,6 +140,7 @@ export class Verifier {
    */
   begin(revision: number): void {
     this.#intervalBeganAt = this.#host.clock.nowMs();
+    this.#newestRevision = revision;
     this.#getOrCreateRound(revision);
   }
 
@@ -176,12 +180,17 @@ export class Verifier {
   describe(revision: number): Verification | null {
     if (!this.#rounds.has(revision)) return null;
 
+    // A manager that has just started has not reported yet, so it gets some time to do that.
+    const isRoundYoung =
+      revision === this.#newestRevision &&
+      this.#host.clock.nowMs() - this.#intervalBeganAt < REPORT_TTL_MS;
+
     const { digests, agreed, differingKinds } = this.#judge(revision);
     const getStatus = ({ id }: ManagerEntry): ManagerResult['status'] => {
       const digest = digests.get(id);
       const report = this.#getReport(id);
       if (digest === undefined) {
-        if (report === null) return 'unreachable';
+        if (report === null) return isRoundYoung ? 'pending' : 'unreachable';
         if (report.hasDiverged) return 'diverged';
         return report.doneIndex < revision ? 'pending' : 'skipped';
       }

@@ -1,5 +1,7 @@
 /** A real worker that is restarted within its lease, after clean exits and after kills. */
+import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { must } from '../../../src/model/invariant.js';
 import t from '../../exact-tap.js';
 import { startCli, TestCluster, temporary, waitFor } from '../cluster.js';
 
@@ -46,4 +48,41 @@ t.test('kills of an idle worker raise an alert, and its clean exits do not', asy
   t.match(status.stdout, /\[nodeCrashLooping\]: The worker of node images-1 keeps crashing/);
   const metrics = await cluster.fetch(`${cluster.local.addressOf(1)}/metrics`);
   t.match(await metrics.text(), /^quorate_node_crashes_total\{node="images-1"\} 3$/m);
+});
+
+t.test('idle workers share the time for which they delay process.exit(0)', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+  const main = join(temporary(t), 'three-workers.mjs');
+  // The program counts the blocking waits that last longer than half of the shared 2 s.
+  writeFileSync(
+    main,
+    `import { Worker } from '${new URL('../../../src/worker/index.js', import.meta.url)}';
+    const { QUORATE_MANAGERS, QUORATE_TOKEN: token } = process.env;
+    const options = { managers: QUORATE_MANAGERS.split(','), token, dataDir: null };
+    for (const nodeId of ['a', 'b', 'c'])
+      await new Worker({ ...options, nodeId, handlers: { idle() {} } }).start();
+
+    process.on('SIGHUP', () => {
+      const { wait } = Atomics;
+      let longWaits = 0;
+      Atomics.wait = (array, index, value, timeoutMs) => {
+        if (wait(array, index, value, timeoutMs) === 'timed-out' && timeoutMs > 1000) longWaits++;
+      };
+      process.on('exit', () => console.log('long waits:', longWaits));
+      process.exit(0);
+    });
+    console.log('started');`,
+  );
+  const application = startCli(t, [], { main, managers: cluster.local.addresses });
+  await waitFor(
+    'the workers start',
+    () => /started/.test(application.stdout()),
+    application.stderr,
+  );
+
+  const leader = must(cluster.local.managers.get(1), 'the manager exists');
+  leader.signal('SIGSTOP');
+  application.process.kill('SIGHUP');
+  const { stdout } = await application.done.finally(() => leader.signal('SIGCONT'));
+  t.match(stdout, /^long waits: [01]$/m);
 });

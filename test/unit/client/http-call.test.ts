@@ -5,9 +5,11 @@
  * the request may have arrived. `PATIENT` is a timeout that no test reaches.
  */
 
+import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import type { ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer } from 'node:net';
+import { promisify } from 'node:util';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { Managers } from '../../../src/client/managers.js';
 import { QuorateClient } from '../../../src/client/quorate-client.js';
@@ -251,6 +253,31 @@ t.test(
     });
   },
 );
+
+t.test('a handshake keeps the process running only while a call waits for it', async (t) => {
+  const mute = createTcpServer((socket) => socket.on('error', () => {}).resume());
+  await once(mute.listen(0, '127.0.0.1'), 'listening');
+  t.teardown(() => mute.close());
+  const { address } = await listen(t, (_, response) => sendJson(response, 200, { term: 1 }));
+
+  // Fake timers keep no process running, and they never end the handshake with the mute server.
+  const program = `
+    import { mock } from 'node:test';
+    import { createHttpTransport } from '${new URL('../../../src/client/http-call.js', import.meta.url)}';
+    mock.timers.enable({ apis: ['setTimeout'] });
+    const transport = createHttpTransport({ trust: async () => ({}) });
+    const call = (address, signal) =>
+      transport.call(address, 'getLeader', { params: {}, query: {} }, { timeoutMs: 1000, signal });
+
+    const giveUp = new AbortController();
+    const stuck = call('https://127.0.0.1:${(mute.address() as AddressInfo).port}', giveUp.signal);
+    console.log((await call('${address}')).kind);
+    giveUp.abort();
+    console.log((await stuck).kind);`;
+  const args = ['--input-type=module', '--eval', program];
+  const { stdout } = await promisify(execFile)(process.execPath, args, { timeout: PATIENCE_MS });
+  t.equal(stdout, 'ok\nunreachable\n');
+});
 
 t.test('connections are limited and reused, and aborting a queued call closes none', async (t) => {
   const held: ServerResponse[] = [];

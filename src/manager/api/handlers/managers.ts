@@ -6,6 +6,7 @@
  * on, `minVoters` is 0.
  */
 
+import type { ServerId } from '../../../../raft/ids.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import type { ManagerAction } from '../../../model/event-types.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -100,11 +101,19 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
     listManagers: async () => {
       const status = replica.status();
       const { timeline, minVoters, managers } = book();
+      // Whoever sees two followers may conclude that the cluster can spare its leader.
+      const hideUnfinishedPromotion = (view: ManagerView): ManagerView =>
+        view.role === 'follower' && !membership.isEstablishedVoter(view.serverId as ServerId)
+          ? { ...view, role: 'learner' }
+          : view;
+
       return {
         clusterId: config.clusterId,
         timeline: formatTimeline(timeline),
         open: minVoters === 0,
-        managers: managers.map((entry) => toView(replica, status, book(), entry)),
+        managers: managers.map((entry) =>
+          hideUnfinishedPromotion(toView(replica, status, book(), entry)),
+        ),
       };
     },
 

@@ -8,20 +8,28 @@
  * - If a handler calls `process.exit`, the worker's last report names the attempt.
  */
 import { inspect } from 'node:util';
+import { systemClock } from '../../../shared/clock.js';
 import { getProcessWide } from '../../../shared/process-wide.js';
 import { LOOP_BLOCKED } from '../../connection/inspect-main.js';
 import { getLastTick } from '../../connection/thread.js';
+import { ANNOUNCE_MS } from '../../signals.js';
 import { type CodeOwner, getCurrentOwner } from './code-owner.js';
+
+export interface ProcessExit {
+  /** The attempt that has caused the exit. */
+  readonly owner: CodeOwner | null;
+  /** The outcome of that attempt. */
+  readonly state: 'failed' | 'timedOut';
+  readonly cause: Error;
+  readonly isShutdown: boolean;
+  /** How much of ANNOUNCE_MS the other workers of this process have left. */
+  readonly announceMs: number;
+}
 
 /** A worker in this process. */
 interface FaultListener {
-  /** Must be synchronous. `owner` is the attempt that caused the exit, `state` its outcome. */
-  onProcessExit(
-    owner: CodeOwner | null,
-    state: 'failed' | 'timedOut',
-    cause: Error,
-    isShutdown: boolean,
-  ): void;
+  /** Must be synchronous. */
+  onProcessExit(exit: ProcessExit): void;
   /** Reports a handler that blocks for too long. null if the process may be ended instead. */
   readonly onBlocked: ((owner: CodeOwner, error: Error) => void) | null;
 }
@@ -123,8 +131,13 @@ function onExit(code: number): void {
   const owner = getCurrentOwner();
   const hasTimeout = owner !== null && owner.timeoutMs > 0;
   const state = blockedError !== null && hasTimeout ? 'timedOut' : 'failed';
-  for (const worker of workers)
-    worker.onProcessExit(owner, state, cause, SHUTDOWN_EXIT_CODES.has(code));
+  const isShutdown = SHUTDOWN_EXIT_CODES.has(code) && owner === null;
+
+  const deadline = systemClock.nowMs() + ANNOUNCE_MS;
+  for (const worker of workers) {
+    const announceMs = deadline - systemClock.nowMs();
+    worker.onProcessExit({ owner, state, cause, isShutdown, announceMs });
+  }
 
   // The service manager must not take this for a planned end.
   if (owner !== null && code === 0) process.exitCode = 1;

@@ -68,6 +68,34 @@ t.test('a change of membership returns the manager as it is afterwards', async (
   t.strictSame(roles, ['learner', 'follower', 'follower'], 'and a removed one as it was');
 });
 
+t.test('the list shows a new follower only when its promotion is complete', async (t) => {
+  const { sim, writeMs, healthy } = await open();
+  const { leader } = sim;
+  const params = { id: healthy.config.name };
+  await sim.wait(sim.call(leader, 'demoteManager', { params }));
+  await sim.elapse(5000);
+
+  // Slow disks make each phase of the change last.
+  for (const { id } of sim.managers) writeMs.set(id, 200);
+  const promoted = sim.call(leader, 'promoteManager', { params });
+  const phases = new Set<string>();
+  for (let elapsedMs = 0; elapsedMs < 5000; elapsedMs += 20) {
+    const { configuration, configurationIndex, commit } = leader.replica.status();
+    const listed = sim.call(leader, 'listManagers', {});
+    await sim.elapse(20);
+    if (!configuration.voters.includes(healthy.config.serverId)) continue;
+
+    const isComplete = configuration.outgoing === null && configurationIndex <= commit;
+    const phase = configuration.outgoing === null ? 'last entry' : 'joint';
+    const { managers } = await sim.wait(listed);
+    const role = managers.find(({ name }) => name === params.id)?.role;
+    phases.add(`${isComplete ? 'complete' : phase}: ${role}`);
+  }
+
+  t.same([...phases], ['joint: learner', 'last entry: learner', 'complete: follower']);
+  await sim.wait(promoted);
+});
+
 t.test('a leader that demotes itself returns itself as a learner', async (t) => {
   const { sim, writeMs } = await open();
   const { leader } = sim;

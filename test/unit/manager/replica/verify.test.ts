@@ -294,6 +294,16 @@ t.test(
   },
 );
 
+t.test('verify waits for the first report of a manager that has just restarted', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const restarted = sim.followers[0] as VirtualManager;
+  sim.crash(restarted);
+  await sim.elapse(10_000);
+
+  await sim.wait(sim.boot(restarted));
+  t.equal((await verify(sim)).outcome, 'consistent');
+});
+
 t.test('a single manager does not claim to be verified', async (t) => {
   const sim = await VirtualCluster.open();
   t.match(await verify(sim), { outcome: 'notCompared', managers: [{ status: 'unconfirmed' }] });

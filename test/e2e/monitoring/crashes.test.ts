@@ -53,7 +53,7 @@ t.test('kills of an idle worker raise an alert, and its clean exits do not', asy
 t.test('idle workers share the time for which they delay process.exit(0)', async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const main = join(temporary(t), 'three-workers.mjs');
-  // The program counts the blocking waits that last longer than half of the shared 2 s.
+  // The program counts the long waits that a worker asks for when most of the shared 2 s are gone.
   writeFileSync(
     main,
     `import { Worker } from '${new URL('../../../src/worker/index.js', import.meta.url)}';
@@ -64,11 +64,15 @@ t.test('idle workers share the time for which they delay process.exit(0)', async
 
     process.on('SIGHUP', () => {
       const { wait } = Atomics;
-      let longWaits = 0;
+      let waitedMs = 0;
+      let lateWaits = 0;
       Atomics.wait = (array, index, value, timeoutMs) => {
-        if (wait(array, index, value, timeoutMs) === 'timed-out' && timeoutMs > 1000) longWaits++;
+        if (waitedMs > 1500 && timeoutMs > 1000) lateWaits++;
+        const startedAt = performance.now();
+        wait(array, index, value, timeoutMs);
+        waitedMs += performance.now() - startedAt;
       };
-      process.on('exit', () => console.log('long waits:', longWaits));
+      process.on('exit', () => console.log('late waits:', lateWaits));
       process.exit(0);
     });
     console.log('started');`,
@@ -84,5 +88,5 @@ t.test('idle workers share the time for which they delay process.exit(0)', async
   leader.signal('SIGSTOP');
   application.process.kill('SIGHUP');
   const { stdout } = await application.done.finally(() => leader.signal('SIGCONT'));
-  t.match(stdout, /^long waits: [01]$/m);
+  t.match(stdout, /^late waits: 0$/m);
 });

@@ -8,7 +8,7 @@
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import type { ServerResponse } from 'node:http';
-import { type AddressInfo, createServer as createTcpServer } from 'node:net';
+import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import { promisify } from 'node:util';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import { Managers } from '../../../src/client/managers.js';
@@ -255,10 +255,15 @@ t.test(
 );
 
 t.test('a handshake keeps the process running only while a call waits for it', async (t) => {
-  const mute = createTcpServer((socket) => socket.on('error', () => {}).resume());
-  await once(mute.listen(0, '127.0.0.1'), 'listening');
-  t.teardown(() => mute.close());
-  const { address } = await listen(t, (_, response) => sendJson(response, 200, { term: 1 }));
+  /** Starts a server that never completes a handshake, and returns its address. */
+  const serve = async (onConnection: (socket: Socket) => void): Promise<string> => {
+    const server = createTcpServer((socket) => onConnection(socket.on('error', () => {}).resume()));
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    t.teardown(() => void server.close());
+    return `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  };
+  const mute = await serve(() => {});
+  const hangsUp = await serve((socket) => setTimeout(() => socket.destroy(), 1000));
 
   // Fake timers keep no process running, and they never end the handshake with the mute server.
   const program = `
@@ -270,13 +275,13 @@ t.test('a handshake keeps the process running only while a call waits for it', a
       transport.call(address, 'getLeader', { params: {}, query: {} }, { timeoutMs: 1000, signal });
 
     const giveUp = new AbortController();
-    const stuck = call('https://127.0.0.1:${(mute.address() as AddressInfo).port}', giveUp.signal);
-    console.log((await call('${address}')).kind);
+    const stuck = call('${mute}', giveUp.signal);
+    console.log((await call('${hangsUp}')).kind);
     giveUp.abort();
     console.log((await stuck).kind);`;
   const args = ['--input-type=module', '--eval', program];
   const { stdout } = await promisify(execFile)(process.execPath, args, { timeout: PATIENCE_MS });
-  t.equal(stdout, 'ok\nunreachable\n');
+  t.equal(stdout, 'unreachable\nunreachable\n');
 });
 
 t.test('connections are limited and reused, and aborting a queued call closes none', async (t) => {

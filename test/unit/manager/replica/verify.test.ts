@@ -300,7 +300,10 @@ t.test('verify waits for the first report of a manager that has just restarted',
   sim.crash(restarted);
   await sim.elapse(10_000);
 
+  // The manager is running again, but needs a second to connect to the leader.
+  sim.network.cutBoth(`m${sim.leader.id}`, `m${restarted.id}`);
   await sim.wait(sim.boot(restarted));
+  void sim.scheduler.sleep(1000).then(() => sim.network.heal());
   t.equal((await verify(sim)).outcome, 'consistent');
 });
 

@@ -16,8 +16,9 @@ import { CALLS, type Call, Draw, type Scene } from './calls.js';
 import { PROPOSALS } from './proposals.js';
 import { type PreviousRelease, Replicas } from './replicas.js';
 
-/** These fields came with cluster versions 4 and 5, in commands that existed before. */
+/** These fields were added to existing commands, so counting the types of commands misses them. */
 const NEW_FIELDS = [
+  'call',
   'hasFilePermissions',
   'hasProxy',
   'hosts',

@@ -110,7 +110,12 @@ t.test(
 t.test(
   'a task that kills its worker is identified; the other tasks lose two attempts and then run alone',
   async (t) => {
-    const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+    // A loss counts as a crash only if the worker returns within its lease, even on a slow machine.
+    const { client, local } = await TestCluster.start(t, {
+      managers: 1,
+      workers: ['w1'],
+      managerArgs: ['--lease', '2m'],
+    });
     const file = join(temporary(t), 'end');
     const beside = ['a', 'b'];
     await client.submitMany(

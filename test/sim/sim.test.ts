@@ -19,7 +19,8 @@ import { runSeed } from './run.js';
 import { Scheduler } from './scheduler.js';
 import { getSeeds } from './seeds.js';
 
-t.setTimeout(600_000);
+// These tests only compute, so their duration depends on the machine. The runner catches a hang.
+t.setTimeout(0);
 
 /** Only a few seeds of each kind. `make check ONLY=sim-short FULL=1` runs thousands. */
 const SEEDS = [
@@ -27,62 +28,58 @@ const SEEDS = [
   { what: 'long', faultsMs: 5000, seeds: '1..2' },
 ];
 
-t.test('a few short seeds pass every checker', { timeout: 200_000 }, async (t) => {
+t.test('a few short seeds pass every checker', async (t) => {
   for (const seed of getSeeds('25..28')) {
     const result = await runSeed(seed, { faultsMs: 500 });
     t.equal(result.failure && failureText(result, null, 500), null);
   }
 });
 
-slow.test(
-  'a campaign of seeds passes every checker and covers the common faults',
-  { timeout: 580_000 },
-  async (t) => {
-    const totals = new RunTotals();
-    for (const { what, faultsMs, seeds } of SEEDS) {
-      for (const seed of getSeeds(seeds)) {
-        const result = await runSeed(seed, { faultsMs });
-        totals.add(result);
-        if (result.failure !== null) t.fail(failureText(result, null, faultsMs));
-        if (totals.failures.length >= 3) break;
-      }
-      t.comment(`${seeds} ${what} seeds: ${(totals.cpuMs / 1000).toFixed(0)} CPU s so far`);
+slow.test('a campaign of seeds passes every checker and covers the common faults', async (t) => {
+  const totals = new RunTotals();
+  for (const { what, faultsMs, seeds } of SEEDS) {
+    for (const seed of getSeeds(seeds)) {
+      const result = await runSeed(seed, { faultsMs });
+      totals.add(result);
+      if (result.failure !== null) t.fail(failureText(result, null, faultsMs));
+      if (totals.failures.length >= 3) break;
     }
+    t.comment(`${seeds} ${what} seeds: ${(totals.cpuMs / 1000).toFixed(0)} CPU s so far`);
+  }
 
-    t.equal(totals.failures.length, 0);
-    t.comment(
-      `${totals.results.length} seeds, ${(totals.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${totals.events} events, ${totals.sum('workload.acknowledged')} acknowledged, ${totals.sum('tasks.completions')} completions`,
+  t.equal(totals.failures.length, 0);
+  t.comment(
+    `${totals.results.length} seeds, ${(totals.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${totals.events} events, ${totals.sum('workload.acknowledged')} acknowledged, ${totals.sum('tasks.completions')} completions`,
+  );
+
+  // Rarer events need more seeds. `make check` requires all of them.
+  // `SOMETIMES` lists the counters that a full campaign must reach.
+  const often = [
+    'raft.leaderChanges',
+    'crashes',
+    'restarts',
+    'stateDigests',
+    'diskDigests',
+    'tasks.returned',
+    'tasks.repeatedEnds',
+    'tasks.superseded',
+    'tasks.losses',
+    'tasks.cancels',
+    'tasks.existing',
+    'network.cut',
+    'network.duplicated',
+    'reads.reads',
+  ];
+  for (const counter of often) {
+    t.ok(
+      SOMETIMES.some((sometimes) => sometimes.counter === counter) || counter === 'reads.reads',
+      `${counter} is a known counter`,
     );
+    t.ok(totals.sum(counter) > 0, `${counter} happened in ${totals.results.length} seeds`);
+  }
+});
 
-    // Rarer events need more seeds. `make check` requires all of them.
-    // `SOMETIMES` lists the counters that a full campaign must reach.
-    const often = [
-      'raft.leaderChanges',
-      'crashes',
-      'restarts',
-      'stateDigests',
-      'diskDigests',
-      'tasks.returned',
-      'tasks.repeatedEnds',
-      'tasks.superseded',
-      'tasks.losses',
-      'tasks.cancels',
-      'tasks.existing',
-      'network.cut',
-      'network.duplicated',
-      'reads.reads',
-    ];
-    for (const counter of often) {
-      t.ok(
-        SOMETIMES.some((sometimes) => sometimes.counter === counter) || counter === 'reads.reads',
-        `${counter} is a known counter`,
-      );
-      t.ok(totals.sum(counter) > 0, `${counter} happened in ${totals.results.length} seeds`);
-    }
-  },
-);
-
-t.test('the same seed gives the same bytes', { timeout: 200_000 }, async (t) => {
+t.test('the same seed gives the same bytes', async (t) => {
   const cases = [
     [1, 'storm'],
     [3, 'disk'],
@@ -101,7 +98,6 @@ t.test('the same seed gives the same bytes', { timeout: 200_000 }, async (t) => 
 
 slow.test(
   'three empty disks found one cluster; disk and membership faults lose nothing, and three managers vote in the end',
-  { timeout: 200_000 },
   async (t) => {
     // Each fault, with the counter that shows that it has happened.
     const faults = {
@@ -133,96 +129,87 @@ slow.test(
   },
 );
 
-slow.test(
-  'a manager whose disk fails while it installs a snapshot stops itself',
-  { timeout: 200_000 },
-  async (t) => {
-    // Found by seed 1084 of storm. The manager wrote nothing else, so it kept running and was sent
-    // the snapshot ten times a second.
-    let failed = 0;
-    let stopped = 0;
-    for (let seed = 1; seed <= 20 && failed === 0; seed++) {
-      const result = await runSeed(seed, {
-        profile: 'crashes',
-        faultsMs: 6000,
-        change: (plan) => ({ ...plan, managers: 3, logRetentionBytes: 1000, thinkMs: 150 }),
-        planted: {
-          storage: (inner) =>
-            withStage(inner, (stage) => ({
-              get next() {
-                return stage.next;
-              },
-              add: (chunk) => stage.add(chunk),
-              abort: () => stage.abort(),
-              finish: async () => {
-                if (failed > 0) return stage.finish();
-                failed++;
-                throw new StorageError(
-                  'storageWriteFailed',
-                  'planted: EIO while a snapshot is staged',
-                );
-              },
-            })),
-        },
-      });
+slow.test('a manager whose disk fails while it installs a snapshot stops itself', async (t) => {
+  // Found by seed 1084 of storm. The manager wrote nothing else, so it kept running and was sent
+  // the snapshot ten times a second.
+  let failed = 0;
+  let stopped = 0;
+  for (let seed = 1; seed <= 20 && failed === 0; seed++) {
+    const result = await runSeed(seed, {
+      profile: 'crashes',
+      faultsMs: 6000,
+      change: (plan) => ({ ...plan, managers: 3, logRetentionBytes: 1000, thinkMs: 150 }),
+      planted: {
+        storage: (inner) =>
+          withStage(inner, (stage) => ({
+            get next() {
+              return stage.next;
+            },
+            add: (chunk) => stage.add(chunk),
+            abort: () => stage.abort(),
+            finish: async () => {
+              if (failed > 0) return stage.finish();
+              failed++;
+              throw new StorageError(
+                'storageWriteFailed',
+                'planted: EIO while a snapshot is staged',
+              );
+            },
+          })),
+      },
+    });
 
-      t.equal(result.failure, null);
-      stopped += result.counts['fatals'] ?? 0;
-    }
+    t.equal(result.failure, null);
+    stopped += result.counts['fatals'] ?? 0;
+  }
 
-    t.equal(failed, 1, 'a snapshot was staged');
-    t.equal(stopped, 1, 'and its manager stopped');
-  },
-);
+  t.equal(failed, 1, 'a snapshot was staged');
+  t.equal(stopped, 1, 'and its manager stopped');
+});
 
-slow.test(
-  'an interrupted snapshot stream resumes after the last chunk received',
-  { timeout: 200_000 },
-  async (t) => {
-    let cuts = 0;
-    let resumed = 0;
-    for (let seed = 1; seed <= 20 && resumed === 0; seed++) {
-      const result = await runSeed(seed, {
-        profile: 'crashes',
-        faultsMs: 6000,
-        change: (plan) => ({ ...plan, managers: 3, logRetentionBytes: 1000, thinkMs: 150 }),
-        planted: {
-          storage: (inner, box, { network, managers, scheduler }) =>
-            withStage(inner, (stage) => ({
-              get next() {
-                return stage.next;
-              },
-              add: async (chunk) => {
-                await stage.add(chunk);
-                // After the second chunk, cut the receiver off for 1.5 s, at most four times.
-                if (stage.next !== 2 || cuts > 3) return;
-                cuts++;
-                const others = managers.filter((one) => one !== box);
-                for (const { endpoint } of others) network.cutBoth(endpoint, box.endpoint);
-                scheduler.at(1500, null, 'mend', () => {
-                  for (const { endpoint } of others) {
-                    network.healLink(endpoint, box.endpoint);
-                    network.healLink(box.endpoint, endpoint);
-                  }
-                });
-              },
-              abort: () => stage.abort(),
-              finish: () => stage.finish(),
-            })),
-        },
-      });
+slow.test('an interrupted snapshot stream resumes after the last chunk received', async (t) => {
+  let cuts = 0;
+  let resumed = 0;
+  for (let seed = 1; seed <= 20 && resumed === 0; seed++) {
+    const result = await runSeed(seed, {
+      profile: 'crashes',
+      faultsMs: 6000,
+      change: (plan) => ({ ...plan, managers: 3, logRetentionBytes: 1000, thinkMs: 150 }),
+      planted: {
+        storage: (inner, box, { network, managers, scheduler }) =>
+          withStage(inner, (stage) => ({
+            get next() {
+              return stage.next;
+            },
+            add: async (chunk) => {
+              await stage.add(chunk);
+              // After the second chunk, cut the receiver off for 1.5 s, at most four times.
+              if (stage.next !== 2 || cuts > 3) return;
+              cuts++;
+              const others = managers.filter((one) => one !== box);
+              for (const { endpoint } of others) network.cutBoth(endpoint, box.endpoint);
+              scheduler.at(1500, null, 'mend', () => {
+                for (const { endpoint } of others) {
+                  network.healLink(endpoint, box.endpoint);
+                  network.healLink(box.endpoint, endpoint);
+                }
+              });
+            },
+            abort: () => stage.abort(),
+            finish: () => stage.finish(),
+          })),
+      },
+    });
 
-      t.equal(result.failure, null, `seed ${seed}`);
-      resumed += result.counts['snapshotsResumed'] ?? 0;
-    }
+    t.equal(result.failure, null, `seed ${seed}`);
+    resumed += result.counts['snapshotsResumed'] ?? 0;
+  }
 
-    t.ok(cuts > 0 && resumed > 0, `${cuts} streams were cut, ${resumed} resumed`);
-  },
-);
+  t.ok(cuts > 0 && resumed > 0, `${cuts} streams were cut, ${resumed} resumed`);
+});
 
 slow.test(
   'a fault that starts before the heal and takes effect after it does not fail the run',
-  { timeout: 60_000 },
   async (t) => {
     // Covers a retried drain and a stalled write that fails. If a change in the random draws moves
     // them all before the heal, pick new seeds.

@@ -1,6 +1,7 @@
 import { isWindows } from '../../system/platform.js';
 import { systemClock } from '../shared/clock.js';
 import { getProcessWide } from '../shared/process-wide.js';
+import { ANNOUNCE_MS } from './connection/port.js';
 import { DRAIN_MS, type WorkerCloseOptions } from './options.js';
 import { findOwnInstance } from './own-instance.js';
 
@@ -11,8 +12,6 @@ const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT'];
  * terminal sends SIGHUP, and nodemon restarts with SIGUSR2.
  */
 const SIGNALS: readonly NodeJS.Signals[] = [...SHUTDOWN_SIGNALS, 'SIGHUP', 'SIGUSR2'];
-/** How long all workers together may block the process in order to announce their shutdown. */
-export const ANNOUNCE_MS = 2000;
 
 /** Whether this signal may mean a restart, after which the next process adopts the containers. */
 export const isRestartSignal = (signal: string): boolean =>

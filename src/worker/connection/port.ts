@@ -64,6 +64,9 @@ export interface ConnectionPort extends Transport {
  */
 export const CALL_TIMEOUT_MS = 30_000;
 
+/** How long all workers together may block the process in order to announce their shutdown. */
+export const ANNOUNCE_MS = 2000;
+
 export type CallFailure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
 
 /** The status to pass to `markFailed` after a call has failed. */

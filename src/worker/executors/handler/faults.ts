@@ -11,8 +11,8 @@ import { inspect } from 'node:util';
 import { systemClock } from '../../../shared/clock.js';
 import { getProcessWide } from '../../../shared/process-wide.js';
 import { LOOP_BLOCKED } from '../../connection/inspect-main.js';
+import { ANNOUNCE_MS } from '../../connection/port.js';
 import { getLastTick } from '../../connection/thread.js';
-import { ANNOUNCE_MS } from '../../signals.js';
 import { type CodeOwner, getCurrentOwner } from './code-owner.js';
 
 export interface ProcessExit {

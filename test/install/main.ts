@@ -13,8 +13,8 @@ import { NEEDS_PYTHON, PYTHON } from '../support/python.js';
  * is the subject of lock.test.ts.
  */
 
-/** The size of 0.10.0, rounded up. Before you raise this limit, look at what has come in. */
-const MAX_INSTALLED_MIB = 48;
+/** The size of 0.11.0, rounded up. Before you raise this limit, look at what has come in. */
+const MAX_INSTALLED_MIB = 49;
 
 interface Ended {
   readonly code: number | null;

@@ -161,7 +161,11 @@ t.test(
     for (const series of [finished, attempts])
       await untilQuery(`sum(increase(${series}[5m])) > bool 0`, 1);
 
-    // A service and a failing schedule give the remaining panels of the dashboard their data.
+    // A crash, a service and a failing schedule give the remaining panels their data.
+    await cluster.local.kill(cluster.local.workers.get('w1') as Child);
+    cluster.local.startWorker('w1');
+    await untilQuery('max(quorate_node_crashes_total{node="w1"})', 1);
+
     const { client } = cluster;
     const run = (program: string) => ({ type: 'exec' as const, argv: [program] });
     await client.services.upsert('sleeper', { command: ['sleep', '600'] });

@@ -3,9 +3,12 @@
  * for 300 tasks a second. Compared with BullMQ with the same workers and concurrency. Windows are
  * interleaved, start on an idle machine, and alternate their order each round. The warm-up rounds
  * have a table of their own: by default they are the cluster's first minute.
- * `node dist/bench/latency.js [--rounds 12] [--warm 4] [--seconds 3]`
+ * `node dist/bench/latency.js [--rounds 12] [--warm 4] [--seconds 3] [--base CLONE]`
+ * With `--base`, the managers, workers and client of that build take their turns too.
  */
+import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
+import { packageRoot } from '../test/support/package-root.js';
 import { Remote } from '../test/support/processes.js';
 import {
   printTable,
@@ -20,7 +23,6 @@ import { atRest } from '../test/support/stolen.js';
 import type { Arrivals, Pickup } from './support/latency.js';
 import type { PickupLoad } from './support/latency-load.js';
 import { peer } from './support/peers.js';
-import { QuorateProcesses } from './support/quorate.js';
 import { startRedis } from './support/redis.js';
 
 const { values } = parseArgs({
@@ -28,6 +30,7 @@ const { values } = parseArgs({
     rounds: { type: 'string', default: '12' },
     warm: { type: 'string', default: '4' },
     seconds: { type: 'string', default: '3' },
+    base: { type: 'string' },
   },
 });
 const rounds = Number(values.rounds);
@@ -37,24 +40,34 @@ const fleet = { workers: 50, slots: 10 };
 const PATTERNS = { paused: 'one caller with pauses', steady: '300 tasks a second' } as const;
 
 interface System {
-  readonly name: 'quorate' | 'bullmq';
+  readonly name: 'quorate' | 'base' | 'bullmq';
   readonly run: (arrivals: Arrivals) => Promise<Pickup>;
 }
 type Times = { readonly p50Ms: Series; readonly p99Ms: Series };
 
-const quorate = await QuorateProcesses.start({ managers: 3 });
+async function startBuild(name: System['name'], root: string) {
+  const support = resolve(root, 'dist/bench/support');
+  const launcher: typeof import('./support/quorate.js') = await import(`${support}/quorate.js`);
+  const quorate = await launcher.QuorateProcesses.start({ managers: 3 });
+  const load = new Remote<PickupLoad, Pickup>(process.execPath, [`${support}/latency-load.js`]);
+
+  return {
+    name,
+    run: (arrivals: Arrivals) => load.ask({ ...arrivals, ...fleet, managers: quorate.addresses }),
+    async stop() {
+      await load.end();
+      await quorate.stop();
+    },
+  };
+}
+
+// The base build comes first, so that a mistyped folder leaves no cluster running.
+const builds = values.base === undefined ? [] : [await startBuild('base', values.base)];
+builds.push(await startBuild('quorate', packageRoot()));
 const redis = await startRedis();
-const ours = new Remote<PickupLoad, Pickup>(process.execPath, [
-  `${import.meta.dirname}/support/latency-load.js`,
-]);
 const theirs = redis === null ? null : peer<object, Pickup>('bullmq.mjs');
 
-const systems: System[] = [
-  {
-    name: 'quorate',
-    run: (arrivals) => ours.ask({ ...arrivals, ...fleet, managers: quorate.addresses }),
-  },
-];
+const systems: System[] = [...builds];
 if (redis === null || theirs === null)
   process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
 else
@@ -65,8 +78,8 @@ else
   });
 
 const createWindows = () => ({
-  paused: { quorate: [] as Pickup[], bullmq: [] as Pickup[] },
-  steady: { quorate: [] as Pickup[], bullmq: [] as Pickup[] },
+  paused: { quorate: [] as Pickup[], base: [] as Pickup[], bullmq: [] as Pickup[] },
+  steady: { quorate: [] as Pickup[], base: [] as Pickup[], bullmq: [] as Pickup[] },
 });
 const [whileCold, whileWarm] = [createWindows(), createWindows()];
 try {
@@ -82,8 +95,8 @@ try {
       }
 } finally {
   progress('');
-  await Promise.all([ours.end(), theirs?.end()]);
-  await Promise.all([quorate.stop(), redis?.stop()]);
+  await theirs?.end();
+  await Promise.all([...builds.map((build) => build.stop()), redis?.stop()]);
 }
 
 const times = (windows: readonly Pickup[]): Times => ({
@@ -95,28 +108,39 @@ const times = (windows: readonly Pickup[]): Times => ({
 function report(seen: ReturnType<typeof createWindows>, windows: string): object {
   const results = Object.fromEntries(
     (['paused', 'steady'] as const).map((pattern) => {
-      const [quorate, bullmq] = [
-        times(seen[pattern].quorate),
-        seen[pattern].bullmq.length === 0 ? null : times(seen[pattern].bullmq),
-      ];
-      const over = (what: keyof Times): Series | null =>
-        bullmq === null ? null : ratios(quorate[what].samples, bullmq[what].samples);
+      const quorate = times(seen[pattern].quorate);
+      const findTimes = (name: System['name']): Times | null =>
+        seen[pattern][name].length === 0 ? null : times(seen[pattern][name]);
+      const over = (other: Times | null) => ({
+        p50Ms: other && ratios(quorate.p50Ms.samples, other.p50Ms.samples),
+        p99Ms: other && ratios(quorate.p99Ms.samples, other.p99Ms.samples),
+      });
+
+      const [bullmq, base] = [findTimes('bullmq'), findTimes('base')];
       return [
         PATTERNS[pattern],
-        { quorate, bullmq, ratio: { p50Ms: over('p50Ms'), p99Ms: over('p99Ms') } },
+        { quorate, bullmq, ratio: over(bullmq), base, baseRatio: over(base) },
       ];
     }),
   );
   printTable(
     `Milliseconds from submit to the start of the handler, median (lowest .. highest) of ${windows}; a ratio below 1 favours Quorate`,
-    ['50 workers connected', '', 'Quorate', 'BullMQ, one Redis, fsync always', 'Quorate / BullMQ'],
-    Object.entries(results).flatMap(([name, { quorate, bullmq, ratio }]) =>
+    [
+      '50 workers connected',
+      '',
+      'Quorate',
+      'BullMQ, one Redis, fsync always',
+      'Quorate / BullMQ',
+      'over the base build',
+    ],
+    Object.entries(results).flatMap(([name, { quorate, bullmq, ratio, baseRatio }]) =>
       (['p50Ms', 'p99Ms'] as const).map((what) => [
         name,
         what === 'p50Ms' ? 'median' : '99th percentile',
         spread(quorate[what]),
         bullmq === null ? 'not installed' : spread(bullmq[what]),
         ratio[what] === null ? '' : spread(ratio[what]),
+        baseRatio[what] === null ? '' : spread(baseRatio[what]),
       ]),
     ),
   );

@@ -129,6 +129,8 @@ export interface Probation {
   readonly hadOldWorker: boolean;
   /** Only the handlers whose tasks have reached the version. */
   readonly handlers: readonly HandlerProbation[];
+  /** The handlers of which the old version has completed a task during this probation. */
+  readonly workingOnOld?: readonly string[];
 }
 
 export const getHandler = ({ handlers }: Probation, handler: string): HandlerProbation =>
@@ -138,6 +140,9 @@ export const getHandler = ({ handlers }: Probation, handler: string): HandlerPro
     trials: [],
     comparisons: [],
   };
+
+export const hasWorkedOnOld = ({ workingOnOld = [] }: Probation, handler: string): boolean =>
+  workingOnOld.includes(handler);
 
 export const findTrial = ({ trials }: HandlerProbation, id: TaskId): Trial | undefined =>
   trials.find(({ taskId }) => taskId === id);

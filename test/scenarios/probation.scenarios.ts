@@ -299,6 +299,63 @@ const TWO_HANDLERS: Scenario[] = [
   },
 ];
 
+/**
+ * A good release needs 8 s to connect, while payments with one attempt arrive in 40 batches. Every
+ * tenth card is declined, which is quicker than a charge. The figure `lostPayments` counts the good
+ * cards that were not charged.
+ */
+async function deployAmongDeclines(
+  app: Application,
+  batchSize: number,
+  firstBatch: 'beforeApply' | 'inProbation',
+) {
+  let lostPayments = 0;
+  const toProgram =
+    (coldMs: number): Program =>
+    ({ ageMs }) => ({
+      async charge(order: number) {
+        await app.cluster.sleep(300);
+        if (order % 10 === 0) throw new app.sdk.NonRetryableError('the card was declined');
+        await app.cluster.sleep(400);
+        if (ageMs() >= coldMs) return;
+        lostPayments++;
+        throw new Error('not connected');
+      },
+    });
+  const shop = new Shop(app, { v1: toProgram(0), v2: toProgram(8000) });
+  await shop.open(worker('v1'));
+
+  let orders = 0;
+  const submit = () => app.client.submit('charge', ++orders, { maxAttempts: 1 });
+  shop.setLoad(JOBS_PER_SECOND, async () => {
+    const hasBegun = firstBatch === 'beforeApply' || shop.hasWorker('v2');
+    if (hasBegun && orders < 40 * batchSize) await Promise.all(range(batchSize).map(submit));
+  });
+  await shop.elapse(2000);
+
+  const { rolledBack } = await shop.deploy(worker('v2'));
+  await shop.finish();
+  return { rolledBack, lostPayments };
+}
+
+const DECLINED_CARDS: Scenario[] = [
+  {
+    name: 'probation: a card is declined while a good release connects',
+    max: { failed: 4, longestSeconds: 1 },
+    run: (app) => deployAmongDeclines(app, 1, 'beforeApply'),
+  },
+  {
+    name: 'probation: a card is declined while a good release connects, at 20 payments a second',
+    max: { failed: 40, longestSeconds: 4 },
+    run: (app) => deployAmongDeclines(app, 10, 'beforeApply'),
+  },
+  {
+    name: 'probation: a card is declined before the old version has completed any payment',
+    max: { failed: 40, longestSeconds: 4 },
+    run: (app) => deployAmongDeclines(app, 10, 'inProbation'),
+  },
+];
+
 /** Ten jobs arrive as soon as the first new worker is up, and no job arrives afterwards. */
 async function deployDuringBurst(app: Application, shape: Shape, coldMs: number) {
   const toProgram =
@@ -391,6 +448,7 @@ export const scenarios: Scenario[] = [
   ...COLD_STARTS,
   ...BROKEN_RELEASES,
   ...TWO_HANDLERS,
+  ...DECLINED_CARDS,
   ...BURSTS.map((scenario) => ({ ...scenario, under: { ...scenario.under, backlog: NO_BURST } })),
   ...ADVISED,
 ];

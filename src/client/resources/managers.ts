@@ -35,7 +35,10 @@ export class ManagersApi {
   }
 
   /**
-   * Makes a learner a voter, and returns it. Needs the role admin.
+   * Asks the leader to make a learner a voter, and returns the manager. Needs the role admin.
+   *
+   * The leader promotes the learner once the learner has caught up, so the returned role can still
+   * be `learner`. Before you stop another manager, wait until `list` shows the role `follower`.
    *
    * @throws QuorateError managerNotFound, quorumAtRisk, membershipChangeInProgress; invalidRequest
    * if there would be too many voters.

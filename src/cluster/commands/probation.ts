@@ -8,7 +8,7 @@
 
 import { attemptLimit, hasHistory } from '../../model/attempts.js';
 import type { HistoryEntry } from '../../model/history.js';
-import type { AttemptResult } from '../../model/model.js';
+import { type AttemptResult, handlerOf } from '../../model/model.js';
 import {
   type Comparison,
   findStepPart,
@@ -16,6 +16,7 @@ import {
   getHandler,
   type HandlerProbation,
   hasPartPassed,
+  hasWorkedOnOld,
   isBeyondFailures,
   isOnProbation,
   isStepPart,
@@ -133,6 +134,8 @@ export function judgeGoodRun(
   node: NodeEntry,
   outcome: 'succeeded' | 'suspended',
 ): void {
+  if (outcome === 'succeeded') recordSuccessOnOld(context, task, node);
+
   const { state } = context;
   const worker = findRolloutWorker(state, task, node);
   if (worker === null) return;
@@ -159,6 +162,20 @@ export function judgeGoodRun(
     if (trial?.isResumed && trial.failedPart === null) changed = withoutTrial(changed, task.id);
     if (changed !== record) putRecord(context, service, changed);
   }
+}
+
+/** Only a handler's first success is stored, so the number of writes does not grow with the load. */
+function recordSuccessOnOld(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  const { state } = context;
+  const worker = findRolloutWorker(state, task, node);
+  if (worker?.role !== 'old' || !hasRule(state, 'probationOfRepairs')) return;
+
+  const { service, record } = worker;
+  const probation = findCurrentProbation(service);
+  if (probation === null || hasWorkedOnOld(probation, record.handler)) return;
+
+  const workingOnOld = [...(probation.workingOnOld ?? []), record.handler];
+  putProbation(context, service, { ...probation, workingOnOld });
 }
 
 const getHistoryLength = ({ status }: TaskEntry): number => status.history?.length ?? 0;
@@ -226,6 +243,23 @@ function recordFailureOnNew(
   );
 }
 
+/**
+ * Whether an old worker is still running a task of the same handler that did not start later than
+ * this task. A declined card is quicker than a charge, so the first result of a burst is often a
+ * failure even if the old version works. PERF: O(running tasks of the old workers).
+ */
+function hasOvertakenOthers(state: ClusterState, service: Service, task: TaskEntry): boolean {
+  for (const node of listOldWorkers(state, service)) {
+    for (const other of node.assigned.values()) {
+      const isSameWork = other !== task && handlerOf(other.run) === handlerOf(task.run);
+      if (isSameWork && getAssignedAt(other) <= getAssignedAt(task)) return true;
+    }
+  }
+  return false;
+}
+
+const getAssignedAt = ({ status }: TaskEntry): number => status.attempts.at(-1)?.assignedAt ?? 0;
+
 /** `isFinal` means that the task will not be retried. */
 function recordFailureOnOld(
   context: ApplyContext,
@@ -241,7 +275,8 @@ function recordFailureOnOld(
   else if (!isRetry(task)) changed = withFirstTryOnOld(record, 'handler', false);
 
   const isFirstLoss = isFinal && !record.hasLostTaskOnOld && hasRule(state, 'probationOfRepairs');
-  if (isFirstLoss) changed = { ...changed, hasLostTaskOnOld: true };
+  if (isFirstLoss && !hasOvertakenOthers(state, service, task))
+    changed = { ...changed, hasLostTaskOnOld: true };
   if (changed !== record) putRecord(context, service, changed);
 }
 

@@ -26,6 +26,7 @@ import {
   getTrialLimitEnd,
   getTrialPauseEnd,
   type HandlerProbation,
+  hasWorkedOnOld,
   isFailingOnNew,
   isOldVersionNoBetter,
   isOnProbation,
@@ -177,8 +178,10 @@ function isSaferOnNew(state: ClusterState, worker: RolloutWorker, task: PlannedT
     if (isRetry(task)) return hasJustFailedOnOld(state, task);
     if (record.hasPassed) return false;
 
-    // One lost task may only have had a bad input, so it is no reason to trust a suspect version.
-    const mayBeRepair = record.hasLostTaskOnOld && getSuspicionEnd(probation) <= state.nowMs;
+    // One lost task may only have had a bad input, such as a declined card. So that task is no
+    // reason to leave an old version that completes other tasks, or to trust a suspect version.
+    const hasOnlyLostOnOld = record.hasLostTaskOnOld && !hasWorkedOnOld(probation, record.handler);
+    const mayBeRepair = hasOnlyLostOnOld && getSuspicionEnd(probation) <= state.nowMs;
     return mayBeRepair || isFailingOnAllOldWorkers(state, service, task);
   }
 

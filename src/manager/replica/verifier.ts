@@ -72,6 +72,13 @@ interface Scan {
   readonly snapshot: Promise<LocalSnapshot>;
 }
 
+/** The digests of all managers at one revision. */
+interface Round {
+  /** When this manager learned of the revision's verification. */
+  readonly beganAt: MonotonicTime;
+  readonly digests: Map<ServerId, StateDigest>;
+}
+
 type ManagerResult = Verification['managers'][number];
 
 export class Verifier {
@@ -85,8 +92,8 @@ export class Verifier {
   /** How long the last digest took, with its pauses. */
   durationMs = 0;
   readonly #host: VerifierHost;
-  /** A *round* has the digests of all managers at one revision, which is its key. */
-  readonly #rounds = new Map<number, Map<ServerId, StateDigest>>();
+  /** The key is the revision. */
+  readonly #rounds = new Map<number, Round>();
   /** This manager's newest digests. */
   #ownDigests: readonly StateDigest[] = [];
   /** The snapshots to hash. The first snapshot in the list is being hashed now. */
@@ -94,8 +101,6 @@ export class Verifier {
   readonly #abort = new AbortController();
   /** Resolves when `#scans` has been worked off. */
   #running: Promise<void> = Promise.resolve();
-  /** The revision of the last `verify` entry, whose application began the current interval. */
-  #newestRevision = 0;
   /** When the current interval between two periodic verifications began. */
   #intervalBeganAt: MonotonicTime;
   /** The newest revision that has at least two digests, and whether any of its digests differ. */
@@ -140,7 +145,6 @@ export class Verifier {
    */
   begin(revision: number): void {
     this.#intervalBeganAt = this.#host.clock.nowMs();
-    this.#newestRevision = revision;
     this.#getOrCreateRound(revision);
   }
 
@@ -166,8 +170,8 @@ export class Verifier {
   receive(from: ServerId, digests: readonly StateDigest[]): void {
     for (const digest of digests) {
       const round = this.#getOrCreateRound(digest.revision);
-      if (round === undefined || round.has(from)) continue;
-      round.set(from, digest);
+      if (round === undefined || round.digests.has(from)) continue;
+      round.digests.set(from, digest);
       this.#compare(digest.revision);
     }
   }
@@ -178,12 +182,11 @@ export class Verifier {
 
   /** What this manager knows of the verification at a revision, or null if nothing. */
   describe(revision: number): Verification | null {
-    if (!this.#rounds.has(revision)) return null;
+    const round = this.#rounds.get(revision);
+    if (round === undefined) return null;
 
     // A manager that has just started has not reported yet, so it gets some time to do that.
-    const isRoundYoung =
-      revision === this.#newestRevision &&
-      this.#host.clock.nowMs() - this.#intervalBeganAt < REPORT_TTL_MS;
+    const isRoundYoung = this.#host.clock.nowMs() - round.beganAt < REPORT_TTL_MS;
 
     const { digests, agreed, differingKinds } = this.#judge(revision);
     const getStatus = ({ id }: ManagerEntry): ManagerResult['status'] => {
@@ -239,9 +242,10 @@ export class Verifier {
   }
 
   /** Returns undefined for a revision that is too old to be kept. */
-  #getOrCreateRound(revision: number): Map<ServerId, StateDigest> | undefined {
+  #getOrCreateRound(revision: number): Round | undefined {
     const rounds = this.#rounds;
-    if (!rounds.has(revision)) rounds.set(revision, new Map());
+    if (!rounds.has(revision))
+      rounds.set(revision, { beganAt: this.#host.clock.nowMs(), digests: new Map() });
     if (rounds.size > MAX_ROUNDS) rounds.delete(Math.min(...rounds.keys()));
     return rounds.get(revision);
   }
@@ -284,7 +288,9 @@ export class Verifier {
   #judge(revision: number): Verdict & { readonly digests: ReadonlyMap<ServerId, StateDigest> } {
     const { members, configuration } = this.#host;
     const digests = new Map(
-      [...(this.#rounds.get(revision) ?? [])].filter(([server]) => members.entry(server) !== null),
+      [...(this.#rounds.get(revision)?.digests ?? [])].filter(
+        ([server]) => members.entry(server) !== null,
+      ),
     );
     return { digests, ...judgeDigests(digests, configuration().voters) };
   }

@@ -64,8 +64,11 @@ export interface ConnectionPort extends Transport {
  */
 export const CALL_TIMEOUT_MS = 30_000;
 
-/** How long all workers together may block the process in order to announce their shutdown. */
-export const ANNOUNCE_MS = 2000;
+/**
+ * How long all workers together may block the process in order to announce their shutdown. By
+ * default, pm2 kills a process 1.6 s after its signal, and the application needs some of that time.
+ */
+export const ANNOUNCE_MS = 1000;
 
 export type CallFailure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
 

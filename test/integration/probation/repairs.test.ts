@@ -178,6 +178,20 @@ t.test('a new leader knows that the old version has failed a job', async (t) => 
   t.same(await listRuns(fleet, await fleet.submit('mail', { maxAttempts: 1 })), ['running']);
 });
 
+t.test('a new leader knows that the old version has completed a job', async (t) => {
+  const v1 = { mail: (input: unknown) => (input === BAD_INPUT ? throws() : works()) };
+  const service = { replicas: 3, update: { minHealthyTime: 50_000 } };
+  const fleet = await openFleet(t, { v1, v2: { mail: throws } }, { managers: 3, service });
+  await fleet.begin('v2');
+  await fleet.submit('mail', { maxAttempts: 1 });
+  await fleet.elapse(400);
+  await fleet.failOver();
+
+  await fleet.submit('mail', { ...BAD_JOB, maxAttempts: 1 });
+  await fleet.elapse(400);
+  t.same(await listRuns(fleet, await fleet.submit('mail', { maxAttempts: 1 })), ['succeeded']);
+});
+
 for (const [name, shape, runs] of [
   ['a task', PLAIN, ['failed', 'failed', 'failed']],
   ['a step', IN_STEP, ['failed']],

@@ -271,11 +271,13 @@ t.test('a handshake keeps the process running only while a call waits for it', a
     import { createHttpTransport } from '${new URL('../../../src/client/http-call.js', import.meta.url)}';
     mock.timers.enable({ apis: ['setTimeout'] });
     const transport = createHttpTransport({ trust: async () => ({}) });
-    const call = (address, signal) =>
-      transport.call(address, 'getLeader', { params: {}, query: {} }, { timeoutMs: 1000, signal });
+    const call = (address, options) =>
+      transport.call(address, 'getLeader', { params: {}, query: {} }, { timeoutMs: 1000, ...options });
 
+    // Nobody waits for this call, so the process must end although the call is still open.
+    void call('${mute}', { isBackground: true });
     const giveUp = new AbortController();
-    const stuck = call('${mute}', giveUp.signal);
+    const stuck = call('${mute}', { signal: giveUp.signal });
     console.log((await call('${hangsUp}')).kind);
     giveUp.abort();
     console.log((await stuck).kind);`;

@@ -2,7 +2,7 @@
 
 import t from '../../exact-tap.js';
 import { times } from '../cluster/refusals/story.js';
-import { BAD_SCHEMA, NON_RETRYABLE, ONCE, Rollout, STEP_MOVE } from './rollout.js';
+import { BAD_SCHEMA, NON_RETRYABLE, ONCE, REPORT, Rollout, STEP_MOVE } from './rollout.js';
 
 const TWICE = { maxAttempts: 2 };
 
@@ -83,6 +83,73 @@ t.test(
   },
 );
 
+t.test(
+  'a declined card sends no task away from an old version that completes others',
+  async (t) => {
+    const earlier = Rollout.begin();
+    earlier.succeed(earlier.start('old'));
+    earlier.fail(earlier.start('old'), NON_RETRYABLE);
+    t.equal(earlier.routeNew(ONCE), 'noTrial');
+
+    const later = Rollout.begin();
+    later.fail(later.start('old'), NON_RETRYABLE);
+    later.succeed(later.start('old'));
+    t.equal(later.routeNew(ONCE), 'noTrial', 'also if the success comes after the failure');
+  },
+);
+
+t.test('a failure does not count while an earlier task may still succeed', async (t) => {
+  const rollout = Rollout.begin().startWorker('second old', { version: 1 });
+  const earlier = rollout.start('second old');
+  rollout.fail(rollout.start('old'), NON_RETRYABLE);
+  rollout.fail(rollout.wait(100).start('old'), NON_RETRYABLE);
+  t.equal(rollout.routeNew(ONCE), 'noTrial');
+
+  rollout.fail(earlier, NON_RETRYABLE);
+  t.equal(rollout.routeNew(ONCE), 'preferred');
+});
+
+t.test('later tasks, and the tasks of other handlers, hide no failure', async (t) => {
+  const rollout = Rollout.begin();
+  rollout.start('old', REPORT);
+  const first = rollout.start('old');
+  rollout.wait(100).start('old');
+  rollout.fail(first, NON_RETRYABLE);
+  t.equal(rollout.routeNew(ONCE), 'preferred');
+});
+
+t.test('neither a sleep nor another handler shows that the old version works', async (t) => {
+  const rollout = Rollout.begin();
+  rollout.suspend(rollout.finishStep(rollout.start('old')));
+  rollout.succeed(rollout.start('old', REPORT));
+  rollout.fail(rollout.start('old'), NON_RETRYABLE);
+  t.equal(rollout.routeNew(ONCE), 'preferred');
+});
+
+t.test('the breaker still notices an old version that breaks after a success', async (t) => {
+  const rollout = Rollout.begin();
+  rollout.succeed(rollout.start('old'));
+  rollout.fail(rollout.start('old', ONCE));
+  t.equal(rollout.routeNew(ONCE), 'preferred');
+});
+
+t.test('only the first success of each handler on the old version is stored', async (t) => {
+  const rollout = Rollout.begin();
+  rollout.succeed(rollout.start('new', REPORT));
+  times(3, () => rollout.succeed(rollout.start('old')));
+  t.same(rollout.service.probation?.workingOnOld, ['mail']);
+
+  rollout.succeed(rollout.start('old', REPORT));
+  t.same(rollout.service.probation?.workingOnOld, ['mail', 'report']);
+});
+
+t.test('no success is stored after a failed rollout, or before cluster version 8', async (t) => {
+  for (const rollout of [Rollout.begin().abort(), Rollout.begin().useVersion7()]) {
+    rollout.succeed(rollout.start('old'));
+    t.equal(rollout.service.probation?.workingOnOld, undefined);
+  }
+});
+
 t.test('only the last attempt of a task that has run is a failure for good', async (t) => {
   // The breaker has seen no failure on the second old worker.
   const rollout = Rollout.begin().startWorker('second old', { version: 1 });
@@ -95,7 +162,7 @@ t.test('only the last attempt of a task that has run is a failure for good', asy
 });
 
 t.test(
-  'the tasks also avoid the old version if the breaker has seen all its workers fail',
+  "If every old worker fails most of the handler's tasks, the tasks avoid the old version",
   async (t) => {
     const rollout = Rollout.begin().startWorker('second old', { version: 1 });
     times(3, () => rollout.submitFailed(['old']));

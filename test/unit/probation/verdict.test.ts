@@ -383,6 +383,7 @@ t.test('a result that adds no evidence writes no record', async (t) => {
   t.equal(withFirstTryOnOld(passed, 'handler', true), passed);
 
   const rollout = Rollout.begin().wait(30_000);
+  rollout.succeed(rollout.start('old'));
   const running = times(4, () => rollout.start('new'));
   const { service } = rollout;
   rollout.succeed(rollout.finishStep(rollout.start('old')));

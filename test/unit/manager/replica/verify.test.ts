@@ -307,6 +307,27 @@ t.test('verify waits for the first report of a manager that has just restarted',
   t.equal((await verify(sim)).outcome, 'consistent');
 });
 
+t.test('each of two overlapping verifications waits 3 s for a silent manager', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const silent = sim.followers[0] as VirtualManager;
+  sim.crash(silent);
+  await sim.elapse(10_000);
+
+  const start = () => sim.wait(sim.call(sim.leader, 'startVerification', {}));
+  const readStatus = async ({ revision }: Verification) => {
+    const params = { id: String(revision) };
+    return getStatus(await sim.wait(sim.call(sim.leader, 'getVerification', { params })), silent);
+  };
+
+  const first = await start();
+  await sim.elapse(2000);
+  const second = await start();
+  t.same([await readStatus(first), await readStatus(second)], ['pending', 'pending']);
+
+  await sim.elapse(2000);
+  t.same([await readStatus(first), await readStatus(second)], ['unreachable', 'pending']);
+});
+
 t.test('a single manager does not claim to be verified', async (t) => {
   const sim = await VirtualCluster.open();
   t.match(await verify(sim), { outcome: 'notCompared', managers: [{ status: 'unconfirmed' }] });

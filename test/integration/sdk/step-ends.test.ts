@@ -12,6 +12,9 @@ import { promisify } from 'node:util';
 import { Mutex } from 'async-mutex';
 import pLimit from 'p-limit';
 import { type Handler, PostponeError, SuspendedError } from '../../../src/index.js';
+import type { HistoryEntry } from '../../../src/model/history.js';
+import { toEntry } from '../../../src/worker/executors/handler/steps/calls.js';
+import { Replay } from '../../../src/worker/executors/handler/steps/replay.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import { hang, ONCE, raise, START, start } from '../../unit/sdk/step-cluster.js';
@@ -296,4 +299,77 @@ t.test('a step that got the cancel behind a lock does not run in a replay', asyn
   release();
 
   t.same([await outcomeAfter('5m'), log], ['cancelled', ['charge', 'refund']]);
+});
+
+t.test(
+  'a step that ran at the cancel runs again, although its lock is busy in the replay',
+  async (t) => {
+    const { client, log, effect, deploy, outcomeAfter } = await start(t, { handlerWait: 0 });
+    const toHandler =
+      (mutex: Mutex, body: () => unknown): Handler =>
+      async (_, { step, nonCancellable }) => {
+        const [charged] = await Promise.allSettled([
+          mutex.runExclusive(() => step('charge', body)),
+          step('reserve', body),
+        ]);
+        if (charged.status === 'fulfilled')
+          await nonCancellable(() => step('refund', effect('refund')));
+      };
+
+    // The first worker is closed before it learns whether the card was charged.
+    const worker = await deploy(toHandler(new Mutex(), () => new Promise(() => {})));
+    await client.submit('main', null, { id: 'main' });
+    await outcomeAfter('1s');
+    await client.cancel('main');
+    await outcomeAfter('1s');
+    void worker.close({ timeout: 0, stopTimeout: 0 });
+    await outcomeAfter('1s');
+
+    const busy = new Mutex();
+    const release = await busy.acquire();
+    await deploy(toHandler(busy, () => 'done'));
+    await outcomeAfter('5s');
+    release();
+
+    t.same([await outcomeAfter('1m'), log], ['cancelled', ['refund']]);
+    t.equal((await client.getTask('main')).attempts.length, 2, 'no third run was needed');
+  },
+);
+
+t.test('a step that the cancel has rejected stays rejected behind a busy lock', async (t) => {
+  const { client, log, effect, deploy, outcomeAfter } = await start(t, { handlerWait: 0 });
+  const mutex = new Mutex();
+  const main: Handler = async (_, { step, sleep, nonCancellable }) => {
+    await sleep('pause', '10s');
+    await Promise.allSettled([
+      mutex.runExclusive(() => step('ship', effect('ship'))),
+      step('mail', effect('mail')),
+    ]);
+    await nonCancellable(() => step('refund', effect('refund')).then(() => sleep('rest', '1m')));
+  };
+
+  // No worker is there when the pause ends, so both steps are called, but cannot have begun.
+  const worker = await deploy(main);
+  await client.submit('main', null, { id: 'main' });
+  await outcomeAfter('1s');
+  await worker.close();
+  await outcomeAfter('20s');
+  await client.cancel('main');
+  await deploy(main);
+  await outcomeAfter('5s');
+
+  const release = await mutex.acquire();
+  await outcomeAfter('70s');
+  release();
+
+  t.same([await outcomeAfter('5m'), log], ['cancelled', ['refund']]);
+});
+
+t.test('the note of a worker of 0.10.0 does not show that a step had begun', async (t) => {
+  const note = toEntry({ type: 'openAtCancel', index: 0, steps: ['ship'] });
+  const entries = [
+    { kind: 'cancel', name: '' },
+    { ...note, name: 'openAtCancel' },
+  ];
+  t.equal(new Replay(entries as HistoryEntry[]).hadBegunAtCancel('ship'), false);
 });

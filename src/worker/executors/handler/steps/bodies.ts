@@ -120,7 +120,8 @@ export class Bodies {
     return attempt > 1 && attempt >= policy.maxAttempts;
   }
 
-  #hasBegun({ step, isCancellable }: Call): boolean {
+  #hasBegun({ name, step, isCancellable }: Call): boolean {
+    if (isCancellable && this.#replay.hadBegunAtCancel(name)) return true;
     return this.#replay.hasBegun(step?.beginsAt ?? 0, isCancellable);
   }
 
@@ -148,21 +149,24 @@ export class Bodies {
   /**
    * Returns the due steps that the cancel at `index` rejects.
    *
-   * The first run that gets the cancel notes which steps are open. Suppose that another step is
+   * The first run that gets the cancel notes which steps stay open. Suppose that another step is
    * waiting for a lock at that moment, and so has not been called. In a replay, that step may be
    * called before the cancel. It must be rejected, or it would run after the work was undone.
    */
   onCancel(index: number): Call[] {
     const noted = this.#replay.openAtCancel.get(index);
-    if (noted === undefined) {
-      const steps = [...this.#run.open.values()].flatMap(({ step, name }) => (step ? name : []));
-      this.#run.note({ type: 'openAtCancel', index, steps }, 'openAtCancel');
-    }
-
-    return [...this.due].filter((call) => {
-      const wasCalledAfterCancel = noted !== undefined && !noted.has(call.name);
+    const rejected = [...this.due].filter((call) => {
+      const wasCalledAfterCancel = noted !== undefined && !noted.steps.has(call.name);
       return call.isCancellable && (wasCalledAfterCancel || !this.#hasBegun(call));
     });
+
+    if (noted === undefined) {
+      const kept = new Set(this.#run.open.values());
+      for (const call of rejected) kept.delete(call);
+      const steps = [...kept].flatMap(({ step, name }) => (step ? name : []));
+      this.#run.note({ type: 'openAtCancel', index, steps, mayHaveBegun: true }, 'openAtCancel');
+    }
+    return rejected;
   }
 
   /** For the end of a run: notes which at-most-once steps have not started after all. */

@@ -64,8 +64,16 @@ export type Note =
    * The run has timed out. That is a failed try of these steps, unless they still get an outcome.
    */
   | { readonly type: 'timedOut'; readonly steps: readonly string[] }
-  /** These steps were open when the handler first got the cancel at `index`. */
-  | { readonly type: 'openAtCancel'; readonly index: number; readonly steps: readonly string[] }
+  /**
+   * These steps were open when the handler first got the cancel at `index`. Workers of 0.10.0 omit
+   * `mayHaveBegun`, because their list also has the steps that the cancel has rejected.
+   */
+  | {
+      readonly type: 'openAtCancel';
+      readonly index: number;
+      readonly steps: readonly string[];
+      readonly mayHaveBegun?: true;
+    }
   /** The parts that JSON cannot hold, of the value that the step with this name stores next. */
   | { readonly type: 'parts'; readonly parts: readonly StoredPart[] }
   /** From managers: the backoff at the entry's `ref` waits for a long limit or hold (HELD_NOTE). */
@@ -135,7 +143,7 @@ export class Replay {
    */
   restartIndex = -1;
   /** The names of the steps that were open at a cancel, by the index of that cancel. */
-  readonly openAtCancel = new Map<number, ReadonlySet<string>>();
+  readonly openAtCancel = new Map<number, { steps: ReadonlySet<string>; mayHaveBegun: boolean }>();
   readonly #parts = new Map<string, readonly StoredPart[]>();
   /** The longest known await outside the steps, in milliseconds, or 0. */
   awaitedMs = 0;
@@ -192,6 +200,15 @@ export class Replay {
    */
   hasBegun(seen: number, isCancellable: boolean): boolean {
     return (isCancellable ? this.#begunBeforeCancel : this.#begun) >= seen;
+  }
+
+  /**
+   * Whether the step may have been running when an earlier run got the cancel. The handler must
+   * learn the outcome of such a step, even if a busy limiter now delays the call beyond the cancel.
+   */
+  hadBegunAtCancel(name: string): boolean {
+    const noted = this.cancelIndex === null ? undefined : this.openAtCancel.get(this.cancelIndex);
+    return noted?.mayHaveBegun === true && noted.steps.has(name);
   }
 
   /** The steps that have failed for good before this index, and may still have chunks. */
@@ -316,7 +333,10 @@ export class Replay {
         for (const step of note.steps) this.timedOutSteps.add(step);
         return null;
       case 'openAtCancel':
-        this.openAtCancel.set(note.index, new Set(note.steps));
+        this.openAtCancel.set(note.index, {
+          steps: new Set(note.steps),
+          mayHaveBegun: note.mayHaveBegun === true,
+        });
         return null;
       case 'parts':
         this.#parts.set(name, note.parts);

@@ -561,7 +561,8 @@ export class Steps {
       // After a cancel, the history still answers the calls that it has stored as cancellable.
       const isNew = stored === undefined;
       const isCancelled = call.isCancellable && this.#phase.isCancelled;
-      if (isCancelled && (isNew || stored.nonCancellable)) {
+      const isNewWork = isNew && !(kind === 'step' && this.#replay.hadBegunAtCancel(name));
+      if (isCancelled && (isNewWork || stored?.nonCancellable)) {
         this.#answers.rejectAsCancelled(call);
       } else {
         // Do not store a new wait after a stop. A handler that has noticed the stop may be on a

@@ -32,8 +32,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/replica/state-writer.ts',
     "if (entry.kind === 'noop') return;\n    this.#changedIndex = entry.index;",
     "this.#changedIndex = entry.index;\n    if (entry.kind === 'noop') return;",
-    unit('reads are answered promptly in a new cluster of'),
-    unit('reads are answered promptly after one failover and after a second'),
+    unit("a reader does not wait for a new leader's noop"),
   ),
   mutant(
     'heard-in-the-future',

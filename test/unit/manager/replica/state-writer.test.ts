@@ -240,3 +240,19 @@ t.test('a write is due at 1 MiB of finished tasks, or at up to 1.5 MiB with peer
   // 60 tasks of 40 kB are 2.3 MiB, which reaches the lower limit twice and the higher one once.
   t.same([countWrites(1), countWrites(1, 2, 3)], [2, 1]);
 });
+
+t.test("a reader does not wait for a new leader's noop, which causes no write", async (t) => {
+  const clock = new ManualClock();
+  const writer = new StateWriter(clock, seededRandom(1), FLUSH_INTERVAL_MS, LOG_RETENTION_BYTES, {
+    index: logIndex(0),
+    term: term(0),
+    configuration: plainConfiguration([serverId(1)]),
+  });
+  const waitsAfter = async (index: number, kind: EntryKind): Promise<boolean> => {
+    writer.applied({ index: logIndex(index), term: term(1), kind, data: new Uint8Array() });
+    return (await Promise.race([writer.wait(), 'waiting'])) === 'waiting';
+  };
+
+  t.equal(await waitsAfter(1, 'noop'), false);
+  t.equal(await waitsAfter(2, 'command'), true);
+});

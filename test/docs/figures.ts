@@ -87,10 +87,22 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ...Object.entries(ratios).map(([name, ratio]) => row(name, ratio)),
   ],
   latency: ({ results }) => [
-    ['milliseconds', 'Quorate', 'BullMQ', 'ratio'],
-    ...Object.entries(results).flatMap(([name, { quorate, bullmq, ratio }]) => [
-      row(`${name}, median`, quorate.p50Ms, bullmq.p50Ms, ratio.p50Ms),
-      row(`${name}, 99th percentile`, quorate.p99Ms, bullmq.p99Ms, ratio.p99Ms),
+    ['milliseconds', 'Quorate', 'BullMQ', 'ratio', 'over `baseline`'],
+    ...Object.entries(results).flatMap(([name, { quorate, bullmq, ratio, baseRatio }]) => [
+      row(
+        `${name}, median`,
+        quorate.p50Ms,
+        bullmq.p50Ms,
+        ratio.p50Ms,
+        baseRatio.p50Ms ?? undefined,
+      ),
+      row(
+        `${name}, 99th percentile`,
+        quorate.p99Ms,
+        bullmq.p99Ms,
+        ratio.p99Ms,
+        baseRatio.p99Ms ?? undefined,
+      ),
     ]),
   ],
   payloads: ({ results, oneManager }) => [

@@ -18,6 +18,7 @@ export interface Provenance {
 
 type Beside<Peer extends string, Each = Series> = Record<'quorate' | Peer | 'ratio', Each>;
 type ByName<Row> = Readonly<Record<string, Row>>;
+type Percentiles<Each = Series> = Record<'p50Ms' | 'p99Ms', Each>;
 type PayloadRows = { row: string; cells: Series[] }[];
 type EmbeddedRow = { figure: string } & Record<'quorate' | 'overBullmq' | 'overBase', Series>;
 type HeapBytes = Record<'submitted' | 'charged', number>;
@@ -35,7 +36,9 @@ interface Results {
     >;
   };
   'compare-programs': { ratios: ByName<Series> };
-  latency: { results: ByName<Beside<'bullmq', Record<'p50Ms' | 'p99Ms', Series>>> };
+  latency: {
+    results: ByName<Beside<'bullmq', Percentiles> & { baseRatio: Percentiles<Series | null> }>;
+  };
   /** The cells are: without TLS, with it, the peer, and the two ratios. */
   payloads: { results: PayloadRows; oneManager: PayloadRows };
   'slow-syncs': { results: PayloadRows };

@@ -127,6 +127,8 @@ export class WorkerSession {
   #refusesAssignments = false;
   /** The process has been told to end, although the worker may still be taking tasks. */
   #isShutdownAnnounced = false;
+  /** The leader that did not respond to `announceShutdown`. An idle worker will not wait twice. */
+  #silentLeader: string | null = null;
   /** Set once the worker has asked for its node to be removed. A registration would add it again. */
   #isLeaving = false;
   /** The worker will leave its containers running, for the next worker process to adopt. */
@@ -235,7 +237,7 @@ export class WorkerSession {
     const body = { ...this.#buildRegistration(), capacity: NO_CAPACITY };
     // Even an idle worker must announce its shutdown, or its next start would count as a crash.
     const announcesShutdown = body.stopping === true && !this.#isLeaving;
-    const hasNews = outbox.size > 0 || announcesShutdown;
+    const hasNews = outbox.size > 0 || (announcesShutdown && leader !== this.#silentLeader);
     if (connection.callSync === undefined || !hasNews) return;
 
     const timeoutMs = outbox.size > 0 ? exit.reportMs : exit.announceMs;
@@ -264,7 +266,14 @@ export class WorkerSession {
     if (this.#lastLeader === null || this.#isLeaving) return;
 
     const registration = { params: {}, query: {}, body: this.#buildRegistration() };
-    this.#connection.callSync?.(this.#lastLeader, 'registerNode', [registration], timeoutMs);
+    const leader = this.#lastLeader;
+    const responses = this.#connection.callSync?.(
+      leader,
+      'registerNode',
+      [registration],
+      timeoutMs,
+    );
+    if (responses?.length === 0) this.#silentLeader = leader;
   }
 
   /** Registers again, because the node spec has changed. Attempts keep running. */

@@ -46,6 +46,7 @@ import {
   type RolloutWorker,
 } from '../queries/probation.js';
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
+import { assignedAt } from './health-peers.js';
 
 /** Called when a worker has registered. The first worker of a new version begins its probation. */
 export function beginProbation(context: ApplyContext, node: NodeEntry): void {
@@ -252,13 +253,11 @@ function hasOvertakenOthers(state: ClusterState, service: Service, task: TaskEnt
   for (const node of listOldWorkers(state, service)) {
     for (const other of node.assigned.values()) {
       const isSameWork = other !== task && handlerOf(other.run) === handlerOf(task.run);
-      if (isSameWork && getAssignedAt(other) <= getAssignedAt(task)) return true;
+      if (isSameWork && assignedAt(other) <= assignedAt(task)) return true;
     }
   }
   return false;
 }
-
-const getAssignedAt = ({ status }: TaskEntry): number => status.attempts.at(-1)?.assignedAt ?? 0;
 
 /** `isFinal` means that the task will not be retried. */
 function recordFailureOnOld(

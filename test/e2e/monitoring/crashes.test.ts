@@ -134,7 +134,8 @@ t.test('a worker whose handler ends the process takes more time for its last rep
 });
 
 t.test("the application's listener for SIGINT runs before pm2 would kill it", async (t) => {
-  const { beforeListener } = await exitWithFrozenLeader(t, 'SIGINT', 'idle');
+  const { beforeListener, atExit } = await exitWithFrozenLeader(t, 'SIGINT', 'idle');
   t.ok(beforeListener.length > 0, 'the workers try to announce their shutdown');
   t.ok(getPlannedMs(beforeListener) <= 1000, JSON.stringify(beforeListener));
+  t.same(atExit, [], 'the exit does not wait for the same leader again');
 });

@@ -10,7 +10,7 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { Mutex } from 'async-mutex';
-import pLimit from 'p-limit';
+import pLimit, { type LimitFunction } from 'p-limit';
 import { type Handler, PostponeError, SuspendedError } from '../../../src/index.js';
 import type { HistoryEntry } from '../../../src/model/history.js';
 import { toEntry } from '../../../src/worker/executors/handler/steps/calls.js';
@@ -373,3 +373,52 @@ t.test('the note of a worker of 0.10.0 does not show that a step had begun', asy
   ];
   t.equal(new Replay(entries as HistoryEntry[]).hadBegunAtCancel('ship'), false);
 });
+
+t.test('a new wait gets the cancel, even if a running step has the same name', async (t) => {
+  const { client, cluster, log, submit, outcomeAfter } = await start(t);
+  await submit(async (_, { step, waitForSignal }) => {
+    await step('approval', () => cluster.sleep('5s'));
+    await waitForSignal('approval').catch((error) => log.push(error.name));
+  });
+  await outcomeAfter('1s');
+  await client.cancel('main');
+
+  t.same([await outcomeAfter('1m'), log], ['cancelled', ['StoppedError']]);
+  t.equal((await client.getTask('main')).attempts.length, 1);
+});
+
+// The first row is a fault that docs/known-issues.md describes, and the second row is its remedy.
+for (const [place, effects] of [
+  ['around', ['charge']],
+  ['inside', ['charge', 'refund']],
+] as const) {
+  t.test(`a cancel follows the end of a worker, with a busy limiter ${place} a step`, async (t) => {
+    const { client, cluster, log, effect, deploy, outcomeAfter } = await start(t, {
+      handlerWait: 0,
+    });
+    const toHandler =
+      (limit: LimitFunction, charge: () => unknown): Handler =>
+      async (_, { step, sleep, nonCancellable }) => {
+        const [charged] = await Promise.allSettled([
+          place === 'around'
+            ? limit(() => step('charge', charge))
+            : step('charge', () => limit(charge)),
+          sleep('pause', '1h'),
+        ]);
+        if (charged.status === 'fulfilled')
+          await nonCancellable(() => step('refund', effect('refund')));
+      };
+
+    const worker = await deploy(toHandler(pLimit(1), () => new Promise(() => log.push('charge'))));
+    await client.submit('main', null, { id: 'main' });
+    await outcomeAfter('1s');
+    void worker.close({ timeout: 0, stopTimeout: 0 });
+    await outcomeAfter('1s');
+    await client.cancel('main');
+
+    const busy = pLimit(1);
+    void busy(() => cluster.sleep('5s'));
+    await deploy(toHandler(busy, () => 'charged before'));
+    t.same([await outcomeAfter('1m'), log], ['cancelled', effects]);
+  });
+}

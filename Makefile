@@ -3,7 +3,9 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 NODE_MODULES := node_modules/.package-lock.json
 DIST := dist/.built
+RUNNABLE := dist/.runnable
 DASHBOARD := dist/src/dashboard/index.html
+DASHBOARD_CHECKED := dist/.dashboard-checked
 PERL_SOURCES := $(shell find src -name '*.pl')
 SOURCES := $(PERL_SOURCES) $(shell find python/quorate* -name '*.py') src/build/prom-client.cjs $(shell find raft system storage src test bench examples \( -name node_modules -o -name .out \) -prune -o -name '*.ts' -not -path 'src/dashboard/*' -print 2>/dev/null) tsconfig.json package.json
 DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) $(shell find src/protocol src/model -type f 2>/dev/null) docs/operations/alerts.md package.json
@@ -28,7 +30,7 @@ $(NODE_MODULES): package-lock.json
 	npm rebuild classic-level esbuild >/dev/null
 	@touch $@
 
-$(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)
+$(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD) $(DASHBOARD_CHECKED)
 	@# The compiler's cache is valid only with the files that test/tap/compile.js has overwritten.
 	@rm -f dist/.transpiled
 	@if [ -d dist/.tsc-output ]; then cp -R dist/.tsc-output/. dist && rm -r dist/.tsc-output; fi
@@ -37,6 +39,15 @@ $(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)
 	GOGC=400 npx --no-install tsc --checkers 1 --incremental --tsBuildInfoFile dist/.tsbuildinfo
 	@npm run --silent bundle
 	@node dist/test/groups.js
+	@touch $@ $(RUNNABLE)
+
+# Enough of dist to run Quorate and the demo, without waiting for the type checker. This overwrites
+# the compiler's files, so the next `make build` must not trust its cache.
+$(RUNNABLE): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)
+	@rm -f $(DIST) dist/.tsbuildinfo
+	@node_modules/.bin/esbuild $(filter %.ts,$(filter raft/% system/% storage/% src/% bench/demo/% test/support/%,$(SOURCES))) \
+		--outdir=dist --outbase=. --sourcemap --target=es2023 --log-level=error
+	@node dist/src/build/library.js --no-types
 	@touch $@
 
 # The static files of the dashboard.
@@ -44,12 +55,16 @@ $(DASHBOARD): $(NODE_MODULES) $(DASHBOARD_SOURCES)
 	@npm run --silent dashboard
 	@touch $@
 
-build: $(DIST) ## compile to dist/
+$(DASHBOARD_CHECKED): $(NODE_MODULES) $(DASHBOARD_SOURCES)
+	@npx --no-install tsc -p src/dashboard --incremental --tsBuildInfoFile dist/.dashboard-tsbuildinfo
+	@touch $@
 
-demo: build ## hash 5,000 files on a cluster while its leader and a worker are killed
+build: $(DIST) ## check the types, and compile to dist/
+
+demo: $(RUNNABLE) ## hash 5,000 files on a cluster while its leader and a worker are killed
 	node dist/bench/demo/demo.js
 
-chat: build ## install and start the chat of examples/ai-agent, in .out/chat
+chat: $(RUNNABLE) ## install and start the chat of examples/ai-agent, in .out/chat
 	mkdir -p .out/chat
 	cp examples/ai-agent/*.* .out/chat
 	cd .out/chat && npm install --no-audit --no-fund --loglevel=error "./$$(npm pack --ignore-scripts --silent ../..)"

@@ -278,5 +278,9 @@ writeEntryWrappers(libraryChunks);
 copyScripts();
 writePythonPackage();
 writeLicensesAndSbom();
-await addDocstrings(packageRoot());
-copyDeclarations(packageRoot(), Object.values(ENTRIES), INSTALLED);
+
+// `make demo` does not wait for the compiler, which writes the declarations.
+if (!process.argv.includes('--no-types')) {
+  await addDocstrings(packageRoot());
+  copyDeclarations(packageRoot(), Object.values(ENTRIES), INSTALLED);
+}

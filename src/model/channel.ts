@@ -1,24 +1,14 @@
 /* The channels to which the managers send notifications (docs/operations/notifications.md). */
 import { type Alert, type DetailedAlert, isSentByDefault } from './alert.js';
-import { ALERT_KINDS, type AlertCode, isKnownAlertCode } from './alert-kinds.js';
+import { type AlertCode, isKnownAlertCode } from './alert-kinds.js';
 import type { Revision } from './ids.js';
 import type { ClusterTime, WallTime } from './time.js';
-import type { ClusterVersion } from './versions.js';
 
 export const CHANNEL_FORMATS = ['slack', 'discord', 'ntfy', 'alertmanager', 'heartbeat'] as const;
 /**
  * What a channel's receiver expects. A `heartbeat` channel gets a call every minute, and no alerts.
  */
 export type ChannelFormat = (typeof CHANNEL_FORMATS)[number];
-
-/** The cluster version from which a channel may have each format. */
-export const FORMAT_VERSIONS: Record<ChannelFormat, { readonly since: number }> = {
-  slack: { since: 5 },
-  discord: { since: 5 },
-  ntfy: { since: 5 },
-  alertmanager: { since: 5 },
-  heartbeat: { since: 5 },
-};
 
 export const CHANNEL_NAME_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$';
 export const MAX_CHANNELS = 16;
@@ -135,18 +125,4 @@ export function acceptsAlert(channel: ChannelSettings, alert: Alert): boolean {
   if (code === 'channelFailing' && subject === channel.name) return false;
 
   return isSentByDefault(alert) || channel.include.includes(code);
-}
-
-/** Leaves out the problems that a manager of the previous release could not read. */
-export function selectStorableProblems(
-  problems: readonly Problem[],
-  version: ClusterVersion,
-): Problem[] {
-  const isStorable = (code: string): boolean =>
-    isKnownAlertCode(code) && ALERT_KINDS[code].since <= version.number;
-
-  return problems.filter(
-    ({ alert, announced }) =>
-      isStorable(alert.code) && (announced === null || isStorable(announced.code)),
-  );
 }

@@ -63,63 +63,13 @@ export const isBeforeOldest = ({ number }: ClusterVersion): boolean =>
 
 /**
  * The commands, fields and rules of `apply` that depend on the version, each with the version that
- * introduced it. Until that version takes effect, managers of the previous release may apply the
+ * introduced it, as in `groupPauses: 10`. Until that version takes effect, managers of the previous release may apply the
  * same log, and must reach the same state. The versions of options, and of the fields of nodes and
  * results, are listed in `Versions` instead.
  *
  * Each release deletes the rules of the release before it (docs/internals/releasing.md).
  */
-export const RULES = {
-  /** A deployment holds back the runs of a schedule whose handler it changes. */
-  handlerChangesHoldSchedules: { since: 8 },
-  /** A service that a deployment scales to 0 stops its instances without waiting at its gate. */
-  scalingToZeroDoesNotWait: { since: 8 },
-  /** Only the file says what a migration needs, and a failure stores which services have waited. */
-  declaredMigrationNeeds: { since: 8 },
-  /** A crash counts against a completed rollout until its deployment has ended. */
-  lateCrashesCount: { since: 8 },
-  /** A rollback skips a version that was superseded before its rollout was complete. */
-  supersededVersionsAreSkipped: { since: 8 },
-  /** A comparison has a warm-up, whose failures do not count against the new version. */
-  probationWarmUp: { since: 8 },
-  /** Probation sends the tasks that fail on the old version to the new version. */
-  probationOfRepairs: { since: 8 },
-  /** A node counts the crashes of its worker, and the attempts that a crash ends say so. */
-  nodeCrashes: { since: 8 },
-  /** The report of an attempt's end can have the run time that the worker has measured. */
-  reportedRunTimes: { since: 8 },
-  /** A single group of a queue can be paused (commands/pause.ts). */
-  groupPauses: { since: 8 },
-  /** A command can name its `call`, and then takes effect only once (model/call.ts). */
-  recordedCalls: { since: 8 },
-  /** A child whose deadline has passed is accepted, and fails without replacing another task. */
-  lateChildren: { since: 8 },
-  /** A retry can complete a failed undoing after the deadline (commands/history/reopen.ts). */
-  lateUndoing: { since: 8 },
-  /**
-   * A parent is not retried if a child has undone its work, and a parent that has undone its own
-   * work marks its running children with `isAbandoned` (commands/history/reopen.ts).
-   */
-  undoneChildren: { since: 8 },
-  /** `retry` can have `unlessGivenUp`, and children `isUndoing` (commands/history/given-up.ts). */
-  givenUpChildren: { since: 8 },
-  /** Old instances get old successors, unless the rollout stores `startsFromZero` (old-version.ts). */
-  oldSuccessors: { since: 8 },
-  /** A replica leaves a node whose labels no longer satisfy its constraints. */
-  replicasFollowLabels: { since: 8 },
-  /** A node passes only to a token that covers its queues and labels (commands/node-owners.ts). */
-  nodesKeepTheirScope: { since: 8 },
-  /** A member's retry may need the right to retry its workflow (commands/retry-rights.ts). */
-  retryRights: { since: 8 },
-  /** The record of a volume's backups has `formerKeep`, `tokenId` and `keepsOldUntil`. */
-  backupPolicyOrigins: { since: 8 },
-  /** The rollback history keeps the previous release (commands/deployments/history.ts). */
-  previousReleaseIsKept: { since: 8 },
-  /** The removal of a single writer can keep a pruned one from returning (manual-changes.ts). */
-  removedWritersAreRemembered: { since: 8 },
-  /** A probation, and the failure that it causes, store the `queues` of the tasks that failed. */
-  probationQueues: { since: 8 },
-} as const satisfies Record<string, { readonly since: number }>;
+export const RULES = {} as const satisfies Record<string, number>;
 
 export type Rule = keyof typeof RULES;
 
@@ -130,4 +80,4 @@ export interface Versioned {
 
 /** Whether the rule is in effect at the state's cluster version. */
 export const hasRule = (state: Versioned, rule: Rule): boolean =>
-  state.version.number >= RULES[rule].since;
+  state.version.number >= RULES[rule];

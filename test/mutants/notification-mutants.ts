@@ -35,14 +35,6 @@ export const NOTIFICATIONS: readonly Mutant[] = [
     unit('the heartbeat stops while no channel'),
   ),
   mutant(
-    'notify-new-code-stored-early',
-    'a rollback finds a code that it does not know',
-    'src/model/channel.ts',
-    ' && ALERT_KINDS[code].since <= version.number',
-    '',
-    unit('a new code is sent at once'),
-  ),
-  mutant(
     'notify-unknown-code-throws',
     'a stored code of another release stops the manager',
     'src/model/channel.ts',

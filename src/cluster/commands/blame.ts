@@ -26,7 +26,6 @@ import {
   STEP_MOVED,
 } from '../../model/probation.js';
 import { withStatus } from '../../model/spec.js';
-import { hasRule } from '../../model/versions.js';
 import { hasUntriedNode } from '../queries/avoid.js';
 import { findInstanceOf } from '../queries/instance-workers.js';
 import {
@@ -93,7 +92,7 @@ function findBlame(
 ): Blame {
   // The step has a try left, so it continues even if the rollout has ended in the meantime, or if a
   // drain or a preemption has overtaken the report.
-  const isOvertaken = task.status.evicted && hasRule(state, 'probationOfRepairs');
+  const isOvertaken = task.status.evicted;
   if (isStepMove(node, failure.result) && (!failure.wasStopped || isOvertaken)) return 'step';
   if (failure.wasStopped) return 'nobody';
 
@@ -134,7 +133,7 @@ function findVersionBlame(
 
   // The task has come back because nothing works on the old version, so a second move cannot help.
   const hasComeBack = hasMoved(task) && isFailingOnNew(record) && isOldVersionNoBetter(record);
-  if (hasComeBack && hasRule(state, 'probationOfRepairs')) return 'versionOrTask';
+  if (hasComeBack) return 'versionOrTask';
 
   const isLastAttempt = task.status.attempt >= attemptLimit(task);
   return isRetry(task) || isLastAttempt ? 'version' : 'versionOrTask';

@@ -5,7 +5,6 @@
  */
 
 import { inScope, scopeOf } from '../../model/scope.js';
-import { hasRule } from '../../model/versions.js';
 import {
   FOREIGN_ID,
   generationOf,
@@ -98,12 +97,9 @@ function raiseGeneration({ state }: ApplyContext, node: NodeEntry, declared: Vol
   const generation = generationOf(declared);
   if (volume?.state !== 'created' || generation <= generationOf(volume)) return;
   // A volume stays on the name of a removed node, and another team's worker may take that name.
-  if (hasRule(state, 'nodesKeepTheirScope') && !inScope(scopeOf(node), volume.name)) return;
-  if (volume.nodeId !== node.id) {
-    // A move has given up the generations up to `abandonedGeneration` on other nodes.
-    const isAbandoned = generation <= (volume.abandonedGeneration ?? 0);
-    if (isAbandoned || !inScope(scopeOf(node), volume.name)) return;
-  }
+  if (!inScope(scopeOf(node), volume.name)) return;
+  // A move has given up the generations up to `abandonedGeneration` on other nodes.
+  if (volume.nodeId !== node.id && generation <= (volume.abandonedGeneration ?? 0)) return;
 
   state.volumes.put({ ...volume, generation });
 

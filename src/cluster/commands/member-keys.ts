@@ -13,7 +13,6 @@
 
 import type { TaskId } from '../../model/ids.js';
 import type { FinishedState, Task, Unique } from '../../model/model.js';
-import { hasRule } from '../../model/versions.js';
 import { getEnding, STOP_LEVELS, workflowOf } from '../../model/workflow.js';
 import { recordBytes } from '../codec/payload.js';
 import { listOpenChildren } from '../queries/history.js';
@@ -56,7 +55,7 @@ export function resolveKey(context: ApplyContext, task: TaskEntry): number {
 
   // A child is accepted after its deadline. It will never run, so it must not cancel a task that can.
   const isTooLateToReplace = replacesOthers(unique) && isOverdue(task, state.nowMs);
-  if (isTooLateToReplace && hasRule(state, 'lateChildren')) {
+  if (isTooLateToReplace) {
     missDeadline(context, task.id);
     return 0;
   }

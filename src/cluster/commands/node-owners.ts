@@ -22,7 +22,6 @@ import type { Command, Outcome } from '../../model/command.js';
 import type { NodeId } from '../../model/ids.js';
 import type { Node } from '../../model/node.js';
 import { isWithin, scopeOf } from '../../model/scope.js';
-import { hasRule } from '../../model/versions.js';
 import { sameJson } from '../codec/json.js';
 import type { ApplyContext, ClusterState } from '../state/state.js';
 
@@ -92,7 +91,7 @@ export function checkClaim(
     return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
 
   const node = state.nodes.get(nodeId);
-  if (node !== undefined && hasRule(state, 'nodesKeepTheirScope') && !coversNode(token, node))
+  if (node !== undefined && !coversNode(token, node))
     return { code: 'nodeOwned', nodeId, reason: 'narrowerToken' };
 
   const isAlive = node !== undefined && node.state !== 'lost';

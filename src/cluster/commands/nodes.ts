@@ -10,7 +10,6 @@ import type { Json } from '../../model/model.js';
 import { NODE_SPEC, type Node, type NodeSpec } from '../../model/node.js';
 import { addCrash } from '../../model/node-crashes.js';
 import { sortedKeys } from '../../model/options/types.js';
-import { hasRule } from '../../model/versions.js';
 import { toVolumeRef } from '../../model/volume.js';
 import { pickFields } from '../codec/fields.js';
 import { sameJson, sortedStrings } from '../codec/json.js';
@@ -207,7 +206,7 @@ function endPreviousProcess(
   const mayHaveShutDown = lost.length === 0 && exitsSilentlyWhenIdle(node.capabilities?.features);
   // A worker that has ended together with all managers says nothing about the health of its node.
   const isExcused = mayHaveShutDown || isFirstSinceOutage === true;
-  const hasCrashed = isUnclean && !isExcused && hasRule(state, 'nodeCrashes');
+  const hasCrashed = isUnclean && !isExcused;
   if (hasCrashed) node.crashes = addCrash(node.crashes, state.nowMs);
 
   const restartReason = hasCrashed ? 'the worker crashed' : 'the worker was restarted';

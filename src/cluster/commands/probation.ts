@@ -33,7 +33,6 @@ import {
 } from '../../model/probation.js';
 import { queueOf } from '../../model/queue.js';
 import { findCurrentProbation, type Service } from '../../model/service.js';
-import { hasRule } from '../../model/versions.js';
 import { findInstanceOf, listOfferedHandlers } from '../queries/instance-workers.js';
 import {
   countFreeTrials,
@@ -169,7 +168,7 @@ export function judgeGoodRun(
 function recordSuccessOnOld(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
   const { state } = context;
   const worker = findRolloutWorker(state, task, node);
-  if (worker?.role !== 'old' || !hasRule(state, 'probationOfRepairs')) return;
+  if (worker?.role !== 'old') return;
 
   const { service, record } = worker;
   const probation = findCurrentProbation(service);
@@ -232,15 +231,12 @@ function recordFailureOnNew(
   // The first error is worth showing even if its task cannot be compared.
   if (findTrial(enlisted, task.id) === undefined && record.comparisons.length > 0) return;
 
-  const withTaskQueue = hasRule(state, 'probationQueues')
-    ? withQueue(enlisted, queueOf(task))
-    : enlisted;
+  const withTaskQueue = withQueue(enlisted, queueOf(task));
   const located = { ...failure, historyLength: getHistoryLength(task) };
-  const warmUpMs = hasRule(state, 'probationWarmUp') ? WARM_UP_MS : null;
   putRecord(
     context,
     service,
-    withFailureOnNew(withTaskQueue, task.id, located, state.nowMs, warmUpMs),
+    withFailureOnNew(withTaskQueue, task.id, located, state.nowMs, WARM_UP_MS),
   );
 }
 
@@ -273,7 +269,7 @@ function recordFailureOnOld(
   if (trial) changed = withOutcomeOnOld(record, trial, false, state.nowMs);
   else if (!isRetry(task)) changed = withFirstTryOnOld(record, 'handler', false);
 
-  const isFirstLoss = isFinal && !record.hasLostTaskOnOld && hasRule(state, 'probationOfRepairs');
+  const isFirstLoss = isFinal && !record.hasLostTaskOnOld;
   if (isFirstLoss && !hasOvertakenOthers(state, service, task))
     changed = { ...changed, hasLostTaskOnOld: true };
   if (changed !== record) putRecord(context, service, changed);

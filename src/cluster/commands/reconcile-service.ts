@@ -238,7 +238,7 @@ function storeProgress(
     rollout: { ...service.rollout, brokenNodeIds },
     failures: service.failures.slice(-MAX_FAILURES),
     servedVersions: change.hasServed
-      ? [...listServedVersions(state, service).filter((number) => number !== version), version]
+      ? [...listServedVersions(service).filter((number) => number !== version), version]
       : servedVersions,
   };
 

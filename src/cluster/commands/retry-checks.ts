@@ -15,7 +15,6 @@ import { RECORD_LOST, type Task, type TaskSpec } from '../../model/model.js';
 import { type Halt, queueOf } from '../../model/queue.js';
 import { isRunOf } from '../../model/schedule.js';
 import { withStatus } from '../../model/spec.js';
-import { hasRule } from '../../model/versions.js';
 import { dependencyId } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
 import { findAwaited } from '../queries/waits.js';
@@ -92,7 +91,7 @@ export function checkTaskItself(
     finishedAt: null,
     result: null,
   });
-  const mayBeLate = !fresh && hasRule(state, 'lateUndoing') && onlyUndoes(context, finished);
+  const mayBeLate = !fresh && onlyUndoes(context, finished);
   if (isOverdue(retried, state.nowMs) && !mayBeLate)
     return {
       code: 'deadlineExceeded',

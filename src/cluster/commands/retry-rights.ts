@@ -18,7 +18,6 @@ import type { Task } from '../../model/model.js';
 import { addTo } from '../../model/multimap.js';
 import type { Restrictions } from '../../model/permissions.js';
 import { canSee, isWithin, type Scope, toScope } from '../../model/scope.js';
-import { hasRule } from '../../model/versions.js';
 import { fromTemplate, getCause, getEnding, workflowOf } from '../../model/workflow.js';
 import { findChildren } from '../queries/history.js';
 import { findTaskOrRemains, listMembers, type Reader } from '../queries/workflows.js';
@@ -43,7 +42,6 @@ export function checkRetryRights(
 ): Rejection | null {
   const rejection = checkTask(reader, command, subject);
   if (rejection !== null) return rejection;
-  if (!hasRule(reader.state, 'retryRights')) return null;
 
   const { taskId } = command;
   const task = findTaskOrRemains(reader, taskId);

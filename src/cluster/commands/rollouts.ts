@@ -50,7 +50,6 @@ import {
   type Service,
   type ServiceVersion,
 } from '../../model/service.js';
-import { hasRule } from '../../model/versions.js';
 import { followReferences } from '../queries/addresses.js';
 import { listPreviousHandlers } from '../queries/awaited-workers.js';
 import { findPlaces } from '../queries/places.js';
@@ -99,7 +98,7 @@ export function putService(
  */
 function markStartFromZero(state: ClusterState, { id, rollout }: Service): Rollout {
   const before = state.services.byId.get(id);
-  if (before === undefined || !hasRule(state, 'oldSuccessors')) return rollout;
+  if (before === undefined) return rollout;
 
   const wasMarked = before.rollout.state === 'progressing' && before.rollout.startsFromZero;
   const startsFromZero = rollout.state === 'progressing' && (before.replicas === 0 || wasMarked);

@@ -433,8 +433,8 @@ export function addVersion(
   };
 
   const needed = new Set([stableVersion, servedVersions.at(-1), contents.hold?.previous]);
-  needed.add(findRollbackTarget(context.state, service, added)?.number);
-  if (service.version > 0) needed.add(findRollbackTarget(context.state, service)?.number);
+  needed.add(findRollbackTarget(service, added)?.number);
+  if (service.version > 0) needed.add(findRollbackTarget(service)?.number);
   for (const { version } of services.instancesOf(service.id).values()) needed.add(version);
   for (const { version } of service.preflights ?? []) needed.add(version);
   const isKept = (candidate: number): boolean =>

@@ -12,7 +12,6 @@ import {
 } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import { createTask, withOptions } from '../../model/spec.js';
-import { hasRule } from '../../model/versions.js';
 import { workflowOf } from '../../model/workflow.js';
 import { pickFields } from '../codec/fields.js';
 import { payloadBytes } from '../codec/payload.js';
@@ -126,7 +125,7 @@ function submitLinked(context: ApplyContext, requested: FullSpec): Outcome {
 
   // A handler cannot catch the refusal of its children, and so could not undo its earlier steps. A
   // late child is therefore accepted, and fails like a child that is late a moment afterwards.
-  const mayBeLate = requested.own.links?.owner !== undefined && hasRule(state, 'lateChildren');
+  const mayBeLate = requested.own.links?.owner !== undefined;
   const specs = planLinkedTasks(context, requested, (spec) =>
     mayBeLate ? null : checkDeadlines(context, spec),
   );

@@ -23,7 +23,6 @@ import {
   type Service,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { areRivals, volumesOf } from '../../model/volume.js';
 import type { ClusterState } from '../state/state.js';
 import { findCrashLoop } from './crash-loops.js';
@@ -56,7 +55,7 @@ export const findPendingSchedule = (state: ClusterState, id: string): ScheduleSp
  */
 export function dropsHandler(state: ClusterState, { id, task }: ScheduleSpec): boolean {
   const old = state.schedules.get(id)?.task;
-  if (old === undefined || !hasRule(state, 'handlerChangesHoldSchedules')) return false;
+  if (old === undefined) return false;
 
   const kept = new Set(partsOf(task).map(({ run }) => run.name));
   return partsOf(old).some(({ run }) => run.type === 'handler' && !kept.has(run.name));
@@ -140,7 +139,7 @@ export function isLateCrash(state: ClusterState, service: Service, instance: Ins
   const history = state.deployments.open.get(service.application ?? '');
   if (!history?.plan || history.plan.isFirst || getLatest(history).rollbackTo !== null)
     return false;
-  if (service.rollout.state !== 'complete' || !hasRule(state, 'lateCrashesCount')) return false;
+  if (service.rollout.state !== 'complete') return false;
 
   const { rollouts, former } = history.plan;
   if (!rollouts.some(({ id }) => id === service.id)) return false;

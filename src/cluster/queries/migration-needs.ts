@@ -7,6 +7,7 @@
  */
 
 import { formatNames } from '../../model/counts.js';
+import type { FormerService } from '../../model/deployment.js';
 import { hasAmounts, scaleAmounts, subtractAmounts } from '../../model/places.js';
 import {
   getVersion,
@@ -15,15 +16,16 @@ import {
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
-import { hasRule } from '../../model/versions.js';
 import { toAmounts } from '../state/fit.js';
 import type { ClusterState } from '../state/state.js';
 import { findLiveService, findPlan, writeSameData } from './deployments.js';
-import { type ChangedService, gatherClues, mayServeMigration } from './migration-servers.js';
 import { findFittingNodes } from './preflights.js';
 import { isSame } from './services.js';
 
 const MAX_NAMED_SERVICES = 10;
+
+/** A service that has its new version, together with what it was before. */
+type ChangedService = FormerService & { readonly service: Service };
 
 /** The ids of the services without which the migrations of `migrating` may be unable to succeed. */
 export function findMigrationNeeds(
@@ -33,13 +35,7 @@ export function findMigrationNeeds(
 ): Set<string> {
   if (migrating.length === 0) return new Set();
 
-  const servers = hasRule(state, 'declaredMigrationNeeds')
-    ? []
-    : guessServers(state, changed, migrating);
-  const needed = withDependencies(state, [
-    ...migrating.flatMap(listDependencies),
-    ...servers.map(({ id }) => id),
-  ]);
+  const needed = withDependencies(state, migrating.flatMap(listDependencies));
 
   const starters = changed
     .map(({ service }) => service)
@@ -49,21 +45,6 @@ export function findMigrationNeeds(
     (candidate) => (lacksNode && freesRoom(candidate)) || handsOverData(candidate, starters),
   );
   return withDependencies(state, [...needed, ...inTheWay.map(({ id }) => id)]);
-}
-
-/** Only for cluster version 7, whose managers make the same guess. */
-function guessServers(
-  state: ClusterState,
-  changed: readonly ChangedService[],
-  migrating: readonly Service[],
-): ChangedService[] {
-  const migrations = migrating.map(gatherClues);
-  return changed.filter((candidate) => {
-    // A proxy in front of the web server starts after that server, so it cannot help its migration.
-    const earlier = withDependencies(state, [candidate.id]);
-    const clients = migrations.filter(({ serviceId }) => !earlier.has(serviceId));
-    return mayServeMigration(state, candidate, clients);
-  });
 }
 
 /**

@@ -40,7 +40,6 @@ import {
 import { queueOf } from '../../model/queue.js';
 import { findCurrentProbation, isJudged, isRollingOut, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { canEverFit } from '../state/fit.js';
 import { describeWork, failsMost, findRate, hasNoSuccessSinceFailure } from '../state/health.js';
 import { getQueueSettings } from '../state/queues/queue-table.js';
@@ -171,7 +170,6 @@ function isFailingOnAllOldWorkers(state: ClusterState, service: Service, task: P
 
 /** Whether the task has a better chance on the new version, and goes there without being a trial. */
 function isSaferOnNew(state: ClusterState, worker: RolloutWorker, task: PlannedTask) {
-  if (!hasRule(state, 'probationOfRepairs')) return false;
   const { service, probation, record } = worker;
 
   if (!isFailingOnNew(record)) {
@@ -362,7 +360,7 @@ export function movesFailingSteps(state: ClusterState, task: Task, node: NodeEnt
   if (role !== 'old') return isUnprovenFor(state, task, node) && hasOldWorker(state, service, task);
 
   const hasNewVersion = findCurrentProbation(service) !== null;
-  return hasNewVersion && isOldVersionNoBetter(record) && hasRule(state, 'probationOfRepairs');
+  return hasNewVersion && isOldVersionNoBetter(record);
 }
 
 /** Whether the handler's comparisons still need the old workers. */

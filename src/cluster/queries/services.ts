@@ -24,7 +24,6 @@ import {
   toInstanceSpec,
 } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { volumesOf } from '../../model/volume.js';
 import { sameJson } from '../codec/json.js';
 import type { NodeLoad } from '../state/entries.js';
@@ -113,7 +112,7 @@ export const isLeaving = (node: NodeEntry | undefined): boolean =>
  * outlives a restart of its worker, so the labels of its node can change while it runs.
  */
 export function isRuledOutByLabels(state: ClusterState, service: Service, nodeId: NodeId | null) {
-  if (service.replicas === null || !hasRule(state, 'replicasFollowLabels')) return false;
+  if (service.replicas === null) return false;
   const node = nodeId === null ? undefined : state.nodes.get(nodeId);
   return node !== undefined && !suitsLabels(node, getVersion(service));
 }
@@ -280,10 +279,10 @@ const mayBeSameImage = (a: string | null, b: string | null): boolean =>
  * user applies v3 to fix it. A rollback must then go to v1. A single writer's version stays in the
  * list, because it may have changed the data.
  */
-export function listServedVersions(state: ClusterState, service: Service) {
+export function listServedVersions(service: Service) {
   const { servedVersions, stableVersion } = service;
   const stableIndex = servedVersions.indexOf(stableVersion ?? 0);
-  if (stableIndex < 0 || !hasRule(state, 'supersededVersionsAreSkipped')) return servedVersions;
+  if (stableIndex < 0) return servedVersions;
 
   return servedVersions.filter(
     (number, index) => index <= stableIndex || isSingleWriter(getVersion(service, number)),
@@ -295,12 +294,8 @@ export function listServedVersions(state: ClusterState, service: Service) {
  * values of secrets count as a difference only until `from` has served, because from then on a
  * rollback keeps those values.
  */
-export const findRollbackTarget = (
-  state: ClusterState,
-  service: Service,
-  from = getVersion(service),
-) =>
-  listServedVersions(state, service)
+export const findRollbackTarget = (service: Service, from = getVersion(service)) =>
+  listServedVersions(service)
     .map((number) => getVersion(service, number))
     .findLast(
       (served) =>

@@ -70,8 +70,6 @@ const PREFIX = {
 
 const UNREADABLE = 'its record is unreadable';
 
-export const hasCalls = (records: Records): boolean => records.entities(PREFIX.calls).length > 0;
-
 /** Replaces a lost meta record. */
 export const encodeDefaultMeta = (version: ClusterVersion): Uint8Array =>
   encodeMeta({ ...createState(), version });

@@ -25,7 +25,6 @@ import { raiseVersion } from '../../cluster/commands/versions.js';
 import { listMissingSecrets } from '../../cluster/queries/secrets.js';
 import {
   encodeDefaultMeta,
-  hasCalls,
   type Reconciliation,
   reconcile,
 } from '../../cluster/salvage/reconcile.js';
@@ -39,7 +38,6 @@ import {
   type ClusterVersion,
   isBeforeOldest,
   OLDEST_VERSION,
-  RULES,
   VERSIONS,
 } from '../../model/versions.js';
 import { parseAddressBook } from '../members/address-book.js';
@@ -80,9 +78,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   const { entries, gaps } = readEntries(remains, appliedIndex, lastIndex);
 
   const hasMeta = records.get(META_KEY) !== undefined;
-  const assumedVersion = hasMeta
-    ? undefined
-    : getNewer(inferVersion(remains, appliedIndex), inferVersionFromRecords(records, entries));
+  const assumedVersion = hasMeta ? undefined : inferVersion(remains, appliedIndex);
   const reconciled = merged.needsReconciling
     ? reconcile(records, revision(appliedIndex), assumedVersion)
     : { losses: [], returned: [], findings: [] };
@@ -153,11 +149,6 @@ function mayHaveLostInitialVersion(
   return findLastVersion(entries.filter(({ index }) => index < gapIndex)) === null;
 }
 
-/** A record shows only the version that introduced its kind, so the log may know a newer version. */
-function getNewer(fromLog: ClusterVersion, fromRecords: ClusterVersion | null): ClusterVersion {
-  return fromRecords !== null && fromRecords.number > fromLog.number ? fromRecords : fromLog;
-}
-
 /** The cluster version at `appliedIndex`, as far as the surviving log shows it. */
 function inferVersion(remains: Remains, appliedIndex: number): ClusterVersion {
   const { entries, gaps } = readEntries(remains, 0, appliedIndex);
@@ -167,19 +158,6 @@ function inferVersion(remains: Remains, appliedIndex: number): ClusterVersion {
   const mayHaveLostUpgrade =
     isBeforeOldest(last.version) && gaps.some(({ from }) => from > last.index);
   return mayHaveLostUpgrade ? OLDEST_VERSION : last.version;
-}
-
-/**
- * The whole log may have been compacted, but the record of a call shows the version too.
- * `entries` are those that will be replayed. Returns null if nothing is known.
- */
-function inferVersionFromRecords(
-  records: Records,
-  entries: readonly Entry[],
-): ClusterVersion | null {
-  const isUpgradeAhead = entries.some((entry) => findUpgrade(tryReadBatch(entry)) !== undefined);
-  if (isUpgradeAhead) return null;
-  return hasCalls(records) ? toVersion(RULES.recordedCalls.since) : null;
 }
 
 /**

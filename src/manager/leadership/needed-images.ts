@@ -99,7 +99,7 @@ function listVersionsInUse(state: ClusterState, service: Service) {
   return new Set([
     service.version,
     service.stableVersion,
-    findRollbackTarget(state, service)?.number,
+    findRollbackTarget(service)?.number,
     // `failedAt` is 0 unless the instance has failed.
     ...instances.filter(({ failedAt }) => failedAt === 0).map(({ version }) => version),
   ]);

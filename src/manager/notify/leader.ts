@@ -6,13 +6,7 @@
  */
 import type { ClusterState } from '../../cluster/state/state.js';
 import { ALERT_KINDS } from '../../model/alert-kinds.js';
-import {
-  type Channel,
-  type ChannelTarget,
-  type Delivery,
-  type Problem,
-  selectStorableProblems,
-} from '../../model/channel.js';
+import type { Channel, ChannelTarget, Delivery, Problem } from '../../model/channel.js';
 import { toWallTime } from '../../model/dates.js';
 import { nodeId } from '../../model/ids.js';
 import { isRollingOut } from '../../model/service.js';
@@ -232,8 +226,7 @@ export class LeaderNotifier {
   /** If the commit fails, the next tick tries again. Sending never waits for a commit. */
   async #store(id: string, sender: Sender): Promise<void> {
     const { replica } = this.#context.sources;
-    const { courier } = sender.outbox;
-    const problems = selectStorableProblems(sender.outbox.problems, replica.state.version);
+    const { courier, problems } = sender.outbox;
     const summary = summarize(problems, courier.last);
     const isCurrent = this.#senders.get(id) === sender && replica.leadership === this.leadership;
     if (summary === sender.storedSummary || sender.isStoring || !isCurrent) return;

@@ -33,7 +33,6 @@ import {
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
-import { hasRule } from '../../model/versions.js';
 import { createSpread } from './placer.js';
 import type { Plan } from './plan.js';
 import { fitInstances } from './spread.js';
@@ -69,7 +68,7 @@ export const hasServed = ({ servedVersions, version }: Service): boolean =>
 /** The version that succeeds an old instance now, or null if the desired version does. */
 export function findVersionToKeep(plan: Plan): ServiceVersion | null {
   const { service, fallback, instances, context } = plan;
-  if (fallback === null || !hasRule(context.state, 'oldSuccessors')) return null;
+  if (fallback === null) return null;
 
   const isNeededForProbation =
     service.replicas !== null &&

@@ -154,9 +154,6 @@ t.test('a child is left out if its own parent has given up, or starts afresh', a
     [retry('waits'), { ...retry('of-waits:0'), unlessGivenUp: true }],
   );
   t.equal((await plan(cluster, { matches, options: { fresh: true } })).ids, 'waits');
-
-  cluster.useVersion7();
-  t.same(plain.targets[1]?.decide(), retry('of-waits:0'), 'older managers lack that check');
 });
 
 t.test('a parent can still give up between the search and the command', async (t) => {

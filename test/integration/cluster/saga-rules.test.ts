@@ -148,8 +148,6 @@ const RETRIED: Record<string, () => RetryStory> = {
     afterProtectedChildFailed(start()).append('a', { ...begun('log'), seen: 4 }),
   'has started it in nonCancellable, and is past its deadline': () =>
     afterChildFailed(undoing(TWO_CHILDREN), DEADLINE).pass(MINUTE_MS).end('a', 'failed'),
-  'has started it after an error at cluster version 7': () =>
-    afterProtectedChildFailed(start().useVersion7(), failed('pay')).append('a', REFUND),
 };
 
 for (const [what, createStory] of Object.entries(RETRIED))
@@ -462,12 +460,6 @@ t.test('harmless children do not make a parent forget the child that is undone',
     for (const { id } of others) fail(cluster, `w${id}`, entry);
     t.same(cluster.task('a').status.history?.undoneChildren, ['w:0']);
   }
-});
-
-t.test('a parent learns the obstacle of its child also at cluster version 7', async (t) => {
-  const cluster = start().useVersion7().append('a', ONE_CHILD);
-  fail(cluster, 'w:0', failed('pay'), REFUND).end('a', 'failed');
-  t.match(tryRetry(cluster), /child w:0 must be retried first/);
 });
 
 t.test('a retry looks for obstacles in sixteen generations of children', async (t) => {

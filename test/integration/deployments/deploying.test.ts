@@ -99,21 +99,15 @@ for (const [name, earlier, db] of [
     runs('db', { ...DATA, ...PORT }),
   ],
 ] as const)
-  for (const [condition, open, dependsOn] of [
-    ['with dependsOn', Shop.open, ['db']],
-    ['without dependsOn at cluster version 7', Shop.openAtVersion7, []],
-  ] as const)
-    t.test(`2: ${condition}, a migration reaches a database ${name}`, async (t) => {
-      const shop = await open(...earlier);
-      await shop.apply(
-        release('v2', { db, web: runs('v2', { ...MIGRATES, dependsOn: [...dependsOn] }) }),
-      );
+  t.test(`2: with dependsOn, a migration reaches a database ${name}`, async (t) => {
+    const shop = await Shop.open(...earlier);
+    await shop.apply(release('v2', { db, web: runs('v2', { ...MIGRATES, dependsOn: ['db'] }) }));
 
-      await shop.untilRunning('db', 'db');
-      await shop.cluster.succeed(await shop.untilMigrating('web'));
-      await shop.until('succeeded');
-      t.same(shop.running(), { ...allAt('v2'), db: 'db' });
-    });
+    await shop.untilRunning('db', 'db');
+    await shop.cluster.succeed(await shop.untilMigrating('web'));
+    await shop.until('succeeded');
+    t.same(shop.running(), { ...allAt('v2'), db: 'db' });
+  });
 
 t.test('2: in a first deployment, a migration reaches a database without dependsOn', async (t) => {
   const shop = await Shop.open();

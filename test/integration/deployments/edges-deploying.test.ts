@@ -47,11 +47,6 @@ t.test('2: a service that is scaled to 0 stops during the migration', async (t) 
   const shop = await StateShop.open(release('v1'));
   await shop.begin(scaledDown);
   t.same(shop.running(), { web: 'v1', worker: '', report: 'v1' });
-
-  const older = await StateShop.open(release('v1'));
-  older.useVersion(7);
-  await older.begin(scaledDown);
-  t.same(older.running(), allAt('v1'), 'at cluster version 7, it waits');
 });
 
 t.test('2: in a first deployment, no service waits for the migration of another', async (t) => {
@@ -107,10 +102,6 @@ t.test('3: a schedule whose handler changes is held back', async (t) => {
   t.notOk(shop.schedule('digest').isPruned, 'this schedule keeps its handler');
 
   shop.crashWeb();
-  t.equal(shop.schedule().isPruned, false);
-
-  shop.useVersion(7);
-  await shop.begin(withHandler('slow', 'sendReport'));
   t.equal(shop.schedule().isPruned, false);
 });
 

@@ -93,18 +93,12 @@ t.test('9: the deployment names the earliest failure', async (t) => {
 });
 
 t.test('9: a failed migration names the services that have waited for it', async (t) => {
-  for (const [version, waitingIds] of [
-    [8, ['shop.worker']],
-    [7, undefined],
-  ] as const) {
-    const shop = await StateShop.open(release('v1'));
-    shop.useVersion(version);
-    await shop.begin(release('v2', { web: runs('v2', MIGRATES) }));
-    shop.endMigration('web', 1);
-    shop.untilState('failed');
-    t.same(shop.latest.failure?.waitingIds, waitingIds);
-    t.same(shop.running(), allAt('v1'));
-  }
+  const migrating = await StateShop.open(release('v1'));
+  await migrating.begin(release('v2', { web: runs('v2', MIGRATES) }));
+  migrating.endMigration('web', 1);
+  migrating.untilState('failed');
+  t.same(migrating.latest.failure?.waitingIds, ['shop.worker']);
+  t.same(migrating.running(), allAt('v1'));
 
   const shop = await StateShop.open(release('v1'));
   await shop.fail(release('crash'));
@@ -118,10 +112,6 @@ t.test('9: a late crash does not count if the release cannot be at fault', async
 
   const first = await StateShop.open();
   t.equal(await countsCrash(first, {}), false, 'in a first deployment');
-
-  const older = await open();
-  older.useVersion(7);
-  t.equal(await countsCrash(older, {}), false, 'at cluster version 7');
 
   const unchanged = await open();
   await countsCrash(unchanged, { worker: runs('v1') });

@@ -216,17 +216,15 @@ t.test('26: a pruned database leaves its data to the writer of a failed deployme
   t.same(shop.kept, { old: 'dataTakenOver' });
 });
 
-for (const [name, next, version, returns] of [
-  ['has written to its data', database('v2'), 8, false],
-  ['has written to its data at cluster version 7', database('v2'), 7, true],
-  ['had the same code', database('v1'), 8, true],
-  ['had other data', database('v2', '/srv/other'), 8, true],
-  ['has never run', { ...database('v2'), replicas: 0 }, 8, true],
+for (const [name, next, returns] of [
+  ['has written to its data', database('v2'), false],
+  ['had the same code', database('v1'), true],
+  ['had other data', database('v2', '/srv/other'), true],
+  ['has never run', { ...database('v2'), replicas: 0 }, true],
 ] as const) {
   const verb = returns ? 'returns' : 'does not return';
   t.test(`26: a database ${verb} if a removed service ${name}`, async (t) => {
     const shop = await StateShop.open(release('v1', { old: database('v1') }));
-    shop.useVersion(version);
     await shop.deploy(release('v1', { next }), PRUNE);
     shop.remove('next');
     await shop.rollBack();
@@ -373,13 +371,6 @@ for (const [name, second] of Object.entries({
     t.equal(shop.service('shop.web').spreadBy, null);
   });
 }
-
-t.test('at cluster version 7, the oldest target is dropped in any case', async (t) => {
-  const shop = await StateShop.open(file({ web: idle('v1') }), file({ web: idle('v2') }));
-  shop.useVersion(7);
-  for (const n of range(3, 12)) await shop.deploy({ schedules: { report: scheduled(`v${n}`) } });
-  t.same(listRollbackTargets(shop.history), range(2, 11));
-});
 
 t.test('a new application drops only the histories of applications without parts', async (t) => {
   const shop = await StateShop.open();

@@ -163,9 +163,3 @@ t.test('9: a crash counts while the database has yet to be stopped', async (t) =
   await shop.apply(slowly('v2', { db: runs('v2', { ...DATA, dependsOn: ['worker'] }) }));
   t.equal(await crash(shop), 'failed');
 });
-
-t.test('9: at cluster version 7, such a crash does not count', async (t) => {
-  const shop = await Shop.openAtVersion7(release('v1'));
-  await shop.apply(slowly('v2'));
-  t.equal(await crash(shop), 'progressing');
-});

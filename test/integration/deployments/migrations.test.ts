@@ -59,13 +59,6 @@ t.test('1, 20: scaling up again during the migration starts the old code', async
   t.same(shop.running(), allAt('v1'));
 });
 
-t.test('2: at cluster version 7, scaling to 0 waits for the migration', async (t) => {
-  const shop = await Shop.openAtVersion7(release('v1'));
-  await shop.apply(file({ replicas: 0 }));
-  await shop.cluster.elapse(2000);
-  t.same(shop.running(), allAt('v1'));
-});
-
 /** Only `worker` and `db` wait for the migration without the file having asked for that. */
 const OTHERS = {
   db: runs('db', { ...DATA, queue: 'data' }),
@@ -125,11 +118,4 @@ t.test('2: other failures do not suggest dependsOn', async (t) => {
   await shop.apply(release('v1', { web: runs('v2', MIGRATES) }));
   await shop.cluster.crash(await shop.untilMigrating('web'));
   t.notMatch((await shop.until('failed')).failure?.reason, /dependsOn/, 'nothing was waiting');
-});
-
-t.test('2: at cluster version 7, a failure does not store the waiting services', async (t) => {
-  const shop = await Shop.openAtVersion7(release('v1'));
-  await shop.apply(file({}));
-  await shop.cluster.crash(await shop.untilMigrating('web'));
-  t.notMatch((await shop.until('failed')).failure?.reason, /dependsOn/);
 });

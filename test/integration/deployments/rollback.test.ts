@@ -292,14 +292,6 @@ t.test('so do files that change only the settings of a service', async (t) => {
   t.equal((await listTargets(shop)).at(-1), 17, 'v2 is the previous release now');
 });
 
-t.test('before cluster version 8, the oldest step is dropped in any case', async (t) => {
-  const shop = await Shop.open(release('v1'), release('v2'));
-  await shop.cluster.setVersion({ number: 7, release: '0.10.0', next: null });
-  for (let index = 0; index < 10; index++)
-    await shop.deploy({ ...release('v2'), schedules: { report: scheduled(`r${index}`) } });
-  t.equal((await listTargets(shop)).at(-1), 2);
-});
-
 t.test('the history of an application without parts is dropped', async (t) => {
   const shop = await Shop.open({ schedules: { report: scheduled('v1') } });
   await shop.cluster.call('removeSchedule', REPORT);

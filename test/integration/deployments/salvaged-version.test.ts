@@ -53,28 +53,6 @@ t.test('without any trace of the version, the oldest supported version is assume
   t.same(state.version, { number: 7, release: '0.10.0', next: null });
 });
 
-t.test('the log decides if it shows a newer version than the records do', async (t) => {
-  const { log, records, lastIndex, version } = await readDisk();
-  const entries = new Map(log.slice(-1).map((entry) => [entry.index, () => entry]));
-  records.delete(META_KEY);
-
-  const { state } = await salvage({ records, entries, lastIndex, hasLostRecords: () => true });
-
-  t.same(state.version, version);
-});
-
-t.test('the record of a call shows cluster version 8, if the log was compacted', async (t) => {
-  const sim = await VirtualCluster.open();
-  const stamp = { term: null, call: { id: 'a', tryNumber: 1 } };
-  await sim.wait(sim.call(sim.leader, 'pause', { body: {} }, { stamp }));
-  const { records, lastIndex } = await readLeaderDisk(sim);
-  records.delete(META_KEY);
-
-  const { state } = await salvage({ records, lastIndex, hasLostRecords: () => true });
-
-  t.equal(state.version.number, 8);
-});
-
 t.test('a deployment in the log shows the version, if the first command is lost', async (t) => {
   const { log, lastIndex, version } = await readDisk();
   const surviving = log.filter(

@@ -117,9 +117,3 @@ t.test('3: the note appears only if the schedule will have to wait', async (t) =
   t.same(await listNotes(shop, second()), ['shop.report schedulePaused'], 'the file is repeated');
   t.same(await listNotes(shop, every2s(RENAMED)), [], 'the schedule is stored at once');
 });
-
-t.test('3: at cluster version 7, the schedule keeps running', async (t) => {
-  const shop = await Shop.openAtVersion7(first());
-  t.same(await listNotes(shop, second()), []);
-  t.ok((await countRuns(shop)) > 0);
-});

@@ -51,13 +51,3 @@ t.test('a superseded version that may have changed its data is not skipped', asy
 
   t.equal(await rollBack(shop), 2);
 });
-
-t.test(
-  'at cluster version 7, the superseded version stays among those that have served',
-  async (t) => {
-    const shop = await Shop.openAtVersion7(file('v1'));
-    await serveBroken(shop);
-    await shop.deploy(file('fix'));
-    t.same(shop.cluster.state.services.byId.get('shop.worker')?.servedVersions, [1, 2, 3]);
-  },
-);

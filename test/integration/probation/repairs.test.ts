@@ -8,7 +8,6 @@ import {
   type FleetOptions,
   openFleet,
   throws,
-  VERSION_7,
   works,
 } from '../../unit/probation/fleet.js';
 
@@ -192,42 +191,22 @@ t.test('a new leader knows that the old version has completed a job', async (t) 
   t.same(await listRuns(fleet, await fleet.submit('mail', { maxAttempts: 1 })), ['succeeded']);
 });
 
-for (const [name, shape, runs] of [
-  ['a task', PLAIN, ['failed', 'failed', 'failed']],
-  ['a step', IN_STEP, ['failed']],
-] as const) {
-  t.test(`before the upgrade is finished, ${name} stays on the old version`, async (t) => {
-    const fleet = await openRepair(t, shape);
-    await fleet.cluster.setVersion(VERSION_7);
-    await occupyTrials(fleet);
+t.test('a task is pending if a drain overtakes the move of its step', async (t) => {
+  const fleet = await openRepair(t, IN_STEP);
+  const { cluster } = fleet;
+  const { taskId, epoch } = must(cluster.listAssignments()[0], 'an instance runs');
+  await cluster.joinWith('second', { instance: { taskId, epoch } });
+  const id = await fleet.submit('work');
+  await fleet.elapse(400);
 
-    t.same(await listRuns(fleet, await fleet.submit()), runs);
-    t.notMatch(JSON.stringify(fleet.service), /hasLostTaskOnOld/);
-  });
-}
+  await cluster.call('drainNode', { params: { id: 'second' }, query: { deadline: '100ms' } });
+  cluster.holdsStops = true;
+  await cluster.elapse(1000);
+  const worker = must(cluster.workers.get('second'), 'the worker has joined');
+  const errors = [{ name: 'NonRetryableError', message: 'moved', code: 'stepMoved' }];
+  const result = { error: 'moved', errors, nonRetryable: true };
+  const [attemptEpoch] = worker.attempts.keys();
+  await cluster.report(worker, [{ taskId: id, epoch: attemptEpoch, state: 'failed', result }]);
 
-for (const [version, state] of [
-  [null, 'pending'],
-  [VERSION_7, 'failed'],
-] as const) {
-  t.test(`a task is ${state} if a drain overtakes the move of its step`, async (t) => {
-    const fleet = await openRepair(t, IN_STEP);
-    const { cluster } = fleet;
-    if (version !== null) await cluster.setVersion(version);
-    const { taskId, epoch } = must(cluster.listAssignments()[0], 'an instance runs');
-    await cluster.joinWith('second', { instance: { taskId, epoch } });
-    const id = await fleet.submit('work');
-    await fleet.elapse(400);
-
-    await cluster.call('drainNode', { params: { id: 'second' }, query: { deadline: '100ms' } });
-    cluster.holdsStops = true;
-    await cluster.elapse(1000);
-    const worker = must(cluster.workers.get('second'), 'the worker has joined');
-    const errors = [{ name: 'NonRetryableError', message: 'moved', code: 'stepMoved' }];
-    const result = { error: 'moved', errors, nonRetryable: true };
-    const [attemptEpoch] = worker.attempts.keys();
-    await cluster.report(worker, [{ taskId: id, epoch: attemptEpoch, state: 'failed', result }]);
-
-    t.equal((await fleet.getTask(id)).state, state);
-  });
-}
+  t.equal((await fleet.getTask(id)).state, 'pending');
+});

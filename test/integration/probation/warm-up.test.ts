@@ -9,11 +9,9 @@ import { slow } from '../../slow.js';
 import {
   type Fleet,
   type FleetOptions,
-  getVerdictMs,
   MAILERS,
   openFleet,
   throws,
-  VERSION_7,
   works,
 } from '../../unit/probation/fleet.js';
 
@@ -180,14 +178,4 @@ t.test('the error about a missing worker names the setting for a lock', async (t
     'rolledBack',
   );
   t.match(fleet.service.rollout.failure?.reason, containing('set update.maxSurge to 0'));
-});
-
-t.test('before the upgrade is finished, a comparison has no warm-up', async (t) => {
-  const fleet = await openFleet(t, MAILERS);
-  await fleet.cluster.setVersion(VERSION_7);
-  fleet.addLoad(5);
-
-  t.equal(await fleet.rollOut('v2'), 'rolledBack');
-  t.ok(getVerdictMs(fleet) < 6000);
-  t.notMatch(JSON.stringify(fleet.service), /warmUp/);
 });

@@ -392,20 +392,13 @@ t.test('any role chooses the first retention of a volume', async (t) => {
 });
 
 t.test('the backups of a volume that has opted out keep their retention', async (t) => {
-  for (const [number, expected] of [
-    [8, { daily: 365 }],
-    // This version cannot remember the former retention, so that of the store applies.
-    [7, {}],
-  ] as const) {
-    const cluster = await open({ db: { ...DUMP, keep: { daily: 365 } } });
-    await backUp(cluster);
-    await cluster.setVersion({ ...cluster.state.version, number });
+  const cluster = await open({ db: { ...DUMP, keep: { daily: 365 } } });
+  await backUp(cluster);
 
-    await applyAs(cluster, 'admin', false);
-    await applyAs(cluster, 'execute', undefined);
-    t.same(await applyAs(cluster, 'execute', ONLY_LAST), ['retentionKept']);
-    t.same(getKeep(cluster), expected);
-  }
+  await applyAs(cluster, 'admin', false);
+  await applyAs(cluster, 'execute', undefined);
+  t.same(await applyAs(cluster, 'execute', ONLY_LAST), ['retentionKept']);
+  t.same(getKeep(cluster), { daily: 365 });
 });
 
 t.test('forced backups push out only those of the same hour', async (t) => {
@@ -419,22 +412,17 @@ t.test('forced backups push out only those of the same hour', async (t) => {
   t.same([ids.includes(ofEarlierHour), ids.includes(ofThisHour)], [true, false]);
 });
 
-for (const [number, isKept] of [
-  [8, true],
-  [7, false],
-] as const)
-  t.test(`backups that the role execute forces, under cluster version ${number}`, async (t) => {
-    const cluster = await open({ db: { ...ONLY_LAST, every: '7d' } });
-    const good = await backUp(cluster);
-    await cluster.setVersion({ ...cluster.state.version, number });
+t.test('backups that the role execute forces do not push out an older backup', async (t) => {
+  const cluster = await open({ db: { ...ONLY_LAST, every: '7d' } });
+  const good = await backUp(cluster);
 
-    for (let count = 0; count < 4; count++) {
-      await cluster.call('backUpVolume', named('shop.db'), callerOf('execute'));
-      await backUp(cluster);
-    }
-    const ids = await listBackupIds(cluster);
-    t.same([ids.includes(good), ids.length], [isKept, isKept ? 2 : 1]);
-  });
+  for (let count = 0; count < 4; count++) {
+    await cluster.call('backUpVolume', named('shop.db'), callerOf('execute'));
+    await backUp(cluster);
+  }
+  const ids = await listBackupIds(cluster);
+  t.same([ids.includes(good), ids.length], [true, 2]);
+});
 
 t.test('nor does a shorter `every` of the role execute push out all backups', async (t) => {
   const cluster = await open({ db: ONLY_LAST });

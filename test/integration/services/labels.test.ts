@@ -167,12 +167,3 @@ t.test('an instance of a global service is stopped at once', async (t) => {
   await cluster.elapse(1000);
   t.same(idsOf(await cluster.get('web')), []);
 });
-
-t.test('under cluster version 7, a replica stays', async (t) => {
-  const { cluster, ids } = await deployOnFirstNode({ exclusive: true, leaseDuration: '5m' }, 'a');
-  await cluster.setVersion({ ...cluster.state.version, number: 7 });
-
-  await cluster.join('w1', 'b');
-  await cluster.elapse(3000);
-  t.same([await cluster.listed('web'), cluster.preflights], [ids, []]);
-});

@@ -73,19 +73,6 @@ for (const [ending, end] of Object.entries(ENDINGS))
     cluster.sim.checkAll();
   });
 
-t.test('under cluster version 7, the new version takes the replica', async (t) => {
-  const cluster = await ServiceCluster.withWorkers(2);
-  await cluster.setVersion({ ...cluster.state.version, number: 7 });
-  await beginBadUpdate(cluster);
-
-  await crashVersion(cluster, 1);
-  t.same(await describe(cluster), ['v2 starting']);
-
-  await cluster.scale('web', 0);
-  await cluster.scale('web', 1);
-  t.equal(cluster.state.services.byId.get('web')?.rollout.startsFromZero, undefined);
-});
-
 t.test('a successor may take its time to start, and continues the count of restarts', async (t) => {
   const cluster = await ServiceCluster.withWorkers(2);
   await beginBadUpdate(cluster, { replicas: 3 });

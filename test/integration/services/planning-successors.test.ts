@@ -37,23 +37,13 @@ for (const [mode, fields] of Object.entries({ replicated: {}, global: GLOBAL }))
     t.equal(cluster.find('v1@n1:starting').instance.restarts, 1);
   });
 
-  t.test(
-    `${mode}: it does not at cluster version 7, or if the update may stop first`,
-    async (t) => {
-      const older = await serving([4], program('v1', fields));
-      older.useVersion(7);
-      t.equal(await crashDuringUpdate(older, fields), 'v2@n1:starting');
-
-      const cluster = await serving(
-        [4, 4],
-        program('v1', mode === 'global' ? GLOBAL : replicas(2)),
-      );
-      await cluster.define(program('slow', fields, { update: { maxSurge: 0, maxUnavailable: 1 } }));
-      cluster.crash('v1@n2');
-      cluster.run(1);
-      t.equal(cluster.instances(), 'v2@n1:starting v2@n2:starting');
-    },
-  );
+  t.test(`${mode}: it does not if the update may stop first`, async (t) => {
+    const cluster = await serving([4, 4], program('v1', mode === 'global' ? GLOBAL : replicas(2)));
+    await cluster.define(program('slow', fields, { update: { maxSurge: 0, maxUnavailable: 1 } }));
+    cluster.crash('v1@n2');
+    cluster.run(1);
+    t.equal(cluster.instances(), 'v2@n1:starting v2@n2:starting');
+  });
 
   t.test(`${mode}: it leaves the only room to the new version`, async (t) => {
     const cluster = await serving([1], program('v1', fields));

@@ -4,9 +4,8 @@
  * tests fail when a name is added, to remind you that the name needs a gate.
  */
 import { ROLES } from '../../../src/model/access.js';
-import { ALERT_KINDS } from '../../../src/model/alert-kinds.js';
 import { VOLUME_CONTENTS } from '../../../src/model/backups/volumes.js';
-import { FORMAT_VERSIONS } from '../../../src/model/channel.js';
+import { CHANNEL_FORMATS } from '../../../src/model/channel.js';
 import { APPENDED_KINDS } from '../../../src/model/history.js';
 import { TASK_KINDS } from '../../../src/model/kind.js';
 import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/model.js';
@@ -17,47 +16,40 @@ import t from '../../exact-tap.js';
 
 interface StoredNames {
   readonly list: readonly string[];
-  /** The names that release 0.10.0 knows. Never add a name to this text. */
-  readonly version7: string;
+  /** The names that release 0.12.0 knows. Never add a name to this text. */
+  readonly version9: string;
   /** Each later name, with the rule that keeps the name out of the log during an upgrade. */
   readonly later?: Readonly<Record<string, Rule>>;
 }
 
 const STORED_NAMES: readonly StoredNames[] = [
-  { list: ROLES, version7: 'metrics read submit execute operate admin worker manager' },
-  { list: APPENDED_KINDS, version7: 'begin step failure backoff sleep wait children note' },
-  { list: TASK_KINDS, version7: 'job workflow instance rollout backup' },
+  { list: ROLES, version9: 'metrics read submit execute operate admin worker manager' },
+  { list: APPENDED_KINDS, version9: 'begin step failure backoff sleep wait children note' },
+  { list: TASK_KINDS, version9: 'job workflow instance rollout backup' },
   {
     list: CONDITIONS,
-    version7: 'succeeded succeededOrSkipped failed ranAndFailed finished always',
+    version9: 'succeeded succeededOrSkipped failed ranAndFailed finished always',
   },
-  { list: TASK_STATES, version7: 'pending assigned running succeeded failed cancelled' },
+  { list: TASK_STATES, version9: 'pending assigned running succeeded failed cancelled' },
   {
     list: ATTEMPT_OUTCOMES,
-    version7:
+    version9:
       'succeeded failed timedOut cancelled released postponed suspended skipped rejected lost',
   },
   {
     list: RUN_OUTCOMES,
-    version7: 'succeeded failed cancelled overlap paused missed expired rejected changed',
+    version9: 'succeeded failed cancelled overlap paused missed expired rejected changed',
   },
-  { list: HEALTH_STATES, version7: 'waiting starting healthy unhealthy restarting stopping' },
-  { list: ROLLOUT_STATES, version7: 'progressing complete rollingBack rolledBack failed' },
-  { list: VOLUME_CONTENTS, version7: 'tar.gz dump.gz' },
+  { list: HEALTH_STATES, version9: 'waiting starting healthy unhealthy restarting stopping' },
+  { list: ROLLOUT_STATES, version9: 'progressing complete rollingBack rolledBack failed' },
+  { list: VOLUME_CONTENTS, version9: 'tar.gz dump.gz' },
+  { list: CHANNEL_FORMATS, version9: 'slack discord ntfy alertmanager heartbeat' },
 ];
 
-t.test('each stored name is known to 0.10.0, or has a rule', async (t) => {
-  for (const { list, version7, later = {} } of STORED_NAMES)
+t.test('each stored name is known to 0.12.0, or has a rule', async (t) => {
+  for (const { list, version9, later = {} } of STORED_NAMES)
     t.same(
       list.filter((name) => !(name in later)),
-      version7.split(' '),
+      version9.split(' '),
     );
-});
-
-t.test('no new alert code or format claims to be known to 0.10.0', async (t) => {
-  const countOld = (table: Record<string, { since: number }>): number =>
-    Object.values(table).filter(({ since }) => since <= 7).length;
-
-  t.equal(countOld(ALERT_KINDS), 58);
-  t.equal(countOld(FORMAT_VERSIONS), 5);
 });

@@ -54,13 +54,6 @@ export class Shop {
     return shop;
   }
 
-  /** Like `open`, at the cluster version of 0.10.0. */
-  static async openAtVersion7(...files: Manifest[]): Promise<Shop> {
-    const shop = await Shop.open(...files);
-    await shop.cluster.setVersion({ number: 7, release: '0.10.0', next: null });
-    return shop;
-  }
-
   apply(file: Manifest, query: object = {}) {
     return this.cluster.call('apply', { body: { name: 'shop', ...file }, query });
   }

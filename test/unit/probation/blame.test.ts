@@ -51,7 +51,6 @@ t.test('the move of a step is free although a drain has overtaken its report', a
   };
   t.equal(failAfterDrain(Rollout.begin(), STEP_MOVE), 'rejected');
   t.equal(failAfterDrain(Rollout.begin(), BAD_SCHEMA), 'failed for good');
-  t.equal(failAfterDrain(Rollout.begin().useVersion7(), STEP_MOVE), 'failed');
 });
 
 t.test('the move of a step is not free if the worker has cancelled the run', async (t) => {

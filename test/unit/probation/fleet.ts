@@ -330,6 +330,3 @@ export async function openFleet(
 /** How long the latest rollout ran before it failed. */
 export const getVerdictMs = ({ service: { rollout } }: Fleet): number =>
   must(rollout.failure, 'the rollout has failed').at - rollout.startedAt;
-
-/** The cluster version at which managers of 0.10.0 may apply the same log. */
-export const VERSION_7 = { number: 7, release: '0.10.0', next: null };

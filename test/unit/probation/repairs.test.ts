@@ -143,11 +143,10 @@ t.test('only the first success of each handler on the old version is stored', as
   t.same(rollout.service.probation?.workingOnOld, ['mail', 'report']);
 });
 
-t.test('no success is stored after a failed rollout, or before cluster version 8', async (t) => {
-  for (const rollout of [Rollout.begin().abort(), Rollout.begin().useVersion7()]) {
-    rollout.succeed(rollout.start('old'));
-    t.equal(rollout.service.probation?.workingOnOld, undefined);
-  }
+t.test('no success is stored after a failed rollout', async (t) => {
+  const rollout = Rollout.begin().abort();
+  rollout.succeed(rollout.start('old'));
+  t.equal(rollout.service.probation?.workingOnOld, undefined);
 });
 
 t.test('only the last attempt of a task that has run is a failure for good', async (t) => {
@@ -261,19 +260,4 @@ t.test('tasks with one attempt stay on an old version that has once done better'
   rollout.compare();
   rollout.submitFailed(['old']);
   t.equal(rollout.routeNew(ONCE), 'noTrial');
-});
-
-t.test('before cluster version 8, no task goes to the new version for its safety', async (t) => {
-  const rollout = Rollout.begin().useVersion7();
-  t.equal(rollout.movesSteps(rollout.start('old')), false);
-  t.equal(rollout.route(rollout.submitFailed(['old'])), 'noTrial');
-
-  rollout.fail(rollout.start('old'), NON_RETRYABLE);
-  t.same(rollout.service.probation?.handlers, [], 'managers of 0.10.0 would store nothing');
-});
-
-t.test('before cluster version 8, a task that has come back moves again', async (t) => {
-  const rollout = failOnBoth();
-  const id = rollout.run(rollout.submitFailed(['new', 'new', 'old']), 'new');
-  t.equal(rollout.useVersion7().fail(id), 'rejected');
 });

@@ -103,11 +103,6 @@ export class Rollout {
     return this;
   }
 
-  useVersion7(): this {
-    this.state.version = { number: 7, release: '0.10.0', next: null };
-    return this;
-  }
-
   // --- services ---
 
   getService(id = SERVICE_ID): Service {

@@ -74,21 +74,10 @@ t.test('the error is that of the verdict, or else that with the most evidence', 
 });
 
 t.test('only a token that covers the queues of the failed tasks sees the details', async (t) => {
-  for (const rollout of [Rollout.begin(), Rollout.begin().useVersion7()]) {
-    rollout.compare({ queue: 'billing' });
-    t.equal(describeMail(rollout, ['billing'])?.error, ERROR);
-    t.same(describeMail(rollout, ['mail']), toHandler('mail', 'comparing'));
-  }
-});
-
-t.test("without stored queues or tasks, the handler's name stands in for its queue", async (t) => {
-  const rollout = Rollout.begin().useVersion7();
-  const id = rollout.submitFailed(['new'], { queue: 'billing' });
+  const rollout = Rollout.begin();
+  rollout.compare({ queue: 'billing' });
   t.equal(describeMail(rollout, ['billing'])?.error, ERROR);
-
-  rollout.run(id, 'old');
-  t.equal(describeMail(rollout, ['billing'])?.error, null);
-  t.equal(describeMail(rollout, ['mail'])?.error, ERROR);
+  t.same(describeMail(rollout, ['mail']), toHandler('mail', 'comparing'));
 });
 
 t.test('the text has a line for each state, with an error unless the rollout has it', async (t) => {

@@ -52,9 +52,3 @@ t.test('If a task of another handler has failed for good, no repair is assumed',
   t.equal(rollout.routeNew(ONCE), 'preferred');
   t.equal(raiseSuspicion(rollout).routeNew(ONCE), 'noTrial');
 });
-
-t.test('before cluster version 8, no version is suspect', async (t) => {
-  const rollout = Rollout.begin().useVersion7();
-  rollout.fail(rollout.start('new'), NON_RETRYABLE);
-  t.equal(raiseSuspicion(rollout).routeNew(), 'preferred');
-});

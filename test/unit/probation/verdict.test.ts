@@ -140,14 +140,6 @@ t.test('the first failure opens a comparison with a warm-up of 30 s', async (t) 
   });
 });
 
-t.test('before cluster version 8, a comparison has neither a warm-up nor queues', async (t) => {
-  const rollout = Rollout.begin().useVersion7();
-  rollout.submitFailed(['new']);
-  t.equal(rollout.record.queues, undefined);
-  t.equal(rollout.record.comparisons[0]?.warmUpEndsAt, undefined);
-  t.equal(findVerdictTime({ ...UNTRIED, comparisons: [BROKEN_IN_VERSION_7] }), 30_000);
-});
-
 t.test('a task that is no trial shows its error, but only as the first failure', async (t) => {
   const rollout = Rollout.begin().wait(30_000);
   const second = rollout.start('new', ONCE);

@@ -6,7 +6,6 @@ import type { Role } from '../../../src/model/access.js';
 import type { ApplicationHosts } from '../../../src/model/addresses.js';
 import { OWN_FEATURES } from '../../../src/model/features.js';
 import type { NodeId } from '../../../src/model/ids.js';
-import type { ClusterVersion } from '../../../src/model/versions.js';
 import { isSameVolume, type VolumeRef } from '../../../src/model/volume.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
@@ -109,14 +108,6 @@ export class ServiceCluster {
     context: Partial<CallContext> = {},
   ): ReturnType<ApiHandlers[Name]> {
     return this.sim.wait(this.sim.call(this.sim.leader, name, input, context) as never) as never;
-  }
-
-  /** Sets the cluster version of all managers, once they have applied what is under way. */
-  async setVersion(version: ClusterVersion): Promise<void> {
-    await this.elapse(200);
-    if (version.number > this.state.version.number)
-      for (const worker of this.workers.values()) worker.hasSeenUpgrade = true;
-    for (const { replica } of this.sim.managers) replica.state.version = version;
   }
 
   /**

@@ -125,10 +125,6 @@ export class StateCluster {
     return { replica, config: CONFIG, random: new SimRandom(1) } as unknown as HandlersOptions;
   }
 
-  useVersion(number: number): void {
-    this.state.version = { ...this.state.version, number };
-  }
-
   // What users do.
 
   propose(command: Command): Outcome {

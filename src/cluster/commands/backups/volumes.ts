@@ -48,7 +48,6 @@ import type { CommandOf, Outcome } from '../../../model/command.js';
 import type { Epoch, NodeId, TaskId } from '../../../model/ids.js';
 import type { StoredOptions } from '../../../model/model.js';
 import { createSpec, withOptions } from '../../../model/spec.js';
-import { hasRule } from '../../../model/versions.js';
 import { MAX_VOLUMES } from '../../../model/volume.js';
 import { getVolumeClaims } from '../../queries/applications.js';
 import { listAttemptsOn, listTaskRecords } from '../../queries/backups.js';
@@ -102,8 +101,6 @@ function withOrigins(
   record: VolumeBackups,
   update: Pick<VolumeBackups, 'policy' | 'tokenId'> & { readonly keepsOld?: true },
 ): VolumeBackups {
-  if (!hasRule(state, 'backupPolicyOrigins')) return record;
-
   const { formerKeep, tokenId: formerTokenId, keepsOldUntil: _, ...others } = record;
   const rest = update.keepsOld ? withOldKept(state, others) : others;
   const keep = record.policy ? record.policy.keep : formerKeep;

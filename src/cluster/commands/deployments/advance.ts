@@ -21,7 +21,6 @@ import { toTriggerTime } from '../../../model/schedule.js';
 import { listSecretIds } from '../../../model/secret.js';
 import { isSingleWriter, type Service } from '../../../model/service.js';
 import { withOptions } from '../../../model/spec.js';
-import { hasRule } from '../../../model/versions.js';
 import {
   findFailure,
   findLiveService,
@@ -268,7 +267,7 @@ function toFormerSchedule(
 function withWaitingServices(state: ClusterState, failure: DeploymentFailure): DeploymentFailure {
   const service = findLiveService(state, failure.serviceId);
   const isMigration = service?.beforeRolloutTaskId === failure.instanceId;
-  if (!isMigration || !hasRule(state, 'declaredMigrationNeeds')) return failure;
+  if (!isMigration) return failure;
   return { ...failure, waitingIds: listWaitingServices(state, service).map(({ id }) => id) };
 }
 

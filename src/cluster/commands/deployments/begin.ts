@@ -17,7 +17,6 @@ import { ANONYMOUS_ACTOR } from '../../../model/event.js';
 import { must } from '../../../model/invariant.js';
 import { completeSchedule } from '../../../model/schedule.js';
 import { getVersion, needsMigration, type Service } from '../../../model/service.js';
-import { hasRule } from '../../../model/versions.js';
 import { findLiveService, findPlan, hasSucceeded, isRolledOut } from '../../queries/deployments.js';
 import { findMigrationNeeds } from '../../queries/migration-needs.js';
 import { isUpToDate, listServicesOf } from '../../queries/secrets.js';
@@ -304,7 +303,7 @@ function setGates(context: ApplyContext, plan: DeploymentPlan): void {
     const migrations = awaited.map(({ id, version }) => ({ id, version }));
     // An update of the database must not stop an exclusive service before the migrations have run.
     const mayTakeOver = !isNeeded || isNew || template.task.exclusive;
-    const scalesToZero = service.replicas === 0 && hasRule(state, 'scalingToZeroDoesNotWait');
+    const scalesToZero = service.replicas === 0;
     const gate = {
       migrations,
       removals: mayTakeOver ? exclusive : [],

@@ -14,7 +14,6 @@ import {
 import type { ScheduleSpec } from '../../../model/schedule.js';
 import { partsOf } from '../../../model/scope.js';
 import { getVersion, type ServiceSettings } from '../../../model/service.js';
-import { hasRule } from '../../../model/versions.js';
 import { findLiveService, findPlan, listHeldSchedules } from '../../queries/deployments.js';
 import { isSame } from '../../queries/services.js';
 import { historyBytes } from '../../state/deployments.js';
@@ -60,9 +59,7 @@ function trim(state: ClusterState, history: DeploymentHistory): DeploymentHistor
  */
 function dropOneStep(state: ClusterState, steps: RollbackStep[]): void {
   const [oldest, next] = steps;
-  const isPreviousRelease =
-    hasRule(state, 'previousReleaseIsKept') &&
-    steps.findLastIndex((step) => returnsToOtherCode(state, step)) === 0;
+  const isPreviousRelease = steps.findLastIndex((step) => returnsToOtherCode(state, step)) === 0;
 
   // The newest step always stays as it is, because a plain rollback takes that step.
   if (oldest && next && isPreviousRelease && steps.length > 2) {

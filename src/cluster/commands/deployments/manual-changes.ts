@@ -3,7 +3,6 @@
 import type { Outcome } from '../../../model/command.js';
 import type { DeploymentHistory, FormerService } from '../../../model/deployment.js';
 import { getMaxReplicas, type Service } from '../../../model/service.js';
-import { hasRule } from '../../../model/versions.js';
 import type { ApplyContext } from '../../state/state.js';
 import { changeService } from '../change-service.js';
 import { putHistory } from './history.js';
@@ -30,7 +29,7 @@ export function changeServiceByHand(context: ApplyContext, command: Command): Ou
 function recordRemovedWriter(context: ApplyContext, removed: Service): void {
   const { state } = context;
   const history = state.deployments.byApplication.get(removed.application ?? '');
-  if (history === undefined || !hasRule(state, 'removedWritersAreRemembered')) return;
+  if (history === undefined) return;
 
   const correct = (former: FormerService): FormerService => {
     const { isPrunedWriter: _, ...unmarked } = former;

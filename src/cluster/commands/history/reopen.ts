@@ -16,7 +16,6 @@ import type { AbortedStepsChoice, HistoryEntry } from '../../../model/history.js
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import type { HistoryHeader, OpenWait } from '../../../model/stored-history.js';
-import { hasRule } from '../../../model/versions.js';
 import { getCause, getEnding } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/history.js';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows.js';
@@ -88,15 +87,10 @@ function findErrors(context: Reader, task: Task, header: HistoryHeader) {
 
   const undoingErrors = errors.filter((error) => findCall(context, header, error).nonCancellable);
   const hasFailedUndoing = undoingErrors.length > 0;
-  const hasLateUndoing = hasRule(context.state, 'lateUndoing');
-  const undoesLate = hasLateUndoing && hasFailedUndoing && isPastDeadline(context, task);
+  const undoesLate = hasFailedUndoing && isPastDeadline(context, task);
   const hasActedOnCancel = header.isCancelled && !errors.some(({ kind }) => kind === 'cancel');
 
-  let withdrawn = errors;
-  if (undoesLate || (hasActedOnCancel && hasLateUndoing)) withdrawn = undoingErrors;
-  // If the cancel stays, so do the errors with which it has ended waits.
-  else if (hasActedOnCancel) withdrawn = errors.filter(({ code }) => code !== 'cancelled');
-
+  const withdrawn = undoesLate || hasActedOnCancel ? undoingErrors : errors;
   const cancelIndex = withdrawn.find(({ kind }) => kind === 'cancel')?.index;
   const isCancelled = header.isCancelled && cancelIndex === undefined;
   return { withdrawn, lastError, isCancelled, cancelIndex, hasFailedUndoing };
@@ -157,7 +151,7 @@ export const stillWaits = (reader: Reader, task: Task, wait: OpenWait): boolean 
  */
 export function abandonChildren(context: ApplyContext, task: Task): void {
   const { history: header, state, result } = task.status;
-  if (header === null || state !== 'failed' || !hasRule(context.state, 'undoneChildren')) return;
+  if (header === null || state !== 'failed') return;
   const { withdrawn, lastError, hasFailedUndoing } = findErrors(context, task, header);
   if (lastError < 0 || !endsInUndoing(context, header)) return;
 
@@ -205,7 +199,7 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
 
   // A cancel stops all children, so the retry would run the others beside a child that is undone.
   const wasCancelled = state === 'cancelled' || cancelIndex !== undefined;
-  if (wasCancelled && hasRule(context.state, 'undoneChildren')) {
+  if (wasCancelled) {
     const undone = listUndoneChildren(context, header, listReopenedChildren(context, task));
     const obstacle = findChildObstacle(context, undone, depth);
     if (obstacle !== null) return obstacle;
@@ -269,7 +263,7 @@ const failsParent = (task: Task): boolean =>
  * Otherwise that retry would have to read all children, of which there can be many thousands.
  */
 export function noteUndoneChild(context: ApplyContext, child: Task): void {
-  if (!hasRule(context.state, 'undoneChildren') || !failsParent(child)) return;
+  if (!failsParent(child)) return;
   const parent = findParent(context.state, child);
   const header = parent?.status.history;
   if (!parent || !header) return;

@@ -21,7 +21,6 @@
 import { getOpenPreemption } from '../../../model/attempts.js';
 import type { WriteRefusal } from '../../../model/command.js';
 import { HISTORY_LIMITS, isWait } from '../../../model/history.js';
-import { hasRule } from '../../../model/versions.js';
 import { headerOf } from '../../state/history/records.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../../state/state.js';
 import { markInProgress } from '../attempts.js';
@@ -135,7 +134,7 @@ function admitWaitsAndSubmitChildren(
   // The error may be a step's failure in this very write.
   const hasError =
     (task.status.history?.lastError ?? -1) >= 0 || entries.some(({ kind }) => kind === 'failure');
-  const isUndoing = nonCancellable && hasError && hasRule(context.state, 'givenUpChildren');
+  const isUndoing = nonCancellable && hasError;
   return submitChildren(context, task, children, { isUndoing });
 }
 

@@ -156,7 +156,7 @@ export function certificateHandlers({
       const ca = createCa(random, config.clusterId, clock.wallMs(), previous);
       // `after` makes the command fail if another rotation is committed first.
       const command = { type: 'addCa', ca, after: previous.certificate } as const;
-      const call = identifyCall(replica, context, 'rotateCa');
+      const call = identifyCall(context, 'rotateCa');
       await proposeOrThrow(replica, { ...command, ...(call && { call }) }, context.caller);
       return toResponse(cas());
     },

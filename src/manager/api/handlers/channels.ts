@@ -5,23 +5,15 @@
  * channel's `target` holds its URL and credentials, and is null if a restore has left them out.
  */
 
-import { ALERT_KINDS } from '../../../model/alert-kinds.js';
-import {
-  type Channel,
-  type ChannelSettings,
-  type ChannelTarget,
-  type Delivery,
-  FORMAT_VERSIONS,
-} from '../../../model/channel.js';
-import type { ClusterVersion } from '../../../model/versions.js';
-import { fieldError, QuorateError } from '../../../protocol/errors.js';
+import type { Channel, ChannelTarget, Delivery } from '../../../model/channel.js';
+import { fieldError } from '../../../protocol/errors.js';
 import type {
   ChannelDefinition,
   ChannelView,
   DeliveryView,
 } from '../../../protocol/schemas/channels.js';
 import { hasTarget } from '../../notify/leader.js';
-import { channelNotFound, formatTooEarly } from '../../shared/errors.js';
+import { channelNotFound } from '../../shared/errors.js';
 import { measureJson } from '../../shared/json-size.js';
 import { requireDuration } from '../../specs/task-options.js';
 import { implement } from '../api.js';
@@ -76,9 +68,6 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
       if (both !== undefined) throw fieldError(['exclude'], `${both} is also included`);
 
       const settings = { name, format, include, exclude };
-      await replica.read();
-      requireStorableNames(settings, replica.state.version);
-
       const command = { type: 'putChannel', settings, target } as const;
       await proposeOrThrow(
         replica,
@@ -123,22 +112,6 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
       return { mutedUntil: until };
     },
   });
-}
-
-/** Throws `upgradeUnfinished` if a manager of the previous release would not know the format or a code. */
-function requireStorableNames(
-  { format, include, exclude }: ChannelSettings,
-  version: ClusterVersion,
-): void {
-  const formatGate = { option: `the format ${format}`, version: FORMAT_VERSIONS[format].since };
-  const codeGates = [...include, ...exclude].map((code) => ({
-    option: `the alert code ${code}`,
-    version: ALERT_KINDS[code].since,
-  }));
-
-  const tooEarly = [formatGate, ...codeGates].find((gate) => gate.version > version.number);
-  if (tooEarly !== undefined)
-    throw new QuorateError('upgradeUnfinished', formatTooEarly(tooEarly, version));
 }
 
 const toDeliveryView = ({ at, status, error }: Delivery): DeliveryView => ({

@@ -28,7 +28,6 @@ import type { GroupOrder, GroupView } from '../../../protocol/schemas/queues.js'
 import { scanNodes } from '../../../scheduler/explain/pending-reason.js';
 import { formatConcurrency, formatRate } from '../../leadership/queues/bottleneck.js';
 import { requireQueueInScope } from '../../shared/roles.js';
-import { requireRule } from '../../shared/rules.js';
 import { type ApiHandlers, implement } from '../api.js';
 import { createListSource } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
@@ -108,8 +107,7 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
   const change =
     (type: 'pauseGroup' | 'resumeGroup'): ApiHandlers['pauseGroup'] =>
     async ({ params: { id: queue }, body: { group } }, context) => {
-      requireRule(replica.state, 'groupPauses', 'pausing or resuming one group');
-      const call = identifyCall(replica, context, `${type} ${queue}`);
+      const call = identifyCall(context, `${type} ${queue}`);
       await proposeOrThrow(replica, { type, queue, group, ...(call && { call }) }, context.caller);
 
       const { state } = replica;

@@ -24,7 +24,7 @@ export function pauseHandlers({ replica }: HandlersOptions) {
       throw fieldError(['queue'], 'is required with after');
     const haltedTask = after !== undefined && { after: taskId(after) };
     const { caller } = context;
-    const call = identifyCall(replica, context, `${type} ${queue ?? ''}`);
+    const call = identifyCall(context, `${type} ${queue ?? ''}`);
     const command = { type, queue: queue ?? null, ...haltedTask, ...(call && { call }) };
     await proposeOrThrow(replica, command, caller);
     return { paused: listPauses(replica.state, scopeOf(caller)) };

@@ -21,7 +21,6 @@ import {
   nodeId as toNodeId,
 } from '../../../model/ids.js';
 import { NODE_SPEC } from '../../../model/node.js';
-import { hasRule } from '../../../model/versions.js';
 import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { RegisterBody, RegisterResponse } from '../../../protocol/schemas/workers.js';
@@ -118,12 +117,12 @@ function hasOtherWorker(node: NodeEntry, incarnation: string): boolean {
  * leader, so a later end of that worker has nothing to do with the outage.
  */
 export function describeOutage(
-  { state, leadership }: Replica,
+  { leadership }: Replica,
   id: string,
 ): Pick<RegisterCommand, 'outageAt' | 'isFirstSinceOutage'> {
   if (leadership === null || leadership.time.outageAt === null) return {};
 
-  const isFirst = !leadership.registeredNodes.has(toNodeId(id)) && hasRule(state, 'nodeCrashes');
+  const isFirst = !leadership.registeredNodes.has(toNodeId(id));
   return { outageAt: leadership.time.outageAt, ...(isFirst && { isFirstSinceOutage: true }) };
 }
 

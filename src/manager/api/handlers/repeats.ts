@@ -1,7 +1,6 @@
 /** Marks the commands that must take effect only once, even if their call is repeated. */
 
 import type { Call, RecordedCall } from '../../../model/call.js';
-import { hasRule } from '../../../model/versions.js';
 import type { Replica } from '../../replica/replica.js';
 import { toCallerKey } from '../../shared/roles.js';
 import type { CallContext } from '../api.js';
@@ -9,14 +8,10 @@ import type { CallContext } from '../api.js';
 /**
  * Returns what the request's command needs as its `call` (model/call.ts). `subject` says what the
  * request does, as in `retry mail-7`. Returns undefined if the request has no id, as from plain
- * `curl`, or if managers of the previous release may still apply the command.
+ * `curl`.
  */
-export function identifyCall(
-  { state }: Replica,
-  { stamp, caller }: CallContext,
-  subject: string,
-): Call | undefined {
-  if (stamp?.call == null || !hasRule(state, 'recordedCalls')) return undefined;
+export function identifyCall({ stamp, caller }: CallContext, subject: string): Call | undefined {
+  if (stamp?.call == null) return undefined;
   return { key: `${toCallerKey(caller)} ${subject} ${stamp.call.id}` };
 }
 

@@ -40,14 +40,12 @@ interface Batch {
 
 /**
  * `weighRead` gives the cost, in bytes, of what `apply` must read from disk to finish a task.
- * `keepsRunTimes` says whether the cluster's version allows the workers' run times in the log.
  */
 export function splitReport(
   items: readonly PreparedItem[],
   maxValueBytes: number,
   filterResult: ResultFilter,
   weighRead: (id: TaskId) => number = () => 0,
-  keepsRunTimes = false,
 ): Batch[] {
   const batches: Batch[] = [];
   for (const item of items) {
@@ -59,7 +57,7 @@ export function splitReport(
         item.result === undefined
           ? NO_RESULT
           : withValue(filterResult(withoutValue(item.result)), item.result, maxValueBytes);
-      const stored = toStoredEnded(item, result, keepsRunTimes ? item.ranMs : undefined);
+      const stored = toStoredEnded(item, result, item.ranMs);
       addToBatches(batches, stored, weighRead(stored.taskId) + measureResult(result));
     }
   }

@@ -224,7 +224,7 @@ function changeHandlers({ replica }: HandlersOptions) {
       const { caller = null } = context;
       const task = requireTask(replica, params.id, caller);
       const { abortedSteps } = query;
-      const call = identifyCall(replica, context, `retry ${task.id}`);
+      const call = identifyCall(context, `retry ${task.id}`);
       const cause = getCause(task) ?? task.id;
 
       const retriesDependents = query.dependents === 'retry';

@@ -33,7 +33,7 @@ import {
 import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT } from '../../../model/model.js';
 import { NODE_SPEC } from '../../../model/node.js';
 import { USAGE_INTERVAL_MS } from '../../../model/node-usage.js';
-import { hasRule, OLDEST_VERSION } from '../../../model/versions.js';
+import { OLDEST_VERSION } from '../../../model/versions.js';
 import { toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ReportsBody, ReportsResponse } from '../../../protocol/schemas/workers.js';
@@ -194,7 +194,6 @@ export function workerHandlers(options: HandlersOptions) {
         maxTaskBytes,
         allowedResult,
         weighPackReads(replica.state),
-        hasRule(replica.state, 'reportedRunTimes'),
       );
 
       const outcomes = await Promise.all(

@@ -132,8 +132,6 @@ t.test('a freed name is refused to a token that does not cover its node', async 
   cluster.refuses(issueCertificate('queues', 'k'), narrower);
   cluster.refuses(registerAs('labels', null), narrower);
   cluster.accepts(issueCertificate('same-labels', 'k'));
-
-  cluster.useVersion7().wait(5000).accepts(issueCertificate('queues', 'k'));
 });
 
 t.test('only the key that owns a name registers and renews', async () => {

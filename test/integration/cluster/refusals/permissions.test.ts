@@ -108,12 +108,6 @@ t.test('a limited caller does not revive a workflow that it may not retry', asyn
   cluster.refuses(limited(retry('missing')), { code: 'taskNotFound' });
   cluster.refuses(limited(retry('w:own')), { code: 'retryDenied', taskId: 'w:own' });
   cluster.accepts({ ...retry('w:own'), scope: ['work', 'other'] });
-
-  cluster
-    .accepts(cancel('w'))
-    .useVersion7()
-    .accepts(limited(retry('w:own')));
-  cluster.refuses(limited(retry('missing')), { code: 'taskNotFound' });
 });
 
 t.test(

@@ -37,14 +37,7 @@ const RELEASE_FAILS: Entry = {
 };
 
 /** A cluster in which the task `a` is running. */
-function start(version: 7 | 8, options: Options = {}): Story {
-  const cluster = new Story();
-  if (version === 7) {
-    for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-      state.version = { number: 7, release: '0.10.0', next: null };
-  }
-  return cluster.start('a', options);
-}
+const start = (options: Options = {}): Story => new Story().start('a', options);
 
 /** Lets the time pass until `DEADLINE`. */
 const reachDeadline = (cluster: Story): Story => cluster.wait(DEADLINE - cluster.at).accepts(TICK);
@@ -56,66 +49,61 @@ function refuseChildren(cluster: Story, entry: Entry, error: RegExp): void {
   cluster.refuses(cluster.reportOf(reported), { ...verdict('childRefused'), writes: [{ error }] });
 }
 
-for (const version of [7, 8] as const) {
-  t.test(`a child whose deadline has passed, at version ${version}`, async (t) => {
-    const cluster = start(version);
-    const late = children('a', 'w', job(':0', { deadline: 1 }));
+t.test('a child whose deadline has passed', async (t) => {
+  const cluster = start();
+  const late = children('a', 'w', job(':0', { deadline: 1 }));
 
-    t.equal(cluster.write('a', [late]), version === 8 ? 'accepted' : 'childRefused');
-    cluster.apply(TICK);
-    t.equal(cluster.state.histories.listWaits(A).length, 0);
-  });
+  t.equal(cluster.write('a', [late]), 'accepted');
+  cluster.apply(TICK);
+  t.equal(cluster.state.histories.listWaits(A).length, 0);
+});
 
-  t.test(`a failed undoing after the deadline, at version ${version}`, async (t) => {
-    const cluster = start(version, { deadline: DEADLINE });
-    cluster.append('a', HOLD, BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
-    reachDeadline(cluster);
+t.test('a failed undoing after the deadline', async (t) => {
+  const cluster = start({ deadline: DEADLINE });
+  cluster.append('a', HOLD, BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
+  reachDeadline(cluster);
 
-    if (version === 7) return cluster.refuses(RETRY, { code: 'deadlineExceeded' });
-    cluster.accepts(RETRY).run('a');
-    // The history has gained a `reopen` for the release and a cancel, but no `reopen` for `pay`.
-    t.match(cluster.task('a').status.history, { isCancelled: true, length: 6 });
-  });
+  cluster.accepts(RETRY).run('a');
+  // The history has gained a `reopen` for the release and a cancel, but no `reopen` for `pay`.
+  t.match(cluster.task('a').status.history, { isCancelled: true, length: 6 });
+});
 
-  t.test(`an ordinary step that fails during an undoing, at version ${version}`, async (t) => {
-    const cluster = start(version).append('a', HOLD).accepts(cancel('a'));
-    cluster.append('a', BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
-    const getLength = () => cluster.task('a').status.history?.length ?? 0;
-    const before = getLength();
+t.test('an ordinary step that fails during an undoing', async (t) => {
+  const cluster = start().append('a', HOLD).accepts(cancel('a'));
+  cluster.append('a', BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
+  const getLength = () => cluster.task('a').status.history?.length ?? 0;
+  const before = getLength();
 
-    cluster.accepts(RETRY);
-    t.equal(getLength() - before, version === 8 ? 1 : 2, 'the number of withdrawn errors');
-  });
+  cluster.accepts(RETRY);
+  t.equal(getLength() - before, 1, 'the number of withdrawn errors');
+});
 
-  t.test(`children that undo work are marked, at version ${version}`, async (t) => {
-    const undoing = { ...children('a', 'w'), nonCancellable: true };
-    const cluster = start(version).append('a', PAY_FAILS, undoing);
-    t.equal(cluster.task('w').own.links?.isUndoing, version === 8 || undefined);
-  });
+t.test('children that undo work are marked', async (t) => {
+  const undoing = { ...children('a', 'w'), nonCancellable: true };
+  const cluster = start().append('a', PAY_FAILS, undoing);
+  t.equal(cluster.task('w').own.links?.isUndoing, true);
+});
 
-  t.test(`children that run beside an undoing, at version ${version}`, async (t) => {
-    const cluster = start(version).append('a', children('a', 'w')).append('a', PAY_FAILS);
-    cluster.append('a', BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed').accepts(TICK);
+t.test('children that run beside an undoing', async (t) => {
+  const cluster = start().append('a', children('a', 'w')).append('a', PAY_FAILS);
+  cluster.append('a', BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed').accepts(TICK);
 
-    cluster.accepts(RETRY).run('a');
-    t.equal(cluster.state.tasks.has(taskId('w:0')), version === 7, 'whether the child runs again');
-  });
+  cluster.accepts(RETRY).run('a');
+  t.equal(cluster.state.tasks.has(taskId('w:0')), false, 'the child does not run again');
+});
 
-  t.test(`a cancelled parent whose child is undone, at version ${version}`, async (t) => {
-    const cluster = start(version).append('a', children('a', 'w')).run('w:0').append('w:0', HOLD);
-    cluster.accepts(cancel('a')).append('w:0', BEGIN_RELEASE).end('w:0', 'cancelled');
-    cluster.end('a', 'cancelled');
+t.test('a cancelled parent whose child is undone', async (t) => {
+  const cluster = start().append('a', children('a', 'w')).run('w:0').append('w:0', HOLD);
+  cluster.accepts(cancel('a')).append('w:0', BEGIN_RELEASE).end('w:0', 'cancelled');
+  cluster.end('a', 'cancelled');
 
-    const noted = cluster.task('a').status.history?.undoneChildren;
-    t.same(noted, version === 8 ? ['w:0'] : undefined);
-    if (version === 7) cluster.accepts(RETRY);
-    else
-      cluster.refuses(RETRY, { code: 'retryRejected', reason: /child w:0 must be retried first/ });
-  });
-}
+  const noted = cluster.task('a').status.history?.undoneChildren;
+  t.same(noted, ['w:0']);
+  cluster.refuses(RETRY, { code: 'retryRejected', reason: /child w:0 must be retried first/ });
+});
 
 t.test('a bulk retry is refused if the parent has given up since the leader checked', async () => {
-  const cluster = start(8).append('a', children('a', 'w')).run('w:0').end('w:0', 'failed');
+  const cluster = start().append('a', children('a', 'w')).run('w:0').end('w:0', 'failed');
   const retry = { type: 'retry', taskId: taskId('w:0') } as const;
 
   cluster.refuses(
@@ -128,7 +116,7 @@ t.test('a bulk retry is refused if the parent has given up since the leader chec
 t.test(
   'a bulk retry takes a task that has no parent, and a child whose parent would wait again',
   async () => {
-    const cluster = start(8).end('a', 'failed');
+    const cluster = start().end('a', 'failed');
     cluster.accepts({ ...RETRY, unlessGivenUp: true }).run('a');
 
     cluster.append('a', children('a', 'w')).run('w:0').end('w:0', 'failed').end('a', 'failed');
@@ -136,16 +124,8 @@ t.test(
   },
 );
 
-t.test(
-  'at version 7, the refusal of a late child names the deadline and changes nothing',
-  async () => {
-    const late = children('a', 'w', job(':0', { deadline: 1 }));
-    refuseChildren(start(7).append('a', HOLD), late, /the deadline of a child has passed/);
-  },
-);
-
 t.test('children that may exceed a full state still need free ids for their elements', async () => {
-  const cluster = start(8).append('a', HOLD).accepts(submit('w:0:1'));
+  const cluster = start().append('a', HOLD).accepts(submit('w:0:1'));
   // The other tasks make the limit large enough for the children by themselves.
   cluster.accepts(...times(20, (i) => submit(`t${i}`))).fill(0.6);
 
@@ -157,7 +137,7 @@ for (const ending of ['cancelled', 'failed'] as const) {
   t.test(
     `a parent that ends as ${ending} after a cancel waits for the undoing of its child`,
     async () => {
-      const cluster = start(8).append('a', children('a', 'w')).run('w:0').append('w:0', HOLD);
+      const cluster = start().append('a', children('a', 'w')).run('w:0').append('w:0', HOLD);
       cluster.accepts(cancel('a')).append('w:0', BEGIN_RELEASE, RELEASE_FAILS).end('w:0', 'failed');
       cluster.end('a', ending);
 
@@ -168,7 +148,7 @@ for (const ending of ['cancelled', 'failed'] as const) {
 }
 
 t.test('a fresh retry does not pass the deadline, even after a failed undoing', async () => {
-  const cluster = start(8, { deadline: DEADLINE });
+  const cluster = start({ deadline: DEADLINE });
   cluster.append('a', HOLD, BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed');
 
   reachDeadline(cluster).refuses({ ...RETRY, fresh: true }, LATE);
@@ -186,7 +166,7 @@ t.test(
 
     for (const breakOff of breakOffs) {
       const failAfter = (...entries: Entry[]): Story => {
-        const cluster = start(8, { deadline: DEADLINE, maxAttempts: 1 }).append('a', ...entries);
+        const cluster = start({ deadline: DEADLINE, maxAttempts: 1 }).append('a', ...entries);
         breakOff(cluster);
         return reachDeadline(cluster);
       };
@@ -199,7 +179,7 @@ t.test(
 
 t.test('a task that has ended without an error in its undoing is not retried late', async () => {
   for (const ending of ['failed', 'cancelled'] as const) {
-    const cluster = start(8, { deadline: DEADLINE }).append('a', HOLD, BEGIN_RELEASE);
+    const cluster = start({ deadline: DEADLINE }).append('a', HOLD, BEGIN_RELEASE);
     if (ending === 'cancelled') cluster.accepts(cancel('a'));
 
     reachDeadline(cluster.end('a', ending)).refuses(RETRY, LATE);

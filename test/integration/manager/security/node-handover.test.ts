@@ -8,7 +8,6 @@ import {
   joinAs,
   revoke,
   toRegistration,
-  VERSION_7,
 } from '../../../unit/manager/security/two-teams.js';
 import { ServiceCluster } from '../../../unit/services/helpers.js';
 
@@ -89,13 +88,6 @@ for (const [name, before, after, fields] of [
     const successor = await createToken(cluster, 'successor', 'worker', after);
     t.same(await takeOver(cluster, successor, fields), { kept: 1, hasSecret: true });
   });
-
-t.test('before cluster version 8, the attempt passes on, but without its secret', async (t) => {
-  const cluster = await openAbandoned(B);
-  await cluster.setVersion(VERSION_7);
-  const thief = await createToken(cluster, 'thief', 'worker', { queues: ['a-*'] });
-  t.same(await takeOver(cluster, thief), { kept: 1, hasSecret: false });
-});
 
 t.test("a worker's claims about another team's volume count for nothing", async (t) => {
   const cluster = await ServiceCluster.withWorkers(0);

@@ -10,7 +10,6 @@ import {
   offering,
   program,
   startChildren,
-  VERSION_7,
 } from '../../../unit/manager/security/two-teams.js';
 import { callerOf, ServiceCluster } from '../../../unit/services/helpers.js';
 
@@ -358,11 +357,4 @@ t.test('a child does not revive the cancelled children of another team', async (
   const [child = ''] = await startChildren(story.cluster, 'w:own', 'a-work', 'b-work');
   await story.cancel('w');
   t.match(await story.retry(child, TEAM), /would revive the cancelled workflow/);
-});
-
-t.test('before cluster version 8, only the member itself is checked', async (t) => {
-  const story = await Story.open([OWN, { ...OTHER, ...AFTER_OWN }]);
-  await story.cancel('w');
-  await story.cluster.setVersion(VERSION_7);
-  t.equal(await story.retry('w:own', TEAM), 'ok');
 });

@@ -126,13 +126,6 @@ export class Story extends Cluster {
     return this;
   }
 
-  /** Puts all replicas at cluster version 7, which no command can do. */
-  useVersion7(): this {
-    for (const { state } of [this.leader, this.follower, this.restarted])
-      state.version = { number: 7, release: '0.10.0', next: null };
-    return this;
-  }
-
   configure(settings: CommandOf<'updateSettings'>['settings']): this {
     return this.accepts({ type: 'updateSettings', settings });
   }

@@ -27,17 +27,6 @@ t.test('a new leader keeps the pause, and does not count the waits of the group'
   await sim.until(() => getState() === 'assigned', 'the task is assigned');
 });
 
-t.test('while managers of 0.10.0 may apply the log, nothing is proposed', async (t) => {
-  const sim = await VirtualCluster.open({ managers: 1 });
-  await sim.elapse(200);
-  const { state } = sim.leader.replica;
-  state.version = { number: 7, release: '0.10.0', next: null };
-
-  for (const route of ['pauseGroup', 'resumeGroup'] as const)
-    t.equal(await sim.codeOf(sim.call(sim.leader, route, ACME)), 'upgradeUnfinished', route);
-  t.same([state.paused.size, state.queues.byName.size], [0, 0]);
-});
-
 t.test('a limited token neither changes nor sees the paused groups of another team', async (t) => {
   const sim = await VirtualCluster.open({ managers: 1 });
   const team = (queue: string) =>

@@ -53,19 +53,6 @@ t.test('a shutdown and another worker are no crashes, but a sudden reboot is', a
   t.equal(cluster.node('n').crashes?.count, 1);
 });
 
-t.test('before cluster version 8, a crash is stored as 0.10.0 stores it', async (t) => {
-  const cluster = new Cluster();
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    state.version = { number: 7, release: '0.10.0', next: null };
-  crash(cluster, 1);
-  cluster.submit('a');
-  cluster.place();
-  crash(cluster, 1);
-
-  t.equal(cluster.node('n').crashes, undefined);
-  t.match(cluster.task('a').status.attempts, [{ reason: 'the worker was restarted' }]);
-});
-
 t.test('a worker of 0.10.0 has crashed only if it has lost a task', async (t) => {
   const cluster = new Cluster();
   const capabilities = { programs: false, handlers: ['work'], features: ['release-0.10.0'] };

@@ -122,13 +122,3 @@ t.test("the workers' run times are shown for each queue, also after a failover",
   const { times } = await getQueue(sim, 'export');
   t.ok(Number(times?.run?.medianMs) >= 2000, "without the worker's time, the manager's is used");
 });
-
-t.test("before cluster version 8, the workers' run times stay out of the log", async (t) => {
-  const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
-  await runTask(sim, 'first', 'other', {});
-  sim.leader.replica.state.version = { number: 7, release: '0.10.0', next: null };
-  await runTask(sim, 'quick', 'mail', { ranMs: 60 });
-
-  const { times } = await getQueue(sim, 'mail');
-  t.ok(Number(times?.run?.medianMs) >= 2000);
-});

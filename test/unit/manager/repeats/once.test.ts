@@ -1,6 +1,6 @@
 /** A retry or an `apply` whose response is lost takes effect once, whatever happens meanwhile. */
 import { CALL_MEMORY_MS, Calls, MAX_CALL_WEIGHT } from '../../../../src/cluster/state/calls.js';
-import { revision, taskId } from '../../../../src/model/ids.js';
+import { revision } from '../../../../src/model/ids.js';
 import type { ClusterTime } from '../../../../src/model/time.js';
 import t from '../../../exact-tap.js';
 import { callerOf } from '../../services/helpers.js';
@@ -181,17 +181,6 @@ t.test('two tries at the same time retry each dependent once', async (t) => {
   const { events } = await cluster.call('listAuditEvents', { query: { of: 'users' } });
   const retried = events.filter(({ action }) => action === 'retry').map(({ id }) => id);
   t.same(retried.sort(), ['a', 'b', 'c']);
-});
-
-t.test('no call is recorded while managers of 0.10.0 may apply the log', async (t) => {
-  const cluster = await open(['a']);
-  cluster.state.version = { number: 7, release: '0.10.0', next: null };
-  const repeat = await cluster.loseResponse('retryTask', () => cluster.client.retry('a'));
-  t.ok(cluster.state.tasks.has(taskId('a')), 'the retry works');
-  await repeat();
-  await cluster.sim.wait(cluster.client.apply({ queues: { q: { concurrency: 1 } } }));
-  await cluster.sim.wait(cluster.client.queues.pause('q'));
-  t.equal(cluster.state.calls.byKey.size, 0);
 });
 
 t.test('the oldest calls are forgotten by their age and by their number', async (t) => {

@@ -2,7 +2,6 @@
 import { slow } from '../../../slow.js';
 import { type Fleet, MAILERS, openFleet } from '../../probation/fleet.js';
 import { callerOf } from '../../services/helpers.js';
-import { VERSION_7 } from './two-teams.js';
 
 const DETAILS = /job-\d|user is undefined|b-mail/;
 const READS = [
@@ -46,23 +45,4 @@ slow.test("a probation shows another team's tasks only to those who may see them
 
   await fleet.rollOut('v3');
   t.same(await listRevealing(fleet, ['shop.*']), [], 'nor in the history, after a later release');
-});
-
-slow.test('before cluster version 8, a probation stores no queues, but still hides', async (t) => {
-  const fleet = await openFleet(t, MAILERS);
-  await fleet.cluster.setVersion(VERSION_7);
-  fleet.addLoad(2, 'mail', { queue: 'b-mail' });
-
-  await fleet.begin('v2');
-  await fleet.until(() => fleet.states['mail'] === 'comparing');
-  t.same(await listRevealing(fleet, ['shop.*']), [], 'during the comparison');
-
-  t.equal(await fleet.untilRolledOut(), 'rolledBack');
-  await fleet.finish();
-  t.same(await listRevealing(fleet, ['shop.*']), []);
-  t.same(
-    await listRevealing(fleet, ['shop.*', 'b-*']),
-    READS.map(([name]) => name),
-  );
-  t.notMatch(JSON.stringify([fleet.service.probation, fleet.service.rollout]), /b-mail/);
 });

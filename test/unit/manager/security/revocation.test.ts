@@ -2,7 +2,7 @@
 import type { Manifest } from '../../../../src/protocol/schemas/services.js';
 import t from '../../../exact-tap.js';
 import { DATA, release, runs, SHOP, Shop, scheduled } from '../../deployments/shop.js';
-import { createToken, type Holder, program, revoke, VERSION_7 } from './two-teams.js';
+import { createToken, type Holder, program, revoke } from './two-teams.js';
 
 async function open(...files: Manifest[]) {
   const shop = await Shop.open(...files);
@@ -106,11 +106,6 @@ t.test('the commands of a backup are listed until somebody replaces them', async
 
   await shop.apply(toFile('dump'));
   await t.rejects(list(), { code: 'tokenNotFound' });
-
-  const old = await open(toFile('dump'));
-  await old.cluster.setVersion(VERSION_7);
-  await old.applyAs(old.thief, toFile('bad'));
-  t.same(await old.list(), [], 'cluster version 7 cannot store the token');
 });
 
 t.test('the list of tasks is bounded', async (t) => {

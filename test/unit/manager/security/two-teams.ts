@@ -11,7 +11,6 @@ import { nodeId, taskId } from '../../../../src/model/ids.js';
 import { must } from '../../../../src/model/invariant.js';
 import type { ServiceCluster } from '../../services/helpers.js';
 
-export const VERSION_7 = { number: 7, release: '0.10.0', next: null };
 export const handler = (name: string) => ({ type: 'handler', name }) as const;
 export const program = (...argv: string[]) => ({ type: 'exec', argv }) as const;
 

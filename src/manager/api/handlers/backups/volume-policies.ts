@@ -28,7 +28,6 @@ import {
 } from '../../../../model/backups/volumes.js';
 import type { CommandOf, ManifestPart } from '../../../../model/command.js';
 import { allows } from '../../../../model/permissions.js';
-import { hasRule } from '../../../../model/versions.js';
 import { toVolumeReference, volumesOf } from '../../../../model/volume.js';
 import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
@@ -91,9 +90,8 @@ export class VolumePolicies {
       .map(({ name, policy }) => {
         const commands = getDumpCommands(policy);
         const hasNewCommands = !isSame(commands, getDumpCommands(getStoredPolicy(state, name)));
-        const storesToken = hasNewCommands && hasRule(state, 'backupPolicyOrigins');
-        const tokenId = storesToken && { tokenId: caller?.token ?? '' };
-        return { name, policy, ...tokenId, ...toKeepsOld(state, caller) };
+        const tokenId = hasNewCommands && { tokenId: caller?.token ?? '' };
+        return { name, policy, ...tokenId, ...toKeepsOld(caller) };
       });
 
     const lacksRole = caller !== null && !allows(caller.role, 'execute');
@@ -138,8 +136,8 @@ function groupWritersByVolume(parts: readonly ManifestPart[]): Map<string, strin
 const isAdmin = (caller: Caller | null): boolean => caller === null || caller.role === 'admin';
 
 /** The field with which a command says that its caller must not push out a volume's old backups. */
-export const toKeepsOld = (state: ClusterState, caller: Caller | null): { keepsOld?: true } =>
-  !isAdmin(caller) && hasRule(state, 'backupPolicyOrigins') ? { keepsOld: true } : {};
+export const toKeepsOld = (caller: Caller | null): { keepsOld?: true } =>
+  isAdmin(caller) ? {} : { keepsOld: true };
 
 function decidePolicies(state: ClusterState, file: AppliedFile, mayShorten: boolean): Decision[] {
   return Array.from(readDeclaredPolicies(state, file), ([name, declared]) => {

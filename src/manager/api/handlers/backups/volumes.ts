@@ -58,7 +58,7 @@ export function volumeBackupHandlers(options: HandlersOptions) {
 
       const getTaskId = () => replica.state.volumes.backups.get(id)?.taskId ?? null;
       const earlierTaskId = getTaskId();
-      const command = { type: 'backUpVolume', id, ...toKeepsOld(replica.state, caller) } as const;
+      const command = { type: 'backUpVolume', id, ...toKeepsOld(caller) } as const;
       await proposeOrThrow(replica, command, caller);
       // The command submits no task if the volume has a task already. That earlier task may have
       // finished in the same batch of the log.

@@ -22,7 +22,6 @@ import type { TaskId } from '../../../../model/ids.js';
 import type { Task } from '../../../../model/model.js';
 import { queueOf } from '../../../../model/queue.js';
 import { canSee } from '../../../../model/scope.js';
-import { hasRule } from '../../../../model/versions.js';
 import { getCause } from '../../../../model/workflow.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { withCaller } from '../outcomes.js';
@@ -201,8 +200,7 @@ function* listTargets(
         const refusal = checkAncestors(task);
         if (refusal !== null) return new QuorateError(refusal.code, refusal.message);
 
-        const unlessGivenUp =
-          workflowId !== null && hasRule(selection.replica.state, 'givenUpChildren');
+        const unlessGivenUp = workflowId !== null;
         return (
           blocked.get(orderedGroup) ?? {
             type: 'retry',

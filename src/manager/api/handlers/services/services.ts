@@ -1,7 +1,6 @@
 /** The routes that apply files, and that show, scale, restart and remove services. */
 
 import { findRollbackTarget } from '../../../../cluster/queries/services.js';
-import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { Command } from '../../../../model/command.js';
 import { scopeOf } from '../../../../model/scope.js';
 import type { Service } from '../../../../model/service.js';
@@ -51,7 +50,7 @@ export function serviceHandlers(options: HandlersOptions) {
       if (query.dryRun === 'true') return applyManifest(options, body, query, caller);
 
       const result = lastApply.then(() => {
-        const call = identifyCall(replica, context, `apply ${body.name ?? ''}`);
+        const call = identifyCall(context, `apply ${body.name ?? ''}`);
         return applyManifest(options, body, query, caller, call);
       });
       lastApply = result.then(
@@ -100,7 +99,7 @@ export function serviceHandlers(options: HandlersOptions) {
       // A repeated request must not roll back a second time.
       if (service.requestIds.includes(requestId)) return toView(replica, service, caller);
 
-      const version = body.version ?? requireRollbackTarget(replica.state, service);
+      const version = body.version ?? requireRollbackTarget(service);
       const target = service.versions.find(({ number }) => number === version);
       // An unknown version is left to the state machine to reject.
       if (target !== undefined) checkVersionRights(replica, service, target, caller);
@@ -113,9 +112,9 @@ export function serviceHandlers(options: HandlersOptions) {
   });
 }
 
-function requireRollbackTarget(state: ClusterState, service: Service): number {
+function requireRollbackTarget(service: Service): number {
   const { id, version, rollout } = service;
-  const target = findRollbackTarget(state, service);
+  const target = findRollbackTarget(service);
   const isRolledBack = rollout.state === 'rollingBack' || rollout.state === 'rolledBack';
   if (target !== undefined && !isRolledBack) return target.number;
 

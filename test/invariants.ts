@@ -370,6 +370,8 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
   );
   for (const [first, pack] of dirty)
     invariant(pack === (unflushed.get(first) ?? null), 'memory has the unwritten packs', first);
+  const { open } = finished;
+  invariant(open === null || unflushed.get(open.header.first) === open, 'memory has the open pack');
 
   for (let index = 1; index < heads.length; index++) {
     const [before, head] = [heads[index - 1] as PackSummary, heads[index] as PackSummary];

@@ -5,6 +5,7 @@ import { finishedKey } from '../../src/cluster/codec/records.js';
 import { EventTail } from '../../src/cluster/queries/events.js';
 import { liveRecords } from '../../src/cluster/state/dirty-set.js';
 import { readLogical } from '../../src/cluster/state/entities.js';
+import { closePack } from '../../src/cluster/state/finished.js';
 import { COMPARED_RANGES, kindOfKey } from '../../src/cluster/state/logical.js';
 import { FinishedPreload } from '../../src/cluster/state/restore.js';
 import { payloadStorageBytes, stateBytes } from '../../src/cluster/state/usage.js';
@@ -98,6 +99,11 @@ class Follower {
     this.#machine.state.tasks.encodeDirty(1);
   }
 
+  /** Acts like a build with another size of pack. */
+  closePack(): void {
+    closePack(this.#machine.state.finished);
+  }
+
   /** Acts as if its backlog were large. The cache holds one pack, or all. */
   dropTexts(): void {
     this.#machine.state.tasks.texts.dropAndSetBudget(this.#random.pick([0, 1 << 20]));
@@ -176,6 +182,7 @@ const ACTIONS = {
   encodeAhead: 2,
   write: 2,
   dropTexts: 4,
+  closePack: 3,
   crash: 1,
   snapshot: 1,
 };
@@ -188,7 +195,7 @@ export class Replicas {
   /** The kinds of records that were ever stored. */
   readonly kinds = new Set<string>();
   readonly #random: SimRandom;
-  /** Writes after every entry, so its packs are the smallest. Never restarts. */
+  /** Writes and closes its pack after every entry, so its packs are the smallest. Never restarts. */
   readonly #steady: Follower;
   /** Restarts and drops its texts after every entry. */
   readonly #restarting: Follower;
@@ -218,6 +225,7 @@ export class Replicas {
   async apply(entry: Entry): Promise<Outcome[]> {
     const expected = this.#steady.apply(entry);
     this.#log.push({ entry, expected });
+    this.#steady.closePack();
     this.#steady.write();
     for (const key of this.#steady.records.keys()) this.kinds.add(kindOfKey(key));
     this.#comparePrevious(entry, expected.outcomes);
@@ -233,7 +241,7 @@ export class Replicas {
     for (const [follower, chance] of this.#irregular) {
       this.#catchUp(follower);
       if (this.#random.chance(chance)) await this.#act(follower, this.#random.weighted(ACTIONS));
-      // A write would end its open pack, and a difference may be purged before the next one.
+      // A difference may be purged before the next write.
       this.#compare('the finished tasks differ', follower.finished, this.#steady.finished);
     }
     return expected.outcomes;

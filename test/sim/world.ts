@@ -2,6 +2,7 @@ import type { Configuration } from '../../raft/entry.js';
 import { plus, type ServerId } from '../../raft/ids.js';
 import { UNKNOWN_CLUSTER } from '../../raft/membership.js';
 import { QuorateClient } from '../../src/client/index.js';
+import { closePack } from '../../src/cluster/state/finished.js';
 import { checkWorkerCluster } from '../../src/manager/api/handlers/check-cluster.js';
 import { createHandlers } from '../../src/manager/api/handlers/handlers.js';
 import { getClusterRef } from '../../src/manager/api/handlers/reads.js';
@@ -802,6 +803,7 @@ export class World {
     const box = this.#boxes.get(owner);
     if (box === undefined || box.replica === null || !owner.alive || box.fate !== 'fine') return;
 
+    limitPack(box.config.serverId, box.replica);
     this.observe(box, box.replica);
     this.digests.observe(this, box, box.replica);
     const placer = box.replica.leadership?.placement.scheduler;
@@ -869,4 +871,12 @@ export class World {
     for (const copy of this.copies) this.startManager(copy);
     for (const worker of this.workers) worker.start();
   }
+}
+
+/** The sizes at which the managers close a pack of finished tasks. Each build may have its own. */
+const PACK_SIZES = [2, 5, Number.POSITIVE_INFINITY];
+
+function limitPack(serverId: ServerId, { state: { finished } }: Replica): void {
+  const size = PACK_SIZES[serverId % PACK_SIZES.length] as number;
+  if (finished.open !== null && finished.open.header.ids.length >= size) closePack(finished);
 }

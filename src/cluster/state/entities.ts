@@ -38,6 +38,8 @@ import { createNodeEntry } from './entries.js';
 import {
   type FinishedTasks,
   type RecordLookup,
+  readRecord,
+  reopenPack,
   restoreFinished,
   takeFinished,
 } from './finished.js';
@@ -211,18 +213,7 @@ const FINISHED_TASKS: EntityKind = {
   range: codec.FINISHED_RANGE,
   takeDirty: ({ dirty, finished }) => takeFinished(finished, dirty.writeSeq),
   records: () => [],
-  loader: (state) => ({
-    add(value) {
-      const header = codec.decodeFinishedHeader(value);
-      restoreFinished(state.finished, header);
-      if (state.graph.targets.size > 0) restoreEnds(state, header, value);
-    },
-    finish() {
-      // Only now does the graph know which dependencies have ended, and so which tasks may start.
-      state.graph.finishRestore();
-      settleLinkedTasks(state, Number.POSITIVE_INFINITY);
-    },
-  }),
+  loader: finishedLoader,
   logical: readFinishedSlots,
 };
 
@@ -553,6 +544,25 @@ function taskLoader(state: ClusterState): Loader {
   };
 }
 
+function finishedLoader(state: ClusterState): Loader {
+  let newest: Uint8Array | null = null;
+  return {
+    add(value) {
+      const header = codec.decodeFinishedHeader(value);
+      restoreFinished(state.finished, header);
+      if (state.graph.targets.size > 0) restoreEnds(state, header, value);
+      newest = value;
+    },
+    finish() {
+      if (newest !== null) reopenPack(state.finished, newest);
+
+      // Only now does the graph know which dependencies have ended, and so which tasks may start.
+      state.graph.finishRestore();
+      settleLinkedTasks(state, Number.POSITIVE_INFINITY);
+    },
+  };
+}
+
 /** Tells the restored tasks which of their dependencies have finished in this pack. */
 function restoreEnds(
   { graph }: ClusterState,
@@ -577,6 +587,8 @@ export function adoptFinished(
   lookup: RecordLookup,
 ): void {
   Object.assign(state.finished, finished);
+  const newest = finished.heads.at(-1);
+  if (newest !== undefined) reopenPack(state.finished, readRecord(newest.first, lookup));
 
   const packStarts = new Set<number>();
   for (const id of state.graph.targets.keys()) {
@@ -584,8 +596,7 @@ export function adoptFinished(
   }
 
   for (const first of [...packStarts].sort((a, b) => a - b)) {
-    const record = lookup(codec.finishedKey(first));
-    invariant(record !== undefined, 'an indexed pack has a record', first);
+    const record = readRecord(first, lookup);
     restoreEnds(state, codec.decodeFinishedHeader(record), record);
   }
 }

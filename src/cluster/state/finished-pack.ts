@@ -99,6 +99,11 @@ export class FinishedPack {
     return this.header.ids.length >= FINISHED_PACK_TASKS || this.#length >= PACK_BYTES;
   }
 
+  /** Slots have consecutive numbers, so a pack cannot continue if the next pack has been deleted. */
+  accepts(finishedSeq: number): boolean {
+    return !this.full && finishedSeq === this.header.first + this.header.ids.length;
+  }
+
   get lines(): Buffer {
     return this.#bytes.subarray(0, this.#length);
   }

@@ -7,18 +7,20 @@
  *
  * A pack goes through three states:
  *
- * 1. Open: Newly finished tasks join the pack, until it is full or the state is written.
- * 2. Unflushed: The pack's current content cannot be read from disk yet, so the pack stays in
- *    memory.
+ * 1. Open: Newly finished tasks join the pack until it is full. Each write of the state stores the
+ *    pack as far as it has grown, and a restart continues it. So tasks share a pack even if they
+ *    finish hours apart.
+ * 2. Unflushed: The pack is closed, but its current content cannot be read from disk yet, so the
+ *    pack stays in memory.
  * 3. Stored: The pack is read from disk when it is needed.
  *
  * Each task has a *slot*, which is numbered by the task's finishedSeq. Removing a task replaces its
  * slot with a tombstone, and makes the pack unflushed again. A pack with nothing left in it is
  * deleted.
  *
- * - Replicas write their state at different times, so their packs begin at different tasks. Their
- *   slots, however, are the same. Commands must therefore see only slots, and no outcome may depend
- *   on where a pack begins or ends.
+ * - The size of a pack is not part of the format, so the packs of two builds may begin at different
+ *   tasks. Their slots, however, are the same. Commands must therefore see only slots, and no
+ *   outcome may depend on where a pack begins or ends.
  * - An id has at most one slot in the index. A `deleted` slot keeps the id taken, but a `retried`
  *   or `empty` slot does not.
  *
@@ -60,7 +62,7 @@ export interface FinishedTasks {
   emptyHeads: number;
   /** The heap size of the heads. Replicas may differ in it. */
   headBytes: number;
-  /** The pack that new tasks join. */
+  /** The newest pack, which new tasks join unless it is full. */
   open: FinishedPack | null;
   /** Packs to write (null: to delete). This map and the next are keyed by first finishedSeq. */
   readonly dirty: Map<number, FinishedPack | null>;
@@ -68,7 +70,7 @@ export interface FinishedTasks {
   dirtyCount: number;
   /** The size of the packs that have become full since the last write. */
   addedBytes: number;
-  /** Packs whose current content may not be readable on disk yet. */
+  /** The open pack, and the packs whose current content may not be readable on disk yet. */
   readonly unflushed: Map<number, FinishedPack>;
   /** Packs that begin after this finishedSeq have no record. */
   writtenSeq: number;
@@ -143,6 +145,8 @@ export class Slot {
 }
 
 const TOWARDS_NEWER = 1;
+/** The writes of the state are numbered from 1. */
+const ALREADY_DURABLE = 0;
 
 /** The slots up to finishedSeq `upTo` and those in the ascending `seqs`, except for empty ones. */
 export function listSlots(
@@ -189,12 +193,12 @@ export const createFinishedTasks = (): FinishedTasks => ({
  * encoded at once, so that its objects are freed while they are young.
  */
 export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: ClusterTime): void {
-  if (finished.open === null || finished.open.full) {
-    finished.open = FinishedPack.create(task.status.finishedSeq);
-    markPack(finished, finished.open);
-  }
-
+  const { finishedSeq } = task.status;
+  if (!finished.open?.accepts(finishedSeq)) closePack(finished);
+  finished.open ??= FinishedPack.create(finishedSeq);
   const { open, heads } = finished;
+  markPack(finished, open);
+
   const { header } = open;
   const offset = header.ids.length;
   let head: PackSummary;
@@ -212,11 +216,15 @@ export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: 
   finished.headBytes += headBytes(head);
 
   finished.dirtyCount++;
-  if (open.full) {
-    finished.addedBytes += open.lines.length;
-    sealSummary(head);
-  }
+  if (open.full) finished.addedBytes += open.lines.length;
   countSlot(finished, header, offset, 1);
+}
+
+/** Tasks that finish after this call go into a new pack. */
+export function closePack(finished: FinishedTasks): void {
+  if (finished.open === null) return;
+  finished.open = null;
+  sealSummary(finished.heads.at(-1) as PackSummary);
 }
 
 /** Replaces slots of a pack from `readPack`, by offset. Deletes the pack if nothing is left. */
@@ -407,7 +415,8 @@ export function readPackIf(
   return isWanted(getLines(record)) ? FinishedPack.decode(record) : null;
 }
 
-function readRecord(first: number, lookup: RecordLookup): Uint8Array {
+/** The stored record of the pack that begins at this finishedSeq. The record must exist. */
+export function readRecord(first: number, lookup: RecordLookup): Uint8Array {
   const record = lookup(finishedKey(first));
   invariant(
     record !== undefined,
@@ -417,7 +426,7 @@ function readRecord(first: number, lookup: RecordLookup): Uint8Array {
   return record;
 }
 
-/** Returns the records to write. Tasks that finish later go into a new pack. */
+/** Returns the records to write. */
 export function takeFinished(finished: FinishedTasks, writeSeq: number): RecordChange[] {
   const changes: RecordChange[] = [];
   for (const [first, pack] of finished.dirty) {
@@ -429,14 +438,15 @@ export function takeFinished(finished: FinishedTasks, writeSeq: number): RecordC
   finished.dirty.clear();
   finished.dirtyCount = 0;
   finished.addedBytes = 0;
-  finished.open = null;
   return changes;
 }
 
 /** Called when the writes up to `writeSeq` can be read on disk. */
-export function finishedDurable({ unflushed }: FinishedTasks, writeSeq: number): void {
+export function finishedDurable({ open, unflushed }: FinishedTasks, writeSeq: number): void {
   for (const [first, pack] of unflushed) {
-    if (pack.writeSeq <= writeSeq) unflushed.delete(first);
+    // If the open pack were read from disk, a delete would change only that copy, and the next write
+    // of the open pack would bring the deleted task back.
+    if (pack !== open && pack.writeSeq <= writeSeq) unflushed.delete(first);
   }
 }
 
@@ -448,4 +458,17 @@ export function restoreFinished(finished: FinishedTasks, header: FinishedHeader)
   finished.headBytes += headBytes(head);
   finished.writtenSeq = header.first;
   for (let offset = 0; offset < header.ids.length; offset++) countSlot(finished, header, offset, 1);
+}
+
+/**
+ * Continues the newest pack after `restoreFinished` has added it. Salvage relies on this too: when it
+ * makes a lost write again from the log, the packs must begin where those of later writes begin.
+ */
+export function reopenPack(finished: FinishedTasks, record: Uint8Array): void {
+  const pack = FinishedPack.decode(record);
+  pack.writeSeq = ALREADY_DURABLE;
+  finished.open = pack;
+  finished.unflushed.set(pack.header.first, pack);
+  // The sealed head would not see the hashes of further tasks.
+  finished.heads[finished.heads.length - 1] = toPackSummary(pack.header);
 }

@@ -20,7 +20,7 @@ export const PACK_BUDGET_BYTES = 2 << 20;
 /** What a read costs besides its texts. */
 const READ_BYTES = 4 << 10;
 /**
- * The packs of finished tasks differ between replicas, so the budget assumes that this many
+ * The packs of finished tasks may differ between replicas, so the budget assumes that this many
  * consecutive tasks form a pack.
  */
 const FINISHED_PER_PACK = 32;

@@ -12,6 +12,7 @@ import { readHistory } from '../../../src/cluster/queries/history.js';
 import { findTask } from '../../../src/cluster/queries/views.js';
 import { liveRecords, markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import type { EventLog } from '../../../src/cluster/state/event-log.js';
+import { closePack, type FinishedTasks } from '../../../src/cluster/state/finished.js';
 import { payloadsOf, readPayload } from '../../../src/cluster/state/payloads.js';
 import { RESTORE_RANGES, StateRestorer } from '../../../src/cluster/state/restore.js';
 import {
@@ -100,20 +101,29 @@ export class Replica {
     markDurable(this.state, write.writeSeq);
   }
 
-  /** Writes everything, then restores the state from the records. */
-  restart(): void {
+  /** Writes everything. */
+  write(): void {
     this.take();
     while (this.#writes.length > 0) this.durable();
+  }
+
+  /** Writes everything, then restores the state from the records. */
+  restart(): void {
+    this.write();
     this.state = this.restore();
     checkInvariants(this.state);
     checkPayloads(this.records);
   }
 
-  /** A new state from the records that have been written. */
-  restore(): ClusterState {
+  /** A new state from the written records. A start has `preloaded` the finished tasks. */
+  restore(preloaded: FinishedTasks | null = null): ClusterState {
     const restore = new StateRestorer(createState(undefined, this.finished));
     const keys = [...this.records.keys()].sort();
     for (const { gte, lt } of RESTORE_RANGES) {
+      if (preloaded !== null && gte === FINISHED_RANGE.gte) {
+        restore.addFinished(preloaded, this.finished);
+        continue;
+      }
       for (const key of keys)
         if (key >= gte && key < lt) restore.add(key, this.records.get(key) as Uint8Array);
     }
@@ -180,7 +190,8 @@ export const bare = () => {
 
 /**
  * Applies commands to three replicas, which must agree after every step: a leader, a follower that
- * decodes each batch from bytes, and a replica that restarts and drops its texts after every batch.
+ * decodes each batch from bytes and writes its state, and a replica that restarts, drops its texts
+ * and begins a new pack of finished tasks after every batch.
  */
 export class Cluster {
   static readonly codes = new Set<Outcome['code']>();
@@ -215,7 +226,9 @@ export class Cluster {
       );
     }
 
+    this.follower.write();
     this.restarted.restart();
+    closePack(this.restarted.state.finished);
     this.restarted.state.tasks.texts.dropAndSetBudget(0);
     const dump = this.leader.dump();
     assert.equal(this.follower.dump(), dump, 'a follower has the same state');

@@ -6,6 +6,7 @@
  */
 
 import * as codec from '../../../src/cluster/codec/records.js';
+import { closePack } from '../../../src/cluster/state/finished.js';
 import { COMPARED_RANGES } from '../../../src/cluster/state/logical.js';
 import { RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
 import { DigestBuilder } from '../../../src/manager/replica/digest.js';
@@ -62,6 +63,7 @@ t.test('the digest does not depend on when and how a replica writes', async (t) 
       replica.take();
       replica.durable();
       if (writeEvery === 7) replica.restart();
+      closePack(replica.state.finished);
     }
     replica.restart();
     return replica.records;

@@ -19,6 +19,7 @@ import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { ANY_TASK, listFromIndex, type TaskQuery } from '../../../src/cluster/queries/pages.js';
 import { findTask, nodeView, taskView, toAssignment } from '../../../src/cluster/queries/views.js';
 import { dirtyCount, markDurable, takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import { closePack } from '../../../src/cluster/state/finished.js';
 import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
 import { hashString } from '../../../src/cluster/state/id-hash.js';
 import { handlerHash, toShortHash } from '../../../src/cluster/state/pack-header.js';
@@ -77,7 +78,7 @@ t.test(
     );
 
     apply(cancel('c'), cancel('d'));
-    t.match(dirtyCount(state), { unfinished: 1, finished: 2 });
+    t.match(dirtyCount(state), { unfinished: 1, finished: 3 }, 'the open pack is written again');
   },
 );
 
@@ -112,9 +113,9 @@ t.test('each record is written once, however often it changed', async (t) => {
   t.same(takeKeys(state), [finishedKey(1), 'm', FIRST_PACK], 'the remaining task is written again');
 
   apply(cancel('b'));
-  t.same(takeKeys(state), [`-${FIRST_PACK}`, finishedKey(2), 'm']);
+  t.same(takeKeys(state), [`-${FIRST_PACK}`, finishedKey(1), 'm']);
 
-  apply({ type: 'removeNode', nodeId: nodeId('n') }, purge(1));
+  apply({ type: 'removeNode', nodeId: nodeId('n') }, purge(2));
   t.same(takeKeys(state), [`-${finishedKey(1)}`, '-n/n', 'm']);
 });
 
@@ -153,15 +154,14 @@ t.test(
     t.same(takeKeys(state), [`-${largeTaskKey(5)}`, finishedKey(1), 'm']);
 
     apply(...Array.from({ length: 9 }, (_, at) => cancel(`t${at + 32}`)));
-    t.same(takeKeys(state), [`-${sharedPackKey(32)}`, finishedKey(2), 'm']);
+    t.same(takeKeys(state), [`-${sharedPackKey(32)}`, finishedKey(1), 'm']);
 
     apply(submit('late'));
     t.same(takeKeys(state), ['m', sharedPackKey(32)], 'the record is written again');
 
     apply(cancel('late'));
     apply(submit('later'));
-    // Ten tasks had finished before `late`.
-    t.same(takeKeys(state), [finishedKey(11), 'm', sharedPackKey(32)]);
+    t.same(takeKeys(state), [finishedKey(1), 'm', sharedPackKey(32)]);
   },
 );
 
@@ -219,6 +219,7 @@ t.test(
     t.equal(findState(), 'cancelled');
 
     const first = takeChanges(state);
+    closePack(state.finished);
     apply(cancel('b'));
     const second = takeChanges(state);
     t.equal(findState(), 'cancelled', 'while it is written');
@@ -251,6 +252,7 @@ t.test('of two writes in flight, each makes only its own records readable', asyn
   const { state, apply } = bare();
   const writeSeqs = ['a', 'b'].map((id) => {
     apply(submit(id), cancel(id));
+    closePack(state.finished);
     return takeChanges(state).writeSeq;
   });
   t.same([...state.finished.unflushed.keys()], [1, 2]);

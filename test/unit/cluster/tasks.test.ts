@@ -14,6 +14,7 @@
 
 import { MAX_PAUSES } from '../../../src/cluster/commands/pause.js';
 import { taskView, toAssignment } from '../../../src/cluster/queries/views.js';
+import { closePack } from '../../../src/cluster/state/finished.js';
 import { MAX_TOKENS, type Token } from '../../../src/model/access.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
@@ -260,6 +261,7 @@ t.test(
     cluster.leader.take();
     checkResubmits('cancelled', 'finished, being written');
 
+    closePack(cluster.state.finished);
     cluster.leader.durable();
     t.equal(cluster.state.finished.unflushed.size, 0);
     checkResubmits('cancelled', 'finished, found in its record');

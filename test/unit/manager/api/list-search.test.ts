@@ -18,6 +18,7 @@ import {
   type TaskQuery,
 } from '../../../../src/cluster/queries/pages.js';
 import { findTask } from '../../../../src/cluster/queries/views.js';
+import { closePack } from '../../../../src/cluster/state/finished.js';
 import { FinishedPack } from '../../../../src/cluster/state/finished-pack.js';
 import { createListSource, readTaskPage } from '../../../../src/manager/api/handlers/list-tasks.js';
 import { formatErrorChain } from '../../../../src/model/error-text.js';
@@ -77,6 +78,7 @@ class Archive {
     }));
     await sim.wait(sim.report(leader, node, session, items));
     await sim.wait(sim.call(leader, 'drainNode', { params: { id: node }, body: {} }));
+    closePack(leader.replica.state.finished);
     await sim.wait(leader.replica.flush());
   }
 
@@ -87,6 +89,11 @@ class Archive {
     sim.crash(leader);
     await sim.wait(sim.boot(leader));
     await sim.until(() => sim.leading !== null, 'the manager leads again');
+
+    // The open pack would be found in memory, and `countWork` counts the reads from disk.
+    closePack(leader.replica.state.finished);
+    await sim.wait(leader.replica.propose([{ type: 'tick' }], 0));
+    await sim.wait(leader.replica.flush());
   }
 
   find(id: string): FullTask | null {

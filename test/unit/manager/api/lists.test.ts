@@ -211,7 +211,7 @@ t.test(
     };
 
     // Only the first 30 tasks have the handler `rare`, and they share a pack.
-    t.equal(await countPacksRead({}), packs);
+    t.equal(await countPacksRead({}), packs - 1, 'the open pack is in memory');
     t.equal(await countPacksRead({ handler: 'rare' }), 1);
     t.equal(await countPacksRead({ handler: 'none' }), 0);
     t.equal(await countPacksRead({ sinceMs: getTaskTime(tasks[199] as FullTask) + 5000 }), 0);

@@ -56,26 +56,17 @@ export const NO_INPUT = 'null';
 export const handlerOf = (run: { readonly type: string; readonly name?: string }): string | null =>
   run.name ?? null;
 
-/** Flags that the managers add to a service's run, so that only capable workers get the service. */
-export interface ServiceRunMarks {
-  /** One of the service's files has a mode or an owner, which older workers would ignore. */
-  readonly hasFilePermissions?: true;
-  /** The service uses `${volumes.NAME}`, which older workers would take for a relative path. */
-  readonly hasVolumeReferences?: true;
-}
-
 // A stored run of a program always has `env` and `cwd`, so those two are not optional.
 const { env: _env, cwd: _cwd, ...OPTIONAL_PROGRAM_ROWS } = PROGRAM_ROWS;
 /** The default options of programs. A stored run leaves out the options that have these values. */
 export const PROGRAM_OPTIONS = defaultsOf(OPTIONAL_PROGRAM_ROWS);
 export type ProgramOptions = typeof PROGRAM_OPTIONS;
-export type ExecRun = Partial<ProgramOptions> &
-  ServiceRunMarks & {
-    readonly type: 'exec';
-    readonly argv: readonly string[];
-    readonly env: { readonly [name: string]: string };
-    readonly cwd: string | null;
-  };
+export type ExecRun = Partial<ProgramOptions> & {
+  readonly type: 'exec';
+  readonly argv: readonly string[];
+  readonly env: { readonly [name: string]: string };
+  readonly cwd: string | null;
+};
 
 /**
  * The default options of containers. A stored run leaves out the options that have these values.
@@ -83,11 +74,10 @@ export type ExecRun = Partial<ProgramOptions> &
 export const CONTAINER_OPTIONS = defaultsOf(CONTAINER_ROWS);
 export type ContainerOptions = typeof CONTAINER_OPTIONS;
 export type Mount = ContainerOptions['mounts'][number];
-export type ContainerRun = Partial<ContainerOptions> &
-  ServiceRunMarks & {
-    readonly type: 'container';
-    readonly image: string;
-  };
+export type ContainerRun = Partial<ContainerOptions> & {
+  readonly type: 'container';
+  readonly image: string;
+};
 
 /** The defaults of a task's options. Their rows are in options/task.ts. */
 export const TASK_OPTIONS: Values<typeof TASK_ROWS> = defaultsOf(TASK_ROWS);

@@ -28,7 +28,7 @@ export interface NodeUsage {
   readonly memoryMiB: number;
   /** Installed memory, or the container's limit. */
   readonly totalMemoryMiB: number;
-  /** Missing for a worker of 0.10.0. */
+  /** A third party's worker may leave this out. */
   readonly worker?: WorkerMemory;
   /** The disks of its volumes and of its container engine, if it has them. They may be the same. */
   readonly disks: { readonly volumes?: DiskUsage; readonly images?: DiskUsage };

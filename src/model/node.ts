@@ -28,7 +28,7 @@ export interface Capabilities {
   readonly concurrency?: { readonly [handler: string]: number };
   /** Workers with the same variant probably accept the same tasks. */
   readonly variant?: string;
-  /** The names of the features that the worker supports (features.ts). Absent means none. */
+  /** PREFETCH_FEATURE, and the release mark of our own workers (features.ts). Absent means none. */
   readonly features?: readonly string[];
   /**
    * What tasks may use on this worker. If a list is missing, everything of that kind is allowed.

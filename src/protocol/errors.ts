@@ -70,6 +70,7 @@ export const API_ERRORS = {
   nameConflict: { status: 409, title: 'Another manager has that name' },
   addressConflict: { status: 409, title: 'Another manager has that address' },
   tooManyManagers: { status: 409, title: 'The cluster has too many managers' },
+  managerTooOld: { status: 409, title: 'The manager is too old for this worker' },
   upgradeUnfinished: { status: 409, title: 'The upgrade of the cluster is not finished' },
   membershipChangeInProgress: { status: 409, title: 'Another membership change is in progress' },
   quorumAtRisk: { status: 409, title: 'The cluster would lose its quorum' },

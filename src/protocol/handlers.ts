@@ -91,7 +91,7 @@ export interface HandlerContext {
   readonly queue: string;
   /** The `group` that the task was submitted with, or an empty string. */
   readonly group: string;
-  /** The task's `priority` when this attempt was assigned. Under managers of 0.10.0, it is 0. */
+  /** The task's `priority` when this attempt was assigned. */
   readonly priority: number;
   /** The `labels` of the task. */
   readonly labels: { readonly [name: string]: string };

@@ -74,7 +74,8 @@ export type FromManager =
   /** An update of watchAssignments. The response to that call is null, and comes first. */
   | { readonly id: number; readonly update: AssignmentUpdate }
   | { readonly id: number; readonly end: true }
-  | { readonly leader: LeaderInfo }
+  /** `release` is that of the manager which sends this message. An unsupported manager may omit it. */
+  | { readonly leader: LeaderInfo; readonly release?: string }
   /** The base URLs of all managers, if they have changed since the worker registered. */
   | { readonly managers: readonly string[] }
   | ManagerRequest;

@@ -1,4 +1,4 @@
-import { OWN_FEATURES } from '../model/features.js';
+import { RELEASE_MARK } from '../model/features.js';
 import type { Capabilities } from '../model/node.js';
 import { PREFETCH_FEATURE } from '../model/prefetch.js';
 import { QuorateError } from '../protocol/errors.js';
@@ -141,7 +141,7 @@ function toCapabilities(
   const { containers, labels } = options;
   const limits = Object.entries(concurrency).filter(([, max]) => max > 0);
   return {
-    features: [...OWN_FEATURES, ...(options.prefetch === false ? [] : [PREFETCH_FEATURE])],
+    features: [RELEASE_MARK, ...(options.prefetch === false ? [] : [PREFETCH_FEATURE])],
     allows: listAllowed(options),
     // A limit of 0 means that none of the handler's processes is ready.
     handlers: names.filter((name) => concurrency[name] !== 0),

@@ -333,6 +333,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     'The cluster already has fifteen managers, which is the limit',
     'Remove a manager first, with `quorate managers remove NAME`',
   ],
+  managerTooOld: [
+    'api',
+    'A worker has connected to a manager of a release that the worker does not support. The worker has not registered',
+    '[Upgrade the managers](../operations/upgrade.md) before the workers',
+  ],
   upgradeUnfinished: [
     'api',
     'A task uses a field that needs a newer cluster version, or `quorate upgrade finish` found a manager that is not upgraded. Nothing was changed',

@@ -1,5 +1,5 @@
 import type { Caller } from '../../src/manager/shared/roles.js';
-import { OWN_FEATURES } from '../../src/model/features.js';
+import { RELEASE_MARK } from '../../src/model/features.js';
 import { KIND_FILTERS } from '../../src/model/kind.js';
 import { CONDITIONS } from '../../src/model/model.js';
 import { HANDED_BACK, PREFETCH_FEATURE } from '../../src/model/prefetch.js';
@@ -618,7 +618,7 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
             programs: true,
             containers: true,
             handlers: HANDLERS,
-            features: [...OWN_FEATURES, PREFETCH_FEATURE],
+            features: [RELEASE_MARK, PREFETCH_FEATURE],
             ...draw.some({ concurrency: () => ({ a: 1 }) }),
           },
           ...draw.some({ devices: () => ({ gpu: ['0'] }), stopping: draw.flag }, 0.2),

@@ -1,6 +1,7 @@
 import type { ClusterState } from '../../src/cluster/state/state.js';
 import { createCa } from '../../src/manager/keys/certificates.js';
 import type { Command, CommandOf, ManifestPart } from '../../src/model/command.js';
+import { RELEASE_MARK } from '../../src/model/features.js';
 import { epoch, nodeId, type Revision, taskId } from '../../src/model/ids.js';
 import { STORE, toStoredBackup } from '../backups/examples.js';
 import { SimRandom } from '../sim/random.js';
@@ -21,7 +22,7 @@ const pickToken = ({ access }: ClusterState, { one }: Draw) => one('none', ...ac
 function beginVolumeTask(state: ClusterState, verb: 'backup' | 'restore') {
   const [id, node] = ['saved', nodeId('keeper')];
   const volume = { name: id, id: state.volumes.byName.get(id)?.id ?? 'first' };
-  const capabilities = { programs: false, handlers: [], features: ['volumeBackups'] };
+  const capabilities = { programs: false, handlers: [], features: [RELEASE_MARK] };
   const backups = [
     { name: id, policy: { everyMs: 60_000, keep: {}, isLive: true, commands: null } },
   ];

@@ -19,7 +19,6 @@ import { type PreviousRelease, Replicas } from './replicas.js';
 /** These fields were added to existing commands, so counting the types of commands misses them. */
 const NEW_FIELDS = [
   'call',
-  'hasFilePermissions',
   'hasProxy',
   'hosts',
   'isAgent',

@@ -168,16 +168,11 @@ const LEFTOVER_NOUNS: Record<Leftover['kind'], string> = {
 };
 
 function formatRevocation(token: string, id: string, revocation: Revocation): string {
-  const { schedules, leftovers, unlistedTasks = 0 } = revocation;
-  if (schedules === null)
+  if (revocation.schedules === null)
     return `${token} is revoked. The list of its schedules was lost with a response: check quorate schedules`;
-  if ((leftovers ?? schedules).length === 0) return `${token} is revoked`;
 
-  // Managers before 0.11.0 list only the schedules.
-  if (leftovers === undefined) {
-    const heading = `${token} is revoked. Its schedules remain until you remove them (quorate schedules remove ID):`;
-    return [heading, ...schedules].join('\n  ');
-  }
+  const { leftovers, unlistedTasks } = revocation;
+  if (leftovers.length === 0) return `${token} is revoked`;
 
   const unprinted = new Set(
     leftovers.filter(({ kind }) => kind === 'task').slice(MAX_PRINTED_TASKS),

@@ -1,5 +1,4 @@
 import { getOwnLimits, toGroupPatch } from '../../model/queue.js';
-import { QuorateError } from '../../protocol/errors.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 import type { QueueHistory } from '../../protocol/schemas/overview.js';
@@ -28,7 +27,7 @@ export class QueuesApi {
   /**
    * Returns the settings and counts of a queue. An unused queue has the default settings, and
    * counts of 0. `times` has the percentiles of recent waits and run times in milliseconds, and
-   * `slowest` lists the recent tasks that ran longest. Managers of 0.10.0 leave out both fields.
+   * `slowest` lists the recent tasks that ran longest.
    * @throws QuorateError permissionDenied if the token is limited to other queues.
    */
   get(name: string): Promise<QueueView> {
@@ -129,21 +128,18 @@ export class QueuesApi {
    * Running tasks and the other groups continue. The pause lasts until `resumeGroup`, even if the
    * queue is resumed or gets new settings. Returns the group. Needs the role operate.
    *
-   * @throws QuorateError tooManyPauses if 1,000 groups of the queue are paused, or upgradeUnfinished
-   * before cluster version 8.
+   * @throws QuorateError tooManyPauses if 1,000 groups of the queue are paused.
    */
   pauseGroup(name: string, group: string): Promise<GroupView> {
-    return this.#changeGroup('pauseGroup', name, group);
+    return this.#caller.request('pauseGroup', { params: { id: name }, body: { group } });
   }
 
   /**
    * Ends the pause of one group, and any postponement of that group. Returns the group. Needs the
    * role operate.
-   *
-   * @throws QuorateError upgradeUnfinished before cluster version 8.
    */
   resumeGroup(name: string, group: string): Promise<GroupView> {
-    return this.#changeGroup('resumeGroup', name, group);
+    return this.#caller.request('resumeGroup', { params: { id: name }, body: { group } });
   }
 
   /**
@@ -160,19 +156,6 @@ export class QueuesApi {
     const own = getOwnLimits((await this.get(name)).settings, group);
     const { concurrency = own.concurrency, rateLimit = own.rateLimit } = changes;
     return this.update(name, toGroupPatch(group ?? '', { ...changes, concurrency, rateLimit }));
-  }
-
-  async #changeGroup(route: 'pauseGroup' | 'resumeGroup', name: string, group: string) {
-    try {
-      return await this.#caller.request(route, { params: { id: name }, body: { group } });
-    } catch (error) {
-      const isOldManager = error instanceof QuorateError && error.code === 'routeNotFound';
-      if (!isOldManager) throw error;
-      throw new QuorateError(
-        'upgradeUnfinished',
-        'managers before release 0.11.0 cannot pause or resume one group. Nothing was changed: upgrade the managers first',
-      );
-    }
   }
 }
 

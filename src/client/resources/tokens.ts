@@ -46,7 +46,7 @@ export class TokensApi {
    * `schedules` has only the ids of the schedules. You can call this again to see what is left.
    *
    * `revision` and `schedules` are null if the response was lost and the repeated request has
-   * found no token. Managers before 0.11.0 send no `leftovers`.
+   * found no token.
    *
    * @throws QuorateError tokenNotFound, if there is no such token and nothing of it is left.
    * @throws QuorateError lastAdmin.

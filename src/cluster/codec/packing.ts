@@ -138,25 +138,21 @@ export const packOptions = ({ options, own }: FullSpec): PackedFields =>
 const unpackOptions = (spec: FullSpec, packed: PackedFields): FullSpec =>
   packed === 0 ? spec : withOptions(spec, packed);
 
-/**
- * The fields of a run that are not options, with their defaults. Placement reads them, so a manager
- * that lost them in a restart would accept other assignments than the managers that kept them.
- */
-const RUN_MARKS = { hasFilePermissions: false, hasVolumeReferences: false };
-const CONTAINER_FIELDS = { ...CONTAINER_OPTIONS, ...RUN_MARKS };
-const PROGRAM_FIELDS = { ...PROGRAM_OPTIONS, ...RUN_MARKS };
-
 /** Packs a run. A handler's input is not included, because it follows the JSON. */
 export function packRun(run: StoredRun): PackedRun {
   if (run.type === 'handler') return [run.name];
   if (run.type === 'workflow') return [];
   if (run.type === 'container')
-    return [CONTAINER_TAG, run.image, packFields<Partial<ContainerOptions>>(CONTAINER_FIELDS, run)];
+    return [
+      CONTAINER_TAG,
+      run.image,
+      packFields<Partial<ContainerOptions>>(CONTAINER_OPTIONS, run),
+    ];
   return [
     run.argv,
     Object.keys(run.env).length === 0 ? NO_ENV : run.env,
     run.cwd,
-    packFields<Partial<ProgramOptions>>(PROGRAM_FIELDS, run),
+    packFields<Partial<ProgramOptions>>(PROGRAM_OPTIONS, run),
   ];
 }
 

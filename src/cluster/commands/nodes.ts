@@ -4,7 +4,6 @@
  */
 
 import type { Command, CommandOf, LocalAttempt, Outcome } from '../../model/command.js';
-import { exitsSilentlyWhenIdle } from '../../model/features.js';
 import { parseBootId, parseWorkerId, session } from '../../model/ids.js';
 import type { Json } from '../../model/model.js';
 import { NODE_SPEC, type Node, type NodeSpec } from '../../model/node.js';
@@ -203,10 +202,8 @@ function endPreviousProcess(
   const cause = findLossCause(node, incarnation);
 
   const isUnclean = cause === 'restarted' || cause === 'rebooted';
-  const mayHaveShutDown = lost.length === 0 && exitsSilentlyWhenIdle(node.capabilities?.features);
   // A worker that has ended together with all managers says nothing about the health of its node.
-  const isExcused = mayHaveShutDown || isFirstSinceOutage === true;
-  const hasCrashed = isUnclean && !isExcused;
+  const hasCrashed = isUnclean && isFirstSinceOutage !== true;
   if (hasCrashed) node.crashes = addCrash(node.crashes, state.nowMs);
 
   const restartReason = hasCrashed ? 'the worker crashed' : 'the worker was restarted';

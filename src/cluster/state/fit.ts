@@ -8,7 +8,7 @@
  *   using it at the moment (kept-room.ts).
  */
 
-import { type Feature, findGrants, listFeatures, type RunKind } from '../../model/features.js';
+import { findGrants, findOwnWorkerNeed, isOwnWorker, type RunKind } from '../../model/features.js';
 import { NODE_ID_LABEL } from '../../model/ids.js';
 import { isJob } from '../../model/kind.js';
 import {
@@ -221,17 +221,6 @@ function hasCapability({ capabilities }: NodeEntry, run: RunKind): boolean {
   }
 }
 
-/** The first feature that the task needs and the worker's release lacks, or null. */
-export function findMissingFeature(
-  { capabilities }: NodeEntry,
-  task: Requirements,
-): Feature | null {
-  for (const feature of listFeatures(task)) {
-    if (!capabilities?.features?.includes(feature)) return feature;
-  }
-  return null;
-}
-
 /** The flags `--grant` that the worker lacks for a container, or null. */
 export function findMissingGrants({ capabilities }: NodeEntry, run: RunKind): string | null {
   const needed = findGrants(run);
@@ -399,9 +388,10 @@ export const NODE_CHECKS = [
     fails: (node, { run, options }) => options.kind !== 'backup' && !hasCapability(node, run),
   },
   {
-    code: 'featureMissing',
+    code: 'thirdPartyWorker',
     kind: 'spec',
-    fails: (node, task) => findMissingFeature(node, task) !== null,
+    fails: ({ capabilities }, task) =>
+      findOwnWorkerNeed(task) !== null && !isOwnWorker(capabilities?.features),
   },
   {
     code: 'grantMissing',

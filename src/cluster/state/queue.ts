@@ -129,14 +129,10 @@ export const anyPlaceable = ({ active, quarantined }: Queues): boolean =>
 function formatKind(run: RunKind): string {
   if (run.type === 'handler') return `@${run.name}`;
   if (run.type === 'workflow') return '';
-
-  let marks = '';
-  if ('hasFilePermissions' in run) marks += '+';
-  if ('hasVolumeReferences' in run) marks += '$';
-  if (run.type === 'exec') return marks + (run.stopScope ?? '');
+  if (run.type === 'exec') return run.stopScope ?? '';
 
   const grants = findGrants(run);
-  return grants === null ? `#${marks}` : `#${marks}${JSON.stringify(grants)}`;
+  return grants === null ? '#' : `#${JSON.stringify(grants)}`;
 }
 
 const sameKind = (a: RunKind, b: RunKind): boolean =>

@@ -1,4 +1,5 @@
 import type { ClusterState } from '../../cluster/state/state.js';
+import { isOwnWorker } from '../../model/features.js';
 import type { NodeId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { findOutOfScope, scopeOf } from '../../model/scope.js';
@@ -19,9 +20,9 @@ export function withSecrets(
   const { options, status } = task;
   // Secrets belong to applications, so a task outside of an application has none.
   if (options.application === '') return assignment;
-  // A third-party worker gets secrets only if it has declared that it can handle them.
+  // A third party's worker may have taken over the node after the task was placed there.
   const node = nodes.get(status.nodeId as NodeId);
-  if (!node?.capabilities?.features?.includes('applicationSecrets')) return assignment;
+  if (node === undefined || !isOwnWorker(node.capabilities?.features)) return assignment;
   // Before cluster version 8, a node could pass to a narrower token together with its attempts.
   if (findOutOfScope(scopeOf(node), task) !== null) return assignment;
 

@@ -198,7 +198,7 @@ function toAlertmanager(message: Message, receiver: string): OutgoingRequest {
   const groupLabels = {
     ...(isTest && { alertname: 'test' }),
     cluster,
-    // The first incident has no label, so that an incident which 0.8.0 has opened can be closed.
+    // The label is needed only to tell simultaneous outages apart.
     ...(incident !== FIRST_INCIDENT && { incident: String(incident) }),
     ...(manager !== null && { manager }),
     severity: items[0]?.level === 'bad' ? 'critical' : 'warning',

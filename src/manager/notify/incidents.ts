@@ -23,7 +23,7 @@ const SAME_OUTAGE_MS = 90_000;
 export function assignIncidents(problems: readonly Problem[]): Problem[] {
   const isOutage = ({ phase, alert }: Problem): boolean =>
     phase !== 'pending' && alert.level === 'bad';
-  // A problem that was announced before cluster version 6 is in the first incident.
+  // A problem that was announced without an incident stays in the first incident.
   const isAssigned = ({ incident, announced }: Problem): boolean =>
     incident !== undefined || announced !== null;
 

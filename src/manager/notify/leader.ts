@@ -276,17 +276,10 @@ function noteRemoval(state: ClusterState, { problem }: Report, item: MessageItem
 function isHidden(
   state: ClusterState,
   keysAndCodes: ReadonlySet<string>,
-  { key, alert }: Problem,
+  { alert }: Problem,
 ): boolean {
   const { code, subject } = alert;
-  if (code === 'taskUnschedulable') {
-    // Release 0.8.0 had one problem for all queues, which must not look solved after an upgrade.
-    const standsForAllQueues = key === code;
-    return keysAndCodes.has('noNodeReady') || (standsForAllQueues && keysAndCodes.has(code));
-  }
-  // Release 0.9.0 had one problem for all failed workflows. A channel's record keeps that problem
-  // for as long as any workflow's alert lasts, even across later upgrades.
-  if (code === 'workflowFailed') return key === code && keysAndCodes.has(code);
+  if (code === 'taskUnschedulable') return keysAndCodes.has('noNodeReady');
 
   const kind = ALERT_KINDS[code].subject;
   // A silent manager reports nothing about itself. Failing backups are a problem of the whole

@@ -23,7 +23,6 @@ import {
   findDefaultPort,
   findSingleWriterData,
   type HealthCheck,
-  hasPermissions,
   type InstanceTemplate,
   isReachable,
   type Port,
@@ -44,7 +43,6 @@ import { parseOptions } from '../specs/task-options.js';
 import { toTaskSpec, validateTask } from '../specs/task-spec.js';
 import { checkRoute } from './routes.js';
 import {
-  findVolumeReferences,
   omitPortVariables,
   parseReferences,
   parseRunConfig,
@@ -397,14 +395,9 @@ function parseTask(
 
   // A template has no id and no submitter.
   const spec = toTaskSpec(replica, request, '' as TaskId, null);
-  // These marks keep the task away from older workers, which lack the features.
-  const marks = {
-    ...(definition.files?.some(hasPermissions) && { hasFilePermissions: true }),
-    ...(findVolumeReferences(definition).length > 0 && { hasVolumeReferences: true }),
-  };
   return {
     id: spec.id,
-    run: { ...spec.run, ...marks } as typeof spec.run,
+    run: spec.run,
     ...nonDefaultFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(spec)),
   };
 }

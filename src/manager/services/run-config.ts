@@ -181,15 +181,6 @@ export function forEachReference(
   walk(beforeRollout, ['beforeRollout']);
 }
 
-/** The fields of a definition that use `${volumes.NAME}`. */
-export function findVolumeReferences(definition: ServiceDefinition): FieldPath[] {
-  const paths: FieldPath[] = [];
-  forEachReference(definition, (name, path) => {
-    if (name.startsWith('volumes.')) paths.push(path);
-  });
-  return paths;
-}
-
 /** A service as it will be after the request. */
 export type FoundService = ServiceDefinition & {
   readonly id: string;

@@ -94,11 +94,11 @@ export interface BackupManifest extends BackupName {
   readonly content: string;
   /** Only for a volume: the size of its archive or dump before the compression. */
   readonly plainBytes?: number;
-  /** Only for a dump, and only since 0.9.0: the commands that the volume declared at that time. */
+  /** Only for a dump: the commands that the volume declared at that time. */
   readonly fingerprints?: CommandFingerprints;
   /** Only for a volume: the earlier backups that are protected from retention, oldest first. */
   readonly collapses?: readonly Collapse[];
-  /** Only for the state, and only since 0.9.0: the volumes whose files declare backups. */
+  /** Only for the state: the volumes whose files declare backups. */
   readonly volumeNames?: readonly string[];
   /** The size and the SHA-256 (in hex) of the encrypted data. */
   readonly bytes: number;

@@ -36,8 +36,6 @@ export const queueRoutes = {
     summary:
       'List the groups of a queue that have the longest waits or the largest backlogs, or get a single group',
   },
-  // These two have paths of their own, instead of a field of `pause`, so that a manager of an
-  // earlier release can never mistake them for a pause of the whole queue.
   pauseGroup: {
     ...OPERATE,
     method: 'POST',

@@ -144,13 +144,10 @@ export const RevocationSchema = Type.Object({
   schedules: Type.Array(Type.String(), {
     description: 'The schedules among `leftovers` that can run without a new rollback',
   }),
-  leftovers: Type.Optional(
-    Type.Array(LeftoverSchema, {
-      description:
-        'Everything that the token has stored and that can still run code. Managers before 0.11.0 leave this out',
-    }),
-  ),
-  unlistedTasks: Type.Optional(
-    Type.Integer({ description: 'How many unfinished tasks there are beyond the first 1,000' }),
-  ),
+  leftovers: Type.Array(LeftoverSchema, {
+    description: 'Everything that the token has stored and that can still run code',
+  }),
+  unlistedTasks: Type.Integer({
+    description: 'How many unfinished tasks there are beyond the first 1,000',
+  }),
 });

@@ -40,7 +40,7 @@ export const CapabilitiesSchema = Type.Object({
       Type.Array(Type.String({ maxLength: 32 }), {
         maxItems: 64,
         description:
-          'The features that this worker supports, and that workers of earlier releases may lack',
+          "`prefetch` if the worker supports prefetching. Quorate's own workers also name their release here",
       }),
     ),
   ),
@@ -96,7 +96,7 @@ export const NodeUsageSchema = Type.Unsafe<NodeUsage>(
           },
           {
             description:
-              "The worker's own process, without its child processes. Missing for a worker of 0.10.0",
+              "The worker's own process, without its child processes. A third party's worker may leave this out",
           },
         ),
       ),

@@ -463,7 +463,7 @@ const FailureFields = {
   cause: Type.Optional(
     Type.Enum([...FAILURE_CAUSES], {
       description:
-        '`crash` if the instance exited, could not start or was unhealthy, and `lost` if it ended with its node or worker. Missing if no instance has failed, or if the failure was stored before cluster version 7',
+        '`crash` if the instance exited, could not start or was unhealthy, and `lost` if it ended with its node or worker. Missing if no instance has failed',
     }),
   ),
 };

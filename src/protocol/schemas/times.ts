@@ -23,7 +23,7 @@ export const QueueTimesSchema = Type.Object(
   },
   {
     description:
-      'The waits and run times of the last 10 to 15 minutes, or null if there were none. The percentiles are within 5 % of their exact values. Missing from managers of 0.10.0',
+      'The waits and run times of the last 10 to 15 minutes, or null if there were none. The percentiles are within 5 % of their exact values',
   },
 );
 export type QueueTimesView = Static<typeof QueueTimesSchema>;

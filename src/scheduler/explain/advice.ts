@@ -142,7 +142,8 @@ function adviseOnGeneralLack(
     return 'Start a worker that may run programs (not on Windows): quorate worker --allow exec.';
   if (verdicts.every(has('noContainers')))
     return 'Start a worker that may run containers, on a machine with Docker or Podman: quorate worker --allow container.';
-  if (verdicts.every(has('featureMissing'))) return 'Upgrade a worker.';
+  if (verdicts.every(has('thirdPartyWorker')))
+    return "Start one of Quorate's own workers: quorate worker --managers ...";
   if (verdicts.every(has('grantMissing')))
     return `Start a worker with ${findMissingGrantFlags(findGrants(run) ?? [])}.`;
 

@@ -8,7 +8,6 @@ import type { Requirements } from '../../cluster/state/entries.js';
 import {
   type CheckCode,
   countDevices,
-  findMissingFeature,
   findMissingGrants,
   getLabel,
   isVolumeBusy,
@@ -19,7 +18,7 @@ import {
   satisfies,
 } from '../../cluster/state/fit.js';
 import type { NodeEntry } from '../../cluster/state/state.js';
-import { FEATURES, type Feature } from '../../model/features.js';
+import { findOwnWorkerNeed } from '../../model/features.js';
 import { invariant } from '../../model/invariant.js';
 import { isJob } from '../../model/kind.js';
 import type { Constraint, DeviceCounts, Resources, Task, TaskSpec } from '../../model/model.js';
@@ -49,7 +48,7 @@ export type ReasonCode =
   | 'handlerMissing'
   | 'programsNotAllowed'
   | 'noContainers'
-  | 'featureMissing'
+  | 'thirdPartyWorker'
   | 'grantMissing'
   | 'otherNode'
   | 'secretMissing'
@@ -86,11 +85,10 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
     detail: `its join token does not cover ${findOutOfScope(toScope(queues), needed)}`,
   }),
   capabilityMissing: (_, { run }) => missingCapability(run),
-  featureMissing(node, task) {
-    const { release, subject } = FEATURES[findMissingFeature(node, task) as Feature];
-    const detail = `its worker does not know ${subject}: upgrade it to ${release} or later`;
-    return { code: 'featureMissing', detail };
-  },
+  thirdPartyWorker: (_, task) => ({
+    code: 'thirdPartyWorker',
+    detail: `its worker is a third party's, and only Quorate's own workers support ${findOwnWorkerNeed(task)}`,
+  }),
   grantMissing: (node, { run }) => ({
     code: 'grantMissing',
     detail: `its worker needs ${findMissingGrants(node, run)}`,

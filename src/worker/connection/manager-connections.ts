@@ -15,6 +15,9 @@
  */
 
 import { type AddressPolicy, createAddressPolicy } from '../../client/learned-address.js';
+import { isOlderRelease } from '../../model/release.js';
+import { OLDEST_VERSION } from '../../model/versions.js';
+import { problem } from '../../protocol/errors.js';
 import type { BodyOf, ResponseOf } from '../../protocol/http.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
 import type {
@@ -86,6 +89,9 @@ const REPORT_PREFIX = /^\{"id":\d+,"call":"reportNode"/;
 const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;
 
 type Call = Omit<Extract<ConnectionCommand, { readonly type: 'send' }>, 'type'>;
+
+const isSupported = (release: string | undefined): boolean =>
+  release !== undefined && !isOlderRelease(release, OLDEST_VERSION.release);
 
 export class ManagerConnections {
   readonly #dial: Dial;
@@ -266,8 +272,10 @@ export class ManagerConnections {
       },
       onClosed: (reason, permanentError) => {
         connectTimer.cancel();
-        connection.permanentError = permanentError ?? null;
-        this.#onClosed(connection, reason);
+        // If the connection was open, only `#refuseManager` can have set an error since then.
+        const refusal = connection.open ? connection.permanentError : null;
+        connection.permanentError = refusal ?? permanentError ?? null;
+        this.#onClosed(connection, refusal?.detail ?? reason);
       },
     };
 
@@ -386,11 +394,23 @@ export class ManagerConnections {
         address: connection.address,
         request: message as ManagerRequest,
       });
-    if (message.leader !== undefined) this.#onLeaderInfo(connection, message.leader);
+    if (message.leader !== undefined) {
+      if (isSupported(message.release)) this.#onLeaderInfo(connection, message.leader);
+      else this.#refuseManager(connection);
+    }
     if (message.managers !== undefined) {
       this.#addManagers(message.managers);
       this.#emit({ type: 'managers', addresses: message.managers });
     }
+  }
+
+  /** Such a manager would accept the registration, but would misjudge what this worker can do. */
+  #refuseManager(connection: Connection): void {
+    connection.permanentError = problem(
+      'managerTooOld',
+      `the manager at ${connection.address} is older than Quorate ${OLDEST_VERSION.release}, and this worker does not support it. Upgrade the managers first. See docs/operations/upgrade.md`,
+    );
+    connection.socket?.close();
   }
 
   #onResponse(connection: Connection, id: number, kind: string, text: string): void {

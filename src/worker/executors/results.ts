@@ -155,9 +155,6 @@ export function toWorkflowVariables(assignment: Assignment, directory: string) {
     ...(workflowId !== undefined && {
       QUORATE_WORKFLOW_ID: workflowId,
       QUORATE_WORKFLOW_MEMBER: `${member}`,
-      // The variable's name in 0.3.0. It is still set, because a shell expands a missing variable
-      // to nothing, which is dangerous in `rm -r work/$QUORATE_STEP`.
-      QUORATE_STEP: `${member}`,
     }),
     ...(arrayIndex !== undefined && {
       QUORATE_ARRAY_INDEX: String(arrayIndex),

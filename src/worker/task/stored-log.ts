@@ -24,10 +24,7 @@ const BLOCK_BYTES = 4096;
 const dataPath = (path: string): string => `${path}.log`;
 /** The offsets (8 bytes, big-endian) at which the output switches streams, starting from stdout. */
 const switchesPath = (path: string): string => `${path}.segments`;
-/**
- * When its lines arrived: an offset and a time for each mark, as big-endian doubles. An upgraded
- * worker may still have logs from before 0.7.0, which lack this file.
- */
+/** When its lines arrived: an offset and a time for each mark, as big-endian doubles. */
 const marksPath = (path: string): string => `${path}.times`;
 
 /** A stretch of a log, in three files. */

@@ -149,7 +149,7 @@ tasks:
     array: { matrix: { PYTHON: [3.9, 3.10] }, maxParallel: 1 }
     dependsOn: [build]
   - id: copy
-    run: [sh, -c, 'test $QUORATE_STEP = $QUORATE_WORKFLOW_MEMBER && echo $QUORATE_WORKFLOW_MEMBER $QUORATE_RESULT_BUILD_FILE $QUORATE_ARRAY_INPUT of $QUORATE_ARRAY_SIZE']
+    run: [sh, -c, 'echo $QUORATE_WORKFLOW_MEMBER $QUORATE_RESULT_BUILD_FILE $QUORATE_ARRAY_INPUT of $QUORATE_ARRAY_SIZE']
     array: { inputs: [0640, { to: $(id) }], maxParallel: 1 }
     dependsOn: [build, test]
 `;

@@ -1,6 +1,7 @@
 /** What the managers check of the options for container engines, and of `stopScope`. */
-import { FEATURES, OWN_FEATURES } from '../../../src/model/features.js';
+import { RELEASE_MARK } from '../../../src/model/features.js';
 import { findMissingGrantFlags, parseGrant } from '../../../src/model/options/engine.js';
+import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { callerOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
@@ -25,7 +26,7 @@ const GRANTS = [
 ];
 
 /**
- * A cluster whose worker w1 declares no features. `join` registers a worker with these grants.
+ * A cluster whose worker w1 is a third party's. `join` registers a worker with these grants.
  */
 async function open() {
   const cluster = await ServiceCluster.withWorkers(0);
@@ -37,7 +38,7 @@ async function open() {
     programs: true,
     containers: true,
     handlers: [],
-    features: [...OWN_FEATURES],
+    features: [RELEASE_MARK],
   };
   const join = async (id: string, grants: string[] = []) => {
     await cluster.joinWith(id, { capabilities: { ...capabilities, allows: { grants } } });
@@ -57,25 +58,25 @@ async function open() {
   return { cluster, join, submit, findNode, explain };
 }
 
-t.test('a worker from before the previous release is refused at its registration', async (t) => {
+t.test('our own worker of an unsupported release is refused at its registration', async (t) => {
   const cluster = await ServiceCluster.withWorkers(0);
   const join = (id: string, features: readonly string[]) =>
     cluster.joinWith(id, { capabilities: { programs: true, handlers: [], features } });
 
-  // A worker of 0.9.0 has every feature, but does not name its release.
-  await t.rejects(join('old', Object.keys(FEATURES)), {
-    code: 'invalidRequest',
-    message: /older than Quorate 0\.10\.0.*Upgrade the package/,
-  });
+  for (const features of [['stopScope'], ['stopScope', 'release-0.9.0'], ['release-0.2.0']])
+    await t.rejects(join('old', features), {
+      code: 'invalidRequest',
+      message: /this worker is older than Quorate .*Upgrade the package/,
+    });
   t.equal(cluster.state.nodes.size, 0);
 
-  await join('previous', [...Object.keys(FEATURES), 'release-0.10.0']);
-  await join('next', [...Object.keys(FEATURES), 'release-0.12.0']);
+  await join('oldest', [`release-${OLDEST_VERSION.release}`]);
+  await join('next', ['release-0.100.0']);
   await join('third-party', ['prefetch']);
   t.equal(cluster.state.nodes.size, 3);
 });
 
-t.test('a worker without features gets no task whose options it would ignore', async (t) => {
+t.test("a third party's worker gets no task whose options it would ignore", async (t) => {
   const { cluster, join, submit, findNode, explain } = await open();
   const tasks = {
     hosts: { extraHosts: ['a:10.0.0.1'] },
@@ -96,7 +97,7 @@ t.test('a worker without features gets no task whose options it would ignore', a
   // Only `plain` and `all` get a node, because their options equal the defaults.
   t.same(await listNodes(), [null, null, null, 'w1', null, 'w1']);
   t.match((await explain('main')).nodes, [
-    { reasons: [{ code: 'featureMissing', detail: /upgrade it to 0.6.0/ }] },
+    { reasons: [{ code: 'thirdPartyWorker', detail: /own workers support stopScope/ }] },
   ]);
 
   await join('w1');

@@ -1,5 +1,4 @@
 /** The `mode` and `owner` of the files that a service gives to its instances. */
-import { packRun, unpackSpec } from '../../../src/cluster/codec/packing.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
@@ -36,28 +35,14 @@ t.test('the mode and owner of a file are checked, and reach the worker', async (
 for (const run of [{ image: 'db' }, {}])
   t.test(`a worker that would ignore a mode does not get ${JSON.stringify(run)}`, async (t) => {
     const cluster = await ServiceCluster.withWorkers(0);
-    await cluster.joinWith('old', {
+    await cluster.joinWith('third-party', {
       capabilities: { programs: true, containers: true, handlers: [] },
     });
 
     await cluster.apply('db', withFile({ mode: '0600' }, { ...run, replicas: 2 }));
     const { blocked } = await cluster.until('db', (view) => view.blocked !== null);
-    t.match(blocked, /mode and owner of a file: upgrade it to 0\.7\.0/);
+    t.match(blocked, /only Quorate's own workers support services/);
 
     await cluster.join('new', 'a');
     t.same(nodesOf(await cluster.settle('db')), ['new', 'new']);
   });
-
-t.test('the mark hasFilePermissions survives the storing of a run', async (t) => {
-  const runs = [
-    { type: 'container', image: 'db' },
-    { type: 'exec', argv: ['db'], env: {}, cwd: null },
-  ] as const;
-
-  for (const run of runs)
-    for (const stored of [run, { ...run, hasFilePermissions: true as const }]) {
-      // A stored spec is a row of its id, its run and its options, of which this has none.
-      const values = JSON.parse(JSON.stringify(['a', packRun(stored), 0]));
-      t.same(unpackSpec(values, 0, () => '').run, stored);
-    }
-});

@@ -21,8 +21,8 @@ import {
 
 const API = 'shop.api';
 const named = (id: string) => ({ params: { id }, body: {} });
-/** A worker that declares no features, and so cannot receive stored secrets. */
-const OLD_CAPABILITIES = { programs: true, containers: true, handlers: ['work'] };
+/** The capabilities of a worker without the release mark, which gets no stored secrets. */
+const THIRD_PARTY = { programs: true, containers: true, handlers: ['work'] };
 const JOB = {
   every: '1d',
   task: { run: { type: 'handler', name: 'work' }, secrets: ['A'] },
@@ -347,7 +347,7 @@ t.test(
     await crash();
     t.same(logins(), [{ registry: 'r.example', username: 'u', password: 'two' }]);
 
-    await cluster.joinWith('w1', { capabilities: OLD_CAPABILITIES });
+    await cluster.joinWith('w1', { capabilities: THIRD_PARTY });
     await crash();
     t.same(logins(), [], 'a worker without the feature gets none');
 
@@ -358,7 +358,7 @@ t.test(
 
 t.test('workers without the feature get no work that needs a stored secret', async (t) => {
   const { cluster, apply, settle } = await open();
-  await cluster.joinWith('old', { capabilities: OLD_CAPABILITIES, secrets: ['A'] });
+  await cluster.joinWith('old', { capabilities: THIRD_PARTY, secrets: ['A'] });
   t.same(nodesOf(await settle(apply(toFile({ replicas: 2 })))), ['w1', 'w1']);
 });
 

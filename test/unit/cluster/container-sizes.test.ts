@@ -7,6 +7,7 @@
  */
 
 import { stateBytes } from '../../../src/cluster/state/usage.js';
+import { RELEASE_MARK } from '../../../src/model/features.js';
 import t from '../../exact-tap.js';
 import { checkInvariants } from '../../invariants.js';
 import { bare, submit } from './helpers.js';
@@ -111,7 +112,7 @@ t.test('large containers count in every form, and free all their space', async (
   t.equal(stateBytes(cluster.restarted.state), bytes);
 
   cluster.register('n', {
-    capabilities: { programs: false, containers: true, handlers: [], features: ['engineOptions'] },
+    capabilities: { programs: false, containers: true, handlers: [], features: [RELEASE_MARK] },
   });
   cluster.run('a').end('a', 'succeeded');
 

@@ -21,8 +21,6 @@ async function start(t: Test) {
     double: { input: z.number(), run: (input) => 2 * input },
     where: (_: undefined, context: HandlerContext) => {
       const { workflowId, workflowMember: member, arrayIndex, arraySize, parameters } = context;
-      // `workflowStep` is the former name of `workflowMember`.
-      t.equal(Reflect.get(context, 'workflowStep'), member, 'a handler written for 0.3.0');
       return { workflowId, member, arrayIndex, arraySize, parameters };
     },
     values: async (_: undefined, { results }: HandlerContext) =>

@@ -4,7 +4,7 @@ import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import type { Caller } from '../../../src/manager/shared/roles.js';
 import type { Role } from '../../../src/model/access.js';
 import type { ApplicationHosts } from '../../../src/model/addresses.js';
-import { OWN_FEATURES } from '../../../src/model/features.js';
+import { RELEASE_MARK } from '../../../src/model/features.js';
 import type { NodeId } from '../../../src/model/ids.js';
 import { isSameVolume, type VolumeRef } from '../../../src/model/volume.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
@@ -127,7 +127,7 @@ export class ServiceCluster {
           programs: true,
           containers: true,
           handlers: ['work'],
-          features: [...OWN_FEATURES],
+          features: [RELEASE_MARK],
         },
         capacity: { cpuMillis: 0, memoryMiB: 0, slots },
         incarnation: `${id}.1`,

@@ -22,7 +22,7 @@ import { serviceHandlers } from '../../../src/manager/api/handlers/services/serv
 import { deploymentController } from '../../../src/manager/leadership/controllers/deployments.js';
 import { getStopCause } from '../../../src/model/attempts.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
-import { OWN_FEATURES } from '../../../src/model/features.js';
+import { RELEASE_MARK } from '../../../src/model/features.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/invariant.js';
 import { EVERYTHING, type Scope } from '../../../src/model/scope.js';
@@ -48,7 +48,7 @@ const CAPABILITIES = {
   programs: true,
   containers: true,
   handlers: ['job'],
-  features: [...OWN_FEATURES],
+  features: [RELEASE_MARK],
 };
 const CONFIG = configOf(founded(1), 1, { clusterId: 'state' });
 

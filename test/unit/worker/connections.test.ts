@@ -7,6 +7,7 @@
  * `settle` lets the fake sockets open.
  */
 
+import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import type {
   FromWorker,
   LeaderInfo,
@@ -75,7 +76,9 @@ function setUp(
     socketTo,
     /** The manager at `address` tells the worker who leads. */
     announce: (address: string, event: LeaderInfo) =>
-      socketTo(address).events.onText(JSON.stringify({ leader: event })),
+      socketTo(address).events.onText(
+        JSON.stringify({ leader: event, release: OLDEST_VERSION.release }),
+      ),
     target: () => emitted.filter((event) => event.type === 'target').at(-1)?.address ?? null,
     /** Sends a call to a manager. With `stream`, updates may follow its response. */
     send: (address: string, id: number, options: { timeoutMs: number; stream: boolean }) =>
@@ -519,3 +522,18 @@ t.test(
     }
   },
 );
+
+for (const release of [undefined, '0.2.0'])
+  t.test(`the worker does not register with a manager of the release ${release}`, async (t) => {
+    const { socketTo, emitted, target } = setUp([A]);
+    await settle();
+
+    const leader = { term: 1, address: A, ready: true };
+    socketTo(A).events.onText(JSON.stringify({ leader, release }));
+    await settle();
+
+    t.equal(target(), null);
+    t.match(emitted.filter(({ type }) => type === 'summary').at(-1), {
+      permanentError: { code: 'managerTooOld', detail: /Upgrade the managers first/ },
+    });
+  });

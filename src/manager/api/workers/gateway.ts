@@ -5,6 +5,7 @@
  */
 
 import { parseDocument } from '../../../model/json-numbers.js';
+import { VERSIONS } from '../../../model/versions.js';
 import {
   API_ERRORS,
   isPermanent,
@@ -40,6 +41,9 @@ import { toProblem } from '../http/errors.js';
 import { getInputParser } from '../http/input.js';
 import { compileValidator } from '../http/validate.js';
 import type { WorkerRequests } from './requests.js';
+
+const toLeaderMessage = (leader: LeaderInfo): string =>
+  JSON.stringify({ leader, release: VERSIONS.releases.at(-1) });
 
 export interface GatewayOptions {
   readonly handlers: ApiHandlers;
@@ -298,7 +302,7 @@ export class WorkerGateway {
     if (this.#isBatchQueued) return;
 
     const leader = this.#leader;
-    const text = JSON.stringify({ leader });
+    const text = toLeaderMessage(leader);
     let notified = 0;
     for (const connection of this.#waiting) {
       const isAtLimit = leader.ready && this.#invited.size + this.#registering.size >= MAX_INVITED;
@@ -367,8 +371,8 @@ export class WorkerGateway {
       this.#notifyBatch();
       // The worker is still queued. Respond anyway, or it would reconnect and lose its position.
       if (this.#waiting.has(connection))
-        connection.socket.send(JSON.stringify({ leader: { ...this.#leader, ready: false } }));
-    } else connection.socket.send(JSON.stringify({ leader: this.#leader }));
+        connection.socket.send(toLeaderMessage({ ...this.#leader, ready: false }));
+    } else connection.socket.send(toLeaderMessage(this.#leader));
   }
 
   /**
@@ -497,7 +501,7 @@ export class WorkerGateway {
     connection.registeredTerm = this.#leader.term;
     // The worker registered uninvited, and may still believe that this leader is not ready.
     const wasWaiting = this.#waiting.delete(connection);
-    if (wasWaiting) connection.socket.send(JSON.stringify({ leader: this.#leader }));
+    if (wasWaiting) connection.socket.send(toLeaderMessage(this.#leader));
   }
 
   async #stream(

@@ -122,8 +122,8 @@ export class PulledImages {
 
     const { clock } = this.#options;
     try {
-      // Each row is [id, names, date of the last use]. A file left over from 0.4.0 has no dates.
-      for (const [id, names, date = clock.wallMs()] of JSON.parse(readFileSync(file, 'utf8'))) {
+      // Each row is [id, names, date of the last use].
+      for (const [id, names, date] of JSON.parse(readFileSync(file, 'utf8'))) {
         const ageMs = Math.max(0, clock.wallMs() - (date as WallTime));
         this.#byId.set(id, { names: [...names], usedAt: clock.nowMs() - ageMs });
       }

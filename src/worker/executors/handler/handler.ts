@@ -97,14 +97,6 @@ import { Steps } from './steps/steps.js';
 import { isSuspension } from './steps/unanswered.js';
 
 /**
- * The names that fields had in 0.3.0. TypeScript rejects them, but a handler in JavaScript would
- * silently read undefined, so the context still has them.
- */
-interface FormerNames {
-  readonly workflowStep: HandlerContext['workflowMember'];
-}
-
-/**
  * Defines the handlers of a worker, by name. Each handler is a function, or an object
  * `{ input, run }` with a schema that checks the input first. A handler returns a JSON value or a
  * Uint8Array, or a promise of either. `undefined` counts as null.
@@ -219,9 +211,7 @@ interface OfAttempt {
 }
 
 /** A context before its signal and its hidden properties have been added. */
-type UnfinishedContext = Omit<HandlerContext, 'signal'> &
-  Partial<OfAttempt & Suspendable> &
-  FormerNames;
+type UnfinishedContext = Omit<HandlerContext, 'signal'> & Partial<OfAttempt & Suspendable>;
 
 /**
  * PERF: all contexts share one getter. V8 keeps the getter of an object literal in its old
@@ -456,7 +446,6 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       arraySize: this.#assignment.arraySize ?? null,
       workflowId: this.#assignment.workflowId ?? null,
       workflowMember: this.#assignment.member ?? null,
-      workflowStep: this.#assignment.member ?? null,
       parameters: this.#assignment.parameters ?? EMPTY_MAP,
       dependencyTraces: this.#assignment.dependencyTraces ?? null,
       results: read === undefined ? noResults : () => collectResults(read),

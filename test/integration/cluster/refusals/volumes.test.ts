@@ -8,6 +8,7 @@
  */
 
 import type { Command } from '../../../../src/model/command.js';
+import { RELEASE_MARK } from '../../../../src/model/features.js';
 import { epoch, nodeId } from '../../../../src/model/ids.js';
 import { FOREIGN_ID, MAX_VOLUMES } from '../../../../src/model/volume.js';
 import t from '../../../exact-tap.js';
@@ -256,7 +257,7 @@ const LAST_BACKUP = { id: 'b', createdAt: 1, bytes: 1, volumeId: '1', store: 's'
 /** The node `n` has the volume, and can back it up and restore it. */
 const REGISTER_WITH_BACKUPS = register('n', {
   volumes: [{ name: 'v', id: '1' }],
-  capabilities: { programs: true, handlers: [], features: ['volumeBackups'] },
+  capabilities: { programs: true, handlers: [], features: [RELEASE_MARK] },
 });
 
 t.test('only a ready volume that declares backups is backed up', async () => {
@@ -276,7 +277,7 @@ t.test(
   'a restore replaces only the volume that its user has seen, and nothing else may change that volume',
   async () => {
     const cluster = new Story();
-    const capabilities = { programs: false, handlers: [], features: ['volumeBackups'] };
+    const capabilities = { programs: false, handlers: [], features: [RELEASE_MARK] };
     cluster.accepts(withCopy('m'), register('n', { volumes: [], capabilities }));
 
     cluster.refuses(restore('gone', '1'), { code: 'nodeNotFound' });

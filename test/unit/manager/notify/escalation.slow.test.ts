@@ -72,26 +72,6 @@ t.test('workflows that keep failing do not hide a failed workflow of another que
   ]);
 });
 
-t.test(
-  'the failed workflows that 0.9.0 has announced are not resolved by an upgrade',
-  async (t) => {
-    const cluster = await NotifyingCluster.openWithWorker();
-    const { sim, services } = cluster;
-    await failWorkflow(cluster, 'crawl');
-    await cluster.skip(2);
-
-    for (const { name, revision, problems } of services.state.notifications.channels.values()) {
-      const oldProblems = problems.map((problem) => ({ ...problem, key: 'workflowFailed' }));
-      const record = { id: name, revision, problems: oldProblems, lastDelivery: null };
-      await sim.wait(sim.leader.replica.propose([{ type: 'recordChannel', ...record }], 1));
-    }
-    await cluster.restartLeader();
-    await cluster.skip(7);
-
-    t.same(cluster.headings().slice(1), [['PROBLEM: failed workflows in queue crawl']]);
-  },
-);
-
 t.test('a degraded service that goes down is announced once more, and pages again', async (t) => {
   const cluster = await NotifyingCluster.open(1, RARE_TICKS);
   const { services } = cluster;

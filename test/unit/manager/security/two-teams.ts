@@ -6,7 +6,7 @@
 import type { CallContext } from '../../../../src/manager/api/api.js';
 import type { Caller } from '../../../../src/manager/shared/roles.js';
 import type { Role } from '../../../../src/model/access.js';
-import { OWN_FEATURES } from '../../../../src/model/features.js';
+import { RELEASE_MARK } from '../../../../src/model/features.js';
 import { nodeId, taskId } from '../../../../src/model/ids.js';
 import { must } from '../../../../src/model/invariant.js';
 import type { ServiceCluster } from '../../services/helpers.js';
@@ -35,7 +35,7 @@ export const revoke = (cluster: ServiceCluster, { caller }: Holder) =>
 
 /** The fields with which a worker offers these handlers, and also programs. */
 export const offering = (...handlers: string[]) => ({
-  capabilities: { programs: true, containers: true, handlers, features: [...OWN_FEATURES] },
+  capabilities: { programs: true, containers: true, handlers, features: [RELEASE_MARK] },
 });
 
 /** The registration of a new worker that claims to hold every attempt of the node. */

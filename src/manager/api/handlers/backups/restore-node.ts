@@ -1,8 +1,10 @@
 /* Chooses the node of a restore, and checks that the volumes and their services can move there. */
+
 import { getInstanceLoad } from '../../../../cluster/queries/services.js';
 import { describeForeign, hasForeign } from '../../../../cluster/queries/volumes.js';
 import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
+import { isOwnWorker } from '../../../../model/features.js';
 import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
 import { NO_VOLUMES } from '../../../../model/model.js';
 import { inScope, scopeOf } from '../../../../model/scope.js';
@@ -46,7 +48,7 @@ export function checkWorker(node: NodeEntry, names: readonly string[]): void {
     throw cannotRestore(
       `the worker of node ${node.id} cannot keep ${names.join(' and ')}, so choose another node`,
     );
-  if (!node.capabilities?.features?.includes('volumeBackups'))
+  if (!isOwnWorker(node.capabilities?.features))
     throw cannotRestore(`the worker of node ${node.id} cannot restore volumes`);
 
   // The node may have a directory with the same name that belongs to another cluster.

@@ -3,12 +3,11 @@
  * Each build fills a directory once, and then the builds take turns to start on theirs.
  * Exits with 1 if the agent takes too much memory after its start.
  *
- * With `--load lists`, the tasks are small, and are listed by text, group and node. This build then
- * also starts on a copy of the base's directory, as after an upgrade.
+ * With `--load lists`, the tasks are small, and are listed by text, group and node.
  * `node dist/bench/aged.js [--base BUILD] [--load lists] [--tasks 1000000] [--rounds 5]`
  */
 import { execFileSync } from 'node:child_process';
-import { cpSync, lstatSync, mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -41,7 +40,6 @@ const APPLICATIONS = new Map([
 const script = APPLICATIONS.get(values.load);
 if (script === undefined) throw new Error('--load must be aged or lists');
 const application = join(packageRoot(), 'dist/bench/support', script);
-const measuresUpgrade = values.load === 'lists' && values.base !== undefined;
 const builds = [packageRoot(), ...(values.base === undefined ? [] : [resolve(values.base)])];
 const folder = mkdtempSync(join(tmpdir(), 'quorate-aged-'));
 /** For each figure, the samples of each build. */
@@ -56,27 +54,18 @@ function run(mode: Mode, build: string, directory: string): Figures {
   return JSON.parse(execFileSync(process.execPath, args, { encoding: 'utf8' }));
 }
 
-function addSamples(ofBuilds: readonly Figures[], prefix = ''): void {
+function addSamples(ofBuilds: readonly Figures[]): void {
   for (const [side, figures] of ofBuilds.entries()) {
     for (const [figure, value] of Object.entries(figures)) {
-      const sides = samples.get(prefix + figure) ?? [[], []];
+      const sides = samples.get(figure) ?? [[], []];
       sides[side]?.push(value);
-      samples.set(prefix + figure, sides);
+      samples.set(figure, sides);
     }
   }
 }
 
 function runEach(mode: Mode): void {
-  const ofBuilds = builds.map((build, side) => run(mode, build, String(side)));
-  addSamples(ofBuilds);
-  if (!measuresUpgrade) return;
-
-  if (mode === 'fill')
-    cpSync(join(folder, '1'), join(folder, 'upgraded'), {
-      recursive: true,
-      filter: (path) => !lstatSync(path).isSocket(),
-    });
-  else addSamples(ofBuilds.with(0, run(mode, packageRoot(), 'upgraded')), 'stored by `baseline`: ');
+  addSamples(builds.map((build, side) => run(mode, build, String(side))));
 }
 
 // The signal also ends the application, whose failure then removes the folder.

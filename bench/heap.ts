@@ -4,7 +4,6 @@
  * `node dist/bench/heap.js [--base BUILT_CLONE] [--tasks 1000000] [--cases plain,grouped]`
  */
 import { execFileSync } from 'node:child_process';
-import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { parseArgs } from 'node:util';
@@ -94,14 +93,12 @@ const { values } = parseArgs({
 const tasks = Number(values.tasks);
 
 async function loadBuild(root: string) {
-  const load = (...paths: string[]) => {
-    const files = paths.map((path) => resolve(root, 'dist/src/cluster', path));
-    return import(pathToFileURL(files.find((file) => existsSync(file)) as string).href);
-  };
+  const load = (path: string) =>
+    import(pathToFileURL(resolve(root, 'dist/src/cluster', path)).href);
   return {
     ...(await load('commands/apply.js')),
     ...(await load('commands/spec.js')),
-    ...(await load('commands/command-batch.js', 'codec/command-batch.js')),
+    ...(await load('commands/command-batch.js')),
     ...(await load('state/state.js')),
     ...(await load('state/dirty-set.js')),
     ...(await load('state/restore.js')),

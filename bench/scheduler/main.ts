@@ -150,16 +150,17 @@ function benchUrgent(): void {
   addRow('Alibaba', 5, traces.alibaba);
 }
 
+const COST_REPEATS = 500;
+
 function benchCost(): void {
   progress('cost');
   const costs = sides.map((create) => {
     const cluster = create();
     createBacklog(cluster, 1000, 10_000);
-    const times = cluster.scheduler === undefined ? 3 : 500;
     return [
       measureMs(1, () => cluster.place()),
-      measureMs(times, () => runUnrelated(cluster)),
-      measureMs(times, (i) => {
+      measureMs(COST_REPEATS, () => runUnrelated(cluster)),
+      measureMs(COST_REPEATS, (i) => {
         cluster.finish(`busy${i}`);
         cluster.place();
       }),

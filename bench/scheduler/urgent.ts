@@ -37,8 +37,7 @@ export function replayUrgent(cluster: ReplayCluster, tasks: readonly Arrival[]):
     }
     for (; tasks[next]?.submitMs === nowMs; next++) {
       const { request, isUrgent } = tasks[next] as Arrival;
-      const low = cluster.scheduler?.preemptions && { preemptible: true };
-      cluster.submit(`${next}`, { ...request, ...(isUrgent ? { priority: 1 } : low) });
+      cluster.submit(`${next}`, { ...request, ...(isUrgent ? { priority: 1 } : { preemptible: true }) });
     }
 
     const place = (): void => {

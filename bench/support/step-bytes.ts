@@ -1,4 +1,4 @@
-/** The bytes that one manager writes for handlers with steps. It works with any build since 0.3.0. */
+/** The bytes that one manager writes for handlers with steps. */
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -11,7 +11,7 @@ import type * as Quorate from '../../src/index.js';
 import { silentLogger } from '../../src/shared/logger.js';
 import { serve, waitFor } from '../../test/support/processes.js';
 
-/** `polling` is what examples/ai-agent did in 0.8.0. */
+/** With `polling`, each page polls its task's progress and checkpoints instead of a stream. */
 export type Method = 'streams' | 'polling';
 /** After its first chunk, an answer emits nothing, a chunk every 20 ms, or chunks on request. */
 export type Pace = 'idle' | 'steady' | 'lockstep';

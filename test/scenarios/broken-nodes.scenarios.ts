@@ -74,7 +74,7 @@ export const scenarios: Scenario[] = [
     under: { oneSlot: { max: { failed: 197 } } },
     worse: {
       before: { failed: 19 },
-      why: '0.3.0 paused a node without proof, even for bad inputs',
+      why: 'a node is not paused without proof, because the inputs may be bad',
     },
     async run(app) {
       await startEncoders(app, 3, 10);

@@ -5,8 +5,8 @@ import { type Figures, range, type Scenario } from './scenario.js';
 
 const NO_LOADS = 'the workers are fake, and the loads do not change them';
 const MIGRATES = { beforeRollout: { command: ['migrate'] } };
-const CHANGED_AT_ONCE = 'on 0.9.0 the schedule changed at once, even if the release failed';
-const RAN_ON_OLD_SCHEMA = 'on 0.9.0 the new workers did not wait, and so ran on the old schema';
+const SCHEDULE_WAITS = 'the schedule changes only when the release has succeeded';
+const WORKERS_WAIT = 'the new workers wait for the migration, so they never see the old schema';
 
 function play(program: (shop: Releases) => Promise<Figures>) {
   return {
@@ -134,13 +134,13 @@ export const scenarios: Scenario[] = [
   {
     name: 'deployment: the handler of a schedule is renamed',
     max: { longestGapSeconds: 50 },
-    worse: { before: { longestGapSeconds: 5 }, why: CHANGED_AT_ONCE },
+    worse: { before: { longestGapSeconds: 5 }, why: SCHEDULE_WAITS },
     ...changeSchedule('sendReport'),
   },
   {
     name: 'deployment: a bad release renames the handler of a schedule',
     max: { failedDeploys: 1, longestGapSeconds: 50 },
-    worse: { before: { longestGapSeconds: 5 }, why: CHANGED_AT_ONCE },
+    worse: { before: { longestGapSeconds: 5 }, why: SCHEDULE_WAITS },
     ...changeSchedule('sendReport', exitsAfter(25, 1)),
   },
   {
@@ -151,13 +151,13 @@ export const scenarios: Scenario[] = [
   {
     name: 'deployment: a migration needs a lock of the old workers',
     max: { deploySeconds: 110, edits: 1 },
-    worse: { before: { deploySeconds: 42, edits: 0 }, why: RAN_ON_OLD_SCHEMA },
+    worse: { before: { deploySeconds: 42, edits: 0 }, why: WORKERS_WAIT },
     ...migrateUnderLock({}),
   },
   {
     name: 'deployment: a migration waits for a job of a new handler',
     max: { deploySeconds: 90, edits: 1 },
-    worse: { before: { deploySeconds: 24, edits: 0 }, why: RAN_ON_OLD_SCHEMA },
+    worse: { before: { deploySeconds: 24, edits: 0 }, why: WORKERS_WAIT },
     ...play(async (shop) => {
       let jobs = 0;
       shop.programs = {
@@ -190,7 +190,7 @@ export const scenarios: Scenario[] = [
     max: { failedDeploys: 1 },
     worse: {
       before: { failedDeploys: 0 },
-      why: '0.10.0 guessed that the migration needs the database. The error now asks for dependsOn',
+      why: 'Quorate does not guess what a migration needs. The error asks for dependsOn',
     },
     ...addDatabase({}),
   },
@@ -273,10 +273,7 @@ export const scenarios: Scenario[] = [
       await shop.deploy(withSlowWorkers(2));
       shop.programs = { web1: exitsAfter(25, 1) };
 
-      const { cluster, hasDeployments } = shop;
-      if (hasDeployments)
-        await cluster.call('rollbackApplication', { params: { id: 'shop' }, body: {} });
-      else for (const id of ['shop.web', 'shop.worker']) await cluster.rollback(id);
+      await shop.cluster.call('rollbackApplication', { params: { id: 'shop' }, body: {} });
       return { failedDeploys: await shop.finishDeploy() };
     }),
   },

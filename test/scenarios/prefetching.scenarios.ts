@@ -77,7 +77,7 @@ async function timeChain(
   return { chainMs: (startedAt.at(-1) as number) + 3 - submittedAt };
 }
 
-/** Each bound is twice the time on 0.6.0, plus 100 ms. On 0.7.0, each chain took about a second. */
+/** Each bound is twice the time without prefetching (measured on 0.6.0), plus 100 ms. */
 const CHAINS: [
   name: string,
   start: (app: Application) => Promise<void>,
@@ -186,7 +186,7 @@ export const scenarios: Scenario[] = [
     max: { urgentSeconds: 1, longestSeconds: 3 },
     // EXCUSE(unfinished-mails)
     // On the only slot, each mail takes turns with a task of the backlog, and those tasks grow to an
-    // hour. So three days are not enough for the mails. 0.6.0 has the same figures.
+    // hour. So three days are not enough for the mails.
     under: { backlog: { max: { urgentSeconds: 1, unfinished: 865, longestSeconds: 262_203 } } },
     async run(app) {
       const { cluster, client } = app;

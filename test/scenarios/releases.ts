@@ -83,13 +83,7 @@ export class Releases {
     return failures[0]?.reason ?? null;
   }
 
-  /** Release 0.9.0 has no deployments. */
-  get hasDeployments(): boolean {
-    return 'deployments' in this.cluster.state;
-  }
-
   async #findDeployment() {
-    if (!this.hasDeployments) return undefined;
     return (await this.cluster.call('listDeployments', { params: { id: 'shop' } })).deployments[0];
   }
 

@@ -1,5 +1,5 @@
 /** Plays a user's program on any build, in virtual time, and measures what that user sees. */
-import { existsSync, readdirSync } from 'node:fs';
+import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type * as Sdk from '../../src/index.js';
@@ -95,8 +95,6 @@ export async function playScenario(root: string, play: Play): Promise<Figures> {
   // No scenario has real I/O, so a handler that is still busy waits for another task or the clock.
   const cluster = await createTestCluster({ now: STARTS_AT, handlerWait: 0 });
 
-  // Real workers prefetch by default, but those of a test cluster do not. Older builds lack the option.
-  const defaults = existsSync(join(root, 'dist/src/model/prefetch.js')) && { prefetch: true };
   const effects: string[] = [];
   const workers: Sdk.Worker[] = [];
   const app: Application = {
@@ -109,7 +107,8 @@ export async function playScenario(root: string, play: Play): Promise<Figures> {
     async startWorker(options) {
       const prepared = load === undefined ? options : await LOADS[load].prepare(app, options);
       const identity = createIdentity(options.nodeId ?? `worker-${cluster.workers.length + 1}`);
-      return cluster.startWorker({ ...defaults, ...prepared, identity } as WorkerOptions);
+      // Real workers prefetch by default, but those of a test cluster do not.
+      return cluster.startWorker({ prefetch: true, ...prepared, identity } as WorkerOptions);
     },
     async startWorkers(count, options) {
       for (const _ of range(count)) workers.push(await app.startWorker(options));

@@ -38,7 +38,7 @@ export const scenarios: Scenario[] = [
     max: { longestSeconds: 8 },
     worse: {
       before: { longestSeconds: 5 },
-      why: 'steps that retry in place keep their slots. With half of the slots, 0.5.0 had 7',
+      why: 'steps that retry in place keep their slots',
     },
     async run({ sdk, cluster, client, startWorkers }) {
       const endsAt = cluster.now() + 2000;

@@ -98,7 +98,7 @@ export async function startCluster(
 
     /**
      * Resolves with the completed tasks per second. Only the followers are asked, because a flooded
-     * leader of 0.8.0 can take minutes to answer a scrape.
+     * leader can take minutes to answer a scrape.
      */
     async measureRate(ms: number): Promise<number> {
       const followers = living.filter((address) => address !== leader.address);

@@ -1,13 +1,10 @@
 /** The real `apply` and scheduler of a build, without log, disk or network. */
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision, taskId } from '../../../src/model/ids.js';
-import type { Task } from '../../../src/model/model.js';
 import type { NodeSpec } from '../../../src/model/node.js';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
 import type { Placement } from '../../../src/scheduler/pass.js';
 import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 
@@ -18,11 +15,9 @@ export type Build = typeof import('../../../src/cluster/commands/apply.js') &
   typeof import('../../../src/cluster/queries/trouble.js') &
   typeof import('../../../src/scheduler/timers.js') &
   typeof import('../../../src/model/node.js') &
-  typeof import('../../../src/model/model.js') & {
-    /** Older builds have `plan` instead. */
-    readonly Scheduler?: typeof Scheduler;
-    plan(state: ClusterState, maxPairs: number): Placement[];
-  };
+  typeof import('../../../src/model/model.js') &
+  typeof import('../../../src/model/versions.js') &
+  typeof import('../../../src/scheduler/scheduler.js');
 
 export async function loadBuild(root: string): Promise<Build> {
   const files = [
@@ -34,10 +29,10 @@ export async function loadBuild(root: string): Promise<Build> {
     'scheduler/timers',
     'model/model',
     'model/node',
+    'model/versions',
     'scheduler/scheduler',
-    'scheduler/plan',
   ].map((name) => join(root, 'dist/src', `${name}.js`));
-  return Object.assign({}, ...(await Promise.all(files.filter(existsSync).map((f) => import(f)))));
+  return Object.assign({}, ...(await Promise.all(files.map((file) => import(file)))));
 }
 
 export type Request = Partial<SpecRequest>;
@@ -45,7 +40,7 @@ const MAX_PAIRS = 2048;
 
 export class ReplayCluster {
   readonly state: ClusterState;
-  readonly scheduler: Scheduler | undefined;
+  readonly scheduler: Scheduler;
   nowMs = 1;
   readonly #build: Build;
   readonly #defaults: Request;
@@ -55,8 +50,8 @@ export class ReplayCluster {
     this.#defaults = defaults;
     this.state = build.createState();
     // A build applies the newest rules that it knows.
-    this.state.version = { ...this.state.version, number: getNewestVersion(VERSIONS) };
-    this.scheduler = build.Scheduler && new build.Scheduler(this.state).attach();
+    this.state.version = { ...this.state.version, number: build.getNewestVersion(build.VERSIONS) };
+    this.scheduler = new build.Scheduler(this.state).attach();
   }
 
   apply(command: Command) {
@@ -82,9 +77,7 @@ export class ReplayCluster {
   }
 
   finish(id: string, state: 'succeeded' | 'released' = 'succeeded'): void {
-    const task = this.state.tasks.get(taskId(id));
-    // In the baseline, the status is part of the task itself.
-    const status = task?.status ?? (task as Task['status'] | undefined);
+    const status = this.state.tasks.get(taskId(id))?.status;
     const node = status?.nodeId ? this.state.nodes.get(status.nodeId) : undefined;
     if (status === undefined || node === undefined) throw new Error(`task ${id} is on no node`);
 
@@ -95,7 +88,7 @@ export class ReplayCluster {
 
   /** Makes one plan and applies it. */
   pass(): Placement[] {
-    const pairs = this.scheduler?.plan(MAX_PAIRS) ?? this.#build.plan(this.state, MAX_PAIRS);
+    const pairs = this.scheduler.plan(MAX_PAIRS);
     if (pairs.length === 0) return pairs;
 
     const outcome = this.apply({ type: 'assign', pairs });
@@ -104,14 +97,14 @@ export class ReplayCluster {
     return pairs;
   }
 
-  /** Stops the jobs whose capacity urgent work needs, and returns their ids. Older builds stop none. */
+  /** Stops the jobs whose capacity urgent work needs, and returns their ids. */
   preempt(): string[] {
-    const preemptions = this.scheduler?.preemptions;
-    const stopped = (preemptions?.plan(this.nowMs) ?? []).flatMap((command) => {
+    const { preemptions } = this.scheduler;
+    const stopped = preemptions.plan(this.nowMs).flatMap((command) => {
       if (this.apply(command)?.code !== 'ok') throw new Error('a preemption was rejected');
       return command.victims.map((victim) => victim.taskId);
     });
-    return preemptions?.hasMore ? [...stopped, ...this.preempt()] : stopped;
+    return preemptions.hasMore ? [...stopped, ...this.preempt()] : stopped;
   }
 
   /** Places everything that can start. */
@@ -120,7 +113,7 @@ export class ReplayCluster {
     for (;;) {
       const pairs = this.pass();
       all.push(...pairs);
-      if (!(this.scheduler?.hasMore ?? pairs.length === MAX_PAIRS)) return all;
+      if (!this.scheduler.hasMore) return all;
     }
   }
 }

@@ -8,7 +8,6 @@ import { nodeId, taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import type { QueuePatch } from '../../../src/model/queue.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
-import type { Scheduler } from '../../../src/scheduler/scheduler.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { plan } from '../../plan.js';
@@ -41,7 +40,7 @@ function createBusyCluster(nodes = ['n'], request: Request = {}) {
 
   /** The reservations, as "task:node". */
   const reserved = () =>
-    cluster.scheduler?.reservations.all.map(({ spec, indexed }) => `${spec.id}:${indexed.node.id}`);
+    cluster.scheduler.reservations.all.map(({ spec, indexed }) => `${spec.id}:${indexed.node.id}`);
 
   startsAfter();
   return { cluster, startsAfter, reserved };
@@ -62,7 +61,7 @@ t.test('a large task starts next, before later small ones', async (t) => {
 
 t.test('a large task reserves before its submit is committed', async (t) => {
   const { cluster, startsAfter } = createBusyCluster();
-  const scheduler = cluster.scheduler as Scheduler;
+  const { scheduler } = cluster;
   startsAfter('n0');
 
   for (const commands of [[submit('large', LARGE)], [submit('small')]]) {
@@ -239,7 +238,7 @@ t.test(
     const queue = 'limited';
     const explainTask = (id: string) =>
       explain(cluster.state, cluster.state.tasks.get(taskId(id)) as Task, {
-        scheduler: cluster.scheduler ?? null,
+        scheduler: cluster.scheduler,
       });
     cluster.register('free', { capacity: { cpuMillis: 0, memoryMiB: 0, slots: 3 } });
     cluster.apply({ type: 'upsertQueue', name: queue, settings: { concurrency: 2 }, merge: false });
@@ -318,7 +317,7 @@ t.test(
     const reservedAfter = (...ids: string[]) => {
       for (const id of ids) cluster.finish(id);
       cluster.place();
-      return cluster.scheduler?.reservations.all.map(({ indexed }) => indexed.node.id);
+      return cluster.scheduler.reservations.all.map(({ indexed }) => indexed.node.id);
     };
 
     cluster.submit('large', LARGE);

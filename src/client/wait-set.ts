@@ -20,7 +20,7 @@ import { execute, type RetryContext } from './retry.js';
 
 /** The length of a long poll. Proxies must allow 30 s of silence. */
 export const POLL_MS = 20_000;
-/** After this long, managers that lacked the route may have been upgraded. */
+/** How long the client polls for each task separately after its wait set was rejected. */
 const UNAVAILABLE_MS = 60_000;
 /**
  * If a poll is likely to be copied (overlap.ts) and there are more new waits than this, the waits

@@ -17,7 +17,7 @@ import { basename, dirname, join } from 'node:path';
 
 /** How a part was run. */
 export interface Setup {
-  /** The version of Node.js, such as `24.21.0`. The record of 0.8.0 lacks this field. */
+  /** The version of Node.js, such as `24.21.0`. Some records lack this field. */
   readonly node?: string;
   /** Set if the part has a full size, and ran at its usual size. */
   readonly isSmall?: true;
@@ -29,7 +29,7 @@ export interface Run extends Setup {
   readonly part: string;
   /** The version in package.json. */
   readonly release: string;
-  /** See `describeHead`. The record of 0.8.0 lacks this field. */
+  /** See `describeHead`. Some records lack this field. */
   readonly commit?: string;
   /** An ISO 8601 date. */
   readonly startedAt: string;

@@ -44,7 +44,7 @@ export const NOTIFICATIONS: readonly Mutant[] = [
   ),
   mutant(
     'notify-stray-task-hides-others',
-    'all tasks without a node are one problem, as in 0.8.0',
+    'all tasks without a node are one problem',
     'src/manager/notify/problems.ts',
     'facts?.queue ?? null',
     'null',
@@ -52,7 +52,7 @@ export const NOTIFICATIONS: readonly Mutant[] = [
   ),
   mutant(
     'notify-downtime-silent',
-    'a degraded service goes down without a message, as in 0.8.0',
+    'a degraded service goes down without a message',
     'src/manager/notify/problems.ts',
     "if (hasGoneDown) return 'worse';",
     '',
@@ -60,7 +60,7 @@ export const NOTIFICATIONS: readonly Mutant[] = [
   ),
   mutant(
     'notify-one-incident',
-    'an acknowledged incident swallows every later outage, as in 0.8.0',
+    'an acknowledged incident swallows every later outage',
     'src/manager/notify/incidents.ts',
     'beganTogether || hasCause || isUnannounced',
     'true',

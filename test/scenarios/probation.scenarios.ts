@@ -399,7 +399,7 @@ const BURSTS: Scenario[] = [
       before: { rolloutSeconds: 31, longestSeconds: 2 },
       why: 'one job waits for the end of the warm-up, and shows that the release is broken',
     },
-    // With one slot, this burst gives too little evidence, as it does on 0.10.0.
+    // With one slot, this burst gives too little evidence.
     under: { oneSlot: { max: { gotThrough: 1 } } },
     async run(app) {
       const { rolledBack, ...figures } = await deployDuringBurst(app, PLAIN, Infinity);

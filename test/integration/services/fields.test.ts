@@ -94,7 +94,7 @@ for (const [field, value] of Object.entries(VALUES))
     t.equal(await apply({ ...base, [field]: value }), 'none');
   });
 
-t.test('the settings are stored byte for byte as 0.7.0 stores them', async (t) => {
+t.test('the settings are stored with their fields in a fixed order', async (t) => {
   const required = { route: null, update: DEFAULT_UPDATE, spreadBy: null, replicas: 1 };
   // The closing brace is left out, so that `application` can follow.
   const stored = `{"id":"web","queue":"web","replicas":1,"spreadBy":null,"update":${JSON.stringify(DEFAULT_UPDATE)},"updateGroup":null,"route":null,"dependsOn":[]`;

@@ -201,7 +201,7 @@ t.test('an unprintable character is refused in every text of a route', async (t)
   t.same(await listRouted(cluster), ['api']);
 });
 
-t.test('an invalid route that an earlier release has stored is left out', async (t) => {
+t.test('a stored route that is invalid is left out', async (t) => {
   const cluster = await ServiceCluster.withWorkers(0);
   await cluster.apply('old', web(SHOP));
   await cluster.apply('other', web({ host: 'other.example' }));

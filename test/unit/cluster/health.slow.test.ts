@@ -82,7 +82,7 @@ t.test('a good task behind bad inputs starts within a minute', async (t) => {
       fleet.submit(1, options).run(1500).restart().run(120_000);
       t.ok(startedAt - at <= 60_000, `${count} of ${handlers} handlers: ${startedAt - at} ms`);
 
-      // The good task never ends, so last attempts wait for an hour. In 0.4.0 they had failed by now.
+      // The good task never ends, so last attempts wait for an hour.
       const hasOneAttempt = 'maxAttempts' in options && options.maxAttempts === 1;
       if (!hasOneAttempt) fleet.run(3_600_000);
       // All bad inputs have failed, and no node was ever degraded.
@@ -190,7 +190,7 @@ t.test('a broken node is found even if tasks are never retried', async (t) => {
 
     for (let i = 0; i < 50; i++) fleet.submit(4, { maxAttempts: 1 }).run();
 
-    // Short tasks are all done before the node is tried again. 0.3.0 degraded it then too.
+    // Short tasks are all done before the node is tried again.
     t.same([...fleet.everDegraded], runMs === 100 ? [] : ['n0']);
     t.ok(fleet.state.counts.failed < 25);
     // The epoch counts all assignments in the cluster.
@@ -293,7 +293,7 @@ t.test('a broken node fails few tasks that have only one attempt', async (t) => 
     ['one handler', 3000, 20_000, 10, 90],
     ['one handler', 300, 100, 10, 30],
     ['one handler', 3000, 1000, 10, 90],
-    // 0.3.0 kept these within 30 and 90, but let bad inputs close a healthy node for hours.
+    // A pause without proof would save most of these, but would let bad inputs close a healthy node for hours.
     ['one handler', 300, 600_000, 10, 270],
     ['one handler', 3000, 300_000, 10, 2970],
   ] as const;

@@ -597,7 +597,7 @@ t.test(
     });
     // Later entries have shorter delays, so entry 49 is due first, then 48, and so on.
     const backoff = (n: number): Entry => ({ kind: 'backoff', name: `${n}`, delay: 100 - n });
-    // The last is from a worker of 0.5.0, which knows of no limit for it.
+    // The last entry has no `totalDelay`, so the rate limit does not pace it.
     cluster.write('a', [...times(50, (n) => ({ ...backoff(n), totalDelay: 100 })), backoff(0)]);
 
     cluster.at += 100;

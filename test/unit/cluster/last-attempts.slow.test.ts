@@ -177,7 +177,6 @@ t.test('a success with other work frees no last attempt', async (t) => {
 });
 
 t.test('a few tasks keep their last attempts, but one is too few for a verdict', async (t) => {
-  // 0.3.0 lost none, because two failures of one task were enough to keep it from a node.
   for (const broken of [['n0'], ['n0', 'n1']])
     for (const surplus of [1, 2, 3])
       for (const handlers of [1, 100]) {
@@ -198,20 +197,20 @@ t.test('a few tasks keep their last attempts, but one is too few for a verdict',
 });
 
 t.test('a broken node fails long tasks with one attempt that find no other slot', async (t) => {
-  // 0.3.0 paused the node without proof, and so let bad inputs close a healthy one for hours.
-  for (const { count, slots, runMs, maxFailed, formerMax } of [
-    { count: 200, slots: 10, runMs: 10 * MINUTE, maxFailed: 170, formerMax: 19 },
-    { count: 300, slots: 1, runMs: 10 * MINUTE, maxFailed: 297, formerMax: 30 },
-    { count: 300, slots: 4, runMs: 10 * MINUTE, maxFailed: 288, formerMax: 30 },
-    { count: 300, slots: 1, runMs: 24 * HOUR, maxFailed: 297, formerMax: 30 },
-    { count: 3000, slots: 1, runMs: HOUR, maxFailed: 2997, formerMax: 90 },
+  // A pause without proof would save most, but would let bad inputs close a healthy node for hours.
+  for (const { count, slots, runMs, maxFailed } of [
+    { count: 200, slots: 10, runMs: 10 * MINUTE, maxFailed: 170 },
+    { count: 300, slots: 1, runMs: 10 * MINUTE, maxFailed: 297 },
+    { count: 300, slots: 4, runMs: 10 * MINUTE, maxFailed: 288 },
+    { count: 300, slots: 1, runMs: 24 * HOUR, maxFailed: 297 },
+    { count: 3000, slots: 1, runMs: HOUR, maxFailed: 2997 },
   ]) {
     const fleet = Object.assign(createFleet({ nodes: 4, slots }), { runMs });
     fleet.fate = (node) => failIf(node === 'n0');
 
     fleet.submit(count, { maxAttempts: 1 }).run(10 * runMs);
     const { failed, succeeded } = fleet.restart().run(1e11).state.counts;
-    const name = `${slots} slots, ${runMs} ms: ${failed} of ${count} fail, at most ${formerMax} in 0.3.0`;
+    const name = `${slots} slots, ${runMs} ms: ${failed} of ${count} fail`;
     t.ok(failed <= maxFailed && failed + succeeded === count, name);
   }
 });
@@ -223,9 +222,8 @@ t.test('a repaired node is back within seven run times and one pause', async (t)
     fleet.submit(450, { maxAttempts: 1 }).run(20 * runMs);
 
     fleet.fate = () => 'ok';
-    // Unlike in 0.3.0, a backlog of long tasks has failed by now (see above).
+    // A backlog of long tasks has failed by now (see above).
     fleet.submit(300, { maxAttempts: 1 });
-    // 0.3.0 needed no pause in addition, because it tried the node every 30 s.
     t.same(fleet.run(7 * runMs + 3 * MINUTE + 1).loads(), [4, 4, 4, 4], `${runMs} ms`);
   }
 });

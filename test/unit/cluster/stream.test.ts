@@ -150,7 +150,7 @@ t.test('a salvage notices if it has only an older version of a record of the str
   t.equal(canSalvage(copyRecords(), oldTask), false, 'positions would be given out twice');
 });
 
-t.test('a stream has the records of 0.9.0, whenever the state is written', async (t) => {
+t.test('a stream has the same records, whenever the state is written', async (t) => {
   const random = seededRandom(7);
   const pick = (count: number): number => random.uint32() % count;
   const createChunk = () => JSON.stringify('é"\n😀\ud800'.repeat(pick(40)));
@@ -174,7 +174,7 @@ t.test('a stream has the records of 0.9.0, whenever the state is written', async
     }
   }
 
-  // This is the result of the same test on release 0.9.0.
+  // This hash changes only if the stored format of streams changes.
   t.equal(hash.digest('base64'), 'SL6a/7o8tnQkWO28sf3IehDP3Dwc8AUYZD/1bVAoO+k=');
 });
 

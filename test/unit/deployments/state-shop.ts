@@ -25,8 +25,7 @@ export const file = (services: NonNullable<Manifest['services']>): Manifest => (
 
 export class StateShop extends StateCluster {
   /**
-   * While this is false, the parts of a file are stored at once, and without a deployment. That is
-   * how an application was stored if its file was last applied before release 0.10.0.
+   * While this is false, the parts of a file are stored at once, and without a deployment.
    */
   recordsDeployments = true;
 

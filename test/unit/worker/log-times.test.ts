@@ -90,14 +90,14 @@ t.test('times are found in memory, in every part on disk, and after a restart', 
   logs.end(assignment(1), false);
   await expectTimes(openLogs(t, clock, directory));
 
-  // Release 0.6.0 wrote no files with times.
+  // The files with the times are lost.
   for (const file of readdirSync(directory))
     if (file.endsWith('.times')) rmSync(join(directory, file));
   const old = await readTimes(openLogs(t, clock, directory), clock.wallMs());
   t.same(
     old.map(([time, text]) => [time, text.length]),
     [[null, output.total]],
-    'a log of 0.6.0 is read whole',
+    'a log without times is read whole',
   );
 });
 

@@ -1,6 +1,6 @@
 /**
  * Replays on the real event loop, where a handler gets many stored answers in one turn (pacer.ts).
- * A clock without `soonWatched` gives one answer in each turn, as 0.9.0 did, and is the reference.
+ * A clock without `soonWatched` gives one answer in each turn, and is the reference.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { HistoryEntry } from '../../../src/model/history.js';
@@ -114,7 +114,7 @@ t.test('branches see the same order in bursts, whatever they await between steps
       return events;
     };
 
-    // A branch that waits for too many turns could not replay in order on 0.9.0 either.
+    // A branch that waits for too many turns does not replay in order on the reference clock either.
     const expected = await trace(referenceClock);
     const answers = expected.filter((event) => event.startsWith('answer'));
     if (answers.some((event, at) => event !== `answer ${at}`)) continue;

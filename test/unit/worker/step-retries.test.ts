@@ -113,7 +113,7 @@ t.test('a run keeps its slot for a minute of backoffs, unless the step is held',
   t.equal(keepsSlot({ totalDelay: 60_001 }), false);
   t.equal(keepsSlot({ totalDelay: 1, isHeld: true }), false);
   t.equal(keepsSlot({ totalDelay: 1, isPostponed: true }), false);
-  t.equal(keepsSlot({}), false, 'an older worker has stored no sum');
+  t.equal(keepsSlot({}), false, 'no sum is stored');
 });
 
 t.test('the sum of the backoffs leaves out postponements', async (t) => {

@@ -27,7 +27,7 @@ t.test('only a new task that gives both options runs again after a loss', async 
   const schedule = (id: string) =>
     cluster.call('upsertSchedule', { body: { id, every: '1d', task: { run, ...BOTH } } });
 
-  // An upgraded cluster can still hold tasks and schedules that 0.4.0 has stored without the mark.
+  // Only the stored mark decides, so store a task and a schedule with both options but no mark.
   const { replica } = cluster.sim.leader;
   const propose = replica.propose.bind(replica);
   replica.propose = (commands, ...rest) =>

@@ -53,20 +53,6 @@ t.test('a shutdown and another worker are no crashes, but a sudden reboot is', a
   t.equal(cluster.node('n').crashes?.count, 1);
 });
 
-t.test('a worker of 0.10.0 has crashed only if it has lost a task', async (t) => {
-  const cluster = new Cluster();
-  const capabilities = { programs: false, handlers: ['work'], features: ['release-0.10.0'] };
-  const restart = () => cluster.register('n', { incarnation: nextStart(), capabilities });
-  restart();
-  restart();
-  t.equal(cluster.node('n').crashes, undefined);
-
-  cluster.submit('a');
-  t.same(cluster.place(), { a: 'n' });
-  restart();
-  t.equal(cluster.node('n').crashes?.count, 1);
-});
-
 t.test('the alert begins at the third crash, and ends an hour after the last', async (t) => {
   const cluster = startCluster();
   crash(cluster, 2);

@@ -57,7 +57,7 @@ t.test('the schedules of a deployment in progress are listed', async (t) => {
   const services = { ...release('v1').services, web: runs('slow') };
   await applyAs(thief, { services, schedules: { added: scheduled('bad') } });
 
-  t.same((await revoke(cluster, thief)).schedules, ['shop.added'], 'also for older clients');
+  t.same((await revoke(cluster, thief)).schedules, ['shop.added']);
   t.same(await list(), ['schedule shop.added: withDeployment', 'service shop.web: now']);
 });
 

@@ -37,7 +37,10 @@ export function replayUrgent(cluster: ReplayCluster, tasks: readonly Arrival[]):
     }
     for (; tasks[next]?.submitMs === nowMs; next++) {
       const { request, isUrgent } = tasks[next] as Arrival;
-      cluster.submit(`${next}`, { ...request, ...(isUrgent ? { priority: 1 } : { preemptible: true }) });
+      cluster.submit(`${next}`, {
+        ...request,
+        ...(isUrgent ? { priority: 1 } : { preemptible: true }),
+      });
     }
 
     const place = (): void => {

@@ -8,6 +8,7 @@
 
 import { assignmentBytes } from '../../../src/manager/leadership/assignment-update.js';
 import { formatDifference } from '../../../src/model/differences.js';
+import { RELEASE_MARK } from '../../../src/model/features.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { callerOf, nodesOf, ServiceCluster } from '../../unit/services/helpers.js';
@@ -99,7 +100,13 @@ t.test(
     const cluster = await ServiceCluster.withWorkers(0);
     const join = (id: string, allows: object) =>
       cluster.joinWith(id, {
-        capabilities: { programs: true, containers: true, handlers: [], allows },
+        capabilities: {
+          programs: true,
+          containers: true,
+          handlers: [],
+          features: [RELEASE_MARK],
+          allows,
+        },
       });
     await join('w1', { ports: [443], mounts: ['/srv/a'], networks: [], users: [] });
 
@@ -351,7 +358,13 @@ t.test('a wrong port, file or reference names its field', async (t) => {
 
 t.test('a service with a new volume names the flag that its ulimits need', async (t) => {
   const cluster = await ServiceCluster.withWorkers(0);
-  const capabilities = { programs: true, containers: true, handlers: [], allows: { ulimits: {} } };
+  const capabilities = {
+    programs: true,
+    containers: true,
+    handlers: [],
+    features: [RELEASE_MARK],
+    allows: { ulimits: {} },
+  };
   await cluster.joinWith('w1', { capabilities });
 
   const volumes = [{ name: 'v', target: '/v' }];

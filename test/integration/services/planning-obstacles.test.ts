@@ -1,5 +1,6 @@
 /** What a user is told about a service that does not run as desired. */
 
+import { RELEASE_MARK } from '../../../src/model/features.js';
 import { describeNoSingleNode } from '../../../src/scheduler/services/obstacles.js';
 import t from '../../exact-tap.js';
 import { submit } from '../../unit/cluster/helpers.js';
@@ -64,7 +65,12 @@ t.test('without a suitable node, the closest node is explained', async (t) => {
   );
 
   const low = program('v1', { ports: [{ name: 'http', static: 80 }] });
-  const capabilities = { programs: true, handlers: [], allows: { ports: [] } };
+  const capabilities = {
+    programs: true,
+    handlers: [],
+    features: [RELEASE_MARK],
+    allows: { ports: [] },
+  };
   t.match(await explain(low, { capabilities }), /its worker needs --allow-port 80$/);
   t.notMatch(`${await explain(program('v1', slots(5)), 4)}`, /its worker needs|secret/);
 });
@@ -259,7 +265,13 @@ t.test('of equally close nodes, the one whose id sorts first is explained', asyn
 });
 
 t.test('a mount that the worker does not allow names its flag', async (t) => {
-  const capabilities = { programs: true, containers: true, handlers: [], allows: { mounts: [] } };
+  const capabilities = {
+    programs: true,
+    containers: true,
+    handlers: [],
+    features: [RELEASE_MARK],
+    allows: { mounts: [] },
+  };
   const cluster = new StateCluster({ capabilities });
   await cluster.define(writer('v1'));
   t.match(cluster.obstacle(), /its worker needs --allow-mount \/srv\/db$/);

@@ -9,6 +9,9 @@
  */
 
 import { listMissingSecrets } from '../../../src/cluster/queries/secrets.js';
+import { withSecrets } from '../../../src/manager/leadership/assigned-secrets.js';
+import { taskId } from '../../../src/model/ids.js';
+import type { Task } from '../../../src/model/model.js';
 import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import {
@@ -347,20 +350,50 @@ t.test(
     await crash();
     t.same(logins(), [{ registry: 'r.example', username: 'u', password: 'two' }]);
 
+    // A worker that takes a node over is sent the assignments of that node again.
+    const resendLogins = () =>
+      assignments().flatMap(({ registryLogin: _, ...assignment }) => {
+        const task = cluster.state.tasks.get(taskId(assignment.taskId)) as Task;
+        return withSecrets(assignment, task, cluster.state).registryLogin ?? [];
+      });
+    t.same(resendLogins(), logins());
     await cluster.joinWith('w1', { capabilities: THIRD_PARTY });
-    await crash();
-    t.same(logins(), [], 'a worker without the feature gets none');
+    t.same(resendLogins(), [], "a third party's worker gets none");
 
     await apply({ name: 'shop', services }, { prune: 'true' });
     await cluster.call('removeSecret', named('shop:A'));
   },
 );
 
-t.test('workers without the feature get no work that needs a stored secret', async (t) => {
+t.test("a third party's worker gets no work that needs a stored secret", async (t) => {
   const { cluster, apply, settle } = await open();
   await cluster.joinWith('old', { capabilities: THIRD_PARTY, secrets: ['A'] });
   t.same(nodesOf(await settle(apply(toFile({ replicas: 2 })))), ['w1', 'w1']);
 });
+
+for (const [need, task] of [
+  ['secrets', JOB.task],
+  ['containers', { run: { type: 'container', image: 'r.example/job' } }],
+] as const)
+  t.test(
+    `explain says that a third party's worker lacks the ${need} of applications`,
+    async (t) => {
+      const { cluster, apply } = await open();
+      await apply(toFile({ replicas: 0 }, { schedules: { job: { ...JOB, task } } }));
+      await cluster.joinWith('w1', { capabilities: THIRD_PARTY, secrets: ['A'] });
+
+      const { taskId: id } = await cluster.call('triggerSchedule', named('shop.job'));
+      await cluster.elapse(200);
+
+      t.match((await cluster.call('explainTask', { params: { id } })).nodes, [
+        {
+          reasons: [
+            { code: 'thirdPartyWorker', detail: new RegExp(`the ${need} of an application`) },
+          ],
+        },
+      ]);
+    },
+  );
 
 for (const singleNode of [false, true])
   t.test(`work waits for a lost secret until it is set (singleNode: ${singleNode})`, async (t) => {

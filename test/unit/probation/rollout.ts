@@ -14,6 +14,7 @@ import {
 } from '../../../src/cluster/queries/probation.js';
 import { describeProbation } from '../../../src/cluster/queries/probation-states.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
+import { RELEASE_MARK } from '../../../src/model/features.js';
 import { nodeId, type TaskId, taskId } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/invariant.js';
 import type { AttemptOutcome } from '../../../src/model/model.js';
@@ -80,7 +81,7 @@ export class Rollout {
   /** Completes the rollout of version 1, whose only worker is named `old`. */
   constructor(settings: Partial<ServiceSettings> = {}, old: WorkerOptions = {}) {
     this.#settings = settings;
-    const capabilities = { programs: true, handlers: [] };
+    const capabilities = { programs: true, handlers: [], features: [RELEASE_MARK] };
     this.apply(register('host', { capabilities, capacity: { slots: 100, cpuMillis: 100_000 } }));
     this.update().startWorker('old', old).wait(60_000).complete();
   }
@@ -206,7 +207,7 @@ export class Rollout {
 
     this.apply(
       register(name, {
-        capabilities: { programs: false, handlers, variant, features: ['steps'] },
+        capabilities: { programs: false, handlers, variant, features: [RELEASE_MARK] },
         capacity: { slots, cpuMillis: 100_000 },
         held: [...assigned].map((task): [string, number] => [task.id, task.status.epoch]),
         ...(instance && { instance }),

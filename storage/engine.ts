@@ -454,9 +454,13 @@ class Engine implements Storage {
   }
 
   #recordFailure(description: string, cause: unknown): StorageError {
+    const reason = formatErrorChain(cause);
+    const advice = /too many open files/i.test(reason)
+      ? 'Raise the limit of open files (ulimit -n)'
+      : 'Repair the disk or free space';
     this.#failure ??= new StorageError(
       'storageWriteFailed',
-      `${description}: ${formatErrorChain(cause)}. The write may or may not be on disk, and this process must not write again. Repair the disk or free space, then start the manager again.`,
+      `${description}: ${reason}. The write may or may not be on disk, and this process must not write again. ${advice}, then start the manager again.`,
       { cause },
     );
     this.#sweeper.halt();

@@ -2,6 +2,7 @@
 
 import json
 import pickle
+import socket
 import threading
 import unittest
 from datetime import datetime, timedelta, timezone
@@ -91,6 +92,27 @@ class ClientTests(unittest.TestCase):
         QuorateClient(address, "").submit("a")
         self.assertEqual(bodies, [bodies[0]] * 5)
         self.assertIn("id", bodies[0])
+
+    def test_a_hanging_lookup_neither_outlasts_the_timeout_nor_blocks_another_manager(self):
+        released = threading.Event()
+        self.addCleanup(released.set)
+        hanging = []
+        getaddrinfo = socket.getaddrinfo
+
+        def look_up(host, *args, **options):
+            if host == "dead.test":
+                hanging.append(host)
+                released.wait()
+                raise socket.gaierror(socket.EAI_AGAIN, "no answer")
+            return getaddrinfo(host, *args, **options)
+
+        address, bodies = self.serve(ACCEPTED)
+        with mock.patch("socket.getaddrinfo", look_up):
+            error = self.refusal("dead.test:7101", request_timeout=2)
+            self.assertIn("the lookup of dead.test is still waiting", str(error))
+            self.assertEqual(len(hanging), 1)
+            QuorateClient(["dead.test:7101", address], "").submit("a")
+        self.assertEqual(len(bodies), 1)
 
     def test_a_try_waits_longer_only_while_the_cluster_is_overloaded(self):
         for busy_seconds, expected in (600, [2000, 2000, 5000, 5000]), (0, [2000] * 4):

@@ -26,6 +26,7 @@ async function main([first, ...rest]: string[]): Promise<void> {
       const { cacheChunksOfCommand } = await import('../shared/chunk-loader.js');
       cacheChunksOfCommand(import.meta.filename);
     }
+    growThreadPool(first ?? '');
     const { run } = await import('./program.js');
     await run(process.argv.slice(2));
   }
@@ -33,6 +34,25 @@ async function main([first, ...rest]: string[]): Promise<void> {
 
 /** These run for a long time, and some change V8's flags, so they do not use the code cache. */
 const SERVERS = ['agent', 'manager', 'worker', 'dev'];
+
+/**
+ * Node.js looks up host names on at most half of its four threads, so two names whose lookups hang
+ * would delay all other names. The size of the pool is read when the pool gets its first work.
+ */
+function growThreadPool(command: string): void {
+  const runsHandlers = command === 'worker' || command === 'dev';
+  if (runsHandlers || process.env['UV_THREADPOOL_SIZE'] !== undefined) return;
+  if (!SERVERS.includes(command)) {
+    // PERF: each thread takes time to start, and a command looks up only the managers' names.
+    process.env['UV_THREADPOOL_SIZE'] = '12';
+    return;
+  }
+
+  process.env['UV_THREADPOOL_SIZE'] = '64';
+  process.getBuiltinModule('node:fs').access('.', () => {});
+  // The programs and handlers that an agent starts must not inherit the variable.
+  delete process.env['UV_THREADPOOL_SIZE'];
+}
 
 function write(text: string): void {
   process.stdout.on('error', async (error) =>

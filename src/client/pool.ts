@@ -9,6 +9,7 @@ import { connect, isIP, type Socket } from 'node:net';
 import type { ConnectionOptions, PeerCertificate, SecureContext } from 'node:tls';
 import { connectToSocket } from '../../system/local-socket.js';
 import type { Clock, Timer } from '../shared/clock.js';
+import { hostNames } from '../shared/host-names.js';
 import { getSocketPath } from './unix-socket.js';
 
 /** Options for tls.connect of Node.js. */
@@ -33,13 +34,15 @@ export type Redirect = (
 
 export interface PoolOptions {
   readonly connectTimeoutMs: number;
-  /** If false, `connectTimeoutMs` includes the TLS handshake. */
+  /** If false, `connectTimeoutMs` includes the lookup of the host name and the TLS handshake. */
   readonly awaitsSlowHandshakes: boolean;
   readonly clock: Clock;
   readonly trust: Trust;
   /** Called for each new connection. Returns why it must not be used, or null if it may be. */
   readonly checkServer?: (address: string) => string | null;
   readonly redirect?: Redirect | undefined;
+  /** Whether a name's last answer is used while the name server is slow or down. */
+  readonly usesLastAnswer?: boolean;
 }
 
 /** Shorter than the managers' limit, so no request uses a connection that they are closing. */
@@ -212,6 +215,11 @@ export class ConnectionPool {
     }
   }
 
+  /** Makes the next request open a new connection, unless a connection is busy right now. */
+  closeIdleSockets(): void {
+    for (const socket of Object.values(this.agent.freeSockets).flat()) socket?.destroy();
+  }
+
   close(): void {
     this.#closed = true;
     for (const socket of this.#sockets) socket.destroy(new Error('closed'));
@@ -230,7 +238,7 @@ export class ConnectionPool {
   async #connect(): Promise<Socket> {
     if (this.#socketPath !== null) return this.#connectLocally(this.#socketPath);
 
-    const { trust, redirect } = this.#options;
+    const { trust, redirect, usesLastAnswer = false } = this.#options;
     // Commands that need no TLS do not load it.
     const tls = this.url.protocol === 'https:' ? process.getBuiltinModule('node:tls') : null;
     const trusted = tls === null ? {} : ((await trust(this.url.origin)) as ConnectionOptions);
@@ -240,7 +248,10 @@ export class ConnectionPool {
     // A URL has an IPv6 address in brackets.
     const host = this.url.hostname.replace(/^\[|\]$/g, '');
     const port = Number(this.url.port || (tls === null ? 80 : 443));
-    const target = redirected ?? { host, port };
+    const target = {
+      ...(redirected ?? { host, port }),
+      ...hostNames.getConnectOptions({ usesLastAnswer }),
+    };
     const serverName = () => (isIP(host) ? {} : { servername: host });
     // No TLS session is resumed: only a full handshake checks the certificate.
     const socket =
@@ -267,6 +278,14 @@ export class ConnectionPool {
       after(ms, () => socket.destroy(new Error(`no connection within ${ms} ms`)));
     // The timer of the current stage: connecting, the handshake, or the extra time of a slow one.
     let timer = destroyAfter(connectTimeoutMs);
+
+    // Giving up would not end a slow lookup, so the time for connecting begins after the lookup.
+    if (this.#options.awaitsSlowHandshakes && hostNames.isLookingUp(this.url.hostname)) {
+      timer.cancel();
+      socket.once('lookup', () => {
+        timer = destroyAfter(connectTimeoutMs);
+      });
+    }
 
     // Once TCP is connected, allow more time for the TLS handshake, because giving up would waste
     // the manager's work. If the request times out first, a later request can use the connection.

@@ -1,4 +1,5 @@
 import { type ClientRequest, request as httpRequest, type IncomingMessage } from 'node:http';
+import type { Socket } from 'node:net';
 import { type NumberParser, toBigInt } from '../model/json-numbers.js';
 import type { EventLine } from '../protocol/events.js';
 import type { RequestInput } from '../protocol/http.js';
@@ -25,6 +26,7 @@ import type {
 } from '../protocol/transport.js';
 import { toStampHeaders } from '../protocol/write-stamp.js';
 import { type Clock, systemClock } from '../shared/clock.js';
+import { hostNames } from '../shared/host-names.js';
 import { decodeToValues } from '../shared/payload.js';
 import { parseDurationOption } from './duration.js';
 import { LineQueue } from './lines.js';
@@ -42,7 +44,7 @@ export interface HttpTransportOptions {
    * connections again.
    */
   readonly maxPollConnections?: number;
-  /** Such as `'2s'`, or milliseconds. Default: 2 s, and then 9 s for the TLS handshake. */
+  /** Such as `'2s'`, or milliseconds. Default: 2 s after the lookup of the host name, and then 9 s for the TLS handshake. */
   readonly connectTimeout?: number | string;
   /** A call with a larger response fails. Default: 256 MiB. */
   readonly maxResponseBytes?: number;
@@ -65,6 +67,8 @@ export interface HttpTransportOptions {
   readonly checkServer?: (address: string) => string | null;
   /** For Quorate's own use: the host and port to connect to in place of a base URL. */
   readonly redirect?: Redirect | undefined;
+  /** For Quorate's own use: whether a name's last answer is used while its name server is down. */
+  readonly usesLastAnswer?: boolean;
   /** Receives the `date` header of each response. */
   readonly onDate?: (date: string | undefined) => void;
 }
@@ -272,7 +276,12 @@ export class HttpTransport implements Transport {
           timer.cancel();
           resolve(openStream(response));
         } else {
-          this.#readBody(address, outgoing, response, resolve as (result: unknown) => void);
+          const { socket } = response;
+          this.#readBody(address, outgoing, response, (result) => {
+            const missedLeader = result.kind === 'rejected' && result.problem.code === 'noLeader';
+            if (missedLeader && options.forwarded === true) this.#hangUp(pool, socket);
+            resolve(result as Result | Failure);
+          });
         }
       };
 
@@ -289,13 +298,27 @@ export class HttpTransport implements Transport {
         }
       };
 
-      const timer = clock.after(timeoutMs, () =>
-        fail(`no response within ${Math.round(timeoutMs)} ms`, 'timeout'),
-      );
+      const timer = clock.after(timeoutMs, () => {
+        const { hostname } = pool.url;
+        const awaitsLookup = request?.socket == null && hostNames.isLookingUp(hostname);
+        const cause = awaitsLookup ? `: the lookup of ${hostname} is still waiting` : '';
+        fail(`no response within ${Math.round(timeoutMs)} ms${cause}`, 'timeout');
+      });
       if (isBackground) timer.unref?.();
       signal?.addEventListener('abort', onAbort);
       pool.acquire(start, isBackground);
     });
+  }
+
+  /**
+   * A follower has reached a manager that does not lead. The leader's name may have led to another
+   * manager when these connections were opened, so the next call must look the name up again.
+   */
+  #hangUp({ url }: ConnectionPool, socket: Socket): void {
+    socket.destroy();
+    for (const pool of this.#pools.values()) {
+      if (pool.url.origin === url.origin) pool.closeIdleSockets();
+    }
   }
 
   /** `#servedAddresses` explains why an untrusted certificate is not always a permanent error. */

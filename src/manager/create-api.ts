@@ -171,14 +171,14 @@ function connectToManagers(
     decodePayloads: () => {},
     // Each waiting client has a long poll, which must not queue behind the polls of other clients.
     maxPollConnections: config.limits.maxConnections,
-    ...(keyring === null ? {} : { trust: keyring.trust }),
+    ...(keyring === null ? {} : { trust: keyring.trust, usesLastAnswer: true }),
   });
   lifecycle.onStop(() => call.close());
 
-  const addresses = hints.filter((address) => address !== config.at.api);
   lifecycle.onStop(
     startDiscovery({
-      addresses,
+      hints,
+      ownAddress: config.at.api,
       clusterId: config.clusterId,
       members,
       silentMs: (server) => replica.membership.health.silentMs(server),

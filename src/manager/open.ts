@@ -10,6 +10,7 @@ import { requireOwner } from './bootstrap/owner.js';
 import { type RunningManager, startManager } from './manager.js';
 import { hasJoined, parseAddressBook } from './members/address-book.js';
 import { type ManagerOptions, parseManagerOptions } from './options.js';
+import { widenListenAddresses } from './own-name.js';
 import type { ManagerSettings } from './shared/config.js';
 import { releaseReserveForStartup } from './shared/reserve-file.js';
 
@@ -41,12 +42,13 @@ export async function openManager(
 
   // A copy that was restored from a backup must not use the original cluster's addresses. `hints`
   // are the remaining addresses of --initial-cluster, at which other managers are looked for.
-  const { settings, hints } = await isolateFromOrigin(
+  const { settings: isolated, hints } = await isolateFromOrigin(
     configured,
     expected.map(({ api }) => api),
     logger(configured.name),
   );
-  await requireOwnAddress(settings);
+  await requireOwnAddress(isolated);
+  const settings = await widenListenAddresses(isolated, logger(configured.name));
 
   const entered = await enterCluster(settings, {
     expected,

@@ -1,5 +1,6 @@
 import type { Storage } from '../../storage/storage.js';
 import { getDiskSize } from '../../storage/write-buffer.js';
+import { readFileLimits } from '../../system/file-limits.js';
 import { decodeMeta, META_KEY } from '../cluster/codec/records.js';
 import { DEFAULT_EVENT_RETENTION } from '../cluster/state/event-recorder.js';
 import { DEFAULT_SETTINGS } from '../model/settings.js';
@@ -9,7 +10,10 @@ import { computeHeapCapacity, formatHeapWarning } from './shared/heap-capacity.j
 import { getOldSpaceBytes } from './shared/heap-size.js';
 import { asTooOld } from './shared/too-old.js';
 
-/** Lowers the limits that this manager's heap or disk is too small for. */
+/** The open files that are kept for the database, the peer port and Node.js itself. */
+const RESERVED_FILES = 256;
+
+/** Lowers the limits that this manager's heap, disk or limit of open files is too small for. */
 export function fitToMachine(config: ManagerConfig): ManagerConfig {
   const { limits, eventRetention = DEFAULT_EVENT_RETENTION } = config;
   const heapCapacityBytes = computeHeapCapacity(getOldSpaceBytes());
@@ -23,10 +27,23 @@ export function fitToMachine(config: ManagerConfig): ManagerConfig {
     },
     limits: {
       ...limits,
+      maxConnections: Math.min(limits.maxConnections, countAffordableConnections(config)),
       maxPendingBytes: Math.min(limits.maxPendingBytes, heapCapacityBytes / 2),
       logRetentionBytes: Math.min(limits.logRetentionBytes, diskBytes / 50),
     },
   };
+}
+
+/**
+ * How many connections each port of the API can accept. A write to the database that cannot open a
+ * file would end the process. Each connection counts twice, because a follower opens a second
+ * connection to forward a call.
+ */
+function countAffordableConnections({ listenProxy }: ManagerConfig): number {
+  const maxFiles = readFileLimits('self')?.soft ?? Number.POSITIVE_INFINITY;
+  const spareFiles = Math.max(maxFiles - RESERVED_FILES, maxFiles / 4);
+  const ports = listenProxy === undefined ? 1 : 2;
+  return Math.floor(spareFiles / ports / 2);
 }
 
 /**

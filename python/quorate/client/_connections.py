@@ -21,6 +21,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from .._errors import QuorateError
+from ._sockets import Dialer
 
 _CLUSTER_NAME = "manager.quorate.internal"
 _MAX_CA_BYTES = 256 << 10
@@ -48,22 +49,6 @@ def to_base_url(address: str, token: str | None) -> str:
     raise ValueError(f"managers: expected HOST:PORT, or a URL with http:// or https://, got {address!r}")
 
 
-class _PinnedConnection(HTTPConnection):
-    """Ignores the host name, because the cluster's CA issues server certificates only to managers."""
-
-    default_port = 443
-    context: ssl.SSLContext
-
-    def connect(self) -> None:
-        super().connect()
-        self.sock = self.context.wrap_socket(self.sock, server_hostname=_CLUSTER_NAME)
-
-        certificate: Any = self.sock.getpeercert()
-        uris = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]
-        if not any(re.fullmatch(r"quorate:[^/]+/manager/[^/]+", uri) for uri in uris):
-            raise _untrusted("its certificate is not that of a manager")
-
-
 class Connections:
     """A pool of connections, which threads may share. Each connection serves one call at a time."""
 
@@ -71,6 +56,7 @@ class Connections:
         choice = _find_ca_choice(token)
         self._fingerprint = None if choice == "system" else choice
         self._context: ssl.SSLContext | None = None
+        self._dialer = Dialer()
         self._idle: dict[str, deque[tuple[HTTPConnection, float]]] = {url: deque() for url in urls}
 
         # `close` also runs when the pool is garbage collected, and `close.alive` is False afterwards.
@@ -112,23 +98,43 @@ class Connections:
             connection.close()
 
     def _connect(self, url: str, seconds: float) -> HTTPConnection:
-        host = urlsplit(url).netloc
         if url.startswith("http:"):
-            connection = HTTPConnection(host, timeout=seconds)
-        elif self._fingerprint is None:
+            return _open(self._dialer, url, seconds, None)
+        if self._fingerprint is None:
             self._context = self._context or ssl.create_default_context()
-            connection = HTTPSConnection(host, timeout=seconds, context=self._context)
-        else:
-            self._context = self._context or _fetch_ca(url, self._fingerprint, seconds)
-            connection = _PinnedConnection(host, timeout=seconds)
-            connection.context = self._context
+            return _open(self._dialer, url, seconds, self._context)
 
-        try:
-            connection.connect()
-        except BaseException:
+        # The host name is ignored, because the cluster's CA issues server certificates only to managers.
+        self._context = self._context or _fetch_ca(self._dialer, url, self._fingerprint, seconds)
+        connection = _open(self._dialer, url, seconds, self._context, _CLUSTER_NAME)
+        if not _is_manager(connection.sock):
             connection.close()
-            raise
+            raise _untrusted("its certificate is not that of a manager")
         return connection
+
+
+def _open(
+    dialer: Dialer, url: str, seconds: float, context: ssl.SSLContext | None, server_name: str | None = None
+) -> HTTPConnection:
+    """Uses TLS if there is a context. `server_name` defaults to the host in the URL."""
+    netloc = urlsplit(url).netloc
+    connection = HTTPConnection(netloc) if context is None else HTTPSConnection(netloc, context=context)
+    connection.sock = dialer.connect(connection.host, connection.port, seconds)
+    if context is None:
+        return connection
+
+    try:
+        connection.sock = context.wrap_socket(connection.sock, server_hostname=server_name or connection.host)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def _is_manager(sock: Any) -> bool:
+    certificate = sock.getpeercert()
+    uris = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]
+    return any(re.fullmatch(r"quorate:[^/]+/manager/[^/]+", uri) for uri in uris)
 
 
 def _close_all(lists: list[deque[tuple[HTTPConnection, float]]]) -> None:
@@ -157,11 +163,11 @@ def _create_context(mode: ssl.VerifyMode) -> ssl.SSLContext:
     return context
 
 
-def _fetch_ca(url: str, fingerprint: str, seconds: float) -> ssl.SSLContext:
+def _fetch_ca(dialer: Dialer, url: str, fingerprint: str, seconds: float) -> ssl.SSLContext:
     """Downloads the cluster's CAs, and returns a context that trusts the CA with this fingerprint."""
     parts = urlsplit(url)
     unverified = _create_context(ssl.CERT_NONE)
-    with closing(HTTPSConnection(parts.netloc, timeout=seconds, context=unverified)) as connection:
+    with closing(_open(dialer, url, seconds, unverified)) as connection:
         connection.request("GET", f"{parts.path}/v1/ca")
         with connection.getresponse() as response:
             body = response.read(_MAX_CA_BYTES)

@@ -38,7 +38,8 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
     'how many writes may wait to be committed before further writes get HTTP status 429',
   maxPendingBytes:
     'how many bytes may wait to be committed before further writes get HTTP status 429',
-  maxConnections: 'the maximum number of connections to the API',
+  maxConnections:
+    'the maximum number of connections to the API. It is lowered to about half of the limit of open files',
   maxWorkers: 'the maximum number of connected workers',
   maxFinishedTasks: 'the maximum number of finished tasks to keep',
   maxReserveBytes:

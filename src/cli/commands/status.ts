@@ -204,5 +204,12 @@ function collectAlerts(best: ClusterView | null, statuses: readonly StatusResult
   );
   return all
     .filter((alert, index) => all.findIndex((other) => isSameAlert(other, alert)) === index)
+    .map((alert) => (alert.code === 'noLeader' ? withAllReasons(alert, statuses) : alert))
     .sort(compareAlerts);
+}
+
+/** Each manager knows only why its own connections fail, and a firewall may block one direction. */
+function withAllReasons(noLeader: Alert, statuses: readonly StatusResult[]): Alert {
+  const all = statuses.flatMap(({ alerts }) => alerts.filter(({ code }) => code === 'noLeader'));
+  return { ...noLeader, text: all.map(({ text }) => text).join(' ') };
 }

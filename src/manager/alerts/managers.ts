@@ -11,12 +11,16 @@ import type { AlertSources } from './sources.js';
 
 export function* computeQuorumAlerts({ replica, config: { name } }: AlertSources): Iterable<Alert> {
   const { leader, commit } = replica.status();
-  if (leader === NO_SERVER)
-    yield createAlert(
-      'noLeader',
-      null,
-      `Manager ${name} knows no leader. An election normally takes about a second. If this alert lasts longer, a majority of the managers cannot be reached.`,
+  if (leader === NO_SERVER) {
+    const reasons = replica.members.managers.flatMap(
+      ({ id }) => replica.explainDisconnection(id) ?? [],
     );
+    const explanation =
+      reasons.length > 0
+        ? reasons.join(' ')
+        : 'An election normally takes about a second. If this alert lasts longer, a majority of the managers cannot reach each other.';
+    yield createAlert('noLeader', null, `Manager ${name} knows no leader. ${explanation}`);
+  }
 
   // `minVoters` drops to 0 once the cluster has been bootstrapped.
   const { minVoters } = replica.members.book;
@@ -58,7 +62,9 @@ export function computeSilentManagerAlerts(replica: Replica): Alert[] {
     const text = isConnected
       ? `Manager ${name} is unreachable: it does not respond to the leader.`
       : `Manager ${name} has been unreachable for ${Math.ceil(silentMs / 1000)} s: check its network, start it again, or replace its disk.`;
-    byName.set(name, createAlert('managerSilent', name, text + risk));
+    const reason = replica.explainDisconnection(id);
+    const detail = reason === null ? '' : ` ${reason}`;
+    byName.set(name, createAlert('managerSilent', name, text + detail + risk));
   }
   return [...byName.values()];
 }

@@ -8,8 +8,10 @@ const SEARCH_MS = 1000;
 const REQUEST_TIMEOUT_MS = 1000;
 
 export interface DiscoveryOptions {
-  /** API addresses from --initial-cluster, probed for managers that have moved. */
-  readonly addresses: readonly string[];
+  /** The API addresses from --initial-cluster. */
+  readonly hints: readonly string[];
+  /** The address of this manager's own API. */
+  readonly ownAddress: string;
   readonly clusterId: string;
   readonly members: Members;
   /** For how long a manager has been disconnected; 0 while it is connected. */
@@ -21,11 +23,12 @@ export interface DiscoveryOptions {
 /**
  * Finds managers that have moved to other addresses. Usually a manager that has moved connects to
  * the others and reports its new address. That fails if several managers move at once, because they
- * look for each other at their old addresses. Only addresses at which no manager is connected are
- * probed. The returned function stops the search.
+ * look for each other at their old addresses. So while a manager is missing, this function probes
+ * the hints and the addresses in the book, which two managers may have swapped. It leaves out the
+ * addresses at which a manager is connected. The returned function stops the search.
  */
 export function startDiscovery(options: DiscoveryOptions): () => void {
-  const { addresses, clusterId, members, silentMs, transport, clock } = options;
+  const { hints, ownAddress, clusterId, members, silentMs, transport, clock } = options;
   let timer: Timer | null = null;
   let closed = false;
 
@@ -37,17 +40,28 @@ export function startDiscovery(options: DiscoveryOptions): () => void {
 
     const manager = result.response;
     if (manager.clusterId !== clusterId || manager.serverId === null) return;
-    members.learnAddresses(serverId(manager.serverId), { peer: manager.peer, api: manager.api });
+    const id = serverId(manager.serverId);
+    if (silentMs(id) > 0) members.learnAddresses(id, { peer: manager.peer, api: manager.api });
+  };
+
+  const listCandidates = (): string[] => {
+    const connected = members.managers.filter(({ id }) => silentMs(id) === 0);
+    if (connected.length === members.managers.length) return [];
+
+    const taken = new Set([
+      ownAddress,
+      ...connected.map(({ id }) => members.getAddresses(id)?.api),
+    ]);
+    const addresses = new Set([...hints, ...members.managers.map(({ api }) => api)]);
+    return [...addresses].filter((address) => !taken.has(address));
   };
 
   const poll = async (): Promise<void> => {
-    const connected = members.managers.filter(({ id }) => silentMs(id) === 0);
-    const known = new Set(connected.map(({ id }) => members.getAddresses(id)?.api));
-    await Promise.all(addresses.filter((address) => !known.has(address)).map(probe));
+    await Promise.all(listCandidates().map(probe));
     if (!closed) timer = atNextPeriod(clock, SEARCH_MS, () => void poll());
   };
 
-  if (addresses.length > 0) timer = atNextPeriod(clock, SEARCH_MS, () => void poll());
+  timer = atNextPeriod(clock, SEARCH_MS, () => void poll());
   return () => {
     closed = true;
     timer?.cancel();

@@ -19,6 +19,7 @@ import {
   type ManagerEntry,
   parseAddressBook,
 } from './address-book.js';
+import type { Addresses } from './members.js';
 import { MAX_VOTERS, type Reachability, toTarget } from './reconcile.js';
 
 /** A pure function from the newest configuration to a target membership, or a rejection. */
@@ -119,6 +120,9 @@ function checkAddresses(
   { name, peer, api }: JoinRequest,
   namesake: ManagerEntry | null,
 ): MembershipRejection | null {
+  // The book may also list a dead manager at these addresses: see `move`.
+  if (namesake?.peer === peer && namesake.api === api) return null;
+
   const conflicting = managers.find(
     (entry) => entry !== namesake && (entry.peer === peer || entry.api === api),
   );
@@ -252,7 +256,7 @@ export const setVotes =
 
 /** Sets a manager's addresses. Rejected for a connected manager, which reports them itself. */
 export const moveDisconnected =
-  (name: string, to: { readonly peer: string; readonly api: string }): MemberChangeRequest =>
+  (name: string, to: Addresses): MemberChangeRequest =>
   (configuration, health) => {
     const book = parseAddressBook(configuration);
     const entry = findManagerByName(book, name);
@@ -269,18 +273,29 @@ export const moveDisconnected =
     );
   };
 
+/**
+ * Gives a manager new addresses, unless another manager is still connected at one of them. `moved`
+ * has the managers that have reported other addresses than those in the book. After two managers
+ * have swapped their addresses, the book briefly lists both managers at the same address.
+ */
 export const move =
-  (id: ServerId, to: { readonly peer: string; readonly api: string }): MemberChangeRequest =>
-  (configuration) => {
+  (
+    id: ServerId,
+    to: Addresses,
+    moved: ReadonlyMap<ServerId, Addresses> = new Map(),
+  ): MemberChangeRequest =>
+  (configuration, health) => {
     const book = parseAddressBook(configuration);
     const entry = book.managers.find((other) => other.id === id);
     if (entry === undefined)
       return rejected('managerNotFound', `no manager has the server id ${id}`);
     if (entry.peer === to.peer && entry.api === to.api) return { code: 'done', manager: entry };
 
-    const conflicting = book.managers.find(
-      (other) => other.name !== entry.name && (other.peer === to.peer || other.api === to.api),
-    );
+    const conflicting = book.managers.find((other) => {
+      const { peer, api } = moved.get(other.id) ?? other;
+      const isConnected = health.silentMs(other.id) === 0;
+      return other.name !== entry.name && isConnected && (peer === to.peer || api === to.api);
+    });
     if (conflicting !== undefined)
       return rejected(
         'addressConflict',

@@ -1,9 +1,10 @@
-import { connect, type Socket } from 'node:net';
+import { connect, isIP, type Socket } from 'node:net';
 import { connect as connectTls, type TLSSocket } from 'node:tls';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Timer } from '../../shared/clock.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
-import type { Endpoint } from '../shared/config.js';
+import { hostNames } from '../../shared/host-names.js';
+import { type Endpoint, formatEndpoint } from '../shared/config.js';
 import { checkPeer } from './check-peer.js';
 import { PeerConnection } from './connection.js';
 import type { FrameFault, FrameType } from './frames.js';
@@ -23,11 +24,18 @@ export interface DialEvents {
   /** The handshake succeeded: the connection may be used. */
   connected(connection: PeerConnection): void;
   frame(type: FrameType, payload: Uint8Array): void;
-  /**
-   * Called exactly once, even if the handshake failed. `rejected` is true if either side has
-   * rejected the other.
-   */
-  ended(reason: string, rejected: boolean): void;
+  /** Called exactly once. `failure` is null if the handshake had succeeded. */
+  ended(reason: string, failure: DialFailure | null): void;
+}
+
+/** Why an attempt to connect has failed. */
+export interface DialFailure {
+  /** The host and port that were dialled. */
+  readonly address: string;
+  /** The reason, for people. */
+  readonly text: string;
+  /** Whether either side has rejected the other. */
+  readonly isRejection: boolean;
 }
 
 /** Connects to `to` and starts the handshake. Returns null if no address is known. */
@@ -55,7 +63,10 @@ class OutgoingConnection {
   readonly #events: DialEvents;
   readonly #handshakeTimer: Timer;
   #isWelcomed = false;
-  #isRejected = false;
+  /** Why either side has rejected the other, or null if neither has. */
+  #rejection: string | null = null;
+  /** The IP addresses of the peer's host name. Null while the lookup is waiting. */
+  #ipAddresses: string[] | null;
   /**
    * Open connections are counted for each start (*boot*) of a peer, to detect two running copies of
    * its disk (starts.ts). This ends the count of this connection. Null until the welcome.
@@ -68,7 +79,11 @@ class OutgoingConnection {
     this.#endpoint = endpoint;
     this.#events = events;
 
-    this.connection = new PeerConnection(this.#openSocket(), {
+    this.#ipAddresses = isIP(endpoint.host) === 0 ? null : [];
+    const socket = this.#openSocket().on('lookup', (error, address) => {
+      this.#ipAddresses = error ? [] : [...(this.#ipAddresses ?? []), address];
+    });
+    this.connection = new PeerConnection(socket, {
       frame: (type, payload) => this.#onFrame(type, payload),
       fault: (fault) => this.#onFault(fault),
       closed: (reason) => this.#onClosed(reason),
@@ -81,7 +96,8 @@ class OutgoingConnection {
 
   #openSocket(): Socket {
     const { keys, clusterId, clock } = this.#context;
-    if (keys === null) return connect({ ...this.#endpoint, noDelay: true });
+    if (keys === null)
+      return connect({ ...this.#endpoint, ...hostNames.getConnectOptions(), noDelay: true });
 
     return connectSecurely(this.#endpoint, keys, (socket) => {
       const certificateError = checkCertificate(socket, clusterId, this.#to, clock);
@@ -146,26 +162,39 @@ class OutgoingConnection {
         'noTls',
         'only one of the two managers uses TLS: start all of them with the same options',
       );
-    this.#events.ended(reason, this.#isRejected);
+    this.#events.ended(reason, this.#isWelcomed ? null : this.#describeFailure(reason));
+  }
+
+  #describeFailure(reason: string): DialFailure {
+    const address = formatEndpoint(this.#endpoint);
+    if (this.#rejection !== null)
+      return { address, text: `${this.#rejection} (${reason})`, isRejection: true };
+    if (this.#ipAddresses === null && reason === 'handshakeTimeout')
+      return { address, text: 'the lookup of its name is still waiting', isRejection: false };
+
+    const text = FAILURE_TEXTS[reason] ?? `the connection failed with ${reason}`;
+    const found = this.#ipAddresses?.join(' and ') ?? '';
+    const suffix = found === '' ? '' : ` (its name stands for ${found})`;
+    return { address, text: text + suffix, isRejection: false };
   }
 
   #reject(reason: string, text: string): void {
     // 'stillConnected' ends when the peer notices our restart, so it gets no log line or long
     // backoff.
-    this.#isRejected = reason !== 'stillConnected';
-    if (this.#isRejected) {
-      const { host, port } = this.#endpoint;
-      const peer = this.#context.members.getName(this.#to);
-      this.#context.log.log(
-        `dial:${this.#to}:${reason}`,
-        'warn',
-        `no connection to manager ${peer} at ${host}:${port} (${reason}): ${text}`,
-        { peer, code: reason },
-      );
-    }
+    if (reason !== 'stillConnected') this.#rejection = text;
     this.connection.close(reason);
   }
 }
+
+const FAILURE_TEXTS: { readonly [reason: string]: string } = {
+  ECONNREFUSED: 'the connection was refused',
+  EHOSTUNREACH: 'there is no route to its machine',
+  ENETUNREACH: 'there is no route to its network',
+  ETIMEDOUT: 'the connection timed out',
+  handshakeTimeout: 'the connection timed out',
+  ENOTFOUND: 'its name is unknown',
+  EAI_AGAIN: 'the lookup of its name got no answer from a name server',
+};
 
 /** OpenSSL's error codes if the peer does not use TLS. */
 const NO_TLS = /^(?:EPROTO|ERR_SSL_WRONG_VERSION_NUMBER|ERR_SSL_PACKET_LENGTH_TOO_LONG)$/;
@@ -180,6 +209,7 @@ function connectSecurely(
   const checkServerIdentity = (): undefined => undefined;
   const socket = connectTls({
     ...endpoint,
+    ...hostNames.getConnectOptions({ usesLastAnswer: true }),
     ...tls,
     rejectUnauthorized: false,
     checkServerIdentity,

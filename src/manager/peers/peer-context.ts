@@ -1,5 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { Clock } from '../../shared/clock.js';
+import type { Logger } from '../../shared/logger.js';
 import type { Random } from '../../shared/random.js';
 import type { Members } from '../members/members.js';
 import type { LimitedLog } from '../shared/log-limit.js';
@@ -65,6 +66,7 @@ export interface PeerContext {
   readonly members: Members;
   readonly clock: Clock;
   readonly random: Random;
+  readonly logger: Logger;
   readonly log: LimitedLog;
   readonly limits: PeerLimits;
   readonly stats: PeerStats;

@@ -4,13 +4,18 @@ import type { Message } from '../../../raft/message.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Timer } from '../../shared/clock.js';
 import { jitter } from '../../shared/random.js';
+import { LimitedLog } from '../shared/log-limit.js';
 import type { PeerConnection } from './connection.js';
-import { dial } from './dial.js';
+import { type DialFailure, dial } from './dial.js';
 import type { FrameType } from './frames.js';
 import { encodeHandoff, encodeMachineStatus, encodeWorkerHeartbeats } from './handoff.js';
 import { encodeBoots } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
 import type { HandoffState, MachineStatus } from './transport.js';
+
+/** A shorter outage, such as a restart of the peer, gets no warning. */
+const WARN_AFTER_MS = 5000;
+const REPEAT_WARNING_MS = 300_000;
 
 /** A reconnecting link to one peer. Drops and reports messages while it is down or full. */
 export class PeerLink {
@@ -27,14 +32,20 @@ export class PeerLink {
   #waitingBytes = 0;
   #isReportScheduled = false;
   #closed = false;
+  /** Holds back the warnings that have been logged in this outage. Null before the first warning. */
+  #warnings: LimitedLog | null = null;
+  /** Why the last attempt to connect has failed. Null if it has succeeded. */
+  failure: DialFailure | null = null;
   connectedAt = 0;
   /** When the last connection broke; null if there was none. */
   disconnectedAt: number | null = null;
+  readonly #createdAt: number;
 
   constructor(context: PeerContext, server: ServerId) {
     this.#context = context;
     this.server = server;
     this.#backoffMs = context.limits.minBackoffMs;
+    this.#createdAt = context.clock.nowMs();
   }
 
   get connected(): boolean {
@@ -51,9 +62,9 @@ export class PeerLink {
       // This connection only sends. The peer answers over a connection of its own.
       frame: (type) =>
         this.#connection?.close(type === 'rejection' ? 'rejected' : 'unexpectedFrame'),
-      ended: (reason, rejected) => this.#onClosed(reason, rejected),
+      ended: (reason, failure) => this.#onClosed(reason, failure),
     });
-    if (this.#connection === null) this.#onClosed('noAddress');
+    if (this.#connection === null) this.#onClosed('noAddress', null);
   }
 
   send(message: Message): void {
@@ -127,6 +138,7 @@ export class PeerLink {
     this.connectedAt = this.#context.clock.nowMs();
     this.#backoffMs = this.#context.limits.minBackoffMs;
     this.#context.stats.connectionsOpened += 1;
+    this.#clearFailure();
 
     // Send the boots before any message, so that the peer does not vote for an old copy of a disk.
     this.sendBoots();
@@ -136,7 +148,7 @@ export class PeerLink {
     for (const chunks of waiting) connection.write('message', chunks);
   }
 
-  #onClosed(reason: string, rejected = false): void {
+  #onClosed(reason: string, failure: DialFailure | null): void {
     const { limits, clock, members } = this.#context;
     const wasStable = this.#isConnected && clock.nowMs() - this.connectedAt > limits.minBackoffMs;
     const mayHaveLostMessages = this.#isConnected || this.#waiting.length > 0;
@@ -150,11 +162,12 @@ export class PeerLink {
     this.#waitingBytes = 0;
     if (this.#closed) return;
 
+    if (failure !== null) this.#recordFailure(reason, failure);
     if (mayHaveLostMessages) this.#reportUnreachable();
     if (reason === 'ECONNREFUSED') this.#context.events.refused(this.server);
 
     // Redial a stable peer at once: a refused connection then shows that its process has ended.
-    const waitMs = wasStable ? 0 : this.#takeBackoffMs(rejected);
+    const waitMs = wasStable ? 0 : this.#takeBackoffMs(failure?.isRejection === true);
     this.#redial = clock.after(waitMs, () => this.dial());
   }
 
@@ -166,6 +179,28 @@ export class PeerLink {
       log.log(`link:${this.server}`, 'info', text, { peer, reason });
     }
     this.disconnectedAt = clock.nowMs();
+  }
+
+  #recordFailure(code: string, failure: DialFailure): void {
+    const { logger, clock, members } = this.#context;
+    const { address, text, isRejection } = failure;
+    this.failure = failure;
+    const downMs = clock.nowMs() - (this.disconnectedAt ?? this.#createdAt);
+    const mayBeRestarting = !isRejection && downMs < WARN_AFTER_MS;
+    if (mayBeRestarting) return;
+
+    const peer = members.getName(this.server);
+    const message = `no connection to manager ${peer} at ${address}: ${text}`;
+    this.#warnings ??= new LimitedLog(logger, clock, REPEAT_WARNING_MS);
+    this.#warnings.log(`${address} ${code}`, 'warn', message, { peer, code });
+  }
+
+  #clearFailure(): void {
+    const { logger, members } = this.#context;
+    const peer = members.getName(this.server);
+    if (this.#warnings !== null) logger.log('info', `manager ${peer} is connected now`, { peer });
+    this.#warnings = null;
+    this.failure = null;
   }
 
   /** Returns the pause before the next attempt, and doubles the pause after that. */

@@ -158,6 +158,8 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       return link?.connected === true ? clock.nowMs() - link.connectedAt : 0;
     },
 
+    getDialFailure: (peer) => links.get(peer)?.failure ?? null,
+
     send(message: Message): void {
       links.get(message.to)?.send(message);
     },
@@ -218,6 +220,7 @@ function createContext(
     onRetired: options.onRetired ?? (() => {}),
     clock,
     random: options.random ?? systemRandom,
+    logger: options.logger,
     log: new LimitedLog(options.logger, clock),
     limits,
     stats,

@@ -123,6 +123,8 @@ export interface PeerTransport {
   silentMs(server: ServerId): number;
   /** Milliseconds since the connection to `server` was made; 0 while there is no connection. */
   connectedMs(server: ServerId): number;
+  /** Where and why the last attempt to connect to `server` has failed; null if it has succeeded. */
+  getDialFailure?(server: ServerId): { readonly address: string; readonly text: string } | null;
   /**
    * Sends a snapshot over a separate connection, so that heartbeats never wait behind it. Resolves
    * with whether the snapshot was installed.

@@ -15,6 +15,7 @@ import {
   move,
   type PeerHealth,
 } from '../members/requests.js';
+import { LimitedLog } from '../shared/log-limit.js';
 import { ReplicationLag } from './lag.js';
 
 export interface MembershipHost {
@@ -53,6 +54,7 @@ interface PendingRequest {
 const CHECK_MS = 200;
 const REQUEST_TIMEOUT_MS = 10_000;
 const RETRY_AFTER_MS = 1000;
+const REPEAT_REFUSAL_MS = 300_000;
 
 /**
  * Changes the membership on the leader. Requests are carried out one at a time. When no request is
@@ -62,11 +64,13 @@ export class Membership {
   readonly lag = new ReplicationLag();
   readonly #host: MembershipHost;
   readonly #pending: PendingRequest[] = [];
+  readonly #refusedMoves: LimitedLog;
   readonly #startedAt: MonotonicTime;
   #checkedAt: MonotonicTime = Number.NEGATIVE_INFINITY;
 
   constructor(host: MembershipHost) {
     this.#host = host;
+    this.#refusedMoves = new LimitedLog(host.logger, host.clock, REPEAT_REFUSAL_MS);
     this.#startedAt = host.clock.nowMs();
   }
 
@@ -181,15 +185,17 @@ export class Membership {
   #reconcile(configuration: Configuration): void {
     const { members, logger, step } = this.#host;
     for (const [id, addresses] of members.moved) {
-      const decision = move(id, addresses)(configuration, this.health);
+      const decision = move(id, addresses, members.moved)(configuration, this.health);
+      const fields = { name: members.getName(id), server: id, ...addresses };
+      if (decision.code === 'rejected') {
+        const text = `the new address of manager ${fields.name} cannot be recorded: ${decision.text}`;
+        this.#refusedMoves.log(fields.name, 'warn', text, { ...fields, code: decision.reason });
+      }
       if (decision.code !== 'target') continue;
 
-      logger.log('info', 'a manager has moved to another address', {
-        name: decision.manager.name,
-        server: id,
-        ...addresses,
-      });
-      step({ type: 'changeMembership', target: decision.target });
+      const outcome = step({ type: 'changeMembership', target: decision.target });
+      if (outcome.code === 'proposed')
+        logger.log('info', 'a manager has moved to another address', fields);
       return;
     }
 

@@ -319,6 +319,14 @@ export class Replica {
     }
   }
 
+  /** Says in a sentence why this manager cannot connect to `server`. Null if no reason is known. */
+  explainDisconnection(server: ServerId): string | null {
+    const failure = this.#options.transport.getDialFailure?.(server) ?? null;
+    if (failure === null) return null;
+    const peer = this.members.getName(server);
+    return `${this.config.name} cannot connect to ${peer} at ${failure.address}: ${failure.text}.`;
+  }
+
   noLeader(): QuorateError {
     return noLeaderError(this.leader);
   }

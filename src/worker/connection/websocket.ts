@@ -17,6 +17,7 @@ import {
   WORKER_CONNECT_PATH,
 } from '../../protocol/worker-messages.js';
 import { systemClock } from '../../shared/clock.js';
+import { hostNames } from '../../shared/host-names.js';
 import type { OpenDialer } from './host.js';
 import { WorkerKeys } from './keys.js';
 import { NodeToken } from './node-token.js';
@@ -141,6 +142,7 @@ function open(
   const onAccepted = () => events.onAccepted?.();
   const socket = new WebSocket(url, {
     ...toRequestOptions(path),
+    ...hostNames.getConnectOptions(),
     // @types/ws declares another checkServerIdentity than node:tls, to which ws passes it.
     ...(tls as object),
     perMessageDeflate: false,

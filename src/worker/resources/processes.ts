@@ -4,6 +4,7 @@
  */
 
 import { readdirSync } from 'node:fs';
+import { readFileLimits } from '../../../system/file-limits.js';
 import { tryReadFile } from './cgroups.js';
 
 /**
@@ -64,18 +65,9 @@ export function findOrphanedVariables(): string[] {
  */
 export function getInitialFileLimit(parent: number = process.ppid): number | null {
   const own = readFileLimits('self');
-  const parents = readFileLimits(String(parent));
+  const parents = readFileLimits(parent);
   if (own === null || parents === null) return null;
 
   const wasRaised = parents.hard === own.hard && parents.soft < own.soft;
   return wasRaised ? parents.soft : null;
 }
-
-function readFileLimits(pid: string): { readonly soft: number; readonly hard: number } | null {
-  // It cannot be read without /proc, or for another user's process.
-  const found = /^Max open files\s+(\S+)\s+(\S+)/m.exec(tryReadFile(`/proc/${pid}/limits`) ?? '');
-  return found === null ? null : { soft: parseLimit(found[1]), hard: parseLimit(found[2]) };
-}
-
-const parseLimit = (text: string | undefined): number =>
-  text === 'unlimited' ? Number.POSITIVE_INFINITY : Number(text);

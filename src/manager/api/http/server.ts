@@ -1,6 +1,6 @@
 /** Assembles the HTTP server from the other files of this folder. ../README.md has a tour. */
 
-import type { Socket } from 'node:net';
+import type { Server, Socket } from 'node:net';
 import type { Server as TlsServer } from 'node:tls';
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify';
 import type { WallTime } from '../../../model/time.js';
@@ -10,6 +10,7 @@ import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import type { WorkQueue } from '../../overload/work-queue.js';
 import { type Endpoint, formatEndpoint, type Limits } from '../../shared/config.js';
+import { LimitedLog } from '../../shared/log-limit.js';
 import type { Admission } from '../access/authorizer.js';
 import { reauthorizePeriodically } from '../access/reauthorize.js';
 import type { ApiHandlers } from '../api.js';
@@ -33,6 +34,7 @@ import { rejectPlainHttp, type ServerTls, tlsOptions, watchCertificates } from '
 
 const MAX_DATE_ERROR_MS = 1000;
 const CLOSE_POLL_MS = 20;
+const REPEAT_WARNING_MS = 300_000;
 
 export interface HttpOptions extends OperationsOptions {
   readonly handlers: ApiHandlers;
@@ -112,10 +114,13 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     usesTls: tls !== null,
     isAuthenticated: authorizer === null ? null : (socket) => authorizer.knows(socket),
   });
+  warnOfDroppedConnections(app.server, options);
   const certificateWatcher =
     tls === null ? null : watchCertificates(app.server as unknown as TlsServer, tls, clock, logger);
   const closeSilentConnections =
-    tls === null ? () => {} : rejectPlainHttp(app.server as unknown as TlsServer, tls, clock);
+    tls === null
+      ? () => {}
+      : rejectPlainHttp(app.server as unknown as TlsServer, tls, clock, limits.maxConnections);
 
   app.setErrorHandler(fail);
   app.addHook('onRequest', (request, reply, done) => {
@@ -199,6 +204,12 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       await closeGracefully(app, connections, inFlight, clock, graceMs);
     },
   };
+}
+
+function warnOfDroppedConnections(server: Server, { limits, logger, clock }: HttpOptions): void {
+  const log = new LimitedLog(logger, clock, REPEAT_WARNING_MS);
+  const text = `a connection was refused, because ${limits.maxConnections} connections are open. To allow more, raise the limit of open files (ulimit -n) or --max-connections`;
+  server.on('drop', () => log.log('drop', 'warn', text));
 }
 
 function createApp(

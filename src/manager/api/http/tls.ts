@@ -44,7 +44,14 @@ const MAX_SILENT_CONNECTIONS = 1000;
  * passes a connection on only if its first byte begins a TLS handshake. The returned function
  * closes the connections that are still silent.
  */
-export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: Clock): () => void {
+export function rejectPlainHttp(
+  server: Server,
+  { address }: ServerTls,
+  clock: Clock,
+  maxConnections: number,
+): () => void {
+  // Silent connections must leave room for callers, even if the limit of connections is low.
+  const maxSilent = Math.min(MAX_SILENT_CONNECTIONS, Math.ceil(maxConnections / 2));
   const silent = new Set<Socket>();
   const tlsListeners = server.listeners('connection') as ((socket: Socket) => void)[];
   const response = formatLastResponse(
@@ -62,7 +69,7 @@ export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: C
     };
     const timeout = clock.after(HANDSHAKE_MS, discard);
     silent.add(socket);
-    if (silent.size > MAX_SILENT_CONNECTIONS) {
+    if (silent.size > maxSilent) {
       const [oldest] = silent;
       silent.delete(oldest as Socket);
       oldest?.destroy();

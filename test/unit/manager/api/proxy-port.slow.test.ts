@@ -33,7 +33,7 @@ t.test('a manager begins no handshake with a caller that has left', async (t) =>
   });
 
   // This looks at the first byte of a connection before it calls the listener above.
-  rejectPlainHttp(server as never, { address: '' } as never, systemClock);
+  rejectPlainHttp(server as never, { address: '' } as never, systemClock, 20_000);
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.teardown(() => void server.close());
   const { port } = server.address() as AddressInfo;

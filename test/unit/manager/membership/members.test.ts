@@ -350,6 +350,12 @@ t.test(
       reason: 'addressConflict',
     });
 
+    // An address is free if its holder is dead, or has reported another address.
+    const ofM3 = { peer: 'm3:7201', api: 'http://m3:7101' };
+    const swapped = new Map([[serverId(3), { peer: 'm2:7201', api: 'http://m2:7101' }]]);
+    t.match(move(serverId(2), ofM3)(current, health({ away: [3] })), { code: 'target' });
+    t.match(move(serverId(2), ofM3, swapped)(current, health()), { code: 'target' });
+
     // An operator may set the addresses only of a manager that is disconnected.
     const away = { peer: 'b:1', api: 'http://b:2' };
     t.match(moveDisconnected('m2', away)(current, health({ away: [2] })), {

@@ -35,7 +35,7 @@ import { PeerStore } from '../../../../storage/peer-book.js';
 import { directoryOf, founded } from '../../../bootstrapped.js';
 import t from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';
-import { frame, memoryLogger, until } from '../process-helpers.js';
+import { frame, freePort, memoryLogger, until } from '../process-helpers.js';
 import { tcpWorld } from './tcp-world.js';
 import { transportContract } from './transport-contract.js';
 
@@ -577,6 +577,31 @@ t.test(
     await transport.close();
   },
 );
+
+t.test('a peer that cannot be reached is logged after 5 s, and then rarely', async (t) => {
+  const port = await freePort();
+  const clock = new ManualClock();
+  const { transport, logger } = await startServer({ members: reaching(port), clock });
+  const countWarnings = () => logger.lines.filter(({ level }) => level === 'warn').length;
+  const failAgainAfter = async (ms: number): Promise<void> => {
+    const earlier = transport.getDialFailure?.(SERVER_2);
+    clock.jump(ms);
+    await until(() => transport.getDialFailure?.(SERVER_2) !== earlier, 'another attempt');
+  };
+
+  await until(() => transport.getDialFailure?.(SERVER_2) !== null, 'the first attempt');
+  t.equal(countWarnings(), 0, 'the peer may be restarting');
+  await failAgainAfter(5000);
+  t.equal(
+    logger.lines.at(-1)?.message,
+    `no connection to manager m2 at 127.0.0.1:${port}: the connection was refused`,
+  );
+  await failAgainAfter(60_000);
+  t.equal(countWarnings(), 1);
+  await failAgainAfter(300_000);
+  t.equal(countWarnings(), 2);
+  await transport.close();
+});
 
 t.test('a dialler that reaches the wrong peer logs it, and keeps retrying', async (t) => {
   for (const [code, response] of [

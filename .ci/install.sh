@@ -65,7 +65,7 @@ install_tools() {
 install_nightly_tools() {
   install_from_debian wine=wine /usr/lib/wine/wine64=wine64 qemu-system-x86_64=qemu-system-x86 \
     mkfs.ext4=e2fsprogs containerd=containerd /usr/lib/cni/bridge=containernetworking-plugins \
-    strace=strace redis-server=redis-server git=git docker-compose=docker-compose
+    nft=nftables strace=strace redis-server=redis-server git=git docker-compose=docker-compose
   install_from_conda_forge nightly etcd gitea coredns kubernetes-server=1.34 kubernetes-client
   PATH=$PATH:$scratch/nightly/bin
   install_from_debian prometheus-alertmanager=prometheus-alertmanager

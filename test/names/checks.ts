@@ -1,0 +1,34 @@
+import { type ListParts, runProgram } from '../checks/part.js';
+
+const GUARDS = [
+  'src/shared/host-names.ts',
+  'src/client/pool.ts',
+  'src/manager/peers',
+  'src/manager/members',
+  'src/manager/bootstrap/discovery.ts',
+  'src/manager/own-name.ts',
+  'test/names',
+];
+const TOOLS = ['root', 'ip', 'nft'];
+
+export const listParts: ListParts = (size) => [
+  {
+    name: 'names',
+    what: 'A majority of real managers has a leader, although addresses change, names are slow, wrong or absent, and ports are blocked.',
+    tier: 'rotation',
+    guards: GUARDS,
+    command: runProgram('names/main'),
+    seeds: `1..${size(30, 60)}`,
+    tools: TOOLS,
+    variables: ['BUILD'],
+  },
+  {
+    name: 'names-stories',
+    what: 'Managers say why they cannot connect, and commands and the Python client work with slow and dead names.',
+    tier: 'rotation',
+    guards: [...GUARDS, 'python/quorate/client'],
+    command: runProgram('names/main', 'stories'),
+    tools: [...TOOLS, 'python3'],
+    variables: ['BUILD'],
+  },
+];

@@ -219,7 +219,7 @@ const encodeIdentity = (identity: StorageIdentity): Buffer =>
     JSON.stringify({ formatVersion: FORMAT_VERSION, ...identity } satisfies StoredIdentity),
   );
 
-/** Decodes a stored identity. Throws `formatVersion` or `storageDamaged`. */
+/** Decodes a stored identity. Throws `dataTooOld`, `formatVersion` or `storageDamaged`. */
 export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
   let identity: StoredIdentity;
   try {
@@ -433,12 +433,27 @@ async function findOldestRecord(device: Device, head: Head): Promise<number> {
   return head.base.index + 1;
 }
 
-/** Throws `formatVersion` unless this build reads data directories of that version. */
-export function checkFormatVersion(version: unknown): void {
-  if (version === FORMAT_VERSION) return;
-  const found = version === undefined ? 'an older format' : `format version ${version}`;
-  throw new StorageError(
-    'formatVersion',
-    `The data directory has ${found}; this version of Quorate reads ${FORMAT_VERSION}. Nothing was changed. Start the version that wrote it.`,
-  );
+/** A backup omits the secrets unless the cluster has a recovery key, so that key comes first. */
+const HOW_TO_MOVE_OLD_DATA = [
+  'To keep the data, move it with a backup.',
+  '(1) Start Quorate 0.11.0 again. Unless you have the recovery key, run `quorate backup key --recovery-key-file recovery-key`.',
+  '(2) Still with 0.11.0, let the running tasks finish, and run `quorate backup cluster.backup`.',
+  '(3) Stop all managers, and install this release. On one manager, run `quorate restore cluster.backup --take-over --replace --recovery-key-file recovery-key --data-dir DIR`.',
+  '(4) Start that manager and the workers with this release, and run `quorate resume`.',
+  '(5) On each other manager, run `quorate join ADDRESS --rejoin --data-dir DIR`.',
+  'For an agent, add `--managers DIR` in steps 1, 2 and 4. See docs/operations/upgrade.md#from-a-clone-of-0110',
+].join(' ');
+
+/** Throws `dataTooOld` or `formatVersion` unless this build reads directories of that version. */
+export function checkFormatVersion(version = 0): void {
+  if (version < FORMAT_VERSION)
+    throw new StorageError(
+      'dataTooOld',
+      `The data directory was written by a release before 0.12.0, and this release cannot read it. Nothing was changed. ${HOW_TO_MOVE_OLD_DATA}`,
+    );
+  if (version !== FORMAT_VERSION)
+    throw new StorageError(
+      'formatVersion',
+      `The data directory has format version ${version}; this version of Quorate reads ${FORMAT_VERSION}. Nothing was changed. Start the version that wrote it.`,
+    );
 }

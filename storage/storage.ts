@@ -174,6 +174,7 @@ export interface Storage {
 export type StorageErrorCode =
   | 'storageLocked'
   | 'identityMismatch'
+  | 'dataTooOld'
   | 'formatVersion'
   | 'storageDamaged'
   | 'snapshotDamaged'

@@ -28,7 +28,6 @@ import {
 import type { ClusterState, NodeEntry, TaskEntry } from '../src/cluster/state/state.js';
 import { hasTexts } from '../src/cluster/state/texts.js';
 import { scopedKey } from '../src/cluster/state/unique-keys.js';
-import { countsTexts } from '../src/cluster/state/usage.js';
 import { isFree, MAX_RETAINED_ATTEMPTS, mayRunAgain } from '../src/model/attempts.js';
 import { invariant } from '../src/model/invariant.js';
 import { isBeforeRollout } from '../src/model/kind.js';
@@ -129,9 +128,7 @@ function checkUsage(state: ClusterState): void {
       batches.push(task.submitted.revision);
     return batches.length - new Set(batches).size;
   });
-  check('texts', usage.textBytes, state.tasks.values(), (task) =>
-    countsTexts(state, task) ? droppableBytes(task) : 0,
-  );
+  check('texts', usage.textBytes, state.tasks.values(), droppableBytes);
   check('held texts', state.tasks.texts.heldBytes, state.tasks.values(), (task) =>
     hasTexts(task) ? droppableBytes(task) : 0,
   );

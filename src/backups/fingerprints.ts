@@ -20,7 +20,7 @@ export const toFingerprints = ({ dump, restore }: DumpCommands): CommandFingerpr
 
 /**
  * Whether the volume's `dump` or `restore` differs from what was declared when a backup was made.
- * Returns false if that is unknown, as it is for archives and for the backups of 0.8.0.
+ * Returns false if that is unknown, as it is for archives.
  */
 export function hasCommandChanged(
   { fingerprints }: Pick<BackupManifest, 'fingerprints'>,

@@ -22,10 +22,6 @@ export const isSameInstallation = (a: Installation | null, b: Installation): boo
 
 export const getVersion = (release: string): string => release.replace(/-[0-9a-f]+$/, '');
 
-/** Compares the numbers of two versions, such as 0.9.0 and 0.10.0-rc.1. */
-export const isOlder = (version: string, than: string): boolean =>
-  version.replace(/-.*/, '').localeCompare(than.replace(/-.*/, ''), 'en', { numeric: true }) < 0;
-
 /** What a machine had before a change. A run that is interrupted leaves it for the next run. */
 export interface Rollback extends Installation {
   /** How many healthy instances each service on the machine had in the whole cluster. */

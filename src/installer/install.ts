@@ -2,7 +2,9 @@
  * `quorate cluster install`: the part of `cluster apply` that runs on one machine, for cloud-init
  * and Ansible. It leaves the same files, so `cluster apply` can take over later.
  */
+
 import { existsSync } from 'node:fs';
+import { isOlderRelease } from '../model/release.js';
 import { parseToken } from '../protocol/token.js';
 import { UsageError } from '../terminal/exit.js';
 import { createTokenFile } from '../terminal/token-file.js';
@@ -11,7 +13,7 @@ import { hashFile } from './cache.js';
 import { checkMachines } from './checks.js';
 import { checkReplacedDisks, describeMissingDisk } from './disks.js';
 import { InstallError, refuseIfAny } from './errors.js';
-import { getVersion, isOlder, type Reached, type UnitFacts } from './facts.js';
+import { getVersion, type Reached, type UnitFacts } from './facts.js';
 import type { ClusterFile, Machine } from './file.js';
 import { GiveUp, report, waitForUnit } from './health.js';
 import { Host } from './host.js';
@@ -166,7 +168,7 @@ function checkRequest(machine: Reached, options: InstallOptions): string[] {
 function checkUpdate(machine: Reached, { token }: InstallOptions): string[] {
   const { name, facts, wanted } = machine;
   const installed = getVersion(facts.installed?.release ?? wanted.release);
-  if (runsManager(machine) && isOlder(getVersion(wanted.release), installed))
+  if (runsManager(machine) && isOlderRelease(getVersion(wanted.release), installed))
     return [
       `${name} has release ${installed}, and an older release may be unable to read its data. To go back, use quorate cluster apply, which asks the cluster first.`,
     ];

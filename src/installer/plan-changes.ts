@@ -11,6 +11,7 @@
  */
 
 import { majority } from '../../raft/quorum.js';
+import { isOlderRelease } from '../model/release.js';
 import { OLDEST_VERSION, VERSIONS } from '../model/versions.js';
 import {
   findManager,
@@ -18,7 +19,6 @@ import {
   findProblem,
   getVersion,
   isConnected,
-  isOlder,
   isSameInstallation,
   isVoter,
   type LedCluster,
@@ -323,13 +323,13 @@ function countVotersAfterJoins(cluster: LedCluster, joining: readonly Reached[])
 /** Yields a sentence for each conflict between the file and the running cluster. */
 function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterable<string> {
   const { reached, version } = situation;
-  if (isOlder(version, cluster.version.release))
+  if (isOlderRelease(version, cluster.version.release))
     yield `Release ${version} cannot read the data of this cluster, which needs release ${cluster.version.release} or newer. Name such a release as the package.`;
   if (
     cluster.version.number < OLDEST_VERSION.number &&
-    !isOlder(version, VERSIONS.releases.at(-1) as string)
+    !isOlderRelease(version, VERSIONS.releases.at(-1) as string)
   )
-    yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Upgrade through ${OLDEST_VERSION.release} first, and run quorate upgrade finish: see docs/operations/upgrade.md#skipping-releases.`;
+    yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Move the data with a backup: see docs/operations/upgrade.md#from-a-clone-of-0110.`;
 
   const voters = cluster.managers.filter(isVoter);
   const unreachedVoters = voters.filter(({ name }) => !isReached(situation, name));

@@ -1,6 +1,7 @@
 /**
  * Turns the `package` of the file into an archive that runs on a machine without npm or internet.
  */
+
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import {
@@ -19,12 +20,13 @@ import { isDeepStrictEqual, promisify } from 'node:util';
 import { createGzip } from 'node:zlib';
 import tar from 'tar-stream';
 import { isWindows } from '../../system/platform.js';
+import { isOlderRelease } from '../model/release.js';
 import { OLDEST_VERSION } from '../model/versions.js';
 import { packageRoot } from '../shared/package.js';
 import { invalidConfig } from '../terminal/exit.js';
 import { getCached, hashFile } from './cache.js';
 import { InstallError } from './errors.js';
-import { type Build, isOlder } from './facts.js';
+import type { Build } from './facts.js';
 import { ARCHITECTURES, type Architecture, type ClusterFile } from './file.js';
 import { CACHE_FILES } from './layout.js';
 import { openRuntime, type Runtime, readArchive } from './runtime.js';
@@ -70,7 +72,7 @@ async function readPackage(path: string) {
   const isQuorate =
     name === 'quorate' && /^[\w.+-]+$/.test(version) && files.has('dist/bin/quorate.js');
   if (!isQuorate) throw invalidConfig(`package: ${path} is not a release of Quorate`);
-  if (isOlder(version, OLDEST_VERSION.release))
+  if (isOlderRelease(version, OLDEST_VERSION.release))
     throw invalidConfig(
       `package: this command installs only release ${OLDEST_VERSION.release} and newer, but ${path} is ${version}`,
     );

@@ -17,7 +17,6 @@ import { type KnownBook, Members } from './members/members.js';
 import { explainRemoval, HOW_TO_REJOIN } from './peers/check-peer.js';
 import { createTcpTransport, type TcpTransport } from './peers/peers.js';
 import { nextBoot } from './peers/starts.js';
-import { checkLogAge } from './replica/old-data.js';
 import { Replica } from './replica/replica.js';
 import type { ManagerConfig } from './shared/config.js';
 import { DiskWatch } from './shared/disk-watch.js';
@@ -69,7 +68,6 @@ export async function startReplica(
   });
 
   warnOfSmallHeap(config, storage, logger);
-  const { beginsWithOldEntries } = await checkLogAge(storage);
 
   const disk: DiskWatch = new DiskWatch(
     config.directory,
@@ -89,7 +87,6 @@ export async function startReplica(
     config,
     storage,
     preload,
-    beginsWithOldEntries,
     transport,
     members,
     clock,

@@ -98,7 +98,7 @@ export function toGroupPatch<Limits extends object>(group: string, limits: Limit
 
 export type QueueDefaults = QueueSettings['defaults'];
 export type DefaultableOption = keyof QueueDefaults;
-const versionOf = (name: DefaultableOption): number => DEFAULTABLE_ROWS[name].since ?? 1;
+const versionOf = (name: DefaultableOption): number => DEFAULTABLE_ROWS[name].since ?? 0;
 /**
  * The options for which a queue can have a default. Stored masks have one bit for each option, in
  * this order. Options of later cluster versions come last, so that existing bits keep their
@@ -140,11 +140,6 @@ export interface RateBucket {
    * window of its recent starts (rate-window.ts).
    */
   readonly starts?: readonly number[];
-  /**
-   * Set once `starts` covers a whole period. The window then enforces the quota, and `level` only
-   * spreads the starts over a minute.
-   */
-  readonly isCounted?: true;
 }
 
 /** The stored part of a queue. Its counts follow from the tasks. */
@@ -152,11 +147,6 @@ export interface QueueRecord {
   readonly name: string;
   /** null if the queue has no settings of its own. */
   readonly settings: QueueSettings | null;
-  /**
-   * Set only if the queue's quota is older than the rule `quotas` (versions.ts). The starts before
-   * this time are missing from the quota's window.
-   */
-  readonly countedSince?: ClusterTime;
   /** No task starts before this time, because a handler has postponed the queue. Otherwise 0. */
   readonly heldUntil: ClusterTime;
   readonly bucket: RateBucket | null;

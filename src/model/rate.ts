@@ -14,10 +14,7 @@
  *    A task may start if the level then stands for at most `burstOf` starts.
  * 2. A *sliding window* (rate-window.ts) counts the starts of the last period, only for a quota.
  *
- * A quota can rely on its window only if the window has seen every start of the last period. The
- * bucket is then marked `isCounted`, and is paced over a minute. That is normally true from the
- * first start. But if a quota was stored at cluster version 1 (`countedSince`), its earlier starts are
- * unknown, so it is paced over its whole period until the window is one period old.
+ * The window enforces a quota, so the pacing of a quota only spreads its starts over a minute.
  *
  * A bucket that is null has seen no start. Reasons: docs/decisions/scheduling.md#queues-and-groups.
  */
@@ -34,11 +31,6 @@ import {
 } from './rate-window.js';
 import type { ClusterTime } from './time.js';
 
-/** Since when the starts under a quota have been recorded in its window. */
-export type CountedSince = ClusterTime | typeof NOT_COUNTED;
-export const NOT_COUNTED = null;
-export const ALWAYS_COUNTED = Number.NEGATIVE_INFINITY;
-
 const QUOTA_SPREAD_MS = 60_000;
 const MAX_CATCH_UP_MS = 50;
 const EMPTY_WINDOW: RateWindow = [];
@@ -51,11 +43,9 @@ export const SPENT_QUOTA_ADVICE =
 export const isQuota = (limit: RateLimit | null): boolean =>
   limit !== null && limit.burst === null && limit.per > QUOTA_SPREAD_MS;
 
-const spreadOverMinute = (quota: RateLimit): RateLimit => ({ ...quota, per: QUOTA_SPREAD_MS });
-
-/** The limit by which starts are paced. It differs from `limit` only for a counted quota. */
-export const paceOf = (limit: RateLimit, isCounted = false): RateLimit =>
-  isCounted && isQuota(limit) ? spreadOverMinute(limit) : limit;
+/** The limit by which starts are paced. It differs from `limit` only for a quota. */
+export const paceOf = (limit: RateLimit): RateLimit =>
+  isQuota(limit) ? { ...limit, per: QUOTA_SPREAD_MS } : limit;
 
 /**
  * How many tasks may start at once. Even a limit without `burst` gets a small burst, so that a
@@ -104,7 +94,7 @@ function drainsAt(bucket: RateBucket, pace: RateLimit, startsLeft: number): Clus
 export function rateOpensAt(bucket: RateBucket | null, limit: RateLimit | null): ClusterTime {
   if (bucket === null || limit === null) return 0;
 
-  const pace = paceOf(limit, bucket.isCounted);
+  const pace = paceOf(limit);
   const pacingOpensAt = drainsAt(bucket, pace, burstOf(pace) - 1);
   return Math.max(pacingOpensAt, windowOpensAt(windowOf(bucket), limit));
 }
@@ -113,7 +103,7 @@ export function rateOpensAt(bucket: RateBucket | null, limit: RateLimit | null):
 export function rateRecoversAt(bucket: RateBucket | null, limit: RateLimit | null): ClusterTime {
   if (bucket === null || limit === null) return 0;
 
-  const drainedAt = drainsAt(bucket, paceOf(limit, bucket.isCounted), 0);
+  const drainedAt = drainsAt(bucket, paceOf(limit), 0);
   const lastAt = lastStartAt(windowOf(bucket));
   return lastAt === undefined ? drainedAt : Math.max(drainedAt, lastAt + limit.per);
 }
@@ -127,7 +117,7 @@ export function quotaSpentUntil(
   limit: RateLimit | null,
   nowMs: ClusterTime,
 ): ClusterTime | null {
-  if (limit === null || !bucket?.isCounted) return null;
+  if (limit === null) return null;
 
   const isSpent = windowOpensAt(windowOf(bucket), limit) > nowMs;
   return isSpent ? rateOpensAt(bucket, limit) : null;
@@ -162,7 +152,7 @@ function countAllowedByPacing(
   let charged = bucket;
   for (const at of unappliedStarts) charged = chargeStart(charged, limit, at);
 
-  const pace = paceOf(limit, charged?.isCounted);
+  const pace = paceOf(limit);
   return burstOf(pace) - Math.ceil(countUndrained(charged, pace, nowMs));
 }
 
@@ -172,37 +162,27 @@ function countAllowedByWindow(
   unappliedStarts: readonly ClusterTime[],
   nowMs: ClusterTime,
 ): number {
-  if (!bucket?.starts) return Number.POSITIVE_INFINITY;
+  if (!isQuota(limit)) return Number.POSITIVE_INFINITY;
 
-  const recentStarts = countStarts(withoutExpired(bucket.starts, limit, nowMs));
+  const recentStarts = countStarts(withoutExpired(windowOf(bucket), limit, nowMs));
   return limit.max - recentStarts - unappliedStarts.length;
 }
 
 // Changing a bucket. Each function returns a new bucket.
 
-/** Adds one start. Without `countedSince`, the window is kept only if the bucket `isCounted`. */
+/** Adds one start. */
 export function chargeStart(
   bucket: RateBucket | null,
   limit: RateLimit,
   nowMs: ClusterTime,
-  countedSince: CountedSince = bucket?.isCounted ? ALWAYS_COUNTED : NOT_COUNTED,
 ): RateBucket {
-  if (countedSince === NOT_COUNTED || !isQuota(limit))
-    return { level: levelAfterStart(bucket, limit, nowMs), at: nowMs };
+  const pace = paceOf(limit);
+  const level = levelAt(bucket, pace, nowMs) + pace.per;
+  if (!isQuota(limit)) return { level, at: nowMs };
 
   const window = withoutExpired(windowOf(bucket), limit, nowMs);
-  const starts = addStarts(window, limit, nowMs, 1);
-  const wasCounted = bucket?.isCounted === true;
-  const isCounted = wasCounted || nowMs >= countedSince + limit.per;
-  if (!isCounted) return { level: levelAfterStart(bucket, limit, nowMs), at: nowMs, starts };
-
-  // When a bucket becomes counted, its old level is in the units of another pace, and is dropped.
-  const level = levelAfterStart(wasCounted ? bucket : null, spreadOverMinute(limit), nowMs);
-  return { level, at: nowMs, starts, isCounted };
+  return { level, at: nowMs, starts: addStarts(window, limit, nowMs, 1) };
 }
-
-const levelAfterStart = (bucket: RateBucket | null, pace: RateLimit, nowMs: ClusterTime): number =>
-  levelAt(bucket, pace, nowMs) + pace.per;
 
 /**
  * Converts a bucket when its limit changes, so that recent starts also count against the new limit.
@@ -213,14 +193,13 @@ export function convertBucket(
   oldLimit: RateLimit | null,
   newLimit: RateLimit | null,
   nowMs: ClusterTime,
-  countedSince: CountedSince,
 ): RateBucket | null {
   if (bucket === null || oldLimit === null || newLimit === null) return null;
   if (isSameLimit(oldLimit, newLimit)) return bucket;
 
-  const undrained = countUndrained(bucket, paceOf(oldLimit, bucket.isCounted), nowMs);
+  const undrained = countUndrained(bucket, paceOf(oldLimit), nowMs);
   const window = withoutExpired(windowOf(bucket), newLimit, nowMs);
-  if (countedSince === NOT_COUNTED || !isQuota(newLimit)) {
+  if (!isQuota(newLimit)) {
     const recentStarts = Math.max(undrained, countStarts(window));
     return { level: toLevel(recentStarts, newLimit), at: nowMs };
   }
@@ -231,9 +210,7 @@ export function convertBucket(
     ? addStarts(EMPTY_WINDOW, newLimit, bucket.at, Math.ceil(undrained))
     : regroupStarts(window, newLimit);
 
-  const isCounted = nowMs >= countedSince + newLimit.per;
-  const converted = { level: toLevel(undrained, paceOf(newLimit, isCounted)), at: nowMs, starts };
-  return isCounted ? { ...converted, isCounted } : converted;
+  return { level: toLevel(undrained, paceOf(newLimit)), at: nowMs, starts };
 }
 
 const isSameLimit = (a: RateLimit, b: RateLimit): boolean =>

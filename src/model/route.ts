@@ -35,13 +35,8 @@ export interface RouteClaim {
   /** One of a router's `matches`, or `entryPoint NAME`. */
   readonly part: string;
   readonly at: ClusterTime;
-  /** Orders the claims of one millisecond. It is 0 if the service's record had no `routeClaims`. */
+  /** Orders the claims of one millisecond. */
   readonly revision: number;
-  /**
-   * Set for claims from cluster version 5 on. Since that version, adding the path prefix `/` to a
-   * host no longer lets a service take over that host's route.
-   */
-  readonly ignoresRootPrefix?: true;
 }
 
 /** One router of Traefik. */

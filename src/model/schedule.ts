@@ -155,10 +155,9 @@ export function isDeferred(schedule: Schedule): boolean {
 export const usesClusterTime = ({ trigger, exhaustedAt }: Schedule): boolean =>
   trigger.type === 'every' || exhaustedAt !== null;
 
-/** Adds options that an older build did not write. */
+/** Gives their defaults to the options that were added after the schedule was stored. */
 export const completeSchedule = <Spec extends ScheduleSpec>(spec: Spec): Spec => ({
   ...spec,
-  startWithin: spec.startWithin ?? 0,
   task: withOptions(createSpec(spec.task.id, spec.task.run, spec.task.input), optionsOf(spec.task)),
 });
 

@@ -356,8 +356,7 @@ export interface InstanceFailure {
   readonly nodeId: NodeId | null;
   readonly at: ClusterTime;
   readonly reason: string;
-  /** Missing if the failure was stored before cluster version 7. */
-  readonly cause?: FailureCause;
+  readonly cause: FailureCause;
 }
 
 /**
@@ -391,7 +390,7 @@ export interface Rollout {
  * Why a rollout has failed. The cause is either an instance or the `beforeRollout` task, whose last
  * output is included, or else the progress deadline.
  */
-export interface RolloutFailure extends Omit<InstanceFailure, 'instanceId'> {
+export interface RolloutFailure extends Omit<InstanceFailure, 'instanceId' | 'cause'> {
   readonly instanceId: TaskId | null;
   readonly output: string;
   /** Set if `reason` may name or quote tasks of these queues, as the verdict of a probation does. */
@@ -423,10 +422,7 @@ export interface Service extends ServiceSettings {
   /** The nodes on which the replicas belong, sorted by node. Missing until a replica is placed. */
   readonly places?: readonly ReplicaPlaces[];
   readonly referenceUpdate?: ReferenceUpdate;
-  /**
-   * Missing if the service has no route, or if its record is older than the rule `routeClaims`
-   * (queries/routes.ts).
-   */
+  /** Missing if the service has no route (queries/routes.ts). */
   readonly routeClaims?: readonly RouteClaim[];
   /** Oldest first. The newest is always kept, so that no number is used twice. */
   readonly versions: readonly ServiceVersion[];
@@ -435,7 +431,7 @@ export interface Service extends ServiceSettings {
   readonly probation?: Probation;
   /** The latest `beforeRollout` task. The next is submitted only after it has finished. */
   readonly beforeRolloutTaskId?: TaskId;
-  /** Missing if no migration has succeeded since the upgrade to cluster version 6. */
+  /** Missing if no migration has succeeded yet. */
   readonly lastMigration?: Migration;
   /** At most one for each node. They are dropped when the rollout or the drain is over. */
   readonly preflights?: readonly Preflight[];

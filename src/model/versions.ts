@@ -17,7 +17,7 @@ import type { ClusterTime } from './time.js';
  * docs/decisions/membership.md).
  */
 export interface Versions {
-  /** Version n came with releases[n - 1]. The last is the newest that this build knows. */
+  /** The release that has introduced each version, from OLDEST_VERSION to the newest known. */
   readonly releases: readonly string[];
   /** The options of tasks that need a certain version, by path, with that version. */
   readonly options: { readonly [path: string]: number };
@@ -27,7 +27,7 @@ export interface Versions {
 }
 
 export const VERSIONS: Versions = {
-  releases: ['0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '0.10.0', '0.11.0'],
+  releases: ['0.12.0'],
   options: {
     ...versionsOf(TASK_ROWS),
     ...versionsOf(PROGRAM_ROWS, 'run.'),
@@ -36,8 +36,6 @@ export const VERSIONS: Versions = {
   nodeSpecs: {},
   results: {},
 };
-
-export const getNewestVersion = ({ releases }: Versions): number => releases.length;
 
 /** The version in effect. */
 export interface ClusterVersion {
@@ -48,18 +46,25 @@ export interface ClusterVersion {
   readonly next: { readonly number: number; readonly at: ClusterTime } | null;
 }
 
-/** The version of an empty state. The first command of a new log sets a supported version. */
-export const FIRST_VERSION: ClusterVersion = {
-  number: 1,
+/** The oldest version at which this build can run a cluster. */
+export const OLDEST_VERSION: ClusterVersion = {
+  number: 9,
   release: VERSIONS.releases[0] as string,
   next: null,
 };
 
-/** The version of the previous release. Older data is refused (manager/replica/old-data.ts). */
-export const OLDEST_VERSION: ClusterVersion = { number: 7, release: '0.10.0', next: null };
+/** What an empty state has, until the first command of its log sets a version. */
+export const UNSET_VERSION: ClusterVersion = { ...OLDEST_VERSION, number: 0 };
 
-export const isBeforeOldest = ({ number }: ClusterVersion): boolean =>
-  number < OLDEST_VERSION.number;
+export const isVersionUnset = ({ number }: ClusterVersion): boolean =>
+  number === UNSET_VERSION.number;
+
+export const getNewestVersion = ({ releases }: Versions): number =>
+  OLDEST_VERSION.number + releases.length - 1;
+
+/** The release that has introduced a version, if this build knows that version. */
+export const findRelease = (number: number, { releases }: Versions): string | undefined =>
+  releases[number - OLDEST_VERSION.number];
 
 /**
  * The commands, fields and rules of `apply` that depend on the version, each with the version that

@@ -121,7 +121,6 @@ const OWN_CODES = [
   'diskRolledBack',
   'diskCopied',
   'versionTooOld',
-  'dataTooOld',
 ] as const;
 
 /**
@@ -144,6 +143,7 @@ const OTHER_CODES: Record<
   storageLocked: true,
   identityMismatch: true,
   formatVersion: true,
+  dataTooOld: true,
   storageDamaged: true,
   snapshotDamaged: true,
   storageWriteFailed: true,

@@ -215,7 +215,7 @@ function hostileFrames(dice: RandomSource, { clusterId, serverId, name }: PeerId
     book: { index: 0, text: '' },
     purpose: dice.one(['messages', 'snapshot']),
     to: serverId,
-    maxVersion: 1,
+    maxVersion: 9,
   };
   const greeting = Buffer.from(
     JSON.stringify(dice.chance(0.5) ? hello : corrupted(dice, hello)) ?? '',

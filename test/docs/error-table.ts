@@ -540,8 +540,8 @@ export const ERRORS: Record<CliCode, Entry> = {
   ],
   dataTooOld: [
     'startup',
-    "The data directory, the backup or the leader's log was written at a cluster version from before release 0.10.0. The data has not been changed",
-    '[Upgrade through 0.10.0](../operations/upgrade.md#skipping-releases), and finish that upgrade. If the manager was joining under a leader of 0.10.0, [start that manager with 0.10.0 first](../operations/upgrade.md#from-0100-to-0110)',
+    'The data directory was written by a release before 0.12.0, or the backup was made by a release before 0.11.0. The data has not been changed',
+    '[Move the data with a backup of 0.11.0](../operations/upgrade.md#from-a-clone-of-0110)',
   ],
   applyFailed: [
     'startup',

@@ -34,12 +34,4 @@ export const UPGRADE: readonly Mutant[] = [
     'this.#queue.push({ ...this.#leaderProposal(command), deadline });',
     unit('a request that has waited for the first leader comes after the version'),
   ),
-  mutant(
-    'old-log-is-replayed',
-    'entries of an unsupported cluster version are applied under the rules of this build',
-    'src/manager/replica/old-data.ts',
-    'first.number >= OLDEST_VERSION.number',
-    'first.number >= 0',
-    unit('the first version decides, even if the log raises it later'),
-  ),
 ];

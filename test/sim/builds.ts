@@ -2,7 +2,7 @@ import { findGatedOption } from '../../src/cluster/commands/versions.js';
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import type { CommandBatch } from '../../src/model/command.js';
 import { optionsOf } from '../../src/model/spec.js';
-import { VERSIONS, type Versions } from '../../src/model/versions.js';
+import { getNewestVersion, VERSIONS, type Versions } from '../../src/model/versions.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { fail } from './failure.js';
 
@@ -14,7 +14,7 @@ export const THIS_BUILD: Versions = VERSIONS;
 /** The next build, with a newer cluster version that adds `logRetention`. */
 export const NEXT_BUILD: Versions = {
   releases: [...VERSIONS.releases, 'the next release'],
-  options: { logRetention: VERSIONS.releases.length + 1 },
+  options: { logRetention: getNewestVersion(VERSIONS) + 1 },
   nodeSpecs: {},
   results: {},
 };

@@ -10,7 +10,6 @@ import t, { type Test } from '../exact-tap.js';
 import { describeApplication } from './application.js';
 import { ContainerWatch } from './containers.js';
 import { type Deployment, MANAGERS, startDeployment } from './deployment.js';
-import { checkNewFeatures } from './features.js';
 import { LastingFeatures } from './lasting-features.js';
 import { type Release, readReleaseNumber } from './machine.js';
 import { checkTasks, startCopy } from './restored-copy.js';
@@ -125,7 +124,7 @@ async function checkUpgrade(t: Test): Promise<void> {
   const lastingFeatures = new LastingFeatures(t, deployment);
   const checkFeatures = async (stage: Stage): Promise<void> => {
     t.comment(`the features with ${JSON.stringify(stage)}`);
-    await Promise.all([checkNewFeatures(t, deployment, stage), lastingFeatures.check(stage)]);
+    await lastingFeatures.check(stage);
   };
 
   await lastingFeatures.prepare();

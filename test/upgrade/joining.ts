@@ -3,12 +3,11 @@ import type { Child, LocalManager } from '../../src/cli/lib/children.js';
 import { CLI, cli, temporary, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { LocalCluster } from '../support/local-cluster.js';
-import { BUILDS, getFounderBuild, toMain } from './machine.js';
+import { BUILDS, toMain } from './machine.js';
 
 t.setTimeout(0);
 
 const OLD = toMain(BUILDS.old);
-const JOIN_ADVICE = /start this manager with 0\.10\.0, run quorate verify/;
 const MANAGERS = [1, 2, 3];
 
 async function found(t: Test, main: string, managerArgs: string[] = []) {
@@ -62,31 +61,6 @@ t.test('the previous release founds a cluster', { timeout: 0 }, async (t) => {
   await restartAll(cluster, CLI);
   await (await rejoin(t, cluster, OLD)).child.ready;
   await expectAgreement(t, cluster, 'the previous release joins under this build');
-});
-
-t.test('a log begins at a version whose rules are gone', { timeout: 0 }, async (t) => {
-  const cluster = await found(t, toMain(getFounderBuild()));
-  await restartAll(cluster, OLD);
-  await expectAgreement(t, cluster, 'the previous release has taken over');
-  await cluster.client.cluster.finishUpgrade();
-  await expectAgreement(t, cluster, 'the previous release has finished its upgrade');
-
-  const { id, child } = await rejoin(t, cluster, CLI);
-  t.match(await cluster.stopsItself(child), { code: 78 }, 'this build refuses the old entries');
-  t.match(child.lastLines(), JOIN_ADVICE);
-  const restarted = cluster.startManager(id, CLI);
-  t.match(await cluster.stopsItself(restarted), { code: 78 });
-  t.match(restarted.lastLines(), JOIN_ADVICE, 'a second start gives the same advice');
-
-  await cluster.startManager(id, OLD).ready;
-  await expectAgreement(t, cluster, 'the previous release continues on that disk');
-
-  await restartAll(cluster, CLI);
-  await (await rejoin(t, cluster, CLI)).child.ready;
-  await expectAgreement(t, cluster, 'under this build, a joining manager gets a snapshot');
-
-  await restartAll(cluster, OLD);
-  await expectAgreement(t, cluster, 'the cluster can still go back');
 });
 
 t.test('this build founds a cluster at the previous version', { timeout: 0 }, async (t) => {

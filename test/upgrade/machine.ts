@@ -7,14 +7,11 @@ export type Release = 'old' | 'new';
 function getBuild(variable: string): string {
   const folder = process.env[variable];
   if (folder === undefined)
-    throw new Error(`set ${variable} to a built clone, or run make check ONLY=upgrade-baseline`);
+    throw new Error(`set ${variable} to a built clone, or run test/upgrade/run.sh`);
   return resolve(folder);
 }
 
 export const BUILDS: Record<Release, string> = { old: getBuild('BASE_BUILD'), new: packageRoot() };
-
-/** The folder of the release before the previous release. Only some tests need that build. */
-export const getFounderBuild = (): string => getBuild('FOUNDER_BUILD');
 
 /** The script of a build's `quorate` command. */
 export const toMain = (build: string): string => join(build, 'dist/bin/quorate.js');

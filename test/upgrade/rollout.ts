@@ -1,6 +1,6 @@
 /**
  * Worker services are in the middle of a rollout during every step of an upgrade, while jobs keep
- * coming. The release before the previous release has founded the cluster, and has created them.
+ * coming. The previous release has founded the cluster, and has created them.
  *
  * A new instance takes jobs at once, but fails its health check until the test creates a file. So
  * the test decides how long a rollout lasts.
@@ -11,12 +11,12 @@ import type { Child } from '../../src/cli/lib/children.js';
 import { WARM_UP_MS } from '../../src/model/probation.js';
 import { cli, TestCluster, temporary, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
-import { BUILDS, getFounderBuild, toMain } from './machine.js';
+import { BUILDS, toMain } from './machine.js';
 import { repeat } from './workload.js';
 
 t.setTimeout(0);
 
-const [FOUNDER, OLD, NEW] = [toMain(getFounderBuild()), toMain(BUILDS.old), toMain(BUILDS.new)];
+const [OLD, NEW] = [toMain(BUILDS.old), toMain(BUILDS.new)];
 const MANAGERS = [1, 2, 3];
 /** The exit code of `quorate verify` if a manager has sent no digest. */
 const NO_VERDICT = 3;
@@ -35,7 +35,7 @@ type Site = Awaited<ReturnType<typeof foundCluster>>;
 
 async function foundCluster(t: Test) {
   const folder = temporary(t);
-  const installed = { onManagers: FOUNDER, onNode: FOUNDER };
+  const installed = { onManagers: OLD, onNode: OLD };
   const { local: cluster, client } = await TestCluster.start(t, {
     workers: [],
     mainOf: (name) => (name.startsWith('manager') ? installed.onManagers : installed.onNode),
@@ -74,7 +74,7 @@ async function foundCluster(t: Test) {
       .ready;
   };
 
-  await changeNode(FOUNDER);
+  await changeNode(OLD);
   return { folder, cluster, client, run, succeed, changeManagers, changeNode };
 }
 
@@ -184,15 +184,10 @@ function startJobs(t: Test, { client, folder }: Site) {
 async function checkRollouts(t: Test): Promise<void> {
   const site = await foundCluster(t);
   const { succeed, changeManagers, changeNode } = site;
-  t.match(await deploy(site, { number: 1, sdk: FOUNDER }), { code: 0 });
+  t.match(await deploy(site, { number: 1, sdk: OLD }), { code: 0 });
   const judgeJobs = startJobs(t, site);
 
-  // These are the steps of "Skipping releases" in the guide.
-  await changeManagers(OLD);
-  await changeNode(OLD);
   t.match(await deploy(site, { number: 2, sdk: OLD }), { code: 0 });
-  await succeed('upgrade', 'finish');
-  await succeed('verify');
 
   await rollOutDuring(t, site, { number: 3, sdk: OLD }, async () => {
     for (const main of [NEW, OLD, NEW]) await changeManagers(main);

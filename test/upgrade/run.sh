@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the revision BASE, and runs every test of an upgrade from that build. Arguments, such as
-# `--seed 7`, go to the test of linearizability. BASE_BUILD and FOUNDER_BUILD can name built clones of
-# the previous release and of the release before it, which then are not built again.
+# `--seed 7`, go to the test of linearizability. BASE_BUILD can name a built clone of the previous
+# release, which then is not built again.
 set -euo pipefail
 builds=.out/upgrade-builds
 trap 'rm -rf $builds' EXIT
@@ -9,8 +9,7 @@ build() { bash test/support/build-revision.sh "$@"; }
 
 [[ -n ${BASE_BUILD:-} ]] || build "${BASE:-baseline}" $builds/base
 export BASE_BUILD=${BASE_BUILD:-$builds/base}
-[[ -n ${FOUNDER_BUILD:-} ]] || build "$(cat "$BASE_BUILD/bench/baseline")" $builds/founder
-export FOUNDER_BUILD=${FOUNDER_BUILD:-$builds/founder} TAP_TIMEOUT=400
+export TAP_TIMEOUT=400
 run_tests() { node --enable-source-maps --test --test-reporter=./dist/test/reporter.js "$@"; }
 
 SEEDS=1..20 run_tests dist/test/restarts/restarts.long.js

@@ -182,7 +182,7 @@ export interface FinishedHeader {
   readonly members: number[];
   /** Hashes by which lists find the tasks (state/pack-header.ts). */
   readonly hashes: number[];
-  /** The same for groups and nodes. Null if the pack was begun before cluster version 7. */
+  /** The same for groups and nodes. Null if unknown, as it can be in a bridged backup. */
   shortHashes: string | null;
 }
 
@@ -289,12 +289,10 @@ export interface Meta {
   readonly hasOldLeases?: boolean;
   /** The original cluster, if this cluster was restored from a backup. Absent if null. */
   readonly originId?: string | null;
-  /** The last queuedSeq at cluster version 1, which did not count texts. Absent if 0. */
-  readonly upgradeSeq?: number;
 }
 
 export function encodeMeta(meta: Meta): Uint8Array {
-  const { settings = DEFAULT_SETTINGS, upgradeSeq = 0 } = meta;
+  const { settings = DEFAULT_SETTINGS } = meta;
   // `hasDefaults` would overlook an optional setting, such as `hasProxy`, and a restart would lose
   // it.
   const hasOwnSettings = !sameJson({ ...DEFAULT_SETTINGS }, { ...settings });
@@ -313,7 +311,6 @@ export function encodeMeta(meta: Meta): Uint8Array {
     ...(hasOwnSettings && { settings }),
     ...(meta.hasOldLeases === true && { hasOldLeases: true }),
     ...(meta.originId != null && { originId: meta.originId }),
-    ...(upgradeSeq > 0 && { upgradeSeq }),
   } satisfies Meta);
 }
 

@@ -10,7 +10,7 @@ import {
   type QueueSettings,
   schedulingQueueOf,
 } from '../../model/queue.js';
-import { convertBucket, isQuota } from '../../model/rate.js';
+import { convertBucket } from '../../model/rate.js';
 import { fromTemplate } from '../../model/workflow.js';
 import { sameFields } from '../codec/fields.js';
 import type { QueueEntry } from '../state/entries.js';
@@ -20,7 +20,6 @@ import { joinGroup, leaveGroup, setGroupBucket, touchGroup } from '../state/queu
 import { removeHalt } from '../state/queues/halts.js';
 import {
   checkQueueCount,
-  getCountedSince,
   getOrCreateQueue,
   getQueueSettings,
   markQueue,
@@ -136,12 +135,6 @@ function patch<Table extends object>(defaults: Table, current: Table, changes: o
   return Object.fromEntries(result) as Table;
 }
 
-/** A *quota* is a rate limit over a long period, such as 1,000 starts a day. */
-const hasQuota = (settings: QueueSettings): boolean =>
-  [settings, settings.perGroup, ...Object.values(settings.groupLimits)].some(({ rateLimit }) =>
-    isQuota(rateLimit ?? null),
-  );
-
 function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings): void {
   const { queues, nowMs } = state;
   const before = queue.settings;
@@ -149,10 +142,8 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
 
   queue.settings = next;
   queues.bytes += groupLimitsBytes(next) - groupLimitsBytes(before);
-  if (!hasQuota(next)) queue.countedSince = null;
-  const countedSince = getCountedSince(queue);
   // A bucket records the recent starts, which must count towards the new rate limit too.
-  queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs, countedSince);
+  queue.bucket = convertBucket(queue.bucket, rateLimit, next.rateLimit, nowMs);
   markQueue(queues, queue);
 
   // Only an ordered group can halt at a failed task.
@@ -168,7 +159,7 @@ function setSettings(state: ClusterState, queue: QueueEntry, next: QueueSettings
     if (group === undefined) continue;
     const from = getGroupLimits(before, name).rateLimit;
     const to = getGroupLimits(next, name).rateLimit;
-    setGroupBucket(queues, group, convertBucket(group.bucket, from, to, nowMs, countedSince));
+    setGroupBucket(queues, group, convertBucket(group.bucket, from, to, nowMs));
     touchGroup(queues, group);
   }
 }

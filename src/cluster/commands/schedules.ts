@@ -1,9 +1,7 @@
 /* The commands that store, pause and remove schedules. schedule-runs.ts submits their tasks. */
 
-import { EXPLICIT_LOST_ATTEMPTS } from '../../model/attempts.js';
 import type { CommandOf, Outcome } from '../../model/command.js';
 import { toClusterTime, toWallTime } from '../../model/dates.js';
-import { type FullSpec, TASK_OPTIONS } from '../../model/model.js';
 import {
   completeSchedule,
   NEW_SCHEDULE,
@@ -174,25 +172,13 @@ function getState(schedule: Pausable): string | null {
   return schedule.paused ? 'paused' : 'active';
 }
 
-/**
- * Whether two specs set the same options explicitly. An upgraded cluster may still hold a schedule
- * that was stored before cluster version 2, and so has not recorded that `maxLostAttempts` was
- * explicit. Programs save their schedules at each start, and that alone must not end such a
- * schedule's at-most-once behaviour, so this difference is ignored. It does count if the stored
- * value is the default, because the user may just have added the option.
- */
-const sameExplicitOptions = ({ options: stored }: FullSpec, { options }: FullSpec): boolean =>
-  options.explicitMask === stored.explicitMask ||
-  (options.explicitMask === (stored.explicitMask | EXPLICIT_LOST_ATTEMPTS) &&
-    stored.maxLostAttempts !== TASK_OPTIONS.maxLostAttempts);
-
 export const sameSchedule = (context: CheckContext, a: ScheduleSpec, b: ScheduleSpec): boolean =>
   a.task.options.application === b.task.options.application &&
   a.overlap === b.overlap &&
   a.catchUp === b.catchUp &&
   a.startWithin === b.startWithin &&
   sameJson(a.trigger, b.trigger) &&
-  sameExplicitOptions(a.task, b.task) &&
+  a.task.options.explicitMask === b.task.options.explicitMask &&
   sameSpec(a.task, b.task) &&
   sameInput(context, a.task.input, b.task.input) &&
   sameJson(a.task.own.links?.scope ?? null, b.task.own.links?.scope ?? null) &&

@@ -10,6 +10,7 @@ import { type Json, TASK_OPTIONS } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   type ClusterVersion,
+  findRelease,
   getNewestVersion,
   OLDEST_VERSION,
   type Versions,
@@ -80,10 +81,10 @@ export function chooseFirstVersion(managers: readonly VersionReport[], versions:
   return Math.max(common, OLDEST_VERSION.number);
 }
 
-export const raiseVersion = (number: number, { releases }: Versions): Command => ({
+export const raiseVersion = (number: number, versions: Versions): Command => ({
   type: 'setVersion',
   number,
-  release: releases[number - 1] as string,
+  release: findRelease(number, versions) as string,
 });
 
 /** An option that the current cluster version does not allow yet, and the version that it needs. */

@@ -17,9 +17,7 @@
  *   claim has a lower priority.
  * - A service that is being removed comes last once it has stopped serving. That hands its route
  *   over to the next service.
- * - A host with the path prefix `/` is the same match as the host alone. A stored claim without
- *   `ignoresRootPrefix` dates from a time when the longer rule won. Its service comes first for as
- *   long as it keeps the prefix, so that no site changes hands.
+ * - A host with the path prefix `/` is the same match as the host alone.
  *
  * Reasons: docs/decisions/services.md#routes.
  */
@@ -61,22 +59,8 @@ const listParts = (route: ServiceRoute | null): string[] =>
   route === null ? [] : [...listMatches(route), ...listEntryPoints(route).map(toEntryPointPart)];
 
 /** The claims of a service, by the part of its route. */
-function getClaims({ routeClaims, versions, createdAt }: Service): Map<string, RouteClaim> {
-  if (routeClaims !== undefined) return new Map(routeClaims.map((claim) => [claim.part, claim]));
-
-  // The service has no route, or its record was last written before the cluster was upgraded to
-  // cluster version 4. The claims are then derived from the service's versions.
-  const claims = new Map<string, RouteClaim>();
-  let previous = new Set<string>();
-  for (const version of versions) {
-    const parts = new Set(listParts(version.settings.route));
-    // The oldest known version counts as being as old as the service.
-    const at = version === versions[0] ? createdAt : version.createdAt;
-    for (const part of parts) if (!previous.has(part)) claims.set(part, { part, at, revision: 0 });
-    previous = parts;
-  }
-  return claims;
-}
+const getClaims = ({ routeClaims = [] }: Service): Map<string, RouteClaim> =>
+  new Map(routeClaims.map((claim) => [claim.part, claim]));
 
 /** Returns the service with its claims after a change. Call this before the change is stored. */
 export function withRouteClaims(state: ClusterState, service: Service): Service {
@@ -95,7 +79,7 @@ export function withRouteClaims(state: ClusterState, service: Service): Service 
   const toClaim = (part: string): RouteClaim => {
     // A match that has only gained or lost the prefix `/` keeps the age of its claim.
     const age = claims?.get(toggleRootPrefix(part)) ?? { at, revision };
-    return { part, at: age.at, revision: age.revision, ignoresRootPrefix: true };
+    return { part, at: age.at, revision: age.revision };
   };
   const routeClaims = [...new Set(parts)].map((part) => claims?.get(part) ?? toClaim(part));
   return { ...service, routeClaims };
@@ -160,14 +144,12 @@ interface Bid {
   readonly match: string;
   readonly entryPoint: string;
   readonly age: Age;
-  /** Whether the service has had the prefix `/` since the time when that prefix made it win. */
-  readonly hadLongerRule: boolean;
 }
 
 /** When a claim was made. The log's revision orders the claims that have the same time. */
 type Age = Omit<RouteClaim, 'part'>;
 /** The age of a part that is about to be claimed. It is younger than every real claim. */
-const NOT_CLAIMED: Age = { at: Number.MAX_SAFE_INTEGER, revision: 0, ignoresRootPrefix: true };
+const NOT_CLAIMED: Age = { at: Number.MAX_SAFE_INTEGER, revision: 0 };
 const compareAges = (a: Age, b: Age): number => a.at - b.at || a.revision - b.revision;
 
 /**
@@ -199,8 +181,7 @@ function createBids(contender: Contender) {
     const claim = claims?.get(part);
     if (claim !== undefined) return claim;
     // A file that is about to add or remove the prefix `/` keeps the age of its claim.
-    const equivalent = claims?.get(toggleRootPrefix(part));
-    return equivalent ? { ...equivalent, ignoresRootPrefix: true } : NOT_CLAIMED;
+    return claims?.get(toggleRootPrefix(part)) ?? NOT_CLAIMED;
   };
 
   const shares = new Map<string, Share>();
@@ -220,9 +201,7 @@ function createBids(contender: Contender) {
     for (const entryPoint of listEntryPoints(contender.route)) {
       const entryPointAge = getAge(toEntryPointPart(entryPoint));
       const youngerAge = compareAges(matchAge, entryPointAge) > 0 ? matchAge : entryPointAge;
-      const predatesUpgrade = !matchAge.ignoresRootPrefix && !entryPointAge.ignoresRootPrefix;
-      const hadLongerRule = match !== declaredMatch && predatesUpgrade;
-      bids.push({ contender, share, match, entryPoint, age: youngerAge, hadLongerRule });
+      bids.push({ contender, share, match, entryPoint, age: youngerAge });
     }
   }
   return { shares, bids };
@@ -231,7 +210,6 @@ function createBids(contender: Contender) {
 /** Sorts the strongest bid first. The ids of the services break a tie. */
 const compareBids = (a: Bid, b: Bid): number =>
   Number(a.contender.hasLeft ?? false) - Number(b.contender.hasLeft ?? false) ||
-  Number(b.hadLongerRule) - Number(a.hadLongerRule) ||
   compareAges(a.age, b.age) ||
   Number(a.contender.id > b.contender.id) - Number(a.contender.id < b.contender.id);
 

@@ -28,7 +28,6 @@ import { countStateChange, joinQueue } from './queues/queue-table.js';
 import { updateRetrying } from './queues/retrying.js';
 import { diskBytes, droppableBytes, statusBytes, taskBytes } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
-import { countsTexts } from './usage.js';
 
 type Writable<Fields> = { -readonly [Name in keyof Fields]: Fields[Name] };
 
@@ -64,7 +63,7 @@ function countTask(state: ClusterState, task: TaskEntry, sign: 1 | -1): void {
   // All tasks without options of their own share the object OWN_OPTIONS.
   if (droppable > 0 && task.own !== OWN_OPTIONS) usage.droppableWithOptions += sign;
   usage.payloadBytes += sign * diskBytes(task);
-  if (countsTexts(state, task)) usage.textBytes += sign * droppable;
+  usage.textBytes += sign * droppable;
 }
 
 function addTaskBytes({ usage, queueUsage }: ClusterState, task: TaskEntry, bytes: number): void {

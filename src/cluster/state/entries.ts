@@ -241,8 +241,6 @@ export interface QueueEntry extends LimitedEntry {
   readonly kind: TaskKind;
   /** The object QUEUE_SETTINGS itself if the queue has none of its own. */
   settings: QueueSettings;
-  /** See QueueRecord; null if all starts under its quotas were counted. */
-  countedSince: ClusterTime | null;
   /** The slots of its active attempts. */
   slots: number;
   /** The value of `Queues.turn` when the queue last started a task. The lowest turn goes first. */

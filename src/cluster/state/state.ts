@@ -29,7 +29,7 @@ import type { Preemptor } from '../../model/preemption.js';
 import type { SkipReason } from '../../model/schedule.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 import type { ClusterTime, WallTime } from '../../model/time.js';
-import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
+import { type ClusterVersion, UNSET_VERSION } from '../../model/versions.js';
 import { Calls } from './calls.js';
 import { Deadlines } from './deadlines.js';
 import { Deployments } from './deployments.js';
@@ -71,8 +71,6 @@ export interface ClusterState {
   /** Limits what may be written to the log (model/versions.ts). */
   version: ClusterVersion;
   settings: ClusterSettings;
-  /** The last queuedSeq at cluster version 1, or 0. Only older releases set it (usage.ts). */
-  upgradeSeq: number;
   readonly usage: Usage;
   /**
    * The next five counters only increase. An epoch numbers each assignment of a task, and a session
@@ -300,9 +298,8 @@ export function createState(retention?: Retention, lookup?: RecordLookup): Clust
     revision: revision(0),
     nowMs: 0,
     clockSegments: [],
-    version: FIRST_VERSION,
+    version: UNSET_VERSION,
     settings: DEFAULT_SETTINGS,
-    upgradeSeq: 0,
     usage: {
       taskBytes: 0,
       serviceTaskBytes: 0,

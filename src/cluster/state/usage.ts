@@ -12,7 +12,7 @@
  */
 
 import type { Outcome } from '../../model/command.js';
-import type { Task, TaskSpec } from '../../model/model.js';
+import type { TaskSpec } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
 import { getStateLimit } from '../../model/settings.js';
@@ -54,13 +54,6 @@ export const hasLargeBacklog = (state: ClusterState): boolean =>
 export function dropStoredTexts(state: ClusterState): void {
   if (hasLargeBacklog(state)) state.tasks.texts.dropAndSetBudget(getTextBudget(state) / 2);
 }
-
-/**
- * Whether the task's texts count towards the limit of payloads. A task that was accepted at
- * cluster version 1 is exempt.
- */
-export const countsTexts = (state: ClusterState, { queuedSeq }: Task): boolean =>
-  queuedSeq > state.upgradeSeq;
 
 /**
  * By how much `usage.taskBytes` overstates the memory of a large backlog. Dropped texts take no

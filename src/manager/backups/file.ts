@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
 import { replaceFile } from '../../../storage/files.js';
+import { isBridged, refuseOlderBackup } from './bridge.js';
 import { ChecksumVerifier, encodeTrailer, TRAILER_BYTES } from './checksum.js';
 import { BACKUP_FORMAT, BackupError, type BackupHeader } from './header.js';
 import { openPlainFile } from './plain-file.js';
@@ -190,7 +191,8 @@ export async function readBackupHeader(
 
 function parseHeader(path: string, line: string): BackupHeader {
   const header = JSON.parse(line) as BackupHeader;
-  if (header.format !== BACKUP_FORMAT)
+  refuseOlderBackup(path, header);
+  if (header.format !== BACKUP_FORMAT && !isBridged(header))
     throw new BackupError(
       'backupFormat',
       `${path} has format ${header.format}, but this version reads only format ${BACKUP_FORMAT}: restore it with the build of Quorate ${header.version} that created it`,

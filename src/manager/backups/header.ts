@@ -4,7 +4,7 @@ import type { WallTime } from '../../model/time.js';
 import type { EncryptedBox } from '../keys/recovery-key.js';
 
 /** Must be raised with every change of the format. */
-export const BACKUP_FORMAT = 4;
+export const BACKUP_FORMAT = 5;
 
 /** The first line of a backup. */
 export interface BackupHeader {
@@ -36,7 +36,7 @@ export interface BackupHeader {
 
 /** A backup cannot be used. The text says why, and what to do. */
 export class BackupError extends Error {
-  readonly code: 'backupDamaged' | 'backupFormat' | 'recoveryKeyWrong';
+  readonly code: 'backupDamaged' | 'backupFormat' | 'dataTooOld' | 'recoveryKeyWrong';
   constructor(code: BackupError['code'], message: string) {
     super(message);
     this.name = 'BackupError';

@@ -4,9 +4,11 @@
  * between the two, and this file makes the calls. Each choice is first saved in the *intent*, so
  * that a manager which crashes halfway continues with the same choice.
  */
+
 import type { Configuration } from '../../../raft/entry.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
+import { getNewestVersion, VERSIONS } from '../../model/versions.js';
 import { type Problem, problem } from '../../protocol/errors.js';
 import type { ManagerIdentity } from '../../protocol/schemas/managers.js';
 import type { Transport } from '../../protocol/transport.js';
@@ -234,7 +236,11 @@ export class Bootstrapper {
     let rejection: Problem | null = null;
     const obstacles: string[] = [];
     for (const address of new Set(addresses)) {
-      const body = { ...this.#createJoinRequest(), clusterId };
+      const body = {
+        ...this.#createJoinRequest(),
+        clusterId,
+        maxVersion: getNewestVersion(VERSIONS),
+      };
       const result = await transport.call(
         address,
         'joinCluster',

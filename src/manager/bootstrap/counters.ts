@@ -13,8 +13,8 @@
  * A cluster makes far fewer than a million assignments per second, so the counters of every earlier
  * timeline have fallen behind that number.
  *
- * The command `beginTimeline` adds TIMELINE_GAP, as it has in every release. We only change the
- * stored record to which the command is applied, so an older release reaches the same state.
+ * The command `beginTimeline` adds TIMELINE_GAP. The time goes into the stored record to which that
+ * command is applied.
  *
  * Reasons: docs/decisions/membership.md#epochs-in-a-new-timeline.
  */

@@ -1,4 +1,6 @@
 /** The checks and calls with which a new manager prepares to join a running cluster. */
+import { isOlderRelease } from '../../model/release.js';
+import { OLDEST_VERSION } from '../../model/versions.js';
 import { fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { Transport } from '../../protocol/transport.js';
 import type { Clock } from '../../shared/clock.js';
@@ -28,11 +30,17 @@ export async function createJoinIntent(
       result.permanent?.detail ?? `no manager responds at ${address} (${result.reason})`,
     );
 
-  const { clusterId, name } = result.response;
+  const { clusterId, name, version } = result.response;
   if (clusterId === null)
     throw new QuorateError(
       'notBootstrapped',
       `${name} at ${address} belongs to no cluster yet: give the address of a manager that does`,
+    );
+
+  if (isOlderRelease(version, OLDEST_VERSION.release))
+    throw new QuorateError(
+      'invalidRequest',
+      `${name} at ${address} runs Quorate ${version}, but this manager can only join a cluster of ${OLDEST_VERSION.release} or newer. See docs/operations/upgrade.md`,
     );
 
   await checkToken(transport, address);

@@ -81,6 +81,7 @@ export async function ensureEmptyDirectory(path: string): Promise<string> {
 /** If the server id cannot be read, the name of the subfolder for retired data gives the reason. */
 const UNREADABLE: Partial<Record<StorageError['code'], string>> = {
   storageDamaged: 'damaged',
+  dataTooOld: 'old-release',
   formatVersion: 'other-version',
 };
 

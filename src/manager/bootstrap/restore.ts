@@ -26,9 +26,10 @@ import { type AtMostOnceCounts, isAtMostOnce, RESTORE_REASON } from '../../model
 import type { Command } from '../../model/command.js';
 import { findValue } from '../../model/secret.js';
 import type { WallTime } from '../../model/time.js';
-import { getNewestVersion, OLDEST_VERSION, VERSIONS } from '../../model/versions.js';
+import { getNewestVersion, VERSIONS } from '../../model/versions.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { type Random, randomString, uuidBytes } from '../../shared/random.js';
+import { convertBridgedRecord, isBridged } from '../backups/bridge.js';
 import type { Backup } from '../backups/file.js';
 import { BackupError, type BackupHeader } from '../backups/header.js';
 import {
@@ -44,7 +45,6 @@ import { readKeyring, writeKeyring } from '../keys/keyring.js';
 import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';
 import { encodeAddressBook, type ManagerEntry, parseAddressBook } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
-import { DataTooOldError } from '../shared/too-old.js';
 import { encodeTimelineCounters } from './counters.js';
 import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
@@ -178,10 +178,6 @@ function requireReadable({ version, recordVersion, clusterVersion }: BackupHeade
       'backupFormat',
       `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
     );
-  if (clusterVersion < OLDEST_VERSION.number)
-    throw new DataTooOldError(
-      `restore the backup with Quorate ${OLDEST_VERSION.release}, start that manager`,
-    );
 }
 
 /** An independent copy remembers the original's addresses, so that it never advertises them. */
@@ -208,7 +204,7 @@ interface TimelinePlan {
 /** The part of `restore` that needs neither files nor a network. */
 export function planTimeline(
   backup: Pick<Backup, 'chunks'> & {
-    readonly header: Pick<BackupHeader, 'clusterId' | 'meta' | 'tls'>;
+    readonly header: Pick<BackupHeader, 'clusterId' | 'meta' | 'tls' | 'format' | 'clusterVersion'>;
   },
   options: TimelineOptions,
 ): TimelinePlan {
@@ -231,11 +227,13 @@ export function planTimeline(
   });
 
   const { filter, mapValue, commands, findings } = createRecordEditor(options);
+  const convertAndMap = (key: string, value: Uint8Array): Uint8Array =>
+    mapValue(key, isBridged(backup.header) ? convertBridgedRecord(key, value) : value);
   const newTerm = term(meta.term + 1);
   const restoredFrom = takeOver === undefined ? originId : undefined;
   const state: InitialState = {
     meta,
-    source: { clusterId: originId, filter, mapValue },
+    source: { clusterId: originId, filter, mapValue: convertAndMap },
     chunks: backup.chunks(),
     // This is called after all chunks have passed through `filter`, so `commands` is complete.
     createWrite: () => ({

@@ -36,12 +36,11 @@ import { revision } from '../../model/ids.js';
 import { describeUnset } from '../../model/secret.js';
 import {
   type ClusterVersion,
-  isBeforeOldest,
+  findRelease,
   OLDEST_VERSION,
   VERSIONS,
 } from '../../model/versions.js';
 import { parseAddressBook } from '../members/address-book.js';
-import { isLogTooOld } from '../replica/old-data.js';
 import { replay, replayLog, type StoredState } from './replay.js';
 
 export interface SalvagedState extends Reconciliation {
@@ -83,7 +82,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
     ? reconcile(records, revision(appliedIndex), assumedVersion)
     : { losses: [], returned: [], findings: [] };
 
-  // The meta record holds the cluster's version, without which the replay would reject the log.
+  // The meta record holds the cluster's version, which decides the rules of the replay.
   if (records.get(META_KEY) === undefined && mayHaveLostInitialVersion(entries, gaps[0]?.from))
     records.set(META_KEY, encodeDefaultMeta(assumedVersion ?? OLDEST_VERSION));
 
@@ -151,13 +150,7 @@ function mayHaveLostInitialVersion(
 
 /** The cluster version at `appliedIndex`, as far as the surviving log shows it. */
 function inferVersion(remains: Remains, appliedIndex: number): ClusterVersion {
-  const { entries, gaps } = readEntries(remains, 0, appliedIndex);
-  const last = findLastVersion(entries);
-  if (last === null) return OLDEST_VERSION;
-
-  const mayHaveLostUpgrade =
-    isBeforeOldest(last.version) && gaps.some(({ from }) => from > last.index);
-  return mayHaveLostUpgrade ? OLDEST_VERSION : last.version;
+  return findLastVersion(readEntries(remains, 0, appliedIndex).entries) ?? OLDEST_VERSION;
 }
 
 /**
@@ -182,23 +175,20 @@ function restoreLostUpgrades(records: Records, entries: readonly Entry[]): Entry
   });
 }
 
-/** The last version that these entries set or name, with the index of its entry, or null. */
-function findLastVersion(
-  entries: readonly Entry[],
-): { index: number; version: ClusterVersion } | null {
+/** The last version that these entries set or name, or null. */
+function findLastVersion(entries: readonly Entry[]): ClusterVersion | null {
   for (const entry of entries.toReversed()) {
     const batch = tryReadBatch(entry);
     const upgrade = findUpgrade(batch);
     const number = upgrade?.number ?? batch?.version;
-    if (number !== undefined)
-      return { index: entry.index, version: toVersion(number, upgrade?.release) };
+    if (number !== undefined) return toVersion(number, upgrade?.release);
   }
   return null;
 }
 
 const toVersion = (
   number: number,
-  release = VERSIONS.releases[number - 1] ?? 'unknown',
+  release = findRelease(number, VERSIONS) ?? 'unknown',
 ): ClusterVersion => ({ number, release, next: null });
 
 const findUpgrade = (batch: CommandBatch | null) =>
@@ -220,7 +210,7 @@ function tryReadBatch({ kind, data }: Entry): CommandBatch | null {
 async function mergeBatches(remains: Remains): Promise<Merged> {
   const { batches } = remains;
   const needsReconciling = hasMissingBatch(remains) || remains.hasLostRecords();
-  if (needsReconciling && (await canRebuildFromLog(remains)))
+  if (needsReconciling && canRebuildFromLog(remains))
     return {
       records: new Records(),
       appliedIndex: 0,
@@ -286,11 +276,10 @@ function findAppliedIndex({ head, batches, lastIndex }: Remains, records: Record
  * (counters.ts), so every later report of a worker would be rejected, and they still contain any
  * voided command.
  */
-async function canRebuildFromLog(remains: Remains): Promise<boolean> {
+function canRebuildFromLog(remains: Remains): boolean {
   const { entries, lastIndex } = remains;
   const isWhole = entries.has(1) && findGaps(remains, 0, lastIndex).length === 0;
   if (!isWhole) return false;
-  if (await isLogTooOld(readEntries(remains, 0, lastIndex).entries)) return false;
 
   return ![...entries.values()].some((read) => namesLaterTimeline(read()));
 }

@@ -173,15 +173,14 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
   if (settings.rateLimit === null && groupLimit === null) return assignment;
 
   // The cluster counts the starts of a quota, such as 1,000 a day, so the worker only paces them.
-  const isCounted = true;
   const rateLimits = [
     settings.rateLimit && {
       key: name,
-      ...toTokenBucket(paceOf(settings.rateLimit, isCounted)),
+      ...toTokenBucket(paceOf(settings.rateLimit)),
     },
     groupLimit && {
       key: `${name}/${spec.own.group}`,
-      ...toTokenBucket(paceOf(groupLimit, isCounted)),
+      ...toTokenBucket(paceOf(groupLimit)),
     },
   ].filter((limit) => limit !== null);
   return { ...assignment, rateLimits };

@@ -2,8 +2,10 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { VersionReport } from '../../cluster/commands/versions.js';
 import {
   type ClusterVersion,
-  FIRST_VERSION,
   getNewestVersion,
+  isVersionUnset,
+  OLDEST_VERSION,
+  UNSET_VERSION,
   VERSIONS,
   type Versions,
 } from '../../model/versions.js';
@@ -18,7 +20,7 @@ export class KnownVersions {
   /** The versions that this build knows. */
   readonly own: Versions;
   /** Returns the cluster's current version in the applied state. Set by the replica. */
-  current: () => ClusterVersion = () => FIRST_VERSION;
+  current: () => ClusterVersion = () => UNSET_VERSION;
   readonly #newest = new Map<ServerId, number>();
 
   constructor(own: Versions = VERSIONS) {
@@ -46,13 +48,13 @@ export class KnownVersions {
 
   /** Returns why a build that supports versions up to `newest` is too old, or null. */
   checkSupported(newest: number): string | null {
-    const { number, release } = this.current();
-    return newest >= number ? null : formatTooOld(newest, { number, release });
+    const version = isVersionUnset(this.current()) ? OLDEST_VERSION : this.current();
+    return newest >= version.number ? null : formatTooOld(version);
   }
 }
 
-export const formatTooOld = (
-  newest: number,
-  { number, release }: Pick<ClusterVersion, 'number' | 'release'>,
-): string =>
-  `the cluster is at version ${number}, but this build knows versions only up to ${newest}. Start Quorate ${release} or a newer release; the data was not changed`;
+export const formatTooOld = ({
+  number,
+  release,
+}: Pick<ClusterVersion, 'number' | 'release'>): string =>
+  `the cluster is at version ${number}, which this manager's release does not know. Start Quorate ${release} or a newer release; the data was not changed`;

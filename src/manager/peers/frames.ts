@@ -8,7 +8,7 @@ import { crc32 } from 'node:zlib';
  * Numbers are big-endian. The length is checked before memory is allocated. The payload is copied
  * once, so that decoded values never alias a socket's buffer.
  */
-export const PROTOCOL_VERSION = 4;
+export const PROTOCOL_VERSION = 5;
 const MAGIC = 'QUORATE';
 export const PREAMBLE: Uint8Array = Uint8Array.from([
   ...Buffer.from(MAGIC, 'latin1'),

@@ -257,7 +257,9 @@ export class PeerServer {
     if (peer !== null) {
       this.#abort(connection, fault, `from manager ${peer.hello.name}`);
     } else if (fault === 'version') {
-      this.#reject(connection, fault, 'another version of the peer protocol is spoken here');
+      const text =
+        'the two managers run releases that cannot share a cluster. See docs/operations/upgrade.md';
+      this.#reject(connection, fault, text);
     } else if (fault === 'badMagic') {
       const text = 'this is the peer port of a quorate manager; the API is on another port';
       this.#reject(connection, fault, text);

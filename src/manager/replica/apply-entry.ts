@@ -1,6 +1,7 @@
 /** Decodes and applies one log entry, with errors that tell an operator which command failed. */
 import type { Entry } from '../../../raft/entry.js';
 import type { LogIndex } from '../../../raft/ids.js';
+import { applyBatch } from '../../cluster/commands/apply.js';
 import { decodeBatch } from '../../cluster/commands/command-batch.js';
 import { getRule } from '../../cluster/commands/table.js';
 import type { ApplyResult, ClusterState, RecordLookup } from '../../cluster/state/state.js';
@@ -8,7 +9,6 @@ import type { Command, CommandBatch } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { toFatalError } from '../shared/fatal-error.js';
 import { asTooOld } from '../shared/too-old.js';
-import { applySupportedBatch } from './old-data.js';
 
 /** Decodes an entry with commands. Throws TooOldError if a newer build wrote it, or FatalError. */
 export function readBatch({ index, data }: Entry): CommandBatch {
@@ -20,8 +20,7 @@ export function readBatch({ index, data }: Entry): CommandBatch {
 }
 
 /**
- * Applies a batch. Throws a FatalError that names the entry and the command, DataTooOldError or
- * StorageError.
+ * Applies a batch. Throws a StorageError, or a FatalError that names the entry and the command.
  */
 export function applyEntry(
   state: ClusterState,
@@ -32,7 +31,7 @@ export function applyEntry(
   // `applyBatch` advances this position, so that it shows which command has thrown.
   const progress = { position: 0 };
   try {
-    return applySupportedBatch(state, batch, revision(index), lookup, progress);
+    return applyBatch(state, batch, revision(index), lookup, progress);
   } catch (error) {
     throw toFatalError('applyFailed', describeFailure(index, batch, progress.position), error);
   }

@@ -3,7 +3,7 @@ import type { LocalSnapshot } from '../../../storage/storage.js';
 import { decodeMeta, META_KEY } from '../../cluster/codec/records.js';
 import { readLogical } from '../../cluster/state/entities.js';
 import { COMPARED_RANGES, kindOfKey } from '../../cluster/state/logical.js';
-import { FIRST_VERSION } from '../../model/versions.js';
+import { UNSET_VERSION } from '../../model/versions.js';
 import { type Clock, pause } from '../../shared/clock.js';
 import type { StateDigest } from '../peers/transport.js';
 
@@ -74,7 +74,7 @@ export async function computeDigest(
   signal: AbortSignal,
 ): Promise<StateDigest> {
   const meta = snapshot.get(META_KEY);
-  const version = meta === undefined ? FIRST_VERSION : decodeMeta(meta).version;
+  const version = meta === undefined ? UNSET_VERSION : decodeMeta(meta).version;
   const builder = new DigestBuilder(version.number);
 
   let busyMs = 0;

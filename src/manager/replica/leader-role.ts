@@ -9,7 +9,7 @@ import { formatManagers } from '../../model/cluster-managers.js';
 import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { PayloadReader } from '../../model/payload.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import { isBeforeOldest, OLDEST_VERSION } from '../../model/versions.js';
+import { isVersionUnset, OLDEST_VERSION } from '../../model/versions.js';
 import type { WorkerHeartbeat } from '../../protocol/worker-messages.js';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
@@ -146,7 +146,7 @@ export class LeaderRole {
   /** Called once this manager has won `term`, and has applied the first entry of that term. */
   begin(term: Term): void {
     const { logger, counters, machine, leaderChanges } = this.#options;
-    this.#owesFirstVersion = isBeforeOldest(machine.state.version);
+    this.#owesFirstVersion = isVersionUnset(machine.state.version);
     this.leadership = new Leadership(this.#host, term, this.#handoffCache);
     counters.leaderships += 1;
     logger.log('info', 'this manager is the leader', {
@@ -174,7 +174,7 @@ export class LeaderRole {
   #encode(batch: CommandBatch): Uint8Array {
     const { state } = this.#options.machine;
     // An entry names its cluster version for a salvage. A new log has no version to name yet.
-    if (isBeforeOldest(state.version)) return encodeBatch(batch);
+    if (isVersionUnset(state.version)) return encodeBatch(batch);
     return encodeBatch({ at: batch.at, commands: batch.commands, version: state.version.number });
   }
 

@@ -7,15 +7,13 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
 import { formatTooOld } from '../members/versions.js';
 import { asTooOld, TooOldError } from '../shared/too-old.js';
-import { refuseOldState } from './old-data.js';
 
 /** No limit: the maximum that LevelDB accepts. */
 const SCAN_LIMIT = 0x7fff_ffff;
 
 /**
  * Loads the records into the new, empty `state`. Finished tasks are only indexed, and stay on disk.
- * Throws a TooOldError if a newer build wrote the records, and a DataTooOldError if their cluster
- * version is too old.
+ * Throws a TooOldError if a newer build wrote the records.
  */
 export async function restoreState(
   storage: Pick<Storage, 'scanState'>,
@@ -40,13 +38,10 @@ export async function restoreState(
     throw asTooOld(error);
   }
 
-  const restored = restore.finish();
-  refuseOldState(restored);
-  return restored;
+  return restore.finish();
 }
 
 /** Throws TooOldError if this build does not support the cluster's version. */
 export function requireSupportedVersion({ version }: ClusterState, versions: Versions): void {
-  if (version.number > getNewestVersion(versions))
-    throw new TooOldError(formatTooOld(getNewestVersion(versions), version));
+  if (version.number > getNewestVersion(versions)) throw new TooOldError(formatTooOld(version));
 }

@@ -58,12 +58,6 @@ export class LogCompaction {
     }
   }
 
-  /** Makes a compaction up to `applied`, the last applied entry, due however small the log is. */
-  dropApplied(applied: SnapshotMeta): void {
-    // To `due`, this mark looks as if infinitely many bytes had followed it.
-    this.#marks = new Denque([{ ...applied, bytes: Number.NEGATIVE_INFINITY }]);
-  }
-
   applied(entry: Entry, configuration: Configuration): void {
     this.#bytes += entry.data.length + ENTRY_OVERHEAD;
     this.#markIfDue(entry.index, entry.term, configuration);

@@ -53,8 +53,6 @@ export interface ReplicaOptions {
   readonly storage: Storage;
   /** The finished tasks that were indexed while `storage` was opened. */
   readonly preload?: FinishedPreload;
-  /** If true, the log is compacted at once, so that a joining manager gets a snapshot instead. */
-  readonly beginsWithOldEntries?: boolean;
   readonly transport: PeerTransport;
   readonly members: Members;
   readonly clock: Clock;

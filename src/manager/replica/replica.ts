@@ -163,7 +163,6 @@ export class Replica {
     if (this.#phase !== 'new') throw new Error('this replica was started before; make a new one');
 
     await this.#machine.restore(this.#options.preload);
-    if (this.#options.beginsWithOldEntries) this.#machine.writer.dropAppliedLog();
     const { recovered } = this.storagePort;
     this.#raft = createCore(this.#options);
     this.members.learnCommitted(recovered.applied.index, recovered.applied.configuration);

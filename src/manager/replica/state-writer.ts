@@ -264,11 +264,6 @@ export class StateWriter {
     return hasManyTexts || hasManyPayloads || hasManyTasks || isBacklogGrowing || isLargeLoneWrite;
   }
 
-  /** Drops the entries that the persisted state covers. Call this before applying any entry. */
-  dropAppliedLog(): void {
-    this.#logCompaction.dropApplied(this.durable);
-  }
-
   /** How far to compact the log now, if at all. `streaming`: a snapshot is being sent to a peer. */
   compaction(streaming: boolean): SnapshotMeta | null {
     return this.#logCompaction.due(this.durable, streaming);

@@ -1,5 +1,5 @@
 import { StorageError } from '../../../storage/storage.js';
-import { DataTooOldError, TooOldError } from './too-old.js';
+import { TooOldError } from './too-old.js';
 
 /** The section of docs/operations/runbook.md that explains the recovery, by error code. */
 const RUNBOOK_SECTIONS = {
@@ -28,9 +28,6 @@ export class FatalError extends Error {
  * what to do is returned unchanged.
  */
 export const toFatalError = (code: FatalError['code'], what: string, cause: unknown): Error =>
-  cause instanceof StorageError ||
-  cause instanceof TooOldError ||
-  cause instanceof DataTooOldError ||
-  cause instanceof FatalError
+  cause instanceof StorageError || cause instanceof TooOldError || cause instanceof FatalError
     ? cause
     : new FatalError(code, what, cause);

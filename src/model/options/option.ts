@@ -96,7 +96,7 @@ interface Details {
   /** `hint` and `syntax` override the values from the option's type. */
   readonly hint?: string;
   readonly syntax?: Syntax | undefined;
-  /** The cluster version that the option needs (versions.ts). Default: 1. */
+  /** The cluster version that the option needs (versions.ts), if that is not the oldest. */
   readonly since?: number;
 }
 

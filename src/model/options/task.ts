@@ -177,15 +177,6 @@ export const TASK_ROWS = {
       "The task's priority, from -1000 to 1000. Tasks with a higher priority start first",
     traits: ['queueDefault'],
   }),
-  preemptible: option(boolean, {
-    default: false,
-    description:
-      'Allows Quorate to stop the task to make room for a task with a higher priority, or for a missing replica of a service. The task will run again later',
-    see: 'scheduling.md#preemption',
-    traits: ['queueDefault'],
-    // Never remove this version: it decides the option's bit in stored masks (model/queue.ts).
-    since: 2,
-  }),
   maxAttempts: option(integer(1, 1000), {
     default: 3,
     description:
@@ -252,6 +243,13 @@ export const TASK_ROWS = {
       'The resources that the task reserves on its node. For a program, the memory and CPU are also enforced as limits',
     see: 'worker.md#memory-and-cpu-limits',
     traits: ['placement', 'queueDefault'],
+  }),
+  preemptible: option(boolean, {
+    default: false,
+    description:
+      'Allows Quorate to stop the task to make room for a task with a higher priority, or for a missing replica of a service. The task will run again later',
+    see: 'scheduling.md#preemption',
+    traits: ['queueDefault'],
   }),
   constraints: option(
     { ...list(CONSTRAINT, 32), format: formatConstraints },

@@ -45,6 +45,8 @@ export const JoinBodySchema = Closed({
   peer: PeerAddress,
   api: ApiAddress,
   labels: Labels,
+  /** The newest cluster version that the joining build knows. A build that omits it is too old. */
+  maxVersion: Type.Optional(Type.Integer({ minimum: 0 })),
 });
 export const JoinResponseSchema = Type.Object({
   serverId: Type.Integer(),

@@ -4,6 +4,7 @@ import { META_KEY } from '../../../src/cluster/codec/records.js';
 import { decodeBatch } from '../../../src/cluster/commands/command-batch.js';
 import { salvageState } from '../../../src/manager/bootstrap/salvage-state.js';
 import { scheduleId } from '../../../src/model/ids.js';
+import { OLDEST_VERSION } from '../../../src/model/versions.js';
 import type { Remains } from '../../../storage/salvage.js';
 import t from '../../exact-tap.js';
 import { PRUNE, release, runs, Shop } from '../../unit/deployments/shop.js';
@@ -50,7 +51,7 @@ t.test('without any trace of the version, the oldest supported version is assume
 
   const { state } = await salvage({ records, lastIndex, hasLostRecords: () => true });
 
-  t.same(state.version, { number: 7, release: '0.10.0', next: null });
+  t.same(state.version, OLDEST_VERSION);
 });
 
 t.test('a deployment in the log shows the version, if the first command is lost', async (t) => {

@@ -19,42 +19,34 @@ const listRouted = async (cluster: ServiceCluster) => Object.keys(await getRoute
 const listWarnings = (item?: { warnings?: { code: string }[] }) =>
   (item?.warnings ?? []).map(({ code }) => code);
 
-/** Makes the services look as if they had not changed since a release that stored no claims. */
-function removeClaims(cluster: ServiceCluster): void {
-  for (const service of cluster.state.services.byId.values())
-    Reflect.deleteProperty(service, 'routeClaims');
-}
+t.test('the service that had a route first keeps it', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(1);
+  // The copy is the older service, and its id sorts first.
+  await cluster.deploy('copy', web({ host: 'staging.example' }));
+  await cluster.deploy('live', web(SHOP));
+  const { changes } = await cluster.apply('copy', web(SHOP));
+  t.match(changes[0]?.warnings, [
+    { code: 'routeConflict', text: /shop\.example.*because service live has had/ },
+  ]);
 
-for (const hasClaims of [false, true])
-  t.test(`the service that had a route first keeps it (stored claims: ${hasClaims})`, async (t) => {
-    const cluster = await ServiceCluster.withWorkers(1);
-    // The copy is the older service, and its id sorts first.
-    await cluster.deploy('copy', web({ host: 'staging.example' }));
-    await cluster.deploy('live', web(SHOP));
-    const { changes } = await cluster.apply('copy', web(SHOP));
-    t.match(changes[0]?.warnings, [
-      { code: 'routeConflict', text: /shop\.example.*because service live has had/ },
-    ]);
+  // `live` keeps its claim through more releases than it stores versions, through a failed update
+  // to another host, and without replicas.
+  for (let release = 0; release < 12; release++)
+    await cluster.deploy('live', web(SHOP, { command: ['serve', `${release}`] }));
+  await cluster.apply('live', web({ host: 'typo.example' }, { command: ['crash'] }));
+  await cluster.until('live', ({ rollout }) => rollout.state === 'rolledBack');
+  await cluster.scale('live', 0);
+  t.ok(cluster.state.services.byId.get('live')?.routeClaims);
 
-    // `live` keeps its claim through more releases than it stores versions, through a failed update
-    // to another host, and without replicas.
-    for (let release = 0; release < 12; release++)
-      await cluster.deploy('live', web(SHOP, { command: ['serve', `${release}`] }));
-    await cluster.apply('live', web({ host: 'typo.example' }, { command: ['crash'] }));
-    await cluster.until('live', ({ rollout }) => rollout.state === 'rolledBack');
-    await cluster.scale('live', 0);
-    t.ok(cluster.state.services.byId.get('live')?.routeClaims);
-    if (!hasClaims) removeClaims(cluster);
+  t.same(await listRouted(cluster), ['live']);
+  t.same(listWarnings(await cluster.get('copy')), ['routeConflict']);
+  t.same(listWarnings(await cluster.get('live')), []);
 
-    t.same(await listRouted(cluster), ['live']);
-    t.same(listWarnings(await cluster.get('copy')), ['routeConflict']);
-    t.same(listWarnings(await cluster.get('live')), []);
-
-    await cluster.scale('copy', 2);
-    await cluster.scale('live', 1);
-    await cluster.restartManager();
-    t.same(await listRouted(cluster), ['live']);
-  });
+  await cluster.scale('copy', 2);
+  await cluster.scale('live', 1);
+  await cluster.restartManager();
+  t.same(await listRouted(cluster), ['live']);
+});
 
 t.test('a route that was given up does not come back with a rollback', async (t) => {
   const cluster = await ServiceCluster.withWorkers(1);
@@ -324,36 +316,3 @@ t.test('the path prefix / does not take a site from an older service', async (t)
   );
   for (const id of ['fallback', 'twice']) t.same(listWarnings(await cluster.get(id)), [], id);
 });
-
-/** Makes the claims look like those from a time when the prefix / won over the bare host. */
-function makeClaimsOld({ state: { services } }: ServiceCluster): void {
-  for (const service of [...services.byId.values()]) {
-    const routeClaims = service.routeClaims?.map(({ ignoresRootPrefix: _, ...claim }) => claim);
-    if (routeClaims) services.put({ ...service, routeClaims });
-  }
-}
-
-for (const hasClaims of [false, true])
-  t.test(
-    `a site that the prefix / has won in version 4 keeps its service (stored claims: ${hasClaims})`,
-    async (t) => {
-      const cluster = await ServiceCluster.withWorkers(1);
-      const on = (...entryPoints: string[]) => ({ entryPoints });
-      await cluster.deploy('older', web({ ...SHOP, ...on('web', 'admin') }));
-      await cluster.deploy('serving', web({ ...SHOP_ROOT, ...on('web') }));
-      if (hasClaims) makeClaimsOld(cluster);
-      else removeClaims(cluster);
-      // The old claims must be in the records, because a replay of the log would make new claims.
-      const { replica } = cluster.sim.leader;
-      await cluster.sim.wait(replica.propose([{ type: 'tick' }], 1).then(() => replica.flush()));
-
-      const expected = { older: on('admin'), serving: on('web') };
-      t.match(await getRouters(cluster), expected);
-      t.same(listWarnings(await cluster.get('older')), ['routeConflict']);
-
-      await cluster.deploy('serving', web({ ...SHOP_ROOT, ...on('web', 'admin') }));
-      await cluster.scale('older', 2);
-      await cluster.restartManager();
-      t.match(await getRouters(cluster), expected, 'the prefix wins no further entry point');
-    },
-  );

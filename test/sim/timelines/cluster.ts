@@ -14,13 +14,13 @@ import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import { WorkerGateway } from '../../../src/manager/api/workers/gateway.js';
 import { createGatewaySource } from '../../../src/manager/api/workers/relay.js';
 import { WorkerRequests } from '../../../src/manager/api/workers/requests.js';
+import { BACKUP_FORMAT } from '../../../src/manager/backups/header.js';
 import { readUnapplied, replayLog } from '../../../src/manager/bootstrap/replay.js';
 import { planTimeline, type RestoreFindings } from '../../../src/manager/bootstrap/restore.js';
 import { beginTimeline, createCheckpoint } from '../../../src/manager/bootstrap/timeline.js';
 import { type KnownBook, Members } from '../../../src/manager/members/members.js';
-import { KnownVersions } from '../../../src/manager/members/versions.js';
 import { Replica } from '../../../src/manager/replica/replica.js';
-import { getNewestVersion, VERSIONS } from '../../../src/model/versions.js';
+import { isVersionUnset } from '../../../src/model/versions.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { NO_PEERS } from '../../../src/testing/memory-manager.js';
 import {
@@ -61,7 +61,6 @@ export class TimelineCluster {
   readonly servers = new Map<number, string>();
   /** Turn this off for a restore that repeats epochs, as a restore with a wrong clock can. */
   checksEpochs = true;
-  readonly #version: number;
   readonly #servers: ServerTable = new Map();
   readonly #usedEpochs = new Set<number>();
   #highest = { epoch: 0, session: 0 };
@@ -84,8 +83,7 @@ export class TimelineCluster {
     answered: (_endpoint, _route, response) => response,
   };
 
-  constructor({ seed = 1, version = getNewestVersion(VERSIONS) } = {}) {
-    this.#version = version;
+  constructor({ seed = 1 } = {}) {
     this.random = new SimRandom(seed, 'timelines');
     this.network = new Network(this.scheduler, this.random.fork('network'));
     this.#disk = this.#createDisk();
@@ -114,7 +112,7 @@ export class TimelineCluster {
     let isOver = false;
     const start = async (): Promise<void> => {
       await this.#startManager();
-      await this.until('the version', () => this.replica.state.version.number === this.#version);
+      await this.until('the version', () => !isVersionUnset(this.replica.state.version));
       await play(this);
       isOver = true;
     };
@@ -171,7 +169,13 @@ export class TimelineCluster {
     await snapshot.close();
 
     return {
-      header: { clusterId: 'sim', meta: snapshot.meta, tls: false },
+      header: {
+        clusterId: 'sim',
+        meta: snapshot.meta,
+        tls: false,
+        format: BACKUP_FORMAT,
+        clusterVersion: this.replica.state.version.number,
+      },
       async *chunks() {
         yield* chunks;
       },
@@ -241,7 +245,6 @@ export class TimelineCluster {
     const process = this.#createProcess('m1');
     const config = this.#config;
     const shared = { config, clock: process.clock, random: this.random, logger: silentLogger };
-    const build = { ...VERSIONS, releases: VERSIONS.releases.slice(0, this.#version) };
     const saveBook = (known: KnownBook): void => {
       this.#known = known;
     };
@@ -249,7 +252,7 @@ export class TimelineCluster {
       ...shared,
       storage: await this.#openDisk(),
       transport: NO_PEERS,
-      members: new Members(this.#known, saveBook, undefined, new KnownVersions(build)),
+      members: new Members(this.#known, saveBook),
       onFatal: (error) => this.scheduler.breakWith(error),
     });
     await replica.start();

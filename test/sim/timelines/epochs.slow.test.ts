@@ -118,7 +118,7 @@ async function playRandomly(cluster: TimelineCluster): Promise<void> {
 
 t.test('workers survive any series of restores, recoveries and restarts', async (t) => {
   for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++) {
-    const cluster = new TimelineCluster({ seed, ...(seed % 2 === 0 && { version: 7 }) });
+    const cluster = new TimelineCluster({ seed });
     await t.resolves(cluster.run(playRandomly), `seed ${seed}`);
     t.equal(cluster.replica.state.counts.failed, 0, `seed ${seed}: no task has failed`);
   }

@@ -80,13 +80,13 @@ machines:
       containing('managers: ["https://10.0.0.1:7101","https://[fd00::2]:7101"]'),
     );
 
-    t.same(parse(`package: 0.10.0\n${ONE_MACHINE}`).package, { version: '0.10.0' });
+    t.same(parse(`package: 0.12.0\n${ONE_MACHINE}`).package, { version: '0.12.0' });
   },
 );
 
 t.test('the order of settings is no reason for a restart', async (t) => {
   const format = (settings: string): string => {
-    const { machines } = parse(`package: 0.10.0\nsettings: ${settings}\n${ONE_MACHINE}`);
+    const { machines } = parse(`package: 0.12.0\nsettings: ${settings}\n${ONE_MACHINE}`);
     return formatSettings(machines[0] as Machine, machines);
   };
 
@@ -122,7 +122,7 @@ t.test('a mistake in the file is reported with its line', async (t) => {
   };
 
   for (const [text, message] of Object.entries(cases))
-    t.throws(() => parse(`package: 0.10.0\n${text}`), {
+    t.throws(() => parse(`package: 0.12.0\n${text}`), {
       code: 'invalidConfig',
       message: containing(message),
     });
@@ -195,22 +195,22 @@ t.test('a release is known by the content of its package', async (t) => {
     return (await openRelease({ package: { path }, node: {} })).getId('x64');
   };
 
-  const manifest = { name: 'quorate', version: '0.10.0' };
-  t.match(await getReleaseId('a', manifest), /^0\.10\.0-[0-9a-f]{12}$/);
+  const manifest = { name: 'quorate', version: '0.12.0' };
+  t.match(await getReleaseId('a', manifest), /^0\.12\.0-[0-9a-f]{12}$/);
   t.not(await getReleaseId('a', manifest), await getReleaseId('a', manifest, 'changed'));
 
   await t.rejects(getReleaseId('b', { ...manifest, name: 'other' }), {
     message: containing('not a release of Quorate'),
   });
-  await t.rejects(getReleaseId('c', { ...manifest, version: '0.9.0' }), {
-    message: containing('only release 0.10.0'),
+  await t.rejects(getReleaseId('c', { ...manifest, version: '0.11.0' }), {
+    message: containing('only release 0.12.0'),
   });
 });
 
 t.test("a machine's build is the release if its files and its Node.js are the same", async (t) => {
   const folder = useFolder(t);
   const [path, node] = [join(folder, 'package.tgz'), join(folder, 'node')];
-  const manifest = '{"name":"quorate","version":"0.10.0"}';
+  const manifest = '{"name":"quorate","version":"0.12.0"}';
   writeFileSync(node, 'any');
   writeFileSync(
     path,
@@ -223,7 +223,7 @@ t.test("a machine's build is the release if its files and its Node.js are the sa
   const lines = [`${hash(manifest)}  package.json\n`, `${hash('')}  dist/bin/quorate.js\n`];
   const runtime = withOwnNode.getRuntime('x64').id;
   // What a machine reports: the name of its release, a checksum of its files, and its Node.js.
-  const build = { release: '0.10.0-aaaa', contents: hash(lines.sort().join('')), runtime };
+  const build = { release: '0.12.0-aaaa', contents: hash(lines.sort().join('')), runtime };
 
   t.equal(withOwnNode.matches(build, 'x64'), true);
   t.equal(withOwnNode.matches({ ...build, contents: 'other' }, 'x64'), false);

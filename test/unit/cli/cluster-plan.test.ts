@@ -271,10 +271,13 @@ t.test(
     });
 
     t.match(plan({ ...THREE_MANAGERS, release: '0.5.0-cccc' }), refused('cannot read the data'));
-    t.match(plan({ ...THREE_MANAGERS, release: '0.11.0-cccc' }), refused('Upgrade through 0.10.0'));
+    t.match(
+      plan({ ...THREE_MANAGERS, release: '0.12.0-cccc' }),
+      refused('Move the data with a backup'),
+    );
 
-    const clusterVersion = { number: 7, release: '0.10.0', next: null };
-    t.match(plan({ ...THREE_MANAGERS, release: '0.11.0-cccc', clusterVersion }), { refusals: [] });
+    const clusterVersion = { number: 9, release: '0.12.0', next: null };
+    t.match(plan({ ...THREE_MANAGERS, release: '0.12.0-cccc', clusterVersion }), { refusals: [] });
   },
 );
 

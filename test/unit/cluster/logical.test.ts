@@ -162,7 +162,7 @@ t.test('results that differ beyond the precision of a double have different dige
 });
 
 t.test(
-  'the digest of cluster version 1 is fixed, as managers of two releases compare it',
+  'the digest of given records is fixed, as managers of two releases compare it',
   async (t) => {
     const records: Records = [
       ...pack({

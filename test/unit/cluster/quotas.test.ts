@@ -1,13 +1,3 @@
-/**
- * Rate limits without a burst whose period is longer than a minute.
- *
- * Such a limit is a *quota*. With 5 an hour, tasks start 12 s apart, so that the quota can be used
- * within a minute. Each start then counts for an hour. Cluster version 1 spreads the starts over
- * the whole hour instead, 720 s apart. A `Fleet` runs the tasks in virtual time.
- */
-
-import { markQueue } from '../../../src/cluster/state/queues/queue-table.js';
-import { must } from '../../../src/model/invariant.js';
 import type { QueuePatch, RateBucket } from '../../../src/model/queue.js';
 import { chargeStart, countAllowed, rateOpensAt } from '../../../src/model/rate.js';
 import t from '../../exact-tap.js';
@@ -60,24 +50,6 @@ for (const [owner, limit] of Object.entries(OWNERS)) {
     t.equal(idle(HOUR).state.queues.byName.get('work')?.groups.size, 0);
   });
 
-  t.test(`a ${owner} with a quota from version 1 keeps its pace for one period`, async (t) => {
-    const { fleet, starts, idle } = open(limit(5));
-
-    // An earlier release has stored this time when it left version 1.
-    const queue = must(fleet.state.queues.byName.get('work'), 'the queue has settings');
-    queue.countedSince = fleet.state.nowMs;
-    markQueue(fleet.state.queues, queue);
-
-    idle(0)
-      .submit(5, ANN)
-      .run(2 * HOUR);
-    t.same(starts.splice(0), [0, 720, 1440, 2160, 2880]);
-
-    // By now a whole period has been counted, and the new pace applies.
-    idle(HOUR).submit(2, ANN).run();
-    t.same(starts, [6480, 6492]);
-  });
-
   t.test(`a changed limit of a ${owner} counts the starts so far`, async (t) => {
     // Three tasks start under `from`, at 0, 20 and 40 s, or all at 0 with a burst. Ten minutes
     // later the limit changes. `expected` has the start times of the next two tasks.
@@ -125,7 +97,7 @@ t.test('no period has more than max starts, with 61 counters at most', async (t)
           if (opensAt > nowMs) agrees &&= !allows(opensAt - 1);
           nowMs = Math.max(nowMs, opensAt);
           agrees &&= allows(nowMs);
-          bucket = chargeStart(bucket, rateLimit, nowMs, 0);
+          bucket = chargeStart(bucket, rateLimit, nowMs);
           // The bucket stores two numbers for each counter.
           counters = Math.max(counters, (bucket.starts?.length ?? 0) / 2);
           starts.push(nowMs);

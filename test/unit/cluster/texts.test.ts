@@ -10,12 +10,7 @@ import { encodeUnfinishedPack, splitKey } from '../../../src/cluster/codec/recor
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
 import { hasTexts, readTexts } from '../../../src/cluster/state/texts.js';
-import {
-  backlogBytes,
-  payloadStorageBytes,
-  residentBytes,
-  stateBytes,
-} from '../../../src/cluster/state/usage.js';
+import { residentBytes, stateBytes } from '../../../src/cluster/state/usage.js';
 import type { Command } from '../../../src/model/command.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
@@ -121,26 +116,6 @@ t.test('texts are found after a salvage has brought back a part of a split pack'
 
   t.notOk(hasTexts(find('t3')));
   t.same(['t2', 't3', 't4'].map(read), ['t2', 't3', 't4'].map(toInput));
-});
-
-t.test('the texts of tasks from version 1 fill neither limit', async (t) => {
-  const { replica, apply, fill, write } = open({ maxPayloadStorageBytes: 4 * MIB });
-  t.match(fill(600), { code: 'submitted' });
-  const onDisk = backlogBytes(replica.state);
-
-  // An earlier release has stored this number when it left version 1.
-  replica.state.upgradeSeq = replica.state.queuedSeq;
-  apply({ type: 'updateSettings', settings: { maxPayloadStorageBytes: MIB } });
-  write();
-  replica.state = replica.restore();
-  t.same([backlogBytes(replica.state), payloadStorageBytes(replica.state)], [onDisk, 0]);
-  // The texts of 450 tasks fit into 1 MiB, and those of 500 do not.
-  t.match(fill(450), { code: 'submitted' });
-  t.match(fill(50), { code: 'stateFull', of: 'payloads' }, 'new texts count as payloads');
-
-  apply({ type: 'cancel', taskId: taskId('t0'), reason: '' });
-  replica.restart();
-  t.ok(payloadStorageBytes(replica.state) <= MIB);
 });
 
 t.test('large inputs at their limit leave a twentieth of it to small ones', async (t) => {

@@ -7,69 +7,73 @@ import {
   type VersionReport,
 } from '../../../src/cluster/commands/versions.js';
 import { NODE_SPEC } from '../../../src/model/node.js';
-import {
-  FIRST_VERSION,
-  OLDEST_VERSION,
-  VERSIONS,
-  type Versions,
-} from '../../../src/model/versions.js';
+import { OLDEST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
 import { packageVersion } from '../../../src/shared/package.js';
 import t from '../../exact-tap.js';
 import { Cluster } from './helpers.js';
 
-/** An imaginary release, in which `logRetention` and `metrics` need cluster version 2. */
+/** An imaginary release, in which `logRetention` and `metrics` need cluster version 10. */
 const NEXT: Versions = {
-  releases: ['0.2.0', '0.3.0'],
-  options: { logRetention: 2 },
-  nodeSpecs: { metrics: 2 },
+  releases: ['0.12.0', '0.13.0'],
+  options: { logRetention: 10 },
+  nodeSpecs: { metrics: 10 },
   results: {},
 };
 const DAY = 86_400_000;
 /** For each manager: the version that it supports, null if it has not reported, or 'away'. */
 const managers = (...known: (number | null | 'away')[]): VersionReport[] =>
   known.map((report) =>
-    report === 'away' ? { version: 2, isConnected: false } : { version: report, isConnected: true },
+    report === 'away'
+      ? { version: 10, isConnected: false }
+      : { version: report, isConnected: true },
   );
 
 t.test(
   'a newer version takes effect a day after all managers support it, if all are reachable',
   async (t) => {
     const nextCommand = (
-      version: typeof FIRST_VERSION,
+      version: typeof OLDEST_VERSION,
       nowMs: number,
       known: (number | null | 'away')[],
     ) => nextVersionCommand(version, managers(...known), NEXT, nowMs, DAY);
-    const planned = { ...FIRST_VERSION, next: { number: 2, at: DAY + 5 } };
+    const planned = { ...OLDEST_VERSION, next: { number: 10, at: DAY + 5 } };
 
-    t.equal(nextCommand(FIRST_VERSION, 5, [2, 2, 1]), null, 'one manager does not support it');
-    t.equal(nextCommand(FIRST_VERSION, 5, [2, 2, null]), null, 'one manager has not reported yet');
-    t.same(nextCommand(FIRST_VERSION, 5, [2, 2, 2]), {
+    t.equal(nextCommand(OLDEST_VERSION, 5, [10, 10, 9]), null, 'one manager does not support it');
+    t.equal(
+      nextCommand(OLDEST_VERSION, 5, [10, 10, null]),
+      null,
+      'one manager has not reported yet',
+    );
+    t.same(nextCommand(OLDEST_VERSION, 5, [10, 10, 10]), {
       type: 'planVersion',
-      next: { number: 2, at: DAY + 5 },
+      next: { number: 10, at: DAY + 5 },
     });
 
-    t.equal(nextCommand(planned, DAY, [2, 2, 2]), null, 'not yet');
+    t.equal(nextCommand(planned, DAY, [10, 10, 10]), null, 'not yet');
     t.equal(
-      nextCommand(planned, DAY + 5, [2, 2, 'away']),
+      nextCommand(planned, DAY + 5, [10, 10, 'away']),
       null,
       'an absent manager may return with the previous release',
     );
     t.equal(
-      nextCommand(planned, DAY + 5, [2, 2, null]),
+      nextCommand(planned, DAY + 5, [10, 10, null]),
       null,
       'a new leader first waits for all others to report',
     );
     t.same(
-      nextCommand(planned, 6, [2, 1, 2]),
+      nextCommand(planned, 6, [10, 9, 10]),
       { type: 'planVersion', next: null },
       'one manager was downgraded',
     );
-    t.same(nextCommand(planned, DAY + 5, [2, 2, 2]), {
+    t.same(nextCommand(planned, DAY + 5, [10, 10, 10]), {
       type: 'setVersion',
-      number: 2,
-      release: '0.3.0',
+      number: 10,
+      release: '0.13.0',
     });
-    t.equal(nextCommand({ number: 2, release: '0.3.0', next: null }, 9 * DAY, [2, 2, 2]), null);
+    t.equal(
+      nextCommand({ number: 10, release: '0.13.0', next: null }, 9 * DAY, [10, 10, 10]),
+      null,
+    );
   },
 );
 
@@ -85,11 +89,12 @@ t.test('newer features are not written before their version takes effect', async
   );
   t.equal(findGatedOption({ priority: 5 }, oldest, gates), null);
   t.equal(findGatedOption({ logRetention: 5 }, version, gates), null);
-  t.equal(findGatedOption({ logRetention: 5 }, 1, NEXT), null, 'no cluster runs below the oldest');
+  const ungated = { options: { logRetention: oldest } };
+  t.equal(findGatedOption({ logRetention: 5 }, 0, ungated), null, 'a new cluster has no version');
 
   const offer = { ...NODE_SPEC, metrics: 'a:1', limits: true };
-  t.same(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 1), { ...offer, metrics: null });
-  t.equal(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 2), offer);
+  t.same(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 9), { ...offer, metrics: null });
+  t.equal(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 10), offer);
 });
 
 t.test(
@@ -97,16 +102,16 @@ t.test(
   async (t) => {
     const cluster = new Cluster();
     for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-      state.version = FIRST_VERSION;
+      state.version = OLDEST_VERSION;
 
-    cluster.one({ type: 'planVersion', next: { number: 2, at: 7 } }, 'ok');
-    t.same(cluster.state.version, { ...FIRST_VERSION, next: { number: 2, at: 7 } });
+    cluster.one({ type: 'planVersion', next: { number: 10, at: 7 } }, 'ok');
+    t.same(cluster.state.version, { ...OLDEST_VERSION, next: { number: 10, at: 7 } });
 
-    cluster.one({ type: 'setVersion', number: 2, release: '0.3.0' }, 'ok');
-    cluster.one({ type: 'setVersion', number: 1, release: '0.2.0' }, 'ok');
-    cluster.one({ type: 'planVersion', next: { number: 2, at: 9 } }, 'ok');
+    cluster.one({ type: 'setVersion', number: 10, release: '0.13.0' }, 'ok');
+    cluster.one({ type: 'setVersion', number: 9, release: '0.12.0' }, 'ok');
+    cluster.one({ type: 'planVersion', next: { number: 10, at: 9 } }, 'ok');
     for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-      t.same(state.version, { number: 2, release: '0.3.0', next: null });
+      t.same(state.version, { number: 10, release: '0.13.0', next: null });
   },
 );
 

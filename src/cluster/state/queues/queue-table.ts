@@ -22,12 +22,7 @@ import {
   type QueueSettings,
   schedulingQueueOf,
 } from '../../../model/queue.js';
-import {
-  ALWAYS_COUNTED,
-  type CountedSince,
-  chargeStart,
-  rateOpensAt,
-} from '../../../model/rate.js';
+import { chargeStart, rateOpensAt } from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { QueueEntry, Queues, TaskEntry } from '../entries.js';
 import { QUEUE_BYTES } from '../sizes.js';
@@ -66,7 +61,6 @@ export function getOrCreateQueue(queues: Queues, name: string, kind: TaskKind = 
       name,
       kind,
       settings: QUEUE_SETTINGS,
-      countedSince: null,
       heldUntil: 0,
       bucket: null,
       active: 0,
@@ -127,10 +121,8 @@ export function toQueueRecord({
   settings,
   heldUntil,
   bucket,
-  countedSince,
 }: QueueEntry): QueueRecord | null {
-  if (settings !== QUEUE_SETTINGS)
-    return { name, settings, heldUntil, bucket, ...(countedSince !== null && { countedSince }) };
+  if (settings !== QUEUE_SETTINGS) return { name, settings, heldUntil, bucket };
   return heldUntil === 0 ? null : { name, settings: null, heldUntil, bucket };
 }
 
@@ -199,10 +191,6 @@ export function addQueueUsage(queues: Queues, task: TaskEntry, sign: 1 | -1): vo
   touchGroup(queues, lane.group);
 }
 
-/** Since when the queue's starts have been counted for its quotas (model/rate.ts). */
-export const getCountedSince = (queue: QueueEntry): CountedSince =>
-  queue.countedSince ?? ALWAYS_COUNTED;
-
 /** Charges a new attempt to the rate limits. Nothing refunds it. */
 export function chargeRateLimits(
   state: { readonly queues: Queues; readonly nowMs: ClusterTime },
@@ -212,7 +200,7 @@ export function chargeRateLimits(
   const queue = schedulingClass.queueEntry;
   const { rateLimit } = queue.settings;
   if (rateLimit !== null) {
-    queue.bucket = chargeStart(queue.bucket, rateLimit, nowMs, getCountedSince(queue));
+    queue.bucket = chargeStart(queue.bucket, rateLimit, nowMs);
     markQueue(queues, queue);
   }
 
@@ -220,7 +208,7 @@ export function chargeRateLimits(
   const { group } = lane;
   const groupLimit = getGroupLimits(queue.settings, group.name).rateLimit;
   if (groupLimit !== null) {
-    const bucket = chargeStart(group.bucket, groupLimit, nowMs, getCountedSince(queue));
+    const bucket = chargeStart(group.bucket, groupLimit, nowMs);
     setGroupBucket(queues, group, bucket);
   }
 }

@@ -117,7 +117,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
       };
     },
 
-    joinCluster: async ({ body: { clusterId, ...request } }, context) => {
+    joinCluster: async ({ body: { clusterId, maxVersion = 0, ...request } }, context) => {
       if (clusterId !== config.clusterId)
         throw new QuorateError(
           'wrongCluster',
@@ -128,6 +128,10 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
           'invalidRequest',
           `agent ${config.name} has no TLS, so it runs alone: restart it with --initial-cluster`,
         );
+
+      // A build that cannot read the log must not take over the name of a member.
+      const versionError = members.versions.checkSupported(maxVersion);
+      if (versionError !== null) throw new QuorateError('invalidRequest', versionError);
 
       // Only a founding manager may join without a token: its name is in the book already, and it
       // either has not joined yet, or is repeating its request with the same key.

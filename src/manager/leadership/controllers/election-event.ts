@@ -1,11 +1,11 @@
 import type { ManagerAction } from '../../../model/event-types.js';
-import { isBeforeOldest } from '../../../model/versions.js';
+import { isVersionUnset } from '../../../model/versions.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** Records a change of leader in the event log. A single manager's restart is no such change. */
 export function electionEventController({ host, time }: ControllerContext): Controller {
   // Only the first leader of a new cluster finds a log without a cluster version.
-  const isFirstLeader = isBeforeOldest(host.state.version);
+  const isFirstLeader = isVersionUnset(host.state.version);
   let isDue = !isFirstLeader && host.voters().length > 1;
   return {
     intervalMs: 1000,

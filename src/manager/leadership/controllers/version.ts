@@ -4,7 +4,7 @@
  * replica/leader-role.ts.
  */
 import { nextVersionCommand } from '../../../cluster/commands/versions.js';
-import { isBeforeOldest } from '../../../model/versions.js';
+import { isVersionUnset } from '../../../model/versions.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** Raises or confirms the version of the cluster when the managers' builds allow it. */
@@ -12,7 +12,7 @@ export const versionController = ({ host }: ControllerContext): Controller => ({
   intervalMs: 1000,
   *reconcile({ version }, now) {
     // The first version is still on its way through the log.
-    if (isBeforeOldest(version)) return;
+    if (isVersionUnset(version)) return;
 
     const command = nextVersionCommand(
       version,

@@ -239,14 +239,3 @@ t.test('a service is checked if it begins to use the addresses of the managers',
   cluster.refuses(part, { code: 'serviceConflict' });
   cluster.refuses(applyFile('', [part]), rejectedAt(0, { code: 'serviceConflict' }));
 });
-
-t.test('a schedule from before explicit lost attempts is unchanged by saving it', async (t) => {
-  const cluster = new Story();
-  // Newer releases set a bit in `explicitMask` if the user has given `maxLostAttempts`.
-  const stored = withOptions(putSchedule().schedule.task, { maxAttempts: 1, maxLostAttempts: 3 });
-  const task = withOptions(stored, { explicitMask: EXPLICIT_LOST_ATTEMPTS });
-
-  cluster.accepts(QUEUE, putSchedule({ task: stored })).fill();
-  cluster.accepts(applyFile('', [putSchedule({ task })]));
-  t.equal(cluster.state.schedules.get(putSchedule().schedule.id)?.task.options.explicitMask, 0);
-});

@@ -1,5 +1,5 @@
 /**
- * The rules for sagas that came with cluster version 8, under that version and the one before.
+ * The rules of `apply` for sagas.
  * history.test.ts explains `Story`, and sdk/sagas.test.ts has real handlers.
  */
 

@@ -7,7 +7,6 @@
  */
 
 import { defineHandlers } from '../../../../src/index.js';
-import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/attempts.js';
 import { taskId } from '../../../../src/model/ids.js';
 import { createTestCluster } from '../../../../src/testing/index.js';
 import t from '../../../exact-tap.js';
@@ -16,41 +15,24 @@ import { ServiceCluster } from '../../services/helpers.js';
 const run = { type: 'handler', name: 'work' };
 const BOTH = { maxAttempts: 1, maxLostAttempts: 3 };
 
-/** A replacer for JSON that removes the mark which says that `maxLostAttempts` was given. */
-const removeMark = (key: string, value: unknown) =>
-  key === 'explicitMask' ? (value as number) & ~EXPLICIT_LOST_ATTEMPTS : value;
-
-t.test('only a new task that gives both options runs again after a loss', async (t) => {
+t.test('only a task that gives both options runs again after a loss', async (t) => {
   const cluster = await ServiceCluster.open(['a']);
   const submit = (id: string, options: object) =>
     cluster.call('submitTask', { body: { id, run, ...options } });
   const schedule = (id: string) =>
     cluster.call('upsertSchedule', { body: { id, every: '1d', task: { run, ...BOTH } } });
 
-  // Only the stored mark decides, so store a task and a schedule with both options but no mark.
-  const { replica } = cluster.sim.leader;
-  const propose = replica.propose.bind(replica);
-  replica.propose = (commands, ...rest) =>
-    propose(JSON.parse(JSON.stringify(commands, removeMark)), ...rest);
-  await submit('stored', BOTH);
-  await schedule('stored-schedule');
-  replica.propose = propose;
-
-  t.match(await submit('stored', BOTH), { existing: true });
-
-  // A program upserts its schedules again at each start.
-  await schedule('stored-schedule');
   await schedule('schedule');
-  for (const id of ['stored-schedule', 'schedule'])
-    await cluster.call('triggerSchedule', { params: { id }, body: {} });
+  await cluster.call('triggerSchedule', { params: { id: 'schedule' }, body: {} });
 
+  await submit('once', { maxAttempts: 1 });
   await submit('both', BOTH);
   await submit('default', { ...BOTH, maxLostAttempts: 10 });
   await submit('none', { ...BOTH, maxLostAttempts: 0 });
   await submit('array', { ...BOTH, array: { inputs: [1] } });
   await cluster.elapse(200);
-  // The only worker runs the five submitted tasks and the two scheduled ones.
-  t.equal(cluster.workers.get('w1')?.attempts.size, 7);
+  // The only worker runs the five submitted tasks and the scheduled task.
+  t.equal(cluster.workers.get('w1')?.attempts.size, 6);
 
   cluster.kill('w1');
   await cluster.elapse(15_000);
@@ -59,8 +41,8 @@ t.test('only a new task that gives both options runs again after a loss', async 
     left.map(({ id, own, options }) => own.links?.parent ?? (options.scheduleId || id)).sort(),
     ['array', 'both', 'default', 'schedule'],
   );
-  // These are `stored`, `none` and the run of `stored-schedule`.
-  t.equal(cluster.state.counts.failed, 3);
+  // These are `once` and `none`.
+  t.equal(cluster.state.counts.failed, 2);
 });
 
 t.test(

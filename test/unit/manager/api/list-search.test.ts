@@ -260,7 +260,7 @@ async function addWorkflows({ sim, ids }: Archive, queueLists: readonly string[]
   }
 }
 
-/** Records from before cluster version 7 have no hashes of groups and nodes. */
+/** The records of a bridged backup may have no hashes of groups and nodes. */
 function writeOldRecords(t: Test): void {
   const { create } = FinishedPack;
   const creation = mock.method(FinishedPack, 'create', (first: number) => {

@@ -82,7 +82,7 @@ const startOf = (number: number, nonce: string) => ({
   ),
 });
 const HANDSHAKE = {
-  maxVersion: 1,
+  maxVersion: 9,
   clusterId: 'c',
   serverId: 2,
   name: 'm2',

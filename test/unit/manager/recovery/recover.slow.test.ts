@@ -119,7 +119,7 @@ const assign = (...ids: string[]): Command => ({
   pairs: ids.map((id) => ({ taskId: taskId(id), nodeId: nodeId('n') })),
 });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
-const RAISE_VERSION: Command = { type: 'setVersion', number: 7, release: '0.10.0' };
+const RAISE_VERSION: Command = { type: 'setVersion', number: 9, release: '0.12.0' };
 /** Names a command by its log entry and its position in that entry. Both count from 1. */
 const commandAt = (index: number, position: number) => ({ index: logIndex(index), position });
 

@@ -4,13 +4,12 @@
  */
 
 import { listServicesOn } from '../../../../cluster/queries/backups.js';
-import { isSame } from '../../../../cluster/queries/services.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { BackupName } from '../../../../model/backups/store.js';
 import type { RestoreSource } from '../../../../model/backups/volumes.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
-import { getVersion, type Migration, type Service } from '../../../../model/service.js';
+import { getVersion, type Service } from '../../../../model/service.js';
 
 /** Returns a warning for each service whose migration may be undone by restoring this backup. */
 export function describeMigrations(
@@ -45,27 +44,13 @@ function refersTo(service: Service, { id }: Service): boolean {
 }
 
 function hasMigratedSince(state: ClusterState, service: Service, backup: BackupName): boolean {
-  const migration = service.lastMigration ?? estimateMigration(service);
-  if (migration === null) return false;
+  const migration = service.lastMigration;
+  if (migration === undefined) return false;
 
   // The time of a backup is rounded down to a second, so within that second we compare revisions.
   const afterBackupMs = toWallTime(state.clockSegments, migration.finishedAt) - backup.createdAt;
   const isSameSecond = afterBackupMs >= 0 && afterBackupMs < 1000;
   return isSameSecond ? migration.revision > backup.revision : afterBackupMs > 0;
-}
-
-/**
- * Migrations were not recorded before cluster version 6, but the service's versions show when a
- * migration began.
- */
-function estimateMigration({ versions, revision }: Service): Migration | null {
-  const migrated = versions.findLast(({ template, hold }, index) => {
-    const isRestart = isSame(template, versions[index - 1]?.template);
-    // A version has a `hold` until the tasks that prepare its rollout have succeeded.
-    const hasRunMigration = template.beforeRollout !== undefined && hold === undefined;
-    return hasRunMigration && !isRestart;
-  });
-  return migrated === undefined ? null : { finishedAt: migrated.createdAt, revision };
 }
 
 function describeRemedy(service: Service): string {

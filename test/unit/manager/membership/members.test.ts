@@ -10,6 +10,7 @@
 
 import type { Configuration, TargetMembership } from '../../../../raft/entry.js';
 import { type LogIndex, type ServerId, serverId } from '../../../../raft/ids.js';
+import type { RaftStatus } from '../../../../raft/index.js';
 import { plainConfiguration } from '../../../../raft/membership.js';
 import {
   type AddressBook,
@@ -32,8 +33,11 @@ import {
   remove,
   setVotes,
 } from '../../../../src/manager/members/requests.js';
+import { Membership } from '../../../../src/manager/replica/membership.js';
 import { compareTimelines, parseTimeline } from '../../../../src/protocol/timeline.js';
 import t from '../../../exact-tap.js';
+import { ManualClock } from '../../../manual-clock.js';
+import { memoryLogger } from '../process-helpers.js';
 
 const TIMELINE = { number: 1, nonce: 'a' };
 /** How long a manager must be silent before a new disk may take its name. */
@@ -435,3 +439,34 @@ t.test(
     t.equal(addressToTry(), 'm2:9999');
   },
 );
+
+t.test('the leader logs once that it refuses the new address of a manager', async (t) => {
+  const current = configuration([1, 2, 3], book([entry(1), entry(2), entry(3)]));
+  const members = new Members({ index: 1 as LogIndex, text: current.book }, () => {});
+  const status = { configuration: current, configurationIndex: 1, commit: 1, progress: [] };
+  const clock = new ManualClock();
+  const logger = memoryLogger();
+  const membership = new Membership({
+    self: serverId(1),
+    clock,
+    logger,
+    members,
+    status: () => status as unknown as RaftStatus,
+    committedConfiguration: () => current,
+    step: () => {
+      throw new Error('nothing may be proposed');
+    },
+    requestTick: () => {},
+    silentMs: () => 0,
+    connectedMs: () => 1000,
+    hasDiverged: () => false,
+  });
+
+  members.learnAddresses(serverId(2), { peer: 'm2:7201', api: 'http://m3:7101' });
+  for (let round = 0; round < 3; round++) {
+    membership.tick();
+    clock.jump(1000);
+  }
+  t.equal(logger.lines.length, 1);
+  t.match(logger.lines[0], { level: 'warn', message: /manager m2 cannot be recorded: m3 already/ });
+});

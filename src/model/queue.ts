@@ -90,12 +90,6 @@ export const getOwnLimits = ({ groupLimits }: QueueSettings, group: string): Sta
   ...(Object.hasOwn(groupLimits, group) && groupLimits[group]),
 });
 
-/** The change of a queue that gives one group these limits. A group without limits gets no entry. */
-export function toGroupPatch<Limits extends object>(group: string, limits: Limits) {
-  const hasLimit = Object.values(limits).some((limit) => limit !== null);
-  return { groupLimits: { [group]: hasLimit ? limits : null } };
-}
-
 export type QueueDefaults = QueueSettings['defaults'];
 export type DefaultableOption = keyof QueueDefaults;
 const versionOf = (name: DefaultableOption): number => DEFAULTABLE_ROWS[name].since ?? 0;
@@ -125,10 +119,12 @@ export const hasWait = (queue: {
 }): boolean => queue.backlog > 0 && queue.bottleneck?.code !== 'groupPaused';
 
 type Patch<Table> = { readonly [Name in keyof Table]?: Table[Name] | null };
-type Section = 'perGroup' | 'groupLimits' | 'retention' | 'defaults';
+type Section = 'perGroup' | 'retention' | 'defaults';
 /** Changes of settings. Sections are merged field by field, and null restores a default. */
 export type QueuePatch = Patch<
-  Omit<QueueSettings, Section> & { [Name in Section]: Patch<QueueSettings[Name]> }
+  Omit<QueueSettings, Section | 'groupLimits'> & {
+    [Name in Section]: Patch<QueueSettings[Name]>;
+  } & { groupLimits: Patch<Record<string, Patch<StartLimits>>> }
 >;
 
 /** The used part of a rate limit. A start adds `per` to `level`; each millisecond drains `max`. */

@@ -1,4 +1,3 @@
-import { getOwnLimits, toGroupPatch } from '../../model/queue.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 import type { QueueHistory } from '../../protocol/schemas/overview.js';
@@ -147,15 +146,10 @@ export class QueuesApi {
    * returns the queue. null removes a limit, so that the queue's `perGroup` applies again. Like any
    * setting, these limits are replaced by `upsert`, and by a file that declares the queue. Needs the
    * role operate.
-   *
-   * A limit that you omit is read and written back. So if two callers change different limits of
-   * the same group at the same moment, one of the changes can be lost.
    * @throws QuorateError invalidRequest, for example if 256 other groups have limits.
    */
   async updateGroup(name: string, group: string, changes: GroupLimitOptions): Promise<QueueView> {
-    const own = getOwnLimits((await this.get(name)).settings, group);
-    const { concurrency = own.concurrency, rateLimit = own.rateLimit } = changes;
-    return this.update(name, toGroupPatch(group ?? '', { ...changes, concurrency, rateLimit }));
+    return this.update(name, { groupLimits: { [group ?? '']: changes } });
   }
 }
 

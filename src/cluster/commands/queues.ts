@@ -5,6 +5,7 @@ import { groupSeqOf, type Task } from '../../model/model.js';
 import { MAX_GROUP_LIMITS } from '../../model/options/queue.js';
 import {
   getGroupLimits,
+  getOwnLimits,
   NO_LIMITS,
   QUEUE_SETTINGS,
   type QueueSettings,
@@ -12,7 +13,7 @@ import {
 } from '../../model/queue.js';
 import { convertBucket } from '../../model/rate.js';
 import { fromTemplate } from '../../model/workflow.js';
-import { sameFields } from '../codec/fields.js';
+import { hasDefaults, sameFields } from '../codec/fields.js';
 import type { QueueEntry } from '../state/entries.js';
 import { isHeld } from '../state/graph-node.js';
 import { dequeue, enqueue } from '../state/queue.js';
@@ -31,11 +32,18 @@ import { type CheckContext, checkSpace } from '../state/usage.js';
 type Upsert = Extract<Command, { type: 'upsertQueue' }>;
 
 /** The settings that the queue has after the command. */
-export const resolveSettings = (
-  { queues }: ClusterState,
-  { name, settings, merge }: Upsert,
-): QueueSettings =>
-  patch(QUEUE_SETTINGS, merge ? getQueueSettings(queues, name) : QUEUE_SETTINGS, settings);
+export function resolveSettings({ queues }: ClusterState, command: Upsert): QueueSettings {
+  const { name, settings, merge } = command;
+  const current = merge ? getQueueSettings(queues, name) : QUEUE_SETTINGS;
+  if (!settings.groupLimits) return patch(QUEUE_SETTINGS, current, settings);
+
+  // A group keeps the limits that the command omits, and loses its entry with its last limit.
+  const entries = Object.entries(settings.groupLimits).map(([group, changes]) => {
+    const limits = { ...getOwnLimits(current, group), ...(changes ?? NO_LIMITS) };
+    return [group, hasDefaults(NO_LIMITS, limits) ? null : limits];
+  });
+  return patch(QUEUE_SETTINGS, current, { ...settings, groupLimits: Object.fromEntries(entries) });
+}
 
 /**
  * Returns why the command would be rejected, or null. The commands of one file are checked before

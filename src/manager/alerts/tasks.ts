@@ -9,6 +9,7 @@ import { isPaused } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { firstWaiting } from '../../cluster/state/walk.js';
 import { type Alert, createAlert, type DetailedAlert } from '../../model/alert.js';
+import { must } from '../../model/invariant.js';
 import { isJob } from '../../model/kind.js';
 import type { Task } from '../../model/model.js';
 import { inScope, type Scope } from '../../model/scope.js';
@@ -38,10 +39,7 @@ export function computeUnschedulableAlerts(
   const stuck = listUnschedulable(state, scope, nowMs);
   const alerts = stuck
     .slice(0, maxNamed)
-    .flatMap(
-      (schedulingClass, index) =>
-        describeUnschedulable(state, schedulingClass, index < MAX_EXPLAINED_CLASSES) ?? [],
-    );
+    .map((waiting, index) => describeUnschedulable(state, waiting, index < MAX_EXPLAINED_CLASSES));
 
   const more = stuck.length - alerts.length;
   if (more === 0) return alerts;
@@ -51,7 +49,7 @@ export function computeUnschedulableAlerts(
   return [...alerts, createAlert('taskUnschedulable', null, text, about)];
 }
 
-/** The classes that no node can run, largest first. */
+/** The classes that no node can run, largest first. Tasks that may not start yet need no node. */
 function listUnschedulable(
   state: ClusterState,
   scope: Scope,
@@ -65,10 +63,9 @@ function listUnschedulable(
         canEverRun(state, node, schedulingClass) && !services.crowdsOut(schedulingClass, node),
     );
 
-  const waiting = [...state.queues.active].filter(
-    ({ options, queue }) =>
-      isJob(options) && inScope(scope, queue) && !isPaused(state.paused, queue),
-  );
+  const waiting = [...state.queues.active]
+    .filter(({ options, queue }) => isJob(options) && inScope(scope, queue))
+    .filter((each) => !isPaused(state.paused, each.queue) && firstWaiting(each) !== null);
   const maxClasses = Math.max(MIN_CLASSES, MAX_COMPARISONS / nodes.length);
   const largest = waiting.sort((a, b) => b.placeable - a.placeable).slice(0, maxClasses);
   return largest.filter(
@@ -80,10 +77,8 @@ function describeUnschedulable(
   state: ClusterState,
   schedulingClass: SchedulingClass,
   isExplained: boolean,
-): DetailedAlert | null {
-  const first = firstWaiting(schedulingClass);
-  if (first === null) return null;
-
+): DetailedAlert {
+  const first = must(firstWaiting(schedulingClass), 'an unschedulable class has a waiting task');
   const { placeable, run, queue } = schedulingClass;
   const kind = run.type === 'handler' ? run.name : KINDS[run.type];
   const tasks =

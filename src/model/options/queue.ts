@@ -107,7 +107,7 @@ function formatGroupLimits(groups: MapOf<GroupLimits>, formatTime: TimeFormatter
 }
 
 const GROUP_NAME_PATTERN = '^[\\s\\S]{1,128}$';
-const GROUP_PATCH = object(toNullableRows(GROUP_ROWS));
+const GROUP_PATCH = section(GROUP_ROWS, defaultsOf(GROUP_ROWS), { description: 'One group' });
 /** The limits of particular groups. Setting a group's entry to null removes that entry. */
 const GROUP_LIMITS = {
   ...map(GROUP_NAME_PATTERN, nullable(GROUP_PATCH), MAX_GROUP_LIMITS),

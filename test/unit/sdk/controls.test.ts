@@ -227,7 +227,9 @@ t.test('a group can have limits of its own, which are changed one by one', async
   t.equal(JSON.stringify(repeated.settings), JSON.stringify(settings));
 
   // Together with `constructor`, these are one too many.
-  const groupLimits = Object.fromEntries(Array.from({ length: 256 }, (_, n) => [`g${n}`, {}]));
+  const groupLimits = Object.fromEntries(
+    Array.from({ length: 256 }, (_, n) => [`g${n}`, { concurrency: 1 }]),
+  );
   await t.rejects(client.queues.update('note', { groupLimits }), {
     code: 'invalidRequest',
     message: /more than 256 entries/,

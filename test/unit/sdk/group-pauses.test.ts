@@ -163,6 +163,37 @@ t.test('a limit of one group changes nothing else', async (t) => {
   t.same(reset.settings, { ...before, groupLimits: { initech: before.groupLimits['initech'] } });
 });
 
+t.test('concurrent changes of one group keep both limits, and upsert replaces both', async (t) => {
+  const { queues } = await start(t);
+  const rateLimit = { max: 100, per: 1000, burst: null };
+  const readLimits = async () => (await queues.get('export')).settings.groupLimits;
+
+  await Promise.all([
+    queues.updateGroup('export', 'acme', { concurrency: 1 }),
+    queues.updateGroup('export', 'acme', { rateLimit }),
+  ]);
+  t.same(await readLimits(), { acme: { concurrency: 1, rateLimit } });
+
+  await queues.upsert('export', { groupLimits: { acme: { concurrency: 2 } } });
+  t.same(await readLimits(), { acme: { concurrency: 2, rateLimit: null } });
+
+  await queues.updateGroup('export', 'acme', { concurrency: null });
+  t.same(await readLimits(), {}, 'the entry goes with its last limit');
+});
+
+t.test('a paused group needs no worker until it is resumed', async (t) => {
+  const { cluster, client, queues, listAlerts } = await start(t);
+  const listCodes = async () => (await listAlerts()).map(({ code }) => code);
+  await queues.pauseGroup('import', 'acme');
+  await client.submit('import', null, { group: 'acme' });
+  await cluster.advance('10m');
+  t.same(await listCodes(), ['queuePaused']);
+
+  await queues.resumeGroup('import', 'acme');
+  await cluster.advance('10s');
+  t.ok((await listCodes()).includes('taskUnschedulable'));
+});
+
 t.test('a missing or odd name never reaches the whole queue', async (t) => {
   const { queues } = await start(t);
   const before = await queues.get('export');

@@ -1,6 +1,6 @@
 import { useRef, useState } from 'preact/hooks';
 import { formatExactDuration } from '../../../model/durations.js';
-import { getOwnLimits, type StartLimits, toGroupPatch } from '../../../model/queue.js';
+import { getOwnLimits, type StartLimits } from '../../../model/queue.js';
 import type { QueueOptions, QueueView } from '../../../protocol/schemas/queues.js';
 import { callApi } from '../../api.js';
 import { useAction } from '../../hooks.js';
@@ -58,10 +58,11 @@ export function LimitsDialog({
   };
 
   const title = group === undefined ? queue.name : `group ${group}`;
-  const toChanges = (): QueueOptions =>
-    group === undefined
-      ? findChanges(toOptions(initial), toOptions(fields))
-      : toGroupChanges(group, fields);
+  const toChanges = (): QueueOptions => {
+    if (group === undefined) return findChanges(toOptions(initial), toOptions(fields));
+    const limits = findChanges(parseLimits(initial, ''), parseLimits(fields, ''));
+    return { groupLimits: { [group]: limits } };
+  };
 
   return (
     <Dialog element={dialog} title={`Limits of ${title}`} onClose={onClose}>
@@ -141,10 +142,6 @@ const toOptions = (fields: Fields): Record<string, unknown> => ({
   maxPending: parseField(fields, 'maxPending'),
   weight: parseField(fields, 'weight'),
 });
-
-/** The manager checks the values, and names the field of a value that is not a number. */
-const toGroupChanges = (group: string, fields: Fields): Record<string, unknown> =>
-  toGroupPatch(group, parseLimits(fields, ''));
 
 /** Returns the changed settings. Sending only these preserves concurrent changes to others. */
 function findChanges(

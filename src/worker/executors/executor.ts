@@ -59,6 +59,8 @@ export interface ExecutionOutcome extends RetryHints {
   readonly bytes: number;
   /** With `released`: a handler waits until its history has more than `length` entries. */
   readonly suspend?: SuspendRequest;
+  /** When the call of the attempt's batch began. The wait before that is not run time. */
+  readonly startedAt?: number | undefined;
 }
 
 /** An attempt that an executor has started. */

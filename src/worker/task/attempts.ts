@@ -631,7 +631,8 @@ export class Attempts {
         epoch: assignment.epoch,
       });
     } else {
-      const ranMs = Math.max(0, this.#clock.nowMs() - attempt.startedAt);
+      const { startedAt = attempt.startedAt } = outcome;
+      const ranMs = Math.max(0, this.#clock.nowMs() - startedAt);
       this.counts.countOutcome(attempt, outcome, ranMs);
       this.#logHandlerFailure(assignment, outcome);
 

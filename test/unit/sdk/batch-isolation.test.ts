@@ -47,6 +47,19 @@ async function start(t: Test, size: number, run: (rows: Row[]) => Promise<number
   return { cluster, sizes, submit, listSucceeded };
 }
 
+t.test('the wait for a batch to fill is not part of the run time', async (t) => {
+  const { cluster, submit } = await start(t, 8, async () => {
+    await cluster.sleep('2s');
+    return undefined;
+  });
+  await submit(1);
+  await cluster.advance('1m');
+
+  const [node] = await cluster.client.nodes.list();
+  const { runTimes } = await cluster.client.nodes.get(node?.id ?? '');
+  t.match(runTimes, [{ handler: 'insert', medianMs: 2000 }]);
+});
+
 t.test('a call never sees what an earlier call has done to the inputs', async (t) => {
   const { cluster, submit, listSucceeded } = await start(t, 8, async (rows) => {
     for (const row of rows) row.price *= 100;

@@ -6,7 +6,7 @@ import { failedShare } from '../../../cluster/state/health.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { toWallTime } from '../../../model/dates.js';
-import { nodeId as toNodeId } from '../../../model/ids.js';
+import { type NodeId, nodeId as toNodeId } from '../../../model/ids.js';
 import { isCrashLooping, type NodeCrashes } from '../../../model/node-crashes.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { listReservedCapacity } from '../../../scheduler/room/reserved-capacity.js';
@@ -27,11 +27,12 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
   const countFailures = ({ id }: NodeEntry): number | undefined =>
     replica.leadership?.nodeFailures.count(id, replica.leadership.time.nowMs());
 
+  const isAlive = (id: NodeId) => (replica.state.nodes.get(id)?.state ?? 'lost') !== 'lost';
   const compareRunTimes = ({ id }: NodeEntry) =>
-    replica.recorder.nodeTimes.compare(id, replica.clusterMs());
+    replica.recorder.nodeTimes.compare(id, replica.clusterMs(), isAlive);
   const listSlowHandlers = (node: NodeEntry): string[] =>
     compareRunTimes(node)
-      .filter(({ isSlow }) => isSlow && node.state !== 'lost')
+      .filter(({ isSlow }) => isSlow)
       .map(({ handler }) => handler);
 
   /** Only the leader knows which workers are busy, and what has failed. */

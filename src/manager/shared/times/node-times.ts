@@ -13,11 +13,12 @@
 import type { NodeId } from '../../../model/ids.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { HandlerRunTime } from '../../../protocol/schemas/times.js';
-import { PERIODS, RecentPeriods } from './recent-periods.js';
+import { RecentPeriods } from './recent-periods.js';
 
 /** A period has room for this many pairs of a handler and a node. Each takes about 300 bytes. */
 export const MAX_PAIRS = 10_000;
-const MAX_SAMPLES_PER_PERIOD = 10;
+/** With more samples, a node that has turned slow would need many of its slow runs to be marked. */
+const MAX_SAMPLES = 10;
 /** PERF: 10,000 pairs take tens of milliseconds to compare, so that result is reused for 5 s. */
 const REUSE_MS_PER_PAIR = 0.5;
 
@@ -29,7 +30,7 @@ const MIN_DIFFERENCE_MS = 20;
 
 interface Runs {
   count: number;
-  /** The latest run times, in no particular order. */
+  /** The latest run times, oldest first. */
   readonly samples: number[];
 }
 
@@ -37,6 +38,8 @@ interface Period {
   readonly byHandler: Map<string, Map<NodeId, Runs>>;
   pairs: number;
 }
+
+type IsAlive = (nodeId: NodeId) => boolean;
 
 /** The recent run times of each handler on each node. */
 export class NodeTimes {
@@ -48,15 +51,16 @@ export class NodeTimes {
     const period = this.#periods.getCurrent(nowMs);
     const runs = period.byHandler.get(handler)?.get(nodeId) ?? addPair(period, handler, nodeId);
     if (runs === null) return;
-    runs.samples[runs.count % MAX_SAMPLES_PER_PERIOD] = ranMs;
+    if (runs.samples.length === MAX_SAMPLES) runs.samples.shift();
+    runs.samples.push(ranMs);
     runs.count++;
   }
 
-  /** The node's handlers, each compared with the other nodes. The slow handlers come first. */
-  compare(nodeId: NodeId, nowMs: ClusterTime): readonly HandlerRunTime[] {
+  /** The node's handlers, each compared with the other living nodes. Slow handlers come first. */
+  compare(nodeId: NodeId, nowMs: ClusterTime, isAlive: IsAlive): readonly HandlerRunTime[] {
     if (nowMs >= this.#reuseUntil) {
       const periods = this.#periods.list(nowMs);
-      this.#comparisons = compareAll(periods);
+      this.#comparisons = compareAll(periods, isAlive);
       const pairs = Math.max(0, ...periods.map((period) => period.pairs));
       this.#reuseUntil = nowMs + Math.max(1, pairs * REUSE_MS_PER_PAIR);
     }
@@ -75,11 +79,13 @@ function addPair(period: Period, handler: string, nodeId: NodeId): Runs | null {
   return runs;
 }
 
-function compareAll(periods: readonly Period[]): Map<NodeId, HandlerRunTime[]> {
+function compareAll(periods: readonly Period[], isAlive: IsAlive): Map<NodeId, HandlerRunTime[]> {
   const handlers = new Set(periods.flatMap(({ byHandler }) => [...byHandler.keys()]));
   const byNode = new Map<NodeId, HandlerRunTime[]>();
   for (const handler of [...handlers].sort()) {
-    for (const [nodeId, runTime] of compareNodes(handler, joinPeriods(periods, handler))) {
+    const living = [...joinPeriods(periods, handler)].filter(([nodeId]) => isAlive(nodeId));
+    const nodes = living.map(([nodeId, runs]) => summarizeNode(nodeId, runs));
+    for (const [nodeId, runTime] of compareNodes(handler, nodes)) {
       const runTimes = byNode.get(nodeId) ?? [];
       byNode.set(nodeId, runTimes);
       if (runTime.isSlow) runTimes.unshift(runTime);
@@ -103,18 +109,19 @@ function joinPeriods(periods: readonly Period[], handler: string): Map<NodeId, R
 }
 
 /** PERF: sorting one reused typed array is much faster than 10,000 sorts with a comparator. */
-const sortBuffer = new Float64Array(PERIODS * MAX_SAMPLES_PER_PERIOD);
+const sortBuffer = new Float64Array(MAX_SAMPLES);
 
 function summarizeNode(nodeId: NodeId, runsByPeriod: readonly Runs[]) {
   let count = 0;
-  let length = 0;
+  let samples = 0;
   for (const runs of runsByPeriod) {
     count += runs.count;
-    for (const ranMs of runs.samples) sortBuffer[length++] = ranMs;
+    // Newer samples overwrite the oldest ones.
+    for (const ranMs of runs.samples) sortBuffer[samples++ % MAX_SAMPLES] = ranMs;
   }
 
-  const sorted = sortBuffer.subarray(0, length).sort();
-  const percentile = (share: number) => sorted[Math.ceil(share * length) - 1] ?? 0;
+  const sorted = sortBuffer.subarray(0, samples).sort();
+  const percentile = (share: number) => sorted[Math.ceil(share * sorted.length) - 1] ?? 0;
   return {
     nodeId,
     count,
@@ -128,9 +135,8 @@ const ascending = (a: number, b: number): number => a - b;
 
 function* compareNodes(
   handler: string,
-  byNode: ReadonlyMap<NodeId, readonly Runs[]>,
+  nodes: readonly ReturnType<typeof summarizeNode>[],
 ): Iterable<[NodeId, HandlerRunTime]> {
-  const nodes = Array.from(byNode, ([nodeId, runs]) => summarizeNode(nodeId, runs));
   const medians = nodes.map(({ medianMs }) => medianMs).sort(ascending);
   const p80s = nodes.map(({ p80Ms }) => p80Ms).sort(ascending);
   const totalCount = nodes.reduce((sum, { count }) => sum + count, 0);

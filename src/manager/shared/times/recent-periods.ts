@@ -1,7 +1,7 @@
 import type { ClusterTime } from '../../../model/time.js';
 
 const PERIOD_MS = 300_000;
-export const PERIODS = 3;
+const PERIODS = 3;
 
 const toPeriodNumber = (nowMs: ClusterTime): number => Math.floor(nowMs / PERIOD_MS);
 

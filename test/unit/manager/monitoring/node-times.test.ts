@@ -16,6 +16,9 @@ function record(runTimes: RunTimes, times = new NodeTimes(), nowMs = 0): NodeTim
   return times;
 }
 
+const compare = (times: NodeTimes, node: string, nowMs: number) =>
+  times.compare(nodeId(node), nowMs, () => true);
+
 const CASES: [name: string, runTimes: RunTimes, slow: string[]][] = [
   [
     'one of three nodes is 20 times as slow',
@@ -54,32 +57,43 @@ for (const [name, runTimes, slow] of CASES)
   t.test(name, async (t) => {
     const times = record(runTimes);
     t.same(
-      Object.keys(runTimes).filter((id) => times.compare(nodeId(id), 0)[0]?.isSlow),
+      Object.keys(runTimes).filter((id) => compare(times, id, 0)[0]?.isSlow),
       slow,
     );
   });
 
 t.test('a healthy node is compared with the other healthy node, not the slow one', async (t) => {
   const times = record({ a: repeat(100), b: repeat(110), c: repeat(2000) });
-  const peerMedians = ['a', 'b', 'c'].map((id) => times.compare(nodeId(id), 0)[0]?.peerMedianMs);
+  const peerMedians = ['a', 'b', 'c'].map((id) => compare(times, id, 0)[0]?.peerMedianMs);
   t.same(peerMedians, [110, 100, 100]);
 });
 
 t.test('a node is not compared with what other nodes did a quarter of an hour ago', async (t) => {
   const times = record({ idle: repeat(100) });
   record({ busy: repeat(2000) }, times, 600_000);
-  t.match(times.compare(nodeId('busy'), 600_000), [{ peerMedianMs: 100, isSlow: true }]);
-  t.match(times.compare(nodeId('busy'), 900_000), [{ peerMedianMs: null, isSlow: false }]);
+  t.match(compare(times, 'busy', 600_000), [{ peerMedianMs: 100, isSlow: true }]);
+  t.match(compare(times, 'busy', 900_000), [{ peerMedianMs: null, isSlow: false }]);
+});
+
+t.test('a node that turns slow is marked after nine runs, whatever it did before', async (t) => {
+  const times = record({ a: repeat(100), b: repeat(100) });
+  record({ a: repeat(100), b: repeat(100, 13) }, times, 300_000);
+  record({ b: repeat(2000, 4) }, times, 599_000);
+
+  record({ b: repeat(2000, 4) }, times, 600_000);
+  t.match(compare(times, 'b', 600_000), [{ isSlow: false }]);
+  record({ b: [2000] }, times, 601_000);
+  t.match(compare(times, 'b', 601_000), [{ isSlow: true }]);
 });
 
 t.test('a period has limited room, and a large comparison is reused for a while', async (t) => {
   const times = new NodeTimes();
   for (let index = 0; index <= MAX_PAIRS; index++) record({ [`n${index}`]: [100] }, times);
-  t.same(times.compare(nodeId(`n${MAX_PAIRS}`), 0), []);
+  t.same(compare(times, `n${MAX_PAIRS}`, 0), []);
 
   record({ n0: [100] }, times, 1000);
-  t.match(times.compare(nodeId('n0'), 1000), [{ count: 1 }]);
-  t.match(times.compare(nodeId('n0'), 5000), [{ count: 2 }]);
+  t.match(compare(times, 'n0', 1000), [{ count: 1 }]);
+  t.match(compare(times, 'n0', 5000), [{ count: 2 }]);
 });
 
 t.test('the API marks a slow node, whatever has failed there, and raises no alert', async (t) => {
@@ -118,4 +132,7 @@ t.test('the API marks a slow node, whatever has failed there, and raises no aler
     alerts.filter(({ subject }) => subject === 'tired'),
     [],
   );
+
+  await sim.wait(sim.call(leader, 'removeNode', { params: { id: 'fast' } }));
+  t.same(await listNodes({ text: 'slow' }), [], 'a node that has left is no measure');
 });

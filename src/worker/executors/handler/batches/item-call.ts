@@ -20,6 +20,7 @@ export class ItemCall {
   readonly #assignment: Assignment;
   readonly #hooks: ExecutorHooks;
   readonly #clock: Clock;
+  #startedAt: number | undefined;
   #timer: Timer | null = null;
   #isShared = false;
   #hasFailed = false;
@@ -33,6 +34,7 @@ export class ItemCall {
   /** `firstTimeoutAt` is when the attempt would have timed out, or Infinity. */
   onStarted(size: number, firstTimeoutAt: number): void {
     this.#isShared = size > 1;
+    this.#startedAt = this.#clock.nowMs();
 
     const remainingMs = firstTimeoutAt - this.#clock.nowMs();
     const hasWaitedLong = this.#assignment.timeout - remainingMs >= MIN_ANNOUNCED_WAIT_MS;
@@ -56,6 +58,7 @@ export class ItemCall {
 
   toReported(outcome: ExecutionOutcome, stopReason: StopReason | null): ExecutionOutcome {
     const hasFailed = stopReason === null ? this.#hasFailed : stopReason === 'timeout';
-    return toItemOutcome(this.#assignment, outcome, { isShared: this.#isShared, hasFailed });
+    const call = { isShared: this.#isShared, hasFailed };
+    return { ...toItemOutcome(this.#assignment, outcome, call), startedAt: this.#startedAt };
   }
 }

@@ -121,6 +121,8 @@ type CommandBody =
       readonly nodeId: NodeId;
       /** Identifies the worker process. */
       readonly incarnation: string;
+      /** An earlier process of the worker that was told to end, and so has not crashed. */
+      readonly stoppedIncarnation?: string;
       /** The attempts that the worker still has. The outcome says which of them it may `keep`. */
       readonly held: readonly LocalAttempt[];
       /** The time of the last outage of all managers, if this is the first leader since then. */

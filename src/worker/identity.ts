@@ -1,15 +1,17 @@
-import { chmodSync, existsSync, readFileSync, realpathSync, symlinkSync } from 'node:fs';
+import { chmodSync, existsSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { basename, dirname, join } from 'node:path';
 import { v4 } from 'uuid';
 import { replaceFileSync } from '../../storage/files.js';
 import { type FolderLock, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';
+import { isId } from '../model/ids.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
 import type { Logger } from '../shared/logger.js';
 import { type Random, uuidBytes } from '../shared/random.js';
 import { KEYS_FILE, listClusterPaths } from './data-dir.js';
 import { findOwnInstance } from './own-instance.js';
+import { tryReadFile } from './resources/cgroups.js';
 
 /**
  * Identifies a worker across restarts. A restarted worker has the same key, and so gets its node
@@ -38,6 +40,10 @@ export interface WorkerIdentity {
    * The default directory for volumes, or null. Programs of other users must be able to reach it.
    */
   readonly volumesDir: string | null;
+  /** The last process of this worker that has called `noteShutdown`, if any. */
+  readonly stoppedIncarnation?: string | undefined;
+  /** Stores that this process was told to end. Never throws. Missing if nothing is stored. */
+  noteShutdown?(incarnation: string): void;
   /** Switches to another node id after a name conflict. */
   rename(nodeId: string): void;
   release(): Promise<void>;
@@ -50,6 +56,8 @@ const IMAGES = 'images.json';
 const INSTANCES = 'has-instances';
 const MANAGERS = 'managers.json';
 const LOGS = 'logs';
+/** This is written without a sync, so it is kept out of FILE, which a power cut must not damage. */
+const STOPPED = 'stopped';
 
 /** An identity that is not stored. */
 export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
@@ -69,13 +77,8 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
 const generateKey = (random: Random): string => v4({ random: uuidBytes(random) });
 
 /** Only Linux has a boot id. See random(4). */
-function readBootId(): string | undefined {
-  try {
-    return /^[0-9a-f]{8}/.exec(readFileSync('/proc/sys/kernel/random/boot_id', 'utf8'))?.[0];
-  } catch {
-    return undefined;
-  }
-}
+const readBootId = (): string | undefined =>
+  tryReadFile('/proc/sys/kernel/random/boot_id')?.match(/^[0-9a-f]{8}/)?.[0];
 
 export function getDefaultNodeId(): string {
   // A worker can itself run as an instance of a service, and then takes its name from that.
@@ -166,6 +169,7 @@ export class StoredIdentity implements WorkerIdentity {
   readonly managersFile: string;
   readonly logsDir: string;
   readonly volumesDir: string | null;
+  readonly stoppedIncarnation: string | undefined;
   readonly #directory: string;
   readonly #lock: FolderLock | null;
 
@@ -184,11 +188,21 @@ export class StoredIdentity implements WorkerIdentity {
     this.managersFile = join(directory, MANAGERS);
     this.logsDir = join(directory, LOGS);
     this.#lock = lock;
+    const stopped = tryReadFile(join(directory, STOPPED)) ?? '';
+    this.stoppedIncarnation = isId(stopped) ? stopped : undefined;
 
     const stored = read(join(directory, FILE));
     this.key = stored?.key ?? generateKey(random);
     this.nodeId = stored?.nodeId ?? nodeId;
     if (stored === null) this.#write();
+  }
+
+  noteShutdown(incarnation: string): void {
+    try {
+      writeFileSync(join(this.#directory, STOPPED), incarnation);
+    } catch {
+      // A full disk must not keep the application from shutting down.
+    }
   }
 
   rename(nodeId: string): void {
@@ -213,7 +227,7 @@ export const readNodeId = (directory: string): string | null =>
 /** Returns null if there is no valid identity. */
 function read(path: string): IdentityFile | null {
   try {
-    const { key, nodeId } = JSON.parse(readFileSync(path, 'utf8')) as Partial<IdentityFile>;
+    const { key, nodeId } = JSON.parse(tryReadFile(path) ?? '{}') as Partial<IdentityFile>;
     const isUuid = typeof key === 'string' && /^[0-9a-f-]{36}$/.test(key);
     return isUuid && typeof nodeId === 'string' ? { key, nodeId } : null;
   } catch {

@@ -145,7 +145,7 @@ export class WorkerLifecycle {
     });
     const removeSignalHandlers = closeOnSignals({
       close: this.#closeOnSignal,
-      announceShutdown: (timeoutMs) => session.announceShutdown(timeoutMs),
+      announceShutdown: (waitMs) => session.announceShutdown(waitMs),
     });
 
     this.#unhookProcess = () => {
@@ -241,7 +241,7 @@ export class WorkerLifecycle {
   }
 
   /** Sends the last reports. This must be synchronous, because the process ends when it returns. */
-  #onProcessExit({ owner, state, cause, isShutdown, announceMs }: ProcessExit): void {
+  #onProcessExit({ owner, state, cause, isShutdown }: ProcessExit): void {
     const { parts } = this;
     if (owner !== null) {
       const { taskId, epoch } = owner;
@@ -254,7 +254,7 @@ export class WorkerLifecycle {
     }
 
     parts.logs.printer?.flush();
-    parts.session.reportSync({ isShutdown, reportMs: LAST_REPORT_MS, announceMs });
+    parts.session.reportSync(isShutdown, LAST_REPORT_MS);
   }
 
   #fatal(error: Error): void {

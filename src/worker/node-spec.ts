@@ -58,6 +58,7 @@ export function describeNode(node: NodeFacts): NodeSpec {
     ...containers?.problems,
     limits: node.executorSet.limits,
     incarnation,
+    ...(identity.stoppedIncarnation && { stoppedIncarnation: identity.stoppedIncarnation }),
     ...describeOwnInstance(),
     agent: options.isAgent === true,
     ...(metrics && { metrics: metrics.advertisedAddress }),

@@ -364,6 +364,7 @@ export class WorkerParts implements NodeFacts {
       random: this.#random,
       logger: this.logger,
       expectsNewToken: this.options.watchToken !== undefined,
+      noteShutdown: (incarnation) => this.identity.noteShutdown?.(incarnation),
       onNodeConflict: (reason) => this.#renameNode(reason),
       onRegistered: ({ cluster, managers }) => {
         this.knownManagers?.stopSearch();

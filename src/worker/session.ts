@@ -63,6 +63,8 @@ export interface SessionOptions extends AssignmentReaderOptions {
   /** null if the worker measures nothing. */
   readonly usage: UsageReporter | null;
   readonly onRegistered: (response: RegisterResponse) => void;
+  /** Stores that this process was told to end, so that the next process can tell the cluster. */
+  readonly noteShutdown: (incarnation: string) => void;
   /** Called if another worker serves this node. The callback must choose another `nodeId`. */
   readonly onNodeConflict: (reason: string) => void;
   /** Whether a rejected token will be replaced. If so, the worker does not stop at a rejection. */
@@ -90,6 +92,8 @@ const REMOVED_PAUSE_MS = 1000;
  */
 const NO_LEADER_MS = 5000;
 const NO_LEADER_AGAIN_MS = 30_000;
+/** How long an exit waits for a busy connection thread to send the announcement of a shutdown. */
+const LAST_ANNOUNCEMENT_MS = 250;
 const NO_CAPACITY: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
 
 /**
@@ -127,8 +131,6 @@ export class WorkerSession {
   #refusesAssignments = false;
   /** The process has been told to end, although the worker may still be taking tasks. */
   #isShutdownAnnounced = false;
-  /** The leader that did not respond to `announceShutdown`. An idle worker will not wait twice. */
-  #silentLeader: string | null = null;
   /** Set once the worker has asked for its node to be removed. A registration would add it again. */
   #isLeaving = false;
   /** The worker will leave its containers running, for the next worker process to adopt. */
@@ -211,6 +213,7 @@ export class WorkerSession {
   async stopAssignments(timeoutMs: number, isRestarting: boolean): Promise<void> {
     this.#refusesAssignments = true;
     this.#keepsContainers = isRestarting;
+    this.#noteShutdown();
     const assignmentsArrived = this.updateSpec();
     if (this.stats.registrations === 0) return;
     await waitAtMost(this.#clock, timeoutMs, assignmentsArrived);
@@ -219,28 +222,19 @@ export class WorkerSession {
   /**
    * Sends the last reports of a process that is about to end. It first registers the node without
    * capacity, because the leader would otherwise assign the released tasks to this same node again.
-   * Both steps block the thread, for at most `reportMs` each. If the worker has no reports, and only
-   * announces its shutdown, it blocks for at most `announceMs`.
+   * Both steps block the thread, for at most `timeoutMs` each, unless there are no reports.
    */
-  reportSync(exit: {
-    readonly isShutdown: boolean;
-    readonly reportMs: number;
-    readonly announceMs: number;
-  }): void {
-    this.#isShutdownAnnounced ||= exit.isShutdown;
-    const leader = this.#lastLeader;
-    if (leader === null) return;
+  reportSync(isShutdown: boolean, timeoutMs: number): void {
+    this.#declaresNoCapacity = true;
+    if (isShutdown || this.#refusesAssignments) this.announceShutdown(LAST_ANNOUNCEMENT_MS);
 
+    const leader = this.#lastLeader;
     const connection = this.#connection;
     const outbox = this.#outbox;
     outbox.requeue();
-    const body = { ...this.#buildRegistration(), capacity: NO_CAPACITY };
-    // Even an idle worker must announce its shutdown, or its next start would count as a crash.
-    const announcesShutdown = body.stopping === true && !this.#isLeaving;
-    const hasNews = outbox.size > 0 || (announcesShutdown && leader !== this.#silentLeader);
-    if (connection.callSync === undefined || !hasNews) return;
+    if (leader === null || connection.callSync === undefined || outbox.size === 0) return;
 
-    const timeoutMs = outbox.size > 0 ? exit.reportMs : exit.announceMs;
+    const body = this.#buildRegistration();
     const registration = { params: {}, query: {}, body };
     const [registered] = connection.callSync(leader, 'registerNode', [registration], timeoutMs);
     const session = registered?.session ?? body.session;
@@ -256,24 +250,23 @@ export class WorkerSession {
 
   /**
    * Tells the cluster that a kill may follow, which is no crash, and for which no task is to blame.
-   * This blocks the thread for at most `timeoutMs`, because the application's own listener may end
-   * the process at once and without an `exit` event, as the package signal-exit does.
+   * The process may end as soon as this returns, so it blocks until the connection thread has sent
+   * the announcement, for at most `waitMs`. It never waits for the response.
    */
-  announceShutdown(timeoutMs: number): void {
+  announceShutdown(waitMs: number): void {
     this.#isShutdownAnnounced = true;
-    // The blocking call replaces the session, so a process that lives on needs another session.
+    this.#noteShutdown();
+    // The announcement replaces the session, so a process that lives on needs another session.
     this.reregister();
     if (this.#lastLeader === null || this.#isLeaving) return;
 
     const registration = { params: {}, query: {}, body: this.#buildRegistration() };
-    const leader = this.#lastLeader;
-    const responses = this.#connection.callSync?.(
-      leader,
-      'registerNode',
-      [registration],
-      timeoutMs,
-    );
-    if (responses?.length === 0) this.#silentLeader = leader;
+    this.#connection.callSync?.(this.#lastLeader, 'registerNode', [registration], 0, waitMs);
+  }
+
+  /** Until this process has registered, the cluster needs the note of the previous process. */
+  #noteShutdown(): void {
+    if (this.#session !== null) this.#options.noteShutdown(this.#options.getSpec().incarnation);
   }
 
   /** Registers again, because the node spec has changed. Attempts keep running. */
@@ -395,7 +388,6 @@ export class WorkerSession {
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
       id: this.#options.nodeId,
       ...this.#options.getSpec(),
-      ...(this.#options.usage && { usage: this.#options.usage.measure() }),
       ...(this.#declaresNoCapacity ? { capacity: NO_CAPACITY } : {}),
       ...(this.#refusesAssignments || this.#isShutdownAnnounced ? { stopping: true } : {}),
       ...(this.#keepsContainers ? { restarting: true } : {}),
@@ -406,11 +398,11 @@ export class WorkerSession {
 
   /** Returns null if the registration has failed, and `run` must start over. */
   async #register(leader: string): Promise<RegisterResponse | null> {
-    const { nodeId } = this.#options;
+    const { nodeId, usage } = this.#options;
     this.#declaresNoCapacity = this.#refusesAssignments;
     this.#specChanged = false;
     this.#specWaiters.sent.push(...this.#specWaiters.unsent.splice(0));
-    const body = this.#buildRegistration();
+    const body = { ...this.#buildRegistration(), ...(usage && { usage: usage.measure() }) };
 
     // Start heartbeats now: the lease begins when the registration is committed, and under load the
     // response can take longer than the lease.

@@ -1,7 +1,6 @@
 import { isWindows } from '../../system/platform.js';
 import { systemClock } from '../shared/clock.js';
 import { getProcessWide } from '../shared/process-wide.js';
-import { ANNOUNCE_MS } from './connection/port.js';
 import { DRAIN_MS, type WorkerCloseOptions } from './options.js';
 import { findOwnInstance } from './own-instance.js';
 
@@ -13,13 +12,16 @@ const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT'];
  */
 const SIGNALS: readonly NodeJS.Signals[] = [...SHUTDOWN_SIGNALS, 'SIGHUP', 'SIGUSR2'];
 
+/** How long all workers together may delay the application's listener. tsx allows only 30 ms. */
+const ANNOUNCE_MS = 5;
+
 /** Whether this signal may mean a restart, after which the next process adopts the containers. */
 export const isRestartSignal = (signal: string): boolean =>
   (signal === 'SIGTERM' || signal === 'SIGUSR2') && findOwnInstance() === null;
 
 interface Closable {
   /** Tells the cluster that a kill may follow, for which no task is to blame. */
-  announceShutdown(timeoutMs: number): void;
+  announceShutdown(waitMs: number): void;
   close(options: WorkerCloseOptions): Promise<void>;
 }
 const workers = new Set<Closable>();

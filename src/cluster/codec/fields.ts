@@ -21,13 +21,8 @@ export function sameFields<Table extends object>(table: Table, a: Table, b: Tabl
 }
 
 /** Whether `value` has the default in all fields of the table. */
-export function hasDefaults<Table extends object>(table: Table, value: Table): boolean {
-  if (value === table) return true;
-  for (const name in table) {
-    if (!same(value[name], table[name])) return false;
-  }
-  return true;
-}
+export const hasDefaults = <Table extends object>(table: Table, value: Table): boolean =>
+  sameFields(table, value, table);
 
 /**
  * The non-default fields in the order of the table, added to `into`; 0 if there are none. Throws

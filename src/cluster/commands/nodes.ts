@@ -196,10 +196,11 @@ function endPreviousProcess(
   context: ApplyContext,
   node: NodeEntry,
   lost: readonly TaskEntry[],
-  { incarnation, outageAt, isFirstSinceOutage }: RegisterCommand,
+  { incarnation, stoppedIncarnation, outageAt, isFirstSinceOutage }: RegisterCommand,
 ): void {
   const { state } = context;
-  const cause = findLossCause(node, incarnation);
+  const hasShutDown = node.stopping || node.incarnation === stoppedIncarnation;
+  const cause = hasShutDown ? 'stopping' : findLossCause(node.incarnation, incarnation);
 
   const isUnclean = cause === 'restarted' || cause === 'rebooted';
   // A worker that has ended together with all managers says nothing about the health of its node.
@@ -211,8 +212,7 @@ function endPreviousProcess(
   loseTasks(context, lost, cause, reason, outageAt);
 }
 
-function findLossCause({ stopping, incarnation: previous }: NodeEntry, next: string): LossCause {
-  if (stopping) return 'stopping';
+function findLossCause(previous: string, next: string): LossCause {
   const workerId = parseWorkerId(next);
   if (workerId === null || workerId !== parseWorkerId(previous)) return 'replaced';
   return parseBootId(next) === parseBootId(previous) ? 'restarted' : 'rebooted';

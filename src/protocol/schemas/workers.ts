@@ -139,6 +139,8 @@ export const RegisterBodySchema = Type.Object({
    * An incarnation without a dot always takes the node over.
    */
   incarnation: Id,
+  /** An earlier incarnation that was told to end, even if it could not register as `stopping`. */
+  stoppedIncarnation: Type.Optional(Id),
   /**
    * Whether this is the worker of an agent. Such a node belongs to its agent even while the agent
    * is down, and other workers are rejected (nodeConflict). Default: false.

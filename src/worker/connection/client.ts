@@ -232,15 +232,12 @@ export class ConnectionClient implements ConnectionPort {
     });
   }
 
-  /**
-   * Blocks until all calls have ended or the time is up, for a process that is exiting. Returns
-   * only the successful responses.
-   */
   callSync<Name extends RouteName>(
     address: string,
     route: Name,
     inputs: readonly RequestInput<Name>[],
     timeoutMs: number,
+    waitMs = timeoutMs,
   ): ResponseOf<Name>[] {
     const pendingIds = new Set<number>();
     const responses: ResponseOf<Name>[] = [];
@@ -257,9 +254,10 @@ export class ConnectionClient implements ConnectionPort {
       this.#pending.set(id, { onMessage, onError: done });
       this.#send(address, id, route, input, timeoutMs);
     }
+    this.#flush();
 
-    const deadline = this.#clock.nowMs() + timeoutMs;
-    let remainingMs = timeoutMs;
+    const deadline = this.#clock.nowMs() + waitMs;
+    let remainingMs = waitMs;
     while (pendingIds.size > 0 && remainingMs > 0) {
       for (const event of this.#receive(remainingMs)) this.onMessage(event);
       remainingMs = deadline - this.#clock.nowMs();

@@ -44,12 +44,16 @@ export interface ConnectionPort extends Transport {
   onLog?(readLog: (request: LogRequest) => Promise<LogResponse>): void;
   /** Sets the handler for requests to run commands in instances. The handler must not reject. */
   onExec?(handle: (request: ExecRequest) => Promise<ExecResponse>): void;
-  /** For process exit: blocks for up to `timeoutMs`, and returns the responses that arrived. */
+  /**
+   * For process exit: blocks until the calls have ended, or for `waitMs`, and returns the responses
+   * that arrived. With a `timeoutMs` of 0, a call ends as soon as it has been sent.
+   */
   callSync?<Name extends RouteName>(
     address: string,
     route: Name,
     inputs: readonly RequestInput<Name>[],
     timeoutMs: number,
+    waitMs?: number,
   ): ResponseOf<Name>[];
   /** The last status of each manager, for a log line. */
   summary(): string;
@@ -63,12 +67,6 @@ export interface ConnectionPort extends Transport {
  * that made it slow.
  */
 export const CALL_TIMEOUT_MS = 30_000;
-
-/**
- * How long all workers together may block the process in order to announce their shutdown. By
- * default, pm2 kills a process 1.6 s after its signal, and the application needs some of that time.
- */
-export const ANNOUNCE_MS = 1000;
 
 export type CallFailure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
 

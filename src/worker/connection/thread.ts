@@ -167,8 +167,6 @@ function dispatch(channel: Channel, events: readonly Envelope<ConnectionEvent>[]
 
 /** Blocks until messages arrive. Returns those for this worker, and dispatches the rest. */
 function receive(channel: Channel, worker: number, timeoutMs: number): readonly ConnectionEvent[] {
-  flush(channel);
-
   // Read the count before the port. If a message arrives in between, the wait then ends at once.
   const messageCount = Atomics.load(counts, MESSAGE_COUNT);
   const next = (): readonly Envelope<ConnectionEvent>[] | undefined =>

@@ -1,5 +1,5 @@
 /** A real worker that is restarted within its lease, after clean exits and after kills. */
-import { writeFileSync } from 'node:fs';
+import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { must } from '../../../src/model/invariant.js';
 import t, { type Test } from '../../exact-tap.js';
@@ -50,17 +50,10 @@ t.test('kills of an idle worker raise an alert, and its clean exits do not', asy
   t.match(await metrics.text(), /^quorate_node_crashes_total\{node="images-1"\} 3$/m);
 });
 
-/** A blocking wait of a worker. */
-interface Wait {
-  readonly timeoutMs: number;
-  /** How long the earlier waits have blocked the process. */
-  readonly waitedMs: number;
-}
-
 /**
  * Freezes the leader, and sends a signal to an application with three workers. The application's
- * listener, or else the handler of a busy worker, then calls `process.exit(0)`. Returns the waits
- * before and after that call.
+ * listener, or else the handler of a busy worker, then calls `process.exit(0)`. Returns the longest
+ * time, in milliseconds, for which each blocking wait before and after that call was allowed to last.
  */
 async function exitWithFrozenLeader(t: Test, signal: NodeJS.Signals, load: 'idle' | 'busy') {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
@@ -84,12 +77,9 @@ async function exitWithFrozenLeader(t: Test, signal: NodeJS.Signals, load: 'idle
 
     const { wait } = Atomics;
     const waits = [];
-    let waitedMs = 0;
     Atomics.wait = (array, index, value, timeoutMs) => {
-      waits.push({ timeoutMs, waitedMs });
-      const startedAt = performance.now();
+      waits.push(timeoutMs);
       wait(array, index, value, timeoutMs);
-      waitedMs += performance.now() - startedAt;
     };
 
     process.on('${signal}', () => {
@@ -112,30 +102,77 @@ async function exitWithFrozenLeader(t: Test, signal: NodeJS.Signals, load: 'idle
   application.process.kill(signal);
   const { stdout } = await application.done.finally(() => leader.signal('SIGCONT'));
   const lastLine = must(stdout.trim().split('\n').at(-1), 'the application has printed its waits');
-  return JSON.parse(lastLine) as { beforeListener: Wait[]; atExit: Wait[] };
+  return JSON.parse(lastLine) as { beforeListener: number[]; atExit: number[] };
 }
-
-/** How long the workers were prepared to block the process. A slow machine does not raise this. */
-const getPlannedMs = (waits: readonly Wait[]): number =>
-  Math.floor(Math.max(0, ...waits.map(({ waitedMs, timeoutMs }) => waitedMs + timeoutMs)));
-
-t.test('idle workers share the time for which they delay process.exit(0)', async (t) => {
-  const { atExit } = await exitWithFrozenLeader(t, 'SIGHUP', 'idle');
-  t.ok(atExit.length > 0, 'the workers try to announce their shutdown');
-  t.ok(getPlannedMs(atExit) <= 1000, JSON.stringify(atExit));
-});
 
 t.test('a worker whose handler ends the process takes more time for its last report', async (t) => {
   const { atExit } = await exitWithFrozenLeader(t, 'SIGHUP', 'busy');
   t.ok(
-    atExit.some(({ timeoutMs }) => timeoutMs > 1000),
+    atExit.some((timeoutMs) => timeoutMs > 1000),
     JSON.stringify(atExit),
   );
 });
 
-t.test("the application's listener for SIGINT runs before pm2 would kill it", async (t) => {
+t.test("a frozen leader delays neither the application's listener nor an idle exit", async (t) => {
   const { beforeListener, atExit } = await exitWithFrozenLeader(t, 'SIGINT', 'idle');
-  t.ok(beforeListener.length > 0, 'the workers try to announce their shutdown');
-  t.ok(getPlannedMs(beforeListener) <= 1000, JSON.stringify(beforeListener));
-  t.same(atExit, [], 'the exit does not wait for the same leader again');
+  t.ok(Math.max(...beforeListener) <= 5, `before the listener: ${beforeListener}`);
+  t.ok(Math.max(...atExit) <= 250, `at the exit: ${atExit}`);
+});
+
+t.test('a shutdown of which the leader has heard nothing is no crash', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+  const dataDir = temporary(t);
+  const main = join(temporary(t), 'unheard.mjs');
+  writeFileSync(
+    main,
+    `import { Worker } from '${new URL('../../../src/worker/index.js', import.meta.url)}';
+    const { QUORATE_MANAGERS, QUORATE_TOKEN: token } = process.env;
+    const managers = QUORATE_MANAGERS.split(',');
+    const worker = new Worker({ managers, token, dataDir: ${JSON.stringify(dataDir)}, handlers: { work() {} } });
+    await worker.start();
+
+    // From now on, nothing reaches the thread that has the connections.
+    MessagePort.prototype.postMessage = () => {};
+    const raise = () => process.kill(process.pid, 'SIGTERM');
+    const ending = process.argv[2];
+    if (ending === 'exit') process.exit(0);
+    if (ending === 'signal') {
+      process.once('SIGTERM', raise);
+      raise();
+    } else {
+      if (ending === 'close') void worker.close();
+      process.kill(process.pid, 'SIGKILL');
+    }`,
+  );
+  const countCrashesBefore = async (ending: string) => {
+    await startCli(t, [ending], { main, managers: cluster.local.addresses }).done;
+    const [node] = await cluster.client.nodes.list();
+    return must(node, 'the worker has registered').crashes?.count ?? 0;
+  };
+
+  for (const ending of ['signal', 'exit', 'close', 'kill'])
+    t.equal(await countCrashesBefore(ending), 0, `before the ${ending}`);
+  t.equal(await countCrashesBefore('kill'), 1, 'an old note does not excuse a later kill');
+
+  // A power cut can leave a file that has its length, but not its content.
+  const files = readdirSync(dataDir, { recursive: true, encoding: 'utf8' });
+  const note = must(
+    files.find((file) => file.endsWith('stopped')),
+    'the note exists',
+  );
+  writeFileSync(join(dataDir, note), Buffer.alloc(54));
+  t.equal(await countCrashesBefore('exit'), 2, 'a damaged note is ignored');
+});
+
+t.test('an idle worker that exits for good is known to have stopped on purpose', async (t) => {
+  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+  const env = { QUORATE_DATA_DIR: temporary(t) };
+  const managers = cluster.local.addresses;
+  const worker = startCli(t, ['--exit'], { main: APPLICATION, managers, env });
+  await cluster.client.run('untilThere', { file: APPLICATION });
+
+  worker.process.kill('SIGTERM');
+  await worker.done;
+  const isStopping = async () => (await cluster.client.nodes.get('images-1')).stopping;
+  await waitFor('the announcement arrives', isStopping, worker.stderr);
 });

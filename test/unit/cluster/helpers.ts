@@ -383,6 +383,7 @@ export function register(
     capabilities?: Capabilities | null;
     capacity?: Partial<Resources>;
     incarnation?: string;
+    stoppedIncarnation?: string;
     held?: readonly [string, number][];
   },
 ): Command {

@@ -58,10 +58,10 @@ t.test('all workers share the time for their announcements', NEEDS_LINUX, async 
     performance.now = () => nowMs;
     const announceShutdown = (timeoutMs) => {
       say(timeoutMs);
-      nowMs += 750;
+      nowMs += 3;
     };
     closeOnSignals({ announceShutdown });
     closeOnSignals({ announceShutdown });
     process.once('SIGHUP', raise);`);
-  t.same(ended, { output: 'announced 1000 250', signal: 'SIGHUP' });
+  t.same(ended, { output: 'announced 5 2', signal: 'SIGHUP' });
 });

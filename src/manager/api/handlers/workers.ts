@@ -126,6 +126,7 @@ export function workerHandlers(options: HandlersOptions) {
         nodeId: toNodeId(body.id),
         ...resetGatedFields(NODE_SPEC, spec, versions.nodeSpecs, replica.state.version.number),
         incarnation: body.incarnation,
+        ...(body.stoppedIncarnation && { stoppedIncarnation: body.stoppedIncarnation }),
         held,
         ...describeOutage(replica, body.id),
         ...(credential === null ? {} : { credential }),

@@ -8,10 +8,8 @@
  * - If a handler calls `process.exit`, the worker's last report names the attempt.
  */
 import { inspect } from 'node:util';
-import { systemClock } from '../../../shared/clock.js';
 import { getProcessWide } from '../../../shared/process-wide.js';
 import { LOOP_BLOCKED } from '../../connection/inspect-main.js';
-import { ANNOUNCE_MS } from '../../connection/port.js';
 import { getLastTick } from '../../connection/thread.js';
 import { type CodeOwner, getCurrentOwner } from './code-owner.js';
 
@@ -22,8 +20,6 @@ export interface ProcessExit {
   readonly state: 'failed' | 'timedOut';
   readonly cause: Error;
   readonly isShutdown: boolean;
-  /** How much of ANNOUNCE_MS the other workers of this process have left. */
-  readonly announceMs: number;
 }
 
 /** A worker in this process. */
@@ -133,11 +129,7 @@ function onExit(code: number): void {
   const state = blockedError !== null && hasTimeout ? 'timedOut' : 'failed';
   const isShutdown = SHUTDOWN_EXIT_CODES.has(code) && owner === null;
 
-  const deadline = systemClock.nowMs() + ANNOUNCE_MS;
-  for (const worker of workers) {
-    const announceMs = deadline - systemClock.nowMs();
-    worker.onProcessExit({ owner, state, cause, isShutdown, announceMs });
-  }
+  for (const worker of workers) worker.onProcessExit({ owner, state, cause, isShutdown });
 
   // The service manager must not take this for a planned end.
   if (owner !== null && code === 0) process.exitCode = 1;

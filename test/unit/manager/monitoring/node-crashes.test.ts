@@ -42,6 +42,20 @@ t.test('a crash is counted once, and its lost attempts say so', async (t) => {
   t.match(cluster.task('a').status.attempts, [{ outcome: 'lost', reason: 'the worker crashed' }]);
 });
 
+t.test('the note of a shutdown excuses only the process that has written it', async (t) => {
+  const cluster = startCluster();
+  cluster.submit('a');
+  cluster.place();
+
+  const stoppedIncarnation = cluster.node('n').incarnation;
+  cluster.register('n', { incarnation: nextStart(), stoppedIncarnation });
+  t.equal(cluster.node('n').crashes, undefined);
+  t.match(cluster.task('a').status.attempts, [{ outcome: 'released' }]);
+
+  cluster.register('n', { incarnation: nextStart(), stoppedIncarnation });
+  t.equal(cluster.node('n').crashes?.count, 1);
+});
+
 t.test('a shutdown and another worker are no crashes, but a sudden reboot is', async (t) => {
   const cluster = startCluster();
   cluster.register('n', { incarnation: cluster.node('n').incarnation, stopping: true });

@@ -60,6 +60,11 @@ export interface Device {
    * closed.
    */
   readView(): ReadView;
+  /**
+   * Frees the memory of a value that `pages` has returned, without waiting for a garbage collection.
+   * Neither the value nor any view of it may be used afterwards.
+   */
+  release?(value: Uint8Array): void;
   close(): Promise<void>;
 }
 

@@ -14,6 +14,7 @@
 import * as fsp from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
+import { MessageChannel } from 'node:worker_threads';
 import { Level } from 'level';
 import type { ServerId } from '../raft/ids.js';
 import { isOpenExclusively } from '../system/folder-lock.js';
@@ -358,6 +359,16 @@ interface LevelDeviceParts {
   readonly droppedTail?: DroppedTail | null;
 }
 
+/**
+ * PERF: each value that LevelDB returns has a buffer of its own, and V8 lets dead buffers pile up to
+ * 64 MiB. After a start had read a large state, glibc kept that memory for good. Transferring a
+ * buffer to a closed port frees the buffer at once. Node.js 20 has no `ArrayBuffer.transfer`.
+ */
+const CLOSED_PORT = new MessageChannel().port1;
+CLOSED_PORT.close();
+/** Smaller values are collected soon anyway, because their objects fill the young generation. */
+const MIN_RELEASED_BYTES = 4 << 10;
+
 /** LevelDB and the position file beside it, as one device. */
 class LevelDevice implements Device {
   readonly #directory: DataDirectory;
@@ -453,6 +464,11 @@ class LevelDevice implements Device {
       ...(view === null ? {} : { snapshot: (view as LevelReadView).snapshot }),
     });
     return readIterator(iterator, range.keysOnly, this.compactor.openIterators);
+  }
+
+  release(value: Uint8Array): void {
+    if (value.length >= MIN_RELEASED_BYTES)
+      CLOSED_PORT.postMessage(null, [value.buffer as ArrayBuffer]);
   }
 
   readView(): ReadView {

@@ -4,7 +4,10 @@ import { END_KEY, generationEnd, parseGeneration, parseStateKey, stateKey } from
 import { damaged, decodeRecord } from './record.js';
 import { StorageError } from './storage.js';
 
-/** Receives verified records of the state, in the order of their keys. */
+/**
+ * Receives verified records of the state, in the order of their keys. A value is valid only during
+ * the call.
+ */
 export type StateVisitor = (key: string, value: Uint8Array) => void;
 
 /** Verifies the checksum of every record of the live state. Throws `storageDamaged`. */
@@ -14,6 +17,7 @@ export async function verifyState(device: Device, head: Head, visit?: StateVisit
     for (const [key, value] of page) {
       const body = decodeRecord(key, value);
       visit?.(parseStateKey(key), body);
+      device.release?.(value);
     }
   }
 }

@@ -73,6 +73,27 @@ t.test(
   },
 );
 
+t.test('an open frees each large record as soon as it has been visited', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'quorate-preload-'));
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }));
+  const state = [1, 2].map(createPack);
+  const storage = await openLevelStorage({ ...OPTIONS, directory });
+  await storage.write(
+    batch({ hardState: hard(1, 0, 0), entries: run(1, 2, 1), state, applied: meta(2, 1) }),
+  );
+  await storage.close();
+
+  const visited: Uint8Array[] = [];
+  const visit = (_key: string, value: Uint8Array): void => void visited.push(value);
+  const reopened = await openLevelStorage({ ...OPTIONS, directory, visitState: () => visit });
+  t.same(
+    visited.map(({ length }) => length),
+    [0, 0],
+  );
+  t.equal(reopened.getState(finishedKey(1))?.length, state[0]?.value.length);
+  await reopened.close();
+});
+
 t.test('a pack of a newer build is left to the restore, which reports it', async (t) => {
   const preload = new FinishedPreload();
   const visit = preload.begin();

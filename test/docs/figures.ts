@@ -122,6 +122,7 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ...rows.map(({ figure, ours, base, ratio }) => row(figure, ours, base, ratio)),
   ],
   'steady-node24': (result) => TABLES.aged(result),
+  week: ({ rows }) => [['', 'this build'], ...rows.map(({ figure, ours }) => row(figure, ours))],
   chats: (result) => TABLES.aged(result),
   lists: (result) => TABLES.aged(result),
   streams: ({ rows }) => [

@@ -48,6 +48,7 @@ interface Results {
   aged: { rows: ({ figure: string } & Record<'ours' | 'base' | 'ratio', Series>)[] };
   waiting: Results['aged'] & { redisMiB: Series };
   streams: { rows: { figure: string; ours: Series; base: Series | null; ratio: Series | null }[] };
+  week: { rows: { figure: string; ours: Series }[] };
   chats: Results['aged'];
   lists: Results['aged'];
   'steady-node24': Results['aged'];

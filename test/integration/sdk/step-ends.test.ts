@@ -12,9 +12,6 @@ import { promisify } from 'node:util';
 import { Mutex } from 'async-mutex';
 import pLimit, { type LimitFunction } from 'p-limit';
 import { type Handler, PostponeError, SuspendedError } from '../../../src/index.js';
-import type { HistoryEntry } from '../../../src/model/history.js';
-import { toEntry } from '../../../src/worker/executors/handler/steps/calls.js';
-import { Replay } from '../../../src/worker/executors/handler/steps/replay.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import { hang, ONCE, raise, START, start } from '../../unit/sdk/step-cluster.js';
@@ -363,15 +360,6 @@ t.test('a step that the cancel has rejected stays rejected behind a busy lock', 
   release();
 
   t.same([await outcomeAfter('5m'), log], ['cancelled', ['refund']]);
-});
-
-t.test('the note of a worker of 0.10.0 does not show that a step had begun', async (t) => {
-  const note = toEntry({ type: 'openAtCancel', index: 0, steps: ['ship'] });
-  const entries = [
-    { kind: 'cancel', name: '' },
-    { ...note, name: 'openAtCancel' },
-  ];
-  t.equal(new Replay(entries as HistoryEntry[]).hadBegunAtCancel('ship'), false);
 });
 
 t.test('a new wait gets the cancel, even if a running step has the same name', async (t) => {

@@ -156,7 +156,7 @@ export class Bodies {
   onCancel(index: number): Call[] {
     const noted = this.#replay.openAtCancel.get(index);
     const rejected = [...this.due].filter((call) => {
-      const wasCalledAfterCancel = noted !== undefined && !noted.steps.has(call.name);
+      const wasCalledAfterCancel = noted !== undefined && !noted.has(call.name);
       return call.isCancellable && (wasCalledAfterCancel || !this.#hasBegun(call));
     });
 
@@ -164,7 +164,7 @@ export class Bodies {
       const kept = new Set(this.#run.open.values());
       for (const call of rejected) kept.delete(call);
       const steps = [...kept].flatMap(({ step, name }) => (step ? name : []));
-      this.#run.note({ type: 'openAtCancel', index, steps, mayHaveBegun: true }, 'openAtCancel');
+      this.#run.note({ type: 'openAtCancel', index, steps }, 'openAtCancel');
     }
     return rejected;
   }

@@ -64,16 +64,8 @@ export type Note =
    * The run has timed out. That is a failed try of these steps, unless they still get an outcome.
    */
   | { readonly type: 'timedOut'; readonly steps: readonly string[] }
-  /**
-   * These steps were open when the handler first got the cancel at `index`. Workers of 0.10.0 omit
-   * `mayHaveBegun`, because their list also has the steps that the cancel has rejected.
-   */
-  | {
-      readonly type: 'openAtCancel';
-      readonly index: number;
-      readonly steps: readonly string[];
-      readonly mayHaveBegun?: true;
-    }
+  /** These steps were open when the handler first got the cancel at `index`. */
+  | { readonly type: 'openAtCancel'; readonly index: number; readonly steps: readonly string[] }
   /** The parts that JSON cannot hold, of the value that the step with this name stores next. */
   | { readonly type: 'parts'; readonly parts: readonly StoredPart[] }
   /** From managers: the backoff at the entry's `ref` waits for a long limit or hold (HELD_NOTE). */
@@ -143,7 +135,7 @@ export class Replay {
    */
   restartIndex = -1;
   /** The names of the steps that were open at a cancel, by the index of that cancel. */
-  readonly openAtCancel = new Map<number, { steps: ReadonlySet<string>; mayHaveBegun: boolean }>();
+  readonly openAtCancel = new Map<number, ReadonlySet<string>>();
   readonly #parts = new Map<string, readonly StoredPart[]>();
   /** The longest known await outside the steps, in milliseconds, or 0. */
   awaitedMs = 0;
@@ -208,7 +200,7 @@ export class Replay {
    */
   hadBegunAtCancel(name: string): boolean {
     const noted = this.cancelIndex === null ? undefined : this.openAtCancel.get(this.cancelIndex);
-    return noted?.mayHaveBegun === true && noted.steps.has(name);
+    return noted?.has(name) === true;
   }
 
   /** The steps that have failed for good before this index, and may still have chunks. */
@@ -333,10 +325,7 @@ export class Replay {
         for (const step of note.steps) this.timedOutSteps.add(step);
         return null;
       case 'openAtCancel':
-        this.openAtCancel.set(note.index, {
-          steps: new Set(note.steps),
-          mayHaveBegun: note.mayHaveBegun === true,
-        });
+        this.openAtCancel.set(note.index, new Set(note.steps));
         return null;
       case 'parts':
         this.#parts.set(name, note.parts);

@@ -514,9 +514,8 @@ function checkNodes(state: ClusterState): void {
   invariant(labels === 0, 'the index of labels holds what nodes have, no more', labels);
 }
 
-/** Before cluster version 8, a node could pass to a narrower token together with its attempts. */
-function checkScope({ version }: ClusterState, { id, queues, assigned }: NodeEntry): void {
-  if (queues === undefined || version.number < 8) return;
+function checkScope({ id, queues, assigned }: NodeEntry): void {
+  if (queues === undefined) return;
   const isCovered = (name: string): boolean =>
     queues.some((pattern) =>
       pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : name === pattern,
@@ -530,7 +529,7 @@ function checkScope({ version }: ClusterState, { id, queues, assigned }: NodeEnt
 }
 
 function checkUsed(state: ClusterState, node: NodeEntry): void {
-  checkScope(state, node);
+  checkScope(node);
   const sum = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   const devices = new Map<string, number>();
   let previousEpoch = 0;

@@ -271,7 +271,7 @@ await runInBed(async (bed) => {
     await client.cluster.finishUpgrade();
     const second = file.package;
     file.package = packBuild(home('old.tgz'), { version: '0.10.0' });
-    t.match(await apply(), { code: 1, stdout: '', stderr: containing('cannot read the data') });
+    t.match(await apply(), { code: 2, stdout: '', stderr: containing('installs only release') });
     file.package = second;
   });
 

@@ -23,7 +23,7 @@ export function withSecrets(
   // A third party's worker may have taken over the node after the task was placed there.
   const node = nodes.get(status.nodeId as NodeId);
   if (node === undefined || !isOwnWorker(node.capabilities?.features)) return assignment;
-  // Before cluster version 8, a node could pass to a narrower token together with its attempts.
+  // Placement checks the node's scope too, but a secret that has been sent cannot be taken back.
   if (findOutOfScope(scopeOf(node), task) !== null) return assignment;
 
   const values = listSecretIds(options).flatMap((id) => {

@@ -170,7 +170,7 @@ t.test(
     const cases: [string, Uint8Array][] = [
       ['badMagic', Buffer.from('GET /v1/tasks HTTP/1.1\r\nhost: x\r\n\r\n')],
       ['version', Buffer.concat([PREAMBLE.subarray(0, 7), Uint8Array.of(200)])],
-      // The unpublished builds 0.1.0 to 0.3.0.
+      // Lower versions of the protocol are refused too.
       ['version', Buffer.concat([Buffer.from('QUORATE\x03'), frame('hello', json(HELLO))])],
       ['version', Buffer.concat([Buffer.from('QUORATE\x02'), frame('hello', json(HELLO))])],
       ['wrongCluster', greeting({ clusterId: 'other' })],

@@ -18,6 +18,8 @@ const CHECKSUM_BYTES = 4;
 const MAX_IDENTITY_BYTES = BLOCK_BYTES - IDENTITY_OFFSET - CHECKSUM_BYTES;
 /** The file has four blocks: the header, two slots and the note. */
 const BLOCKS = 4;
+/** A file without the note is not damaged. Its header is read, and its format is then refused. */
+const OLD_FORMAT_BLOCKS = 3;
 const NOTE_BLOCK = 3;
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
 
@@ -119,7 +121,9 @@ export function parsePositionFile(
 }
 
 function parseHeader(content: Buffer): Buffer | null {
-  const isComplete = content.byteLength === BLOCKS * BLOCK_BYTES;
+  const isComplete =
+    content.byteLength === BLOCKS * BLOCK_BYTES ||
+    content.byteLength === OLD_FORMAT_BLOCKS * BLOCK_BYTES;
   if (!isComplete || !content.subarray(0, MAGIC.length).equals(MAGIC)) return null;
 
   const length = content.readUInt32BE(LENGTH_OFFSET);

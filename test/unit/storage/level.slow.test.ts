@@ -190,7 +190,7 @@ t.test('an unknown format version is refused before LevelDB is opened', async (t
 
   await t.rejects(open(directory), {
     code: 'formatVersion',
-    message: /format version 9; this version of Quorate reads 6/,
+    message: /format version 9; this version of Quorate reads 7/,
   });
 
   // In that format the position file had no note.

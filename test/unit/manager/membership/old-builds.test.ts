@@ -1,0 +1,32 @@
+/** Managers whose releases cannot share a cluster are refused before either changes anything. */
+import { createJoinIntent } from '../../../../src/manager/bootstrap/join-intent.js';
+import { OLDEST_VERSION } from '../../../../src/model/versions.js';
+import type { Transport } from '../../../../src/protocol/transport.js';
+import t from '../../../exact-tap.js';
+import { SimRandom } from '../../../sim/random.js';
+import { VirtualCluster } from '../helpers.js';
+
+t.test('a build that does not know the cluster version is not admitted', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const addresses = { peer: 'm4:7201', api: 'http://m4:7101' };
+  const manager = { clusterId: 'virtual', name: 'm4', key: 'k', labels: {}, ...addresses };
+  const join = (build: object) =>
+    sim.wait(sim.call(sim.leader, 'joinCluster', { body: { ...manager, ...build } }));
+  const refusal = { code: 'invalidRequest', message: /Start Quorate 0\.12\.0 or a newer/ };
+
+  await t.rejects(join({}), refusal);
+  await t.rejects(join({ maxVersion: OLDEST_VERSION.number - 1 }), refusal);
+  t.equal(sim.leader.replica.members.managers.length, 3);
+
+  await t.resolves(join({ maxVersion: OLDEST_VERSION.number }));
+});
+
+t.test('this build does not prepare to join a cluster of an unsupported release', async (t) => {
+  const response = { name: 'm1', clusterId: 'old', version: '0.11.0' };
+  const transport = { call: async () => ({ kind: 'ok', response }) } as unknown as Transport;
+
+  await t.rejects(createJoinIntent(transport, 'http://m1:7101', new SimRandom(1)), {
+    code: 'invalidRequest',
+    message: /m1 at http:\/\/m1:7101 runs Quorate 0\.11\.0/,
+  });
+});

@@ -239,9 +239,16 @@ export interface InstanceStatus {
 export const isAdoptable = (run: { readonly type: string }, exclusive: boolean): boolean =>
   run.type === 'container' && !exclusive;
 
-// `probation` is stored only if it is false, because older records lack the field.
-const { probation: _probation, ...storedUpdate } = SERVICE_ROWS.update.default;
+// `probation` and `warmUp` are stored only if they differ from their defaults.
+const {
+  probation: _probation,
+  warmUp: DEFAULT_WARM_UP_MS,
+  ...storedUpdate
+} = SERVICE_ROWS.update.default;
 export const DEFAULT_UPDATE = storedUpdate;
+
+export const getWarmUpMs = ({ update }: ServiceSettings): number =>
+  update.warmUp ?? DEFAULT_WARM_UP_MS;
 
 /** The first mount to which only one instance at a time may write, if there is one. */
 export const findSingleWriterMount = ({ run }: Pick<TaskTemplate, 'run'>): Mount | undefined =>
@@ -280,7 +287,10 @@ export interface ServiceSettings {
   readonly replicas: number | null;
   /** The label over whose values instances are spread, or null. */
   readonly spreadBy: string | null;
-  readonly update: Readonly<typeof DEFAULT_UPDATE> & { readonly probation?: false };
+  readonly update: Readonly<typeof DEFAULT_UPDATE> & {
+    readonly probation?: false;
+    readonly warmUp?: number;
+  };
   /** Services of one application that have the same update group are updated one at a time. */
   readonly updateGroup?: string | null;
   readonly route: ServiceRoute | null;

@@ -1,8 +1,8 @@
 /** The words in which the command line and the dashboard describe a probation. */
 import { formatNames } from '../model/counts.js';
 import { summarizeError } from '../model/error-text.js';
-import { WARM_UP_MS } from '../model/probation.js';
-import type { ProbationView } from './schemas/probation.js';
+import { STRIKES_TO_FAIL, SUCCESSES_TO_PASS } from '../model/probation.js';
+import type { HandlerProbationView, ProbationView } from './schemas/probation.js';
 
 const MAX_NAMED_HANDLERS = 50;
 
@@ -10,27 +10,47 @@ export const HANDLER_STATE_TEXTS = {
   failed: 'failed',
   comparing: 'being compared with the old version',
   inconclusive: 'had errors, but the comparison was inconclusive',
-  untried: 'not tried by a complete job',
+  untried: 'not tried',
   notCompared: 'not compared',
+  working: 'worked, but had too few tasks to pass',
   passed: 'passed',
-} satisfies Record<ProbationView['handlers'][number]['state'], string>;
+} satisfies Record<HandlerProbationView['state'], string>;
 
 export const NOTHING_COMPARED =
-  'nothing was compared, because no old worker with an SDK of 0.10.0 or later ran beside the new version. To keep an old worker during an update, run at least two replicas, or set update.maxSurge to 1 and update.maxUnavailable to 0. An exclusive service or the only writer of a volume can do neither';
+  'nothing was compared, because no old worker ran beside the new version. To keep an old worker during an update, run at least two replicas, or set update.maxSurge to 1 and update.maxUnavailable to 0. An exclusive service or the only writer of a volume can do neither';
 
 /** Follows the reason of a rollout that probation has failed. */
-export const ADVICE_FOR_GOOD_RELEASE = `If the release is good and only needs more than ${WARM_UP_MS / 1000} s to warm up, start its worker after the warm-up. If it cannot work beside the old version, for example because the database has no connections to spare, set update.maxSurge to 0. To deploy it without this check, set update.probation to false`;
+export const ADVICE_FOR_GOOD_RELEASE =
+  'If the release is good and only needs longer to warm up, raise update.warmUp. If it cannot work beside the old version, for example because the database has no connections to spare, set update.maxSurge to 0. To deploy it without this check, set update.probation to false';
+
+function describeAwaited({
+  handler,
+  successes,
+  strikes,
+  isWarmingUp,
+}: HandlerProbationView): string {
+  const counts = `${successes} of ${SUCCESSES_TO_PASS} successes, ${strikes} of ${STRIKES_TO_FAIL} strikes`;
+  const warmUp = isWarmingUp ? '; it has failed, but may still be warming up' : '';
+  return `handler ${handler} (${counts}${warmUp})`;
+}
+
+/** Says for which handlers the rollout is waiting, or returns null if there are none. */
+export function describeProbationWait(probation?: ProbationView): string | null {
+  const awaited = probation?.handlers.filter(({ state }) => state === 'comparing') ?? [];
+  if (awaited.length === 0) return null;
+  return `waiting for tasks to succeed on the new version: ${awaited.map(describeAwaited).join(', ')}`;
+}
 
 /** Warns if tasks have failed only on the new version, although that has not failed the rollout. */
-function describeSuspects(handlers: ProbationView['handlers']): string[] {
+function describeSuspects(handlers: readonly HandlerProbationView[]): string[] {
   if (handlers.some(({ state }) => state === 'failed')) return [];
 
   return handlers
-    .filter(({ state, taskIds }) => state === 'inconclusive' && taskIds.length > 0)
-    .map(
-      ({ handler, taskIds }) =>
-        `warning: handler ${handler} may be broken, because ${formatNames('task', taskIds)} failed on this version and then succeeded on the old version. That was too little evidence for a rollback. Check quorate failures, and go back with quorate applications rollback if necessary`,
-    );
+    .filter(({ mayBeBroken }) => mayBeBroken)
+    .map(({ handler, taskId }) => {
+      const subject = taskId === null ? 'a task' : `task ${taskId}`;
+      return `warning: handler ${handler} may be broken, because ${subject} failed on this version while the old version worked. That was too little evidence for a rollback. Check quorate failures, and go back with quorate applications rollback if necessary`;
+    });
 }
 
 /** One line for each state that a handler has, such as `passed: handlers mail, report`. */

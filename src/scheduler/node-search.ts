@@ -6,7 +6,7 @@
  * - An *outlier* is a node on which a kind of task fails more often than elsewhere, for example
  *   because its disk is full. Such tasks prefer other nodes. An outlier still gets one of them now
  *   and then, so that the cluster notices when the node has recovered.
- * - During a rollout of workers, a few tasks prefer the new version, and others may exclude that
+ * - During a rollout of workers, each task prefers one of the versions, and some exclude the new
  *   version (cluster/queries/probation.ts).
  *
  * A *class* consists of the tasks of one queue with the same requirements. A class or task that has
@@ -106,13 +106,13 @@ export class NodeSearch {
 
   /** Like `find`, but first tries the nodes that a selective task prefers. */
   findPreferred(task: WaitingTask, query: NodeQuery): IndexedNode | null {
-    const inRollout = this.#rollouts?.findPreferred(task, query);
+    const prefers = (node: NodeEntry): boolean => this.#prefers(task, node);
+    const inRollout = this.#rollouts?.findPreferred(task, query, prefers);
     if (inRollout) return inRollout;
 
     const outlier = hasAttempts(task) ? null : this.#findOutlierToTry(task, query);
     if (outlier !== null) return outlier;
 
-    const prefers = (node: NodeEntry): boolean => this.#prefers(task, node);
     return this.find(task, { ...query, accepts: prefers }) ?? this.find(task, query);
   }
 

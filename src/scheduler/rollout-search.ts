@@ -1,20 +1,21 @@
 /*
  * The part of a pass's search for nodes (node-search.ts) that follows the rollouts of workers. The
- * rules are in cluster/queries/probation.ts. They allow only a few trials at a time, so this class
- * also counts the tasks that are on their way to new workers, and that the state does not show yet.
+ * rules are in cluster/queries/probation.ts. They may allow only one task at a time, so this class
+ * also notes the tasks that are on their way to new workers, and that the state does not show yet.
  */
 
 import { listServiceWorkers } from '../cluster/queries/instance-workers.js';
 import {
   findRolloutExclusion,
   getRole,
+  getTallyKey,
   isPreferredInRollout,
   needsRouting,
 } from '../cluster/queries/probation.js';
 import { findStandbyVersion } from '../cluster/queries/standby-workers.js';
 import type { NodeEntry, Requirements } from '../cluster/state/entries.js';
 import { handlerOf } from '../model/model.js';
-import { addTo, addToSum } from '../model/multimap.js';
+import { addTo } from '../model/multimap.js';
 import type { Service } from '../model/service.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
 import type { IndexedNode } from './nodes/node-group.js';
@@ -28,8 +29,8 @@ export class RolloutSearch {
   readonly #newWorkers = new Set<NodeEntry>();
   /** The services whose unproven workers have each handler. */
   readonly #services = new Map<string, Set<Service>>();
-  /** For each handler, the tasks that this pass or a batch in flight gives to new workers. */
-  readonly #planned = new Map<string, number>();
+  /** The tallies of the tasks that this pass or a batch in flight gives to new workers. */
+  readonly #planned = new Set<string>();
   /** The handlers of the workers on standby. */
   readonly #standbyHandlers = new Set<string>();
 
@@ -44,9 +45,9 @@ export class RolloutSearch {
 
         if (role === 'new') this.#newWorkers.add(node);
         for (const name of node.capabilities?.handlers ?? []) addTo(this.#services, name, service);
-        for (const task of inFlight.assignedTo(node)) this.onPlaced(task, node);
       }
     }
+    for (const { task, node } of inFlight.listAssigned()) this.onPlaced(task, node);
 
     for (const id of state.services.returningWorkers.keys()) {
       const standbyVersion = findStandbyVersion(state, id);
@@ -65,34 +66,44 @@ export class RolloutSearch {
     return this.#standbyHandlers.has(nameOf(task));
   }
 
-  findPreferred(task: WaitingTask, query: NodeQuery): IndexedNode | null {
+  /** `usuallyPrefers` is false for a node that is failing, or on which the task has failed. */
+  findPreferred(
+    task: WaitingTask,
+    query: NodeQuery,
+    usuallyPrefers: (node: NodeEntry) => boolean,
+  ): IndexedNode | null {
     if (!this.concerns(task)) return null;
 
     const { state, nodes } = this.#context;
-    const planned = this.#planned.get(nameOf(task)) ?? 0;
+    const hasPlannedStart = this.#planned.has(tallyOf(task));
     const preferred = new Set(
-      this.#workers.filter((node) => isPreferredInRollout(state, task, node, planned)),
+      this.#workers.filter((node) => isPreferredInRollout(state, task, node, hasPlannedStart)),
     );
     if (preferred.size === 0) return null;
 
-    const accepts = (node: NodeEntry): boolean =>
-      preferred.has(node) && (query.accepts?.(node) ?? true);
+    // A task returns to a repair even if it has failed there, because the repair may have been cold.
+    const accepts = (node: NodeEntry): boolean => {
+      if (!preferred.has(node)) return false;
+      return this.#newWorkers.has(node) ? (query.accepts?.(node) ?? true) : usuallyPrefers(node);
+    };
     return nodes.findBest({ ...query, accepts });
   }
 
   /** Also records when the scheduler must look at the task again. */
   excludes(task: WaitingTask, node: NodeEntry): boolean {
     const context = this.#context;
-    const planned = this.#planned.get(nameOf(task));
-    const exclusion = findRolloutExclusion(context.state, task, node, planned);
+    const hasPlannedStart = this.#planned.has(tallyOf(task));
+    const exclusion = findRolloutExclusion(context.state, task, node, hasPlannedStart);
     if (exclusion?.until !== undefined)
       context.exclusionEndsAt = Math.min(context.exclusionEndsAt, exclusion.until);
     return exclusion !== null;
   }
 
-  onPlaced(task: Requirements, node: NodeEntry): void {
-    if (this.#newWorkers.has(node)) addToSum(this.#planned, nameOf(task), 1);
+  onPlaced(task: WaitingTask, node: NodeEntry): void {
+    if (this.#newWorkers.has(node)) this.#planned.add(tallyOf(task));
   }
 }
 
 const nameOf = ({ run }: Requirements): string => handlerOf(run) ?? '';
+
+const tallyOf = (task: WaitingTask): string => `${getTallyKey(task).isWoken} ${nameOf(task)}`;

@@ -2,11 +2,12 @@
 import type { HandlerContext } from '../../src/protocol/handlers.js';
 import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
 import { type Application, type Figures, range, type Scenario } from './scenario.js';
-import { type Program, Shop } from './shop.js';
+import { type JobOptions, type Program, Shop } from './shop.js';
 
 const JOBS_PER_SECOND = 2;
 /** Two replicas are replaced in about 21 s. A cold worker may delay that. */
 const GOOD_RELEASE = { rolloutSeconds: 45, longestSeconds: 10 };
+const SLOW_VERDICT = 'a verdict needs six strikes after the warm-up, with one task at a time';
 
 const worker = (program: string, fields: ServiceDefinition = {}) => ({
   worker: { command: [program], ...fields },
@@ -38,7 +39,7 @@ async function update(
   await shop.open(before);
   // The old version may need to warm up too.
   await app.cluster.advance('20s');
-  shop.setLoad(JOBS_PER_SECOND, () => app.client.submit('mail', getInput()));
+  shop.setLoad(JOBS_PER_SECOND, () => shop.submit('mail', getInput()));
   await shop.elapse(2000);
 
   await change();
@@ -70,7 +71,11 @@ const COLD_STARTS: Scenario[] = [
     },
   },
   warmUp('a cache fills for 20 s', 20_000),
-  warmUp('a cache fills for 29 s', 29_000),
+  {
+    ...warmUp('a cache fills for 29 s', 29_000),
+    max: { ...GOOD_RELEASE, rolloutSeconds: 50 },
+    worse: { before: { rolloutSeconds: 42 }, why: 'after a strike, a pass needs three successes' },
+  },
   {
     name: 'probation: a new key is valid after 10 s',
     max: GOOD_RELEASE,
@@ -141,7 +146,7 @@ async function repair(app: Application, options: Repair) {
   const ids: string[] = [];
   await shop.open(worker('v1'));
   shop.setLoad(JOBS_PER_SECOND, async () => {
-    const { id } = await app.client.submit('report', null, { maxAttempts });
+    const { id } = await shop.submit('report', null, { maxAttempts });
     if (shop.hasWorker('v2')) ids.push(id);
   });
   await shop.elapse(5000);
@@ -168,7 +173,7 @@ const REPAIRS: Scenario[] = [
   },
   {
     name: 'probation: the same repair on workers with ten slots',
-    max: { ...REPAIRED, longestSeconds: 163 },
+    max: { ...REPAIRED, longestSeconds: 120 },
     worse: {
       before: { longestSeconds: 73 },
       why: 'the 51 jobs that used to fail now wait for a slot of the repair',
@@ -177,7 +182,11 @@ const REPAIRS: Scenario[] = [
   },
   {
     name: 'probation: the same repair for jobs with one attempt',
-    max: REPAIRED,
+    max: { ...REPAIRED, failed: 14, failedOnceUp: 3 },
+    worse: {
+      before: { failed: 11, failedOnceUp: 0 },
+      why: 'the old version counts as broken only after it has failed three tasks',
+    },
     run: (app) => repair(app, { maxAttempts: 1 }),
   },
   {
@@ -211,7 +220,7 @@ const REPAIRS: Scenario[] = [
     async run(app) {
       const shop = openRepair(app, AFTER_SLEEP, 100);
       await shop.open(worker('v1'));
-      await Promise.all(range(30).map((n) => app.client.submit('report', n)));
+      await Promise.all(range(30).map((n) => shop.submit('report', n)));
       await shop.elapse(2000);
 
       const figures = await shop.deploy(worker('v2'));
@@ -224,11 +233,8 @@ const REPAIRS: Scenario[] = [
 function breakHandler(name: string, fields: ServiceDefinition): Scenario {
   return {
     name: `probation: ${name}`,
-    max: { rolloutSeconds: 40, longestSeconds: 7, brokenRuns: 30 },
-    worse: {
-      before: { rolloutSeconds: 6, longestSeconds: 1, brokenRuns: 16 },
-      why: 'the verdict waits for 30 s, because a good version may need that long to warm up',
-    },
+    max: { rolloutSeconds: 50, longestSeconds: 2, brokenRuns: 15 },
+    worse: { before: { rolloutSeconds: 35 }, why: SLOW_VERDICT },
     async run(app) {
       let brokenRuns = 0;
       const shop = new Shop(app, {
@@ -242,7 +248,98 @@ function breakHandler(name: string, fields: ServiceDefinition): Scenario {
   };
 }
 
+interface Release {
+  /** The code of the handler in each version. */
+  readonly v1?: Code;
+  readonly v2: Code;
+  readonly shape?: Shape;
+  readonly job?: JobOptions;
+  readonly perSecond?: number;
+  /** How many jobs arrive together. */
+  readonly burstSize?: number;
+}
+
+/** The inputs are the numbers from 0 on. */
+type Code = (input: number) => unknown;
+
+async function release(app: Application, options: Release) {
+  const { v1 = () => {}, v2, shape = PLAIN, job, perSecond = JOBS_PER_SECOND } = options;
+  const toProgram =
+    (code: Code): Program =>
+    () => ({
+      mail: (input: number, context: HandlerContext) =>
+        shape(async () => void (await code(input)), context),
+    });
+  const shop = new Shop(app, { v1: toProgram(v1), v2: toProgram(v2) });
+  await shop.open(worker('v1'));
+
+  let count = 0;
+  const submit = () => shop.submit('mail', count++, job);
+  shop.setLoad(perSecond, () => Promise.all(range(options.burstSize ?? 1).map(submit)));
+  await shop.elapse(2000);
+
+  const figures = await shop.deploy(worker('v2'));
+  await shop.finish();
+  return figures;
+}
+
+async function releaseBroken(app: Application, options: Release) {
+  const { rolledBack, rolloutSeconds } = await release(app, options);
+  return { rolloutSeconds, gotThrough: 1 - rolledBack };
+}
+
+/** Both versions reject the inputs that are multiples of `period`. */
+function releaseAmongBadInputs(app: Application, period: number, options: Partial<Release> = {}) {
+  const code: Code = (input) => {
+    if (input % period === 0) throw new app.sdk.NonRetryableError('no such address');
+  };
+  return release(app, { v1: code, v2: code, ...options });
+}
+
+const BAD_INPUTS: Scenario[] = [
+  {
+    name: 'probation: a good release rejects every third input',
+    max: { ...GOOD_RELEASE, failed: 30 },
+    run: (app) => releaseAmongBadInputs(app, 3),
+  },
+  {
+    name: 'probation: a good release rejects the first input of every burst',
+    max: { ...GOOD_RELEASE, failed: 5 },
+    run: (app) => releaseAmongBadInputs(app, 5, { perSecond: 0.1, burstSize: 5 }),
+  },
+];
+
 const BROKEN_RELEASES: Scenario[] = [
+  {
+    name: 'probation: a step of the new worker throws',
+    max: { rolloutSeconds: 65, longestSeconds: 4 },
+    worse: { before: { rolloutSeconds: 41 }, why: SLOW_VERDICT },
+    run: (app) => releaseBroken(app, { v2: throws, shape: IN_STEP }),
+  },
+  {
+    name: 'probation: the new worker throws, and a job arrives every 10 s',
+    max: { rolloutSeconds: 200, longestSeconds: 2 },
+    worse: { before: { rolloutSeconds: 49 }, why: SLOW_VERDICT },
+    run: (app) => releaseBroken(app, { v2: throws, perSecond: 0.1 }),
+  },
+  {
+    name: 'probation: the new worker throws, and the backoff is ten minutes',
+    max: { rolloutSeconds: 50, longestSeconds: 601 },
+    run: (app) => releaseBroken(app, { v2: throws, job: { backoff: { delay: '10m' } } }),
+  },
+  {
+    name: 'probation: the new worker fails nine inputs in ten',
+    max: { rolloutSeconds: 50, longestSeconds: 2 },
+    run: (app) => releaseBroken(app, { v2: (input) => input % 10 === 0 || throws() }),
+  },
+  {
+    name: 'probation: the new worker throws a NonRetryableError for every job',
+    max: { failed: 13, rolloutSeconds: 50, longestSeconds: 1 },
+    run: (app) =>
+      releaseBroken(app, {
+        v2: () => Promise.reject(new app.sdk.NonRetryableError('401 Unauthorized')),
+      }),
+  },
   breakHandler('the new worker throws', {}),
   breakHandler('the new worker throws, with a minHealthyTime of 2 minutes', {
     update: { minHealthyTime: '2m' },
@@ -264,8 +361,8 @@ async function breakTwoHandlers(app: Application, { v1, v2, maxAttempts }: Payme
   });
   await shop.open(worker('v1'));
   shop.setLoad(JOBS_PER_SECOND, async () => {
-    await app.client.submit('mail');
-    await app.client.submit('charge', null, { maxAttempts });
+    await shop.submit('mail');
+    await shop.submit('charge', null, { maxAttempts });
   });
   await shop.elapse(2000);
 
@@ -274,13 +371,11 @@ async function breakTwoHandlers(app: Application, { v1, v2, maxAttempts }: Payme
   return { gotThrough: 1 - rolledBack };
 }
 
-const SLOW_VERDICT = 'a trial may save its retry for the end of the warm-up';
-
 const TWO_HANDLERS: Scenario[] = [
   {
     name: 'probation: a broken release also fails payments with a NonRetryableError',
-    max: { failed: 10, longestSeconds: 7 },
-    worse: { before: { longestSeconds: 1 }, why: SLOW_VERDICT },
+    max: { failed: 13, longestSeconds: 2 },
+    worse: { before: { failed: 4 }, why: 'each handler is judged by itself' },
     run: (app) =>
       breakTwoHandlers(app, {
         v1() {},
@@ -292,8 +387,7 @@ const TWO_HANDLERS: Scenario[] = [
   },
   {
     name: 'probation: a broken release also fails payments of 2 s that have one attempt',
-    max: { longestSeconds: 7 },
-    worse: { before: { longestSeconds: 2 }, why: SLOW_VERDICT },
+    max: { longestSeconds: 3 },
     run: (app) =>
       breakTwoHandlers(app, { v1: () => app.cluster.sleep('2s'), v2: throws, maxAttempts: 1 }),
   },
@@ -326,7 +420,7 @@ async function deployAmongDeclines(
   await shop.open(worker('v1'));
 
   let orders = 0;
-  const submit = () => app.client.submit('charge', ++orders, { maxAttempts: 1 });
+  const submit = () => shop.submit('charge', ++orders, { maxAttempts: 1 });
   shop.setLoad(JOBS_PER_SECOND, async () => {
     const hasBegun = firstBatch === 'beforeApply' || shop.hasWorker('v2');
     if (hasBegun && orders < 40 * batchSize) await Promise.all(range(batchSize).map(submit));
@@ -368,39 +462,36 @@ async function deployDuringBurst(app: Application, shape: Shape, coldMs: number)
   await shop.open(worker('v1'));
   await shop.apply(worker('v2'));
   await shop.until(() => shop.hasWorker('v2'));
-  await Promise.all(range(10).map((n) => app.client.submit('mail', n)));
+  await Promise.all(range(10).map((n) => shop.submit('mail', n)));
 
   const figures = await shop.untilRolledOut();
   await shop.finish();
   return figures;
 }
 
+const NO_FURTHER_JOB = 'the rollout waits for 60 s after a failure, and no further job comes';
 const NO_BURST = 'behind a backlog, the jobs do not start together';
 
 const BURSTS: Scenario[] = [
   {
     name: 'probation: a burst of jobs meets a connect of 8 s, and no further job comes',
-    max: { rolloutSeconds: 45, longestSeconds: 31 },
-    worse: {
-      before: { longestSeconds: 2 },
-      why: 'one job waits for the end of the warm-up, and shows that the release is good',
-    },
+    max: { rolloutSeconds: 75, longestSeconds: 3 },
+    worse: { before: { rolloutSeconds: 42 }, why: NO_FURTHER_JOB },
     run: (app) => deployDuringBurst(app, PLAIN, 8000),
   },
   {
     name: 'probation: the same burst of jobs with a step',
-    max: GOOD_RELEASE,
+    max: { ...GOOD_RELEASE, rolloutSeconds: 75 },
+    worse: { before: { rolloutSeconds: 45 }, why: NO_FURTHER_JOB },
     run: (app) => deployDuringBurst(app, IN_STEP, 8000),
   },
   {
     name: 'probation: the same burst meets a worker that always throws',
-    max: { rolloutSeconds: 45, longestSeconds: 31 },
+    max: { rolloutSeconds: 75, longestSeconds: 3, gotThrough: 1 },
     worse: {
-      before: { rolloutSeconds: 31, longestSeconds: 2 },
-      why: 'one job waits for the end of the warm-up, and shows that the release is broken',
+      before: { rolloutSeconds: 41, gotThrough: 0 },
+      why: 'after a single burst, a broken version looks like a cold version, so apply only warns',
     },
-    // With one slot, this burst gives too little evidence.
-    under: { oneSlot: { max: { gotThrough: 1 } } },
     async run(app) {
       const { rolledBack, ...figures } = await deployDuringBurst(app, PLAIN, Infinity);
       return { ...figures, gotThrough: 1 - rolledBack };
@@ -412,6 +503,15 @@ const STOP_FIRST = { update: { maxSurge: 0 } };
 
 /** These releases follow the advice that `apply` gives when probation has rolled them back. */
 const ADVISED: Scenario[] = [
+  {
+    name: 'probation: a cache fills for 70 s, and warmUp allows that',
+    max: { rolloutSeconds: 95, longestSeconds: 2 },
+    run(app) {
+      const shop = new Shop(app, { v1: WORKS, v2: mailer((ageMs) => ageMs >= 70_000) });
+      const change = () => shop.apply(worker('v2', { update: { warmUp: '80s' } }));
+      return update(app, shop, worker('v1'), change);
+    },
+  },
   {
     name: 'probation: the worker starts after a warm-up of 45 s',
     max: { rolloutSeconds: 120, longestSeconds: 3 },
@@ -448,7 +548,8 @@ export const scenarios: Scenario[] = [
   ...COLD_STARTS,
   ...BROKEN_RELEASES,
   ...TWO_HANDLERS,
+  ...BAD_INPUTS,
   ...DECLINED_CARDS,
-  ...BURSTS.map((scenario) => ({ ...scenario, under: { ...scenario.under, backlog: NO_BURST } })),
+  ...BURSTS.map((scenario) => ({ ...scenario, under: { backlog: NO_BURST } })),
   ...ADVISED,
 ];

@@ -21,6 +21,11 @@ const DEFAULT_SLOTS = 10;
 /** The outcome of a process that has been stopped. It is plain data, so it suits every build. */
 const STOPPED = createOutcome('cancelled', {});
 
+export interface JobOptions {
+  readonly maxAttempts?: number;
+  readonly backoff?: { readonly delay: string };
+}
+
 export interface ShopProcess {
   readonly program: string;
   /** How long the process has been running. */
@@ -42,6 +47,7 @@ export class Shop {
   readonly #programs: Record<string, Program>;
   readonly #slots: number;
   readonly #instances = new Set<Instance>();
+  #jobCount = 0;
   #load: { readonly everyMs: number; dueAt: number; submit(): PromiseLike<unknown> } | null = null;
 
   /** A program that is not listed, such as a web server, runs without a worker. */
@@ -71,6 +77,11 @@ export class Shop {
 
   hasWorker(program: string): boolean {
     return [...this.#instances].some((each) => each.program === program && each.worker !== null);
+  }
+
+  /** A task's id decides which version gets the task, so random ids would change the figures. */
+  submit(name: string, input: unknown = null, options: JobOptions = {}) {
+    return this.#app.client.submit(name, input, { id: `job-${this.#jobCount++}`, ...options });
   }
 
   /** Calls `submit` whenever time passes, until `finish` is called. */

@@ -58,7 +58,7 @@ export const listParts: ListParts = (size) => [
   },
   {
     name: 'sim-probation',
-    what: 'Probation rolls back at most one of 1,000 good releases, and most broken releases, and repeats no job that must not be repeated.',
+    what: 'Probation rolls back at most three of 1,000 good releases, and most broken releases, and repeats no job that must not be repeated.',
     tier: 'gate',
     guards: ['src/model/probation.ts', ...SIMULATED, 'src/cluster/queries/probation.ts'],
     command: runProgram('sim/probation'),

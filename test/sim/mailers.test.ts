@@ -14,7 +14,11 @@ const FIRST = Number(process.env['FIRST_SEED'] ?? 1);
 const SEEDS = Number(process.env['PROBATION_SEEDS'] ?? 2);
 
 slow.test('probation runs no job more often than its rules allow', async (t) => {
-  const sums = { extraRuns: 0, singleAttemptsOnProbation: 0, finalErrorsOnProbation: 0 };
+  const sums = {
+    lastAttemptsOnProbation: 0,
+    singleAttemptsOnProbation: 0,
+    finalErrorsOnProbation: 0,
+  };
   // Any change of the product changes what a seed does, so more are run until each case was seen.
   const getSeedCount = (): number => (Object.values(sums).includes(0) ? SEEDS + 9 : SEEDS);
 

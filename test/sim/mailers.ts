@@ -29,7 +29,7 @@ export const MAIL = 'mail';
 
 /**
  * A job is `fine` if it succeeds on every good release. A `bad` job always fails. A `declined` job
- * fails once in the usual way, because only a retry can move, and then throws a NonRetryableError.
+ * fails once in the usual way, and then throws a NonRetryableError.
  */
 type Fate = 'fine' | 'bad' | 'declined';
 

@@ -21,8 +21,8 @@ export interface Rollout {
   readonly jobs: readonly Job[];
   /** When the first new worker registered. */
   readonly registeredAt: number;
-  /** How many more failures than `maxAttempts` a job may have because of a move. */
-  readonly extraFailures: number;
+  /** Whether each version calls the code in a step of another name, which has its own tries. */
+  readonly hasStepPerVersion: boolean;
   /** The version whose code always throws, if the other version has no trouble at all. */
   readonly onlyBroken: 'old' | 'new' | null;
   readonly isRolledBack: boolean;
@@ -33,29 +33,10 @@ const PROTECTION_MS = 30_000;
 
 type Checker = (job: Job, rollout: Rollout) => boolean;
 
-const countFailures = ({ calls }: Job): number =>
-  calls.filter(({ outcome }) => outcome === 'failed' || outcome === 'nonRetryable').length;
-
 const hasFailed = ({ task }: Job): boolean => task.state === 'failed';
 
 const beganInProbation = ({ calls: [first] }: Job, { registeredAt }: Rollout): boolean =>
   first !== undefined && first.startedAt > registeredAt;
-
-/**
- * A job that has moved returns to the new version for its last try if nothing works on the old
- * version. If the old version then begins to work, the job moves a second time.
- */
-function hasMovedToRecoveredOld({ calls, task }: Job, { jobs }: Rollout): boolean {
-  const moves = task.attempts.filter(({ outcome }) => outcome === 'rejected');
-  const firstOnNew = calls.find(({ version }) => version === 'new');
-  const last = calls.at(-1);
-  if (moves.length !== 2 || firstOnNew === undefined || last?.version !== 'old') return false;
-
-  return jobs
-    .flatMap((other) => other.calls)
-    .filter(({ version, outcome }) => version === 'old' && outcome === 'succeeded')
-    .some(({ startedAt }) => startedAt > firstOnNew.startedAt && startedAt < last.startedAt);
-}
 
 /** Each function returns whether the job has broken the promise. */
 const PROMISES: Record<string, Checker> = {
@@ -67,9 +48,13 @@ const PROMISES: Record<string, Checker> = {
   'a NonRetryableError is not repeated': ({ calls }) =>
     calls.slice(0, -1).some(({ outcome }) => outcome === 'nonRetryable'),
 
-  'probation adds one run to a job for each move, and no try to a step': (job, rollout) => {
-    const moveCount = hasMovedToRecoveredOld(job, rollout) ? 2 : 1;
-    return countFailures(job) > job.task.maxAttempts + moveCount * rollout.extraFailures;
+  'no job gets an additional attempt, and no step an additional try': (
+    { calls, task },
+    rollout,
+  ) => {
+    const onNew = calls.filter(({ version }) => version === 'new').length;
+    const counts = rollout.hasStepPerVersion ? [onNew, calls.length - onNew] : [calls.length];
+    return Math.max(...counts) > task.maxAttempts;
   },
 
   'a broken version that is rolled back fails no job that may be repeated': (job, rollout) =>

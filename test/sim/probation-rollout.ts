@@ -3,6 +3,9 @@
  * load, the shape of the handler, and the details of some trouble.
  */
 
+import { must } from '../../src/model/invariant.js';
+import { getTally, hasFailedOnNew, hasPassed } from '../../src/model/probation.js';
+import type { Service } from '../../src/model/service.js';
 import type { HandlerContext } from '../../src/protocol/handlers.js';
 import { NonRetryableError } from '../../src/worker/executors/errors.js';
 import { Fleet, getVerdictMs } from '../unit/probation/fleet.js';
@@ -39,8 +42,6 @@ export const BROKEN_TROUBLES = ['none', ...SHARED_TROUBLES] as const;
 export type Trouble = (typeof GOOD_TROUBLES | typeof BROKEN_TROUBLES)[number];
 
 const SHAPES_WITH_STEPS = ['step', 'renamedStep', 'computedStep', 'afterSleep'] as const;
-/** A step gets no additional try. A renamed step is another step, so its two tries are additional. */
-const EXTRA_FAILURES = { plain: 1, afterSleep: 1, step: 0, computedStep: 0, renamedStep: 2 };
 const MAX_WARM_UP_MS = 30_000;
 
 /** Returns whether a call fails on any version. `atMs` counts from the `apply`. */
@@ -146,7 +147,7 @@ export async function playRollout(seed: number, trouble: Trouble, isBroken: bool
       return;
     }
 
-    // Only a retry can move to the old version, so the first call fails in the usual way.
+    // The first call fails in the usual way, so that the final error comes from a retry.
     call.outcome = trouble === 'nonRetryable' && earlier.length > 0 ? 'nonRetryable' : 'failed';
     if (call.outcome === 'nonRetryable') throw new NonRetryableError('no such address');
     throw hasBug ? new TypeError('user is undefined') : new Error('the mail server has refused');
@@ -170,12 +171,13 @@ export async function playRollout(seed: number, trouble: Trouble, isBroken: bool
   await fleet.begin('v2');
   const registeredAt = fleet.nowMs;
 
-  // Only a stepMismatch could still fail a handler that has passed, so the rest is not played.
-  await fleet.until(
-    () => fleet.service.rollout.state !== 'progressing' || fleet.states['mail'] === 'passed',
-  );
+  // Nothing can fail a handler that has passed, so the rest is not played.
+  const key = { handler: 'mail', isWoken: shape === 'afterSleep' };
+  const isDecided = ({ rollout, probation }: Service): boolean =>
+    rollout.state !== 'progressing' || hasPassed(getTally(must(probation, 'it has begun'), key));
+  await fleet.until(() => isDecided(fleet.service));
   const { rollout, probation } = fleet.service;
-  const wasCompared = probation?.handlers.some(({ comparisons }) => comparisons.length > 0);
+  const wasCompared = probation?.tallies.some(hasFailedOnNew);
   const verdictMs = rollout.failure === null ? null : getVerdictMs(fleet);
 
   const onlyBroken = findOnlyBroken(trouble, isBroken);
@@ -184,7 +186,7 @@ export async function playRollout(seed: number, trouble: Trouble, isBroken: bool
   const brokenPromises = listBrokenPromises({
     jobs: await listJobs(fleet, callsByInput),
     registeredAt,
-    extraFailures: EXTRA_FAILURES[shape],
+    hasStepPerVersion: shape === 'renamedStep',
     onlyBroken,
     isRolledBack: verdictMs !== null,
   });

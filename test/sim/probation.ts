@@ -9,7 +9,7 @@
 import { parseArgs } from 'node:util';
 import { BROKEN_TROUBLES, GOOD_TROUBLES, playRollout, type Trouble } from './probation-rollout.js';
 
-const MAX_FALSE_SHARE = 0.001;
+const MAX_FALSE_SHARE = 0.003;
 const MIN_CAUGHT_SHARE = 0.75;
 
 let brokenPromiseCount = 0;

@@ -8,7 +8,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/children.js';
-import { WARM_UP_MS } from '../../src/model/probation.js';
+import { UPDATE_ROWS } from '../../src/model/options/service.js';
 import { cli, TestCluster, temporary, waitFor } from '../e2e/cluster.js';
 import t, { type Test } from '../exact-tap.js';
 import { BUILDS, toMain } from './machine.js';
@@ -208,7 +208,10 @@ async function checkRollouts(t: Test): Promise<void> {
     { code: 1, stderr: /a slip of the pen/ },
     'the first deploy after the upgrade is protected by probation',
   );
-  t.ok(performance.now() - startedAt > WARM_UP_MS, 'the broken version had time to warm up');
+  t.ok(
+    performance.now() - startedAt > UPDATE_ROWS.warmUp.default,
+    'the broken version had time to warm up',
+  );
   await expectVersion(t, site, 4);
 
   await judgeJobs();

@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { RolloutError } from '../../client/rollout.js';
-import { formatProbation } from '../../protocol/probation-text.js';
+import { describeProbationWait, formatProbation } from '../../protocol/probation-text.js';
 import type { ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
 import { printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';
@@ -39,7 +39,8 @@ export function createProgressPrinter(): (service: ServiceSummary) => void {
   };
 }
 
-function describeProgress({ state, counts, rollout, blocked, version }: ServiceSummary): string {
+function describeProgress(service: ServiceSummary): string {
+  const { state, counts, rollout, blocked, version, probation } = service;
   if (state === 'removing') return 'it is being removed';
 
   const mayHaveOld = version > 1 || counts.healthy > counts.updated;
@@ -48,6 +49,7 @@ function describeProgress({ state, counts, rollout, blocked, version }: ServiceS
     `${counts.updated} of ${counts.desired} instances of version ${version} are healthy`,
     counts.total > counts.updated && `${counts.total - counts.updated} ${others}`,
     counts.unregistered && blocked === null && 'waiting for a new worker to register',
+    describeProbationWait(probation),
     rollout.state === 'rollingBack' && 'rolling back',
     blocked,
   ];

@@ -26,7 +26,7 @@ import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/
 import { settleLinkedTasks } from '../state/unique-keys.js';
 import { endPrefetch, markInProgress } from './attempts.js';
 import { recordStart } from './health.js';
-import { updateTrials } from './probation.js';
+import { judgeStart } from './probation.js';
 
 /**
  * Assigns tasks to nodes. A pair that became impossible since the plan is refused, and gets epoch
@@ -91,11 +91,11 @@ function assignOne(
 ): Epoch {
   const { state } = context;
   recordStart(context, task, node);
-  updateTrials(context, task, node);
   const waitedMs = state.nowMs - Math.max(waitsSinceMs(task), state.graph.getReadyAt(task));
   dequeue(state.queues, task);
   openAttempt(context, task, node, isPrefetched);
   occupyNode(context, task, node);
+  judgeStart(context, task, node);
 
   context.events.push({
     type: 'assigned',

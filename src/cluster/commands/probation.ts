@@ -3,49 +3,46 @@
  * The record is part of the service, so a new leader continues with the same evidence. The service
  * controller reads the verdict from the record (scheduler/services/reconcile.ts).
  *
+ * A run counts as at most one failure. If a step fails, the run counts at once, because the run
+ * itself may only end after several backoffs.
+ *
  * Only workers that have named their instance take part.
  */
 
-import { attemptLimit, hasHistory } from '../../model/attempts.js';
+import { RETRY_AFTER_ERROR } from '../../model/attempts.js';
 import type { HistoryEntry } from '../../model/history.js';
-import { type AttemptResult, handlerOf } from '../../model/model.js';
+import type { AttemptResult } from '../../model/model.js';
 import {
-  type Comparison,
-  findStepPart,
-  findTrial,
-  getHandler,
-  type HandlerProbation,
-  hasPartPassed,
-  hasWorkedOnOld,
-  isBeyondFailures,
-  isOnProbation,
-  isStepPart,
-  listOpenComparisons,
+  getWaitEnd,
+  hasKey,
+  hasPassed,
+  isRefused,
+  type Moment,
   type Probation,
-  WARM_UP_MS,
+  type Tally,
   withFailureOnNew,
-  withFirstTryOnOld,
-  withOutcomeOnOld,
-  withoutTrial,
-  withQueue,
+  withFailureOnOld,
+  withStartOnNew,
   withSuccessOnNew,
-  withWholeTaskOnOld,
+  withSuccessOnOld,
 } from '../../model/probation.js';
 import { queueOf } from '../../model/queue.js';
-import { findCurrentProbation, type Service } from '../../model/service.js';
+import { findCurrentProbation, getWarmUpMs, type Service } from '../../model/service.js';
 import { findInstanceOf, listOfferedHandlers } from '../queries/instance-workers.js';
 import {
-  countFreeTrials,
   findRolloutWorker,
   getRole,
-  hasMoved,
+  hasOldWorker,
   isRetry,
   listOldWorkers,
-  listUnfinishedTrials,
   type RolloutWorker,
 } from '../queries/probation.js';
+import { headerOf, readEntry } from '../state/history/records.js';
 import type { ApplyContext, ClusterState, NodeEntry, TaskEntry } from '../state/state.js';
 import { assignedAt } from './health-peers.js';
+
+/** Bounds the reads with which `apply` looks for a failed step. */
+const MAX_SEARCHED_ENTRIES = 100;
 
 /** Called when a worker has registered. The first worker of a new version begins its probation. */
 export function beginProbation(context: ApplyContext, node: NodeEntry): void {
@@ -60,7 +57,7 @@ export function beginProbation(context: ApplyContext, node: NodeEntry): void {
     version: instance.version,
     startedAt: state.nowMs,
     hadOldWorker: !listOldWorkers(state, service).next().done,
-    handlers: [],
+    tallies: [],
   });
 }
 
@@ -81,198 +78,122 @@ function reviewExclusions(context: ApplyContext): void {
   context.placeable = true;
 }
 
-/** Stores a handler's record. After the rollout has ended, the evidence stays as it was. */
-function putRecord(context: ApplyContext, service: Service, record: HandlerProbation): void {
-  const probation = findCurrentProbation(service);
-  if (probation === null) return;
-
-  // A new revision voids a plan that was about to stop an old worker, or to fail the rollout. Other
-  // changes keep the revision, because under heavy load they would void every plan.
-  const before = getHandler(probation, record.handler);
-  const affectsPlan = listOpenComparisons(before).length !== listOpenComparisons(record).length;
-  const revision = affectsPlan ? context.index : service.revision;
-
-  const others = probation.handlers.filter(({ handler }) => handler !== record.handler);
-  putProbation(context, { ...service, revision }, { ...probation, handlers: [...others, record] });
-}
-
-/** Makes the task a trial if there is room for another trial. Otherwise returns `worker.record`. */
-function withTrial(state: ClusterState, worker: RolloutWorker, task: TaskEntry) {
-  const { record } = worker;
-  if (findTrial(record, task.id) || countFreeTrials(state, worker, task) <= 0) return record;
-  const isResumed = hasHistory(task);
-  const trial = { taskId: task.id, isResumed, startedAt: state.nowMs, failedPart: null };
-  return { ...record, trials: [...listUnfinishedTrials(state, record), trial] };
-}
-
-/** Called before a task is assigned. A trial ends if it runs where it can show nothing. */
-export function updateTrials(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  const { state } = context;
-  if (state.services.onProbation.size === 0 || task.run.type !== 'handler') return;
-
+/** Returns null if nothing that the task does on this node can change its tally. */
+function findJudgedWorker(
+  state: ClusterState,
+  task: TaskEntry,
+  node: NodeEntry,
+): RolloutWorker | null {
   const worker = findRolloutWorker(state, task, node);
-  for (const service of state.services.onProbation.values()) {
-    const probation = findCurrentProbation(service);
-    if (probation === null) continue;
-    const record = getHandler(probation, task.run.name);
-    const role = worker?.service === service ? worker.role : null;
+  if (worker === null || findCurrentProbation(worker.service) === null) return null;
 
-    if (findTrial(record, task.id) !== undefined) {
-      const expectedRole = hasMoved(task) ? 'old' : 'new';
-      if (role !== expectedRole) putRecord(context, service, withoutTrial(record, task.id));
-    } else if (worker && role === 'new' && isOnProbation(record)) {
-      const changed = withTrial(state, worker, task);
-      if (changed !== worker.record) putRecord(context, service, changed);
-    }
-  }
+  const { service, role, tally } = worker;
+  if (hasPassed(tally) || isRefused(tally)) return null;
+  // A late result of the last old worker must not make the rollout wait, and start that version again.
+  const isOldAndServing = role === 'old' && hasOldWorker(state, service, task);
+  return role === 'new' || isOldAndServing ? worker : null;
 }
 
-/** Called before a run ends without an error, because its task has succeeded or is suspended. */
-export function judgeGoodRun(
+function putTally(context: ApplyContext, worker: RolloutWorker, changed: Tally): void {
+  const { service, probation, tally } = worker;
+  if (changed === tally) return;
+
+  // A new revision voids a plan that was about to stop an old worker. Other changes keep the
+  // revision, because under heavy load they would void every plan.
+  const { nowMs } = context.state;
+  const beginsWait = getWaitEnd(tally) <= nowMs && getWaitEnd(changed) > nowMs;
+  const revision = beginsWait ? context.index : service.revision;
+
+  const tallies = [...probation.tallies.filter((other) => !hasKey(other, tally)), changed];
+  putProbation(context, { ...service, revision }, { ...probation, tallies });
+}
+
+const toMoment = (state: ClusterState, { service }: RolloutWorker, task: TaskEntry): Moment => ({
+  nowMs: state.nowMs,
+  warmUpMs: getWarmUpMs(service),
+  hasOldWorker: hasOldWorker(state, service, task),
+});
+
+/** Called when a task has been assigned. */
+export function judgeStart(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
+  const worker = findJudgedWorker(context.state, task, node);
+  if (worker?.role !== 'new') return;
+
+  const { tally, probation } = worker;
+  const run = { taskId: task.id, epoch: task.status.epoch };
+  const moment = toMoment(context.state, worker, task);
+  putTally(context, worker, withStartOnNew(tally, run, probation.startedAt, moment));
+}
+
+/** Called before a run ends because its task has succeeded, or is suspended. */
+export function judgeEndedRun(
   context: ApplyContext,
   task: TaskEntry,
   node: NodeEntry,
-  outcome: 'succeeded' | 'suspended',
+  timeoutInStep: string | null = null,
 ): void {
-  if (outcome === 'succeeded') recordSuccessOnOld(context, task, node);
-
   const { state } = context;
-  const worker = findRolloutWorker(state, task, node);
+  const worker = findJudgedWorker(state, task, node);
   if (worker === null) return;
-  const { service, role, record } = worker;
-  const trial = findTrial(record, task.id);
-
-  if (role === 'old') {
-    // The old version may lack the step that has failed, so the whole run counts.
-    if (trial?.failedPart) {
-      putRecord(context, service, withOutcomeOnOld(record, trial, true, state.nowMs));
-    } else if (!isRetry(task)) {
-      let changed = withFirstTryOnOld(record, 'handler', true);
-      const beganAt = task.status.attempts[0]?.assignedAt ?? 0;
-      if (outcome === 'succeeded' && !hasMoved(task))
-        changed = withWholeTaskOnOld(changed, beganAt);
-      if (changed !== record) putRecord(context, service, changed);
-    }
-  } else if (role === 'new') {
-    const hasWorked = outcome === 'succeeded' || isBeyondFailures(record, getHistoryLength(task));
-    let changed = hasWorked ? withSuccessOnNew(record, 'handler') : record;
-    if (outcome === 'succeeded' && !record.hasPassed && !mayHaveSkippedSteps(state, task))
-      changed = { ...changed, hasPassed: true };
-    // A new task stays a trial while it sleeps, so that few histories come from unproven code.
-    if (trial?.isResumed && trial.failedPart === null) changed = withoutTrial(changed, task.id);
-    if (changed !== record) putRecord(context, service, changed);
+  if (timeoutInStep !== null) {
+    recordFailure(context, worker, task, timeoutInStep);
+    return;
   }
-}
 
-/** Only a handler's first success is stored, so the number of writes does not grow with the load. */
-function recordSuccessOnOld(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
-  const { state } = context;
-  const worker = findRolloutWorker(state, task, node);
-  if (worker?.role !== 'old') return;
+  const waitsToRetryStep = state.histories
+    .listWaits(task.id)
+    .some(({ kind, isPostponed }) => kind === 'backoff' && !isPostponed);
+  if (waitsToRetryStep) return;
 
-  const { service, record } = worker;
-  const probation = findCurrentProbation(service);
-  if (probation === null || hasWorkedOnOld(probation, record.handler)) return;
-
-  const workingOnOld = [...(probation.workingOnOld ?? []), record.handler];
-  putProbation(context, service, { ...probation, workingOnOld });
-}
-
-const getHistoryLength = ({ status }: TaskEntry): number => status.history?.length ?? 0;
-
-/** A task that has done its first steps elsewhere does not show that those steps still work. */
-function mayHaveSkippedSteps(state: ClusterState, task: TaskEntry): boolean {
-  if (!hasHistory(task)) return false;
-  return task.status.attempts.some(({ nodeId }) => {
-    const node = state.nodes.get(nodeId);
-    return node === undefined || findRolloutWorker(state, task, node)?.role !== 'new';
-  });
+  // Code that always needs a third try would look broken if the third tries of the old version counted.
+  const isFirstTry = (): boolean => !isRetry(task) && !hasRetriedStep(context, task);
+  const { role, tally } = worker;
+  const changed =
+    role === 'new' ? withSuccessOnNew(tally, state.nowMs) : withSuccessOnOld(tally, isFirstTry);
+  putTally(context, worker, changed);
 }
 
 /** Called for each entry that an attempt appends, except for the backoff of a postponed step. */
 export function judgeStepTry(context: ApplyContext, task: TaskEntry, entry: HistoryEntry): void {
   const { state } = context;
-  if (state.services.onProbation.size === 0) return;
-  const { kind, name, error, tries = 1 } = entry;
+  if (state.services.onProbation.size === 0 || !isFailedTry(entry)) return;
+
   const node = task.status.nodeId && state.nodes.get(task.status.nodeId);
-  const worker = node ? findRolloutWorker(state, task, node) : null;
-  if (worker === null || (kind !== 'step' && kind !== 'backoff' && kind !== 'failure')) return;
-
-  const { service, role, record } = worker;
-  const part = findStepPart(record, name, error);
-  const trial = findTrial(record, task.id);
-  // The step may have another name on the old version, or share the comparison of another step.
-  const failedStep = isStepPart(trial?.failedPart) ? trial.failedPart : null;
-  const isFirstTrySuccess = kind === 'step' && tries === 1;
-
-  if (role === 'old' && trial && failedStep && !isFirstTrySuccess) {
-    putRecord(context, service, withOutcomeOnOld(record, trial, kind === 'step', state.nowMs));
-  } else if (role === 'old' && tries === 1) {
-    const changed = withFirstTryOnOld(record, part, kind === 'step');
-    if (changed !== record) putRecord(context, service, changed);
-  } else if (role === 'new' && kind === 'step') {
-    let changed = withSuccessOnNew(record, part);
-    if (failedStep && !isFirstTrySuccess) changed = withSuccessOnNew(changed, failedStep);
-    if (changed !== record) putRecord(context, service, changed);
-  } else if (role === 'new')
-    recordFailureOnNew(context, worker, task, { part, error: error ?? '' });
+  const worker = node ? findJudgedWorker(state, task, node) : null;
+  const { name, error = '' } = entry;
+  if (worker !== null && !error.startsWith(RETRY_AFTER_ERROR))
+    recordFailure(context, worker, task, `step '${name}': ${error}`);
 }
 
-function recordFailureOnNew(
-  context: ApplyContext,
-  worker: RolloutWorker,
-  task: TaskEntry,
-  failure: Pick<Comparison, 'part' | 'error'>,
-): void {
-  const { state } = context;
-  const { service, record } = worker;
-  if (hasPartPassed(record, failure.part)) return;
-  const enlisted = withTrial(state, worker, task);
-  // The first error is worth showing even if its task cannot be compared.
-  if (findTrial(enlisted, task.id) === undefined && record.comparisons.length > 0) return;
+const isFailedTry = ({ kind }: HistoryEntry): boolean => kind === 'backoff' || kind === 'failure';
 
-  const withTaskQueue = withQueue(enlisted, queueOf(task));
-  const located = { ...failure, historyLength: getHistoryLength(task) };
-  putRecord(
-    context,
-    service,
-    withFailureOnNew(withTaskQueue, task.id, located, state.nowMs, WARM_UP_MS),
-  );
-}
-
-/**
- * Whether an old worker is still running a task of the same handler that did not start later than
- * this task. A declined card is quicker than a charge, so the first result of a burst is often a
- * failure even if the old version works. PERF: O(running tasks of the old workers).
- */
-function hasOvertakenOthers(state: ClusterState, service: Service, task: TaskEntry): boolean {
-  for (const node of listOldWorkers(state, service)) {
-    for (const other of node.assigned.values()) {
-      const isSameWork = other !== task && handlerOf(other.run) === handlerOf(task.run);
-      if (isSameWork && assignedAt(other) <= assignedAt(task)) return true;
-    }
+/** Whether a step has failed in the task's current run, or has needed more than one try. */
+function hasRetriedStep(context: ApplyContext, task: TaskEntry): boolean {
+  const header = headerOf(task);
+  const first = Math.max(0, header.length - MAX_SEARCHED_ENTRIES);
+  for (let index = header.length - 1; index >= first; index--) {
+    const { entry, at, isPostponed } = readEntry(context, header, index);
+    if (at < assignedAt(task)) return false;
+    if (isFailedTry(entry) ? !isPostponed : (entry.tries ?? 1) > 1) return true;
   }
   return false;
 }
 
-/** `isFinal` means that the task will not be retried. */
-function recordFailureOnOld(
+function recordFailure(
   context: ApplyContext,
-  { service, record }: RolloutWorker,
+  worker: RolloutWorker,
   task: TaskEntry,
-  isFinal: boolean,
+  error: string,
+  isMismatch = false,
 ): void {
-  const { state } = context;
-  const trial = findTrial(record, task.id);
+  const { role, tally } = worker;
+  if (hasRetriedStep(context, task)) return;
 
-  let changed = record;
-  if (trial) changed = withOutcomeOnOld(record, trial, false, state.nowMs);
-  else if (!isRetry(task)) changed = withFirstTryOnOld(record, 'handler', false);
-
-  const isFirstLoss = isFinal && !record.hasLostTaskOnOld;
-  if (isFirstLoss && !hasOvertakenOthers(state, service, task))
-    changed = { ...changed, hasLostTaskOnOld: true };
-  if (changed !== record) putRecord(context, service, changed);
+  if (role === 'new') {
+    const failure = { taskId: task.id, queue: queueOf(task), error };
+    const moment = toMoment(context.state, worker, task);
+    putTally(context, worker, withFailureOnNew(tally, failure, isMismatch, moment));
+  } else if (!isRetry(task)) putTally(context, worker, withFailureOnOld(tally));
 }
 
 export interface FailedRun {
@@ -286,24 +207,21 @@ export interface FailedRun {
   readonly wasStopped: boolean;
 }
 
-export const getFailedPart = ({ result }: FailedRun): 'replay' | 'handler' =>
-  result.errors[0]?.code === 'stepMismatch' ? 'replay' : 'handler';
+export const isStepMismatch = ({ result }: FailedRun): boolean =>
+  result.errors[0]?.code === 'stepMismatch';
 
 /** Called before a failed run ends. blame.ts decides what becomes of the task. */
-export function recordFailedRun(
+export function judgeFailedRun(
   context: ApplyContext,
   task: TaskEntry,
   node: NodeEntry,
   failure: FailedRun,
 ): void {
-  const worker = findRolloutWorker(context.state, task, node);
-  const { result, nonRetryable, isRejected, hasDelay } = failure;
+  const worker = findJudgedWorker(context.state, task, node);
+  if (worker === null || failure.hasDelay) return;
 
-  if (worker?.role === 'old') {
-    const isLastAttempt = task.status.attempt >= attemptLimit(task);
-    recordFailureOnOld(context, worker, task, !isRejected && (nonRetryable || isLastAttempt));
-  } else if (worker?.role === 'new' && !hasDelay) {
-    const part = getFailedPart(failure);
-    recordFailureOnNew(context, worker, task, { part, error: result.error ?? '' });
-  }
+  // An old version is not broken just because it does not know the new inputs or histories.
+  const isMismatch = isStepMismatch(failure);
+  if (worker.role === 'old' && (isMismatch || failure.isRejected)) return;
+  recordFailure(context, worker, task, failure.result.error ?? '', isMismatch);
 }

@@ -40,7 +40,7 @@ import { writeHistory } from './history/write.js';
 import { onInstanceReleased, reportInstance } from './instances.js';
 import { applyDelay } from './next-attempt.js';
 import { PREEMPTED } from './preemption.js';
-import { judgeGoodRun } from './probation.js';
+import { judgeEndedRun } from './probation.js';
 import { retryChildren } from './retry.js';
 import { abandonAttempt, endAttempt } from './tasks.js';
 
@@ -146,7 +146,7 @@ function applyToCurrent(
       break;
     case 'succeeded':
       recordSuccess(context, task, node);
-      judgeGoodRun(context, task, node, 'succeeded');
+      judgeEndedRun(context, task, node);
       endAttempt(context, task, 'succeeded', null, item.result, { ranMs: item.ranMs });
       break;
     case 'failed':
@@ -159,7 +159,7 @@ function applyToCurrent(
       if (item.suspend === undefined || mustEnd) applyRelease(context, task, item);
       else {
         // A run that has timed out in a step is suspended too, but with an error.
-        if (item.result.error === null) judgeGoodRun(context, task, node, 'suspended');
+        judgeEndedRun(context, task, node, item.result.error);
         suspend(context, task, item.suspend, item.result, item.place);
       }
       break;

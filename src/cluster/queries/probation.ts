@@ -6,43 +6,39 @@
  * - new: The worker runs the version that is being judged.
  * - abandoned: The worker's version has failed, or a later `apply` has superseded that version.
  *
- * Probation keeps a task off a worker only while an old worker of the same service could run the
- * task, so probation never leaves a task without a node. The old version may also be the broken
- * version, so a task that fails there gets its chance on a new worker (`isSaferOnNew`).
+ * A task may *prefer* a version, which matters only while that version has room. A task may also be
+ * *excluded* from the workers that are not old, but only while an old worker of the same service
+ * could run the task. So probation never leaves a task without a node.
  *
  * PERF: outside a rollout, `services.onProbation` is empty, and no function here looks further.
  */
 
-import { attemptLimit, hasHistory, isFailure } from '../../model/attempts.js';
+import { isFailure } from '../../model/attempts.js';
 import type { NodeId } from '../../model/ids.js';
 import { handlerOf, type Task, type TaskSpec } from '../../model/model.js';
 import { variantOf } from '../../model/node.js';
 import {
-  findTrial,
-  getComparisonEnd,
-  getHandler,
-  getRetryHoldEnd,
-  getSuspicionEnd,
-  getTrialLimitEnd,
-  getTrialPauseEnd,
-  type HandlerProbation,
-  hasWorkedOnOld,
-  isFailingOnNew,
-  isOldVersionNoBetter,
-  isOnProbation,
-  listOpenComparisons,
-  MAX_PROBATION_WAIT_MS,
-  MAX_TRIALS,
-  needsFirstTryOnOld,
+  getLatestWaitEnd,
+  getTally,
+  getWaitEnd,
+  hasFailedOnNew,
+  hasPassed,
+  isLimited,
+  isOldBroken,
   type Probation,
-  type Trial,
+  type Tally,
+  type TallyKey,
 } from '../../model/probation.js';
-import { queueOf } from '../../model/queue.js';
-import { findCurrentProbation, isJudged, isRollingOut, type Service } from '../../model/service.js';
+import {
+  findCurrentProbation,
+  getWarmUpMs,
+  isJudged,
+  isRollingOut,
+  type Service,
+} from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import { canEverFit } from '../state/fit.js';
-import { describeWork, failsMost, findRate, hasNoSuccessSinceFailure } from '../state/health.js';
-import { getQueueSettings } from '../state/queues/queue-table.js';
+import { hashString } from '../state/id-hash.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 import { findInstanceOf, listServiceWorkers, listWorkersOf } from './instance-workers.js';
 import { observe } from './services.js';
@@ -53,13 +49,12 @@ type PlannedTask = TaskSpec & Pick<Task, 'status'>;
 
 export type WorkerRole = 'old' | 'new' | 'abandoned';
 
-/** A worker in a rollout, with the record of the handler that a task needs. */
+/** A worker in a rollout, with the tally to which a task belongs. */
 export interface RolloutWorker {
   readonly service: Service;
-  readonly version: number;
   readonly role: WorkerRole;
   readonly probation: Probation;
-  readonly record: HandlerProbation;
+  readonly tally: Tally;
 }
 
 export function getRole(service: Service, version: number): WorkerRole {
@@ -68,25 +63,31 @@ export function getRole(service: Service, version: number): WorkerRole {
   return isJudged(service) ? 'new' : 'old';
 }
 
+export const getTallyKey = ({ run, status }: PlannedTask): TallyKey => ({
+  handler: handlerOf(run) ?? '',
+  isWoken: status.attempts.some(({ outcome }) => outcome === 'suspended'),
+});
+
 /** Returns null unless the task runs a handler, and the node's service is on probation. */
 export function findRolloutWorker(
   state: ClusterState,
-  { run }: Pick<TaskSpec, 'run'>,
+  task: PlannedTask,
   node: NodeEntry,
 ): RolloutWorker | null {
   const { onProbation } = state.services;
-  if (onProbation.size === 0) return null;
+  if (onProbation.size === 0 || task.run.type !== 'handler') return null;
 
-  const handler = handlerOf(run);
   const instance = findInstanceOf(state, node);
   const service = instance && onProbation.get(instance.serviceId);
-  if (handler === null || instance === undefined || !service?.probation) return null;
+  if (instance === undefined || !service?.probation) return null;
 
-  const { probation } = service;
-  const { version } = instance;
-  const role = getRole(service, version);
+  const role = getRole(service, instance.version);
   if (role === 'new' && findCurrentProbation(service) === null) return null;
-  return { service, version, role, probation, record: getHandler(probation, handler) };
+
+  // The evidence about a third version says nothing about the second.
+  const isAboutOther = role === 'abandoned' && instance.version !== service.probation.version;
+  const probation = isAboutOther ? { ...service.probation, tallies: [] } : service.probation;
+  return { service, role, probation, tally: getTally(probation, getTallyKey(task)) };
 }
 
 /** The old workers that still take tasks. No outcome may depend on their order. */
@@ -109,143 +110,92 @@ export function hasOldWorker(state: ClusterState, service: Service, task: Planne
   return false;
 }
 
-/** A move ends its run as `rejected`. The task then stays with the old version if it can. */
-export const hasMoved = ({ status }: PlannedTask): boolean =>
-  status.attempts.some(({ outcome }) => outcome === 'rejected');
+const findFailedRun = ({ status }: PlannedTask) =>
+  status.attempts.findLast(({ outcome }) => isFailure(outcome));
 
-const findLastRun = ({ status }: PlannedTask) =>
-  status.attempts.findLast(({ outcome }) => outcome !== null);
+/** A task that has failed remains a retry after a wait, because it has fewer attempts left. */
+export const isRetry = (task: PlannedTask): boolean => findFailedRun(task) !== undefined;
 
-const getLastOutcome = (task: PlannedTask) => findLastRun(task)?.outcome ?? null;
+const hasOneAttempt = ({ options }: PlannedTask): boolean => options.maxAttempts === 1;
 
-export const isRetry = (task: PlannedTask): boolean => isFailure(getLastOutcome(task));
-
-/** A task that has just failed elsewhere probably has a bad input, so it would be a poor test. */
-const mayBeTrial = (task: PlannedTask): boolean =>
-  task.options.maxAttempts > 1 && !isRetry(task) && !hasMoved(task);
-
-export const listUnfinishedTrials = (state: ClusterState, { trials }: HandlerProbation): Trial[] =>
-  trials.filter(({ taskId }) => state.tasks.has(taskId));
-
-/** How many more trials like this task the handler may have now. */
-export function countFreeTrials(state: ClusterState, worker: RolloutWorker, task: PlannedTask) {
-  const { probation, record } = worker;
-  if (!mayBeTrial(task) || needsFirstTryOnOld(record)) return 0;
-  if (state.nowMs < getTrialPauseEnd(probation, record)) return 0;
-  const trials = listUnfinishedTrials(state, record);
-  return MAX_TRIALS - trials.filter(({ isResumed }) => isResumed === hasHistory(task)).length;
+/** Whether the task's latest failure was on an old worker, or on a worker outside any rollout. */
+function hasFailedOnOld(state: ClusterState, task: PlannedTask): boolean {
+  const run = findFailedRun(task);
+  const node = run && run.outcome !== 'lost' && state.nodes.get(run.nodeId);
+  // An instance that has ended may have belonged to a version that was abandoned.
+  if (!node || (node.instance && !findInstanceOf(state, node))) return false;
+  return (findRolloutWorker(state, task, node)?.role ?? 'old') === 'old';
 }
 
-/** Whether the task is a trial, or can become a trial beside `planned` starts of its handler. */
-function isWantedAsTrial(
-  state: ClusterState,
-  worker: RolloutWorker,
-  task: PlannedTask,
-  planned: number,
-): boolean {
-  if (findTrial(worker.record, task.id) === undefined)
-    return countFreeTrials(state, worker, task) > planned;
-  // A second crash in a row would put the task into quarantine.
-  return !hasMoved(task) && getLastOutcome(task) !== 'lost';
-}
-
-/** Whether the task's latest run has failed on an old worker, or on a worker outside the rollout. */
-function hasJustFailedOnOld(state: ClusterState, task: PlannedTask): boolean {
-  const run = findLastRun(task);
-  if (run === undefined || !isFailure(run.outcome) || run.outcome === 'lost') return false;
-
-  const node = state.nodes.get(run.nodeId);
-  const role = node && findRolloutWorker(state, task, node)?.role;
-  return role !== 'new' && role !== 'abandoned';
-}
-
-/** The nodes' breaker may have seen this before the probation began (commands/health.ts). */
-function isFailingOnAllOldWorkers(state: ClusterState, service: Service, task: PlannedTask) {
-  for (const node of listOldWorkers(state, service)) {
-    const rate = findRate(node, describeWork(task));
-    if (rate === undefined || !failsMost(rate) || !hasNoSuccessSinceFailure(rate)) return false;
-  }
-  return true;
-}
-
-/** Whether the task has a better chance on the new version, and goes there without being a trial. */
-function isSaferOnNew(state: ClusterState, worker: RolloutWorker, task: PlannedTask) {
-  const { service, probation, record } = worker;
-
-  if (!isFailingOnNew(record)) {
-    if (isRetry(task)) return hasJustFailedOnOld(state, task);
-    if (record.hasPassed) return false;
-
-    // One lost task may only have had a bad input, such as a declined card. So that task is no
-    // reason to leave an old version that completes other tasks, or to trust a suspect version.
-    const hasOnlyLostOnOld = record.hasLostTaskOnOld && !hasWorkedOnOld(probation, record.handler);
-    const mayBeRepair = hasOnlyLostOnOld && getSuspicionEnd(probation) <= state.nowMs;
-    return mayBeRepair || isFailingOnAllOldWorkers(state, service, task);
-  }
-
-  // The new version may only have been cold, or have met a bad input. If nothing works on the old
-  // version, the tries that cannot be repeated are better spent on the new version.
-  const { maxAttempts } = task.options;
-  const isOldNoBetter = isOldVersionNoBetter(record);
-  if (maxAttempts === 1)
-    return isOldNoBetter && !isRetry(task) && isFailingOnAllOldWorkers(state, service, task);
-
-  const { attempt, lostAttempts } = task.status;
-  const isLastTry =
-    attempt + 1 >= attemptLimit({ maxAttempts, lostAttempts }) ||
-    getLastOutcome(task) === 'rejected';
-  // A task that has not moved yet loses nothing, because it moves back if it fails there.
-  return isLastTry && (isOldNoBetter || !hasMoved(task)) && hasJustFailedOnOld(state, task);
-}
+/** Whether a task that fails on the old version should get its next try on the new version. */
+const mayBeRepair = (tally: Tally): boolean =>
+  !hasFailedOnNew(tally) || hasPassed(tally) || isOldBroken(tally);
 
 /**
- * Whether the task goes to this node first, if the node has room. `planned` counts the tasks of the
- * same handler that the scheduler has given to new workers, and that the state does not show yet.
+ * The version that the task prefers, if any. `hasPlannedStart` says that the scheduler has given a
+ * task of the same tally to a new worker, which the state does not show yet.
  */
+function chooseVersion(
+  state: ClusterState,
+  tally: Tally,
+  task: PlannedTask,
+  hasPlannedStart: boolean,
+): 'new' | 'old' | null {
+  if (hasPassed(tally)) return hasFailedOnOld(state, task) ? 'new' : null;
+  if (isOldBroken(tally) && (isRetry(task) || hasOneAttempt(task))) return 'new';
+  if (hasOneAttempt(task) && !isRetry(task)) return null;
+  if (isRetry(task)) return mayBeRepair(tally) && hasFailedOnOld(state, task) ? 'new' : 'old';
+
+  // Strict turns would give the new version all the bad inputs, if those come at regular intervals.
+  const isFirst = !tally.hasStarted && !hasPlannedStart;
+  return isFirst || hashString(task.id) % 2 === 0 ? 'new' : 'old';
+}
+
+/** Whether the task goes to this node first, if the node has room and does not exclude the task. */
 export function isPreferredInRollout(
   state: ClusterState,
   task: PlannedTask,
   node: NodeEntry,
-  planned: number,
+  hasPlannedStart: boolean,
 ): boolean {
   const worker = findRolloutWorker(state, task, node);
-  if (worker === null || worker.role === 'abandoned') return false;
-  const { record, role, service } = worker;
-  if (role === 'old') return hasMoved(task) && findTrial(record, task.id) !== undefined;
-
-  // Even after a handler has passed, only the tasks that wake can reveal a `stepMismatch`.
-  const isWanted = isOnProbation(record)
-    ? isWantedAsTrial(state, worker, task, planned)
-    : hasHistory(task) && mayBeTrial(task);
-  return (isWanted || isSaferOnNew(state, worker, task)) && hasOldWorker(state, service, task);
+  if (worker === null || findCurrentProbation(worker.service) === null) return false;
+  return worker.role === chooseVersion(state, worker.tally, task, hasPlannedStart);
 }
 
 /** False if the service's rollout certainly neither attracts the task nor keeps it away. */
 export function needsRouting({ probation }: Service, task: PlannedTask): boolean {
-  const handler = handlerOf(task.run);
-  if (probation === undefined || handler === null) return false;
-  return isOnProbation(getHandler(probation, handler)) || hasHistory(task) || !mayBeTrial(task);
+  if (probation === undefined) return false;
+  return !hasPassed(getTally(probation, getTallyKey(task))) || isRetry(task) || hasOneAttempt(task);
 }
 
 /** Whether the task's handler has yet to prove itself in the version that the node runs. */
-export function isUnprovenFor(state: ClusterState, task: TaskSpec, node: NodeEntry): boolean {
+export function isUnprovenFor(state: ClusterState, task: PlannedTask, node: NodeEntry): boolean {
   const worker = findRolloutWorker(state, task, node);
-  if (worker === null || worker.role === 'old') return false;
-  return worker.version !== worker.probation.version || isOnProbation(worker.record);
+  return worker !== null && worker.role !== 'old' && !hasPassed(worker.tally);
+}
+
+/** Whether the node's version is unproven, and the task would be retried on the old version. */
+export function fallsBackToOld(state: ClusterState, task: PlannedTask, node: NodeEntry): boolean {
+  const worker = findRolloutWorker(state, task, node);
+  if (worker === null || !isUnprovenFor(state, task, node)) return false;
+
+  const staysOnNew = worker.role === 'new' && isOldBroken(worker.tally);
+  return !staysOnNew && hasOldWorker(state, worker.service, task);
 }
 
 /** Why a task stays off a node. The exclusion ends at `until`, or else with a change of the state. */
 export interface RolloutExclusion {
-  readonly cause: 'awaitsNewVersion' | 'moved' | 'abandoned' | 'noTrial' | 'standby' | 'warmUp';
+  readonly cause: 'awaitsNewVersion' | 'standby' | 'abandoned' | 'oneAttempt' | 'retry' | 'limited';
   readonly until?: ClusterTime;
 }
 
-/** Returns null if no rollout keeps the task off the node. `planned` is explained above. */
+/** Returns null if no rollout keeps the task off the node. `hasPlannedStart` is explained above. */
 export function findRolloutExclusion(
   state: ClusterState,
   task: PlannedTask,
   node: NodeEntry,
-  planned = 0,
+  hasPlannedStart = false,
 ): RolloutExclusion | null {
   if (task.status.rejections.length > 0 && awaitsNewVersion(state, task, node))
     return { cause: 'awaitsNewVersion' };
@@ -253,50 +203,41 @@ export function findRolloutExclusion(
 
   const worker = findRolloutWorker(state, task, node);
   if (worker === null) return null;
-  const holdEndsAt = getWarmUpHoldEnd(state, worker, task);
-  if (holdEndsAt > state.nowMs) return { cause: 'warmUp', until: holdEndsAt };
-
-  if (worker.role === 'old') return null;
-  const exclusion = findProbationExclusion(state, worker, task, planned);
-  return exclusion !== null && hasOldWorker(state, worker.service, task) ? exclusion : null;
+  const exclusion = findProbationExclusion(state, worker, task, hasPlannedStart);
+  return exclusion !== null && fallsBackToOld(state, task, node) ? exclusion : null;
 }
 
-/** Until when the task stays off all workers of the service, to test the warm version afterwards. */
-function getWarmUpHoldEnd(
-  state: ClusterState,
-  { service, record }: RolloutWorker,
-  task: PlannedTask,
-): ClusterTime {
-  const endsAt = getRetryHoldEnd(record, task.id);
-  if (endsAt === 0 || hasMoved(task) || findCurrentProbation(service) === null) return 0;
-
-  // The wait must neither fail the task, nor hold up the tasks behind it.
-  const isUrgent = task.own.deadline !== 0 || getQueueSettings(state.queues, queueOf(task)).ordered;
-  return !isUrgent && hasOldWorker(state, service, task) ? endsAt : 0;
-}
-
+/** Why the task would stay off an unproven worker, if an old worker could run the task instead. */
 function findProbationExclusion(
   state: ClusterState,
-  worker: RolloutWorker,
+  { service, role, probation, tally }: RolloutWorker,
   task: PlannedTask,
-  planned: number,
+  hasPlannedStart: boolean,
 ): RolloutExclusion | null {
-  const { service, role, version, probation, record } = worker;
-  if (role === 'new' && isSaferOnNew(state, worker, task)) return null;
-  if (hasMoved(task)) return { cause: 'moved' };
-
-  if (role === 'abandoned') {
-    // Most workers may have this version, so it keeps the tasks that can move after a failure.
-    if (version !== probation.version) return mayBeTrial(task) ? null : { cause: 'abandoned' };
-    const isSuspect = !isJudged(service) || isFailingOnNew(record);
-    const isRisky = isOnProbation(record) && (isSuspect || !mayBeTrial(task));
-    return isRisky ? { cause: 'abandoned' } : null;
+  if (role !== 'new') {
+    const isAtRisk = isRetry(task) || hasOneAttempt(task) || hasFailedOnNew(tally);
+    return role === 'abandoned' && isAtRisk ? { cause: 'abandoned' } : null;
   }
 
-  const limitEndsAt = getTrialLimitEnd(probation, record);
-  if (limitEndsAt <= state.nowMs || isWantedAsTrial(state, worker, task, planned)) return null;
-  const pauseEndsAt = getTrialPauseEnd(probation, record);
-  return { cause: 'noTrial', until: pauseEndsAt > state.nowMs ? pauseEndsAt : limitEndsAt };
+  if (hasOneAttempt(task)) {
+    const until = Math.max(probation.startedAt + getWarmUpMs(service), getLatestWaitEnd(probation));
+    if (state.nowMs < until) return { cause: 'oneAttempt', until };
+  }
+  if (isRetry(task))
+    return chooseVersion(state, tally, task, hasPlannedStart) === 'old' ? { cause: 'retry' } : null;
+
+  if (!isLimited(tally, state.nowMs)) return null;
+  const waitEndsAt = getWaitEnd(tally);
+  if (state.nowMs < tally.pausedUntil)
+    return { cause: 'limited', until: Math.min(tally.pausedUntil, waitEndsAt) };
+  const isBusy = hasPlannedStart || isSoleRunOpen(state, tally);
+  return isBusy ? { cause: 'limited', until: waitEndsAt } : null;
+}
+
+function isSoleRunOpen({ tasks }: ClusterState, { soleRun }: Tally): boolean {
+  if (soleRun === null) return false;
+  const status = tasks.get(soleRun.taskId)?.status;
+  return status?.epoch === soleRun.epoch && status.state !== 'pending';
 }
 
 /** Whether the node's worker is on standby, and a worker of the restored version could run the task. */
@@ -352,75 +293,17 @@ export function awaitsNewVersion(state: ClusterState, task: PlannedTask, node: N
 /** Whether the node's worker should leave a step of this task to the other version if the step fails. */
 export function movesFailingSteps(state: ClusterState, task: Task, node: NodeEntry): boolean {
   // If both versions left a try to each other, the task would move back and forth for ever.
-  if (task.options.maxAttempts === 1 || getLastOutcome(task) === 'rejected') return false;
+  const lastRun = task.status.attempts.findLast(({ outcome }) => outcome !== null);
+  if (hasOneAttempt(task) || lastRun?.outcome === 'rejected') return false;
 
   const worker = findRolloutWorker(state, task, node);
-  if (worker === null) return false;
-  const { service, role, record } = worker;
-  if (role !== 'old') return isUnprovenFor(state, task, node) && hasOldWorker(state, service, task);
-
-  const hasNewVersion = findCurrentProbation(service) !== null;
-  return hasNewVersion && isOldVersionNoBetter(record);
-}
-
-/** Whether the handler's comparisons still need the old workers. */
-export function isComparing(
-  state: ClusterState,
-  service: Service,
-  record: HandlerProbation,
-  nowMs: number,
-): boolean {
-  return listOpenComparisons(record).some((comparison) => {
-    const endsAt = getComparisonEnd(comparison);
-    const isUnderWay = ({ taskId, failedPart }: Trial): boolean => {
-      const task = state.tasks.get(taskId);
-      if (task === undefined || failedPart !== comparison.part) return false;
-      return task.status.backoffUntil < endsAt && hasOldWorker(state, service, task);
-    };
-    return nowMs < endsAt && (comparison.oldWorkedAt !== null || record.trials.some(isUnderWay));
-  });
-}
-
-/** Whether the handler's first trials are still running, and would need an old worker if they fail. */
-function awaitsFirstResult(
-  state: ClusterState,
-  service: Service,
-  record: HandlerProbation,
-): boolean {
-  if (record.hasPassed) return false;
-  return record.trials.some(({ taskId, isResumed }) => {
-    const task = state.tasks.get(taskId);
-    const isRunning = task !== undefined && task.status.state !== 'pending';
-    return isRunning && !isResumed && hasOldWorker(state, service, task);
-  });
+  if (worker?.role !== 'old') return fallsBackToOld(state, task, node);
+  return findCurrentProbation(worker.service) !== null && mayBeRepair(worker.tally);
 }
 
 /** Whether a rollout must not stop the instances of this outdated version yet. */
-export function isKeptForProbation(
-  state: ClusterState,
-  service: Service,
-  version: number,
-  nowMs: ClusterTime,
-): boolean {
-  const current = findCurrentProbation(service);
-  if (current !== null) {
-    if (getRole(service, version) !== 'old') return false;
-    const hasJustBegun = nowMs < current.startedAt + MAX_PROBATION_WAIT_MS;
-    return current.handlers.some(
-      (record) =>
-        isComparing(state, service, record, nowMs) ||
-        (hasJustBegun && awaitsFirstResult(state, service, record)),
-    );
-  }
-
-  // If the failed version cannot continue the old version's histories, the reverse is probably true
-  // too. So the trials that have begun on the failed version get some time to finish there.
-  const { probation, rollout } = service;
-  const failedAt = rollout.failure?.at ?? 0;
-  if (probation?.version !== version || nowMs >= failedAt + MAX_PROBATION_WAIT_MS) return false;
-  return probation.handlers.some(
-    (record) =>
-      record.comparisons.some(({ part }) => part === 'replay') &&
-      listUnfinishedTrials(state, record).some(({ isResumed }) => !isResumed),
-  );
+export function isKeptForProbation(service: Service, version: number, nowMs: ClusterTime): boolean {
+  const probation = findCurrentProbation(service);
+  if (probation === null || getRole(service, version) !== 'old') return false;
+  return nowMs < getLatestWaitEnd(probation);
 }

@@ -225,8 +225,14 @@ function parseUpdate(
       'with a maxSurge of 0 no update could begin: give 1 or more',
     );
 
-  const { probation, ...stored } = parsed;
-  return { ...stored, maxSurge, maxUnavailable, ...(!probation && { probation }) };
+  const { probation, warmUp, ...stored } = parsed;
+  return {
+    ...stored,
+    maxSurge,
+    maxUnavailable,
+    ...(!probation && { probation }),
+    ...(warmUp !== SERVICE_ROWS.update.default.warmUp && { warmUp }),
+  };
 }
 
 function parsePorts({ ports = [], image, network }: ServiceDefinition): Port[] {

@@ -65,8 +65,7 @@ export function toDeploymentView(
       kept: change.kept && { code: change.kept, text: KEPT_TEXTS[change.kept] },
       now: describeNow(replica.state, change, scope),
     })),
-    failure:
-      failure && describeFailure(replica, withoutForeignTasks(replica, failure, scope), visibleIds),
+    failure: failure && describeFailure(replica, withoutForeignTasks(failure, scope), visibleIds),
   };
 }
 

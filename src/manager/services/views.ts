@@ -1,7 +1,6 @@
 /** Converts stored services and their instances into what the API shows. */
 
 import { findDraining } from '../../cluster/queries/draining.js';
-import { describeProbation } from '../../cluster/queries/probation-states.js';
 import {
   getRestartTime,
   type ObservedInstance,
@@ -13,6 +12,7 @@ import { formatManagers, rebindManagers } from '../../model/cluster-managers.js'
 import { listImageVolumeWarnings } from '../../model/image-volumes.js';
 import { type Scope, scopeOf } from '../../model/scope.js';
 import {
+  findCurrentProbation,
   getVersion,
   type Instance,
   type InstanceStatus,
@@ -34,6 +34,7 @@ import { toDefinition } from './definition.js';
 import { diff, diffServices } from './diff.js';
 import { listHandlerWarnings } from './handler-warnings.js';
 import { describeDependencies } from './notes.js';
+import { describeProbation } from './probation-view.js';
 import { listRouteWarnings } from './routes.js';
 
 /** The service's instances with their current states, oldest first on every manager. */
@@ -58,12 +59,17 @@ export function toSummary(
   ];
 
   const { id, ...status } = getServiceStatus(replica, service, scope, instances);
+  // A finished probation would make the list of all services long, so only `toView` shows it.
+  const probation =
+    findCurrentProbation(service) &&
+    describeProbation(replica.state, service, replica.clusterMs(), scope);
   return {
     id,
     ...(service.application && { application: service.application }),
     queue,
     mode: service.replicas === null ? 'global' : 'replicated',
     ...status,
+    ...(probation && { probation }),
     ...(beforeRolloutTaskId && { beforeRolloutTaskId }),
     ...(warnings.length > 0 && { warnings }),
     failureCount,
@@ -105,6 +111,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
   }
 
   const summary = toSummary(replica, service, scopeOf(caller), all);
+  const probation = describeProbation(replica.state, service, replica.clusterMs(), scopeOf(caller));
   const warnings = [
     ...(summary.warnings ?? []),
     ...listHandlerWarnings(replica.state, service, scopeOf(caller)),
@@ -113,7 +120,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
   return {
     ...summary,
     ...(warnings.length > 0 && { warnings }),
-    ...toProbationField(replica, service, scopeOf(caller)),
+    ...(probation && { probation }),
     definition,
     versions: service.versions.map((version, index) => ({
       number: version.number,
@@ -129,18 +136,6 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
     })),
     failures: service.failures.map((failure) => failureView(replica, failure)),
   };
-}
-
-function toProbationField(
-  replica: Replica,
-  service: Service,
-  scope: Scope,
-): Pick<ServiceView, 'probation'> {
-  const reader = { state: replica.state, lookup: replica.finished };
-  const probation = describeProbation(reader, service, replica.clusterMs(), scope);
-  if (probation === null) return {};
-  const handlers = probation.handlers.map((each) => ({ ...each, taskIds: [...each.taskIds] }));
-  return { probation: { ...probation, handlers } };
 }
 
 function listLoopbackPorts({ state }: Replica, { serviceId, version }: Instance): string[] {

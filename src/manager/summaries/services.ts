@@ -1,11 +1,10 @@
 import { awaitsWorker } from '../../cluster/queries/awaited-workers.js';
 import { findDraining } from '../../cluster/queries/draining.js';
-import { guessQueues } from '../../cluster/queries/probation-states.js';
 import { countDesired, isAvailable, observeAll } from '../../cluster/queries/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { toWallTime } from '../../model/dates.js';
 import { summarizeError } from '../../model/error-text.js';
-import { findVerdict, parseVerdict } from '../../model/probation.js';
+import { findVerdict } from '../../model/probation.js';
 import { isWithin, type Scope } from '../../model/scope.js';
 import {
   getVersion,
@@ -121,7 +120,7 @@ function describeRollout(
   // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
   const isIdle = service.replicas === 0 && !hasWork;
   const failure =
-    rollout.failure && failureView(replica, withoutForeignTasks(replica, rollout.failure, scope));
+    rollout.failure && failureView(replica, withoutForeignTasks(rollout.failure, scope));
   const secrets = listRotatedSecrets(service);
 
   return {
@@ -142,7 +141,7 @@ export function listFailureAdvice(state: ClusterState, service: Service): string
   const advice = describeSecretFailure(state, service);
   if (rollout.failure === null || probation?.version !== rollout.failure.version) return advice;
 
-  const hasFailedProbation = findVerdict(probation, rollout.failure.at) !== null;
+  const hasFailedProbation = findVerdict(probation) !== null;
   return hasFailedProbation ? [...advice, ADVICE_FOR_GOOD_RELEASE] : advice;
 }
 
@@ -151,18 +150,10 @@ const HIDDEN_REASON =
 
 /** The worker of one team's service may have run, and failed, the tasks of another team. */
 export function withoutForeignTasks<Failure extends Pick<RolloutFailure, 'queues' | 'reason'>>(
-  replica: Replica,
-  { queues, ...failure }: Failure,
+  { queues = [], ...failure }: Failure,
   scope: Scope,
 ) {
-  const isVisible = isWithin(queues ?? guessQuotedQueues(replica, failure.reason), scope);
-  return { ...failure, reason: isVisible ? failure.reason : HIDDEN_REASON };
-}
-
-function guessQuotedQueues({ state, finished }: Replica, reason: string): string[] {
-  const verdict = parseVerdict(reason);
-  if (verdict === null) return [];
-  return guessQueues({ state, lookup: finished }, verdict.handler, [verdict.taskId]);
+  return { ...failure, reason: isWithin(queues, scope) ? failure.reason : HIDDEN_REASON };
 }
 
 /** Shortens the reason so that it fits into a sentence. The instance's task has the stack trace. */

@@ -44,7 +44,12 @@ export const UPDATE_ROWS = {
   probation: option(boolean, {
     default: true,
     description:
-      'Whether an update of workers is rolled back if tasks fail on the new version and then succeed on the old version',
+      'Whether an update of workers is rolled back if tasks keep failing on the new version while they succeed on the old version',
+  }),
+  warmUp: option(duration({ max: '1h' }), {
+    default: '30s',
+    description:
+      'How long after its first failure a handler of a new version may keep failing before probation can roll the update back',
   }),
 };
 

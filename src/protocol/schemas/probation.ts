@@ -6,19 +6,31 @@ const HandlerStateSchema = Type.Object({
   handler: Type.String(),
   state: Type.Enum(HANDLER_STATES, {
     description:
-      '`untried`: no task has succeeded or failed on the new version. `passed`: a task has succeeded there. `comparing`: tasks have failed there, and are being tried on the old version. `failed`: those tasks have succeeded on the old version. `inconclusive`: they have failed there too, or were too few. `notCompared`: there was no old worker',
+      '`failed`: the handler has had six strikes. `comparing`: the rollout is waiting for this handler. `inconclusive`: tasks have failed on the new version, but there is no verdict. `working`: one or two tasks have succeeded there, and there was no strike. `passed`: three tasks have succeeded there since the latest strike. `notCompared`: there was no old worker. `untried`: no task has succeeded or failed on the new version',
+  }),
+  successes: Type.Integer({
+    description: 'The successes on the new version since the latest strike. Three pass the handler',
+  }),
+  strikes: Type.Integer({
+    description:
+      "The failures on the new version while the old version worked, since the new version's latest success and after the warm-up. Six fail the rollout",
+  }),
+  isWarmingUp: Type.Boolean({
+    description:
+      'Whether the rollout is waiting, and the first failure is less than `update.warmUp` ago',
+  }),
+  mayBeBroken: Type.Boolean({
+    description: 'Whether the state is `inconclusive` although the old version has worked',
   }),
   error: Nullable(
     Type.String({
       description:
-        "The latest error on the new version. If the handler has failed in a queue outside the token's scope, this is null and `taskIds` is empty",
+        "The latest error on the new version, unless the handler has passed. If that task's queue is outside the token's scope, this is null, and so is `taskId`",
     }),
   ),
-  taskIds: Type.Array(Type.String(), {
-    description:
-      'A few tasks that failed on the new version, and then succeeded on the old version',
-  }),
+  taskId: Nullable(Type.String({ description: 'The task that has failed with `error`' })),
 });
+export type HandlerProbationView = Static<typeof HandlerStateSchema>;
 
 export const ProbationViewSchema = Type.Object(
   {
@@ -28,7 +40,7 @@ export const ProbationViewSchema = Type.Object(
   },
   {
     description:
-      'How each handler has done in the latest update. Missing until a worker of the new version has registered, and if that update has no probation',
+      'How each handler has done in the latest update. Missing until a worker of the new version has registered, and if that update has no probation. The list of all services has it only during the rollout',
   },
 );
 /** How each handler has done on the new version of a service that runs workers. */

@@ -534,6 +534,7 @@ const ServiceSummarySchema = Type.Object({
     }),
   ),
   warnings: Warnings,
+  probation: Type.Optional(ProbationViewSchema),
   beforeRolloutTaskId: Type.Optional(
     Type.String({
       description:
@@ -569,7 +570,6 @@ export const ServiceViewSchema = Type.Object({
     }),
   ),
   instances: Type.Array(InstanceViewSchema),
-  probation: Type.Optional(ProbationViewSchema),
   failures: Type.Array(Type.Object(FailureFields), {
     description: 'The most recent failures of instances, oldest first',
   }),

@@ -53,16 +53,16 @@ const AVOIDED: Reason = {
 const ROLLOUT_DETAILS: Record<RolloutExclusion['cause'], string> = {
   awaitsNewVersion:
     'its version has rejected the task, so the task is waiting for the version that is being rolled out',
-  moved:
+  retry:
     'its version is on probation and the task has already failed, so the task is waiting for a worker of the old version',
   abandoned:
     'its version has not passed its probation and is being replaced, so the task is waiting for another worker',
   standby:
     'its version is being rolled back, so it gets only the tasks that the restored version cannot run',
-  warmUp:
-    'the task has failed on a new version that may still be warming up, so its retry waits for up to 30 s to test that version again',
-  noTrial:
-    'its version is on probation for this handler, so it gets only a few tasks at a time, and none with maxAttempts: 1',
+  oneAttempt:
+    'its version is on probation and the task has maxAttempts: 1, so the task is waiting for a worker of the old version',
+  limited:
+    'its version is on probation and has failed a task of this handler, so it gets one task at a time, with a pause after each failure',
 };
 
 /** Returns a verdict for every node, beginning with the nodes that have the fewest obstacles. */

@@ -71,8 +71,7 @@ export function findVersionToKeep(plan: Plan): ServiceVersion | null {
   if (fallback === null) return null;
 
   const isNeededForProbation =
-    service.replicas !== null &&
-    isKeptForProbation(context.state, service, fallback.number, context.nowMs);
+    service.replicas !== null && isKeptForProbation(service, fallback.number, context.nowMs);
   const isProven = hasServed(service) && !isNeededForProbation;
   const hasOtherMode = (fallback.settings.replicas === null) !== (service.replicas === null);
   if (isProven || hasOtherMode || service.rollout.startsFromZero) return null;

@@ -142,7 +142,7 @@ export class Plan extends ServiceFacts {
     if (observed.state !== 'healthy') return false;
     if (this.#waitsForGate(observed)) return true;
     const isKept =
-      isKeptForProbation(state, this.service, observed.instance.version, nowMs) ||
+      isKeptForProbation(this.service, observed.instance.version, nowMs) ||
       this.#staysOnStandby(observed);
     if (isKept && !this.mustLeaveNode(observed)) return true;
 

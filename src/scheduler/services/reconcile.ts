@@ -159,7 +159,7 @@ function planRemoval(plan: Plan): Outcome {
 function planRollout(plan: Plan): Outcome {
   const { replicas, rollout, version, stableVersion } = plan.service;
   const probation = plan.isAtGate ? null : findCurrentProbation(plan.service);
-  const verdict = probation && findVerdict(probation, plan.context.nowMs);
+  const verdict = probation && findVerdict(probation);
   if (verdict !== null) return { isDone: false, failure: verdict };
 
   const unhealthy = replaceUnhealthy(plan);

@@ -67,7 +67,11 @@ async function checkProbation(t: Test, demo: Demo): Promise<void> {
     handler: `sendReceipt${index}`,
     state,
     error: ['comparing', 'failed', 'inconclusive'].includes(state) ? error : null,
-    taskIds: state === 'failed' ? ['order-1', 'order-2'] : [],
+    successes: state === 'passed' ? 3 : 0,
+    strikes: state === 'failed' ? 6 : 0,
+    isWarmingUp: false,
+    mayBeBroken: false,
+    taskId: state === 'failed' ? 'order-1' : null,
   }));
   const probation = { version: 2, hadOldWorker: true, handlers };
   const json = { ...(await demo.client.services.get('checkout')), probation };
@@ -76,8 +80,9 @@ async function checkProbation(t: Test, demo: Demo): Promise<void> {
   await page.route(/v1\/services\/checkout\?/, (route) => route.fulfill({ json }));
   await page.goto(`${demo.address}/services/checkout`);
 
-  const failed = region(page, 'Handlers').getByRole('row', { name: /failed TypeError/ });
+  const failed = region(page, 'Handlers').getByRole('row', { name: /failed.* 6 of 6.* TypeError/ });
   t.equal(await failed.getByRole('link').first().getAttribute('href'), '/tasks/order-1');
+  t.match(await region(page, 'Rollout').innerText(), /waiting for tasks .* sendReceipt1 \(0 of 3/);
   await demo.inspect(t, page, 'service-probation');
 }
 

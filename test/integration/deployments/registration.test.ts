@@ -291,7 +291,7 @@ t.test('the command line says what was not tried or not compared', async (t) => 
   t.same(await getRemarks(), [], 'a first version has no probation');
 
   await deployWorker(shop, 'v2');
-  t.same(await getRemarks(), ['version 2: not tried by a complete job: handler mail']);
+  t.same(await getRemarks(), ['version 2: not tried: handler mail']);
 
   await deployWorker(shop, 'v3', { maxSurge: 0 });
   t.match(await getRemarks(), [/nothing was compared.*maxSurge/, /not compared: handler mail/]);

@@ -24,21 +24,16 @@ const SITUATIONS: Record<
   'with a surge of all replicas': { service: { update: { maxSurge: 2 } } },
   'with two attempts': { job: { maxAttempts: 2 } },
   'with twenty attempts': { job: { maxAttempts: 20 } },
-  'with a backoff of 15 s': { job: { backoff: { delay: 15_000, jitter: 0 } }, withinMs: 42_000 },
-  'with a job every 8 s': { perSecond: 1 / 8, withinMs: 50_000 },
-  'with a job every 20 s': {
-    perSecond: 1 / 20,
-    service: { update: { minHealthyTime: 12_000 } },
-    withinMs: 85_000,
-  },
+  'with a backoff of 15 s': { job: { backoff: { delay: 15_000, jitter: 0 } } },
+  'with a job every 8 s': { perSecond: 1 / 8, withinMs: 170_000 },
   'with a short progress deadline': {
     service: { update: { progressDeadline: 2000 } },
     perSecond: 1 / 8,
-    withinMs: 50_000,
+    withinMs: 170_000,
   },
 };
 
-for (const [situation, { perSecond = 5, job, withinMs = 36_000, ...options }] of Object.entries(
+for (const [situation, { perSecond = 5, job, withinMs = 40_000, ...options }] of Object.entries(
   SITUATIONS,
 )) {
   slow.test(`a handler that always throws is rolled back ${situation}`, async (t) => {
@@ -65,21 +60,6 @@ slow.test('a single replica whose jobs throw after 20 s is rolled back', async (
   t.same(await fleet.finish(), []);
 });
 
-t.test('a last attempt moves even if it fails after the rollback has ended', async (t) => {
-  let calls = 0;
-  const render = (): Promise<void> => (++calls === 1 ? throws() : fleet.sleep(18_000).then(throws));
-  const programs = { v1: { mail: works, render: works }, v2: { mail: throws, render } };
-  const fleet: Fleet = await openFleet(t, programs);
-  await fleet.begin('v2');
-  fleet.addLoad(5);
-  await fleet.elapse(25_000);
-  const id = await fleet.submit('render', { maxAttempts: 2 });
-
-  t.equal(await fleet.untilRolledOut(), 'rolledBack');
-  t.equal((await fleet.getTask(id)).state, 'running');
-  t.same(await fleet.finish(), []);
-});
-
 t.test('one job is too few for a verdict, but causes a warning', async (t) => {
   const fleet = await openFleet(t, MAILERS, { service: { replicas: 1 } });
   await fleet.begin('v2');
@@ -88,21 +68,6 @@ t.test('one job is too few for a verdict, but causes a warning', async (t) => {
   t.equal(await fleet.untilRolledOut(), 'complete');
   const remarks = listProbationRemarks(await fleet.cluster.get('shop.worker'));
   t.match(remarks, [/user is undefined/, /warning: handler mail may be broken.*job-0.*rollback/]);
-});
-
-t.test('three jobs are enough for a verdict, and each keeps its second attempt', async (t) => {
-  const fleet = await openFleet(t, MAILERS);
-  await fleet.begin('v2');
-  for (let i = 0; i < 3; i++) await fleet.submit();
-
-  await fleet.elapse(20_000);
-  t.same([fleet.states, fleet.programs], [{ mail: 'comparing' }, ['v1', 'v1', 'v2']]);
-  t.equal(fleet.cluster.state.health.rates, 0, 'the breaker has seen no failure');
-  t.equal(await fleet.untilRolledOut(), 'rolledBack');
-
-  const { attempts } = await fleet.getTask('job-0');
-  const runs = attempts.map(({ attempt, outcome }) => `${attempt} ${outcome}`);
-  t.same(runs, ['1 failed', '2 rejected', '2 succeeded']);
 });
 
 slow.test('one broken handler is found among good handlers that keep all slots full', async (t) => {
@@ -125,19 +90,23 @@ slow.test('one broken handler is found among good handlers that keep all slots f
   t.ok(brokenCalls < 60, `${brokenCalls} calls have reached the broken code`);
 });
 
-t.test('a backlog that is prefetched gives the new version three tasks at a time', async (t) => {
-  const triedInputs = new Set<unknown>();
-  const broken = (input: unknown) => triedInputs.add(input) && throws();
-  const programs = { v1: { mail: () => fleet.sleep(5) }, v2: { mail: broken } };
-  const fleet: Fleet = await openFleet(t, programs, { slots: 4 });
-  await fleet.begin('v2');
+t.test(
+  'a broken version prefetches nothing of a burst, and is deployed with a warning',
+  async (t) => {
+    const triedInputs = new Set<unknown>();
+    const broken = (input: unknown) => triedInputs.add(input) && throws();
+    const programs = { v1: { mail: () => fleet.sleep(5) }, v2: { mail: broken } };
+    const fleet: Fleet = await openFleet(t, programs, { slots: 4 });
+    await fleet.begin('v2');
 
-  const runAt = new Date(1_700_000_000_000 + fleet.nowMs + 2000).toISOString();
-  for (let i = 0; i < 200; i++) await fleet.submit('mail', { runAt });
-  t.same(await fleet.finish(), []);
-  t.equal(triedInputs.size, 3);
-  t.equal(await fleet.untilRolledOut(), 'rolledBack');
-});
+    const runAt = new Date(1_700_000_000_000 + fleet.nowMs + 2000).toISOString();
+    for (let i = 0; i < 200; i++) await fleet.submit('mail', { runAt });
+    t.same(await fleet.finish(), []);
+    t.equal(triedInputs.size, 4, 'one task for each slot');
+    t.equal(await fleet.untilRolledOut(), 'complete');
+    t.match(listProbationRemarks(await fleet.cluster.get('shop.worker')).at(-1), /may be broken/);
+  },
+);
 
 t.test('a broken batch handler is rolled back', async (t) => {
   const inBatches = (send: () => string) => ({
@@ -180,11 +149,12 @@ t.test('a handler that crashes its worker is rolled back', async (t) => {
 t.test('a new leader continues with the evidence of the old leader', async (t) => {
   const fleet = await openFleet(t, MAILERS, { managers: 3 });
   await fleet.begin('v2');
-  for (let i = 0; i < 3; i++) {
-    await fleet.submit();
-    await fleet.elapse(400);
+  fleet.addLoad(2);
+  const countStrikes = () => fleet.service.probation?.tallies[0]?.strikes ?? 0;
+  for (const strikes of [1, 3]) {
+    await fleet.until(() => countStrikes() >= strikes);
     await fleet.failOver();
-    await fleet.elapse(3000);
+    t.ok(countStrikes() >= strikes);
   }
 
   t.equal(await fleet.untilRolledOut(), 'rolledBack');

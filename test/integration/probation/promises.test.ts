@@ -1,6 +1,7 @@
 /** Good releases go through, and probation changes no promise (docs/reference/probation-rules.md). */
 
 import { z } from 'zod';
+import { hasFailedOnNew } from '../../../src/model/probation.js';
 import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
@@ -31,11 +32,11 @@ t.test('a long job delays a rollout by at most 20 s', async (t) => {
   t.same(fleet.states, { render: 'untried' });
 });
 
-t.test('a rollout does not wait for a long backoff', async (t) => {
+t.test('a rollout waits a minute after a failure, and not for its long backoff', async (t) => {
   const fleet = await openFleet(t, MAILERS);
   await fleet.submit('mail', { delay: 2000, backoff: { delay: 3_600_000 } });
 
-  t.ok((await timeRollout(fleet, 'v2')) < USUAL_ROLLOUT_MS);
+  t.ok((await timeRollout(fleet, 'v2')) < USUAL_ROLLOUT_MS + 60_000);
   t.same(fleet.states, { mail: 'inconclusive' });
 });
 
@@ -82,18 +83,21 @@ t.test(
   },
 );
 
-t.test('long jobs may fill the new workers after 30 s, and explain says so before', async (t) => {
-  const handlers = { render: (): Promise<void> => fleet.sleep(3_600_000) };
-  const fleet: Fleet = await openFleet(t, { v1: handlers, v2: handlers }, { slots: 5 });
-  for (let i = 0; i < 15; i++) await fleet.submit('render');
-  await fleet.begin('v2', { update: { minHealthyTime: 60_000 } });
+t.test(
+  'jobs with one attempt may use new workers after 30 s, and explain says why not before',
+  async (t) => {
+    const handlers = { render: (): Promise<void> => fleet.sleep(3_600_000) };
+    const fleet: Fleet = await openFleet(t, { v1: handlers, v2: handlers }, { slots: 5 });
+    for (let i = 0; i < 15; i++) await fleet.submit('render', { maxAttempts: 1 });
+    await fleet.begin('v2', { update: { minHealthyTime: 60_000 } });
 
-  await fleet.elapse(28_000);
-  t.equal(fleet.cluster.state.counts.pending, 2);
-  t.match(await fleet.explain('job-14'), /has room, but its version is on probation/);
-  await fleet.elapse(3000);
-  t.equal(fleet.cluster.state.counts.pending, 0);
-});
+    await fleet.elapse(28_000);
+    t.equal(fleet.cluster.state.counts.pending, 5);
+    t.match(await fleet.explain('job-14'), /has room, but its version is on probation/);
+    await fleet.elapse(3000);
+    t.equal(fleet.cluster.state.counts.pending, 0);
+  },
+);
 
 t.test(
   'a task with one attempt waits for an old worker, even if a new worker is free',
@@ -119,7 +123,11 @@ t.test('a NonRetryableError is not repeated, and a RetryAfterError is obeyed', a
 
   await fleet.elapse(4000);
   for (const id of ids) t.equal((await fleet.getTask(id)).attempts.length, 1);
-  t.same(fleet.states, { mail: 'untried', pay: 'inconclusive' });
+  const failed = fleet.service.probation?.tallies.filter(hasFailedOnNew);
+  t.same(
+    failed?.map(({ handler }) => handler),
+    ['pay'],
+  );
 });
 
 t.test('an ordered queue keeps its order, and runs one task at a time', async (t) => {
@@ -138,18 +146,6 @@ t.test('an ordered queue keeps its order, and runs one task at a time', async (t
     calls,
     calls.toSorted((a, b) => a - b),
   );
-});
-
-t.test('cancelled trials make way for other trials', async (t) => {
-  const fleet = await openFleet(t, MAILERS);
-  await fleet.begin('v2');
-  for (let i = 0; i < 3; i++) await fleet.submit('mail', { backoff: { delay: 20_000 } });
-  await fleet.elapse(500);
-  for (const id of fleet.jobIds)
-    await fleet.cluster.call('cancelTask', { params: { id }, body: {} });
-
-  fleet.addLoad(5);
-  t.equal(await fleet.untilRolledOut(), 'rolledBack');
 });
 
 t.test('without an old worker, ordinary retries apply, and nothing is compared', async (t) => {

@@ -1,11 +1,11 @@
-/** On which version each try of a failing step runs (docs/reference/probation-rules.md#steps). */
+/** On which version each try of a failing step runs (docs/reference/probation-rules.md). */
 
 import type { HandlerContext } from '../../../src/protocol/handlers.js';
-import { NonRetryableError } from '../../../src/worker/executors/errors.js';
+import { NonRetryableError, RetryAfterError } from '../../../src/worker/executors/errors.js';
 import t, { type Test } from '../../exact-tap.js';
 import { openFleet } from '../../unit/probation/fleet.js';
 
-/** Runs one trial, whose step always fails on version 2. Returns the version of each try. */
+/** Runs one task, whose step always fails on version 2. Returns the version of each try. */
 async function listTries(t: Test, maxAttempts: number, isFinal = (_tries: number) => false) {
   const tries: string[] = [];
   const createHandlers = (version: string) => ({
@@ -38,4 +38,14 @@ t.test('If a step has one try, or throws a NonRetryableError, it is not repeated
   t.same(await listTries(t, 1), ['v2']);
   // Only the second failure would move the step.
   t.same(await listTries(t, 5, (tries) => tries === 2), ['v2', 'v2']);
+});
+
+t.test('If a step throws a RetryAfterError, the new version has not failed', async (t) => {
+  const mail = (_: unknown, { step }: HandlerContext) =>
+    step('send', () => Promise.reject(new RetryAfterError('too many mails', 5000)));
+  const fleet = await openFleet(t, { v1: { mail }, v2: { mail } });
+  await fleet.begin('v2');
+  await fleet.submit();
+  await fleet.elapse(2000);
+  t.match(fleet.service.probation?.tallies, [{ hasStarted: true, firstFailedAt: null }]);
 });

@@ -1,4 +1,4 @@
-/** Probation of handlers with steps (docs/reference/probation-rules.md#steps). */
+/** Probation of handlers with steps (docs/reference/probation-rules.md). */
 
 import type { HandlerContext, StepOptions } from '../../../src/protocol/handlers.js';
 import t from '../../exact-tap.js';
@@ -45,8 +45,8 @@ for (const [situation, options] of Object.entries(ORDERS)) {
     await fleet.elapse(6000);
 
     t.equal(await fleet.rollOut('v2'), 'rolledBack');
-    t.match(fleet.service.rollout.failure?.reason, /step 'ship' of the handler order.*undefined/);
-    t.ok(getVerdictMs(fleet) < 45_000, `after ${getVerdictMs(fleet)} ms`);
+    t.match(fleet.service.rollout.failure?.reason, /handler order.*step 'ship': .*undefined/);
+    t.ok(getVerdictMs(fleet) < 65_000, `after ${getVerdictMs(fleet)} ms`);
     t.same(await fleet.finish(), []);
     t.same(effects.sort(), fleet.jobIds.map((_, index) => `charge ${index}`).sort());
   });
@@ -148,26 +148,16 @@ const incompatible = (newSleepMs: number) => ({
 
 t.test('a stepMismatch counts after the handler has passed', async (t) => {
   const fleet = await openFleet(t, incompatible(0));
-  for (let i = 0; i < 10; i++) await fleet.submit('order');
+  fleet.addLoad(3, 'order');
   await fleet.begin('v2');
-  await fleet.submit('order');
   await fleet.until(() => fleet.states['order'] === 'passed');
 
   t.equal(await fleet.untilRolledOut(), 'rolledBack');
-  t.match(fleet.service.rollout.failure?.reason, /replay of the handler order.*stored as sleep/);
+  t.match(fleet.service.rollout.failure?.reason, /handler order.*stored as sleep/);
   t.same(await fleet.finish(), []);
 });
 
-t.test('workflows that have begun on incompatible code finish before it stops', async (t) => {
-  const fleet = await openFleet(t, incompatible(8000));
-  fleet.addLoad(3, 'order');
-  await fleet.elapse(5000);
-
-  t.equal(await fleet.rollOut('v2'), 'rolledBack');
-  t.same(await fleet.finish(), []);
-});
-
-t.test('if they sleep for longer, only the three trials fail, and none is stuck', async (t) => {
+t.test('the few workflows that have begun on incompatible code fail, and none is stuck', async (t) => {
   const fleet = await openFleet(t, incompatible(60_000));
   fleet.addLoad(2, 'order');
   await fleet.elapse(5000);

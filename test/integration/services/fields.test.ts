@@ -42,7 +42,7 @@ const VALUES: Required<ServiceDefinition> = {
   leaseDuration: 45_000,
   labels: { tier: 'front' },
   beforeRollout: { command: ['migrate'], timeout: 90_000 },
-  update: { maxFailures: 7, probation: false },
+  update: { maxFailures: 7, probation: false, warmUp: 70_000 },
   healthCheck: { http: '/healthz' },
   shutdownDelay: 1234,
   files: [{ target: '/etc/web.conf', content: 'fast' }],

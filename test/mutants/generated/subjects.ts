@@ -69,7 +69,7 @@ export const SUBJECTS: readonly Subject[] = [
       'src/cluster/commands/blame.ts',
       'src/cluster/commands/probation.ts',
       'src/cluster/queries/probation.ts',
-      'src/cluster/queries/probation-states.ts',
+      'src/manager/services/probation-view.ts',
       'src/scheduler/rollout-search.ts',
     ],
     tests: [/probation/, /deployments\/registration/, /services\/old-version/],

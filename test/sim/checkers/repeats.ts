@@ -1,6 +1,6 @@
 /*
- * No job of the mailer (../mailers.ts) runs more often than docs/reference/probation-rules.md
- * allows. The checker counts the calls of the handler, and ignores how the cluster has counted them.
+ * No job of the mailer (../mailers.ts) runs more often than its `maxAttempts` allows, even during a
+ * probation. The checker counts the calls of the handler, and ignores how the cluster has counted them.
  *
  * EXCUSE(repeats-after-a-fault): If a worker crashes before it has reported a failure, the job must
  * run again. So a failure counts only once its report is in the log, and only if its node was not
@@ -9,6 +9,7 @@
 
 import type { ClusterState } from '../../../src/cluster/state/state.js';
 import type { CommandBatch, Outcome } from '../../../src/model/command.js';
+import { hasPassed } from '../../../src/model/probation.js';
 import { fail } from '../failure.js';
 
 export interface MailRun {
@@ -22,20 +23,24 @@ export interface MailRun {
 const CHECKER = 'no job runs too often';
 
 export class RepeatChecker {
-  readonly stats = { extraRuns: 0, singleAttemptsOnProbation: 0, finalErrorsOnProbation: 0 };
+  readonly stats = {
+    lastAttemptsOnProbation: 0,
+    singleAttemptsOnProbation: 0,
+    finalErrorsOnProbation: 0,
+  };
   readonly #runs = new Map<string, MailRun[]>();
   /** The epochs of the runs whose failure the cluster has accepted. */
   readonly #reported = new Set<number>();
   /** Those of the epochs whose node was degraded, so that their failure has cost no attempt. */
   readonly #excused = new Set<number>();
-  readonly #singleAttempts = new Set<string>();
+  readonly #maxAttempts = new Map<string, number>();
 
   /** Called when a handler begins to run. */
   started(taskId: string, maxAttempts: number, run: MailRun): void {
     const earlier = this.#runs.get(taskId) ?? [];
     const all = [...earlier, run];
     this.#runs.set(taskId, all);
-    if (maxAttempts === 1) this.#singleAttempts.add(taskId);
+    this.#maxAttempts.set(taskId, maxAttempts);
 
     const story = all.map(({ release, outcome }) => `${outcome} on ${release}`).join(', ');
     if (maxAttempts === 1 && earlier.length > 0)
@@ -47,10 +52,8 @@ export class RepeatChecker {
       fail(CHECKER, `${taskId} runs after a NonRetryableError: it has ${story}`);
 
     const counted = failures.filter(({ epoch }) => !this.#excused.has(epoch));
-    const extraRuns = counted.length + 1 - maxAttempts;
-    if (extraRuns > (hasComeBack(counted) ? 2 : 1))
+    if (counted.length >= maxAttempts)
       fail(CHECKER, `${taskId} has ${maxAttempts} attempts, but has ${story}`);
-    if (extraRuns > 0) this.stats.extraRuns++;
   }
 
   batch({ commands }: CommandBatch, outcomes: readonly Outcome[], state: ClusterState): void {
@@ -73,18 +76,11 @@ export class RepeatChecker {
 
   /** Counts the failures that probation would like to repeat, to show that a seed had some. */
   #countTemptation(taskId: string, { outcome }: MailRun): void {
-    if (this.#singleAttempts.has(taskId)) this.stats.singleAttemptsOnProbation++;
+    const maxAttempts = this.#maxAttempts.get(taskId);
+    if (maxAttempts === 1) this.stats.singleAttemptsOnProbation++;
+    else if (maxAttempts === this.#runs.get(taskId)?.length) this.stats.lastAttemptsOnProbation++;
     if (outcome === 'nonRetryable') this.stats.finalErrorsOnProbation++;
   }
-}
-
-/** Whether the job has failed on a release, then on an older release, and then on a newer one again. */
-function hasComeBack(failures: readonly MailRun[]): boolean {
-  const hasNewer = (runs: readonly MailRun[], { release }: MailRun): boolean =>
-    runs.some((other) => other.release > release);
-  return failures.some(
-    (run, index) => hasNewer(failures.slice(0, index), run) && hasNewer(failures.slice(index), run),
-  );
 }
 
 function isOnProbation({ services }: ClusterState, nodeId: string): boolean {
@@ -93,5 +89,5 @@ function isOnProbation({ services }: ClusterState, nodeId: string): boolean {
   );
   const probation = instance && services.onProbation.get(instance.serviceId)?.probation;
   if (instance === undefined || probation?.version !== instance.version) return false;
-  return probation.hadOldWorker && !probation.handlers.some(({ hasPassed }) => hasPassed);
+  return probation.hadOldWorker && !probation.tallies.some(hasPassed);
 }

@@ -27,7 +27,7 @@ t.test('a run that was told to stop blames neither its version nor its node', as
   const rollout = Rollout.begin();
   const id = rollout.start('new');
   rollout.cancel(id).fail(id);
-  t.same(rollout.record.comparisons, []);
+  t.equal(rollout.tally.firstFailedAt, null);
   t.equal(isBlamed(rollout, 'new'), false);
 });
 
@@ -67,7 +67,10 @@ t.test('the breaker gets the failures that probation does not put down to a vers
   t.equal(rollout.fail(rollout.start('old'), { rejected: true }), 'rejected');
   t.equal(isBlamed(rollout, 'old'), true);
 
-  rollout.succeed(rollout.start('new'));
+  rollout.fail(rollout.start('new'));
+  t.equal(isBlamed(rollout, 'new'), false, 'a failure on probation spares the node');
+
+  rollout.wait(5000).pass();
   t.equal(rollout.fail(rollout.start('new')), 'failed');
   t.equal(isBlamed(rollout, 'new'), true);
 });

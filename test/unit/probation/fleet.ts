@@ -4,10 +4,10 @@
  */
 
 import { LocalTransport } from '../../../src/client/local-transport.js';
-import { describeProbation } from '../../../src/cluster/queries/probation-states.js';
 import { BodyBudget } from '../../../src/manager/api/http/body-budget.js';
 import { Replies } from '../../../src/manager/api/http/replies.js';
 import { LocalServer } from '../../../src/manager/api/local.js';
+import { describeProbation } from '../../../src/manager/services/probation-view.js';
 import { nodeId, session } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/invariant.js';
 import { EVERYTHING } from '../../../src/model/scope.js';
@@ -26,7 +26,7 @@ import { ServiceCluster } from '../services/helpers.js';
 
 const ADDRESS = 'http://quorate.invalid';
 const STEP_MS = 200;
-const MAX_WAIT_MS = 300_000;
+const MAX_WAIT_MS = 600_000;
 const HOST_SLOTS = 50;
 
 interface RunningWorker {
@@ -83,12 +83,7 @@ export class Fleet {
   get states(): Record<string, string> {
     const { state } = this.cluster;
     const handlers =
-      describeProbation(
-        { state, lookup: this.cluster.sim.leader.replica.finished },
-        this.service,
-        state.nowMs,
-        EVERYTHING,
-      )?.handlers ?? [];
+      describeProbation(state, this.service, state.nowMs, EVERYTHING)?.handlers ?? [];
     return Object.fromEntries(handlers.map((each) => [each.handler, each.state]));
   }
 

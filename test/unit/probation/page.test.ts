@@ -1,36 +1,25 @@
-/**
- * Each row of docs/reference/probation-rules.md has a test in which that row alone decides. The
- * title of that test begins with "If" and the first words of the row.
- */
+/** docs/reference/probation-rules.md stays short, and each of its rules has a test in rules.test.ts. */
 
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
 
-const ROOT = join(import.meta.dirname, '../../../..');
-const QUOTED_CHARS = 30;
+const MAX_WORDS = 800;
 
-function listConditions(): string[] {
-  const page = readFileSync(join(ROOT, 'docs/reference/probation-rules.md'), 'utf8');
-  const cells = [...page.matchAll(/^\| (.+?) \|/gm)].map(([, cell = '']) => cell);
-  return cells.filter((cell) => cell !== 'If').map((cell) => cell.replaceAll('`', ''));
-}
+const read = (path: string): string =>
+  readFileSync(join(import.meta.dirname, '../../../..', path), 'utf8');
+const page = read('docs/reference/probation-rules.md');
 
-function listTitles(folder: string): string[] {
-  const files = readdirSync(join(ROOT, folder));
-  const code = files.map((file) => readFileSync(join(ROOT, folder, file), 'utf8')).join('\n');
-  return [...code.matchAll(/\.test\(\s*['"]If (.+)/g)].map(([, title = '']) => title);
-}
+t.test('the rules fit on a short page', async (t) => {
+  const words = page.split(/\s+/).filter((word) => /\w/.test(word));
+  t.ok(words.length <= MAX_WORDS, `the page has ${words.length} words`);
+});
 
-t.test('each row of the rules has a test', async (t) => {
-  const titles = ['test/unit/probation', 'test/integration/probation'].flatMap(listTitles);
-  const conditions = listConditions();
-  t.ok(conditions.length > 0);
+t.test('each rule has a test', async (t) => {
+  const listNumbers = (text: string, pattern: RegExp) =>
+    new Set([...text.matchAll(pattern)].map(([, number]) => number));
+  const rules = listNumbers(page, /^(\d+)\. /gm);
 
-  const isTested = (condition: string): boolean =>
-    titles.some((title) => title.startsWith(condition.slice(0, QUOTED_CHARS)));
-  t.same(
-    conditions.filter((condition) => !isTested(condition)),
-    [],
-  );
+  t.equal(rules.size, 8);
+  t.same(listNumbers(read('test/unit/probation/rules.test.ts'), /['"]rule (\d+): /g), rules);
 });

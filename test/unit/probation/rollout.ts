@@ -12,13 +12,14 @@ import {
   movesFailingSteps,
   needsRouting,
 } from '../../../src/cluster/queries/probation.js';
-import { describeProbation } from '../../../src/cluster/queries/probation-states.js';
+import { hashString } from '../../../src/cluster/state/id-hash.js';
+import { describeProbation } from '../../../src/manager/services/probation-view.js';
 import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
 import { RELEASE_MARK } from '../../../src/model/features.js';
 import { nodeId, type TaskId, taskId } from '../../../src/model/ids.js';
 import { must } from '../../../src/model/invariant.js';
 import type { AttemptOutcome } from '../../../src/model/model.js';
-import { getHandler } from '../../../src/model/probation.js';
+import { getTally } from '../../../src/model/probation.js';
 import { EVERYTHING, type Scope } from '../../../src/model/scope.js';
 import {
   DEFAULT_UPDATE,
@@ -264,6 +265,13 @@ export class Rollout {
     return id;
   }
 
+  /** Submits a task whose id assigns it to this version. */
+  submitFor(version: 'old' | 'new', options: Options = {}): TaskId {
+    const remainder = version === 'new' ? 0 : 1;
+    while (hashString(`job-${this.#jobCount + 1}`) % 2 !== remainder) this.#jobCount++;
+    return this.submit(options);
+  }
+
   run(id: TaskId, worker: string): TaskId {
     this.apply(assign(id, worker));
     assert.equal(this.getTask(id).status.state, 'assigned', `${id} may start on ${worker}`);
@@ -313,11 +321,23 @@ export class Rollout {
     return id;
   }
 
-  /** A trial moves after its first failure on the new version, and succeeds on the old version. */
-  compare(options: Options = {}, failure = BAD_SCHEMA): TaskId {
-    const id = this.start('new', options);
-    assert.equal(this.fail(id, failure), 'rejected');
-    return this.succeed(this.run(id, 'old'));
+  /** As soon as the new version's pause is over, a task fails there. It is not retried. */
+  failOnNew(failure = NON_RETRYABLE, options: Options = {}): this {
+    this.wait(Math.max(0, this.tally.pausedUntil - this.nowMs));
+    this.fail(this.start('new', options), failure);
+    return this;
+  }
+
+  /** A task succeeds on the old version, and another task then fails on the new version. */
+  strike(...failing: Parameters<Rollout['failOnNew']>): this {
+    this.succeed(this.start('old'));
+    return this.failOnNew(...failing);
+  }
+
+  /** Passes the handler `mail`. */
+  pass(worker = 'new'): this {
+    for (let i = 0; i < 3; i++) this.succeed(this.start(worker));
+    return this;
   }
 
   write(id: TaskId, entry: Omit<Entry, 'seen'>): TaskId {
@@ -364,10 +384,12 @@ export class Rollout {
   /** Why the task stays off the worker, or else whether the task prefers that worker. */
   route(id: TaskId, worker = 'new'): string {
     const [task, node] = [this.getTask(id), this.getNode(worker)];
-    const unlessExcluded = isPreferredInRollout(this.state, task, node, 0) ? 'preferred' : 'open';
+    const unlessExcluded = isPreferredInRollout(this.state, task, node, false)
+      ? 'preferred'
+      : 'open';
     const route = findRolloutExclusion(this.state, task, node)?.cause ?? unlessExcluded;
 
-    if (['preferred', 'noTrial', 'moved', 'warmUp'].includes(route))
+    if (['preferred', 'limited', 'retry', 'oneAttempt'].includes(route))
       assert.ok(needsRouting(this.service, task), `the scheduler asks about ${id}`);
     return route;
   }
@@ -392,21 +414,25 @@ export class Rollout {
   }
 
   keeps(version = 1): boolean {
-    return isKeptForProbation(this.state, this.service, version, this.nowMs);
+    return isKeptForProbation(this.service, version, this.nowMs);
   }
 
-  /** The evidence about the handler `mail`. */
-  get record() {
-    return getHandler(must(this.service.probation, 'a probation has begun'), 'mail');
+  /** The evidence about the new tasks of the handler `mail`. */
+  get tally() {
+    return this.#getTally(false);
   }
 
-  get trialIds(): TaskId[] {
-    return this.record.trials.map((trial) => trial.taskId);
+  get wokenTally() {
+    return this.#getTally(true);
+  }
+
+  #getTally(isWoken: boolean) {
+    const probation = must(this.service.probation, 'a probation has begun');
+    return getTally(probation, { handler: 'mail', isWoken });
   }
 
   describe(scope: Scope = EVERYTHING) {
-    const reader = { state: this.state, lookup: this.#replica.finished };
-    return describeProbation(reader, this.service, this.nowMs, scope);
+    return describeProbation(this.state, this.service, this.nowMs, scope);
   }
 
   /** The state of the handler `mail`, as users see it. */

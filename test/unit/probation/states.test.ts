@@ -1,20 +1,26 @@
 /** What users see of a probation: the states of its handlers, and the words that describe them. */
 
-import { formatProbation, NOTHING_COMPARED } from '../../../src/protocol/probation-text.js';
-import type { ProbationView } from '../../../src/protocol/schemas/probation.js';
+import {
+  describeProbationWait,
+  formatProbation,
+  NOTHING_COMPARED,
+} from '../../../src/protocol/probation-text.js';
+import type { HandlerProbationView as Handler } from '../../../src/protocol/schemas/probation.js';
 import t from '../../exact-tap.js';
 import { times } from '../cluster/refusals/story.js';
-import { BAD_SCHEMA, ERROR, MISMATCH, REPORT, Rollout, STEP_MOVE } from './rollout.js';
-
-type Handler = ProbationView['handlers'][number];
+import { ERROR, MISMATCH, NON_RETRYABLE, REPORT, Rollout } from './rollout.js';
 
 const describeMail = (rollout: Rollout, scope?: string[]) => rollout.describe(scope)?.handlers[0];
 
 const toHandler = (handler: string, state: Handler['state'], fields: Partial<Handler> = {}) => ({
   handler,
   state,
+  successes: 0,
+  strikes: 0,
+  isWarmingUp: false,
+  mayBeBroken: false,
   error: null,
-  taskIds: [],
+  taskId: null,
   ...fields,
 });
 
@@ -22,16 +28,18 @@ const format = (...handlers: Handler[]): string[] =>
   formatProbation({ version: 2, hadOldWorker: true, handlers });
 
 t.test('a probation lists the handlers that the new version offers or has run', async (t) => {
-  const rollout = new Rollout({}, { handlers: ['print'] }).update();
+  const rollout = new Rollout({}, { handlers: ['print', 'report'] }).update();
   t.equal(rollout.describe(), null);
 
   rollout.startWorker('new').succeed(rollout.start('new', REPORT));
+  rollout.succeed(rollout.start('old', { run: { type: 'handler', name: 'print' } }));
+  const report = toHandler('report', 'working', { successes: 1 });
   t.same(rollout.describe(), {
     version: 2,
     hadOldWorker: true,
-    handlers: [toHandler('mail', 'untried'), toHandler('report', 'passed')],
+    handlers: [toHandler('mail', 'untried'), report],
   });
-  t.same(rollout.loseNode('new').describe()?.handlers, [toHandler('report', 'passed')]);
+  t.same(rollout.loseNode('new').describe()?.handlers, [report]);
 });
 
 t.test('a probation is shown until the next rollout begins', async (t) => {
@@ -42,50 +50,50 @@ t.test('a probation is shown until the next rollout begins', async (t) => {
 });
 
 t.test('a handler is being compared for as long as the rollout waits for it', async (t) => {
-  const rollout = Rollout.begin();
-  const details = { error: ERROR, taskIds: [rollout.compare()] };
-  t.same(describeMail(rollout.wait(29_999)), toHandler('mail', 'comparing', details));
-  t.same(describeMail(rollout.wait(1)), toHandler('mail', 'inconclusive', details));
+  const rollout = Rollout.begin().strike();
+  const details = { error: ERROR, taskId: 'job-2' };
+  t.equal(describeMail(rollout.wait(29_999))?.isWarmingUp, true);
+  t.same(describeMail(rollout.wait(30_000)), toHandler('mail', 'comparing', details));
+  t.same(
+    describeMail(rollout.wait(1)),
+    toHandler('mail', 'inconclusive', { ...details, mayBeBroken: true }),
+  );
 
-  const aborted = Rollout.begin();
-  aborted.compare();
-  t.equal(aborted.abort().mailState, 'inconclusive');
+  t.equal(Rollout.begin().strike().abort().mailState, 'inconclusive');
+  t.same(describeMail(rollout.pass()), toHandler('mail', 'passed', { successes: 3 }));
 });
 
-t.test('a handler that has passed is compared again after a stepMismatch', async (t) => {
-  const rollout = Rollout.begin();
-  rollout.succeed(rollout.start('new'));
-  times(3, () => rollout.compare({}, MISMATCH));
-  t.equal(rollout.mailState, 'comparing', 'it has failed only once the rollout has');
-  t.equal(rollout.abort().mailState, 'failed');
+t.test('a handler may be broken only if the old version has worked', async (t) => {
+  const rollout = Rollout.begin().failOnNew().wait(60_000);
+  t.match(describeMail(rollout), { state: 'inconclusive', mayBeBroken: false });
+
+  rollout.succeed(rollout.start('old'));
+  t.match(describeMail(rollout), { state: 'inconclusive', mayBeBroken: true });
 });
 
-t.test('the error is that of the verdict, or else that with the most evidence', async (t) => {
-  const rollout = Rollout.begin();
-  times(2, () => rollout.compare({}, { ...BAD_SCHEMA, error: 'twice' }));
-  rollout.compare({}, { ...MISMATCH, error: 'mismatch' });
-  const id = rollout.failStep(rollout.start('new'), 'send', 1, 'never compared');
-  rollout.fail(id, STEP_MOVE);
-  t.equal(describeMail(rollout)?.error, 'twice');
+t.test('a handler whose new tasks have passed can still fail after a wait', async (t) => {
+  const rollout = Rollout.begin().pass();
+  t.equal(rollout.mailState, 'passed');
 
-  rollout.compare({}, { ...BAD_SCHEMA, error: 'three times' });
-  times(2, () => rollout.compare({}, { ...MISMATCH, error: 'mismatch' }));
-  t.equal(describeMail(rollout.abort())?.error, 'mismatch');
+  times(6, () => {
+    rollout.succeed(rollout.run(rollout.submitWoken(), 'old'));
+    rollout.wait(1000).failOn('new', rollout.submitWoken(), MISMATCH);
+  });
+  t.match(describeMail(rollout.abort()), { state: 'failed', strikes: 6, error: ERROR });
 });
 
-t.test('only a token that covers the queues of the failed tasks sees the details', async (t) => {
-  const rollout = Rollout.begin();
-  rollout.compare({ queue: 'billing' });
-  t.equal(describeMail(rollout, ['billing'])?.error, ERROR);
-  t.same(describeMail(rollout, ['mail']), toHandler('mail', 'comparing'));
+t.test('only a token that covers the queue of the failed task sees the details', async (t) => {
+  const rollout = Rollout.begin().failOnNew(NON_RETRYABLE, { queue: 'billing' });
+  t.match(describeMail(rollout, ['billing']), { error: ERROR, taskId: 'job-1' });
+  t.match(describeMail(rollout, ['mail']), { state: 'comparing', error: null, taskId: null });
 });
 
 t.test('the text has a line for each state, with an error unless the rollout has it', async (t) => {
-  const failure = { error: ERROR, taskIds: ['a'] };
+  const failure = { error: ERROR, taskId: 'a' };
   const lines = format(
     toHandler('mail', 'passed'),
     toHandler('print', 'passed'),
-    toHandler('report', 'inconclusive', failure),
+    toHandler('report', 'inconclusive', { ...failure, mayBeBroken: true }),
     toHandler('send', 'failed', failure),
   );
   t.same(lines, [
@@ -96,11 +104,26 @@ t.test('the text has a line for each state, with an error unless the rollout has
   t.same(formatProbation({ version: 2, hadOldWorker: false, handlers: [] }), [NOTHING_COMPARED]);
 });
 
-t.test('the text warns if a task has succeeded only on the old version', async (t) => {
-  const listWarnings = (handler: Handler) => format(handler).filter((line) => /^warn/.test(line));
-  t.match(listWarnings(toHandler('mail', 'inconclusive', { taskIds: ['a'] })), [
+t.test('the text warns about a handler that may be broken', async (t) => {
+  const listWarnings = (fields: Partial<Handler>) =>
+    format(toHandler('mail', 'inconclusive', fields)).filter((line) => /^warn/.test(line));
+  t.match(listWarnings({ mayBeBroken: true, taskId: 'a' }), [
     /^warning: handler mail may be broken, because task a failed on this version /,
   ]);
-  t.same(listWarnings(toHandler('mail', 'inconclusive')), []);
-  t.same(listWarnings(toHandler('mail', 'comparing', { taskIds: ['a'] })), []);
+  t.match(listWarnings({ mayBeBroken: true }), [/because a task failed/]);
+  t.same(listWarnings({ taskId: 'a' }), []);
+});
+
+t.test('the text says for which handlers the rollout is waiting', async (t) => {
+  const describeWait = (...handlers: Handler[]) =>
+    describeProbationWait({ version: 2, hadOldWorker: true, handlers });
+  t.equal(describeWait(toHandler('mail', 'passed')), null);
+  t.equal(
+    describeWait(
+      toHandler('mail', 'comparing', { strikes: 4 }),
+      toHandler('print', 'untried'),
+      toHandler('report', 'comparing', { successes: 2, isWarmingUp: true }),
+    ),
+    'waiting for tasks to succeed on the new version: handler mail (0 of 3 successes, 4 of 6 strikes), handler report (2 of 3 successes, 0 of 6 strikes; it has failed, but may still be warming up)',
+  );
 });

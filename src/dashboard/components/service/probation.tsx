@@ -1,3 +1,4 @@
+import { STRIKES_TO_FAIL, SUCCESSES_TO_PASS } from '../../../model/probation.js';
 import { HANDLER_STATE_TEXTS, NOTHING_COMPARED } from '../../../protocol/probation-text.js';
 import type { ProbationView } from '../../../protocol/schemas/probation.js';
 import { Section, State, TaskLink } from '../common.js';
@@ -12,6 +13,7 @@ const TONES = {
   inconclusive: 'warn',
   untried: 'idle',
   notCompared: 'idle',
+  working: 'good',
   passed: 'good',
 } satisfies Record<Row['state'], string>;
 
@@ -21,17 +23,10 @@ const COLUMNS: Column<Row>[] = [
     title: 'State',
     cell: ({ state }) => <State of={TONES[state]}>{HANDLER_STATE_TEXTS[state]}</State>,
   },
+  { title: 'Successes', cell: ({ successes }) => `${successes} of ${SUCCESSES_TO_PASS}` },
+  { title: 'Strikes', cell: ({ strikes }) => `${strikes} of ${STRIKES_TO_FAIL}` },
   { title: 'Latest error', cellClass: 'full', cell: ({ error }) => error },
-  {
-    title: 'Succeeded on the old version',
-    cellClass: 'full',
-    cell: ({ taskIds }) =>
-      taskIds.map((id) => (
-        <div key={id}>
-          <TaskLink id={id} />
-        </div>
-      )),
-  },
+  { title: 'Failed task', cell: ({ taskId }) => taskId !== null && <TaskLink id={taskId} /> },
 ];
 
 /** How each handler has done on the new version, during the rollout and afterwards. */

@@ -1,5 +1,6 @@
 import { pluralize } from '../../../model/counts.js';
 import { isPreflightId } from '../../../model/kind.js';
+import { describeProbationWait } from '../../../protocol/probation-text.js';
 import type { ServiceView } from '../../../protocol/schemas/services.js';
 import { linkTo } from '../../router.js';
 import { count, stripColours } from '../../text.js';
@@ -30,6 +31,7 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
   const latestFailure = showsLatestFailure ? failures.at(-1) : undefined;
   const unhealthy = instances.find(({ state, message }) => state !== 'healthy' && message !== null);
   const waiting = instances.find(({ state }) => state === 'pending');
+  const probationWait = describeProbationWait(service.probation);
 
   return (
     <section class={`callout service-rollout ${getTone(service)}`} aria-label="Rollout">
@@ -46,6 +48,7 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
           {waiting !== undefined && <a href={linkTo(['tasks', waiting.id])}>Show why it waits</a>}
         </p>
       )}
+      {probationWait !== null && <p>The rollout is {probationWait}.</p>}
       {service.warnings?.map(({ text }) => (
         <p key={text}>
           <b>Warning:</b> {text}.

@@ -40,7 +40,7 @@ slow.test("a probation shows another team's tasks only to those who may see them
   const reader = callerOf('read', ['shop.*']);
   t.match(await fleet.cluster.call('getService', { params: { id: 'shop.worker' } }, reader), {
     rollout: { failure: { reason: /queues that your token cannot see/ } },
-    probation: { handlers: [{ handler: 'mail', state: 'failed', error: null, taskIds: [] }] },
+    probation: { handlers: [{ handler: 'mail', state: 'failed', error: null, taskId: null }] },
   });
 
   await fleet.rollOut('v3');

@@ -1,0 +1,86 @@
+/** What users see of a probation (model/probation.ts), during its rollout and afterwards. */
+
+import { listOfferedHandlers, listServiceWorkers } from '../../cluster/queries/instance-workers.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import {
+  getTally,
+  getWaitEnd,
+  HANDLER_STATES,
+  hasFailedOnNew,
+  hasPassed,
+  isRefused,
+  type Tally,
+} from '../../model/probation.js';
+import { isWithin, type Scope } from '../../model/scope.js';
+import { findCurrentProbation, getWarmUpMs, type Service } from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { HandlerProbationView, ProbationView } from '../../protocol/schemas/probation.js';
+
+/** Returns null if the latest rollout is not judged, or if none of its workers has registered. */
+export function describeProbation(
+  state: ClusterState,
+  service: Service,
+  nowMs: ClusterTime,
+  scope: Scope,
+): ProbationView | null {
+  const { probation, rollout } = service;
+  if (probation === undefined) return null;
+  const { version, hadOldWorker, startedAt, tallies } = probation;
+  if (rollout.failure?.version !== version && startedAt < rollout.startedAt) return null;
+
+  // Of a handler's two tallies, users see the one that needs their attention more.
+  const describeHandler = (handler: string): HandlerProbationView => {
+    const describe = (isWoken: boolean): HandlerProbationView =>
+      describeTally(service, getTally(probation, { handler, isWoken }), nowMs, scope);
+    const [fresh, woken] = [describe(false), describe(true)];
+    return HANDLER_STATES.indexOf(woken.state) < HANDLER_STATES.indexOf(fresh.state)
+      ? woken
+      : fresh;
+  };
+
+  const offered = listServiceWorkers(state, service.id).flatMap(({ node, instance }) =>
+    instance.version === version ? listOfferedHandlers(node) : [],
+  );
+  const started = tallies.filter(({ hasStarted }) => hasStarted).map(({ handler }) => handler);
+  const names = [...new Set([...offered, ...started])].sort();
+  return { version, hadOldWorker, handlers: names.map(describeHandler) };
+}
+
+function describeTally(
+  service: Service,
+  tally: Tally,
+  nowMs: ClusterTime,
+  scope: Scope,
+): HandlerProbationView {
+  const { handler, successes, strikes, firstFailedAt, latestFailure } = tally;
+  const state = getState(service, tally, nowMs);
+  const isInWarmUp = firstFailedAt !== null && nowMs < firstFailedAt + getWarmUpMs(service);
+  const isVisible = latestFailure !== null && isWithin([latestFailure.queue], scope);
+  const shown = isVisible && state !== 'passed' ? latestFailure : null;
+
+  // In a single burst, the failures are often quicker than the successes that would make them strikes.
+  const hasOnlyWorkedOnOld = successes === 0 && tally.oldFailures === null;
+  return {
+    handler,
+    state,
+    successes,
+    strikes,
+    isWarmingUp: state === 'comparing' && isInWarmUp,
+    mayBeBroken: state === 'inconclusive' && (tally.hasHadStrike || hasOnlyWorkedOnOld),
+    error: shown?.error ?? null,
+    taskId: shown?.taskId ?? null,
+  };
+}
+
+function getState(
+  service: Service,
+  tally: Tally,
+  nowMs: ClusterTime,
+): HandlerProbationView['state'] {
+  if (isRefused(tally)) return 'failed';
+  if (hasPassed(tally)) return 'passed';
+  if (findCurrentProbation(service) !== null && nowMs < getWaitEnd(tally)) return 'comparing';
+  if (tally.successes > 0 && !tally.hasHadStrike) return 'working';
+  if (!service.probation?.hadOldWorker) return 'notCompared';
+  return hasFailedOnNew(tally) ? 'inconclusive' : 'untried';
+}

@@ -35,6 +35,7 @@ import { FINISHED, NEW_STATUS, OWN_OPTIONS, SHARED_OPTIONS } from '../src/model/
 import { addToSum, groupBy } from '../src/model/multimap.js';
 import { queueOf } from '../src/model/queue.js';
 import { getWaitingRun, isDeferred } from '../src/model/schedule.js';
+import { hasUndoBegun } from '../src/model/undo.js';
 import { checkGraph } from './graph-invariants.js';
 import { checkKinds } from './kind-invariants.js';
 import { checkNamedQueues } from './queue-invariants.js';
@@ -388,10 +389,11 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
   const dropped = (attempts[0]?.attempt ?? 1) - 1;
   const isCountExact =
     attempts.length <= MAX_RETAINED_ATTEMPTS && task.status.attempt === dropped + spent;
+  const maxAttempts = task.options.maxAttempts + (hasUndoBegun(task) ? 1 : 0);
   const isValidAfterRetry =
     task.status.retriedAt > 0 &&
     attempts.length <= MAX_RETAINED_ATTEMPTS &&
-    task.status.attempt - task.status.lostAttempts <= task.options.maxAttempts;
+    task.status.attempt - task.status.lostAttempts <= maxAttempts;
   invariant(
     isCountExact || isValidAfterRetry,
     'the last attempts are kept, and each counts unless it was returned',
@@ -409,7 +411,7 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     Number(task.status.prefetch === 'lost'),
   );
   invariant(
-    task.status.attempt - task.status.lostAttempts <= Math.max(1, task.options.maxAttempts) &&
+    task.status.attempt - task.status.lostAttempts <= Math.max(1, maxAttempts) &&
       task.status.lostAttempts - excusedLosses <= (survivesLoss ? task.options.maxLostAttempts : 0),
     'no more attempts than allowed',
     id,

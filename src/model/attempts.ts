@@ -10,6 +10,7 @@
 import { isJob } from './kind.js';
 import type { Attempt, AttemptOutcome, Task } from './model.js';
 import type { Preemption } from './preemption.js';
+import { hasUndoBegun } from './undo.js';
 
 /** Why the cluster asks a worker to stop an attempt. The attempt counts until it is reported. */
 export type StopCause = 'cancelled' | 'deadline' | 'drain' | 'preempted' | 'timeout';
@@ -32,13 +33,18 @@ export function getStopCause({ status }: Task): StopCause | null {
 export const getOpenPreemption = ({ status }: Task): Preemption | null =>
   status.evicted && status.preemption?.epoch === status.epoch ? status.preemption : null;
 
-/** The number of the task's last possible attempt. Each lost attempt adds one. */
+/**
+ * The number of the task's last possible attempt. Each lost attempt adds one, and so does an undoing.
+ * The second form of the argument is a task as the API shows it.
+ */
 export const attemptLimit = (
-  task: Task | { readonly maxAttempts: number; readonly lostAttempts: number },
+  task:
+    | Task
+    | { readonly maxAttempts: number; readonly lostAttempts: number; readonly attempt?: number },
 ): number =>
   'status' in task
-    ? task.options.maxAttempts + task.status.lostAttempts
-    : task.maxAttempts + task.lostAttempts;
+    ? task.options.maxAttempts + task.status.lostAttempts + (hasUndoBegun(task) ? 1 : 0)
+    : Math.max(task.maxAttempts + task.lostAttempts, task.attempt ?? 0);
 
 /**
  * A bit of `explicitMask`. It is set if the task itself specifies `maxAttempts: 1` and also allows

@@ -56,6 +56,8 @@ export const FOREVER: ClusterTime = Number.MAX_SAFE_INTEGER;
  * - step, failure: The value or the final error of a step.
  * - backoff: A try of a step has failed, and the step waits for its next try.
  * - sleep, wait, children: The beginning of a wait for a time, a signal or children.
+ * - undoable: The step or children with this name have an `undo`, and are about to begin.
+ * - undone: Every `undo` has succeeded.
  * - note: Something else that the handler has seen. Managers only store the note.
  */
 export const APPENDED_KINDS = [
@@ -66,16 +68,20 @@ export const APPENDED_KINDS = [
   'sleep',
   'wait',
   'children',
+  'undoable',
+  'undone',
   'note',
 ] as const;
 
 /**
  * Managers append the others.
  * - end: the backoff, sleep, wait or children at `ref` have ended.
- * - cancel: the task was cancelled, and may undo its work.
+ * - cancel: the task was cancelled, or has missed its deadline.
+ * - undoing: the task cannot succeed any more, and its further runs only undo its steps.
  * - reopen: a retry has withdrawn the failure, end, cancel or aborted step at `ref`.
  */
-export type EntryKind = (typeof APPENDED_KINDS)[number] | 'end' | 'cancel' | 'reopen';
+export const ENTRY_KINDS = [...APPENDED_KINDS, 'end', 'cancel', 'undoing', 'reopen'] as const;
+export type EntryKind = (typeof ENTRY_KINDS)[number];
 
 /** An entry never changes. Its index is its position in the history, from 0. */
 export interface HistoryEntry {

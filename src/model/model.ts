@@ -225,8 +225,6 @@ export interface TaskLinks extends LinkState {
   readonly stepKey?: string;
   /** Only with `owner`: the workflow was accepted although the cluster state was full. */
   readonly isOverdraft?: true;
-  /** Only with `owner`: the owner has started these children in `nonCancellable`, after an error. */
-  readonly isUndoing?: true;
   /** Set only for tasks of the kind `workflow`. */
   readonly workflow?: WorkflowSpec;
   /** The queues that the task's dependencies must be in. Set only in a submit or a schedule. */
@@ -524,7 +522,10 @@ export const NEW_STATUS = {
   epoch: 0 as Epoch,
   nodeId: null as NodeId | null,
   cancelRequested: false,
-  /** Set while the handler undoes its work after a cancel or a missed deadline. It says why. */
+  /**
+   * Set while the handler runs on after a cancel or a missed deadline, or while the task is being
+   * undone. It says why.
+   */
   undoReason: null as string | null,
   /** The deadline passed during an attempt. The task will fail when that attempt has stopped. */
   deadlineMissed: false,

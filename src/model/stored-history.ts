@@ -74,10 +74,17 @@ export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   readonly counts: { readonly streamPart?: number; readonly streamedTry?: number };
   /** The last few children, at any depth, that have stored an aborted step. */
   readonly abortedChildren?: readonly TaskId[];
-  /** The last few children that have ended after they had begun to undo their work. */
+  /** The last few children that have ended in a way that a plain retry cannot turn into a success. */
   readonly undoneChildren?: readonly TaskId[];
   /** What the last retry has chosen for the aborted steps of the children. */
   readonly abortedSteps?: AbortedStepsChoice | null;
+  /**
+   * Missing until a step with an `undo` has begun (commands/history/undo.ts). `index` is that of the
+   * `undoing` entry, and `epoch` is that of the last attempt before the undoing.
+   */
+  readonly undo?:
+    | { readonly phase: 'declared'; readonly isForced?: boolean }
+    | { readonly phase: 'begun' | 'done'; readonly index: number; readonly epoch: Epoch };
 };
 
 /** The record of an entry. Workers get only `entry`, which never changes. */
@@ -95,8 +102,8 @@ export interface EntryRecord {
   readonly isWithdrawn?: true;
   /** For children: the workflow that has the children as its members. */
   readonly workflowId?: TaskId;
-  /** For children: the handler has undone its work beside them, so a retry leaves them finished. */
-  readonly isAbandoned?: true;
+  /** For the `undoing` entry: how the task will finish when it has been undone, as JSON. */
+  readonly ending?: string;
   /** For a wait: the index of the `end` entry. Missing while the wait is open. */
   readonly end?: number;
 }
@@ -117,7 +124,10 @@ export interface HistoryTables {
   readonly inbox: { readonly sent: number; readonly taken: number };
   /** The request with this id has sent a signal. */
   readonly request: true;
-  /** Children that have ended, and the cluster's finishedSeq at that time. */
+  /**
+   * Children for which the task no longer waits. If they have succeeded, `finishedSeq` is that of the
+   * cluster at that time, and later successes do not count.
+   */
   readonly children: { readonly workflowId: TaskId; readonly finishedSeq: number };
   /** One record with an empty name: the indexes of the waits that were open when the task ended. */
   readonly parked: readonly number[];

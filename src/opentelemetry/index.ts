@@ -45,8 +45,8 @@ export function traceSubmits(): ClientMiddleware {
 /**
  * Returns handler middleware that creates a consumer span for each attempt, available as
  * `context.span`. The span's parent is the span of the submit. A task without a trace, such as the
- * run of a schedule, begins a new trace. Each try of a step gets its own span, and child tasks
- * continue the trace.
+ * run of a schedule, begins a new trace. Each try of a step or an `undo` gets its own span, and
+ * child tasks continue the trace.
  */
 export function traceAttempts(): Middleware<{ readonly span: Span }> {
   return (_input, handlerContext, next) => {
@@ -82,22 +82,37 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
 function traceSteps({ step, runChildren }: HandlerContext): object {
   const traced: Pick<HandlerContext, 'step' | 'runChildren'> = {
     step: (name, body, options) =>
-      step(name, (stepContext) => traceTry(name, async () => body(stepContext)), options) as never,
-    runChildren(name, children) {
+      step(
+        name,
+        (stepContext) => traceTry(`step ${name}`, async () => body(stepContext)),
+        traceUndo(name, options) as never,
+      ) as never,
+    runChildren(name, children, options) {
       const headers = {};
       propagation.inject(context.active(), headers);
       return runChildren(
         name,
         children.map((child) => ({ ...child, headers: { ...headers, ...child.headers } })),
+        traceUndo(name, options),
       );
     },
   };
   return traced;
 }
 
-function traceTry<Result>(stepName: string, run: () => Promise<Result>): Promise<Result> {
-  const tracer = trace.getTracer('quorate');
-  return tracer.startActiveSpan(`step ${stepName}`, (span) => runInSpan(span, run));
+/** Returns the options of a step or of children, with a span around each try of their `undo`. */
+function traceUndo<Options extends { readonly undo?: (...values: never[]) => unknown }>(
+  name: string,
+  options: Options | undefined,
+): Options | undefined {
+  const undo = options?.undo;
+  if (typeof undo !== 'function') return options;
+  const traced = (...values: never[]) => traceTry(`undo ${name}`, async () => undo(...values));
+  return { ...(options as Options), undo: traced };
+}
+
+function traceTry<Result>(spanName: string, run: () => Promise<Result>): Promise<Result> {
+  return trace.getTracer('quorate').startActiveSpan(spanName, (span) => runInSpan(span, run));
 }
 
 function toLink(traceparent: string): Link[] {

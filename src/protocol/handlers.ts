@@ -48,8 +48,23 @@ export interface StepContext {
   readonly emit: (chunk: unknown) => void;
 }
 
-/** How a step is retried. The defaults are the options of its task. */
-export interface StepOptions {
+/** The second argument of an `undo`, which runs as a step with an `idempotencyKey` of its own. */
+export interface UndoContext extends StepContext {
+  /** The `idempotencyKey` of the step that is undone. It can find an effect whose value is unknown. */
+  readonly stepIdempotencyKey: string;
+}
+
+/** How a step is retried and undone. The defaults for its retries are the options of its task. */
+export interface StepOptions<Value = unknown> {
+  /**
+   * Reverses the step, if the task fails for good, is cancelled or misses its deadline after the step
+   * has begun. The undos of a task run one at a time, and the last comes first. Each is retried with
+   * the options of the task, and must not call steps or waits.
+   *
+   * `value` is the step's value. It is `undefined` if the step has failed or was interrupted, in
+   * which case the step may or may not have had its effect.
+   */
+  readonly undo?: (value: Value | undefined, context: UndoContext) => unknown;
   /**
    * How many tries may fail or time out before the handler gets the error. With 1, a try that was
    * interrupted is not repeated either, and the step throws an error with the code
@@ -68,6 +83,25 @@ export type ChildTask = Omit<TaskRequest, 'id' | 'run' | 'dependsOn' | 'array' |
   readonly name: string;
   readonly input?: unknown;
 };
+
+/** The options of `runChildren`. */
+export interface ChildrenOptions<Value = unknown> {
+  /**
+   * Like the `undo` of a step. It runs when all children have ended, and gets those that have
+   * succeeded. The other children have run the undos of their own steps.
+   */
+  readonly undo?: (succeeded: SucceededChild<Value>[], context: UndoContext) => unknown;
+}
+
+/** A child whose work the `undo` of `runChildren` must reverse. */
+export interface SucceededChild<Value = unknown> {
+  /** Its position in the list that `runChildren` got. */
+  readonly index: number;
+  /** The id of its task. */
+  readonly id: string;
+  /** What its handler has returned. */
+  readonly value: Value;
+}
 
 /** A child that has failed or was cancelled. */
 export interface FailedChild {
@@ -155,7 +189,7 @@ export interface HandlerContext {
   readonly step: <Value>(
     name: string,
     body: (context: StepContext) => Value,
-    options?: StepOptions,
+    options?: StepOptions<NoInfer<AsReceived<Awaited<Value>>>>,
   ) => Promise<AsReceived<Awaited<Value>>>;
   /**
    * Waits for a duration such as `'3d'`, or a number of milliseconds. A waiting task does not
@@ -181,6 +215,7 @@ export interface HandlerContext {
   readonly runChildren: <Value = unknown>(
     name: string,
     children: readonly ChildTask[],
+    options?: ChildrenOptions<Value>,
   ) => Promise<Value[]>;
   /**
    * Returns the children that did not succeed, with their errors. This includes children with
@@ -191,13 +226,13 @@ export interface HandlerContext {
   /**
    * Ends this run, discards the task's steps and checkpoints, and calls the handler again with
    * `input`. The task keeps its id and its unused signals. The call never resolves. After a cancel,
-   * it throws a StoppedError.
+   * it throws a StoppedError. The discarded steps will not be undone.
    */
   readonly continueAsNew: (input: unknown) => Promise<never>;
   /**
    * Calls `body`, and protects the steps, waits and children inside it from a cancel, unless the
-   * cancel is forced. Outside of `body`, they throw a StoppedError after a cancel. Use this to undo
-   * work, or for steps that must not be separated.
+   * cancel is forced. Outside of `body`, they throw a StoppedError after a cancel. Use this for steps
+   * that must not be separated. To reverse a step, give the step an `undo` instead.
    */
   readonly nonCancellable: <Value>(body: () => Value) => Promise<Awaited<Value>>;
   /**

@@ -5,6 +5,7 @@ import { FINGERPRINT_PATTERN } from '../model/error-groups.js';
 import { ABORTED_STEPS_CHOICES } from '../model/history.js';
 import { NODE_ORDERS } from '../model/node-order.js';
 import { CONDITIONS, PENDING_FILTERS } from '../model/task-condition.js';
+import { UNDO_STATES } from '../model/undo.js';
 import * as backups from './backups/store-schemas.js';
 import * as volumeBackups from './backups/volume-schemas.js';
 import { MAX_BULK_IDS } from './routes/tasks.js';
@@ -99,6 +100,10 @@ const TaskFilterFields = {
   atMostOnce: Type.Boolean({
     description:
       'With `true`, selects the jobs that run at most once, because they have `maxAttempts: 1` and allow no lost attempts. With `false`, selects the other tasks',
+  }),
+  undo: Type.Enum(UNDO_STATES, {
+    description:
+      'Selects the tasks with this state of their undoing. `outstanding` selects the ended tasks with an `undo` that has not run or has failed',
   }),
   /** Compared with the time at which a task finished, or was submitted if it is not finished. */
   since: TimeBound,

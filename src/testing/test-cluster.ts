@@ -11,7 +11,15 @@ import { QuorateClient, type QuorateClientOptions } from '../client/quorate-clie
 import { nodeId, session } from '../model/ids.js';
 import { NO_RESULT } from '../model/model.js';
 import { QuorateError } from '../protocol/errors.js';
-import type { Handlers, NameOf, StepContext } from '../protocol/handlers.js';
+import type {
+  ChildrenOptions,
+  HandlerContext,
+  Handlers,
+  NameOf,
+  StepContext,
+  StepOptions,
+  UndoContext,
+} from '../protocol/handlers.js';
 import { nextDueMs } from '../scheduler/timers.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
@@ -225,8 +233,8 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   }
 
   /**
-   * Injects a fault into every step of this handler: the first time that a task runs a step's body,
-   * the worker is lost before it can store the value. Each body therefore runs twice, and the
+   * Injects a fault into every step and `undo` of this handler: the first time that a task runs the
+   * body, the worker is lost before it can store the value. Each body therefore runs twice, and the
    * handler starts over after each loss. These losses do not use up the task's attempts.
    */
   loseWorkerAtEachStep(handler: NameOf<HandlerMap>): void {
@@ -317,7 +325,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
 
   /** Returns the middleware that tracks what each handler is doing, and injects the faults. */
   #supervise(getWorker: () => Worker): Middleware {
-    return (_input, { handler, step }, next) => {
+    return (_input, { handler, step, runChildren }, next) => {
       const lost = this.#lostSteps.get(handler);
       const runBody = async (body: (context: StepContext) => unknown, context: StepContext) => {
         const value = await body(context);
@@ -328,15 +336,25 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
         return value;
       };
 
-      const trackedStep: typeof step = (name, body, options) =>
-        step(
-          name,
-          (context) => this.#track('steps', () => runBody(body, context)),
-          options,
-        ) as never;
+      const track = (body: (context: StepContext) => unknown, context: StepContext) =>
+        this.#track('steps', () => runBody(body, context));
+      const trackUndo = (options: StepOptions<never> | ChildrenOptions<never> | undefined) => {
+        const undo = options?.undo;
+        if (typeof undo !== 'function') return options;
+        const tracked = (value: never, context: UndoContext) =>
+          track(() => undo(value, context), context);
+        return { ...options, undo: tracked };
+      };
+
+      const tracked: Pick<HandlerContext, 'step' | 'runChildren'> = {
+        step: (name, body, options) =>
+          step(name, (context) => track(body, context), trackUndo(options) as never) as never,
+        runChildren: (name, children, options) =>
+          runChildren(name, children, trackUndo(options) as never),
+      };
 
       return this.#track('handlers', async () => {
-        const result = await next({ step: trackedStep });
+        const result = await next(tracked);
         const fault = this.#handlersToLose.indexOf(handler);
         if (fault >= 0) {
           this.#handlersToLose.splice(fault, 1);

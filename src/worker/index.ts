@@ -3,6 +3,7 @@ export type { Resources } from '../model/model.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
   type CheckedHandler,
+  type ChildrenOptions,
   type ChildTask,
   type DependencyResult,
   type DependencyTraces,
@@ -15,6 +16,8 @@ export {
   type StandardSchema,
   type StepContext,
   type StepOptions,
+  type SucceededChild,
+  type UndoContext,
 } from '../protocol/handlers.js';
 export type { RequestResult, Transport } from '../protocol/transport.js';
 export type { Clock, Timer } from '../shared/clock.js';

@@ -61,8 +61,8 @@ export const STEPS: readonly Mutant[] = [
     'step-key-changes',
     'the idempotency key of a step differs in each attempt',
     `${WORKER}/bodies.ts`,
-    'assignment.stepKey ?? assignment.taskId',
-    'assignment.epoch',
+    'toStepKey(assignment, name)',
+    'toStepKey(assignment, name) + assignment.epoch',
     REFERENCE,
   ),
   mutant(

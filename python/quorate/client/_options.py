@@ -148,6 +148,7 @@ class TaskFilter(TypedDict, total=False):
     label: str
     """NAME=VALUE."""
     at_most_once: bool
+    undo: Literal["running", "done", "outstanding"]
     since: Instant
     until: Instant
     text: str

@@ -14,7 +14,7 @@ export const command = (): Command =>
   createBulkCommand<Flags>({
     name: 'cancel',
     description:
-      'Name the tasks, or select them with the flags. A waiting task is cancelled at once. A running task is stopped by its worker, which sends SIGTERM, and then SIGKILL after the stop timeout. A handler that has begun its steps keeps running until it has undone its work.',
+      'Name the tasks, or select them with the flags. A waiting task is cancelled at once. A running task is stopped by its worker, which sends SIGTERM, and then SIGKILL after the stop timeout. A task whose steps have an undo ends when it has been undone. If such a task has ended without beginning its undoing, naming it here undoes it.',
     states: ['pending', 'assigned', 'running'],
     done: 'cancelled',
     example: '--state pending --handler resize',
@@ -27,7 +27,7 @@ export const command = (): Command =>
     .option('--reason <text>', 'the reason, which is stored with the task')
     .option(
       '--force',
-      "release the task's slots, unique key and limits at once, even if its code is still running. An exclusive task still waits until its lease ends. A handler will not undo its work. For a workflow, the cleanup tasks are cancelled too",
+      "release the task's slots, unique key and limits at once, even if its code is still running. An exclusive task still waits until its lease ends. No step is undone. For a workflow, the cleanup tasks are cancelled too",
     );
 
 const toOptions = ({ reason = '', force = false }: Flags) => ({ reason, force });
@@ -53,6 +53,7 @@ function formatOutcome(task: TaskView): string {
 /** Says why a cancelled task has not finished yet. */
 function explainDelay(task: TaskView): string {
   if (task.revocation) return 'until its lease has run out';
+  if (task.undo === 'running') return 'until it has been undone';
   if (task.kind === 'workflow') return 'its tasks are being stopped';
   if (task.nodeId === null) return 'until its handler and its children have ended';
   return 'its worker is stopping it';

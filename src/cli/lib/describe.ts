@@ -9,6 +9,7 @@ import { describePayload } from '../../model/payload.js';
 import { formatPreemptor } from '../../model/preemption.js';
 import { getCondition } from '../../model/task-condition.js';
 import type { WallTime } from '../../model/time.js';
+import { describeUndoState, UNDO_LABELS } from '../../model/undo.js';
 import { formatRun as formatRawRun } from '../../protocol/run-text.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
@@ -44,6 +45,7 @@ export const formatTaskTable = (tasks: readonly TaskView[], wallMs: WallTime): s
 function formatStateNote(task: TaskView): string {
   if (task.revocation) return ' (lease revoked)';
   if (task.stuckAt > 0) return ' (stuck)';
+  if (task.undo !== undefined) return ` (${UNDO_LABELS[task.undo]})`;
   if (task.cancelRequested && task.finishedAt === null) return ' (cancel requested)';
   // An epoch identifies one run of a task on a node. The preemption may be that of an earlier run.
   if (task.evicted && task.preemption?.epoch === task.epoch) return ' (preempted)';
@@ -137,10 +139,12 @@ export function formatTaskDetail(
 
 function describeBasics(task: TaskView): Row[] {
   const reason: Row[] = task.pendingReason ? [['reason', task.pendingReason]] : [];
+  const undo = describeUndoState(task);
   return [
     ['id', task.id],
     ['state', colorizeState(task.state) + formatStateNote(task)],
     ...reason,
+    ...(undo === null ? [] : [['undo', undo] satisfies Row]),
     ['kind', task.kind],
     ['run', formatRun(task.run)],
     ['node', task.nodeId ?? '-'],

@@ -9,6 +9,7 @@ import {
   PENDING_FILTERS,
   type PendingFilter,
 } from '../../model/task-condition.js';
+import { UNDO_STATES, type UndoState } from '../../model/undo.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { UsageError } from '../../terminal/exit.js';
 import { formatTime } from '../../terminal/output.js';
@@ -30,6 +31,7 @@ export interface FilterFlags {
   key?: string;
   label?: string;
   atMostOnce?: boolean;
+  undo?: UndoState;
   since?: string;
   until?: string;
   text?: string;
@@ -67,6 +69,12 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .option('--key <key>', 'only tasks with this unique key')
     .option('--label <NAME=VALUE>', 'only tasks with this label')
     .option('--at-most-once', 'only tasks that have a single attempt, even if their worker is lost')
+    .addOption(
+      new Option(
+        '--undo <state>',
+        'only tasks that are being undone, that are undone, or that have ended without being undone',
+      ).choices(UNDO_STATES),
+    )
     .option(
       '--since <time>',
       'only tasks that finished since this time, such as 2h (ago), 14:05 (local time) or 2026-12-24T18:00:00Z. For an unfinished task, the time of its submit counts',
@@ -102,7 +110,7 @@ export async function resolveFilter(client: Client, flags: FilterFlags): Promise
 function parseFilter(flags: FilterFlags): Filter {
   const { state, pendingReason, node, handler, queue, group, key, label, since, until, text } =
     flags;
-  const { kind, service, fingerprint, atMostOnce } = flags;
+  const { kind, service, fingerprint, atMostOnce, undo } = flags;
   if (fingerprint !== undefined && !isFingerprint(fingerprint))
     throw new UsageError(
       `${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`,
@@ -123,6 +131,7 @@ function parseFilter(flags: FilterFlags): Filter {
     key,
     label,
     atMostOnce,
+    undo,
     since: sinceMs,
     until: until === undefined ? undefined : parseUntil(withUnit(until), sinceMs),
     text,

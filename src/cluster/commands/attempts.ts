@@ -22,6 +22,7 @@ import {
 } from '../../model/model.js';
 import { deleteFrom } from '../../model/multimap.js';
 import { HANDED_BACK } from '../../model/prefetch.js';
+import { hasUndoBegun } from '../../model/undo.js';
 import { changeTask } from '../state/change-task.js';
 import { addUsage } from '../state/fit.js';
 import { describeWork } from '../state/health.js';
@@ -199,12 +200,10 @@ function toClosedAttempt(
   };
 }
 
-/**
- * Whether the handler has now finished undoing its work after a missed deadline. That is the only
- * cause of an undo without a cancel.
- */
-export function endsUndoAfterDeadline({ status }: TaskEntry, outcome: AttemptOutcome): boolean {
-  const undoesForDeadline = status.undoReason !== null && !status.cancelRequested;
+/** Whether the handler has run on after its deadline, and has now ended. */
+export function endsUndoAfterDeadline(task: TaskEntry, outcome: AttemptOutcome): boolean {
+  const { undoReason, cancelRequested } = task.status;
+  const undoesForDeadline = undoReason !== null && !cancelRequested && !hasUndoBegun(task);
   return undoesForDeadline && (outcome === 'cancelled' || outcome === 'succeeded');
 }
 

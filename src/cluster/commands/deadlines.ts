@@ -7,7 +7,7 @@ import { nextDeadline } from '../state/deadlines.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { lastAttempt, requestStop, withReason } from './attempts.js';
 import { doBoundedWork } from './bounded-work.js';
-import { beginUndo, finishTask, mayUndo } from './tasks.js';
+import { finishTask, runsOnAfterCancel, stopThroughHistory } from './tasks.js';
 
 /** Limits the work of one batch. If more tasks are overdue, the leader proposes another `tick`. */
 const MAX_OVERDUE_PER_BATCH = 2000;
@@ -49,10 +49,10 @@ export function missDeadline(context: ApplyContext, id: TaskId): void {
   invariant(task !== undefined && missed !== null, 'a deadline belongs to an unfinished task', id);
 
   const reason = MISSED[missed.deadline];
-  // A handler with stored steps runs on, so that it can undo them. Any other task fails at once if
+  // A handler with stored steps runs on, so that it sees the cancel. Any other task fails at once if
   // it is pending, and otherwise when its worker has stopped it.
-  if (missed.deadline === 'deadline' && mayUndo(task) && !task.status.cancelRequested)
-    beginUndo(context, task, { cancelRequested: false, undoReason: reason });
+  if (missed.deadline === 'deadline' && runsOnAfterCancel(task) && !task.status.cancelRequested)
+    stopThroughHistory(context, task, { cancelRequested: false, undoReason: reason });
   else if (task.status.state === 'pending') {
     if (task.options.allowFailure) blameUnmetDependency(context, task);
     finishTask(context, task, 'failed', null, reason);

@@ -1,20 +1,22 @@
 /* Turns the record of a finished task back into a pending task, for a retry (retry.ts). */
 
-import type { LinkState, Task } from '../../model/model.js';
+import { FIRST_PLACE, type LinkState, NO_RESULT, type Task } from '../../model/model.js';
 import { withOptions } from '../../model/spec.js';
 import { getTally, NO_LINK_STATE, withLinkState, workflowOf } from '../../model/workflow.js';
-import { changeTask } from '../state/change-task.js';
 import { withCorrection } from '../state/corrections.js';
+import { dequeue } from '../state/queue.js';
 import { removeHalt } from '../state/queues/halts.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { readTexts } from '../state/texts.js';
-import { MISSED } from './deadlines.js';
 import { findOwnHalt } from './halts.js';
-import { dropHistory, isPastDeadline, reopenHistory } from './history/reopen.js';
+import { dropHistory, reopenHistory } from './history/reopen.js';
+import { beginUndoing, setForced, UNDO_REASON } from './history/undo.js';
 import { addTask } from './pending-tasks.js';
 import { markRetried } from './purge.js';
-import { passesKeyHolder, type StepChoices } from './retry-checks.js';
-import { deliverCancel } from './tasks.js';
+import { onlyUndoes, passesKeyHolder, type StepChoices } from './retry-checks.js';
+
+/** A task that is only undone has no deadline, and waits for no dependency. */
+const UNDOING = { undoReason: UNDO_REASON, inProgress: true, begunPlace: FIRST_PLACE };
 
 /**
  * Makes a finished task pending again. Its workflow must be unfinished. Returns the cost in work
@@ -24,8 +26,9 @@ export function reopen(
   context: ApplyContext,
   finished: Task,
   changes: LinkState,
-  { fresh, abortedSteps }: StepChoices,
+  choices: StepChoices,
 ): number {
+  const { fresh, abortedSteps, cancelReason } = choices;
   const { state } = context;
   const { epoch, attempts, original, history, generation } = finished.status;
   const { links } = finished.own;
@@ -49,21 +52,29 @@ export function reopen(
     links: links && withLinkState(links, { ...NO_LINK_STATE, ...changes, lacksKey }),
     unique,
   });
+  const status = {
+    epoch,
+    attempts,
+    retriedAt: state.nowMs,
+    original,
+    history,
+    generation,
+    groupSeq,
+  };
   addTask(context, spec, {
-    status: { epoch, attempts, retriedAt: state.nowMs, original, history, generation, groupSeq },
+    status: onlyUndoes(finished, choices) ? { ...status, ...UNDOING } : status,
     submitted: finished.submitted,
     previousState: finished.status.state,
   });
 
   const task = state.tasks.get(finished.id) as TaskEntry;
-  if (fresh) dropHistory(context, task);
-  const units = reopenHistory(context, task, abortedSteps);
-
-  // After its deadline, a task is only retried to complete its undoing. The cancel keeps all other
-  // steps from running, and with an `undoReason` the task does not miss the deadline again.
-  if (isPastDeadline(context, task)) {
-    changeTask(context, task, { undoReason: MISSED.deadline });
-    deliverCancel(context, task);
+  if (cancelReason !== undefined) {
+    dequeue(state.queues, task);
+    beginUndoing(context, task, 'cancelled', { ...NO_RESULT, error: cancelReason });
+    return 1;
   }
-  return units;
+
+  if (fresh) dropHistory(context, task);
+  setForced(context, task, false);
+  return reopenHistory(context, task, abortedSteps);
 }

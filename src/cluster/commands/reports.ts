@@ -122,7 +122,15 @@ function addDecision(decisions: ReportDecision[], task: Task, item: ReportItem):
   // The report may be a repeat: then a later attempt or a cancel may have finished the task.
   const end = task.status.closing ?? task.status;
   const isLastAttempt = task.status.epoch === item.epoch && end.nodeId !== null;
-  const state = isLastAttempt ? end.state : 'pending';
+  let state = isLastAttempt ? end.state : 'pending';
+
+  // The worker announces a failure when it becomes final, and not again when it has been undone.
+  const undo = task.status.history?.undo;
+  if (undo !== undefined && undo.phase !== 'declared') {
+    const hasFailed = item.state === 'failed' || item.state === 'timedOut';
+    if (item.epoch === undo.epoch && hasFailed) state = 'failed';
+    else if (isLastAttempt && undo.phase === 'done' && state === 'failed') state = 'cancelled';
+  }
   if (state === 'pending' || state === 'failed' || state === 'cancelled')
     decisions.push({ epoch: item.epoch, state });
 }

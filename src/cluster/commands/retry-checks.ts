@@ -15,6 +15,7 @@ import { RECORD_LOST, type Task, type TaskSpec } from '../../model/model.js';
 import { type Halt, queueOf } from '../../model/queue.js';
 import { isRunOf } from '../../model/schedule.js';
 import { withStatus } from '../../model/spec.js';
+import { getUndoState, hasUndoBegun } from '../../model/undo.js';
 import { dependencyId } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
 import { findAwaited } from '../queries/waits.js';
@@ -28,7 +29,7 @@ import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { scopedKey } from '../state/unique-keys.js';
 import { checkTaskSpace } from '../state/usage.js';
 import { findOwnHalt, waitsForRetry } from './halts.js';
-import { findMissingChoice, findRetryObstacle, onlyUndoes } from './history/reopen.js';
+import { findMissingChoice, findRetryObstacle } from './history/reopen.js';
 import { getSearchCost } from './members.js';
 
 /** The work units (members.ts) spent so far. Each check adds its own cost. */
@@ -38,7 +39,13 @@ export type Cost = { units: number };
 export interface StepChoices {
   readonly fresh?: boolean | undefined;
   readonly abortedSteps?: AbortedStepsChoice | undefined;
+  /** Set if a cancel reopens the task in order to undo it. This is the reason of that cancel. */
+  readonly cancelReason?: string | undefined;
 }
+
+/** Whether the reopened task will run nothing but the undos of its steps. */
+export const onlyUndoes = (task: Task, { cancelReason }: StepChoices): boolean =>
+  cancelReason !== undefined || (hasUndoBegun(task) && getUndoState(task) === 'outstanding');
 
 type TaskRefusal = Extract<Outcome, { readonly code: 'retryRejected' | 'deadlineExceeded' }>;
 
@@ -69,8 +76,9 @@ export function checkRetry(
 export function checkTaskItself(
   context: Reader,
   finished: Task,
-  { fresh, abortedSteps }: StepChoices,
+  choices: StepChoices,
 ): TaskRefusal | null {
+  const { fresh, abortedSteps } = choices;
   const { state } = context;
   const { id } = finished;
   const wrongKind = checkRetriedKind(finished);
@@ -82,6 +90,15 @@ export function checkTaskItself(
   if (listOpenChildren(state, finished).some(({ status }) => status.cancelRequested))
     return rejected(id, 'its children are still being cancelled: wait for their end');
 
+  if (fresh && getUndoState(finished) === 'outstanding') {
+    const command = `quorate ${hasUndoBegun(finished) ? 'retry' : 'cancel'} ${id}`;
+    return rejected(
+      id,
+      `it would forget the steps that must still be undone. First run: ${command}`,
+    );
+  }
+  if (onlyUndoes(finished, choices)) return null;
+
   // Unless the retry is `fresh`, the stored steps are replayed, and may lead to the same end again.
   const obstacle = fresh ? null : findRetryObstacle(context, finished);
   if (obstacle !== null) return rejected(id, obstacle);
@@ -91,8 +108,7 @@ export function checkTaskItself(
     finishedAt: null,
     result: null,
   });
-  const mayBeLate = !fresh && onlyUndoes(context, finished);
-  if (isOverdue(retried, state.nowMs) && !mayBeLate)
+  if (isOverdue(retried, state.nowMs))
     return {
       code: 'deadlineExceeded',
       taskId: id,

@@ -15,6 +15,7 @@
 import type { Outcome } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
+import { getUndoState, hasUndoBegun } from '../../model/undo.js';
 import { getEnding, isComplete, RETRY_GRACE_MS } from '../../model/workflow.js';
 import { findChildren } from '../queries/history.js';
 import { findTask } from '../queries/views.js';
@@ -29,18 +30,26 @@ import {
   findAncestorThatGaveUp,
   findWorkflowToCheck,
 } from './history/given-up.js';
-import { stillWaits } from './history/reopen.js';
-import { endChildren, endStepBackoff } from './history/waits.js';
+import { endChildren, endStepBackoff, isCancelled } from './history/waits.js';
 import { recheckJoins } from './member-keys.js';
 import { requeue } from './pending-tasks.js';
 import { reopen } from './reopen-task.js';
-import { checkKey, checkOverlap, checkRetry, rejected, type StepChoices } from './retry-checks.js';
+import {
+  checkKey,
+  checkOverlap,
+  checkRetry,
+  onlyUndoes,
+  rejected,
+  type StepChoices,
+} from './retry-checks.js';
 import { retryMembers, selectMembers } from './retry-members.js';
 
 interface RetryChoices extends StepChoices {
   /** Whether dependents run again even if they were allowed to go on after the task's failure. */
   readonly dependents: boolean;
   readonly unlessGivenUp?: boolean | undefined;
+  /** A workflow is reopened only so that one of its members can be undone. */
+  readonly isForUndo?: boolean;
 }
 
 /**
@@ -52,13 +61,15 @@ interface RetryChoices extends StepChoices {
  *   follow it in its workflow run again too.
  * - A task that halts its group returns to its old place in that group.
  * - A handler continues after its finished steps, unless `fresh` is set.
+ * - If the task's undoing has begun, only the rest of that undoing runs.
  */
 export function retryTask(context: ApplyContext, id: TaskId, choices: RetryChoices): Outcome {
   const { state, index } = context;
   const { dependents, fresh, abortedSteps } = choices;
   const unfinished = state.tasks.get(id);
-  // The task is about to end, which would undo the retry.
-  if (unfinished?.status.cancelRequested || unfinished?.status.closing)
+  // The task is about to end, which would defeat the retry. But an `undo` may be in a backoff.
+  const isBeingCancelled = unfinished?.status.cancelRequested && !hasUndoBegun(unfinished);
+  if (unfinished && (isBeingCancelled || unfinished.status.closing))
     return { code: 'taskNotFinished', taskId: id, state: unfinished.status.state };
   if (fresh && findTask(state, id, context.lookup)?.options.kind === 'workflow')
     return rejected(id, 'a workflow has no checkpoints: start its tasks afresh instead');
@@ -83,8 +94,7 @@ export function retryTask(context: ApplyContext, id: TaskId, choices: RetryChoic
   if (isComplete(finished)) return { code: 'taskFinished', taskId: id, state: 'succeeded' };
 
   // The leader has checked this too, but a parent may have given up on its child since then.
-  const workflowId =
-    choices.unlessGivenUp && findWorkflowToCheck(context, finished, fresh === true);
+  const workflowId = choices.unlessGivenUp && findWorkflowToCheck(finished, fresh === true);
   if (workflowId && findAncestorThatGaveUp(context, workflowId) !== null)
     return rejected(id, describeGivenUp(id, null));
 
@@ -92,6 +102,19 @@ export function retryTask(context: ApplyContext, id: TaskId, choices: RetryChoic
   if (rejection !== null) return rejection;
   retryMembers(context, id, selectMembers(finished), { dependents, abortedSteps });
   return { code: 'ok', revision: index };
+}
+
+/**
+ * Undoes a task that has ended without beginning its undoing, as after a `stepMismatch` or a forced
+ * cancel. Returns null if there is no such task.
+ */
+export function undoFinished(context: ApplyContext, id: TaskId, reason: string): Outcome | null {
+  const { state, lookup, index } = context;
+  const task = state.tasks.has(id) ? null : findFinished(state.finished, id, lookup);
+  if (task === null || getUndoState(task) !== 'outstanding' || hasUndoBegun(task)) return null;
+
+  const choices = { dependents: false, cancelReason: reason || 'cancellation was requested' };
+  return reopenOnRequest(context, task, choices) ?? { code: 'ok', revision: index };
 }
 
 /**
@@ -107,9 +130,11 @@ function reopenOnRequest(context: ApplyContext, task: Task, choices: RetryChoice
     checkRetry(context, task, { units: 0 }, choices);
   if (rejection !== null) return rejection;
 
-  const parentRejection = reopenParent(context, task, dependents);
+  // An undoing cannot turn the task into a success, so its followers have nothing to repeat.
+  const isForUndo = choices.isForUndo || onlyUndoes(task, choices);
+  const parentRejection = reopenParent(context, task, { dependents, isForUndo });
   if (parentRejection !== null) return parentRejection;
-  retryFollowers(context, task, choices);
+  if (!isForUndo) retryFollowers(context, task, choices);
 
   // After an allowed failure (`allowFailure`), the dependents that have succeeded do not run again.
   const keepsFollowers = (getEnding(task).isAllowed && !dependents) || undefined;
@@ -157,7 +182,7 @@ export function retryChildren(context: ApplyContext, task: TaskEntry): void {
     if (id === null) continue;
     const workflow = findChildren(context, task, id);
     const needsRetry = workflow !== null && workflow.status.state !== 'succeeded';
-    if (needsRetry && stillWaits(context, task, wait)) {
+    if (needsRetry && !isCancelled(task, wait)) {
       // Unlike `retryTask`, this also reopens a workflow that is kept only for its owner.
       if (!tasks.has(id)) reopenOnRequest(context, workflow, { dependents: false });
       if (!tasks.get(id)?.status.cancelRequested)
@@ -168,7 +193,7 @@ export function retryChildren(context: ApplyContext, task: TaskEntry): void {
 }
 
 /** Makes sure that the task's workflow, if it has one, is unfinished. Returns null on success. */
-function reopenParent(context: ApplyContext, task: Task, dependents: boolean): Outcome | null {
+function reopenParent(context: ApplyContext, task: Task, choices: RetryChoices): Outcome | null {
   const id = task.own.links?.parent;
   if (id === undefined) return null;
 
@@ -180,9 +205,9 @@ function reopenParent(context: ApplyContext, task: Task, dependents: boolean): O
     parent.own.links?.isDigest === true;
   if (wasDeleted) return rejected(task.id, `its workflow ${id} was deleted: submit that again`);
 
-  if (parent.status.state === 'succeeded' && task.status.state !== 'failed')
+  if (parent.status.state === 'succeeded' && task.status.state !== 'failed' && !choices.isForUndo)
     return rejected(task.id, `its workflow ${id} has succeeded`);
-  if (parent.status.state !== 'pending') return reopenOnRequest(context, parent, { dependents });
+  if (parent.status.state !== 'pending') return reopenOnRequest(context, parent, choices);
   return context.state.graph.workflows.get(id)?.record.stop === null
     ? null
     : rejected(task.id, `its workflow ${id} is stopping its tasks: wait until it has finished`);

@@ -56,7 +56,7 @@ import { deleteTask, purgeTasks } from './purge.js';
 import { resetQueue, upsertQueue } from './queues.js';
 import { reconcileService } from './reconcile-service.js';
 import { report } from './reports.js';
-import { retryTask } from './retry.js';
+import { retryTask, undoFinished } from './retry.js';
 import { checkRetryRights } from './retry-rights.js';
 import { catchUpSchedule, runSchedule, triggerSchedule } from './schedule-runs.js';
 import { removeSchedule, setSchedulePaused, upsertSchedule } from './schedules.js';
@@ -125,7 +125,8 @@ const COMMANDS: {
       if (unlessJoined && isJoined(context.state, taskId))
         return { code: 'stale', reason: `another caller has joined task ${taskId}` };
       if (unlessStarted) return cancelUnlessStarted(context, taskId, reason);
-      return cancel(context, taskId, reason, { force });
+      const undone = force ? null : undoFinished(context, taskId, reason);
+      return undone ?? cancel(context, taskId, reason, { force });
     },
     subject: task,
     permit: checkTask,

@@ -7,9 +7,10 @@
  * - `finishTask` stores the result, and wakes whatever has waited for the task. It also cancels the
  *   task's children, which leads back to `cancel`.
  *
- * A task with steps can end more slowly in two ways. After a cancel, its handler runs on to *undo*
- * its work, for example to refund a payment. And a task whose outcome is decided stays *closing*
- * until its children have stopped.
+ * A task with steps can end more slowly in three ways, which come in this order. After a cancel, its
+ * handler runs on until it has reacted to the cancel. A task whose outcome is decided stays *closing*
+ * until its children have stopped. And if its steps have an `undo`, a task that has not succeeded
+ * runs once more to be *undone* (history/undo.ts).
  *
  * Reasons: docs/decisions/attempts.md.
  */
@@ -30,6 +31,7 @@ import {
   type TaskStatus,
 } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasUndoBegun, needsUndo } from '../../model/undo.js';
 import { STOP_LEVELS, type Stop, workflowOf } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
 import { changeTask, removeEntry } from '../state/change-task.js';
@@ -54,7 +56,8 @@ import {
 } from './attempts.js';
 import { onBackupTaskFinished } from './backups/tasks.js';
 import { haltGroup } from './halts.js';
-import { abandonChildren, noteUndoneChild } from './history/reopen.js';
+import { noteUndoneChild } from './history/reopen.js';
+import { beginUndoing, endUndoing, setForced } from './history/undo.js';
 import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { onBeforeRolloutFinished, onInstanceFinished, onPreflightFinished } from './instances.js';
 import { hasBudget, scheduleNextAttempt } from './next-attempt.js';
@@ -102,11 +105,14 @@ export function cancel(
       : { code: 'taskFinished', taskId: id, state: finished.status.state };
   }
 
-  if (force) cancelChildren(context, task, 'was cancelled by force', { force });
+  if (force) {
+    setForced(context, task, true);
+    cancelChildren(context, task, 'was cancelled by force', { force });
+  } else if (hasUndoBegun(task)) return { code: 'ok', revision: index };
 
   if (task.status.closing !== null) finishClosing(context, task);
   else if (task.options.kind === 'workflow') cancelWorkflow(context, task, reason, force);
-  else if (!force && mayUndo(task)) cancelWithUndo(context, task, reason);
+  else if (!force && runsOnAfterCancel(task)) cancelThroughHistory(context, task, reason);
   else if (task.status.state === 'pending') cancelPending(context, task, reason);
   else if (force || isOnLostNode(state, task)) cancelWithoutWorker(context, task, reason);
   else cancelThroughWorker(context, task, reason);
@@ -128,10 +134,10 @@ function cancelWorkflow(
   });
 }
 
-function cancelWithUndo(context: ApplyContext, task: TaskEntry, reason: string): void {
+function cancelThroughHistory(context: ApplyContext, task: TaskEntry, reason: string): void {
   if (task.status.cancelRequested) return;
   const undoReason = reason || 'cancellation was requested';
-  beginUndo(context, task, { cancelRequested: true, undoReason });
+  stopThroughHistory(context, task, { cancelRequested: true, undoReason });
 }
 
 function cancelPending(context: ApplyContext, task: TaskEntry, reason: string): void {
@@ -169,11 +175,11 @@ export function cancelUnlessStarted(context: ApplyContext, id: TaskId, reason: s
 }
 
 /**
- * Whether a cancel should let the task's handler run, so that the handler can undo its steps. A
- * task with links that has not run since it was retried may still have to wait for other tasks, so
+ * Whether a cancel should let the task's handler run, so that the handler sees the cancel. A task
+ * with links that has not run since it was retried may still have to wait for other tasks, so
  * such a task is cancelled at once instead.
  */
-export const mayUndo = (task: TaskEntry): boolean =>
+export const runsOnAfterCancel = (task: TaskEntry): boolean =>
   hasHistory(task) &&
   (task.status.inProgress || task.own.links === null) &&
   !task.status.deadlineMissed &&
@@ -181,9 +187,9 @@ export const mayUndo = (task: TaskEntry): boolean =>
 
 /**
  * Records a cancel or a missed deadline in the task's history, where the handler will see it. The
- * task stays unfinished until the handler has undone its work and ended.
+ * task stays unfinished until the handler has ended.
  */
-export function beginUndo(
+export function stopThroughHistory(
   context: ApplyContext,
   task: TaskEntry,
   cause: Pick<TaskStatus, 'cancelRequested' | 'undoReason'>,
@@ -200,8 +206,8 @@ export function beginUndo(
   deliverCancel(context, task);
 }
 
-/** Appends a cancel to the history of a task that must undo its work, and cancels its children. */
-export function deliverCancel(context: ApplyContext, task: TaskEntry): void {
+/** Appends a cancel to the history of a task, and cancels its children. */
+function deliverCancel(context: ApplyContext, task: TaskEntry): void {
   const what = task.status.cancelRequested ? 'was cancelled' : 'has missed its deadline';
   for (const id of cancelHistory(context, task))
     cancel(context, id, `its parent ${task.id} ${what}`);
@@ -322,10 +328,11 @@ export function endAttempt(
   const wasCancelledBeforeStart = prefetchCancel !== null && !hasBegun(attempt);
   const endsUndoAfterCancel =
     outcome === 'cancelled' && task.status.history?.isCancelled && !endsLate;
+  const isUndone = task.status.history?.undo?.phase === 'done';
 
   if (attempt.outcome === 'succeeded') {
     finishTask(context, task, 'succeeded', result, why, ranMs);
-  } else if (getStopCause(task) === 'cancelled' || outcome === 'skipped') {
+  } else if (getStopCause(task) === 'cancelled' || outcome === 'skipped' || isUndone) {
     finishTask(context, task, 'cancelled', result, why, ranMs);
   } else if (wasCancelledBeforeStart) {
     finishTask(context, task, 'cancelled', null, prefetchCancel);
@@ -379,20 +386,21 @@ function finishClosing(context: ApplyContext, task: TaskEntry): void {
  * error.
  *
  * If the task has unfinished children, they are cancelled, and the task is `closing` until they
- * have stopped. This way, anything that waits for a task also waits for all of its descendants.
+ * have stopped. This way, anything that waits for a task also waits for all of its descendants. If
+ * the task must then be undone, it becomes pending instead, and comes here again afterwards.
  */
 export function finishTask(
   context: ApplyContext,
   task: TaskEntry,
-  finalState: 'succeeded' | 'failed' | 'cancelled',
+  givenState: FinishedState,
   reported: AttemptResult | null,
   reason: string,
   reportedRanMs?: number,
 ): void {
   const { state } = context;
   const stored = storeResult(state, reported);
-  const lacksError = finalState !== 'succeeded' && (stored === null || stored.error === null);
-  const result = lacksError ? { ...(stored ?? NO_RESULT), error: reason } : stored;
+  const lacksError = givenState !== 'succeeded' && (stored === null || stored.error === null);
+  const givenResult = lacksError ? { ...(stored ?? NO_RESULT), error: reason } : stored;
 
   const { nodeId } = task.status.closing ?? task.status;
   const ranMs = reportedRanMs ?? getRunTime(task, state.nowMs);
@@ -401,7 +409,7 @@ export function finishTask(
     'a task finishes once',
     task.id,
     task.status.state,
-    finalState,
+    givenState,
   );
 
   if (task.status.state === 'pending') dequeue(state.queues, task);
@@ -412,10 +420,17 @@ export function finishTask(
   }
 
   if (waitsForChildren(state, task)) {
-    beginClosing(context, task, { state: finalState, nodeId }, result);
+    beginClosing(context, task, { state: givenState, nodeId }, givenResult);
+    return;
+  }
+  if (needsUndo(task, givenState, givenResult)) {
+    beginUndoing(context, task, givenState, givenResult ?? NO_RESULT);
     return;
   }
 
+  const { state: finalState, result } = hasUndoBegun(task)
+    ? endUndoing(context, task, givenState, givenResult ?? NO_RESULT)
+    : { state: givenState, result: givenResult };
   changeTask(context, task, {
     state: finalState,
     backoffUntil: 0,
@@ -432,10 +447,7 @@ export function finishTask(
     logs: state.attemptLogs.take(task.id),
     result,
   });
-  if (hasHistory(task)) {
-    abandonChildren(context, task);
-    noteUndoneChild(context, task);
-  }
+  if (hasHistory(task)) noteUndoneChild(context, task);
   archiveTask(context, task, finalState, ranMs);
   notifyOwner(context, task);
 }

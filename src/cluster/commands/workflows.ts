@@ -11,6 +11,7 @@
 import type { Command } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
 import { NO_RESULT, type Task, type TaskTemplate, type WorkflowSpec } from '../../model/model.js';
+import { hasUndoBegun } from '../../model/undo.js';
 import {
   type Ending,
   type ForcedEnding,
@@ -117,14 +118,15 @@ function findTwin(context: ApplyContext, elementId: TaskId, sharedArrayId: TaskI
 }
 
 /** Cancels an active member if the stop of its workflow asks for that. Returns whether it did. */
-function stopAttempt(context: ApplyContext, node: GraphNode, { status }: TaskEntry): boolean {
+function stopAttempt(context: ApplyContext, node: GraphNode, task: TaskEntry): boolean {
+  const { status } = task;
   // The member's dependencies are checked again when it is no longer active.
   context.state.graph.setWorkAt(node, Number.POSITIVE_INFINITY);
   const stop = getStop(node);
   if (stop === null) return false;
 
   const force = stop.level === STOP_LEVELS.force;
-  const isEnding = status.cancelRequested || status.closing !== null;
+  const isEnding = status.cancelRequested || status.closing !== null || hasUndoBegun(task);
   // An exclusive task stays unfinished after a forced cancel, until its lease has expired.
   const canEndSooner = force && status.revocation === null;
   if (isEnding && !canEndSooner) return false;

@@ -12,6 +12,7 @@ import type { Payload, StoredValue } from '../../model/payload.js';
 import { queueOf } from '../../model/queue.js';
 import { canSee, inScope, type Scope } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
+import { getUndoState, type UndoState } from '../../model/undo.js';
 import type { ClusterState } from '../state/state.js';
 import { readTexts, type TextReader } from '../state/texts.js';
 
@@ -31,6 +32,7 @@ export interface TaskQuery {
   readonly key: string | null;
   readonly label: { readonly name: string; readonly value: string } | null;
   readonly atMostOnce: boolean | null;
+  readonly undo: UndoState | null;
   /** Inclusive bounds on when a task finished or, if it is unfinished, was submitted. */
   readonly sinceMs: ClusterTime;
   readonly untilMs: ClusterTime;
@@ -50,6 +52,7 @@ export const ANY_TASK: Omit<TaskQuery, 'scope'> = {
   key: null,
   label: null,
   atMostOnce: null,
+  undo: null,
   sinceMs: 0,
   untilMs: Number.POSITIVE_INFINITY,
   text: null,
@@ -73,6 +76,7 @@ export function matches(filter: TaskQuery, task: Task, read: TextReader): boolea
   if (filter.queue !== null && queueOf(task) !== filter.queue) return false;
   if (filter.group !== null && task.own.group !== filter.group) return false;
   if (key !== null && unique?.key !== key) return false;
+  if (filter.undo !== null && getUndoState(task) !== filter.undo) return false;
   if (filter.atMostOnce !== null && isAtMostOnce(task) !== filter.atMostOnce) return false;
 
   const timeMs = getTaskTime(task);

@@ -39,6 +39,7 @@ import type { Preemptor } from '../../model/preemption.js';
 import { type PendingReason, queueOf } from '../../model/queue.js';
 import { optionsOf, withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
+import { getUndoState, type UndoState } from '../../model/undo.js';
 import { fromTemplate, getCause, workflowOf } from '../../model/workflow.js';
 import { pickFields } from '../codec/fields.js';
 import { findFinished } from '../state/finished.js';
@@ -111,6 +112,8 @@ export interface TaskSnapshot extends TaskSpecOptions, StatusView, LinksView {
   serviceId?: string;
   /** Only a run of a schedule has it. */
   scheduleId?: string;
+  /** Only a task that is being undone, is undone or should be undone has it. */
+  undo?: UndoState;
   /** Only a job that was preempted has it. */
   preemption?: { by: Preemptor | null; epoch: number; count: number };
   /**
@@ -150,6 +153,8 @@ export function taskView(task: FullTask, readPayload: PayloadReader): TaskSnapsh
     const { by, epoch, count } = task.status.preemption;
     view.preemption = { by, epoch, count };
   }
+  const undo = getUndoState(task);
+  if (undo !== null) view.undo = undo;
   if (task.options.scheduleId !== '') view.scheduleId = task.options.scheduleId;
   return task.own.links === null ? view : Object.assign(view, linksView(task, getCause(task)));
 }

@@ -3,6 +3,7 @@ import { stringifyJson } from '../../model/json-numbers.js';
 import { isPreflightId } from '../../model/kind.js';
 import { describePayload } from '../../model/payload.js';
 import { getCondition } from '../../model/task-condition.js';
+import { describeUndoState } from '../../model/undo.js';
 import { formatRun } from '../../protocol/run-text.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { ErrorMessage, Section, State, TaskLink } from '../components/common.js';
@@ -126,11 +127,13 @@ function Heading({ task }: PartProps) {
   );
 }
 
-function describeStopping({ finishedAt, stuckAt, cancelRequested }: TaskView): string | null {
-  if (finishedAt !== null) return null;
+function describeStopping(task: TaskView): string | null {
+  const { finishedAt, stuckAt, cancelRequested } = task;
+  const undo = describeUndoState(task);
+  if (finishedAt !== null) return undo;
   if (stuckAt > 0)
     return 'Stuck: its code does not stop, so the task still holds its slots and its key.';
-  return cancelRequested ? 'It is being cancelled.' : null;
+  return undo ?? (cancelRequested ? 'It is being cancelled.' : null);
 }
 
 function Notices({ task }: PartProps) {

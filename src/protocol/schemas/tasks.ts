@@ -25,6 +25,7 @@ import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js
 import { MAX_TIME_MARKS } from '../../model/output-times.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
+import { UNDO_STATES } from '../../model/undo.js';
 import { MAX_DEPENDENCIES } from '../../model/workflow.js';
 import {
   Closed,
@@ -393,6 +394,10 @@ const OptionalViewFieldsSchema = Type.Partial(
         },
       ),
     ),
+    undo: Type.Enum(UNDO_STATES, {
+      description:
+        "Only set if the task's steps have an `undo`, and the task has failed or was cancelled. `running` means that the task is being undone, and `done` that it has been undone. `outstanding` means that the task has ended, although an `undo` has not run or has failed",
+    }),
     dependsOn: Type.Array(DependencyViewSchema),
     workflowId: Type.String({ description: 'The workflow or array that the task belongs to' }),
     parentId: Type.String({

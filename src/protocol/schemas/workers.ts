@@ -8,6 +8,7 @@ import type { ApplicationHosts } from '../../model/addresses.js';
 import { MAX_POSTPONE_MS, type StopCause } from '../../model/attempts.js';
 import {
   APPENDED_KINDS,
+  ENTRY_KINDS,
   type HistoryPage,
   type HistoryWrite,
   MAX_CHECKPOINT_NAME_CHARS,
@@ -245,7 +246,7 @@ export const HistoryPageSchema = Type.Unsafe<HistoryPage>(
     valueCount: Type.Integer({ description: 'How many checkpoint values the task has' }),
     entries: Type.Array(
       Type.Object({
-        kind: Type.Enum([...APPENDED_KINDS, 'end', 'cancel', 'reopen']),
+        kind: Type.Enum(ENTRY_KINDS),
         ...ENTRY_FIELDS,
         /**
          * The index of the earlier entry that this entry is about, such as the wait that it ends.

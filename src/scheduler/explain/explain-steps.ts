@@ -9,6 +9,7 @@ import { describeWaits, FOREVER } from '../../model/history.js';
 import type { Task } from '../../model/model.js';
 import type { OpenWait } from '../../model/stored-history.js';
 import type { ClusterTime } from '../../model/time.js';
+import { hasUndoBegun } from '../../model/undo.js';
 import type { Explanation } from '../../protocol/schemas/tasks.js';
 
 const MAX_LISTED = 10;
@@ -38,17 +39,15 @@ export function describeRetries(
     });
 }
 
-/**
- * A sentence for a task that was cancelled or has missed its deadline, but whose handler is still
- * running to undo its work.
- */
-export function describeUndo({ id, status }: Task): string[] {
+/** A sentence for a task that is being undone, or whose handler runs on after a cancel or deadline. */
+export function describeUndo(task: Task): string[] {
+  const { id, status } = task;
   if (status.undoReason === null || status.closing !== null) return [];
 
+  const advice = `To end the task without undoing its work: quorate cancel --force ${id}.`;
+  if (hasUndoBegun(task)) return [`It is being undone. ${advice}`];
   const cause = status.cancelRequested ? 'was cancelled' : 'has missed its deadline';
-  return [
-    `It ${cause}, and its handler is still running to undo its work. To end the task without undoing its work: quorate cancel --force ${id}.`,
-  ];
+  return [`It ${cause}, and its handler is still running to undo its work. ${advice}`];
 }
 
 /** Explains what a suspended task waits for, and how to end the wait. */

@@ -1,11 +1,13 @@
 /** The command line and the dashboard retry the dead letters of sagas on real processes. */
 
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { defineHandlers, NonRetryableError, Worker } from '../../../src/index.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { openBrowser, openPage } from '../../browser/browser.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { TestCluster, waitFor } from '../cluster.js';
+import { CLI, environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';
 
 t.setTimeout(300_000);
 
@@ -38,12 +40,9 @@ t.test('a bulk retry does not ship a refunded order, and completes a late undoin
         throw error;
       }
     },
-    async reserve(_: null, { waitForSignal, step, nonCancellable }) {
-      try {
-        await waitForSignal('paid');
-      } finally {
-        await nonCancellable(() => step('release', () => call('release')));
-      }
+    async reserve(_: null, { waitForSignal, step }) {
+      await step('hold', () => {}, { undo: () => call('release') });
+      await waitForSignal('paid');
     },
     ship: () => call('ship'),
   });
@@ -55,6 +54,10 @@ t.test('a bulk retry does not ship a refunded order, and completes a late undoin
   await client.submit('order', PARCELS, { id: 'order' });
   await Promise.all([client.waitFor('seat'), client.waitFor('order')]);
   isDown = false;
+
+  const outstanding = await cluster.cli('tasks', '--undo', 'outstanding');
+  t.match(outstanding.stdout, /seat +failed \(undo outstanding\)/);
+  t.match((await cluster.cli('tasks', 'seat')).stdout, containing('to complete the undoing'));
 
   const preview = await cluster.cli('retry', '--state', 'failed', '--dry-run', '--json');
   const listed = preview.stdout
@@ -78,7 +81,11 @@ t.test('a bulk retry does not ship a refunded order, and completes a late undoin
       containing(`${PARCELS + 1} tasks will be left out`),
     );
 
+    await page.goto(`${local.addresses[0]}/tasks?undo=outstanding`);
+    await page.getByRole('cell').getByText('undo outstanding').waitFor();
+
     await page.goto(`${local.addresses[0]}/tasks/seat`);
+    await page.getByText('The undoing is outstanding.').waitFor();
     await page.getByRole('button', { name: 'Retry', exact: true }).waitFor();
     t.same(wrong, []);
   });
@@ -88,8 +95,75 @@ t.test('a bulk retry does not ship a refunded order, and completes a late undoin
   t.match(retry.stderr, containing('its ancestor order no longer waits for it'));
   await client.waitFor('seat');
   t.same(effects, ['release']);
+  t.match((await cluster.cli('tasks', 'seat')).stdout, containing('failed (undone)'));
 
   const [parcel] = await client.listTasks({ handler: 'ship', limit: 1 });
   await cluster.cli('retry', parcel?.id ?? '');
   await waitFor('the parcel that was retried by id', () => effects.includes('ship') || null);
+});
+
+/** The handlers of a release, which write their effects to `journal`. `bug` runs between two steps. */
+const toModule = (journal: string, bug: string): string => `
+import { appendFileSync } from 'node:fs';
+
+export default {
+  async order(_, { taskId, step }) {
+    const call = (effect) => appendFileSync(${JSON.stringify(journal)}, taskId + ' ' + effect + '\\n');
+    await step('charge', () => call('charge'), { undo: () => call('refund') });
+    ${bug}
+    await step('ship', () => call('ship'));
+  },
+};
+`;
+
+t.test('a release with a bug between two steps ships no order that is refunded', async (t) => {
+  const cluster = await TestCluster.start(t, {
+    plainText: 'the workers of the service need no token',
+    managers: 1,
+    workers: ['w1'],
+  });
+  const { client, local } = cluster;
+  const folder = temporary(t);
+  const journal = join(folder, 'journal');
+
+  const deploy = (release: string, bug: string) => {
+    const [module, file] = [join(folder, `${release}.mjs`), join(folder, 'shop.json')];
+    writeFileSync(module, toModule(journal, bug));
+    const worker = {
+      run: [process.execPath, CLI, 'worker', '--handlers', module],
+      env: environmentFor(local.addresses),
+      replicas: 2,
+      update: { minHealthyTime: '1s' },
+    };
+    writeFileSync(file, JSON.stringify({ name: 'shop', services: { worker } }));
+    return cluster.cli('apply', file, '--timeout', '4m');
+  };
+  const first = await deploy('good', '');
+  t.equal(first.code, 0, first.stderr);
+
+  // Every fourth order has a single attempt, so that the bug can make it fail for good.
+  const ids: string[] = [];
+  const submit = async (): Promise<void> => {
+    const id = `order-${ids.length}`;
+    await client.submit('order', null, { id, maxAttempts: ids.push(id) % 4 === 0 ? 1 : 3 });
+  };
+  const submits: Promise<void>[] = [];
+  const load = setInterval(() => submits.push(submit()), 500);
+  const second = await deploy('broken', 'null.address;').finally(() => clearInterval(load));
+  await Promise.all(submits);
+  t.equal(second.code, 1, 'the release is refused');
+
+  const tasks = await Promise.all(ids.map((id) => client.waitFor(id)));
+  const lines = readFileSync(journal, 'utf8').split('\n');
+  const listOutcomes = (id: string) =>
+    ['ship', 'refund'].filter((effect) => lines.includes(`${id} ${effect}`));
+  t.same(
+    tasks.map(({ id }) => [id, listOutcomes(id)]),
+    tasks.map(({ id, undo }) => [id, [undo === 'done' ? 'refund' : 'ship']]),
+  );
+
+  const hit = tasks.filter(({ attempts }) => attempts.some(({ errors }) => errors.length > 0));
+  const refunded = tasks.filter(({ undo }) => undo === 'done');
+  t.ok(hit.length > 0, `of ${ids.length} orders, ${hit.length} met the bug`);
+  t.comment(`${refunded.length} orders were refunded`);
 });

@@ -38,6 +38,8 @@ const TWO_CHILDREN = startChildren('a', 'w', job(':0'), job(':1'));
 const REFUND = undoing(begun('refund'));
 const FAILED_REFUND = [REFUND, undoing(failed('refund'))];
 
+const UNDOABLE: Entry = { kind: 'undoable', name: 'ship' };
+
 const start = (options: Options = {}) => new RetryStory().start('a', options);
 const retryFresh = (id: string) => ({ ...retry(id), fresh: true }) as const;
 
@@ -127,6 +129,10 @@ const LEFT_OUT: Record<string, () => RetryStory> = {
     fail(afterChildFailed(TWO_CHILDREN), 'w:1', failed('ship'), REFUND).end('a', 'failed'),
   'has reacted to the failure of ordinary work in nonCancellable': () =>
     afterProtectedChildFailed(start()).append('a', REFUND),
+  'was cancelled': () => start().append('a', ONE_CHILD).accepts(cancel('a')).end('a', 'cancelled'),
+  'has started it in nonCancellable, and has succeeded': () =>
+    afterProtectedChildFailed(start()).end('a', 'succeeded'),
+  'is being undone': () => afterChildFailed().append('a', UNDOABLE).end('a', 'failed'),
 };
 
 for (const [what, createStory] of Object.entries(LEFT_OUT))
@@ -137,17 +143,8 @@ for (const [what, createStory] of Object.entries(LEFT_OUT))
 const RETRIED: Record<string, () => RetryStory> = {
   'waits for a sibling': () => afterChildFailed(TWO_CHILDREN),
   'has failed before its deadline': () => afterChildFailed(ONE_CHILD, DEADLINE).end('a', 'failed'),
-  'was cancelled': () => start().append('a', ONE_CHILD).accepts(cancel('a')).end('a', 'cancelled'),
   'has allowed the failure': () =>
     afterChildFailed(children('a', 'w', job(':0', ALLOWED))).end('a', 'succeeded'),
-  'has started it after an error, and has since started afresh': () =>
-    afterProtectedChildFailed(start(), failed('pay')).end('a', 'failed').accepts(retryFresh('a')),
-  'has started it in nonCancellable, and has begun nothing since': () =>
-    afterProtectedChildFailed(start()).end('a', 'succeeded'),
-  'has started it in nonCancellable, and has not seen its failure': () =>
-    afterProtectedChildFailed(start()).append('a', { ...begun('log'), seen: 4 }),
-  'has started it in nonCancellable, and is past its deadline': () =>
-    afterChildFailed(undoing(TWO_CHILDREN), DEADLINE).pass(MINUTE_MS).end('a', 'failed'),
 };
 
 for (const [what, createStory] of Object.entries(RETRIED))
@@ -165,15 +162,13 @@ t.test('a grandparent can give up on a child, unless it allows its parent to fai
 });
 
 t.test('a bulk retry completes the undoing of a child, but repeats no other step', async (t) => {
-  const failWhileUndoing = (isCancelled: boolean): RetryStory => {
-    const cluster = start().append('a', ONE_CHILD).run('w:0').append('w:0', succeeded('ship'));
-    if (isCancelled) cluster.accepts(cancel('w:0'));
-    return cluster.append('w:0', ...FAILED_REFUND).end('w:0', 'failed');
-  };
+  const failWhileUndoing = (): RetryStory =>
+    fail(fail(start().append('a', ONE_CHILD), 'w:0', UNDOABLE), 'w:0');
+  const failInCatch = fail(start().append('a', ONE_CHILD), 'w:0', ...FAILED_REFUND);
 
-  t.equal(tryInBulk(failWhileUndoing(true)), 'ok');
-  t.match(tryInBulk(failWhileUndoing(true), retryFresh('w:0')), GIVEN_UP);
-  t.match(tryInBulk(failWhileUndoing(false)), GIVEN_UP);
+  t.equal(tryInBulk(failWhileUndoing()), 'ok');
+  t.match(tryInBulk(failWhileUndoing(), retryFresh('w:0')), GIVEN_UP);
+  t.match(tryInBulk(failInCatch), GIVEN_UP);
 });
 
 t.test('a retry withdraws the errors from the first that the handler had not seen', async (t) => {
@@ -214,68 +209,14 @@ t.test('a cancelled task is retried unless its cancel stays and nothing has fail
   t.equal(tryRetry(forced), 'ok');
 });
 
-t.test('an undoing that has broken off is recognised behind notes and ends of waits', async (t) => {
-  const breakOff = (...entries: Entry[]): string => {
-    const cluster = start(DEADLINE)
-      .append('a', ...entries)
-      .pass(10);
-    return tryRetry(failWith(cluster, 'a', 'stepMismatch').pass(MINUTE_MS));
-  };
-
-  t.equal(breakOff(REFUND), 'ok');
-  t.equal(breakOff(REFUND, { kind: 'note', name: 'refund', payload: '1' }), 'ok');
-  t.equal(breakOff(undoing({ kind: 'sleep', name: 'nap', delay: 10 })), 'ok');
-  t.equal(breakOff(REFUND, begun('ship')), 'deadlineExceeded');
-});
-
 /** Retries the finished parent, and returns the children that then run. */
 const listRetriedChildren = (cluster: RetryStory): string =>
   cluster.accepts(retry('a')).run('a').drain();
 
-t.test('a retry runs no child that the handler has left behind to undo its work', async (t) => {
-  const failAfter = (first: Entry, second: Entry, ...rest: Entry[]) =>
-    start()
-      .append('a', first)
-      .append('a', second)
-      .append('a', ...rest)
-      .end('a', 'failed');
-  const leftBehind = () => failAfter(ONE_CHILD, failed('pay'), ...FAILED_REFUND);
-
-  t.equal(listRetriedChildren(leftBehind()), '');
-  t.match(tryInBulk(leftBehind()), GIVEN_UP);
-
-  const noUndoing = failAfter(ONE_CHILD, failed('pay'), begun('mail'), failed('mail'));
-  t.equal(listRetriedChildren(noUndoing), 'w:0');
-  t.equal(listRetriedChildren(failAfter(ONE_CHILD, succeeded('pay'), ...FAILED_REFUND)), 'w:0');
-  t.equal(listRetriedChildren(failAfter(failed('pay'), ONE_CHILD, ...FAILED_REFUND)), 'w:0');
+t.test('a retry runs no child of a task whose undoing has begun', async (t) => {
+  const cluster = start().append('a', UNDOABLE).append('a', ONE_CHILD).end('a', 'failed');
+  t.equal(listRetriedChildren(fail(cluster, 'a')), '');
 });
-
-t.test('children in nonCancellable are never left behind', async (t) => {
-  const cluster = afterChildFailed(undoing(ONE_CHILD));
-  const unaware = { ...REFUND, seen: 1 };
-  t.equal(listRetriedChildren(cluster.append('a', unaware).end('a', 'failed')), 'w:0');
-
-  const waiting = start().append('a', undoing(TWO_CHILDREN));
-  waiting.append('a', failed('pay'), ...FAILED_REFUND).end('a', 'failed');
-  t.equal(listRetriedChildren(waiting), 'w:0 w:1');
-});
-
-t.test(
-  'children that fail after an undoing run again only if the handler awaited them',
-  async (t) => {
-    function listRetried(codes: string[], ...undoingEntries: Entry[]): string {
-      const cluster = start()
-        .append('a', ONE_CHILD)
-        .append('a', failed('pay'), ...undoingEntries);
-      return listRetriedChildren(failWith(fail(cluster, 'w:0'), 'a', ...codes));
-    }
-
-    t.equal(listRetried(['childFailed'], REFUND), 'w:0');
-    t.equal(listRetried(['exportFailed', 'childFailed'], REFUND), 'w:0', 'as a cause');
-    t.equal(listRetried(['declined'], REFUND), '');
-    t.equal(listRetried(['childFailed'], ...FAILED_REFUND), '');
-  },
-);
 
 t.test('after a cancel that stays, a retry runs only the children of the undoing', async (t) => {
   const cluster = start().append('a', ONE_CHILD).run('w:0').accepts(cancel('a'));
@@ -328,13 +269,13 @@ for (const onConflict of ['replace', 'coalesce'] as const)
   });
 
 t.test('a cancelled parent is not retried beside a child that has undone its work', async (t) => {
-  const HALF_UNDONE = /child w:0 has begun to undo.*retry the child, and then this task/;
-  t.match(tryRetry(cancelAfterChildFailed({}, REFUND)), HALF_UNDONE);
-  t.match(tryRetry(cancelAfterChildFailed({}, ...FAILED_REFUND, succeeded('log'))), HALF_UNDONE);
+  const cluster = fail(start().append('a', TWO_CHILDREN), 'w:0', UNDOABLE);
+  fail(cluster, 'w:0').accepts(cancel('a')).end('a', 'cancelled');
+  t.match(tryRetry(cluster), /child w:0 would only complete/);
   t.match(tryRetry(cancelAfterChildFailed({}, failed('pay'), begun('log'))), /be retried first/);
 
   t.equal(tryRetry(cancelAfterChildFailed({}, failed('pay'))), 'ok');
-  t.equal(tryRetry(cancelAfterChildFailed(ALLOWED, REFUND)), 'ok');
+  t.equal(tryRetry(cancelAfterChildFailed(ALLOWED, failed('pay'), REFUND)), 'ok');
 });
 
 t.test('that child is no obstacle once it runs again, or has succeeded', async (t) => {
@@ -366,6 +307,12 @@ t.test('only the children for which a parent would wait again can be its obstacl
   const cluster = fail(start().append('a', ONE_CHILD), 'w:0', failed('pay'), REFUND);
   cluster.append('a', { ...children('a', 'fallback'), seen: 99 });
   t.equal(tryRetry(fail(cluster, 'fallback:0').end('a', 'failed')), 'ok');
+});
+
+t.test('a failed parent is not retried beside a child whose undoing has begun', async (t) => {
+  const cluster = fail(start().append('a', TWO_CHILDREN), 'w:0', UNDOABLE);
+  fail(cluster, 'w:0').append('a', failed('mail')).end('a', 'failed');
+  t.match(tryRetry(cluster), /child w:0 would only complete/);
 });
 
 t.test('a parent is retried for an error of its own, whatever its children need', async (t) => {
@@ -431,9 +378,9 @@ t.test('a child may share the group of its parent, unless that group runs in ord
 });
 
 t.test('a parent that was cancelled by force is not retried beside an undone child', async (t) => {
-  const cluster = fail(start().append('a', TWO_CHILDREN), 'w:0', REFUND);
+  const cluster = fail(start().append('a', TWO_CHILDREN), 'w:0', failed('pay'), REFUND);
   cluster.accepts({ ...cancel('a'), force: true }).end('a', 'cancelled');
-  t.match(tryRetry(cluster), /child w:0 has begun to undo/);
+  t.match(tryRetry(cluster), /child w:0 must be retried first/);
 });
 
 t.test(
@@ -442,22 +389,22 @@ t.test(
     const cluster = start().append('a', children('a', 'w', job(':0', { maxAttempts: 1 })));
     cluster.run('w:0').append('w:0', succeeded('ship')).accepts(cancel('a'));
     failWith(cluster.append('w:0', begun('log')), 'w:0', 'stepMismatch').end('a', 'cancelled');
-    t.match(tryRetry(cluster), /child w:0 has begun to undo/);
+    t.match(tryRetry(cluster), /child w:0 would only complete/);
   },
 );
 
 t.test('harmless children do not make a parent forget the child that is undone', async (t) => {
-  const HARMLESS: [options: Options, entry: Entry][] = [
-    [{}, failed('pay')],
-    [ALLOWED, REFUND],
+  const HARMLESS: [options: Options, entries: Entry[]][] = [
+    [{}, [failed('pay')]],
+    [ALLOWED, [failed('pay'), REFUND]],
   ];
 
-  for (const [options, entry] of HARMLESS) {
+  for (const [options, entries] of HARMLESS) {
     // A parent notes only ten children.
     const others = times(10, (index) => job(`:${index + 1}`, options));
     const cluster = start().append('a', startChildren('a', 'w', job(':0'), ...others));
-    fail(cluster, 'w:0', REFUND);
-    for (const { id } of others) fail(cluster, `w${id}`, entry);
+    fail(cluster, 'w:0', failed('pay'), REFUND);
+    for (const { id } of others) fail(cluster, `w${id}`, ...entries);
     t.same(cluster.task('a').status.history?.undoneChildren, ['w:0']);
   }
 });

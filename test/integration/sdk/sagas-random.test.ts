@@ -1,6 +1,7 @@
 /**
- * Random trees of sagas meet failing steps, lost workers, cancels and deadlines, while an operator
- * retries them in bulk and by id. `SAGA_SEEDS=500` tries more seeds.
+ * Random trees of sagas that compensate in a `catch` meet failing steps, lost workers, cancels and
+ * deadlines, while an operator retries them in bulk and by id. `SAGA_SEEDS=500` tries more seeds.
+ * sim/sagas.ts has the sagas that declare their `undo`.
  */
 import {
   type HandlerContext,
@@ -50,10 +51,6 @@ function createPlan(random: SimRandom, depth: number): Plan {
 /** The systems that the sagas call. Until they are `repaired`, they fail some calls for good. */
 class Shop {
   readonly checker = new SagaChecker();
-  /** The runs of the outermost sagas that have tried to undo their work. */
-  readonly undoingRoots = new Map<string, SagaRun>();
-  /** The runs whose own undoing has taken effect. */
-  readonly completedUndoings = new Set<string>();
   isRepaired = false;
   readonly #random: SimRandom;
 
@@ -68,10 +65,8 @@ class Shop {
 
   /** `root` is given if the cancel of that saga has caused the undoing, which then undoes it too. */
   undo({ run, root }: { readonly run: SagaRun; readonly root: SagaRun | null }): void {
-    if (run.taskId.startsWith('root-')) this.undoingRoots.set(run.taskId, run);
     this.#mayFail(0.4);
 
-    this.completedUndoings.add(run.id);
     this.checker.onUndone(run);
     if (root !== null) this.checker.onUndone(root);
   }
@@ -177,20 +172,13 @@ async function play(seed: number) {
     await actions[random.weighted(weights)]().catch(ignoreRefusal);
   }
 
-  // Once the shop works again, one retry must complete every undoing, also after a deadline.
+  // Once the shop works again, a retry must still not run the work of a saga that is undone.
   shop.isRepaired = true;
   await cluster.advance('5m');
   await client.retryTasks({ state: 'failed' });
   await cluster.advance('5m');
 
   const problems = [...shop.checker.violations];
-  for (const { id, taskId } of shop.undoingRoots.values()) {
-    const checkpoints = await client.listCheckpoints(taskId);
-    const isCurrentRun = checkpoints.some(({ value }) =>
-      JSON.stringify(value ?? null).includes(id),
-    );
-    if (isCurrentRun && !shop.completedUndoings.has(id)) problems.push(`${id} was never undone`);
-  }
   for await (const { id, result } of client.listTasks({ state: 'failed' })) {
     if (result?.errors[0]?.code === 'childRefused')
       problems.push(`${id} could not catch its error`);

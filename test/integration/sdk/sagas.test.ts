@@ -10,6 +10,8 @@ interface Saga extends HandlerContext {
   readonly input: unknown;
   /** Runs a step that adds its name to `effects`, or fails for good if that name is `broken`. */
   act(name: string): Promise<unknown>;
+  /** Like `act`, for a step whose `undo` acts under the name `undo`. */
+  undoable(name: string, undo: string): Promise<unknown>;
   /** Runs these handlers as children. */
   children(...names: string[]): Promise<unknown>;
   /** Runs `work`. If that throws, runs the step `name` as an undoing, and rethrows. */
@@ -30,11 +32,13 @@ async function start(t: Test, runs: Record<string, Run>, brokenSteps: string[], 
   const broken = new Set(brokenSteps);
 
   const toSaga = (input: unknown, context: HandlerContext): Saga => {
-    const act = (name: string) =>
-      context.step(name, () => {
-        if (broken.has(name)) throw new NonRetryableError(`${name} is broken`);
-        effects.push(name);
-      });
+    const call = (name: string) => () => {
+      if (broken.has(name)) throw new NonRetryableError(`${name} is broken`);
+      effects.push(name);
+    };
+    const act = (name: string) => context.step(name, call(name));
+    const undoable = (name: string, undo: string) =>
+      context.step(name, call(name), { undo: call(undo) });
     const children = (...names: string[]) =>
       context.runChildren(
         names.join(),
@@ -48,7 +52,7 @@ async function start(t: Test, runs: Record<string, Run>, brokenSteps: string[], 
         throw error;
       }
     };
-    return Object.assign(context, { input, act, children, orUndo });
+    return Object.assign(context, { input, act, undoable, children, orUndo });
   };
 
   const allRuns: Record<string, Run> = {
@@ -223,42 +227,28 @@ for (const [what, runs] of Object.entries(PARENTS_THAT_WAIT)) {
   });
 }
 
-const PARENTS_THAT_UNDO_IN_A_CHILD: Record<string, Run> = {
-  'has swallowed its failure': ({ children, nonCancellable }) =>
-    nonCancellable(() => children('refund')).catch(() => {}),
-  'has sent an alert about its failure': ({ act, children, nonCancellable }) =>
-    act('ship').catch(() => nonCancellable(() => children('refund')).catch(() => act('alert'))),
+const PARENTS_THAT_GO_ON: Record<string, Run> = {
+  'has swallowed its failure': ({ children }) => children('seat').catch(() => {}),
+  'has sent an alert': ({ act, children }) => children('seat').catch(() => act('alert')),
+  'has continued as new': async ({ input, children, continueAsNew }) =>
+    input === null ? children('seat').catch(() => continueAsNew('again')) : null,
 };
+const failingSeat: Run = ({ act, undoable }) => undoable('hold', 'release').then(() => act('pack'));
 
-for (const [what, order] of Object.entries(PARENTS_THAT_UNDO_IN_A_CHILD)) {
-  t.test(`a bulk retry runs a child that is an undoing, if its parent ${what}`, async (t) => {
-    const { client, effectsOf, getState } = await start(t, { order }, ['ship', 'refund']);
+for (const [what, order] of Object.entries(PARENTS_THAT_GO_ON)) {
+  t.test(`a bulk retry completes the undoing of a child whose parent ${what}`, async (t) => {
+    const runs = { order, seat: failingSeat };
+    const { client, effectsOf, getState } = await start(t, runs, ['pack', 'release']);
     t.equal(await getState(), 'succeeded');
-    t.same(await effectsOf(() => client.retryTasks(FAILED)), ['refund']);
+    t.same(await effectsOf(() => client.retryTasks(FAILED)), ['release']);
   });
 }
 
-/** The step `ship` fails, and then the child `refund` that undoes the order fails too. */
-const refundInChild: Run = ({ act, children, nonCancellable }) =>
-  act('ship').catch(() => nonCancellable(() => children('refund')));
-
-t.test('a bulk retry runs an undoing whose parent has continued as new', async (t) => {
-  const order: Run = async (saga) =>
-    saga.input === null ? refundInChild(saga).catch(() => saga.continueAsNew('again')) : null;
-  const { client, effectsOf } = await start(t, { order }, ['ship', 'refund']);
-  t.same(await effectsOf(() => client.retryTasks(FAILED)), ['refund']);
-});
-
-t.test('a bulk retry runs an undoing whose parent has been deleted', async (t) => {
-  const { client, effectsOf } = await start(t, { order: refundInChild }, ['ship', 'refund']);
+t.test('a bulk retry completes the undoing of a child whose parent was deleted', async (t) => {
+  const order: Run = ({ children }) => children('seat');
+  const { client, effectsOf } = await start(t, { order, seat: failingSeat }, ['pack', 'release']);
   await client.deleteTask('order');
-  t.same(await effectsOf(() => client.retryTasks(FAILED)), ['refund']);
-});
-
-t.test('a bulk retry with fresh completes the undoing of the earlier run', async (t) => {
-  const { client, effectsOf } = await start(t, { order: refundInChild }, ['ship', 'refund']);
-  const effects = await effectsOf(() => client.retryTasks(FAILED, { fresh: true }));
-  t.same(effects.toSorted(), ['refund', 'ship']);
+  t.same(await effectsOf(() => client.retryTasks(FAILED)), ['release']);
 });
 
 t.test('with fresh, ordinary work in nonCancellable is left out, also in a dry run', async (t) => {
@@ -289,7 +279,7 @@ t.test('in an idle cluster, a bulk retry completes the undoing of a late child',
   const runs: Record<string, Run> = {
     order: ({ act, runChildren }) =>
       runChildren('all', [{ name: 'seat', input: null, ...IN_AN_HOUR }]).catch(() => act('alert')),
-    seat: ({ act, orUndo }) => orUndo('release', () => act('pack')),
+    seat: failingSeat,
   };
   const { cluster, client, effectsOf } = await start(t, runs, ['pack', 'release']);
   await cluster.advance('2h');
@@ -299,8 +289,7 @@ t.test('in an idle cluster, a bulk retry completes the undoing of a late child',
 
 /** The step `pack` fails while the child `ship` is still running. */
 const PARALLEL_ORDER = {
-  order: ({ act, children, orUndo }) =>
-    orUndo('refund', () => Promise.all([children('ship'), act('pack')])),
+  order: ({ undoable, children }) => Promise.all([children('ship'), undoable('pack', 'refund')]),
   ship: ({ sleep, act }) => sleep('queue', '30s').then(() => act('ship')),
 } satisfies Record<string, Run>;
 
@@ -314,18 +303,6 @@ t.test('completing an undoing does not run the children of a parallel branch', a
 
   t.same(await effectsOf(() => client.retry('order')), ['refund']);
   t.same(await effectsOf(() => client.retryTasks({ kind: 'job' })), []);
-});
-
-t.test('children that have failed during the undoing are not run again', async (t) => {
-  const order: Run = ({ act, children, nonCancellable, sleep }) =>
-    Promise.all([children('ship'), act('pack')]).catch(async (error) => {
-      await nonCancellable(() => act('refund').then(() => sleep('settle', '40s')));
-      throw error;
-    });
-  const story = await start(t, { ...PARALLEL_ORDER, order }, ['pack', 'ship']);
-
-  t.same(story.effects, ['refund']);
-  t.same(await story.effectsOf(() => story.client.retryTasks(FAILED)), []);
 });
 
 t.test('children are retried if their parent awaits them after undoing other work', async (t) => {
@@ -367,18 +344,13 @@ t.test('a unique key that appears twice among the children cannot be caught', as
   t.equal((await client.getTask('order')).result?.errors[0]?.code, 'childRefused');
 });
 
-/** The saga of the guide, with an ordinary step after its undoing. */
+/** The saga of the guide, with a step after its wait. */
 const reserve =
   (timeout: string): Run =>
-  async ({ act, waitForSignal, nonCancellable }) => {
-    await act('hold');
-    try {
-      await waitForSignal('paid', { timeout });
-    } catch (error) {
-      await nonCancellable(() => act('release'));
-      await act('mail');
-      throw error;
-    }
+  async ({ act, undoable, waitForSignal }) => {
+    await undoable('hold', 'release');
+    await waitForSignal('paid', { timeout });
+    await act('mail');
   };
 
 const FAILED_UNDOINGS: Record<string, { order: Run; isCancelled?: boolean }> = {
@@ -386,42 +358,37 @@ const FAILED_UNDOINGS: Record<string, { order: Run; isCancelled?: boolean }> = {
   'the deadline': { order: reserve('1d') },
   'a cancel': { order: reserve('1d'), isCancelled: true },
   'an error of the handler itself': {
-    order: ({ orUndo }) => orUndo('release', () => Promise.reject(new Error('declined'))),
+    order: ({ undoable }) =>
+      undoable('hold', 'release').then(() => Promise.reject(new Error('declined'))),
   },
-  'a step, in a child': {
-    order: ({ act, children, nonCancellable }) =>
-      act('ship').catch(() => nonCancellable(() => children('release'))),
-  },
+  'a step': { order: failingSeat },
 };
 
 for (const [cause, { order, isCancelled }] of Object.entries(FAILED_UNDOINGS)) {
   t.test(`after the deadline, a retry completes only the undoing after ${cause}`, async (t) => {
-    const runs: Record<string, Run> = { order, release: ({ act }) => act('release') };
-    const story = await start(t, runs, ['release', 'ship', 'pack'], IN_AN_HOUR);
+    const story = await start(t, { order }, ['release', 'pack'], IN_AN_HOUR);
     const { cluster, client, effectsOf } = story;
     if (isCancelled) await story.cancel();
     await cluster.advance('2h');
 
-    await t.rejects(client.retry('order', { fresh: true }), { code: 'deadlineExceeded' });
+    await t.rejects(client.retry('order', { fresh: true }), { code: 'retryRejected' });
     // The first retry comes too early, so the undoing fails again.
     await client.retry('order');
     await cluster.advance('1m');
 
     t.same(await effectsOf(() => client.retry('order')), ['release']);
-    t.equal(await story.getState(), 'failed');
+    t.equal(await story.getState(), isCancelled ? 'cancelled' : 'failed');
     await t.rejects(client.retry('order'), { code: /deadlineExceeded|retryRejected/ });
   });
 }
 
 t.test('after the deadline, a retry completes an undoing that has lost its worker', async (t) => {
   let hangs = true;
-  const order: Run = ({ act, step, nonCancellable }) =>
-    act('ship').catch(() =>
-      nonCancellable(async () => {
-        await step('call', () => hangs && story.cluster.sleep('10m'));
-        await act('release');
-      }),
-    );
+  const order: Run = async ({ act, step, undoable }) => {
+    await undoable('hold', 'release');
+    await step('call', () => {}, { undo: () => hangs && story.cluster.sleep('10m') });
+    await act('ship');
+  };
   // The handler needs the story's cluster, so it must not start before `start` has returned.
   const story = await start(t, { order }, ['ship'], {
     ...IN_AN_HOUR,
@@ -437,10 +404,14 @@ t.test('after the deadline, a retry completes an undoing that has lost its worke
 });
 
 t.test('after the deadline, a task without a failed undoing is still refused', async (t) => {
-  for (const order of [reserve('1d'), ({ act }) => act('ship')] satisfies Run[]) {
+  const cases: [Run, code: string][] = [
+    [reserve('1d'), 'retryRejected'],
+    [({ act }) => act('ship'), 'deadlineExceeded'],
+  ];
+  for (const [order, code] of cases) {
     const { cluster, client } = await start(t, { order }, ['ship'], IN_AN_HOUR);
     await cluster.advance('2h');
-    await t.rejects(client.retry('order'), { code: 'deadlineExceeded' });
+    await t.rejects(client.retry('order'), { code });
   }
 });
 
@@ -487,21 +458,24 @@ t.test('a cancelled parent can be retried once its undone child has started afre
 t.test(
   'if the undoing of a cancelled child has failed, only that undoing is retried',
   async (t) => {
-    const { client, effectsOf, cancel } = await start(t, TRIP, ['release']);
+    const seat: Run = ({ undoable, sleep }) =>
+      undoable('hold', 'release').then(() => sleep('confirm', '90s'));
+    const { client, effectsOf, cancel } = await start(t, { ...TRIP, seat }, ['release']);
     await cancel();
 
-    await t.rejects(client.retry('order'), { message: containing('has begun to undo its work') });
+    await t.rejects(client.retry('order'), { message: containing('would only complete') });
     t.same(await effectsOf(() => client.retryTasks({ kind: 'job' })), ['release']);
   },
 );
 
 t.test('a cancelled parent is not retried if a child has undone after its own error', async (t) => {
-  const seat: Run = ({ orUndo }) => orUndo('release', () => Promise.reject(new Error('sold out')));
+  const seat: Run = ({ undoable }) =>
+    undoable('hold', 'release').then(() => Promise.reject(new Error('sold out')));
   const { client, effects, cancel } = await start(t, { ...TRIP, seat }, []);
   await cancel();
 
-  t.same(effects, ['release']);
-  await t.rejects(client.retry('order'), { message: containing('has begun to undo its work') });
+  t.same(effects, ['hold', 'release']);
+  await t.rejects(client.retry('order'), { message: containing('it has been undone') });
 });
 
 t.test('a failed parent is not retried if any failed child has undone its work', async (t) => {

@@ -7,7 +7,9 @@
  * it returned nothing), or else its error code or its state. `effect(name)` is a step's body that
  * adds `name` to `log`.
  */
+
 import { once } from 'node:events';
+import { ProxyTracerProvider, trace } from '@opentelemetry/api';
 import { z } from 'zod';
 import {
   type Handler,
@@ -64,6 +66,30 @@ t.test('a traced step keeps its options', async (t) => {
   await submit(main);
   t.equal(await outcomeAfter('1m'), 'failed');
   t.same(log, ['try']);
+});
+
+t.test('traced steps and children keep their undo, which gets a span', async (t) => {
+  const spans: string[] = [];
+  const tracer = new ProxyTracerProvider().getTracer('quorate');
+  const startActiveSpan = (name: string, ...values: unknown[]) =>
+    spans.push(name) && Reflect.apply(tracer.startActiveSpan, tracer, [name, ...values]);
+  trace.setGlobalTracerProvider({ getTracer: () => ({ startActiveSpan }) as never });
+  t.teardown(() => trace.disable());
+
+  const { log, submit, outcomeAfter } = await start(t);
+  const { main } = withMiddleware(traceAttempts()).defineHandlers({
+    async main(_: unknown, { step, runChildren }) {
+      await runChildren('parts', [{ name: 'echo', input: 1 }], {
+        undo: ([child]) => log.push(child?.value),
+      });
+      await step('once', raise('down'), { ...ONCE, undo: (value) => log.push(value) });
+    },
+  });
+
+  await submit(main);
+  t.equal(await outcomeAfter('1m'), 'failed');
+  t.same(log, [undefined, 1]);
+  t.same(spans.slice(-2), ['undo once', 'undo parts']);
 });
 
 t.test('a step that has lost a race is still retried, but nothing follows it', async (t) => {

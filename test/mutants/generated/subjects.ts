@@ -34,10 +34,12 @@ export const SUBJECTS: readonly Subject[] = [
       'src/cluster/commands/history/children.ts',
       'src/cluster/commands/history/given-up.ts',
       'src/cluster/commands/history/reopen.ts',
+      'src/cluster/commands/history/undo.ts',
+      'src/worker/executors/handler/steps/undos.ts',
       'src/worker/executors/handler/steps/failed-children.ts',
     ],
     tests: [
-      /saga/,
+      /saga|sdk\/undo/,
       /cluster\/(refusals\/)?(history|retry|bulk-retry)/,
       /sdk\/(in-progress|step-replay|step-stories|steps)\./,
     ],

@@ -17,6 +17,7 @@ import { formatRun } from '../../../src/protocol/run-text.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import type { TaskRequest } from '../../../src/protocol/schemas/tasks.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
+import { sleep } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import type { ConnectionPort, HeartbeatConfig } from '../../../src/worker/connection/port.js';
 import { Worker } from '../../../src/worker/worker.js';
@@ -260,7 +261,7 @@ export class Fleet {
       capacity: { cpuMillis: 1000, memoryMiB: 1024, slots: this.#options.slots ?? 20 },
       handlers: must(this.#programs[program], 'the program exists'),
       managers: [ADDRESS],
-      connection: toConnection(transport, omitsInstance ? undefined : instance),
+      connection: toConnection(transport, process, omitsInstance ? undefined : instance),
       clock: process.clock,
       logger: silentLogger,
     });
@@ -282,8 +283,13 @@ export class Fleet {
 }
 
 /** A real worker finds its instance in the environment, which all workers of a test would share. */
-function toConnection(transport: RunningWorker['transport'], own?: Assignment): ConnectionPort {
+function toConnection(
+  transport: RunningWorker['transport'],
+  process: Process,
+  own?: Assignment,
+): ConnectionPort {
   const instance = own && { taskId: own.taskId, epoch: own.epoch };
+  let hasFailed = false;
   return {
     call(address, route, input, options) {
       const body = route === 'registerNode' ? { ...(input.body as object), instance } : input.body;
@@ -293,11 +299,18 @@ function toConnection(transport: RunningWorker['transport'], own?: Assignment): 
     setHeartbeat(config) {
       transport.heartbeat = config;
     },
-    findLeader: async () => ADDRESS,
+    // Without a pause, a worker would spin until `failOver` connects it to the next leader.
+    async findLeader() {
+      if (hasFailed) await sleep(process.clock, STEP_MS);
+      hasFailed = false;
+      return ADDRESS;
+    },
     holdLease() {
       throw new Error('handlers cannot be exclusive');
     },
-    markFailed() {},
+    markFailed() {
+      hasFailed = true;
+    },
     addManagers() {},
     summary: () => 'in memory',
     permanentError: () => null,

@@ -23,10 +23,8 @@ export function submitChildren(
   context: ApplyContext,
   task: TaskEntry,
   template: TaskTemplate,
-  { isUndoing }: { readonly isUndoing: boolean },
 ): WriteRefusal | null {
-  const requested = fromTemplate(template);
-  const spec = isUndoing ? withLinks(requested, { isUndoing }) : requested;
+  const spec = fromTemplate(template);
   if (wouldWaitFor(context, spec, task.id))
     return refused(
       'a child would wait forever: its unique key or ordered group is held by an ancestor, or by a task that waits for one',
@@ -41,11 +39,9 @@ export function submitChildren(
       'they are nested too deeply for a full cluster: end the recursion, or raise the limit of the state',
     );
 
-  return toRefusal(submit(context, withLinks(spec, { isOverdraft: true })));
+  const links = { ...(spec.own.links as TaskLinks), isOverdraft: true } as const;
+  return toRefusal(submit(context, withOptions(spec, { links })));
 }
-
-const withLinks = (spec: FullSpec, added: Pick<TaskLinks, 'isOverdraft' | 'isUndoing'>): FullSpec =>
-  withOptions(spec, { links: { ...(spec.own.links as TaskLinks), ...added } });
 
 /** Whether a child would wait for `parent`, through its unique key or its ordered group. */
 function wouldWaitFor(context: ApplyContext, children: FullSpec, parent: TaskId): boolean {

@@ -6,8 +6,8 @@
  * An error stays if the handler has *acted on* it, by beginning another step such as `refund`. The
  * later entries make sense only after that error.
  *
- * The steps and waits inside `nonCancellable` are the handler's *undoing*. If the handler has acted
- * on a cancel, or its deadline has passed, a retry withdraws only the errors of the undoing.
+ * Once a task's undoing has begun (undo.ts), all earlier errors count as acted on. A retry then
+ * withdraws only the error of an `undo`.
  *
  * Rules: docs/internals/history.md#retries.
  */
@@ -15,21 +15,15 @@
 import type { AbortedStepsChoice, HistoryEntry } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
-import type { HistoryHeader, OpenWait } from '../../../model/stored-history.js';
+import type { HistoryHeader } from '../../../model/stored-history.js';
+import { hasUndoBegun, isRepairable } from '../../../model/undo.js';
 import { getCause, getEnding } from '../../../model/workflow.js';
 import { findChildren } from '../../queries/history.js';
 import { findTaskOrRemains, type Reader } from '../../queries/workflows.js';
 import { changeTask, findEnded } from '../../state/change-task.js';
 import { withCorrection } from '../../state/corrections.js';
 import { findRemains } from '../../state/finished.js';
-import {
-  changeHeader,
-  findRow,
-  headerOf,
-  putEntry,
-  putRow,
-  readEntry,
-} from '../../state/history/records.js';
+import { changeHeader, findRow, putEntry, putRow, readEntry } from '../../state/history/records.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import {
   describeAbortedSteps,
@@ -38,24 +32,12 @@ import {
   withChild,
   withdrawStep,
 } from './aborted-steps.js';
-import { deliver, isCancelled, openWait } from './waits.js';
+import { deliver, openWait } from './waits.js';
 
 interface StoredError extends HistoryEntry {
   readonly index: number;
 }
 
-/** These failures are not replayed from the history, so a deploy can repair them. */
-const REPAIRABLE_CODES: ReadonlySet<unknown> = new Set([
-  'duplicateStep',
-  'duplicateWait',
-  'nestedStep',
-  'invalidStep',
-  'stepMismatch',
-  'secretInResult',
-  'childRefused',
-  'checkpointsTooLarge',
-  'invalidInput',
-]);
 /** How many generations of children a retry checks in advance. */
 const MAX_CHECKED_DEPTH = 16;
 
@@ -71,9 +53,8 @@ export function isPastDeadline({ state }: Reader, task: Task): boolean {
  * - `lastError` is the index of the newest error before those errors, or -1.
  * - `isCancelled` says that the history has a cancel which is not withdrawn.
  * - `cancelIndex` is the index of the cancel, if the cancel is withdrawn.
- * - `hasFailedUndoing` says that a step or wait inside `nonCancellable` has a withdrawn error.
  */
-function findErrors(context: Reader, task: Task, header: HistoryHeader) {
+function findErrors(context: Reader, header: HistoryHeader) {
   const errors: StoredError[] = [];
   let { lastError } = header;
   // The errors form a chain, newest first. The handler has acted on the entries below `actedOn`.
@@ -85,86 +66,32 @@ function findErrors(context: Reader, task: Task, header: HistoryHeader) {
   }
   errors.reverse();
 
-  const undoingErrors = errors.filter((error) => findCall(context, header, error).nonCancellable);
-  const hasFailedUndoing = undoingErrors.length > 0;
-  const undoesLate = hasFailedUndoing && isPastDeadline(context, task);
+  // If the cancel stays, only the work that a cancel does not stop can run again.
   const hasActedOnCancel = header.isCancelled && !errors.some(({ kind }) => kind === 'cancel');
+  const withdrawn = hasActedOnCancel
+    ? errors.filter((error) => findCall(context, header, error).nonCancellable)
+    : errors;
 
-  const withdrawn = undoesLate || hasActedOnCancel ? undoingErrors : errors;
   const cancelIndex = withdrawn.find(({ kind }) => kind === 'cancel')?.index;
   const isCancelled = header.isCancelled && cancelIndex === undefined;
-  return { withdrawn, lastError, isCancelled, cancelIndex, hasFailedUndoing };
+  return { withdrawn, lastError, isCancelled, cancelIndex };
 }
 
 /** The entry of the step or wait that has ended with this error. */
 const findCall = (reader: Reader, header: HistoryHeader, error: HistoryEntry): HistoryEntry =>
   error.ref === undefined ? error : readEntry(reader, header, error.ref).entry;
 
-/** Whether the undoing of this finished task is incomplete, and a plain retry runs nothing else. */
-export function onlyUndoes(reader: Reader, task: Task): boolean {
-  const { history: header, state, attempts, result } = task.status;
-  if (header === null) return false;
-
-  const { hasFailedUndoing, isCancelled } = findErrors(reader, task, header);
-  const mayRunOtherSteps = !isCancelled && !isPastDeadline(reader, task);
-  if (mayRunOtherSteps) return false;
-  if (hasFailedUndoing) return true;
-
-  // An undoing can also break off without a stored error, for example if its workers are lost.
-  const hasBrokenOff =
-    attempts.at(-1)?.outcome === 'lost' || REPAIRABLE_CODES.has(result?.errors[0]?.code);
-  return state === 'failed' && hasBrokenOff && endsInUndoing(reader, header);
-}
-
-/** Whether the last step or wait that the handler has stored is inside `nonCancellable`. */
-function endsInUndoing(reader: Reader, header: HistoryHeader): boolean {
-  for (let index = header.length - 1; index >= 0; index--) {
-    const { kind, name, nonCancellable } = readEntry(reader, header, index).entry;
-    // The entries of the managers have no name.
-    if (kind !== 'note' && name !== '') return nonCancellable === true;
-  }
-  return false;
-}
-
 /** The workflows of the children that a plain retry of this finished task would run again. */
 export function listReopenedChildren(reader: Reader, task: Task): TaskId[] {
   const header = task.status.history;
   if (header === null || header.isDiscarded) return [];
 
-  const { withdrawn, isCancelled } = findErrors(reader, task, header);
+  const { withdrawn, isCancelled } = findErrors(reader, header);
   return listReopenedWaits(reader, header, withdrawn).flatMap((index) => {
-    const { entry, workflowId, isAbandoned } = readEntry(reader, header, index);
+    const { entry, workflowId } = readEntry(reader, header, index);
     const staysCancelled = isCancelled && !entry.nonCancellable;
-    return staysCancelled || isAbandoned ? [] : (workflowId ?? []);
+    return staysCancelled ? [] : (workflowId ?? []);
   });
-}
-
-/** Whether an unfinished task still wants the children of this open wait to do their work. */
-export const stillWaits = (reader: Reader, task: Task, wait: OpenWait): boolean =>
-  !isCancelled(task, wait) && !readEntry(reader, headerOf(task), wait.index).isAbandoned;
-
-/**
- * Suppose that a handler awaits a step and the child `ship` with `Promise.all`. The step fails, so
- * the handler refunds the order and fails, without waiting for `ship`. A retry opens the wait for
- * `ship` again, but must not run that child. So if a task has just failed in or after an undoing,
- * this marks the ordinary children that it had started before the error.
- */
-export function abandonChildren(context: ApplyContext, task: Task): void {
-  const { history: header, state, result } = task.status;
-  if (header === null || state !== 'failed') return;
-  const { withdrawn, lastError, hasFailedUndoing } = findErrors(context, task, header);
-  if (lastError < 0 || !endsInUndoing(context, header)) return;
-
-  // If the handler has failed with the error of children, it has gone on to await those children.
-  // That error may be the `cause` of an error that the handler has made.
-  const isChildFailure = result?.errors.some(({ code }) => code === 'childFailed');
-  const hasAwaitedChildren = !hasFailedUndoing && isChildFailure;
-  for (const index of listReopenedWaits(context, header, hasAwaitedChildren ? [] : withdrawn)) {
-    const record = readEntry(context, header, index);
-    const { kind, nonCancellable } = record.entry;
-    if (kind === 'children' && !nonCancellable && index < lastError)
-      putEntry(context, header, index, { ...record, isAbandoned: true });
-  }
 }
 
 /** *Parked* waits were still open when the task ended. An error's `ref` is the wait that it ended. */
@@ -188,26 +115,27 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
   const { history: header, state, result } = task.status;
   if (header === null || depth > MAX_CHECKED_DEPTH) return null;
 
-  const mayBeReplayed =
-    result?.nonRetryable === true && !REPAIRABLE_CODES.has(result.errors[0]?.code);
-  const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, task, header);
+  const mayBeReplayed = result?.nonRetryable === true && !isRepairable(result);
+  const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, header);
   const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
 
   if (header.isDiscarded) return `its steps were not kept by the upgrade. ${advice}`;
+  if (header.undo?.phase === 'done') return `it has been undone. ${advice}`;
+  if (hasUndoBegun(task)) return null;
   if (withdrawn.length === 0 && isCancelled && state === 'cancelled')
     return `its handler has acted on the cancel, so it would only be cancelled again. ${advice}`;
 
-  // A cancel stops all children, so the retry would run the others beside a child that is undone.
+  // The retry must not run the task or its other children beside a child that is undone.
   const wasCancelled = state === 'cancelled' || cancelIndex !== undefined;
-  if (wasCancelled) {
-    const undone = listUndoneChildren(context, header, listReopenedChildren(context, task));
-    const obstacle = findChildObstacle(context, undone, depth);
-    if (obstacle !== null) return obstacle;
+  const undone = listUndoneChildren(context, header, listReopenedChildren(context, task)).filter(
+    (child) => wasCancelled || hasUndoBegun(child),
+  );
+  const obstacle = findChildObstacle(context, undone, depth);
+  if (obstacle !== null) return obstacle;
 
-    const halfUndone = undone.find((child) => hasBegunUndoing(context, child));
-    if (halfUndone)
-      return `its child ${halfUndone.id} has begun to undo its work. If that child has only failed at ordinary work inside nonCancellable, retry the child, and then this task. ${advice}`;
-  }
+  const stopped = undone.find((child) => staysStopped(context, child));
+  if (stopped)
+    return `a retry of its child ${stopped.id} would only complete that child's undoing or cancel. ${advice}`;
   if (!mayBeReplayed || state !== 'failed') return null;
 
   // If only children have failed, the retry succeeds only if those children can be retried.
@@ -222,8 +150,8 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
 
     const cause = workflow.status.finishedAt === null ? null : getCause(workflow);
     const child = cause && findRemains(context, cause);
-    const undone = listUndoneChildren(context, header, [workflow.id]);
-    const others = undone.filter(({ id }) => id !== cause);
+    const noted = listUndoneChildren(context, header, [workflow.id]);
+    const others = noted.filter(({ id }) => id !== cause);
     return findChildObstacle(context, child ? [child, ...others] : others, depth);
   }
 
@@ -243,13 +171,10 @@ function findChildObstacle(reader: Reader, children: Task[], depth: number): Ret
   return null;
 }
 
-function hasBegunUndoing(reader: Reader, task: Task): boolean {
+/** Whether this finished task would not return to its work, even if a plain retry is accepted. */
+function staysStopped(reader: Reader, task: Task): boolean {
   const header = task.status.history;
-  if (header === null || header.isDiscarded) return false;
-  const { hasFailedUndoing, isCancelled } = findErrors(reader, task, header);
-  if (hasFailedUndoing || isCancelled) return true;
-  // A handler can also undo after an error of its own, which its history does not show.
-  return task.status.state === 'failed' && endsInUndoing(reader, header);
+  return header !== null && (hasUndoBegun(task) || findErrors(reader, header).isCancelled);
 }
 
 /** Whether the task has finished in a way that fails its parent's `runChildren`. */
@@ -268,7 +193,7 @@ export function noteUndoneChild(context: ApplyContext, child: Task): void {
   const header = parent?.status.history;
   if (!parent || !header) return;
 
-  if (hasBegunUndoing(context, child) || findRetryObstacle(context, child) !== null)
+  if (staysStopped(context, child) || findRetryObstacle(context, child) !== null)
     changeHeader(context, parent, { undoneChildren: withChild(header.undoneChildren, child) });
 }
 
@@ -285,10 +210,9 @@ export function findMissingChoice(context: Reader, task: Task): RetryRefusal | n
   const childIds = task.status.history?.abortedChildren ?? [];
   const children = childIds.flatMap((id) => findEnded(context, id) ?? []);
 
-  for (const owner of [task, ...children]) {
-    const { id, status } = owner;
+  for (const { id, status } of [task, ...children]) {
     if (status.history === null) continue;
-    const { cancelIndex } = findErrors(context, owner, status.history);
+    const { cancelIndex } = findErrors(context, status.history);
     const steps = listAbortedSteps(context, status.history, cancelIndex);
     if (steps.length > 0) return describeAbortedSteps(steps, id, task.id);
   }
@@ -307,7 +231,7 @@ export function reopenHistory(
   const header = task.status.history;
   if (header === null) return 0;
 
-  const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, task, header);
+  const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, header);
   changeHeader(context, task, { lastError, isCancelled, lostBefore: 0 });
   for (const { index } of withdrawn)
     deliver(context, task, { kind: 'reopen', name: '', ref: index });

@@ -31,6 +31,7 @@ import { countStepTry, isPostponement } from '../tries.js';
 import { noteAbortedChild } from './aborted-steps.js';
 import { fitsHistory } from './limits.js';
 import { measureStreamGrowth, storeSegments } from './stream.js';
+import { noteUndoEntry } from './undo.js';
 import { append, isCancelled, openWait } from './waits.js';
 
 export type Write = HistoryWrite<TaskTemplate>;
@@ -165,6 +166,10 @@ function applyEntryEffects(
         // A finished step is progress, so the attempts lost so far no longer count.
         lostBefore: task.status.lostAttempts,
       });
+      break;
+    case 'undoable':
+    case 'undone':
+      noteUndoEntry(context, task, sent.kind);
       break;
     default: {
       // A step can ask that its whole queue or group waits as long as the step does.

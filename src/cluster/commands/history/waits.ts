@@ -208,9 +208,23 @@ export function endChildren(
   if (workflow?.status.state === 'succeeded') {
     putRow(context, task, 'children', wait.name, { workflowId, finishedSeq });
     endWait(context, task, wait, SUCCEEDED);
-  } else if (isCancelled(task, wait)) endWait(context, task, wait, CANCELLED);
+    return;
+  }
+
+  keepChildren(context, task, wait);
+  if (isCancelled(task, wait)) endWait(context, task, wait, CANCELLED);
   else
     endWait(context, task, wait, { code: 'childFailed', error: describeCause(context, workflow) });
+}
+
+/** Lets an `undo` read the results of children that have not all succeeded. */
+function keepChildren(
+  context: ApplyContext,
+  task: TaskEntry,
+  { name, workflowId }: OpenWait,
+): void {
+  if (workflowId === null) return;
+  putRow(context, task, 'children', name, { workflowId, finishedSeq: Number.MAX_SAFE_INTEGER });
 }
 
 function describeCause(context: ApplyContext, workflow: Task | null): string {
@@ -240,7 +254,10 @@ export function parkWaits(context: ApplyContext, task: TaskEntry): void {
   const waits = histories.listWaits(task.id);
   if (waits.length === 0) return;
 
-  for (const wait of waits) histories.removeWait(wait);
+  for (const wait of waits) {
+    histories.removeWait(wait);
+    keepChildren(context, task, wait);
+  }
   const indexes = waits.map(({ index }) => index);
   putRow(context, task, 'parked', '', indexes);
 }

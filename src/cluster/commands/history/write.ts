@@ -128,14 +128,8 @@ function admitWaitsAndSubmitChildren(
   if (!hasRoomForWaits(context.state, task, waitCount)) return { verdict: 'stateFull' };
 
   // Only the last entry of a write can start children.
-  const { children, nonCancellable = false } = entries.at(-1) ?? {};
-  if (!children) return null;
-
-  // The error may be a step's failure in this very write.
-  const hasError =
-    (task.status.history?.lastError ?? -1) >= 0 || entries.some(({ kind }) => kind === 'failure');
-  const isUndoing = nonCancellable && hasError;
-  return submitChildren(context, task, children, { isUndoing });
+  const children = entries.at(-1)?.children;
+  return children ? submitChildren(context, task, children) : null;
 }
 
 /**

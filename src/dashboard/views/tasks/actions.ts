@@ -1,4 +1,5 @@
 /** Retry, Run now and Cancel: the tasks to which each action applies, and who may use it. */
+
 import { hasBegun } from '../../../model/attempts.js';
 import { isJob } from '../../../model/kind.js';
 import { findDenial } from '../../../model/permissions.js';
@@ -9,6 +10,7 @@ import {
   matchesPendingFilter,
   type PendingFilter,
 } from '../../../model/task-condition.js';
+import { hasFailedUndo } from '../../../model/undo.js';
 import type { BodyOf } from '../../../protocol/http.js';
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi, type Tries } from '../../api.js';
@@ -39,8 +41,7 @@ export interface TaskAction {
 /** Whether a deadline has passed that would still apply to the task after a retry. */
 function isOverdue(task: TaskView): boolean {
   const { deadline, startDeadline, attempts } = task;
-  // A handler may have an undoing to complete, which only the manager can tell.
-  if (runOf(task).type === 'handler' && attempts.some(hasBegun)) return false;
+  if (hasFailedUndo(task)) return false;
 
   const hasPassed = (at: number): boolean => at > 0 && at <= clusterNow();
   return hasPassed(deadline) || (hasPassed(startDeadline) && !attempts.some(hasBegun));
@@ -55,6 +56,7 @@ export const RETRY: TaskAction = {
   appliesTo: (task) =>
     (task.state === 'failed' || task.state === 'cancelled') &&
     task.serviceId === undefined &&
+    task.undo !== 'done' &&
     !isOverdue(task),
   callBulk: (body, tries) => callApi('retryTasks', { body }, tries),
 };

@@ -1,6 +1,7 @@
 import { useState } from 'preact/hooks';
 import { pluralize } from '../../../model/counts.js';
 import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/history.js';
+import { hasFailedUndo } from '../../../model/undo.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
@@ -79,6 +80,13 @@ export function TaskButtons({
         )}
         {task.kind === 'job' && task.serviceId === undefined && (
           <SubmitButton caller={caller} task={task} />
+        )}
+        {task.undo === 'outstanding' && !hasFailedUndo(task) && (
+          <ConfirmButton
+            text="Cancel and undo"
+            disabled={act.busy}
+            act={() => act.run(() => cancelTask(id, { force: false }))}
+          />
         )}
         {(isStuck || CANCEL.appliesTo(task)) && (
           <ConfirmButton

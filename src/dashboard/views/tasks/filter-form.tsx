@@ -5,6 +5,7 @@
 import { useLayoutEffect, useState } from 'preact/hooks';
 import { getSelectedKind, type KindFilter } from '../../../model/kind.js';
 import { CONDITIONS, listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.js';
+import { UNDO_LABELS } from '../../../model/undo.js';
 import { Choice, Field, Form } from '../../components/form.js';
 import { formatReason, toListFilter, toPendingFilter } from '../../conditions.js';
 import { linkTo, navigate } from '../../router.js';
@@ -199,6 +200,12 @@ export function FilterForm({
           onChange={(kind) =>
             applyFilter({ ...draft, kind: kind === 'job' ? '' : kind, serviceId: '' })
           }
+        />
+        <Choice
+          label={FILTER_TITLES.undo}
+          value={filter.undo ?? ''}
+          titles={{ '': 'any', ...UNDO_LABELS }}
+          onChange={(undo) => applyFilter({ ...draft, undo })}
         />
         {[...FIELDS, ...RARE_FIELDS.filter((name) => name in filter)].map((name) => (
           <Field

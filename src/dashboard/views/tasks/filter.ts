@@ -4,6 +4,7 @@ import { isFingerprint } from '../../../model/error-groups.js';
 import { isId } from '../../../model/ids.js';
 import { KIND_FILTERS } from '../../../model/kind.js';
 import { CONDITIONS, isCondition, PENDING_FILTERS } from '../../../model/task-condition.js';
+import { UNDO_STATES } from '../../../model/undo.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import type { Query } from '../../router.js';
 import { clusterNow } from '../../text.js';
@@ -25,6 +26,7 @@ export const FILTER_TITLES = {
   group: 'Group',
   key: 'Unique key',
   fingerprint: 'Error group',
+  undo: 'Undoing',
 } as const;
 export type FilterName = keyof typeof FILTER_TITLES;
 export type Filter = { readonly [Name in FilterName]?: string };
@@ -103,6 +105,7 @@ const RULES: { readonly [Name in FilterName]: Rule } = {
   until: TIME,
   group: atMost(128),
   key: atMost(256),
+  undo: oneOf(UNDO_STATES),
   fingerprint: [
     isFingerprint,
     'A fingerprint has 12 characters. Copy it from the link of a group on the Failures page.',

@@ -1,8 +1,10 @@
 /** The table of the Tasks page, in which the user can select rows for an action. */
+
 import { useMemo, useRef } from 'preact/hooks';
 import { attemptLimit, getShownAttempt } from '../../../model/attempts.js';
 import { summarizeError } from '../../../model/error-text.js';
 import { getCondition } from '../../../model/task-condition.js';
+import { UNDO_LABELS } from '../../../model/undo.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, ErrorMessage, State } from '../../components/common.js';
 import { TaskName } from '../../components/task-name.js';
@@ -108,7 +110,8 @@ function Status({
   const error = errorOf(task);
   const summary = useMemo(() => error && summarizeError(error), [error]);
   const { state, finishedAt, cancelRequested } = task;
-  const note = finishedAt === null && cancelRequested ? 'Being cancelled' : describeWait(task);
+  const wait = finishedAt === null && cancelRequested ? 'Being cancelled' : describeWait(task);
+  const note = task.undo === undefined ? wait : UNDO_LABELS[task.undo];
 
   return (
     <td class="status">

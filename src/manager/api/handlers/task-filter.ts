@@ -27,6 +27,7 @@ export function taskFilter(
     group: group ?? null,
     key: key ?? null,
     label: label === undefined ? null : parseLabel(label),
+    undo: query.undo ?? null,
     atMostOnce: query.atMostOnce ?? null,
     sinceMs:
       since === undefined

@@ -82,7 +82,13 @@ import {
 } from './middleware.js';
 import { reportProgress } from './progress.js';
 import { valueToOutcome } from './returned-value.js';
-import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './steps/calls.js';
+import {
+  describeEnd,
+  forever,
+  type HandlerEnd,
+  type RunEnd,
+  type StepsHost,
+} from './steps/calls.js';
 import { isChild, withDetails } from './steps/failed-children.js';
 import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
 import { followsBackoff } from './steps/limiter-waits.js';
@@ -450,10 +456,11 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       dependencyTraces: this.#assignment.dependencyTraces ?? null,
       results: read === undefined ? noResults : () => collectResults(read),
       streamResults: read === undefined ? streamNoResults : () => streamResults(read),
-      step: (name, body, options) => this.#step(name, body, options) as never,
+      step: (name, body, options) => this.#step(name, body, options as never) as never,
       sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
       waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
-      runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
+      runChildren: (name, children, options) =>
+        this.#getSteps().runChildren(name, children, options as never) as never,
       getFailedChildren: (name) => this.#getSteps().getFailedChildren(name) as never,
       continueAsNew: (input) => this.#getSteps().continueAsNew(input),
       nonCancellable: (body) => this.#getSteps().nonCancellable(body) as never,
@@ -472,8 +479,15 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     // Each middleware calls this when its `next` settles. For the innermost one, that is the end of
     // the handler's own function. Nobody awaits the steps that are still open then.
     context[NEXT_SETTLED] = (listener) => {
-      if (listener === this.#onSuspended) this.#steps?.onContinued();
+      const isInnermost = listener === this.#onSuspended;
+      if (isInnermost && this.#steps?.isUndoRun) {
+        // An `undo` may need what the middleware provides, so `next` settles only with the run.
+        this.#steps.onHandlerEnd({ type: 'returned', value: null });
+        return forever();
+      }
+      if (isInnermost) this.#steps?.onContinued();
       this.#steps?.abandonCalls();
+      return undefined;
     };
     context[ON_SUSPENDED] = (listener) => {
       this.#onSuspended = listener;

@@ -94,8 +94,11 @@ export const NEXT_SETTLED = Symbol.for('quorate.nextSettled');
 export interface Suspendable {
   /** Sets who gets that error. The innermost middleware calls this last, and so wins. */
   [ON_SUSPENDED]: (listener: (error: unknown) => void) => void;
-  /** Tells the attempt that the code inside the middleware with this listener has ended. */
-  [NEXT_SETTLED]: (listener: (error: unknown) => void) => void;
+  /**
+   * Tells the attempt that the code inside the middleware with this listener has ended. If this
+   * returns a promise, the middleware's `next` waits for that promise.
+   */
+  [NEXT_SETTLED]: (listener: (error: unknown) => void) => Promise<never> | undefined;
 }
 
 /** Wraps a handler in a chain of middleware, of which the first is the outermost. */

@@ -58,16 +58,6 @@ t.test('a child whose deadline has passed', async (t) => {
   t.equal(cluster.state.histories.listWaits(A).length, 0);
 });
 
-t.test('a failed undoing after the deadline', async (t) => {
-  const cluster = start({ deadline: DEADLINE });
-  cluster.append('a', HOLD, BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
-  reachDeadline(cluster);
-
-  cluster.accepts(RETRY).run('a');
-  // The history has gained a `reopen` for the release and a cancel, but no `reopen` for `pay`.
-  t.match(cluster.task('a').status.history, { isCancelled: true, length: 6 });
-});
-
 t.test('an ordinary step that fails during an undoing', async (t) => {
   const cluster = start().append('a', HOLD).accepts(cancel('a'));
   cluster.append('a', BEGIN_RELEASE, PAY_FAILS, RELEASE_FAILS).end('a', 'failed');
@@ -76,20 +66,6 @@ t.test('an ordinary step that fails during an undoing', async (t) => {
 
   cluster.accepts(RETRY);
   t.equal(getLength() - before, 1, 'the number of withdrawn errors');
-});
-
-t.test('children that undo work are marked', async (t) => {
-  const undoing = { ...children('a', 'w'), nonCancellable: true };
-  const cluster = start().append('a', PAY_FAILS, undoing);
-  t.equal(cluster.task('w').own.links?.isUndoing, true);
-});
-
-t.test('children that run beside an undoing', async (t) => {
-  const cluster = start().append('a', children('a', 'w')).append('a', PAY_FAILS);
-  cluster.append('a', BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed').accepts(TICK);
-
-  cluster.accepts(RETRY).run('a');
-  t.equal(cluster.state.tasks.has(taskId('w:0')), false, 'the child does not run again');
 });
 
 t.test('a cancelled parent whose child is undone', async (t) => {
@@ -141,41 +117,34 @@ for (const ending of ['cancelled', 'failed'] as const) {
       cluster.accepts(cancel('a')).append('w:0', BEGIN_RELEASE, RELEASE_FAILS).end('w:0', 'failed');
       cluster.end('a', ending);
 
-      cluster.refuses(RETRY, { code: 'retryRejected', reason: /child w:0 has begun to undo/ });
+      cluster.refuses(RETRY, { code: 'retryRejected', reason: /child w:0 would only complete/ });
       cluster.accepts(retry('w:0'));
     },
   );
 }
 
-t.test('a fresh retry does not pass the deadline, even after a failed undoing', async () => {
-  const cluster = start({ deadline: DEADLINE });
-  cluster.append('a', HOLD, BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed');
+t.test('an undoing that has broken off is retried after the deadline, but not afresh', async () => {
+  const errors = [{ name: 'Error', message: 'the code has changed', code: 'stepMismatch' }];
+  const breakOffs = [
+    (cluster: Story) => cluster.accepts(cluster.lossOf()),
+    (cluster: Story) => cluster.report('a', 'failed', { ...FINAL, errors }),
+  ];
 
-  reachDeadline(cluster).refuses({ ...RETRY, fresh: true }, LATE);
-  cluster.accepts(RETRY);
+  for (const breakOff of breakOffs) {
+    const cluster = start({ deadline: DEADLINE, maxAttempts: 1 });
+    cluster.append('a', { kind: 'undoable', name: 'hold' }, HOLD).end('a', 'failed').run('a');
+    breakOff(cluster);
+
+    reachDeadline(cluster).refuses({ ...RETRY, fresh: true }, { code: 'retryRejected' });
+    cluster.accepts(RETRY);
+  }
 });
 
-t.test(
-  'an undoing that has broken off is retried after the deadline, but ordinary work is not',
-  async () => {
-    const errors = [{ name: 'Error', message: 'the code has changed', code: 'stepMismatch' }];
-    const breakOffs = [
-      (cluster: Story) => cluster.accepts(cluster.lossOf()),
-      (cluster: Story) => cluster.report('a', 'failed', { ...FINAL, errors }),
-    ];
-
-    for (const breakOff of breakOffs) {
-      const failAfter = (...entries: Entry[]): Story => {
-        const cluster = start({ deadline: DEADLINE, maxAttempts: 1 }).append('a', ...entries);
-        breakOff(cluster);
-        return reachDeadline(cluster);
-      };
-
-      failAfter(HOLD).refuses(RETRY, LATE);
-      failAfter(HOLD, BEGIN_RELEASE).accepts(RETRY);
-    }
-  },
-);
+t.test('failed work in nonCancellable is not retried after the deadline', async () => {
+  const cluster = start({ deadline: DEADLINE });
+  cluster.append('a', HOLD, BEGIN_RELEASE, RELEASE_FAILS).end('a', 'failed');
+  reachDeadline(cluster).refuses(RETRY, LATE);
+});
 
 t.test('a task that has ended without an error in its undoing is not retried late', async () => {
   for (const ending of ['failed', 'cancelled'] as const) {

@@ -82,7 +82,7 @@ export const planRetry = (requested: Options): Planner =>
         queuedSeq,
         bytes: taskBytes(task),
         orderedGroup,
-        workflowId: findWorkflowToCheck(createReader(selection), task, options.fresh === true),
+        workflowId: findWorkflowToCheck(task, options.fresh === true),
         ownRefusal: findOwnRefusal(selection, rightsReader, task, options),
         options,
       });
@@ -135,7 +135,11 @@ function createAncestorCheck(
   selection: Selection,
   found: ReadonlyMap<TaskId, Found>,
 ): AncestorCheck {
-  const startsAfresh = (id: TaskId): boolean => found.get(id)?.options.fresh === true;
+  const getRetry = (id: TaskId) => {
+    const task = found.get(id);
+    if (task?.options.fresh) return 'fresh';
+    return task?.ownRefusal === null ? 'plain' : null;
+  };
   // PERF: siblings are checked one after another, so remembering one workflow is enough.
   let last: {
     workflowId: TaskId;
@@ -148,7 +152,7 @@ function createAncestorCheck(
     if (workflowId === null) return null;
     const { revision } = selection.replica.state;
     if (last?.workflowId !== workflowId || last.revision !== revision) {
-      const ancestorId = findAncestorThatGaveUp(createReader(selection), workflowId, startsAfresh);
+      const ancestorId = findAncestorThatGaveUp(createReader(selection), workflowId, getRetry);
       const ancestor = ancestorId && selection.find(ancestorId);
       const shownId = ancestor && canSee(selection.query.scope, ancestor) ? ancestorId : null;
       last = { workflowId, revision, gaveUp: ancestorId !== null, shownId };

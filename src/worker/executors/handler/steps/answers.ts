@@ -135,7 +135,7 @@ export class Answers {
   /** Returns true if a cancel is the next answer, but must wait for steps (added-steps.ts). */
   delayCancel(): boolean {
     const { phase } = this.#run;
-    if (phase.isCancelled || !phase.isRunning) return false;
+    if (phase.isCancelled || !phase.isRunning || this.#replay.isUndoRun) return false;
     return this.#addedSteps.delayCancel(this.#turns);
   }
 
@@ -214,11 +214,11 @@ export class Answers {
       if (isEmptyList) call.resolve([]);
       else this.queueWork(this.#readChildren(call.name), call.resolve, abort);
     } else {
-      call.resolve(this.#restoreValue(call, payload));
+      call.resolve(this.restoreValue(call, payload));
     }
   }
 
-  #restoreValue(call: Call, payload: SerializedValue): unknown {
+  restoreValue(call: Call, payload: SerializedValue): unknown {
     const parts = this.#replay.calls.get(call.key)?.parts ?? [];
     const { errorClasses } = this.#host;
     return restoreParts(decodeValue(payload), parts, errorClasses, this.#run.onLostPartRead);

@@ -6,7 +6,8 @@
  * through these stages. The run (steps.ts) calls `start` again after each of them:
  *
  * 1. A `begin` entry is stored, unless an earlier one covers the step. It tells later runs that the
- *    step may have done work, so that a cancel must not simply skip the step.
+ *    step may have done work, so that a cancel must not simply skip the step. A step with an `undo`
+ *    also stores an entry of its own (undos.ts).
  * 2. A retry waits for the worker's check of the rate limits (backoffs.ts).
  * 3. A step with `maxAttempts: 1` stores the note `started`, so that no later run repeats the step.
  * 4. The body runs, and its value, its failure or a backoff is appended.
@@ -28,6 +29,7 @@ import {
   toEngineError,
   toEntry,
   toInterruption,
+  toStepKey,
 } from './calls.js';
 import { CancelWatch } from './cancel-watch.js';
 import type { NewEntry } from './history.js';
@@ -45,6 +47,8 @@ interface Run {
   isEnding(): boolean;
   isCancelled(): boolean;
   hasUnstoredNotes(): boolean;
+  /** Returns false while the step's `undoable` entry has yet to be stored (undos.ts). */
+  declareUndo(call: Call): boolean;
   append(call: Call, fields: Omit<NewEntry, 'name'>): void;
   note(note: Note, name: string): void;
   abort(error: unknown): void;
@@ -186,8 +190,9 @@ export class Bodies {
       if (waitsForCancel || this.#isLeftToOthers(call)) continue;
 
       const step = call.step as Step;
+      const isUndoStored = this.#run.declareUndo(call);
       if (!this.#hasBegun(call)) this.#requestBegin(call, step);
-      else if (this.backoffs.admit(call)) this.#startTry(call, step);
+      else if (isUndoStored && this.backoffs.admit(call)) this.#startTry(call, step);
     }
   }
 
@@ -230,7 +235,7 @@ export class Bodies {
     const { assignment } = this.#host;
     return {
       policy: (step as Step).policy,
-      idempotencyKey: `${assignment.stepKey ?? assignment.taskId}/${name}`,
+      idempotencyKey: toStepKey(assignment, name),
       attempt: (this.#replay.calls.get(key)?.tries ?? 0) + 1,
       isCancelled: isCancellable && this.#run.isCancelled(),
     };

@@ -7,7 +7,7 @@ import { AsyncLocalStorage, type AsyncResource } from 'node:async_hooks';
 import type { HistoryWrite, SuspendRequest } from '../../../../model/history.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import { STEP_MOVED } from '../../../../model/probation.js';
-import type { ErrorClass, StepContext } from '../../../../protocol/handlers.js';
+import type { ErrorClass, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
 import { encodeValue } from '../../../../shared/payload.js';
@@ -84,6 +84,8 @@ export interface Call {
   readonly answer: Promise<unknown>;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
+  /** The option `undo` of a step or of children (undos.ts). */
+  readonly undo?: ((value: never, context: UndoContext) => unknown) | undefined;
   /** Null unless the call is a step. */
   step: {
     readonly body: (context: StepContext) => unknown;
@@ -113,6 +115,10 @@ export const scopes = new AsyncLocalStorage<Scope>();
 
 /** A promise that never settles. Unlike an exception, a handler cannot catch it. */
 export const forever = (): Promise<never> => new Promise(() => {});
+
+/** The idempotency key of a step. */
+export const toStepKey = ({ stepKey, taskId }: Assignment, name: string): string =>
+  `${stepKey ?? taskId}/${name}`;
 
 export const toEntry = (note: Note) =>
   ({ kind: 'note', payload: encodeValue(note) as SerializedValue }) as const;

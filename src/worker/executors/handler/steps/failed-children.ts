@@ -3,14 +3,14 @@
  * worker adds the error's class and fields to its report, and the parent's worker rebuilds the
  * error for `getFailedChildren`.
  */
-import { createHash } from 'node:crypto';
-import { MAX_CHECKPOINT_NAME_CHARS, MAX_ERROR_DETAILS_CHARS } from '../../../../model/history.js';
+import { MAX_ERROR_DETAILS_CHARS } from '../../../../model/history.js';
 import type { SerializedError } from '../../../../model/model.js';
 import type { FailedChild } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { ExecutionOutcome } from '../../executor.js';
 import type { SecretMask } from '../../mask.js';
 import type { StepsHost } from './calls.js';
+import { toDerivedName } from './requests.js';
 import { restoreError, type StoredError, storeError } from './stored-errors.js';
 
 /**
@@ -51,11 +51,7 @@ export function withDetails(
 }
 
 /** The name of the step that stores the failures of the children with this name. */
-export function toFailuresStep(name: string): string {
-  const prefix = 'failed children of ';
-  const fits = prefix.length + name.length <= MAX_CHECKPOINT_NAME_CHARS;
-  return prefix + (fits ? name : createHash('sha256').update(name).digest('hex'));
-}
+export const toFailuresStep = (name: string): string => toDerivedName('failed children of ', name);
 
 /** Lists the children that have not succeeded. The entry at `entryIndex` has started them. */
 export async function readFailedChildren(

@@ -37,6 +37,7 @@ import type { HistoryEntry } from '../../../../model/history.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import type { ParsedInput } from './parsed-input.js';
+import { toUndoName } from './requests.js';
 import type { StoredPart } from './stored-values.js';
 
 /** The payload of an entry of the kind `note`. */
@@ -137,6 +138,13 @@ export class Replay {
   /** The names of the steps that were open at a cancel, by the index of that cancel. */
   readonly openAtCancel = new Map<number, ReadonlySet<string>>();
   readonly #parts = new Map<string, readonly StoredPart[]>();
+  /**
+   * The steps and children with an `undo` that have begun, by name. `index` says in which order they
+   * began, and `undoKey` is the key of the step that runs the `undo`.
+   */
+  readonly undoable = new Map<string, { readonly index: number; readonly undoKey: string }>();
+  /** Whether the managers have started this run only to undo the task (undos.ts). */
+  isUndoRun = false;
   /** The longest known await outside the steps, in milliseconds, or 0. */
   awaitedMs = 0;
   input: ParsedInput | null = null;
@@ -245,9 +253,22 @@ export class Replay {
         return null;
       case 'note':
         return this.#addNote(entry, index);
+      case 'undoable':
+        this.#addUndoable(name, index);
+        return null;
+      case 'undoing':
+        this.isUndoRun = true;
+        return null;
+      case 'undone':
       case 'reopen':
         return null;
     }
+  }
+
+  #addUndoable(name: string, entryIndex: number): void {
+    // If a deploy has added the `undo` to a finished step, the entry comes after later steps.
+    const index = this.calls.get(toKey(name))?.outcome?.index ?? entryIndex;
+    this.undoable.set(name, { index, undoKey: toKey(toUndoName(name)) });
   }
 
   #addStepOutcome(entry: HistoryEntry, index: number): StoredCall {

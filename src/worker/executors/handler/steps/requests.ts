@@ -24,6 +24,14 @@ export function checkName(name: string, mask: SecretMask): void {
   checkSecrets('a name', name, mask);
 }
 
+/** The name of a step that the worker runs on behalf of the step or children with this name. */
+export function toDerivedName(prefix: string, name: string): string {
+  const fits = prefix.length + name.length <= MAX_CHECKPOINT_NAME_CHARS;
+  return prefix + (fits ? name : createHash('sha256').update(name).digest('hex'));
+}
+
+export const toUndoName = (name: string): string => toDerivedName('undo of ', name);
+
 /**
  * Encodes a value for the history. Throws if it is not JSON, is too large, or contains a secret.
  */

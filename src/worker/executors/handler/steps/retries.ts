@@ -22,7 +22,7 @@ export interface RetryPolicy {
 
 /** Merges a step's options with those of its task. Throws if the options are not valid. */
 export function toRetryPolicy(task: Assignment, options: StepOptions = {}): RetryPolicy {
-  checkOptions('step', options, { maxAttempts: true, backoff: true });
+  checkOptions('step', options, { maxAttempts: true, backoff: true, undo: true });
   const { maxAttempts = task.maxStepAttempts ?? task.maxAttempts, backoff: own = {} } = options;
   if (!Number.isSafeInteger(maxAttempts) || maxAttempts < 1)
     throw new RangeError(`maxAttempts: expected a whole number from 1, got ${maxAttempts}`);

@@ -4,7 +4,8 @@
  * first of these things that is possible:
  *
  * 1. It gives the handler its next answer, and schedules another advance.
- * 2. It starts the bodies of the steps that are due.
+ * 2. It starts the bodies of the steps that are due. If the task is being undone, the only such
+ *    step is the next `undo` (undos.ts).
  * 3. It ends the run, if no body is running and no write is under way.
  */
 import { codedError } from '../../errors.js';
@@ -28,6 +29,7 @@ import type { Phase } from './phase.js';
 import type { Replay } from './replay.js';
 import { findRunEnd } from './run-end.js';
 import type { UnansweredSteps } from './unanswered.js';
+import type { Undos } from './undos.js';
 
 /** What the loop needs of its run. */
 interface Run {
@@ -39,6 +41,7 @@ interface Run {
   readonly linger: Linger;
   readonly lastNotes: LastNotes;
   readonly unanswered: UnansweredSteps;
+  readonly undos: Undos;
   /** The calls that have no answer yet, by key. */
   readonly open: ReadonlyMap<string, Call>;
   stop(reason: StopReason): void;
@@ -82,7 +85,7 @@ export class RunLoop {
   }
 
   #advance(): void {
-    const { phase, answers, linger, bodies } = this.#run;
+    const { phase, answers, linger, bodies, replay, undos, sync } = this.#run;
     if (phase.hasEnded) return;
     if (phase.isAborted) {
       this.#endIfIdle();
@@ -111,6 +114,7 @@ export class RunLoop {
       if (isAnswerBeingFetched && phase.isRunning) return;
     }
 
+    if (replay.isUndoRun) undos.advance(sync.isBusy);
     bodies.start(isCancelDelayed);
     this.#endIfIdle();
   }

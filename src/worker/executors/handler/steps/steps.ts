@@ -24,8 +24,11 @@
  *   ended        the run has ended in any other way, or its task has been resumed
  *
  * Two things can happen in any phase. A *cancel* is an entry of the history: the handler gets it as
- * an error, and may run more steps to undo its work. A *stop* comes from the worker, for example at
- * a timeout or a shutdown: no further body starts, and a run that would wait ends instead.
+ * an error, and may still run steps inside `nonCancellable`. A *stop* comes from the worker, for
+ * example at a timeout or a shutdown: no further body starts, and a run that would wait ends instead.
+ *
+ * A run that undoes its task is different, because the handler is only replayed. undos.ts decides
+ * what runs then, and when the run ends.
  *
  * - The handler gets one answer at a time (pacer.ts), in the order of the history.
  * - A run ends exactly once, and only when no body runs and no write is under way.
@@ -43,6 +46,7 @@ import { checkOptions } from '../../../../client/check-options.js';
 import { type CheckpointValue, MAX_STEPS } from '../../../../model/history.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import type {
+  ChildrenOptions,
   ChildTask,
   HandlerContext,
   StepContext,
@@ -83,12 +87,14 @@ import {
   encodeStored,
   fingerprintChildren,
   toDelay,
+  toUndoName,
 } from './requests.js';
 import { describeFailure, toRetryPolicy } from './retries.js';
 import { RunLoop } from './run-loop.js';
 import { listWrappedErrors } from './stored-errors.js';
 import { StreamWriter } from './stream-writer.js';
 import { UnansweredSteps } from './unanswered.js';
+import { Undos } from './undos.js';
 
 /** After `continueAsNew`, a history begins with the input, followed by any undelivered cancel. */
 const INHERITED_CANCEL_INDEX = 1;
@@ -106,6 +112,7 @@ export class Steps {
   readonly #writer: EntryWriter;
   readonly #unanswered: UnansweredSteps;
   readonly #lastNotes: LastNotes;
+  readonly #undos: Undos;
   readonly #handlerStream: HandlerStream;
   readonly #calledNames = new Set<string>();
   /** How often the handler has waited for each signal. */
@@ -147,6 +154,7 @@ export class Steps {
       isEnding: () => this.#phase.stop !== null || this.#phase.isAborted,
       isCancelled: () => this.#phase.isCancelled,
       hasUnstoredNotes: () => this.#writer.hasUnstoredNotes,
+      declareUndo: (call) => this.#undos.declare(call),
       append: (call, fields) => this.#writer.append(call, fields),
       note: (note, name) => this.#writer.note(note, name),
       abort: (error) => this.#abort(error),
@@ -169,6 +177,15 @@ export class Steps {
     this.#lastNotes = new LastNotes(this.#replay, this.#bodies, this.#checkpoints, (note) =>
       this.#writer.note(note),
     );
+    this.#undos = new Undos(host, this.#replay, {
+      phase: this.#phase,
+      answers: this.#answers,
+      bodies: this.#bodies,
+      writer: this.#writer,
+      open: this.#open,
+      schedule: () => this.#loop.schedule(),
+      abort: (error) => this.#abort(error),
+    });
     this.#loop = new RunLoop(host, pacer, {
       phase: this.#phase,
       replay: this.#replay,
@@ -178,6 +195,7 @@ export class Steps {
       linger: this.#linger,
       lastNotes: this.#lastNotes,
       unanswered: this.#unanswered,
+      undos: this.#undos,
       open: this.#open,
       stop: (reason) => this.stop(reason),
       abort: (error) => this.#abort(error),
@@ -185,13 +203,14 @@ export class Steps {
 
     // If an earlier run has ended in `#onLostPartRead`, this run fails with the same error.
     const { lostPartError } = this.#replay;
-    if (lostPartError !== null) this.#abort(this.#answers.restoreError(lostPartError));
+    if (lostPartError !== null && !this.isUndoRun)
+      this.#abort(this.#answers.restoreError(lostPartError));
   }
 
   // The functions of the handler's context.
 
   step(name: string, body: (context: StepContext) => unknown, options?: StepOptions) {
-    return this.#call('step', name, (call) => {
+    return this.#call('step', name, options?.undo, (call) => {
       if (typeof body !== 'function') throw new TypeError('its body must be a function');
       const policy = toRetryPolicy(this.#host.assignment, options);
       const { beginsAt } = this.#answers;
@@ -200,13 +219,13 @@ export class Steps {
   }
 
   sleep(name: string, duration: number | string) {
-    return this.#call('sleep', name, (call, isNew) => {
+    return this.#call('sleep', name, undefined, (call, isNew) => {
       if (isNew) this.#writer.append(call, { kind: 'sleep', delay: toDelay('sleep', duration) });
     });
   }
 
   waitForSignal(name: string, options: Parameters<HandlerContext['waitForSignal']>[1] = {}) {
-    return this.#call('wait', name, (call, isNew) => {
+    return this.#call('wait', name, undefined, (call, isNew) => {
       checkOptions('waitForSignal', options, { timeout: true, concurrent: true });
       if (isNew && !options.concurrent && this.#hasEarlierWait(name))
         throw codedError(
@@ -231,8 +250,9 @@ export class Steps {
     return false;
   }
 
-  runChildren(name: string, tasks: readonly ChildTask[]) {
-    return this.#call('children', name, (call, isNew) => {
+  runChildren(name: string, tasks: readonly ChildTask[], options: ChildrenOptions = {}) {
+    return this.#call('children', name, options?.undo, (call, isNew) => {
+      checkOptions('runChildren', options, { undo: true });
       if (!isNew) {
         if (fingerprintChildren(tasks) !== this.#replay.calls.get(call.key)?.fingerprint)
           throw codedError(
@@ -245,6 +265,7 @@ export class Steps {
       const children = encodeChildren(name, tasks, this.#mask);
       const fingerprint = fingerprintChildren(tasks);
       const isEmptyList = fingerprint === undefined;
+      this.#undos.declare(call);
       if (isEmptyList) this.#writer.append(call, toEntry({ type: 'noChildren' }));
       else this.#writer.append(call, { kind: 'children', children, fingerprint });
     });
@@ -277,7 +298,8 @@ export class Steps {
 
     try {
       this.#requireOutsideBody(name);
-      if (!this.#phase.isRunning) return forever();
+      if (this.isUndoRun) this.#undos.onReplayEnd({ type: 'returned', value: null });
+      if (!this.#phase.isRunning || this.isUndoRun) return forever();
       const payload = encodeStored(name, input, this.#mask);
 
       // If this history has inherited a cancel from the previous history, deliver the cancel now.
@@ -379,6 +401,11 @@ export class Steps {
 
   // What the attempt (handler.ts) asks of its run, and reports to it.
 
+  /** Whether the handler is only replayed, so that the `undo` functions of its steps can run. */
+  get isUndoRun(): boolean {
+    return this.#replay.isUndoRun;
+  }
+
   /** Withdraws the chunks of `context.emit`. A task with steps has none, and saves the write. */
   restartStream(): void {
     if (this.#replay.calls.size === 0) this.#handlerStream.restart();
@@ -408,6 +435,7 @@ export class Steps {
    */
   admitOutput(): boolean {
     if (this.#isInBody) return true;
+    if (this.isUndoRun) return false;
     this.#lastNotes.loggedAt = this.#answers.seen;
     return !this.#answers.isReplaying;
   }
@@ -418,6 +446,8 @@ export class Steps {
    */
   onUncaughtError(error: unknown): boolean {
     if (this.#phase.isCancelled && error === this.#phase.cancel) return false;
+    // The replay may well repeat the unhandled rejection with which the task has failed.
+    if (this.#isOnlyReplayed) return false;
     this.#abort(error);
     return true;
   }
@@ -480,11 +510,15 @@ export class Steps {
    */
   onHandlerEnd(end: HandlerEnd): void {
     this.#handlerStream.end();
+    if (this.isUndoRun) {
+      this.#undos.onReplayEnd(end);
+      return;
+    }
 
     const errors = end.type === 'threw' ? listWrappedErrors(end.error) : [];
     const isFinal = errors.some((error) => this.#answers.isStoredError(error));
-    // If the handler throws the cancel together with the error of a step that failed to undo its
-    // work (in an AggregateError), the task has failed.
+    // If the handler throws the cancel together with the error of a step that has failed after
+    // the cancel (in an AggregateError), the task has failed.
     const isCancel = errors.includes(this.#phase.cancel) && !isFinal;
 
     if (this.#phase.isCancelled && (end.type === 'returned' || isCancel))
@@ -532,6 +566,11 @@ export class Steps {
     return this.#scope?.step != null;
   }
 
+  /** Whether the calling code is the handler of a task that is being undone, and not an `undo`. */
+  get #isOnlyReplayed(): boolean {
+    return this.isUndoRun && !this.#isInBody;
+  }
+
   /**
    * Handles a call of a step, a wait or children. `begin` checks the arguments and, if the call is
    * a new wait, appends its beginning to the history.
@@ -539,6 +578,7 @@ export class Steps {
   #call(
     kind: CallKind,
     name: string,
+    undo: Call['undo'],
     begin: (call: Call, isNew: boolean) => void,
   ): Promise<unknown> {
     this.#onCall();
@@ -547,6 +587,7 @@ export class Steps {
 
     try {
       this.#admit(kind, name);
+      if (undo !== undefined) this.#admitUndo(name, undo);
       const occurrence = kind === 'wait' ? (this.#waitCounts.get(name) ?? 0) : null;
       const key = toKey(name, occurrence);
       const stored = this.#replay.calls.get(key);
@@ -556,7 +597,7 @@ export class Steps {
           `'${name}' is stored as ${stored.kind}, and is now called as ${kind}: give it a new name`,
         );
 
-      const call = this.#createCall(kind, name, key);
+      const call = this.#createCall(kind, name, key, undo);
 
       // After a cancel, the history still answers the calls that it has stored as cancellable.
       const isNew = stored === undefined;
@@ -567,12 +608,13 @@ export class Steps {
       } else {
         // Do not store a new wait after a stop. A handler that has noticed the stop may be on a
         // path that its next run will not take.
-        const isNewWaitAfterStop = isNew && kind !== 'step' && this.#phase.stop !== null;
-        if (!isNewWaitAfterStop) begin(call, isNew);
+        const mayBeginWaits = this.#phase.stop === null && !this.isUndoRun;
+        if (!isNew || kind === 'step' || mayBeginWaits) begin(call, isNew);
         this.#open.set(key, call);
         this.#answers.follow(call);
       }
 
+      this.#undos.onCall(call);
       this.#loop.schedule();
       return call.answer;
     } catch (error) {
@@ -580,10 +622,19 @@ export class Steps {
     }
   }
 
-  #createCall(kind: CallKind, name: string, key: string): Call {
+  #createCall(kind: CallKind, name: string, key: string, undo: Call['undo']): Call {
     const isCancellable = this.#scope === null;
     const seen = this.#answers.seen;
-    const call: Call = { kind, name, key, isCancellable, seen, step: null, ...createAnswer() };
+    const call: Call = {
+      kind,
+      name,
+      key,
+      isCancellable,
+      seen,
+      undo,
+      step: null,
+      ...createAnswer(),
+    };
     // A wait can fail while the handler is awaiting a step, and only be awaited later. That must
     // not count as an unhandled rejection.
     if (kind !== 'step') call.answer.catch(() => {});
@@ -611,7 +662,15 @@ export class Steps {
         `'${name}' was not begun: a task has at most ${MAX_STEPS} steps and waits. Use children, or continueAsNew`,
       );
 
-    if (kind === 'wait') return;
+    if (kind !== 'wait') this.#reserveName(name);
+  }
+
+  #admitUndo(name: string, undo: unknown): void {
+    if (typeof undo !== 'function') throw new TypeError('its undo must be a function');
+    this.#reserveName(toUndoName(name));
+  }
+
+  #reserveName(name: string): void {
     if (this.#calledNames.has(name))
       throw codedError('duplicateStep', `the step name '${name}' is used twice: make it unique`);
     this.#calledNames.add(name);
@@ -622,7 +681,10 @@ export class Steps {
    * because the attempt cannot end until that body has ended.
    */
   #refuse(name: string, error: unknown, leaveUnanswered = forever): Promise<never> {
-    this.#abort(toEngineError(name, error));
+    const refusal = toEngineError(name, error);
+    // The steps before an invalid call can still be undone.
+    if (this.#isOnlyReplayed) this.#undos.onReplayEnd({ type: 'threw', error: refusal });
+    else this.#abort(refusal);
     if (!this.#isInBody) return leaveUnanswered();
     (this.#scope as Scope).isRefused = true;
     return Promise.reject(error);
@@ -633,6 +695,8 @@ export class Steps {
    * task, and records the step as failed, so that a retry will run the step again.
    */
   #onLostPartRead(name: string, error: Error): void {
+    // The step will not run again, so the error is only thrown at the code that has read the part.
+    if (this.isUndoRun) return;
     if (this.#isInBody) (this.#scope as Scope).isRefused = true;
     if (this.#phase.isAborted) return;
     this.#writer.append({ name, isCancellable: true }, describeFailure(error, this.#mask));

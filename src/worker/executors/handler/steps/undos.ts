@@ -1,0 +1,238 @@
+/*
+ * The `undo` functions of steps. Suppose that a handler charges a card in a step whose `undo`
+ * refunds the money, and that the task later fails for good on another worker.
+ *
+ * A function cannot be stored. So before the step begins, the run only appends an `undoable` entry
+ * with the step's name. When the managers have decided that the task has failed, they append an
+ * `undoing` entry, and give the task another run (cluster/commands/history/undo.ts). In that run:
+ *
+ * 1. The handler is replayed, only so that it passes its `undo` functions again. It gets its stored
+ *    answers, but none of its steps or waits begins, and what it returns or throws is ignored.
+ * 2. Each `undo` runs as a step of its own, one at a time, and the last comes first.
+ * 3. The run appends `undone`, and ends. If an `undo` fails for good, the run fails instead.
+ *
+ * Like any other run, this run can be suspended or lost. The next run skips the finished undos.
+ */
+import { AsyncResource } from 'node:async_hooks';
+import { MAX_WAIT_IN_SLOT_MS } from '../../../../model/history.js';
+import type { SerializedValue } from '../../../../model/payload.js';
+import type { StepContext, SucceededChild, UndoContext } from '../../../../protocol/handlers.js';
+import type { Timer } from '../../../../shared/clock.js';
+import { codedError, NonRetryableError } from '../../errors.js';
+import { collectResults } from '../../results.js';
+import type { Answers } from './answers.js';
+import type { Bodies } from './bodies.js';
+import { type Call, createAnswer, type HandlerEnd, type StepsHost, toStepKey } from './calls.js';
+import type { EntryWriter } from './entry-writer.js';
+import type { Phase } from './phase.js';
+import { type Replay, toKey } from './replay.js';
+import { toUndoName } from './requests.js';
+import { toRetryPolicy } from './retries.js';
+import { UnansweredSteps } from './unanswered.js';
+
+/**
+ * How long a replay may take to reach a step, once the handler seems to have gone as far as it can.
+ * The step may be queued behind a limiter, which another task can hold during its short backoffs.
+ */
+const MAX_REACH_MS = MAX_WAIT_IN_SLOT_MS;
+
+/** What the undos need of their run. */
+interface Run {
+  readonly phase: Phase;
+  readonly answers: Answers;
+  readonly bodies: Bodies;
+  readonly writer: EntryWriter;
+  /** The calls that have no answer yet, by key. */
+  readonly open: Map<string, Call>;
+  schedule(): void;
+  abort(error: unknown): void;
+}
+
+export class Undos {
+  readonly #host: StepsHost;
+  readonly #replay: Replay;
+  readonly #run: Run;
+  /** The steps for which this run has appended an `undoable` entry. */
+  readonly #declared = new Set<string>();
+  /** The calls with an `undo` that the replay has reached, and their async contexts, by name. */
+  readonly #reached = new Map<string, { call: Call; context: AsyncResource }>();
+  /** The steps of the replay that have no stored outcome, and so will never get an answer. */
+  readonly #leftSteps: UnansweredSteps;
+  /** The step that runs the current `undo`, or null between two undos. */
+  #current: Call | null = null;
+  /** Whether the handler has ended, or has made a call that its history does not answer. */
+  #hasReplayEnded = false;
+  #handlerError: unknown;
+  #reachTimer: Timer | null = null;
+
+  constructor(host: StepsHost, replay: Replay, run: Run) {
+    this.#host = host;
+    this.#replay = replay;
+    this.#run = run;
+    this.#leftSteps = new UnansweredSteps(host.clock);
+  }
+
+  /** Appends the call's `undoable` entry if that is needed. Returns whether the call may begin. */
+  declare(call: Call): boolean {
+    if (call.undo === undefined || this.#replay.undoable.has(call.name)) return true;
+    if (!this.#declared.has(call.name)) this.#run.writer.append(call, { kind: 'undoable' });
+    this.#declared.add(call.name);
+    return false;
+  }
+
+  /** The handler has made a valid call. */
+  onCall(call: Call): void {
+    if (call.undo === undefined) return;
+    // A deploy may have added the `undo` to a step that has begun already.
+    if (this.#replay.calls.has(call.key)) this.declare(call);
+    if (this.#replay.isUndoRun)
+      this.#reached.set(call.name, { call, context: new AsyncResource('Undo') });
+  }
+
+  /** The replayed handler has ended, or has made an invalid call. */
+  onReplayEnd(end: HandlerEnd): void {
+    this.#hasReplayEnded = true;
+    if (end.type === 'threw') this.#handlerError ??= end.error;
+    this.#run.schedule();
+  }
+
+  /** Starts the next `undo`, or ends the run. Call this when the handler has all its answers. */
+  advance(isWriting: boolean): void {
+    const { phase, writer } = this.#run;
+    this.#leaveOpenCalls();
+    if (this.#current !== null || isWriting || !phase.isRunning) return;
+
+    const name = this.#findNext();
+    const reached = name === null ? undefined : this.#reached.get(name);
+    if (name === null) {
+      this.#stopWaiting();
+      writer.append({ name: 'undone', isCancellable: false }, { kind: 'undone' });
+      phase.finish({ type: 'stopped', reason: 'cancelled' });
+    } else if (phase.stop !== null) {
+      this.#stopWaiting();
+      phase.finish({ type: 'stopped', reason: phase.stop.reason });
+    } else if (reached !== undefined) {
+      this.#stopWaiting();
+      this.#begin(reached.call, reached.context);
+    } else if (this.#hasReplayEnded) {
+      this.#waitToReach(name);
+    }
+  }
+
+  /**
+   * Gives up the handler's calls that have no stored outcome. Its steps reject, so that the locks
+   * around them are released. An `undo`, or a step that has yet to be replayed, may need that lock.
+   */
+  #leaveOpenCalls(): void {
+    const { open, bodies } = this.#run;
+    const left = [...open.values()].filter((call) => call !== this.#current);
+    if (left.length === 0) return;
+
+    for (const call of left) {
+      open.delete(call.key);
+      bodies.due.delete(call);
+      bodies.backoffs.delete(call);
+    }
+    this.#hasReplayEnded = true;
+    const steps = left.filter(({ kind }) => kind === 'step');
+    this.#leftSteps.reject(steps, 'the task is being undone');
+  }
+
+  /** The name of the last step that has begun, and whose `undo` has not succeeded. */
+  #findNext(): string | null {
+    const { undoable, calls } = this.#replay;
+    let next: { name: string; index: number } | null = null;
+    for (const [name, { index, undoKey }] of undoable) {
+      const isLater = next === null || index > next.index;
+      if (isLater && calls.get(undoKey)?.outcome?.entry.kind !== 'step') next = { name, index };
+    }
+    return next?.name ?? null;
+  }
+
+  #begin(undone: Call, context: AsyncResource): void {
+    const { open, answers, phase, abort } = this.#run;
+    const name = toUndoName(undone.name);
+    const call: Call = {
+      kind: 'step',
+      name,
+      key: toKey(name),
+      isCancellable: false,
+      seen: answers.seen,
+      step: {
+        body: (stepContext) => this.#runUndo(undone, stepContext),
+        policy: toRetryPolicy(this.#host.assignment),
+        context,
+        beginsAt: answers.beginsAt,
+      },
+      ...createAnswer(),
+    };
+
+    call.answer.then(
+      () => {
+        this.#current = null;
+      },
+      (cause) => {
+        // The step also rejects if the run is suspended during its backoff.
+        if (phase.hasEnded) return;
+        abort(new NonRetryableError(`the undo of '${undone.name}' has failed`, { cause }));
+      },
+    );
+    this.#current = call;
+    open.set(call.key, call);
+    answers.follow(call);
+    this.#run.schedule();
+  }
+
+  /** What the `undo` returns is dropped, so that it need not be JSON. */
+  async #runUndo(undone: Call, stepContext: StepContext): Promise<void> {
+    const value =
+      undone.kind === 'step' ? this.#readValue(undone) : await this.#readChildren(undone);
+    // A spread would read `signal`, whose getter has effects.
+    const context: UndoContext = Object.assign(stepContext, {
+      stepIdempotencyKey: toStepKey(this.#host.assignment, undone.name),
+    });
+    await undone.undo?.(value as never, context);
+  }
+
+  #readValue(step: Call): unknown {
+    const entry = this.#replay.calls.get(step.key)?.outcome?.entry;
+    if (entry?.kind !== 'step') return undefined;
+    return this.#run.answers.restoreValue(step, entry.payload as SerializedValue);
+  }
+
+  async #readChildren({ key, name }: Call): Promise<SucceededChild[]> {
+    const wereStarted = this.#replay.calls.get(key)?.fingerprint !== undefined;
+    if (!wereStarted) return [];
+
+    const results = await collectResults((cursor) => this.#host.port.readChildren(name, cursor));
+    if (results.length === 0) throw new NonRetryableError('the children were deleted');
+    return results.flatMap(({ id, state, value }, index) =>
+      state === 'succeeded' ? { index, id, value } : [],
+    );
+  }
+
+  #waitToReach(name: string): void {
+    if (this.#reachTimer !== null) return;
+    const { clock, getTimeoutAt, onIdleChanged } = this.#host;
+    // The attempt must not time out first, because that error would hide the cause.
+    const waitMs = Math.min(MAX_REACH_MS, (getTimeoutAt() - clock.nowMs()) / 2);
+
+    this.#reachTimer = clock.after(Math.max(0, Math.ceil(waitMs)), () => {
+      this.#stopWaiting();
+      const error = codedError(
+        'stepMismatch',
+        `the handler no longer reaches '${name}' with an undo: deploy code that does, and retry the task`,
+      );
+      if (this.#handlerError !== undefined) error.cause = this.#handlerError;
+      this.#run.abort(error);
+    });
+    onIdleChanged(true);
+  }
+
+  #stopWaiting(): void {
+    if (this.#reachTimer === null) return;
+    this.#reachTimer.cancel();
+    this.#reachTimer = null;
+    this.#host.onIdleChanged(false);
+  }
+}

@@ -501,7 +501,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   storageDamaged: [
     'startup',
     'The data is too corrupted for an automatic repair',
-    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`, as [alerts.md](../operations/alerts.md#managersilent) describes. For a single manager or agent, use `quorate recover --salvage-to NEW`, as [restore-by-hand.md](../operations/restore-by-hand.md#salvage-a-damaged-directory) describes',
+    'Let the manager rejoin the cluster with `quorate join HOST:PORT --rejoin`, as [alerts.md](../operations/alerts.md#managersilent) describes. For a single manager or agent, use `quorate recover --salvage-to NEW`, as [restore.md](../operations/restore.md#salvage-a-damaged-directory) describes',
   ],
   snapshotDamaged: [
     'startup',
@@ -566,7 +566,7 @@ export const ERRORS: Record<CliCode, Entry> = {
   clusterRunning: [
     'startup',
     '`restore --take-over` or `recover` would replace a cluster that still has a quorum',
-    'Stop the managers of the running cluster first. If you only want to practise a restore, run a [drill](../operations/rehearse.md#rehearse-by-hand)',
+    'Stop the managers of the running cluster first. If you only want to practise a restore, run a [drill](../operations/restore.md#rehearse-by-hand)',
   ],
   planRefused: [
     'cli',

@@ -101,7 +101,7 @@ export async function openFromFile(path: string, keys: readonly string[]): Promi
     throw new BackupError(
       'recoveryKeyWrong',
       cas === null
-        ? `${path} was made without a recovery key, so it lacks the cluster's CA. Restore it by hand with quorate restore, as docs/operations/restore-by-hand.md describes`
+        ? `${path} was made without a recovery key, so it lacks the cluster's CA. Restore it by hand with quorate restore, as docs/operations/restore.md describes`
         : `none of your recovery keys opens ${path}. Name the right key with --recovery-key-file. Nothing was changed`,
     );
 

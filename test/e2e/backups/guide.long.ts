@@ -1,5 +1,5 @@
 /**
- * Runs the commands for a store in docs/operations/backup.md and restore-by-hand.md, on a
+ * Runs the commands for a store in docs/operations/backup.md and restore.md, on a
  * cluster that has no recovery key yet. page-commands.test.ts lists the headings that it leaves to
  * this file, and fails if any other block of those pages is not run.
  */
@@ -20,7 +20,7 @@ t.test('the commands of the guide work with Garage', { skip }, async (t) => {
 
   const blocks = BLOCKS.filter(
     ({ page, language }) =>
-      /^docs\/operations\/(backup|restore-by-hand)\.md$/.test(page) && language === 'sh',
+      /^docs\/operations\/(backup|restore)\.md$/.test(page) && language === 'sh',
   );
   /** Runs the commands under a heading of the guide, and returns their output. */
   const follow = async (heading: string): Promise<string> => {

@@ -23,14 +23,14 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/machines/lifecycle.long.ts, upkeep.long.ts and install.long.ts':
     /^docs\/operations\/install.md,/,
   'run by test/machines/restore.long.ts':
-    /^docs\/operations\/(restore|rehearse).md, (Run the restore|Before you resume|Rehearse with a drill):/,
+    /^docs\/operations\/restore.md, (Run the restore|Before you resume|Rehearse with a drill):/,
   'run by test/e2e/proxies/hosting.long.ts': /^docs\/operations\/hosting.md,/,
   'run by test/e2e/proxies/https.long.ts': /^docs\/guides\/load-balancing.md,/,
   'run by test/machines/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
     /^docs\/(guides\/first-deployment.md,|operations\/deploy.md, Setting up machines:)/,
   'run by test/e2e/agent/agent.test.ts': /^docs\/operations\/agent.md,/,
   'run by test/e2e/backups/guide.long.ts':
-    /^docs\/operations\/(backup|restore-by-hand).md, (Set the store|Change the settings|Watch the backups|Decrypt a backup with age|Restore from the store):/,
+    /^docs\/operations\/(backup|restore).md, (Set the store|Change the settings|Watch the backups|Decrypt a backup with age|Restore from the store):/,
   'run by test/e2e/python/django.test.ts': /^docs\/guides\/django.md,/,
   'run by test/e2e/python/python.test.ts': /^docs\/guides\/python.md,/,
   'run by test/deploy/containers.ts': /^docs\/operations\/deploy.md, (Containers|Kubernetes):/,
@@ -240,24 +240,24 @@ t.test(
 
     await terminal.run('quorate backup key --recovery-key-file recovery-key');
     await follow(terminal, 'docs/operations/backup.md', { heading: 'Back up to a file' });
-    await follow(terminal, 'docs/operations/rehearse.md', { heading: 'Rehearse by hand' });
+    await follow(terminal, 'docs/operations/restore.md', { heading: 'Rehearse by hand' });
 
     // The cluster stops, m1 loses its disk, and the backup is restored there.
     await terminal.stop();
     rmSync(join(terminal.home, m1.directory), { recursive: true });
-    await follow(terminal, 'docs/operations/restore-by-hand.md', {
+    await follow(terminal, 'docs/operations/restore.md', {
       heading: 'Restore a cluster by hand',
       only: /^quorate (restore|manager) /,
       replace: on(m1),
     });
     await waitFor('a leader', () => terminal.run('quorate status').catch(() => null));
-    await follow(terminal, 'docs/operations/restore-by-hand.md', {
+    await follow(terminal, 'docs/operations/restore.md', {
       heading: 'Restore a cluster by hand',
       only: /^quorate (status|resume)/,
     });
 
     // m2 joins the restored cluster, which still has the task.
-    await follow(terminal, 'docs/operations/restore-by-hand.md', {
+    await follow(terminal, 'docs/operations/restore.md', {
       heading: 'Restore a cluster by hand',
       only: /^quorate join/,
       replace: on(m2),

@@ -19,7 +19,7 @@ const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
  *
  * Each manager gets a different size, because all managers write the same records. With equal
  * buffers, they would all write and merge tables in the same seconds, which would slow down every
- * quorum (docs/decisions/disks.md). A manager that is alone gets at most 8 MiB.
+ * quorum. A manager that is alone gets at most 8 MiB.
  */
 export function writeBufferBytes(
   server: ServerId,

@@ -144,19 +144,25 @@ t.test('every bench named in a document exists', async (t) => {
   );
 });
 
-t.test('each decision starts with its current status', async (t) => {
-  const decisions = [...documents]
-    .filter(([path]) => path.startsWith('docs/decisions/'))
-    .flatMap(([, text]) => text.split(/^## /m).slice(1));
-  t.ok(decisions.length > 20, `${decisions.length} decisions`);
+t.test('no page of the package links to a folder that the package leaves out', async (t) => {
+  const { files: packed } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
+    files: string[];
+  };
+  const leftOut = packed.filter((entry) => entry.startsWith('!docs/')).map((it) => it.slice(1));
+  const isIn = (entries: string[], path: string): boolean =>
+    entries.some((entry) => path === entry || path.startsWith(`${entry}/`));
+  const isPacked = (path: string): boolean =>
+    (isIn(packed, path) || path.startsWith('src/')) && !isIn(leftOut, path);
+  t.same(leftOut, ['docs/decisions', 'docs/internals']);
 
-  t.same(
-    decisions
-      .filter((text) => !/^.+\n\n\*\*Holds now\.\*\* /.test(text))
-      .map((text) => text.split('\n')[0]),
-    [],
-    'the heading must be followed by a paragraph "**Holds now.** ..."',
-  );
+  const deadInPackage = [...documents]
+    .filter(([path]) => isPacked(path))
+    .flatMap(([path, text]) =>
+      [...text.matchAll(/\]\(([^)#\s]+)/g)]
+        .filter(([, link]) => isIn(leftOut, join(dirname(path), link as string)))
+        .map(([, link]) => `${path} links to ${link}`),
+    );
+  t.same(deadInPackage, []);
 });
 
 t.test('the scripts that benchmarks start exist', async (t) => {

@@ -1,6 +1,6 @@
 /**
  * Counts the false alarms of `queueStalled`. Nothing hangs in the traces of real clusters, so every
- * alarm there is false. docs/decisions/notifications.md has the results.
+ * alarm there is false.
  *
  *   node dist/bench/scheduler/count-stalls.js           plays the scenarios, also with only one slot
  *   node dist/bench/scheduler/count-stalls.js FOLDER    plays the traces of bench/scheduler/traces.ts

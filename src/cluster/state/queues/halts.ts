@@ -1,6 +1,6 @@
 /*
  * In a queue with `haltOnFailure`, a failed task keeps its place in its ordered group, so that no
- * later task starts. This is called a *halt* (docs/decisions/scheduling.md). This file indexes the
+ * later task starts. This is called a *halt*. This file indexes the
  * halts, and keeps the tasks that a retry would need from being purged.
  */
 

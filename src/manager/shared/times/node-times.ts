@@ -7,7 +7,7 @@
  * *typical* other node, which is the median one. A single very fast machine therefore does not make
  * all other nodes look slow. Only successes count, because a failure can be quick or a timeout.
  *
- * The result only informs people. Reasons: docs/decisions/scheduling.md#slow-nodes.
+ * The result only informs people.
  */
 
 import type { NodeId } from '../../../model/ids.js';

@@ -55,11 +55,6 @@ export const NEW_HISTORY = {
   isCancelled: false,
   /** Whether the next attempt must first retry the children for which the task waits. */
   retriesChildren: false,
-  /**
-   * The history's records were left out of an import from an older version, so the task can only
-   * start afresh.
-   */
-  isDiscarded: false,
 };
 export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   /** Only for a preemptible job: when it last stored a step or a checkpoint. */

@@ -470,13 +470,3 @@ t.test('a retried parent does not revive children that are being cancelled', asy
   t.equal(cluster.end('w:0', 'cancelled').drain(), '');
   t.match(cluster.task('w:1').status, { state: 'failed', retriedAt: 0 });
 });
-
-t.test('a task whose steps an upgrade has dropped gets new keys too', async (t) => {
-  const cluster = start();
-  cluster.write('a', [], { values: [{ name: 'page', payload: '1', seen: 0 }] });
-  // Only the import of a backup sets this.
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    Object.assign(state.tasks.get(A)?.status.history ?? {}, { isDiscarded: true });
-
-  t.equal(cluster.end('a', 'failed').accepts(retryFresh('a')).task('a').status.generation, 1);
-});

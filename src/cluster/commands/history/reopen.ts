@@ -84,7 +84,7 @@ const findCall = (reader: Reader, header: HistoryHeader, error: HistoryEntry): H
 /** The workflows of the children that a plain retry of this finished task would run again. */
 export function listReopenedChildren(reader: Reader, task: Task): TaskId[] {
   const header = task.status.history;
-  if (header === null || header.isDiscarded) return [];
+  if (header === null) return [];
 
   const { withdrawn, isCancelled } = findErrors(reader, header);
   return listReopenedWaits(reader, header, withdrawn).flatMap((index) => {
@@ -119,7 +119,6 @@ export function findRetryObstacle(context: Reader, task: Task, depth = 0): Retry
   const { withdrawn, lastError, isCancelled, cancelIndex } = findErrors(context, header);
   const advice = `To run all its steps again, with their effects: quorate retry --fresh ${task.id}`;
 
-  if (header.isDiscarded) return `its steps were not kept by the upgrade. ${advice}`;
   if (header.undo?.phase === 'done') return `it has been undone. ${advice}`;
   if (hasUndoBegun(task)) return null;
   if (withdrawn.length === 0 && isCancelled && state === 'cancelled')
@@ -279,6 +278,6 @@ export function dropHistory(context: ApplyContext, task: TaskEntry): void {
   if (history.stream !== undefined) context.events.push({ type: 'streamed', taskId: task.id });
   context.state.attemptLogs.take(task.id);
 
-  const hasBegun = history.length > 0 || history.isDiscarded;
+  const hasBegun = history.length > 0;
   changeTask(context, task, { history: null, generation: generation + (hasBegun ? 1 : 0) });
 }

@@ -296,17 +296,6 @@ t.test('a handler that has acted on a cancel only starts afresh', async () => {
   cluster.accepts(retryFresh('b'));
 });
 
-t.test('a task whose steps an upgrade has dropped only starts afresh', async () => {
-  const cluster = new Story();
-  cluster.start('a').append('a', begin('s'));
-  // Only the import of a backup sets this.
-  for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
-    Object.assign(state.tasks.get(A)?.status.history ?? {}, { isDiscarded: true });
-
-  cluster.end('a', 'failed').refuses(retry('a'), rejected(/not kept by the upgrade/));
-  cluster.accepts(retryFresh('a'));
-});
-
 t.test('a parent is not retried if its failed child cannot be', async () => {
   const cluster = new Story();
   cluster

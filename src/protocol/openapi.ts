@@ -141,7 +141,7 @@ export function createOpenApi(version: string) {
       title: 'Quorate',
       version,
       description:
-        'A Raft-replicated, consistent cluster manager. The schema of an application/x-ndjson body describes each of its lines.',
+        'A Raft-replicated, consistent cluster manager. The schema of an application/x-ndjson body describes each of its lines. An operation with x-internal serves other managers or the dashboard, and can change in any release.',
       license: { name: 'MIT', identifier: 'MIT' },
     },
     servers: [{ url: '/', description: 'Any manager' }],
@@ -190,7 +190,7 @@ const STAMP_REFERENCES = Object.keys(STAMP_PARAMETERS).map((name) => ({
 }));
 
 function toOperation(name: RouteName, components: Components) {
-  const { role, summary }: Route = routes[name];
+  const { role, summary, internal }: Route = routes[name];
   const { params, query, body }: Contract = contracts[name];
   const failure = { $ref: '#/components/responses/Problem' };
 
@@ -198,6 +198,7 @@ function toOperation(name: RouteName, components: Components) {
     operationId: name,
     tags: Object.entries(RESOURCES).flatMap(([tag, { routes }]) => (name in routes ? [tag] : [])),
     summary,
+    ...(internal && { 'x-internal': true }),
     security: toSecurity(role),
     parameters: [
       ...toParameters(params, 'path', components),

@@ -20,6 +20,7 @@ export const accessRoutes = {
     where: 'leader',
     role: 'read',
     scoped: 'allow',
+    internal: true,
     summary:
       "Exchange the request's token for a dashboard credential that expires after a day. Send the credential as `authorization: Login CREDENTIAL`",
   },
@@ -29,6 +30,7 @@ export const accessRoutes = {
     where: 'leader',
     role: 'read',
     scoped: 'allow',
+    internal: true,
     summary: 'End the login in the header `authorization: Login CREDENTIAL`',
   },
   whoAmI: {
@@ -68,6 +70,7 @@ export const accessRoutes = {
     where: 'leader',
     role: 'manager',
     scoped: 'deny',
+    internal: true,
     summary: 'A manager reports a certificate that it issued to itself, for the audit log',
   },
   rotateCa: {
@@ -101,6 +104,7 @@ export const accessRoutes = {
     where: 'leader',
     role: 'manager',
     scoped: 'deny',
+    internal: true,
     summary:
       "An agent replaces its own admin token. That token is valid for as long as the agent's manager is a member of the cluster",
   },

@@ -28,6 +28,7 @@ export const backupRoutes = {
     role: 'manager',
     scoped: 'deny',
     readOnly: true,
+    internal: true,
     summary: 'The leader asks another manager whether that manager can use a store',
   },
   createBackup: {

@@ -32,6 +32,7 @@ export const clusterRoutes = {
     where: 'leader',
     role: 'manager',
     scoped: 'deny',
+    internal: true,
     summary: 'A new manager joins the cluster',
   },
   removeManager: {
@@ -120,12 +121,14 @@ export const clusterRoutes = {
   getOverview: {
     ...LEADER_READ,
     path: '/v1/overview',
+    internal: true,
     summary:
       'The data for the first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hour. The data can be up to a second old',
   },
   getThroughput: {
     ...LEADER_READ,
     path: '/v1/throughput',
+    internal: true,
     summary:
       'How many tasks finished in each interval of a range (default 1h), in all queues or in one',
   },

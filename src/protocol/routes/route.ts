@@ -52,6 +52,8 @@ export interface Route {
   readonly stream?: true;
   /** A worker can also call the route over its WebSocket (../worker-messages.ts). */
   readonly onWorkerConnection?: true;
+  /** Only other managers or the dashboard need the route, so any release may change the route. */
+  readonly internal?: true;
   readonly summary: string;
 }
 

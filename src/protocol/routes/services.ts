@@ -80,6 +80,7 @@ export const serviceRoutes = {
     where: 'local',
     role: 'manager',
     scoped: 'deny',
+    internal: true,
     summary:
       'A manager forwards a request about a command to the manager that the worker is connected to',
   },

@@ -24,6 +24,7 @@ export const workflowRoutes = {
   getWorkflowGraph: {
     ...READ,
     path: '/v1/workflows/:id/graph',
+    internal: true,
     summary:
       'A workflow summarized as at most 60 stages, with edges, counts and times. For a workflow of more than 500 tasks, the summary may be out of date by up to 1 ms per task',
   },

@@ -6,7 +6,7 @@ t.setTimeout(0);
 
 t.test('a task is either completed or undone, or says that it is neither', async (t) => {
   const reached = new Set<string>();
-  for (const seed of [1, 2, 3]) {
+  for (const seed of [1, 2, 3, 4, 5]) {
     const { violations, endings } = await playSagas(seed);
     t.same(violations, [], `seed ${seed}`);
     for (const ending of endings) reached.add(ending);

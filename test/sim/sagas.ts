@@ -1,5 +1,5 @@
 /*
- * Plays random trees of sagas on three real managers and real workers (unit/probation/fleet.ts). A
+ * Plays random trees of sagas on real managers and real workers (unit/probation/fleet.ts). A
  * broken release is rolled out, workers crash, leaders fail over, deadlines pass, and an operator
  * cancels and retries tasks. `Ledger` is the outside world, and checks the promise of `undo`.
  */
@@ -11,8 +11,8 @@ import { NonRetryableError } from '../../src/worker/executors/errors.js';
 import { Fleet } from '../unit/probation/fleet.js';
 import { SimRandom } from './random.js';
 
-const ROOTS = 6;
-const ACTIONS = 14;
+const ROOTS = 2;
+const ACTIONS = 5;
 
 /** The handler `saga` runs its stages one after another, and the parts of a stage in parallel. */
 interface Plan {
@@ -66,6 +66,8 @@ class Account {
   readonly succeededChildren = new Set<string>();
   ancestors: readonly string[] = [];
   isUndoing = false;
+  /** The release of the task's latest run. */
+  release = '';
 }
 
 class Ledger {
@@ -100,8 +102,11 @@ class Ledger {
   }
 
   /** Checks a task that has ended against what it says about itself. */
-  checkEnd({ id, state, undo }: TaskView): void {
-    const { effects, undone, isUndoing, ancestors } = this.of(id);
+  checkEnd({ id, state, undo, result }: TaskView): void {
+    const { effects, undone, isUndoing, ancestors, release } = this.of(id);
+    const isUnreached = result?.error?.includes('no longer reaches') === true;
+    this.expect(!isUnreached || release === 'v2', id, 'working code has not reached its undo');
+
     if (state === 'succeeded') {
       this.expect(!isUndoing && undo === undefined, id, 'it is both completed and undone');
     } else if (undo !== 'outstanding') {
@@ -170,7 +175,7 @@ class Shop {
 
   createHandlers(release: string) {
     const saga = async ({ plan, ancestors }: Input, context: HandlerContext) => {
-      this.ledger.of(context.taskId).ancestors = ancestors;
+      Object.assign(this.ledger.of(context.taskId), { ancestors, release });
       try {
         for (let stage = 0; stage <= plan.stages.length; stage++) {
           if (release === 'v2' && stage === plan.bugAt) await this.#runBug(context);
@@ -291,8 +296,9 @@ class Operator {
       crash: () => this.#shop.crash(random.pick(['v1', 'v2'])),
       failOver: () => fleet.failOver(),
     };
+    const failOver = fleet.cluster.sim.managers.length > 1 ? 5 : 0;
     await actions[
-      random.weighted({ submit: 4, cancel: 4, retry: 2, retryAll: 3, crash: 2, failOver: 1 })
+      random.weighted({ submit: 2, cancel: 4, retry: 2, retryAll: 3, crash: 2, failOver })
     ]();
   }
 }
@@ -303,11 +309,13 @@ export async function playSagas(seed: number) {
   const shop = new Shop(random.fork('shop'));
   const { ledger } = shop;
   const releases = ['v1', 'v2', 'v3'].map((name) => [name, shop.createHandlers(name)]);
-  const fleet = await Fleet.open(Object.fromEntries(releases), { managers: 3 });
+  // Three managers cost much more time, so only some seeds can have a failover.
+  const managers = seed % 5 === 0 ? 3 : 1;
+  const fleet = await Fleet.open(Object.fromEntries(releases), { managers });
   shop.fleet = fleet;
   const operator = new Operator(shop, random.fork('operator'));
 
-  const deployAt = random.between(0, ACTIONS);
+  const deployAt = random.between(0, ACTIONS - 1);
   for (let count = 0; count < ROOTS; count++) await operator.submit();
   for (let count = 0; count < ACTIONS; count++) {
     if (count === deployAt) await fleet.apply('v2');

@@ -8,6 +8,7 @@ import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 /** One call of the code that sends a mail. Times are those of the simulation. */
 export interface Call {
   readonly version: 'old' | 'new';
+  readonly epoch: number;
   readonly startedAt: number;
   outcome: 'running' | 'succeeded' | 'failed' | 'nonRetryable';
 }

@@ -7,6 +7,7 @@ import { must } from '../../src/model/invariant.js';
 import { getTally, hasFailedOnNew, hasPassed } from '../../src/model/probation.js';
 import type { Service } from '../../src/model/service.js';
 import type { HandlerContext } from '../../src/protocol/handlers.js';
+import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 import { NonRetryableError } from '../../src/worker/executors/errors.js';
 import { Fleet, getVerdictMs } from '../unit/probation/fleet.js';
 import { type Call, type Job, listBrokenPromises } from './probation-checker.js';
@@ -132,8 +133,8 @@ export async function playRollout(seed: number, trouble: Trouble, isBroken: bool
   const callsByInput = new Map<number, Call[]>();
   let appliedAt = 0;
 
-  const send = async (version: Call['version'], input: number): Promise<void> => {
-    const call: Call = { version, startedAt: fleet.nowMs, outcome: 'running' };
+  const send = async (version: Call['version'], input: number, epoch: number): Promise<void> => {
+    const call: Call = { version, epoch, startedAt: fleet.nowMs, outcome: 'running' };
     const earlier = callsByInput.get(input) ?? [];
     callsByInput.set(input, [...earlier, call]);
 
@@ -154,8 +155,8 @@ export async function playRollout(seed: number, trouble: Trouble, isBroken: bool
   };
 
   const createHandlers = (version: Call['version']) => ({
-    mail(input: number, { step, sleep }: HandlerContext) {
-      const run = () => send(version, input);
+    mail(input: number, { step, sleep, epoch }: HandlerContext) {
+      const run = () => send(version, input, epoch);
       if (shape === 'plain') return run();
       if (shape === 'afterSleep') return sleep('pause', 2000).then(run);
       const names = { step: 'send', renamedStep: `send-${version}`, computedStep: `send-${input}` };
@@ -202,7 +203,20 @@ function findOnlyBroken(trouble: Trouble, isNewBroken: boolean): Call['version']
 
 async function listJobs(fleet: Fleet, callsByInput: ReadonlyMap<number, Call[]>): Promise<Job[]> {
   const jobs: Job[] = [];
-  for (const [input, id] of fleet.jobIds.entries())
-    jobs.push({ task: await fleet.getTask(id), calls: callsByInput.get(input) ?? [] });
+  for (const [input, id] of fleet.jobIds.entries()) {
+    const task = await fleet.getTask(id);
+    jobs.push({ task, calls: withoutInterrupted(task, callsByInput.get(input) ?? []) });
+  }
   return jobs;
+}
+
+/**
+ * A worker that shuts down gives a long job back after 20 s, which uses no attempt, with or without
+ * probation. A real process would end there, but the simulated call goes on, and may still throw.
+ */
+function withoutInterrupted({ attempts }: TaskView, calls: readonly Call[]): Call[] {
+  const interrupted = attempts
+    .filter(({ outcome }) => outcome === 'released')
+    .map(({ epoch }) => calls.findLast((call) => call.epoch === epoch));
+  return calls.filter((call) => !interrupted.includes(call));
 }

@@ -305,6 +305,8 @@ const BAD_INPUTS: Scenario[] = [
   {
     name: 'probation: a good release rejects the first input of every burst',
     max: { ...GOOD_RELEASE, failed: 5 },
+    // The new version then gets many of the bad inputs, so the rollout takes about three minutes.
+    under: { backlog: { max: { failed: 20 } } },
     run: (app) => releaseAmongBadInputs(app, 5, { perSecond: 0.1, burstSize: 5 }),
   },
 ];
@@ -320,6 +322,8 @@ const BROKEN_RELEASES: Scenario[] = [
     name: 'probation: the new worker throws, and a job arrives every 10 s',
     max: { rolloutSeconds: 200, longestSeconds: 2 },
     worse: { before: { rolloutSeconds: 49 }, why: SLOW_VERDICT },
+    // The first free slot then chooses the version, and a minute passes without a strike.
+    under: { backlog: { max: { gotThrough: 1 } } },
     run: (app) => releaseBroken(app, { v2: throws, perSecond: 0.1 }),
   },
   {

@@ -1,5 +1,5 @@
 /**
- * The rare cases of the rows 1 to 8 of docs/reference/deployment-rules.md.
+ * The rare cases of the rules 1 to 8 of docs/reference/deployment-rules.md.
  * unit/deployments/rules.test.ts has the main case of each row.
  */
 

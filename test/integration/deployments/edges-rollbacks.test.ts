@@ -1,5 +1,5 @@
 /**
- * The rare cases of the rows 24 to 31, and of the history, of docs/reference/deployment-rules.md.
+ * The rare cases of the rules 24 to 31, and of the history, of docs/reference/deployment-rules.md.
  * unit/deployments/rules.test.ts has the main case of each row.
  */
 

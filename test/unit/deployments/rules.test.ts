@@ -1,6 +1,6 @@
 /**
- * The rows of docs/reference/deployment-rules.md, in the order of that page. Each title begins with
- * the number of its row. The files integration/deployments/edges-*.test.ts have the rare cases.
+ * The rules of docs/reference/deployment-rules.md, in the order of their numbers. Each title begins
+ * with that number. The files integration/deployments/edges-*.test.ts have the rare cases.
  */
 
 import { readFileSync } from 'node:fs';
@@ -562,12 +562,17 @@ t.test('33: a rollout from before the first deployment ends on its own', async (
   t.same(shop.running(), { ...allAt('v2'), web: 'v1' });
 });
 
-t.test('each row of the page has a test in this file', async (t) => {
+t.test('each rule of the page has a test in this file', async (t) => {
   const read = (path: string) => readFileSync(join(packageRoot(), path), 'utf8');
+  // The row of a principle has several numbers, as in `| 3, 6 |`.
   const listNumbers = (text: string, pattern: RegExp) =>
-    new Set([...text.matchAll(pattern)].map((match) => match[1]));
+    new Set(
+      [...text.matchAll(pattern)]
+        .flatMap(([, numbers = '']) => numbers.split(', ').map(Number))
+        .sort((a, b) => a - b),
+    );
   t.same(
     [...listNumbers(read('test/unit/deployments/rules.test.ts'), /t\.test\(\s*['`](\d+): /g)],
-    [...listNumbers(read('docs/reference/deployment-rules.md'), /^\| (\d+) \|/gm)],
+    [...listNumbers(read('docs/reference/deployment-rules.md'), /^\| (\d[\d, ]*) \|/gm)],
   );
 });

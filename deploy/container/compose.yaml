@@ -1,6 +1,6 @@
 # FOR DEVELOPMENT ONLY: without TLS and tokens, every program and local user controls the cluster.
 # A cluster on one machine: three managers and a worker in containers. docker compose up --detach --scale worker=2
-# It is published only on 127.0.0.1:7101. For production, see docs/operations/deploy.md.
+# It is published only on 127.0.0.1:7101. For production, see docs/operations/setup.md.
 x-manager: &manager
   image: quorate
   command: manager --insecure

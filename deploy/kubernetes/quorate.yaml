@@ -1,4 +1,4 @@
-# Three managers over TLS, and two workers. docs/operations/deploy.md has the commands that follow `kubectl apply`: they bootstrap the cluster and create its tokens.
+# Three managers over TLS, and two workers. docs/operations/setup.md has the commands that follow `kubectl apply`: they bootstrap the cluster and create its tokens.
 # The pods meet the Pod Security standard `restricted`, and every container has the requests and limits that a quota demands.
 apiVersion: v1
 kind: Service
@@ -19,7 +19,7 @@ metadata:
   name: quorate
 spec:
   serviceName: quorate
-  # To change it, follow docs/operations/deploy.md: managers must leave the cluster before their pods go.
+  # To change it, follow docs/operations/setup.md: managers must leave the cluster before their pods go.
   replicas: 3
   # Start all pods at once. By default the second waits until the first is ready, which needs a quorum.
   podManagementPolicy: Parallel
@@ -141,7 +141,7 @@ spec:
           args: [worker, --token-file, /etc/quorate/token/worker]
           env:
             # Add your handlers to the image, and set QUORATE_HANDLERS to their file.
-            # With `exec`, every program can read the worker's key and join token: see docs/operations/deploy.md.
+            # With `exec`, every program can read the worker's key and join token: see docs/operations/setup.md.
             - { name: QUORATE_ALLOW, value: handlers }
             # How long running tasks may continue when the pod is stopped.
             - { name: QUORATE_DRAIN_TIMEOUT, value: 50s }

@@ -4,13 +4,13 @@ import { DOCKER } from '../checks/tools.js';
 export const listParts: ListParts = () => [
   {
     name: 'quick-start',
-    what: 'The commands of docs/operations/deploy.md set up three machines with TLS, two workers and Prometheus in under five minutes.',
+    what: 'The commands of docs/operations/setup.md set up three machines with TLS, two workers and Prometheus in under five minutes.',
     tier: 'rotation',
     guards: [
       'src/manager/bootstrap',
       'src/manager/keys',
       'test/deploy',
-      'docs/operations/deploy.md',
+      'docs/operations/setup.md',
     ],
     command: runProgram('deploy/quick-start'),
     tools: ['root', 'prometheus'],
@@ -19,7 +19,7 @@ export const listParts: ListParts = () => [
     name: 'containers',
     what: "An image is built, and all managers of the compose file's cluster are stopped, killed and started at once.",
     tier: 'rotation',
-    guards: ['deploy/container', 'src/manager/bootstrap', 'docs/operations/deploy.md'],
+    guards: ['deploy/container', 'src/manager/bootstrap', 'docs/operations/setup.md'],
     command: runProgram('deploy/containers'),
     tools: [...DOCKER],
   },
@@ -27,7 +27,7 @@ export const listParts: ListParts = () => [
     name: 'pods',
     what: 'The pods for Kubernetes run as containers. A cluster is founded as the guide says, killed, and started at once.',
     tier: 'rotation',
-    guards: ['deploy/kubernetes', 'deploy/container', 'docs/operations/deploy.md'],
+    guards: ['deploy/kubernetes', 'deploy/container', 'docs/operations/setup.md'],
     command: runProgram('deploy/containers', 'kubernetes'),
     tools: [...DOCKER],
   },

@@ -10,7 +10,7 @@ import { type EnvVar, resolveEnv } from './pod-env.js';
 import { allocate, forkUntilRejected } from './workloads.js';
 
 /**
- * Long tests that run the commands of docs/operations/deploy.md for containers, or for Kubernetes
+ * Long tests that run the commands of docs/operations/setup.md for containers, or for Kubernetes
  * (`containers.js kubernetes`), and then restart all managers. No real Kubernetes is used. The
  * manifest's pods run as containers with the same image, commands, variables, names and volumes,
  * and a script imitates `kubectl`.

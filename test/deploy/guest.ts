@@ -17,7 +17,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { packageRoot } from '../support/package-root.js';
 import { debootstrap, must } from './engine.js';
 
-/** The first machine of docs/operations/deploy.md. */
+/** The first machine of docs/operations/setup.md. */
 export const GUEST_ADDRESS = '10.0.0.1';
 /** The limit for each step. Emulation on a busy host is slow. */
 export const STEP_TIMEOUT_MS = 600_000;

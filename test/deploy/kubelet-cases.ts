@@ -1,4 +1,4 @@
-/** Follows the section "Kubernetes" of docs/operations/deploy.md under load. kubelet.ts runs it. */
+/** Follows the section "Kubernetes" of docs/operations/setup.md under load. kubelet.ts runs it. */
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';

@@ -1,6 +1,6 @@
 /**
  * `make check ONLY=kubernetes`: builds the image, starts a real cluster of one node (kubelet-node.sh), and
- * follows docs/operations/deploy.md on it (kubelet-cases.ts).
+ * follows docs/operations/setup.md on it (kubelet-cases.ts).
  */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';

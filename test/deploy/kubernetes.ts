@@ -34,7 +34,7 @@ interface Pod {
 
 const NAMESPACE = 'jobs';
 const PODS = ['quorate-0', 'quorate-1', 'quorate-2', 'quorate-worker-0', 'quorate-worker-1'];
-/** The totals that docs/operations/deploy.md states. */
+/** The totals that docs/operations/setup.md states. */
 const QUOTA = {
   'requests.cpu': '1.25',
   'requests.memory': '3.5Gi',

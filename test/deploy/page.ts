@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot } from '../support/package-root.js';
 
-/** Extracts the commands from docs/operations/deploy.md. */
+/** Extracts the commands from docs/operations/setup.md. */
 
 export interface Typed {
   /** The machine's address. */
@@ -11,9 +11,9 @@ export interface Typed {
 }
 
 function section(heading: string): string {
-  const page = readFileSync(join(packageRoot(), 'docs/operations/deploy.md'), 'utf8');
+  const page = readFileSync(join(packageRoot(), 'docs/operations/setup.md'), 'utf8');
   const found = page.split(/^## /m).find((each) => each.startsWith(heading));
-  if (found === undefined) throw new Error(`docs/operations/deploy.md has no section "${heading}"`);
+  if (found === undefined) throw new Error(`docs/operations/setup.md has no section "${heading}"`);
   return found;
 }
 

@@ -4,7 +4,7 @@ import { Machines } from './machines.js';
 import { commandsOfMachines } from './page.js';
 
 /**
- * A long test that runs the commands of docs/operations/deploy.md verbatim on three machines, and checks
+ * A long test that runs the commands of docs/operations/setup.md verbatim on three machines, and checks
  * the result.
  */
 
@@ -15,7 +15,7 @@ async function main(): Promise<void> {
   const commands = commandsOfMachines();
   if (commands.length === 0 || commands.length > MAX_COMMANDS)
     throw new Error(
-      `docs/operations/deploy.md has ${commands.length} commands, not 1 to ${MAX_COMMANDS}`,
+      `docs/operations/setup.md has ${commands.length} commands, not 1 to ${MAX_COMMANDS}`,
     );
 
   const addresses = [...new Set(commands.map(({ on }) => on))];

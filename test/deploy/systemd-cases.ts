@@ -1,5 +1,5 @@
 /**
- * Follows the systemd section of docs/operations/deploy.md in the guest, with a worker beside a manager.
+ * Follows the systemd section of docs/operations/setup.md in the guest, with a worker beside a manager.
  * systemd-guest.ts starts this file.
  */
 
@@ -107,7 +107,7 @@ t.teardown(async () => {
 });
 
 await t.test(
-  'the commands of docs/operations/deploy.md start a manager and a worker',
+  'the commands of docs/operations/setup.md start a manager and a worker',
   async (t) => {
     await guest.waitForBoot();
     // An emulated manager can take longer to start than a command waits by default.

@@ -1,4 +1,4 @@
-/** Real managers and a worker on the machines of network.ts, started as deploy.md says. */
+/** Real managers and a worker on the machines of network.ts, started as setup.md says. */
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';

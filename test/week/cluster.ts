@@ -1,4 +1,4 @@
-/** Three machines with the cluster of docs/operations/deploy.md, and the shell of its operator. */
+/** Three machines with the cluster of docs/operations/setup.md, and the shell of its operator. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { QuorateClient } from '../../src/client/index.js';

@@ -19,7 +19,7 @@ t.setTimeout(600_000);
 
 /** Commands that this file does not run. A pattern is matched against `PAGE, HEADING: COMMAND`. */
 const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
-  'run by test/deploy/quick-start.ts': /^docs\/operations\/deploy.md, Three machines/,
+  'run by test/deploy/quick-start.ts': /^docs\/operations\/setup.md, Three machines/,
   'run by test/machines/lifecycle.long.ts, upkeep.long.ts and install.long.ts':
     /^docs\/operations\/install.md,/,
   'run by test/machines/restore.long.ts':
@@ -27,16 +27,16 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/e2e/proxies/hosting.long.ts': /^docs\/operations\/hosting.md,/,
   'run by test/e2e/proxies/https.long.ts': /^docs\/guides\/load-balancing.md,/,
   'run by test/machines/guide.long.ts and test/e2e/applications/first-deployment.long.ts':
-    /^docs\/(guides\/first-deployment.md,|operations\/deploy.md, Setting up machines:)/,
+    /^docs\/(guides\/first-deployment.md,|operations\/setup.md, Setting up machines:)/,
   'run by test/e2e/agent/agent.test.ts': /^docs\/operations\/agent.md,/,
   'run by test/e2e/backups/guide.long.ts':
     /^docs\/operations\/(backup|restore).md, (Set the store|Change the settings|Watch the backups|Decrypt a backup with age|Restore from the store):/,
   'run by test/e2e/python/django.test.ts': /^docs\/guides\/django.md,/,
   'run by test/e2e/python/python.test.ts': /^docs\/guides\/python.md,/,
-  'run by test/deploy/containers.ts': /^docs\/operations\/deploy.md, (Containers|Kubernetes):/,
+  'run by test/deploy/containers.ts': /^docs\/operations\/setup.md, (Containers|Kubernetes):/,
   'run by test/deploy/kubelet.ts':
-    /^docs\/operations\/deploy.md, (Updating the pods|From \w+ managers to \w+|Opening the dashboard):/,
-  'run by test/deploy/systemd-cases.ts': /^docs\/operations\/deploy.md, A worker without root:/,
+    /^docs\/operations\/setup.md, (Updating the pods|From \w+ managers to \w+|Opening the dashboard):/,
+  'run by test/deploy/systemd-cases.ts': /^docs\/operations\/setup.md, A worker without root:/,
   'run by test/e2e/recovery/runbook.long.ts':
     /^docs\/operations\/alerts.md, (noLeader|managerSilent|stateDiverged|disksFull|queueLate):/,
   'run by test/e2e/recovery/way-back.test.ts':
@@ -50,7 +50,7 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/install/tutorial.long.ts': /^docs\/tutorial.md,/,
   'not run: a global install changes the machine': /^docs\/.*npm install --global/,
   'not run: they need a running systemd (test/deploy/systemd.slow.test.ts checks the units)':
-    /^docs\/operations\/deploy.md, systemd:|: (systemctl|timedatectl)\b/,
+    /^docs\/operations\/setup.md, systemd:|: (systemctl|timedatectl)\b/,
 };
 
 /** Every line of every shell block. `command` is the line without its trailing comment. */

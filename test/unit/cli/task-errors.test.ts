@@ -2,6 +2,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { RECORD_LOST } from '../../../src/model/model.js';
 import { STEP_MOVED } from '../../../src/model/probation.js';
+import { UNDO_FAILED } from '../../../src/model/undo.js';
 import { ENDING_CODES } from '../../../src/model/workflow.js';
 import { CLI_CODES } from '../../../src/terminal/exit.js';
 import t from '../../exact-tap.js';
@@ -39,6 +40,7 @@ t.test('task-errors.md explains every error code of workers and the SDK', async 
     ...OUTCOMES,
     RECORD_LOST.code,
     STEP_MOVED,
+    UNDO_FAILED,
     ...Object.values(ENDING_CODES),
     ...codesInSources(),
   ]);

@@ -67,7 +67,7 @@ import {
   SYSTEM_RECORD,
 } from './layout.js';
 import { formatPrepareScript, REBOOT_STATE_SCRIPT, type RebootState } from './prepare-script.js';
-import { findBackupFolder, formatDropIn, listManagerHosts, NEEDRESTART_RULE } from './settings.js';
+import { findBackupFolder, formatDropIn, NEEDRESTART_RULE } from './settings.js';
 import { runScript, type Shell, SSH_FAILED, summarize } from './shell.js';
 
 /**
@@ -226,13 +226,11 @@ ${this.#asUser}${RELEASES}/${release}/quorate config check $file --for ${role} >
     const backups = runsManager(this.machine) ? findBackupFolder(settings) : null;
     const unitFile = `/etc/systemd/system/${this.#unit}`;
     const createBackupFolder = backups === null ? '' : this.#formatBackupFolder(backups);
-    const linkManagers = role === 'worker' ? this.#formatManagerLinks(settings) : '';
 
     // Write the unit, its drop-in file and the settings. Then switch the link `CURRENT` to the
     // release, by a rename so that the switch is atomic.
     const script = `${this.#formatRecord(cluster)}
 ${createBackupFolder}
-${linkManagers}
 mkdir -p ${unitFile}.d /usr/local/bin $(dirname ${NEEDRESTART_FILE})
 put ${NEEDRESTART_FILE} 644 root ${quote(NEEDRESTART_RULE)}
 put ${unitFile} 644 root "$(cat ${RELEASES}/${release}/node_modules/quorate/deploy/systemd/${this.#unit})"$'\\n'
@@ -256,22 +254,6 @@ put ${SYSTEM_RECORD} 644 root ${record}`;
   #formatBackupFolder(path: string): string {
     return `[ -d ${path} ] || install -d -m 700 ${path}
 ${this.#asUser}test -w ${path} || chown ${this.#user} ${path}`;
-  }
-
-  /**
-   * A worker finds its identity under the address of any of its managers (worker/identity.ts).
-   * These links keep it findable, even if all managers are replaced before the worker restarts.
-   */
-  #formatManagerLinks(settings: string): string {
-    const names = listManagerHosts(settings).map((host) => host.replace(/[^A-Za-z0-9.-]/g, '_'));
-    // Take the first workers/ADDRESS/ that has keys, and link each missing address to it.
-    return `for keys in ${this.#dataDir}/workers/*/*/keys.json; do
-  [ -e "$keys" ] || continue
-  for name in ${names.join(' ')}; do
-    [ -e ${this.#dataDir}/workers/$name ] || ln -s "$(basename "$(realpath "\${keys%/*/*}")")" ${this.#dataDir}/workers/$name
-  done
-  break
-done`;
   }
 
   /**

@@ -2,12 +2,13 @@
  * Where a worker keeps its files. The command line needs these paths to check its flags, so this
  * file must not load the rest of the worker.
  */
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { findOwnInstance } from './own-instance.js';
 
 export const KEYS_FILE = 'keys.json';
+export const MANAGERS_FILE = 'managers.json';
 
 /** QUORATE_DATA_DIR, else /var/lib/quorate for root and the XDG state directory for others. */
 export function getDefaultDataDir(): string {
@@ -20,30 +21,31 @@ export function getDefaultDataDir(): string {
   return join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state'), 'quorate');
 }
 
-/**
- * The directories in which the workers of this cluster may have their files. A directory is named
- * after one manager's address, as in `workers/10.0.0.1_7101`, so each manager gives a candidate.
- */
-export const listClusterPaths = (dataDir: string, managers: readonly string[]): string[] =>
-  [...managers]
-    .sort()
-    .map((address) =>
-      join(dataDir, 'workers', new URL(address).host.replace(/[^A-Za-z0-9.-]/g, '_')),
-    );
+/** Node ids and addresses may contain colons, which Windows and the mounts of Docker reject. */
+export const toFolder = (name: string): string => name.replaceAll(':', '_');
 
 /**
- * Whether the worker of this name has joined these managers before, and has kept its certificate.
+ * The directories `workers/CLUSTER/NAME` in which a worker of this name has an identity, one for
+ * each cluster. The identity whose managers were stored last comes first.
  */
-export function hasCertificate(
-  dataDir: string,
-  name: string,
-  managers: readonly string[],
-): boolean {
-  const directory = listClusterPaths(dataDir, managers).find((path) => existsSync(path));
-  if (directory === undefined) return false;
+export function listIdentityDirectories(dataDir: string, name: string): string[] {
+  const workers = join(dataDir, 'workers');
+  if (!existsSync(workers)) return [];
+
+  const getStoredAt = (directory: string): number =>
+    statSync(join(directory, MANAGERS_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  return readdirSync(workers, { withFileTypes: true })
+    .filter((entry) => entry.isDirectory())
+    .map((entry) => join(workers, entry.name, toFolder(name)))
+    .filter((directory) => existsSync(directory))
+    .sort((a, b) => getStoredAt(b) - getStoredAt(a));
+}
+
+/** Whether the identity in this directory has joined a cluster with TLS. */
+export function holdsCertificate(directory: string): boolean {
   try {
-    const file = join(directory, name.replaceAll(':', '_'), KEYS_FILE);
-    return typeof JSON.parse(readFileSync(file, 'utf8')).certificate === 'string';
+    const { certificate } = JSON.parse(readFileSync(join(directory, KEYS_FILE), 'utf8'));
+    return typeof certificate === 'string';
   } catch {
     return false;
   }

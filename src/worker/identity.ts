@@ -1,15 +1,18 @@
-import { chmodSync, existsSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs';
+import { chmodSync, writeFileSync } from 'node:fs';
 import { hostname } from 'node:os';
-import { basename, dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { v4 } from 'uuid';
 import { replaceFileSync } from '../../storage/files.js';
 import { type FolderLock, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';
 import { isId } from '../model/ids.js';
-import { ignoreInGit } from '../shared/git-ignore.js';
-import type { Logger } from '../shared/logger.js';
 import { type Random, uuidBytes } from '../shared/random.js';
-import { KEYS_FILE, listClusterPaths } from './data-dir.js';
+import {
+  type ClusterSearch,
+  getVolumesDirectory,
+  openClusterDirectory,
+} from './cluster-directory.js';
+import { KEYS_FILE, MANAGERS_FILE, toFolder } from './data-dir.js';
 import { findOwnInstance } from './own-instance.js';
 import { tryReadFile } from './resources/cgroups.js';
 
@@ -54,7 +57,6 @@ const MAX_COPIES = 1000;
 const FILE = 'worker.json';
 const IMAGES = 'images.json';
 const INSTANCES = 'has-instances';
-const MANAGERS = 'managers.json';
 const LOGS = 'logs';
 /** This is written without a sync, so it is kept out of FILE, which a power cut must not damage. */
 const STOPPED = 'stopped';
@@ -89,21 +91,22 @@ export function getDefaultNodeId(): string {
 }
 
 /**
- * Opens the identity that is stored under `dataDir` for a worker of this name and these managers.
+ * Opens the identity that is stored under `dataDir` for a worker of this name and this cluster.
  * The first copy on a machine serves the node `name`, the second `name-2`, and so on. Each holds a
- * lock until its process ends. Rejects if the directory cannot be used.
+ * lock until its process ends. Resolves with null if the search was aborted. Rejects if the
+ * directory cannot be used.
  */
 export async function openIdentity(
-  dataDir: string,
-  name: string,
-  managers: readonly string[],
+  search: ClusterSearch,
   random: Random,
-  logger: Logger,
-): Promise<WorkerIdentity> {
-  const parent = openClusterDirectory(dataDir, managers);
+): Promise<WorkerIdentity | null> {
+  const { name, logger } = search;
+  const parent = await openClusterDirectory(search);
+  if (parent === null) return null;
+
   for (let copy = 1; copy <= MAX_COPIES; copy += 1) {
     const nodeId = copy === 1 ? name : `${name}-${copy}`;
-    const directory = join(parent, nodeId.replaceAll(':', '_'));
+    const directory = join(parent, toFolder(nodeId));
     createOwnDirectory(directory, 0o700);
     // Restrict only this directory: its parents may hold the data of a manager run by another user.
     chmodSync(directory, 0o700);
@@ -116,41 +119,12 @@ export async function openIdentity(
           `another worker named ${name} runs on this machine: this one serves the node ${nodeId}`,
           { nodeId },
         );
-      // Keep the volumes outside of the cluster's directory. That directory is named after the
-      // managers' addresses, and a restored cluster may have different addresses. A worker that
-      // runs as an instance of a service has no default directory for volumes.
-      const volumesDir = findOwnInstance() ? null : join(dataDir, 'volumes', basename(directory));
+      // A worker that runs as an instance of a service has no default directory for volumes.
+      const volumesDir = findOwnInstance() ? null : getVolumesDirectory(parent, name, nodeId);
       return new StoredIdentity(directory, lock, nodeId, random, volumesDir);
     }
   }
   throw new Error(`${MAX_COPIES} workers named ${name} run on this machine already`);
-}
-
-/**
- * Opens the directory for the workers of one cluster. The directory is named after one manager's
- * address, and each other address gets a link to it. That way a worker still finds its identity,
- * and so keeps its containers, when some of its managers have been replaced.
- */
-function openClusterDirectory(dataDir: string, managers: readonly string[]): string {
-  const paths = listClusterPaths(dataDir, managers);
-  const directory = paths.find((path) => existsSync(path)) ?? (paths[0] as string);
-
-  // Programs run as another user, who must pass the data directory to reach a volume.
-  createOwnDirectory(dirname(directory), 0o711);
-  createOwnDirectory(directory, 0o711);
-  // Do not hide all of `dataDir` from Git, because it may hold the user's own files.
-  ignoreInGit(directory);
-
-  for (const path of paths) {
-    try {
-      // On Windows, only a junction needs no privilege. Other systems ignore the type.
-      symlinkSync(basename(realpathSync(directory)), path, 'junction');
-    } catch {
-      // It exists already.
-    }
-  }
-
-  return directory;
 }
 
 interface IdentityFile {
@@ -185,7 +159,7 @@ export class StoredIdentity implements WorkerIdentity {
     this.keysFile = join(directory, KEYS_FILE);
     this.imagesFile = join(directory, IMAGES);
     this.instancesFile = join(directory, INSTANCES);
-    this.managersFile = join(directory, MANAGERS);
+    this.managersFile = join(directory, MANAGERS_FILE);
     this.logsDir = join(directory, LOGS);
     this.#lock = lock;
     const stopped = tryReadFile(join(directory, STOPPED)) ?? '';

@@ -53,7 +53,7 @@ export class KnownManagers {
 
   constructor(options: KnownManagersOptions) {
     this.#options = options;
-    const stored = read(options.file);
+    const stored = readStoredManagers(options.file);
     this.#stored = stored !== null && matchesConfiguration(stored, options) ? stored : null;
   }
 
@@ -138,7 +138,7 @@ export class KnownManagers {
 }
 
 /** Returns null if the file is missing or damaged. */
-function read(file: string): StoredManagers | null {
+export function readStoredManagers(file: string): StoredManagers | null {
   try {
     const stored = JSON.parse(readFileSync(file, 'utf8')) as StoredManagers;
     const { cluster, given, discovered } = stored;

@@ -39,6 +39,7 @@ export class WorkerLifecycle {
   readonly failed: Promise<Error>;
   readonly #closeOnSignal: (options: WorkerCloseOptions) => Promise<void>;
   readonly #registered: Promise<void>;
+  readonly #identitySearch = new AbortController();
   #settleRegistered!: {
     readonly resolve: () => void;
     readonly reject: (error: Error) => void;
@@ -104,7 +105,8 @@ export class WorkerLifecycle {
 
     if (isRealWorker) {
       this.#hookProcess();
-      parts.identity = (await loadIdentity(startup)) ?? parts.identity;
+      const stored = await loadIdentity(startup, parts.token, this.#identitySearch.signal);
+      parts.identity = stored ?? parts.identity;
       if (this.#isStopping) return false;
       parts.connect();
     }
@@ -195,6 +197,7 @@ export class WorkerLifecycle {
     { keepContainers = false, isLastNode = false }: WorkerCloseOptions,
   ): Promise<void> {
     const { parts } = this;
+    this.#identitySearch.abort();
     // Wait until the containers have been adopted, or they would be removed without getting their
     // stop signal. There is no need to wait while the handlers are still loading, which can take
     // minutes, because no container is touched before then.
@@ -286,6 +289,7 @@ export class WorkerLifecycle {
 
   async #closeParts(): Promise<void> {
     const { parts } = this;
+    this.#identitySearch.abort();
     parts.knownManagers?.stopSearch();
     parts.session.close();
     const executorsClosed = parts.closeExecutors();

@@ -112,7 +112,7 @@ export class WorkerParts implements NodeFacts {
   readonly #random: Random;
   /** Only an embedded agent has these, because it adds and removes handlers while it runs. */
   readonly #handlerSets: HandlerSets | undefined;
-  #token: string | null;
+  token: string | null;
   /** Whether the user has set the slots. If not, loaded handlers may add to the default. */
   #hasChosenSlots: boolean;
 
@@ -130,10 +130,10 @@ export class WorkerParts implements NodeFacts {
     this.identity = options.identity ?? createIdentity(options.nodeId, random);
     this.connection = options.connection ?? null;
     if (this.connection !== null) this.#serveRequests(this.connection);
-    this.#token = options.token ?? null;
+    this.token = options.token ?? null;
     this.address = options.advertise ?? null;
     options.watchToken?.((token) => {
-      this.#token = token;
+      this.token = token;
       this.connection?.setToken?.(token);
     });
     this.startId = createStartId(random);
@@ -196,7 +196,7 @@ export class WorkerParts implements NodeFacts {
   connect(): void {
     const { managers, embedded } = this.options;
     const { nodeId, keysFile } = this.identity;
-    const credentials = { token: this.#token, nodeId, file: keysFile };
+    const credentials = { token: this.token, nodeId, file: keysFile };
     const open: typeof openConnections = embedded?.connect ?? openConnections;
     this.connection = open(managers, credentials, (error) => this.#lifecycle.onFatal(error));
     this.#serveRequests(this.connection);
@@ -212,7 +212,7 @@ export class WorkerParts implements NodeFacts {
 
     this.knownManagers?.stopSearch();
     const given = options.managers;
-    this.knownManagers = new KnownManagers({ file, given, token: this.#token, clock, logger });
+    this.knownManagers = new KnownManagers({ file, given, token: this.token, clock, logger });
     this.connection?.onManagers?.((addresses) => this.knownManagers?.update(addresses));
     void this.knownManagers.search((address) => this.connection?.addManagers([address]));
   }

@@ -1,6 +1,7 @@
 /** What a worker finds and opens on its machine before it registers. */
 
 import type { Resources } from '../model/model.js';
+import { QuorateError } from '../protocol/errors.js';
 import { type Clock, systemClock } from '../shared/clock.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
 import type { Logger } from '../shared/logger.js';
@@ -28,18 +29,25 @@ export interface Startup {
   readonly logger: Logger;
 }
 
-/** Returns null if the worker keeps the identity that it has in memory. */
-export async function loadIdentity({
-  options,
-  random,
-  logger,
-}: Startup): Promise<WorkerIdentity | null> {
-  const { identity, dataDir, nodeId, managers } = options;
+/**
+ * Returns null if the worker keeps the identity that it has in memory, or if `signal` has ended the
+ * wait for a manager.
+ */
+export async function loadIdentity(
+  { options, clock, random, logger }: Startup,
+  token: string | null,
+  signal: AbortSignal,
+): Promise<WorkerIdentity | null> {
+  const { identity, dataDir, nodeId: name, managers } = options;
   if (identity !== undefined || dataDir === null) return null;
 
   try {
-    return await openIdentity(dataDir ?? getDefaultDataDir(), nodeId, managers, random, logger);
+    const search = { name, managers, token, clock, logger, signal };
+    return await openIdentity({ ...search, dataDir: dataDir ?? getDefaultDataDir() }, random);
   } catch (error) {
+    const isAboutManagers = error instanceof QuorateError;
+    if (isAboutManagers) throw error;
+
     const { message } = error as Error;
     if (dataDir !== undefined)
       throw Object.assign(

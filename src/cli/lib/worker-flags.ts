@@ -18,7 +18,11 @@ import { invalidConfig, UsageError } from '../../terminal/exit.js';
 import { baseUrlFor, readJoinCredentials } from '../../terminal/token-file.js';
 import { rejectOnWindows } from '../../worker/create-executors.js';
 import { runsInProcesses } from '../../worker/create-handlers.js';
-import { getDefaultDataDir, hasCertificate } from '../../worker/data-dir.js';
+import {
+  getDefaultDataDir,
+  holdsCertificate,
+  listIdentityDirectories,
+} from '../../worker/data-dir.js';
 import type { ContainerPolicy } from '../../worker/executors/docker/policy.js';
 import { chooseExecUser } from '../../worker/executors/exec/exec-user.js';
 import type { Isolation } from '../../worker/executors/exec/launcher.js';
@@ -115,7 +119,8 @@ function findJoinedManagers(flags: Flags, node: string): string[] | null {
   if (flags.tokenFile === undefined || existsSync(flags.tokenFile)) return null;
   const flag = nameOf(flags, '--managers');
   const managers = parseManagerAddresses(flags.managers, flag, (address) => `https://${address}`);
-  return hasCertificate(flags.dataDir ?? getDefaultDataDir(), node, managers) ? managers : null;
+  const identities = listIdentityDirectories(flags.dataDir ?? getDefaultDataDir(), node);
+  return identities.some(holdsCertificate) ? managers : null;
 }
 
 function parseConnectionFlags(

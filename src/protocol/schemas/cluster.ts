@@ -16,6 +16,12 @@ export const LeaderResponseSchema = Type.Object({
   leader: Nullable(Type.Object({ serverId: Type.Integer(), address: Type.String() })),
   term: Type.Integer(),
   cluster: ClusterRefSchema,
+  originId: Type.Optional(
+    Type.String({
+      description:
+        'The id with which the volumes of this cluster are marked. It differs from the id of the cluster in a copy that was restored from a backup. Missing until a leader has taken over',
+    }),
+  ),
   retryWindowMs: Type.Integer({
     description: 'For how many milliseconds you can repeat a submit without creating a second task',
   }),

@@ -36,10 +36,14 @@ export function clusterHandlers(options: HandlersOptions) {
   return implement({
     getLeader: async () => {
       const { leader } = replica;
+      const cluster = getClusterRef(replica);
+      // A restored manager learns its origin from the log, which it applies once there is a leader.
+      const knowsOrigin = replica.isLeader ? replica.leadership !== null : leader !== null;
       return {
         leader: leader === null ? null : { serverId: leader.id, address: leader.api },
         term: replica.status().term,
-        cluster: getClusterRef(replica),
+        cluster,
+        ...(knowsOrigin && { originId: replica.state.originId ?? cluster.id }),
         retryWindowMs: options.config.limits.retryWindowMs,
       };
     },

@@ -33,14 +33,23 @@ function createProcessRegistry(): Registry {
  * Counters and gauges are read at each scrape.
  */
 export class MetricsPage {
-  readonly #registry: Registry;
+  readonly #registry = new Registry();
+  /** The metrics that every page has. They follow the page's own metrics, which matter more. */
+  readonly #common: Registry;
 
   constructor(version: string) {
     processRegistry ??= createProcessRegistry();
-    this.#registry = Registry.merge([processRegistry]);
-    this.gauge('build_info', 'Always 1, with the version as a label', ['version'], () => [
-      [{ version }, 1],
-    ]);
+    this.#common = Registry.merge([processRegistry]);
+    new Gauge({
+      name: 'quorate_build_info',
+      help: 'Always 1, with the version as a label',
+      labelNames: ['version'],
+      registers: [this.#common],
+    }).set({ version }, 1);
+  }
+
+  get #all(): Registry {
+    return Registry.merge([this.#registry, this.#common]);
   }
 
   get contentType(): string {
@@ -49,16 +58,15 @@ export class MetricsPage {
 
   /** The text of all metrics, or of the one with this full name. */
   scrape(name?: string): Promise<string> {
-    return name !== undefined
-      ? this.#registry.getSingleMetricAsString(name)
-      : this.#registry.metrics();
+    return name !== undefined ? this.#all.getSingleMetricAsString(name) : this.#all.metrics();
   }
 
   /** The text without the metrics of the process, which an application may export itself. */
   async scrapeOwn(): Promise<string> {
-    const names = this.#registry.getMetricsAsArray().map(({ name }) => name);
+    const all = this.#all;
+    const names = all.getMetricsAsArray().map(({ name }) => name);
     const own = names.filter((name) => name.startsWith('quorate_'));
-    return `${(await Promise.all(own.map((name) => this.scrape(name)))).join('\n\n')}\n`;
+    return `${(await Promise.all(own.map((name) => all.getSingleMetricAsString(name)))).join('\n\n')}\n`;
   }
 
   readonly counter = (name: string, help: string, ...source: Source): Counter =>

@@ -394,6 +394,8 @@ export interface Rollout {
   readonly isRollback?: true;
   /** Set if the service has had no replicas during this rollout, so that no old instance is missed. */
   readonly startsFromZero?: true;
+  /** Set if the service was down when this rollout began, so that its alert goes on. */
+  readonly beganInOutage?: true;
 }
 
 /**

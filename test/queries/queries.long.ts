@@ -521,7 +521,7 @@ situation(
     await cluster.deploy('web', { replicas: 1 });
     await cluster.scale('web', 5);
     await cluster.run(11);
-    recording.fires('critical serviceBlocked');
+    recording.fires('critical serviceDegraded');
     recording.shows({
       'Healthy instances': 2,
       'Missing instances': 3,
@@ -568,6 +568,40 @@ situation('an update finds no room beside a healthy service', {}, async (cluster
   await cluster.apply('web', { env: { RELEASE: '2' }, update: { maxSurge: 1, maxUnavailable: 0 } });
   await cluster.run(3);
   recording.fires('warning serviceBlocked');
+});
+
+situation('a service stays down through two repairs', {}, async (cluster, recording) => {
+  await cluster.join('w1', 'a');
+  await cluster.deploy('web', {});
+  cluster.isDependencyDown = true;
+  await cluster.crashInstanceOf('web');
+  await cluster.run(2.5);
+
+  const update = { healthyDeadline: '5m' };
+  for (const repair of [{ command: ['v2'] }, { beforeRollout: { command: ['migrate'] } }]) {
+    await cluster.apply('web', { update, ...repair });
+    for (let scrape = 0; scrape < 14; scrape++) {
+      await cluster.run(0.5);
+      recording.fires('critical serviceDegraded');
+    }
+  }
+
+  cluster.isDependencyDown = false;
+  // This ends the migration, so that the new version can start.
+  await cluster.finish();
+  await cluster.run(1);
+  recording.fires();
+});
+
+situation('no worker runs, and no task could run yet', {}, async (cluster, recording) => {
+  await cluster.call('pause', { body: { queue: 'held' } });
+  await cluster.submit(1, { queue: 'held' });
+  await cluster.submit(1, { delay: '5m' });
+  await cluster.run(4.5);
+  recording.neverFired();
+
+  await cluster.run(3.5);
+  recording.fires(NO_WORKER);
 });
 
 situation('a bad release is rolled back', {}, async (cluster, recording) => {
@@ -632,7 +666,7 @@ situation(
 
     cluster.kill('w1');
     await cluster.run(7);
-    const alerts = ['critical serviceBlocked', 'critical nodeLost', 'critical proxySilent'];
+    const alerts = ['critical serviceDegraded', 'critical nodeLost', 'critical proxySilent'];
     recording.fires(...alerts);
 
     for (let count = 0; count < 3; count++) {

@@ -213,7 +213,7 @@ export function parseJson(text: string, flag: string): unknown {
 export function parseEndpointFlag(text: string, flag: string): Endpoint {
   const parsed = parseEndpoint(text);
   if (parsed === null)
-    throw new UsageError(`${flag} ${text}: expected HOST:PORT, such as 127.0.0.1:9464`);
+    throw new UsageError(`${flag} ${text}: expected HOST:PORT, such as 10.0.0.2:9464`);
   return parsed;
 }
 

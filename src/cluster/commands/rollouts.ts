@@ -52,6 +52,7 @@ import {
 } from '../../model/service.js';
 import { followReferences } from '../queries/addresses.js';
 import { listPreviousHandlers } from '../queries/awaited-workers.js';
+import { isInOutage } from '../queries/outages.js';
 import { findPlaces } from '../queries/places.js';
 import { withRouteClaims } from '../queries/routes.js';
 import {
@@ -141,6 +142,7 @@ export function beginRollout({ state }: ApplyContext, id: string): Rollout {
     progressAt: state.nowMs,
     brokenNodeIds: listBrokenNodes(state, id),
     ...(previousHandlers.length > 0 && { previousHandlers }),
+    ...(isInOutage(state, id) && { beganInOutage: true }),
   };
 }
 

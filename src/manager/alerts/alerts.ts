@@ -9,7 +9,6 @@ import { EVERYTHING, inScope, type Scope } from '../../model/scope.js';
 import type { QueueSummary } from '../../protocol/schemas/overview.js';
 import { summarizeQueues } from '../summaries/queues.js';
 import { getServiceStatus } from '../summaries/services.js';
-import { countTasks } from '../summaries/tasks.js';
 import { computeBackupAlerts, computeSecretAlerts, computeStoreAlerts } from './backups.js';
 import { computeManagerDiskAlerts, computeStateLimitAlerts } from './capacity.js';
 import { computeChannelAlerts } from './channels.js';
@@ -131,7 +130,7 @@ function collectAlerts(sources: AlertSources, options: AlertOptions): DetailedAl
     ...computeImageVolumeAlerts(state, scope, nowMs, maxNamed),
     ...(hasReadyNode
       ? computeUnschedulableAlerts(state, scope, maxNamed, nowMs)
-      : computeNoNodeAlerts(countTasks(state, scope).pending)),
+      : computeNoNodeAlerts(state, scope)),
     ...computeRestorePauseAlerts(state, nowMs),
     ...computeStallAlerts(replica, scope, maxNamed),
     ...computeFailingQueueAlerts(replica, scope, maxNamed),

@@ -2,6 +2,7 @@
  * Tells whether a service lacks its instances for a harmless reason, or because something is
  * broken.
  */
+import { isDown, isRepair } from '../../cluster/queries/outages.js';
 import { type ObservedInstance, observeAll } from '../../cluster/queries/services.js';
 import { isOffApplicationNode, isSuitable } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
@@ -15,12 +16,19 @@ const MAX_BACKOFF_MS = 60_000;
 
 /**
  * - lastNodeLost: a global service, which runs on every suitable node, has lost its last node.
+ * - notRepaired: the service was down before its update began, and is still down.
  * - startOverdue: an update has no healthy instance, and the time for a start is over.
  * - stopOverdue: an update has no healthy instance, because it waits for an instance to stop.
  * - oldVersionUnhealthy: an update lacks instances, because those of the old version have failed.
  * - recycling: instances have exited on purpose, in order to be replaced. That is harmless.
  */
-type Cause = 'lastNodeLost' | 'startOverdue' | 'stopOverdue' | 'oldVersionUnhealthy' | 'recycling';
+type Cause =
+  | 'lastNodeLost'
+  | 'notRepaired'
+  | 'startOverdue'
+  | 'stopOverdue'
+  | 'oldVersionUnhealthy'
+  | 'recycling';
 
 export interface DiagnosedService extends ServiceStatus {
   /** Set if the counts of the service's instances would give a wrong impression. */
@@ -37,6 +45,9 @@ export function findCause(
 
   const isGlobalWithoutNode = service.replicas === null && desired === 0 && healthy === 0;
   if (isGlobalWithoutNode && hasLostLastNode(state, service)) return 'lastNodeLost';
+
+  const isRepairing = status.state === 'updating' && isRepair(service);
+  if (isRepairing && isDown(state, service, nowMs)) return 'notRepaired';
 
   const isShortInUpdate = status.state === 'updating' && healthy < desired;
   if (isShortInUpdate) return findCauseInUpdate(state, service, healthy, nowMs);

@@ -48,18 +48,15 @@ function findServiceAlert(status: DiagnosedService, dateMs: WallTime): DetailedA
 
   if (status.cause === 'lastNodeLost') {
     const text = `Service ${id} has no healthy instance, because the last node that could run the service is lost.`;
-    return {
-      ...createAlert('serviceBlocked', id, text, about),
-      level: 'bad',
-      facts: { isDown: true },
-    };
+    return { ...createAlert('serviceDegraded', id, text, about), facts: { isDown: true } };
   }
 
   // An update that waits for its migration or its image is no problem, unless the old version goes
   // down meanwhile. That can happen if the migration locks a table, and may then last for an hour.
   const isDown = counts.desired > 0 && counts.healthy === 0;
   const isOldVersionDown = isDown && status.version > 1;
-  const isOldVersionInTrouble = isOldVersionDown || status.cause === 'oldVersionUnhealthy';
+  const isOldVersionInTrouble =
+    isOldVersionDown || status.cause === 'oldVersionUnhealthy' || status.cause === 'notRepaired';
   const isUpdateWaiting = status.held;
   if (isUpdateWaiting && !isOldVersionInTrouble) return null;
 
@@ -67,9 +64,11 @@ function findServiceAlert(status: DiagnosedService, dateMs: WallTime): DetailedA
   if (finding === null) return null;
 
   const text = `Service ${id} has ${counts.healthy} of ${counts.desired} instances healthy${finding.detail}`;
-  const alert = createAlert(finding.code, id, text, about);
-  if (isDown) return { ...alert, level: 'bad', facts: { isDown } };
-  return counts.healthy < counts.desired ? { ...alert, level: 'bad' } : alert;
+  // An outage keeps one code while its reason changes. Otherwise, Prometheus would report it as
+  // resolved when, for example, a repair is deployed and waits for its migration.
+  const lacksInstances = counts.healthy < counts.desired || status.cause === 'notRepaired';
+  const alert = createAlert(lacksInstances ? 'serviceDegraded' : finding.code, id, text, about);
+  return isDown ? { ...alert, facts: { isDown } } : alert;
 }
 
 function findRolloutTrouble(
@@ -105,6 +104,7 @@ function findShortage({ id, state, counts, version, cause }: DiagnosedService): 
     detail: `${why}: see quorate services ${id}.`,
   });
 
+  if (cause === 'notRepaired') return degraded(`, and version ${version} has not repaired it yet`);
   if (cause === 'startOverdue')
     return degraded(`, and version ${version} has not started within its healthyDeadline`);
   if (cause === 'stopOverdue')

@@ -49,6 +49,12 @@ export function computeUnschedulableAlerts(
   return [...alerts, createAlert('taskUnschedulable', null, text, about)];
 }
 
+/** The classes with jobs that only need a node, because they are neither delayed nor paused. */
+const listDueClasses = (state: ClusterState, scope: Scope): SchedulingClass[] =>
+  [...state.queues.active]
+    .filter(({ options, queue }) => isJob(options) && inScope(scope, queue))
+    .filter((each) => !isPaused(state.paused, each.queue) && firstWaiting(each) !== null);
+
 /** The classes that no node can run, largest first. Tasks that may not start yet need no node. */
 function listUnschedulable(
   state: ClusterState,
@@ -63,9 +69,7 @@ function listUnschedulable(
         canEverRun(state, node, schedulingClass) && !services.crowdsOut(schedulingClass, node),
     );
 
-  const waiting = [...state.queues.active]
-    .filter(({ options, queue }) => isJob(options) && inScope(scope, queue))
-    .filter((each) => !isPaused(state.paused, each.queue) && firstWaiting(each) !== null);
+  const waiting = listDueClasses(state, scope);
   const maxClasses = Math.max(MIN_CLASSES, MAX_COMPARISONS / nodes.length);
   const largest = waiting.sort((a, b) => b.placeable - a.placeable).slice(0, maxClasses);
   return largest.filter(
@@ -107,7 +111,9 @@ function advise(state: ClusterState, waiting: SchedulingClass, first: Task): str
   return explain(state, first).unblock[0];
 }
 
-export function computeNoNodeAlerts(pending: number): Alert[] {
+/** For a cluster in which no node is ready. */
+export function computeNoNodeAlerts(state: ClusterState, scope: Scope): Alert[] {
+  const pending = listDueClasses(state, scope).reduce((sum, { placeable }) => sum + placeable, 0);
   if (pending === 0) return [];
   const tasks = pending === 1 ? 'A task is' : `${pending} tasks are`;
   return [

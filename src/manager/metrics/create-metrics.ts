@@ -47,6 +47,9 @@ export interface MetricsSources {
 export function createMetrics(sources: MetricsSources): MetricsPage {
   const { replica, clock } = sources;
   const page = new MetricsPage(sources.version);
+  // Prometheus ends the series beyond its `sample_limit`. If it still saw a leader, but not the
+  // alerts of that leader, it would report those alerts as resolved.
+  addAlertMetrics(page, sources.alertSources);
   addTaskTotals(page, replica);
   addQueueMetrics(page, replica);
   addServiceMetrics(page, replica);
@@ -57,7 +60,6 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   addProposalMetrics(page, replica);
   addLeaderMetrics(page, replica, clock);
   addBackupMetrics(page, replica, sources.backups, sources.storeBackups);
-  addAlertMetrics(page, sources.alertSources);
   addNotificationMetrics(page, replica, sources.notifier);
   addStorageMetrics(page, replica, sources.disk, sources.writeSeconds);
   addPeerMetrics(page, replica, sources.transport);

@@ -1,7 +1,7 @@
 /** When a service that is being updated raises an alert for its missing instances. */
 
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
-import t from '../../exact-tap.js';
+import t, { type Test } from '../../exact-tap.js';
 import { firstIdOf, ServiceCluster } from '../../unit/services/helpers.js';
 
 const UPDATE = { minHealthyTime: 500, healthyDeadline: '10s' };
@@ -48,7 +48,7 @@ t.test('a slow stop is no problem while another instance is healthy', async (t) 
 t.test('old instances that stay unhealthy raise an alert, also during a migration', async (t) => {
   const updates: [ServiceDefinition, RegExp][] = [
     [{ command: ['slow'] }, /^serviceDegraded: .* 1 of 2 .* previous version does not pass/],
-    [{ beforeRollout: { command: ['migrate'] } }, /^serviceBlocked: .* 1 of 2 .* beforeRollout/],
+    [{ beforeRollout: { command: ['migrate'] } }, /^serviceDegraded: .* 1 of 2 .* beforeRollout/],
   ];
   for (const [changes, expected] of updates) {
     const cluster = await ServiceCluster.withWorkers(1);
@@ -88,4 +88,80 @@ t.test('a long pull raises an alert only if the service was serving before', asy
     await cluster.elapse(12_000);
     t.match(await listBadAlerts(cluster), wasServing ? [/has not started within/] : []);
   }
+});
+
+/** The old instance crashes, and its successor never becomes healthy. */
+async function beginOutage(definition: ServiceDefinition = {}) {
+  const cluster = await ServiceCluster.withWorkers(1);
+  await cluster.deploy('web', { update: UPDATE, ...definition });
+  cluster.isDependencyDown = true;
+  await cluster.crashInstanceOf('web');
+  await cluster.elapse(3000);
+  return cluster;
+}
+
+async function expectOutage(t: Test, cluster: ServiceCluster, seconds: number): Promise<void> {
+  const gaps: number[] = [];
+  for (let second = 0; second < seconds; second++) {
+    const alerts = await listBadAlerts(cluster);
+    if (!alerts.some((alert) => alert.startsWith('serviceDegraded'))) gaps.push(second);
+    await cluster.elapse(1000);
+  }
+  t.same(gaps, [], 'the alert is there in every second');
+}
+
+t.test('an outage keeps its alert through repairs that do not help', async (t) => {
+  const cluster = await beginOutage();
+  const repair = (changes: ServiceDefinition) =>
+    cluster.apply('web', { update: UPDATE, ...changes });
+
+  await repair({ command: ['v2'] });
+  await expectOutage(t, cluster, 3);
+  await repair({ command: ['v3'] });
+  await cluster.restartManager();
+  await expectOutage(t, cluster, 40);
+  await repair({ command: ['v4'], beforeRollout: { command: ['migrate'] } });
+  await expectOutage(t, cluster, 20);
+});
+
+t.test('the alert ends as soon as an instance of the repair is healthy', async (t) => {
+  const cluster = await beginOutage();
+  cluster.isDependencyDown = false;
+  await cluster.apply('web', { command: ['v2'], update: { minHealthyTime: '20s' } });
+  await cluster.until('web', ({ counts }) => counts.healthy === 1);
+  t.match(await cluster.get('web'), { state: 'updating' });
+  t.same(await listBadAlerts(cluster), []);
+});
+
+t.test('an outage that an update has caused keeps its alert in the next update', async (t) => {
+  const { cluster, apply } = await beginSlowStop(1);
+  await cluster.elapse(11_000);
+  cluster.isDependencyDown = true;
+  await apply('3');
+  cluster.holdsStops = false;
+  await expectOutage(t, cluster, 8);
+});
+
+t.test('a first deployment is an outage only if it has crashed or found no node', async (t) => {
+  const slowPull = { image: 'web' };
+  for (const first of [{ command: ['crash'] }, { resources: { slots: 1000 } }, slowPull]) {
+    const cluster = await ServiceCluster.withWorkers(1);
+    cluster.holdsPulls = true;
+    await cluster.apply('web', { update: UPDATE, ...first });
+    await cluster.elapse(12_000);
+
+    await cluster.apply('web', { update: UPDATE, image: 'next' });
+    await cluster.elapse(2000);
+    t.match(await listBadAlerts(cluster), first === slowPull ? [] : [/^serviceDegraded/]);
+  }
+});
+
+t.test('scaling to zero ends an outage', async (t) => {
+  const cluster = await beginOutage();
+  await cluster.apply('web', { command: ['v2'], update: UPDATE });
+  await cluster.scale('web', 0);
+  await cluster.elapse(2000);
+  await cluster.scale('web', 1);
+  await cluster.elapse(2000);
+  t.same(await listBadAlerts(cluster), []);
 });

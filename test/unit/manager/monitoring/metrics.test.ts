@@ -120,6 +120,8 @@ t.test('each scrape exports the current values, also when scrapes overlap', asyn
   for (const samples of await Promise.all([scrape(), scrape()]))
     t.same(samples, ['quorate_a_total 3', 'quorate_b -2', 'quorate_c{kind="x"} -2']);
 
+  t.match(await page.scrape(), /^# HELP quorate_a_total /, 'the first metric begins the page');
+
   value = 0;
   t.same(await scrape(), ['quorate_a_total 3', 'quorate_b 0', 'quorate_c{kind="x"} 0']);
 

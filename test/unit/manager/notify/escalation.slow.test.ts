@@ -122,13 +122,13 @@ t.test("a machine's death is one incident, and a later outage is another inciden
 
   services.kill('w1');
   await cluster.skip(5);
-  t.same(takePages(cluster), ['1 firing nodeLost,serviceBlocked']);
+  t.same(takePages(cluster), ['1 firing nodeLost,serviceDegraded']);
 
   await cluster.submit(1);
   await cluster.skip(2);
   t.same(
     takePages(cluster),
-    ['1 firing nodeLost,serviceBlocked,taskUnschedulable'],
+    ['1 firing nodeLost,serviceDegraded,taskUnschedulable'],
     'a late effect of the same death',
   );
 

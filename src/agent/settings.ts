@@ -2,9 +2,14 @@ import { type ManagerOptions, parseManagerOptions } from '../manager/options.js'
 
 /**
  * Adds an agent's defaults to the flags of a manager: it requires tokens, and has peers only over
- * TLS, because without TLS the peer port is open to every local user. Throws ConfigError.
+ * TLS, because without TLS the peer port is open to every local user. Rejects with ConfigError.
  */
-export function toAgentFlags(flags: ManagerOptions): ManagerOptions {
+export async function toAgentFlags(given: ManagerOptions): Promise<ManagerOptions> {
+  // PERF: a process that only joins a single agent never needs the code for storage.
+  const flags =
+    given.initialCluster === undefined
+      ? given
+      : await (await import('../manager/member-name.js')).withMemberName(given);
   if (flags.insecure === true) return flags;
   const { settings, expected } = parseManagerOptions({ ...flags, tokens: true });
   const tls = settings.tls === true || expected.length > 1;

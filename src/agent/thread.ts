@@ -99,7 +99,7 @@ export class AgentThread {
   }
 
   async #serve(): Promise<void> {
-    const parsed = this.#parseSetup();
+    const parsed = await this.#parseSetup();
     const { embedded } = this.#setup;
 
     // This thread hosts the worker's connections only if the manager runs alone. With peers, the
@@ -186,8 +186,8 @@ export class AgentThread {
     if (plan.isOpen) this.#joiners.broadcast({ type: 'volumes', plan });
   }
 
-  #parseSetup(): ParsedSetup {
-    let flags: ManagerOptions = toAgentFlags(this.#givenFlags);
+  async #parseSetup(): Promise<ParsedSetup> {
+    let flags: ManagerOptions = await toAgentFlags(this.#givenFlags);
     for (const name of ['backupTo', 'tlsCert', 'tlsKey'] as const) {
       if (flags[name]) flags = { ...flags, [name]: resolve(flags[name]) };
     }

@@ -50,8 +50,11 @@ export async function fetchCa(
       'certificateUntrusted',
       `${address} is a proxy, and the token trusts only the cluster's own CA. ${PROXY_HINT}`,
     );
+  // The server is not verified, so its text could be an attacker's advice. Never show that text.
   if (result.kind === 'rejected')
-    throw new Error(`${address} did not return the CAs of its cluster (${result.problem.code})`);
+    throw new Error(
+      `${address} did not return the CAs of its cluster (${result.problem.code}). Check that this address leads to the API of a running manager, and that any load balancer passes TLS through unchanged`,
+    );
 
   // An untrusted server can send any JSON.
   const certificates: unknown = result.response?.certificates;

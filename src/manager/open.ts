@@ -8,6 +8,7 @@ import { openKeyring } from './bootstrap/keyring.js';
 import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
 import { requireOwner } from './bootstrap/owner.js';
 import { type RunningManager, startManager } from './manager.js';
+import { withMemberName } from './member-name.js';
 import { hasJoined, parseAddressBook } from './members/address-book.js';
 import { type ManagerOptions, parseManagerOptions } from './options.js';
 import { widenListenAddresses } from './own-name.js';
@@ -35,7 +36,7 @@ export async function openManager(
   flags: ManagerOptions,
   { logger, clock = systemClock, stop, onWait, token }: OpenOptions,
 ): Promise<RunningManager | null> {
-  const { settings: configured, expected } = parseManagerOptions(flags);
+  const { settings: configured, expected } = parseManagerOptions(await withMemberName(flags));
   requireOwner(configured.directory);
   // If the disk is full, give up the file that reserves space, so that the manager can start.
   await releaseReserveForStartup(configured.directory);

@@ -69,6 +69,8 @@ export type ManagerOptions = NamedFlags & {
   readonly backupKeep?: string | undefined;
   /** An age, a size, or both with a comma between: 7d,1GiB. */
   readonly eventRetention?: string | undefined;
+  /** The name on the manager's disk, if the disk belongs to a cluster (`withMemberName`). */
+  readonly memberName?: string | undefined;
   /** For agents: open no peer port. */
   readonly isAlone?: boolean | undefined;
   /** For agents: the absolute path of a Unix socket, which replaces the API's port. */
@@ -106,11 +108,12 @@ export function parseManagerOptions(options: ManagerOptions): {
       '--data-dir is missing: give the data directory of this manager, which no other manager uses',
     );
 
-  const listed = expected.find((member) => member.name === name);
+  const listed = findListed(options, options.memberName ?? name, expected);
   const listedApi = listed === undefined ? null : apiEndpoint(listed.api);
   const listen = parsePorts(options, listedApi);
   const tls = usesTls(options, listen);
-  if (expected.length > 0 && listed === undefined) checkUnlisted(options, name, expected, tls);
+  if (expected.length > 0 && listed === undefined)
+    checkUnlisted(options, options.memberName ?? name, expected, tls);
 
   const needsTokens = tls || options.tokens === true;
   const listenProxy = parseProxyPort(options, needsTokens);
@@ -188,6 +191,18 @@ function usesTls(options: ManagerOptions, { api, peer }: Ports): boolean {
 
 const getScheme = (tls: boolean): string => (tls ? 'https' : 'http');
 
+/** Returns this manager's entry in --initial-cluster, if any. Throws if the entry is ambiguous. */
+function findListed(
+  options: ManagerOptions,
+  name: string,
+  expected: readonly InitialMember[],
+): InitialMember | undefined {
+  const [listed, repeated] = expected.filter((member) => member.name === name);
+  if (repeated !== undefined)
+    throw new ConfigError(`${nameOf(options, '--initial-cluster')} names ${name} twice`);
+  return listed;
+}
+
 /** Throws unless this manager may be missing from --initial-cluster. */
 function checkUnlisted(
   options: ManagerOptions,
@@ -197,6 +212,8 @@ function checkUnlisted(
 ): void {
   // With TLS, the list only says where to join, so a manager that joins later need not be listed.
   if (tls && options.advertise !== undefined) return;
+  // A member needs the list only for its own address.
+  if (options.memberName !== undefined && options.listen !== undefined) return;
 
   const names = expected.map((member) => member.name).join(', ');
   throw new ConfigError(
@@ -257,7 +274,7 @@ function parseInitialCluster(
 ): InitialMember[] {
   const lists = typeof input === 'string' ? [input] : (input ?? []);
   const entries = lists.flatMap((text) => text.split(/[\s,]+/)).filter((text) => text !== '');
-  const expected = entries.map((text): InitialMember => {
+  return entries.map((text): InitialMember => {
     const [, name = '', address = ''] = /^([^=]*)=(.*)$/.exec(text) ?? [];
     const endpoint = parseEndpoint(address.replace(/^http:\/\//, ''));
     if (!isId(name) || endpoint === null || endpoint.port === 0)
@@ -266,28 +283,6 @@ function parseInitialCluster(
       );
     return { name, api: `http://${formatEndpoint(endpoint)}` };
   });
-
-  checkInitialCluster(flag, expected);
-  return expected;
-}
-
-function checkInitialCluster(flag: string, expected: readonly InitialMember[]): void {
-  for (const [index, { name, api }] of expected.entries()) {
-    if (expected.findIndex((member) => member.name === name) !== index)
-      throw new ConfigError(`${flag} names ${name} twice`);
-    if (expected.findIndex((member) => member.api === api) !== index)
-      throw new ConfigError(`${flag} gives ${api} twice: each manager needs its own address`);
-  }
-
-  if (![0, 1, 3, 5].includes(expected.length)) {
-    const reason =
-      expected.length % 2 === 0
-        ? `an even number tolerates no more failures than ${expected.length - 1} and needs one more for a majority`
-        : 'more than five only makes every write slower';
-    throw new ConfigError(
-      `${flag} names ${expected.length} managers: a cluster is bootstrapped by one, three or five (${reason})`,
-    );
-  }
 }
 
 function parseReach(input: readonly string[]): ReadonlyMap<string, string> {

@@ -93,7 +93,12 @@ function createHttpLoader(
           authorizer: restrictToProxyPort(authorizer as Authorizer),
           hostCheck: { check: () => null },
         }
-      : { authorizer, hostCheck: new HostCheck(replica.members, config.allowHosts) };
+      : {
+          authorizer,
+          hostCheck: new HostCheck(replica.members, config.allowHosts, {
+            usesTls: keyring !== null,
+          }),
+        };
 
     const http = await createHttpServer({
       ...shared,

@@ -20,7 +20,7 @@ import { nextBoot } from './peers/starts.js';
 import { Replica } from './replica/replica.js';
 import type { ManagerConfig } from './shared/config.js';
 import { DiskWatch } from './shared/disk-watch.js';
-import { listenError } from './shared/listen-error.js';
+import { isHostUnavailable, listenError } from './shared/listen-error.js';
 import { warnOfSmallHeap } from './sizing.js';
 import { createWriteHistogram, timedStorage } from './timed-storage.js';
 
@@ -97,7 +97,11 @@ export async function startReplica(
     onFatal: lifecycle.fail,
   });
   await replica.start().catch((error: unknown) => {
-    throw listenError(error, 'the peer port', config.listen.peer, '--listen-peer');
+    const { api, peer } = config.listen;
+    // The peer port opens first, and takes its host from the API unless --listen-peer is given.
+    const isApiHostGone = peer.host === api.host && isHostUnavailable(error);
+    if (isApiHostGone) throw listenError(error, 'the API', api, '--listen');
+    throw listenError(error, 'the peer port', peer, '--listen-peer');
   });
   running = true;
   lifecycle.onStop(() => replica.stop());

@@ -79,7 +79,7 @@ function parseWorkerFlags({ advertise, dataDir: _dataDir, ...flags }: Flags) {
 export async function check(flags: Flags): Promise<string> {
   const { toAgentFlags } = await import('../../agent/settings.js');
   const { parseManagerOptions } = await import('../../manager/options.js');
-  const { name, at, directory } = parseManagerOptions(toAgentFlags(flags)).settings;
+  const { name, at, directory } = parseManagerOptions(await toAgentFlags(flags)).settings;
   const work = worker.describeWork(parseWorkerFlags(flags).options, flags);
   return `Agent ${name} serves ${at.api}, ${work}. Its data is in ${directory}.`;
 }

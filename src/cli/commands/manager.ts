@@ -114,7 +114,7 @@ export function createCommand(): Command {
     .option('--tls-key <file>', 'the private key for --tls-cert')
     .option(
       '--allow-host <name>',
-      'an additional host name under which the API is reached, such as the name of a proxy; may be repeated',
+      'a further host name for the certificate or, without TLS, a further name that the API accepts; may be repeated',
       collect,
     )
     .option(
@@ -162,8 +162,9 @@ function addTuningOptions(manager: Command): void {
 /** For `quorate config check`: makes all checks of the manager that need no network. */
 export async function check(flags: Flags): Promise<string> {
   const { parseManagerOptions } = await import('../../manager/options.js');
+  const { withMemberName } = await import('../../manager/member-name.js');
   const { inspectDirectory } = await import('../../manager/bootstrap/enter.js');
-  const { settings, expected } = parseManagerOptions(flags);
+  const { settings, expected } = parseManagerOptions(await withMemberName(flags));
   await inspectDirectory(settings, {
     expected,
     token: () => readCredentials(flags.tokenFile, flags).token,

@@ -84,9 +84,12 @@ function createManagerCommand(
 async function waitForMembership(
   client: Client,
   isDone: (response: ManagersResponse) => boolean,
-): Promise<void> {
+): Promise<ManagersResponse> {
   const deadlineAt = systemClock.nowMs() + client.timeoutMs;
-  while (!isDone(await client.managers.getMembership())) {
+  for (;;) {
+    const response = await client.managers.getMembership();
+    if (isDone(response)) return response;
+
     if (systemClock.nowMs() > deadlineAt) {
       printStderr(
         formatErrorMessage(
@@ -100,6 +103,17 @@ async function waitForMembership(
   }
 }
 
+/** Two voters tolerate no failure, and the cluster now depends on two machines instead of one. */
+function warnOfTwoVoters({ managers }: ManagersResponse): void {
+  const voters = managers.filter(({ role }) => role === 'leader' || role === 'follower');
+  if (voters.length !== 2) return;
+
+  const names = voters.map(({ name }) => name).join(' and ');
+  printStderr(
+    `warning: only ${names} vote now, so the next failure of a manager will stop the cluster. Add or promote a third manager`,
+  );
+}
+
 const remove = (): Command =>
   createManagerCommand('remove', {
     description: 'Remove a manager from the cluster for good. Its data stays on its disk.',
@@ -110,7 +124,7 @@ const remove = (): Command =>
     awaitEffect: async (client, name) => {
       const isGone = (response: ManagersResponse): boolean =>
         response.managers.every((manager) => manager.name !== name);
-      await waitForMembership(client, isGone);
+      warnOfTwoVoters(await waitForMembership(client, isGone));
       return `${name} was removed from the cluster; its process ends by itself. With TLS, clients still trust the keys on its disk: wipe it, or follow docs/operations/stolen-disk.md`;
     },
   });
@@ -136,9 +150,9 @@ const demote = (): Command =>
       'Turn a manager into a learner. A learner still receives all log entries, but does not vote.',
     request: (client, name) => client.managers.demote(name),
     awaitEffect: async (client, name) => {
-      await waitForMembership(client, ({ managers: all }) =>
-        all.some((manager) => manager.name === name && manager.role === 'learner'),
-      );
+      const isLearner = (response: ManagersResponse): boolean =>
+        response.managers.some((manager) => manager.name === name && manager.role === 'learner');
+      warnOfTwoVoters(await waitForMembership(client, isLearner));
       return `${name} is a learner`;
     },
   });

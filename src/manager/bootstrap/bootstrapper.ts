@@ -20,9 +20,9 @@ import { encodeAddressBook } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
 import { createAddressBook, type JoinRequest } from '../members/requests.js';
 import { NO_INPUT } from '../shared/calls.js';
-import type { ManagerSettings } from '../shared/config.js';
+import { ConfigError, type ManagerSettings } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
-import { decideBootstrap, type LocalState, type PeerState } from './decide.js';
+import { decideBootstrap, findFoundingProblem, type LocalState, type PeerState } from './decide.js';
 
 /** The cluster that a new data directory will bootstrap or join. Stored in `joining`. */
 export interface BootstrapIntent {
@@ -137,7 +137,10 @@ export class Bootstrapper {
     this.#closed = true;
   }
 
-  /** Resolves with null if `close` was called before the disk got an identity. */
+  /**
+   * Resolves with null if `close` was called before the disk got an identity. Rejects with
+   * ConfigError if no cluster exists, and --initial-cluster is unfit to found one.
+   */
   async acquireIdentity(): Promise<ClusterIdentity | null> {
     const { clock, random } = this.#options;
     while (!this.#closed) {
@@ -165,6 +168,15 @@ export class Bootstrapper {
     );
 
     const decision = decideBootstrap(this.#localState, responses);
+    const foundingProblem = decision.action === 'join' ? null : findFoundingProblem(expected);
+    if (foundingProblem !== null) {
+      const mayClusterExist = identities.some((identity) => identity?.clusterId !== null);
+      if (!mayClusterExist) throw new ConfigError(foundingProblem);
+      const text = `${foundingProblem}. With this list, the manager can only wait to join an existing cluster`;
+      this.#reportWait(text, 'invalidConfig');
+      return null;
+    }
+
     switch (decision.action) {
       case 'join': {
         // Ask the known member first. `#joinCluster` skips the repetition of its address.

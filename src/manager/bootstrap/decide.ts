@@ -103,3 +103,25 @@ function agreeOnSeed(
 const wait = (text: string): BootstrapDecision => ({ action: 'wait', text });
 const sameNames = (a: readonly string[], b: readonly string[]): boolean =>
   a.length === b.length && a.every((name) => b.includes(name));
+
+/**
+ * Returns why the managers in --initial-cluster cannot found a cluster, or null. Any list is good
+ * enough to find an existing cluster, such as one with four names during a replacement.
+ */
+export function findFoundingProblem(
+  listed: readonly { readonly name: string; readonly api: string }[],
+): string | null {
+  for (const [index, { name, api }] of listed.entries()) {
+    if (listed.findIndex((member) => member.name === name) !== index)
+      return `--initial-cluster names ${name} twice`;
+    if (listed.findIndex((member) => member.api === api) !== index)
+      return `--initial-cluster gives ${api} twice: each manager needs its own address`;
+  }
+  if ([0, 1, 3, 5].includes(listed.length)) return null;
+
+  const reason =
+    listed.length % 2 === 0
+      ? `an even number tolerates no more failures than ${listed.length - 1} and needs one more for a majority`
+      : 'more than five only makes every write slower';
+  return `--initial-cluster names ${listed.length} managers: a cluster is bootstrapped by one, three or five (${reason})`;
+}

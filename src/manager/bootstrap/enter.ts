@@ -29,6 +29,7 @@ import {
   type BootstrapperOptions,
   type ClusterIdentity,
 } from './bootstrapper.js';
+import { findFoundingProblem } from './decide.js';
 import { createJoinIntent } from './join-intent.js';
 import { requireKeyring } from './keyring.js';
 import { ClusterExistsError, findExistingMember } from './live-cluster.js';
@@ -93,6 +94,9 @@ function inspectBlankDisk(settings: ManagerSettings, { expected, token }: DiskOp
   if (intent === null && expected.length === 0) throw new ConfigError(formatUnprepared(directory));
 
   const createsCluster = intent?.newClusterId != null;
+  const foundingProblem = createsCluster ? findFoundingProblem(expected) : null;
+  if (foundingProblem !== null) throw new ConfigError(foundingProblem);
+
   const joinToken = createsCluster ? undefined : (token() ?? readJoinToken(directory));
   if (tls === true) {
     if (namesNoCluster(intent) && joinToken === undefined)

@@ -213,7 +213,7 @@ export const remove =
 
     const voters = configuration.voters.filter((id) => id !== manager.id);
     if (configuration.voters.includes(manager.id)) {
-      const rejection = checkQuorum(`${name} cannot be removed`, book, voters, health);
+      const rejection = checkQuorum(name, 'be removed', book, voters, health);
       if (rejection !== null) return rejection;
     }
 
@@ -243,7 +243,7 @@ export const setVotes =
         `there are ${MAX_VOTERS} voters already: demote one first (quorate managers demote NAME)`,
       );
     if (!votes && isVoter) {
-      const rejection = checkQuorum(`${name} cannot be demoted`, book, others, health);
+      const rejection = checkQuorum(name, 'be demoted', book, others, health);
       if (rejection !== null) return rejection;
     }
 
@@ -328,15 +328,25 @@ function formatLagging(
     .join('');
 }
 
-/** Rejects if too few voters have caught up. `prefix` starts the text. */
+/** Rejects if too few voters have caught up. `voters` are those that remain without `name`. */
 function checkQuorum(
-  prefix: string,
+  name: string,
+  verb: string,
   book: AddressBook,
   voters: readonly ServerId[],
   health: ProbedHealth,
 ): MembershipRejection | null {
-  if (voters.length === 0)
-    return rejected('quorumAtRisk', `${prefix}: it is the only voter. Add another manager first`);
+  const prefix = `${name} cannot ${verb}`;
+  if (voters.length === 0) {
+    const learner = book.managers.find(
+      (entry) => entry.name !== name && hasJoined(entry) && !isReplacement(entry),
+    );
+    const advice =
+      learner === undefined
+        ? 'Add another manager and promote it first'
+        : `Let another manager vote first: quorate managers promote ${learner.name}`;
+    return rejected('quorumAtRisk', `${prefix}: it is the only voter. ${advice}`);
+  }
 
   const caughtUp = voters.filter((id) => health.isCaughtUp(id)).length;
   const needed = majority(voters.length);

@@ -1,6 +1,10 @@
 import type { Endpoint } from './config.js';
 
-const UNAVAILABLE_CODES = ['EADDRNOTAVAIL', 'EACCES', 'ENOTFOUND', 'EAI_AGAIN'];
+const HOST_CODES = ['EADDRNOTAVAIL', 'ENOTFOUND', 'EAI_AGAIN'];
+
+/** Whether a socket cannot listen because its host is not an address of this machine. */
+export const isHostUnavailable = (error: unknown): boolean =>
+  HOST_CODES.includes((error as NodeJS.ErrnoException).code ?? '');
 
 /** A port could not be opened. The text names the address, and the flag that changes it. */
 export class ListenError extends Error {
@@ -28,7 +32,7 @@ export function listenError(
       { cause: error },
     );
 
-  if (code !== undefined && UNAVAILABLE_CODES.includes(code)) {
+  if (code === 'EACCES' || isHostUnavailable(error)) {
     return new ListenError(
       'addressUnavailable',
       `${subject} cannot listen on ${address} (${message}): change ${flags}`,

@@ -201,6 +201,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   const exitCode = await new Promise((resolve) => operator.process('m1').once('exit', resolve));
   t.equal(exitCode, EXIT_CODE_REMOVED, 'a code that systemd does not restart');
   t.match(await removed, { code: 0 }, 'the leader itself is removed, and may not answer any more');
+  t.match((await removed).stderr, /only m2 and m3 vote now, so the next failure .* will stop/);
   t.match(await operator.start('m1').done, {
     code: EXIT_CODE_REMOVED,
     stderr: /managerRemoved.*manager m1 is no longer a member of the cluster: it was removed/,

@@ -3,16 +3,21 @@ import type { Members } from '../../members/members.js';
 
 const MAX_CACHED_HOSTS = 1000;
 
-/** Blocks cross-site requests (by the Origin header) and DNS rebinding (by the Host header). */
+/**
+ * Blocks cross-site requests (by the Origin header) and DNS rebinding (by the Host header). With
+ * TLS, any Host is accepted, because a browser rejects our certificate for an attacker's name.
+ */
 export class HostCheck {
   readonly #members: Members;
   readonly #hosts: readonly string[];
+  readonly #usesTls: boolean;
   readonly #passed = new Set<string>();
 
   /** `hosts` are more names of this manager, beside those that the cluster knows. */
-  constructor(members: Members, hosts: readonly string[] = []) {
+  constructor(members: Members, hosts: readonly string[] = [], { usesTls = false } = {}) {
     this.#members = members;
     this.#hosts = hosts.map(canonical);
+    this.#usesTls = usesTls;
   }
 
   /** Returns what is wrong with the headers, or null. */
@@ -21,7 +26,7 @@ export class HostCheck {
     if (isCrossSite)
       return `header origin: requests of other web pages (${origin.slice(0, 200)}) are not allowed`;
     if (host === undefined) return 'header host: is missing';
-    if (this.#passed.has(host)) return null;
+    if (this.#usesTls || this.#passed.has(host)) return null;
 
     const name = parseHostname(host);
     // DNS rebinding needs a name, so any IP address is accepted.

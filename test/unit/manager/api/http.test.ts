@@ -511,6 +511,10 @@ t.test(
     t.match(guard.check('anything.example', undefined), /--allow-host/);
     t.match(guard.check('proxy.example', 'http://evil.example'), /origin/);
 
+    const secure = new HostCheck(directoryOf(founded(1)), [], { usesTls: true });
+    t.equal(secure.check('anything.example', undefined), null, 'with TLS, any name is accepted');
+    t.match(secure.check('anything.example', 'https://evil.example'), /origin/);
+
     const local = new HostCheck(directoryOf(founded(1)));
     t.match(local.check(undefined, undefined), /is missing/);
     for (const host of ['127.0.0.1', '127.0.0.1:80', '[::1]', 'localhost', 'LOCALHOST:5'])

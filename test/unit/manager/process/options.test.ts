@@ -4,8 +4,10 @@
  * In the result, `expected` lists the managers of --initial-cluster, and `settings.at` has the
  * addresses that this manager advertises. By default, the peer port is 100 above the API port.
  */
+
 import { resolve } from 'node:path';
 import { command } from '../../../../src/cli/commands/manager.js';
+import { findFoundingProblem } from '../../../../src/manager/bootstrap/decide.js';
 import { type ManagerOptions, parseManagerOptions } from '../../../../src/manager/options.js';
 import {
   ConfigError,
@@ -171,20 +173,8 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
     [{ initialCluster: ['m1=127.0.0.1:0'] }, /^--initial-cluster/],
     [{ initialCluster: ['m1=127.0.0.1:70000'] }, /^--initial-cluster/],
     [
-      { initialCluster: THREE.slice(0, 2) },
-      /names 2 managers: a cluster is bootstrapped by one, three or five \(an even number/,
-    ],
-    [
-      { initialCluster: [1, 2, 3, 4, 5, 6, 7].map((id) => `m${id}=127.0.0.1:710${id}`) },
-      /names 7 managers.*more than five/,
-    ],
-    [
       { initialCluster: [...THREE.slice(0, 2), 'm1=127.0.0.1:9'] },
       /^--initial-cluster names m1 twice/,
-    ],
-    [
-      { initialCluster: [...THREE.slice(0, 2), 'm3=127.0.0.1:7101'] },
-      /^--initial-cluster gives http:\/\/127.0.0.1:7101 twice/,
     ],
     [{ tlsCert: 'a.pem' }, /^--tls-cert and --tls-key belong together/],
     [{ tlsCert: 'a.pem', tlsKey: 'b.pem' }, /^--tls-cert: this manager does not use TLS/],
@@ -253,4 +243,26 @@ t.test('every duration flag has no unit in its name, and takes one in its value'
     const { timing, limits } = parseManagerOptions({ ...GOOD, ...manager.opts() }).settings;
     t.match({ ...timing, ...limits }, { [name]: 2 * ms }, name);
   }
+});
+
+t.test('only a list of one, three or five distinct managers can found a cluster', async (t) => {
+  const judge = (initialCluster: string[]) =>
+    findFoundingProblem(parseManagerOptions({ ...GOOD, initialCluster }).expected);
+  const two = THREE.slice(0, 2);
+
+  t.equal(judge(THREE), null);
+  t.match(judge(two), /names 2 managers: .* by one, three or five \(an even number/);
+  t.match(
+    judge([1, 2, 3, 4, 5, 6, 7].map((id) => `m${id}=127.0.0.1:710${id}`)),
+    /names 7 managers.*more than five/,
+  );
+  t.match(judge([...two, 'm2=127.0.0.1:9']), /^--initial-cluster names m2 twice/);
+  t.match(judge([...two, 'm3=127.0.0.1:7101']), /gives http:\/\/127.0.0.1:7101 twice/);
+});
+
+t.test('a member that is no longer listed must be told where to listen', async (t) => {
+  const member = { ...GOOD, memberName: 'm9' };
+  t.throws(() => parseManagerOptions(member), /m9 is not in --initial-cluster/);
+  const { settings } = parseManagerOptions({ ...member, listen: '127.0.0.1:7109' });
+  t.equal(settings.at.api, 'http://127.0.0.1:7109');
 });

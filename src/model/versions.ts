@@ -68,9 +68,9 @@ export const findRelease = (number: number, { releases }: Versions): string | un
 
 /**
  * The commands, fields and rules of `apply` that depend on the version, each with the version that
- * introduced it, as in `groupPauses: 10`. Until that version takes effect, managers of the previous release may apply the
- * same log, and must reach the same state. The versions of options, and of the fields of nodes and
- * results, are listed in `Versions` instead.
+ * introduced it, as in `groupPauses: 10`. Until that version takes effect, managers of the previous
+ * release may apply the same log, and must reach the same state. The versions of options, and of
+ * the fields of nodes and results, are listed in `Versions` instead.
  *
  * Each release deletes the rules of the release before it (docs/internals/releasing.md).
  */

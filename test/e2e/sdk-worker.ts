@@ -27,4 +27,9 @@ if (process.argv.includes('--close-and-exit'))
     void worker.close();
     setImmediate(() => process.exit(0));
   });
+if (process.argv.includes('--close-and-fail'))
+  process.on('SIGHUP', () => {
+    void worker.close();
+    process.exit(1);
+  });
 await worker.start();

@@ -11,6 +11,7 @@ import { BLOCKS } from '../e2e/pages.js';
 import t from '../exact-tap.js';
 import { skipIfDefaultPortsAreTaken } from '../support/default-ports.js';
 import { packageRoot } from '../support/package-root.js';
+import { expectCleanupAfterCtrlC } from './ctrl-c.js';
 import { getNpmEnvironment, toPattern } from './examples.js';
 import { Job } from './job.js';
 
@@ -91,6 +92,8 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   const instances = output.match(/127\.0\.0\.1:\d+/g) ?? [];
   const responses = instances.map(async (address) => (await fetch(`http://${address}`)).text());
   t.same(await Promise.all(responses), ['hello', 'hello']);
+
+  await expectCleanupAfterCtrlC(t, project);
 
   t.comment('the job example without its last line, under a file watcher');
   const file = join(project, 'resize.mts');

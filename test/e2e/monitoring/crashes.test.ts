@@ -1,5 +1,5 @@
 /** A real worker that is restarted within its lease, after clean exits and after kills. */
-import { readdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { must } from '../../../src/model/invariant.js';
 import t, { type Test } from '../../exact-tap.js';
@@ -125,32 +125,47 @@ t.test('a shutdown of which the leader has heard nothing is no crash', async (t)
   const main = join(temporary(t), 'unheard.mjs');
   writeFileSync(
     main,
-    `import { Worker } from '${new URL('../../../src/worker/index.js', import.meta.url)}';
+    `import { inspect } from 'node:util';
+    import { Worker } from '${new URL('../../../src/worker/index.js', import.meta.url)}';
     const { QUORATE_MANAGERS, QUORATE_TOKEN: token } = process.env;
     const managers = QUORATE_MANAGERS.split(',');
     const worker = new Worker({ managers, token, dataDir: ${JSON.stringify(dataDir)}, handlers: { work() {} } });
+    const ending = process.argv[2];
+    if (ending === 'early exit') {
+      // This process has read the note, but it exits instead of sending its registration.
+      const { postMessage } = MessagePort.prototype;
+      MessagePort.prototype.postMessage = function (...args) {
+        if (inspect(args[0], { depth: 9 }).includes('registerNode')) process.exit(0);
+        else postMessage.apply(this, args);
+      };
+    }
     await worker.start();
 
     // From now on, nothing reaches the thread that has the connections.
     MessagePort.prototype.postMessage = () => {};
     const raise = () => process.kill(process.pid, 'SIGTERM');
-    const ending = process.argv[2];
     if (ending === 'exit') process.exit(0);
     if (ending === 'signal') {
       process.once('SIGTERM', raise);
+      raise();
+    } else if (ending === 'signal-exit') {
+      const { onExit } = await import('${import.meta.resolve('signal-exit')}');
+      onExit(() => {});
       raise();
     } else {
       if (ending === 'close') void worker.close();
       process.kill(process.pid, 'SIGKILL');
     }`,
   );
+  const managers = cluster.local.addresses;
   const countCrashesBefore = async (ending: string) => {
-    await startCli(t, [ending], { main, managers: cluster.local.addresses }).done;
+    const { code, stderr } = await startCli(t, [ending], { main, managers }).done;
+    t.not(code, 1, stderr || `the ${ending} throws no error`);
     const [node] = await cluster.client.nodes.list();
     return must(node, 'the worker has registered').crashes?.count ?? 0;
   };
 
-  for (const ending of ['signal', 'exit', 'close', 'kill'])
+  for (const ending of ['signal', 'signal-exit', 'exit', 'early exit', 'close', 'kill'])
     t.equal(await countCrashesBefore(ending), 0, `before the ${ending}`);
   t.equal(await countCrashesBefore('kill'), 1, 'an old note does not excuse a later kill');
 
@@ -162,17 +177,24 @@ t.test('a shutdown of which the leader has heard nothing is no crash', async (t)
   );
   writeFileSync(join(dataDir, note), Buffer.alloc(54));
   t.equal(await countCrashesBefore('exit'), 2, 'a damaged note is ignored');
+
+  rmSync(join(dataDir, note));
+  mkdirSync(join(dataDir, note));
+  const { code, stderr } = await startCli(t, ['exit'], { main, managers }).done;
+  t.equal(code, 0, 'a note that cannot be written does not disturb the exit');
+  t.notMatch(stderr, /EISDIR/);
 });
 
-t.test('an idle worker that exits for good is known to have stopped on purpose', async (t) => {
-  const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
-  const env = { QUORATE_DATA_DIR: temporary(t) };
-  const managers = cluster.local.addresses;
-  const worker = startCli(t, ['--exit'], { main: APPLICATION, managers, env });
-  await cluster.client.run('untilThere', { file: APPLICATION });
+for (const flag of ['--exit', '--close-and-fail'])
+  t.test(`an idle worker that exits for good has stopped on purpose: ${flag}`, async (t) => {
+    const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
+    const env = { QUORATE_DATA_DIR: temporary(t) };
+    const managers = cluster.local.addresses;
+    const worker = startCli(t, [flag], { main: APPLICATION, managers, env });
+    await cluster.client.run('untilThere', { file: APPLICATION });
 
-  worker.process.kill('SIGTERM');
-  await worker.done;
-  const isStopping = async () => (await cluster.client.nodes.get('images-1')).stopping;
-  await waitFor('the announcement arrives', isStopping, worker.stderr);
-});
+    worker.process.kill(flag === '--exit' ? 'SIGTERM' : 'SIGHUP');
+    await worker.done;
+    const isStopping = async () => (await cluster.client.nodes.get('images-1')).stopping;
+    await waitFor('the announcement arrives', isStopping, worker.stderr);
+  });

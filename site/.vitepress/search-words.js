@@ -53,11 +53,11 @@ export const SEARCH_WORDS = {
     'removeOnComplete, removeOnFail, ttlSecondsAfterFinished, garbage collection, clean up old jobs',
   'guides/schedules':
     'cron, cron job, crontab, periodic, periodic job, repeatable job, recurring job, scheduled job, job scheduler, Celery beat, time zone, timezone',
-  'guides/scheduling#choose-nodes':
+  'guides/placement#choose-nodes':
     'affinity, node affinity, node selector, nodeSelector, constraint, taint, toleration, taints and tolerations, node pool, node class, datacenter',
-  'guides/scheduling#packing-and-spreading': 'bin packing',
-  'guides/scheduling#preemption': 'PriorityClass, eviction',
-  'guides/scheduling#why-a-task-waits':
+  'guides/placement#packing-and-spreading': 'bin packing',
+  'guides/placement#preemption': 'PriorityClass, eviction',
+  'guides/placement#why-a-task-waits':
     'pending pod, unschedulable, FailedScheduling, placement failure, blocked evaluation',
   'guides/secrets': 'secrets, Vault, passwords',
   'guides/services': 'ReplicaSet, service job, long running',

@@ -170,7 +170,7 @@ export interface Halt {
   readonly needs: readonly TaskId[];
 }
 
-/** Why a task is pending. docs/guides/scheduling.md explains each. */
+/** Why a task is pending. docs/guides/placement.md explains each. */
 export const PENDING_REASONS = [
   'scheduled',
   'backoff',

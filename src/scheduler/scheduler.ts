@@ -1,5 +1,5 @@
 /*
- * Chooses nodes for pending tasks (docs/guides/scheduling.md). Suppose that a million tasks wait in
+ * Chooses nodes for pending tasks (docs/guides/placement.md). Suppose that a million tasks wait in
  * a full cluster, and one task ends. To refill that slot cheaply, the scheduler keeps indexes of
  * the nodes and of the *classes*, which are the tasks of one queue with the same requirements. The
  * state tells the scheduler which nodes and classes have changed. Each call of `plan` then takes

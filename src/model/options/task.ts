@@ -248,7 +248,7 @@ export const TASK_ROWS = {
     default: false,
     description:
       'Allows Quorate to stop the task to make room for a task with a higher priority, or for a missing replica of a service. The task will run again later',
-    see: 'scheduling.md#preemption',
+    see: 'placement.md#preemption',
     traits: ['queueDefault'],
   }),
   constraints: option(
@@ -297,7 +297,7 @@ export const TASK_ROWS = {
     default: 'auto',
     description:
       "How the task's node is chosen: pack prefers the fullest node, spread prefers the emptiest node, and auto uses pack if the task declares CPU, memory or devices",
-    see: 'scheduling.md#packing-and-spreading',
+    see: 'placement.md#packing-and-spreading',
     placeholder: 'strategy',
     traits: ['placement'],
   }),

@@ -32,7 +32,7 @@ export const mayStop = (waiting: Task, victim: Task): boolean =>
   getStopCause(victim) === null &&
   (victim.status.preemption?.count ?? 0) < 3;
 
-/** Judges the decisions of one leader by the state alone (docs/guides/scheduling.md#preemption). */
+/** Judges the decisions of one leader by the state alone (docs/guides/placement.md#preemption). */
 export class PreemptionChecker {
   readonly #state: ClusterState;
   /** The work for which jobs were stopped, and that still waits for their node. */

@@ -38,8 +38,9 @@ const REPAIRABLE_CODES: ReadonlySet<unknown> = new Set([
 
 export function isRepairable(result: AttemptResult | null): boolean {
   const error = result?.errors[0];
-  // An application's own errors may well have the code `invalidInput`, so the class decides.
-  return REPAIRABLE_CODES.has(error?.code) || error?.name === 'InvalidInputError';
+  // An application's own errors may well have this name or this code, so both must match.
+  const isSchemaError = error?.name === 'InvalidInputError' && error.code === 'invalidInput';
+  return REPAIRABLE_CODES.has(error?.code) || isSchemaError;
 }
 
 /** Whether the managers have decided to undo the task. From then on, it can no longer succeed. */

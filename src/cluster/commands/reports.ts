@@ -127,7 +127,8 @@ function addDecision(decisions: ReportDecision[], task: Task, item: ReportItem):
   // The worker announces a failure when it becomes final, and not again when it has been undone.
   const undo = task.status.history?.undo;
   if (undo !== undefined && undo.phase !== 'declared') {
-    const hasFailed = item.state === 'failed' || item.state === 'timedOut';
+    const wasStoppedByDeadline = item.state === 'cancelled' && !task.status.cancelRequested;
+    const hasFailed = item.state === 'failed' || item.state === 'timedOut' || wasStoppedByDeadline;
     if (item.epoch === undo.epoch && hasFailed) state = 'failed';
     else if (isLastAttempt && undo.phase === 'done' && state === 'failed') state = 'cancelled';
   }

@@ -329,6 +329,9 @@ export function endAttempt(
   const endsUndoAfterCancel =
     outcome === 'cancelled' && task.status.history?.isCancelled && !endsLate;
   const isUndone = task.status.history?.undo?.phase === 'done';
+  // After a cancel or the deadline, the task cannot succeed, and a retry would only delay its undoing.
+  const isUndoDue =
+    outcome === 'failed' && task.status.undoReason !== null && needsUndo(task, 'failed', result);
 
   if (attempt.outcome === 'succeeded') {
     finishTask(context, task, 'succeeded', result, why, ranMs);
@@ -348,7 +351,7 @@ export function endAttempt(
       why,
       ranMs,
     );
-  } else if (isFree(outcome) || (!nonRetryable && hasBudget(task, outcome))) {
+  } else if (isFree(outcome) || (!nonRetryable && !isUndoDue && hasBudget(task, outcome))) {
     scheduleNextAttempt(context, task, outcome, delayMs);
   } else {
     finishTask(context, task, 'failed', result, why, ranMs);

@@ -3,6 +3,7 @@
 import { attemptLimit, getStopCause, isStuck, type StopCause } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import type { Task } from '../../model/model.js';
+import { describeUndoState, getUndoState } from '../../model/undo.js';
 import { formatReason } from './wording.js';
 
 const STOP_CAUSES: Record<StopCause, string> = {
@@ -20,6 +21,12 @@ export function summarizeState(task: Task, nowMs: number): string {
   if (revocation !== null) {
     const reason = formatReason(revocation.reason ?? last?.reason);
     return `The exclusive ${attempt} was given up on node ${nodeId}${reason}. The attempt will end when its lease has run out.`;
+  }
+
+  const undo = getUndoState(task);
+  if (undo === 'done' || undo === 'outstanding') {
+    const ending = state === 'failed' ? 'Failed' : 'Cancelled';
+    return `${ending}${formatReason(result?.error)}. ${describeUndoState({ undo, result })}`;
   }
 
   switch (state) {

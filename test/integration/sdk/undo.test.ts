@@ -103,6 +103,70 @@ for (const cause of ['cancel', 'deadline'] as const)
     t.same(log, ['ship', '-ship']);
   });
 
+t.test("an undo can use the handler's signal after a cancel", async (t) => {
+  const { cluster, client, submit, stateAfter } = await startSaga(t);
+  await submit(async (_, { step, waitForSignal, signal }) => {
+    await step('hold', () => {}, { undo: () => signal.throwIfAborted() });
+    await waitForSignal('paid');
+  });
+
+  await cluster.advance('1m');
+  await client.cancel('main');
+  t.same(await stateAfter('1m'), ['cancelled', 'done']);
+});
+
+t.test('a cancelled task with a bug is undone without using up its attempts', async (t) => {
+  const { cluster, client, log, submit, work, stateAfter } = await startSaga(t);
+  await submit((_, context) => work(context, 'hold').then(raise(new TypeError('a bug'))), {
+    maxAttempts: 10,
+    backoff: { delay: '1h' },
+  });
+
+  await cluster.advance('1m');
+  await client.cancel('main');
+  t.same(await stateAfter('1m'), ['failed', 'done']);
+  t.same(log, ['hold', '-hold']);
+});
+
+t.test("an application's own InvalidInputError is an ordinary failure", async (t) => {
+  const { submit, undo, stateAfter } = await startSaga(t);
+  const error = Object.assign(new Error('no such street'), { name: 'InvalidInputError' });
+  await submit((_, { step }) => step('ship', raise(error), { undo: undo('ship') }));
+
+  t.same(await stateAfter('1m'), ['failed', 'done']);
+});
+
+t.test('a replay that throws before it reaches an undo uses the remaining attempts', async (t) => {
+  const { client, log, submit, work, stateAfter, getError } = await startSaga(t);
+  await submit(async (failedReplays: number | null, context) => {
+    const isDown = context.attempt > 1 && context.attempt <= 1 + (failedReplays ?? 1);
+    if (isDown) throw new Error('no connection');
+    await work(context, 'hold').then(refuse);
+  });
+  t.same(await stateAfter('5m'), ['failed', 'done']);
+  t.same(log, ['hold', '-hold']);
+
+  await client.submit('main', 3, { id: 'down' });
+  t.same(await stateAfter('5m', 'down'), ['failed', 'outstanding']);
+  t.match(await getError('down'), containing('no connection'));
+  t.match((await client.explain('down')).summary, containing('The undoing is outstanding'));
+});
+
+t.test('the worker announces a missed deadline once, and a cancel never', async (t) => {
+  const { cluster, client, submit, work, stateAfter } = await startSaga(t);
+  await submit((_, context) => work(context, 'hold').then(() => context.waitForSignal('paid')), {
+    deadline: START + 5000,
+  });
+  const failedIds: string[] = [];
+  cluster.workers[0]?.on('failed', ({ taskId }) => failedIds.push(taskId));
+  await client.submit('main', null, { id: 'other' });
+  t.same(await stateAfter('1m'), ['failed', 'done']);
+
+  await client.cancel('other');
+  t.same(await stateAfter('1m', 'other'), ['cancelled', 'done']);
+  t.same(failedIds, ['main']);
+});
+
 t.test('a skipped task is undone, and stays skipped', async (t) => {
   const { submit, work, stateAfter, getError } = await startSaga(t);
   await submit((_, context) => work(context, 'hold').then(raise(new SkipError())));

@@ -478,11 +478,14 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     context[ATTEMPT] = this;
     // Each middleware calls this when its `next` settles. For the innermost one, that is the end of
     // the handler's own function. Nobody awaits the steps that are still open then.
-    context[NEXT_SETTLED] = (listener) => {
+    context[NEXT_SETTLED] = (listener, settled) => {
       const isInnermost = listener === this.#onSuspended;
       if (isInnermost && this.#steps?.isUndoRun) {
         // An `undo` may need what the middleware provides, so `next` settles only with the run.
-        this.#steps.onHandlerEnd({ type: 'returned', value: null });
+        settled.then(
+          (value) => this.#steps?.onHandlerEnd({ type: 'returned', value }),
+          (error) => this.#steps?.onHandlerEnd({ type: 'threw', error }),
+        );
         return forever();
       }
       if (isInnermost) this.#steps?.onContinued();

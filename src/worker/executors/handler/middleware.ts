@@ -95,10 +95,13 @@ export interface Suspendable {
   /** Sets who gets that error. The innermost middleware calls this last, and so wins. */
   [ON_SUSPENDED]: (listener: (error: unknown) => void) => void;
   /**
-   * Tells the attempt that the code inside the middleware with this listener has ended. If this
-   * returns a promise, the middleware's `next` waits for that promise.
+   * Tells the attempt that the code inside the middleware with this listener has ended, and
+   * how. If this returns a promise, the middleware's `next` waits for that promise.
    */
-  [NEXT_SETTLED]: (listener: (error: unknown) => void) => Promise<never> | undefined;
+  [NEXT_SETTLED]: (
+    listener: (error: unknown) => void,
+    settled: Promise<unknown>,
+  ) => Promise<never> | undefined;
 }
 
 /** Wraps a handler in a chain of middleware, of which the first is the outermost. */
@@ -115,9 +118,8 @@ function wrapOnce(middleware: Middleware, inner: Handler): Handler {
       new Promise<never>((resolve, reject) => {
         attempt[ON_SUSPENDED]?.(reject);
         const result = inner(input, added === undefined ? context : { ...context, ...added });
-        Promise.resolve(result as never)
-          .finally(() => attempt[NEXT_SETTLED]?.(reject))
-          .then(resolve, reject);
+        const settled = Promise.resolve(result as never);
+        settled.finally(() => attempt[NEXT_SETTLED]?.(reject, settled)).then(resolve, reject);
       });
     return middleware(input, context, next);
   };

@@ -170,7 +170,8 @@ export class Answers {
     this.#beginsAt = this.#seen;
 
     for (const call of bodies.onCancel(index)) this.rejectAsCancelled(call);
-    this.#host.onCancel(phase.cancel);
+    // An `undo` may use the handler's signal, so a cancel that is only replayed must not abort it.
+    if (!this.#replay.isUndoRun) this.#host.onCancel(phase.cancel);
   }
 
   /** Queues the cancel error as the answer to a call. */

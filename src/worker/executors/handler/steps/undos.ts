@@ -28,7 +28,8 @@ import type { Phase } from './phase.js';
 import { type Replay, toKey } from './replay.js';
 import { toUndoName } from './requests.js';
 import { toRetryPolicy } from './retries.js';
-import { UnansweredSteps } from './unanswered.js';
+import { listWrappedErrors } from './stored-errors.js';
+import { isSuspension, UnansweredSteps } from './unanswered.js';
 
 /**
  * How long a replay may take to reach a step, once the handler seems to have gone as far as it can.
@@ -219,14 +220,32 @@ export class Undos {
 
     this.#reachTimer = clock.after(Math.max(0, Math.ceil(waitMs)), () => {
       this.#stopWaiting();
-      const error = codedError(
-        'stepMismatch',
-        `the handler no longer reaches '${name}' with an undo: deploy code that does, and retry the task`,
-      );
-      if (this.#handlerError !== undefined) error.cause = this.#handlerError;
-      this.#run.abort(error);
+      this.#run.abort(this.#toUnreachedError(name));
     });
     onIdleChanged(true);
+  }
+
+  /**
+   * An error that does not come from the history may not happen again, for example if middleware
+   * could not connect to a database. So such an error uses the task's remaining attempts.
+   */
+  #toUnreachedError(name: string): Error {
+    const { answers, phase } = this.#run;
+    const cause = this.#handlerError;
+    const isReplayed = listWrappedErrors(cause).some(
+      (error) => error === phase.cancel || isSuspension(error) || answers.isStoredError(error),
+    );
+    if (cause !== undefined && !isReplayed)
+      return new Error(`the handler has thrown before it reached '${name}' with an undo`, {
+        cause,
+      });
+
+    const error = codedError(
+      'stepMismatch',
+      `the handler no longer reaches '${name}' with an undo: deploy code that does, and retry the task`,
+    );
+    if (cause !== undefined) error.cause = cause;
+    return error;
   }
 
   #stopWaiting(): void {

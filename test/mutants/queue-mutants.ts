@@ -6,8 +6,8 @@ export const QUEUES: readonly Mutant[] = [
     'starts-charged-half',
     'a rate limit allows twice its rate',
     'src/model/rate.ts',
-    'levelAfterStart(bucket, limit, nowMs), at: nowMs };',
-    'levelAfterStart(bucket, limit, nowMs) - limit.per / 2, at: nowMs };',
+    'return { level, at: nowMs };',
+    'return { level: level - limit.per / 2, at: nowMs };',
     sim('storm', 20, 'limits'),
   ),
   mutant(

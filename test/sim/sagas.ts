@@ -104,7 +104,7 @@ class Ledger {
   /** Checks a task that has ended against what it says about itself. */
   checkEnd({ id, state, undo, result }: TaskView): void {
     const { effects, undone, isUndoing, ancestors, release } = this.of(id);
-    const isUnreached = result?.error?.includes('no longer reaches') === true;
+    const isUnreached = result?.errors[1]?.code === 'stepMismatch';
     this.expect(!isUnreached || release === 'v2', id, 'working code has not reached its undo');
 
     if (state === 'succeeded') {

@@ -67,7 +67,7 @@ export const listParts: ListParts = (size) => [
     name: 'sim-sagas',
     what: 'Each random saga is either completed or undone, or says that it is neither.',
     tier: 'rotation',
-    guards: ['src/cluster/commands', 'src/worker/executors/handler/steps', 'test/sim/sagas.ts'],
+    guards: [...REPLICATION, 'src/worker/executors/handler/steps', 'test/sim/sagas.ts'],
     command: runProgram('sim/sagas-main'),
     seeds: '1..1000',
   },

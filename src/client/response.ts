@@ -38,7 +38,15 @@ export const rejected = (code: ErrorCode, detail: string) =>
 /** The result of a call whose connection to `address` could not be made, or broke. */
 export function toUnreachable(sent: boolean, error: unknown, address: string): Unreachable {
   const permanent = toPermanentProblem(error, address);
-  return permanent === null ? unreachable(sent, errorMessage(error)) : neverReachable(permanent);
+  if (permanent !== null) return neverReachable(permanent);
+  return unreachable(sent, explainNetworkError(error));
+}
+
+/** A manager that has reached its limit of connections hangs up without any response. */
+export function explainNetworkError(error: unknown): string {
+  const hasHungUp = error instanceof Error && 'code' in error && error.code === 'ECONNRESET';
+  const hint = hasHungUp ? ': the manager may have stopped, or may have too many connections' : '';
+  return errorMessage(error) + hint;
 }
 
 const neverReachable = (permanent: Problem): Unreachable => ({

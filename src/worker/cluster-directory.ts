@@ -50,7 +50,9 @@ export interface ClusterSearch {
 interface Candidate {
   /** The name of its folder in `workers`. */
   readonly folder: string;
-  /** The digest of the cluster's id. Null if the identity has never registered. */
+  /** The id of its cluster. Null if the identity has never registered. */
+  readonly clusterId: string | null;
+  /** The digest of `clusterId`, as in a token. */
   readonly digest: string | null;
   /** Whether the identity was last used with one of the addresses that the worker has now. */
   readonly sharesAddress: boolean;
@@ -94,7 +96,7 @@ export async function openClusterDirectory(search: ClusterSearch): Promise<strin
     if (round % ROUNDS_PER_WARNING === 1)
       logger.log(
         'warn',
-        'this worker has served a cluster at other addresses, and waits for a manager with a leader to say whether this is the same cluster: check the addresses, and that the managers are running',
+        'this worker was started with other addresses or another token before, and waits for a manager with a leader to say which cluster this is: check the addresses, and that the managers are running',
         { managers },
       );
     await pause(clock, RETRY_MS, signal);
@@ -120,6 +122,7 @@ function listCandidates({ dataDir, name, managers }: ClusterSearch): Candidate[]
       const stored = readStoredManagers(join(directory, MANAGERS_FILE));
       return {
         folder: basename(dirname(directory)),
+        clusterId: stored?.cluster.id ?? null,
         digest: stored && clusterDigest(stored.cluster.id),
         sharesAddress: stored?.given.some((address) => managers.includes(address)) ?? false,
         hasCertificate: holdsCertificate(directory),
@@ -185,7 +188,7 @@ function toAnswer(result: RequestResult<'getLeader'>, tokenDigest: string | null
 
 /** Returns the folder in `workers`, or null if the choice must wait for the cluster's origin. */
 function chooseByAnswer(
-  { dataDir, name }: ClusterSearch,
+  { dataDir, name, logger }: ClusterSearch,
   candidates: readonly Candidate[],
   { digest, origin }: Answer,
 ): string | null {
@@ -200,6 +203,13 @@ function chooseByAnswer(
     ({ sharesAddress, hasCertificate }) => sharesAddress && (isRestored || !hasCertificate),
   );
   if (replaced !== undefined) return replaced.folder;
+
+  const predecessor = candidates.find(({ sharesAddress }) => sharesAddress)?.clusterId;
+  if (predecessor != null)
+    logger.log(
+      'warn',
+      `a new cluster has taken the address of cluster ${predecessor}, so this worker starts with a new identity, and leaves the containers and volumes of the old cluster alone. If the old cluster is gone, remove the containers that this command lists: docker ps --filter label=quorate.cluster=${predecessor}`,
+    );
 
   // A restored cluster finds the volumes of its original, even if it has other addresses.
   const firstVolumes = join(dataDir, 'volumes', toFolder(name));

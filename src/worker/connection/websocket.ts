@@ -5,7 +5,7 @@
  */
 
 import { WebSocket } from 'ws';
-import { errorMessage, toPermanentProblem } from '../../client/response.js';
+import { explainNetworkError, toPermanentProblem } from '../../client/response.js';
 import type { TlsOptions } from '../../client/trust.js';
 import { getSocketPath, toRequestOptions } from '../../client/unix-socket.js';
 import { isPermanent, type Problem, problem } from '../../protocol/errors.js';
@@ -53,7 +53,7 @@ function reportRejection(events: DialEvents, { code, detail, retryAfterMs }: Pro
 /** Reports why no connection was made. */
 function reportFailure(events: DialEvents, error: Error, address: string): void {
   const permanentError = toPermanentProblem(error, address);
-  if (permanentError === null) events.onClosed(errorMessage(error));
+  if (permanentError === null) events.onClosed(explainNetworkError(error));
   else reportRejection(events, permanentError);
 }
 

@@ -503,3 +503,14 @@ for (const { count, limits, canFollowMore } of [
     t.match(await client.getTask('done', { wait: '20s' }), { state: 'succeeded' });
     if (canFollowMore) t.equal(String((await follow('done')).value?.bytes), 'bye');
   });
+
+t.test('a caller learns that a manager which hangs up may be full', async (t) => {
+  // The server never responds, so the first call keeps the only connection.
+  const { address, server, sockets } = await listen(t, () => {});
+  server.maxConnections = 1;
+  void openTransport(t).call(address, 'getSettings', leaderInput, PATIENT);
+  await waitUntil('the first call is connected', () => sockets.size === 1);
+
+  const refused = await openTransport(t).call(address, 'getSettings', leaderInput, PATIENT);
+  t.match(refused, { kind: 'unreachable', reason: /may have too many connections$/ });
+});

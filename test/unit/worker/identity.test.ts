@@ -121,8 +121,11 @@ t.test('a new cluster at the same address takes no identity with a certificate',
   t.same(await visit(dataDir, 'a', { cluster: 'second', token: tokenOf('second') }), first);
 
   giveCertificate(first);
-  const third = await visit(dataDir, 'a', { cluster: 'third', token: tokenOf('third') });
+  const warnings: string[] = [];
+  const logger = { ...silentLogger, log: (_level: string, text: string) => warnings.push(text) };
+  const third = await visit(dataDir, 'a', { cluster: 'third', token: tokenOf('third'), logger });
   t.not(third.key, first.key);
+  t.match(warnings, [/docker ps --filter label=quorate\.cluster=second$/]);
   t.same(await visit(dataDir, 'b', { cluster: 'second' }), first);
 });
 

@@ -81,12 +81,14 @@ export class RolloutSearch {
     );
     if (preferred.size === 0) return null;
 
-    // A task returns to a repair even if it has failed there, because the repair may have been cold.
-    const accepts = (node: NodeEntry): boolean => {
-      if (!preferred.has(node)) return false;
-      return this.#newWorkers.has(node) ? (query.accepts?.(node) ?? true) : usuallyPrefers(node);
-    };
-    return nodes.findBest({ ...query, accepts });
+    // The breaker may choose among the workers of a version, but not between the versions. It spares
+    // the new workers, so after an outage it would leave the old version no task to prove itself with.
+    const isOpen = (node: NodeEntry): boolean =>
+      preferred.has(node) && (query.accepts?.(node) ?? true);
+    const isGood = (node: NodeEntry): boolean => preferred.has(node) && usuallyPrefers(node);
+    return (
+      nodes.findBest({ ...query, accepts: isGood }) ?? nodes.findBest({ ...query, accepts: isOpen })
+    );
   }
 
   /** Also records when the scheduler must look at the task again. */

@@ -146,6 +146,21 @@ t.test('a handler that crashes its worker is rolled back', async (t) => {
   t.same(await fleet.finish(), []);
 });
 
+t.test('a broken version is rolled back after an outage at the start of its rollout', async (t) => {
+  let isDown = false;
+  const mail = (): string => (isDown ? throws() : works());
+  const fleet = await openFleet(t, { v1: { mail }, v2: { mail: throws } });
+  await fleet.begin('v2');
+  fleet.addLoad(2, 'mail', { maxAttempts: 10 });
+
+  isDown = true;
+  await fleet.elapse(5000);
+  isDown = false;
+
+  t.equal(await fleet.untilRolledOut(), 'rolledBack');
+  t.same(await fleet.finish(), []);
+});
+
 t.test('a new leader continues with the evidence of the old leader', async (t) => {
   const fleet = await openFleet(t, MAILERS, { managers: 3 });
   await fleet.begin('v2');

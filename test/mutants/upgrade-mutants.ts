@@ -28,7 +28,7 @@ export const UPGRADE: readonly Mutant[] = [
   ),
   mutant(
     'request-before-first-version',
-    'a request that has waited for the first leader is applied at cluster version 1',
+    'a request that has waited for the first leader is applied before the cluster has a version',
     'src/manager/replica/proposals.ts',
     'this.#queue.unshift({ ...this.#leaderProposal(command), deadline });',
     'this.#queue.push({ ...this.#leaderProposal(command), deadline });',

@@ -106,42 +106,39 @@ t.teardown(async () => {
   await guest.close();
 });
 
-await t.test(
-  'the commands of docs/operations/setup.md start a manager and a worker',
-  async (t) => {
-    await guest.waitForBoot();
-    // An emulated manager can take longer to start than a command waits by default.
-    const patiently = startManager.replaceAll(
-      /^quorate (login|tokens) .*/gm,
-      '$& --request-timeout 5m',
-    );
-    for (const script of [install, patiently, startWorker]) await guest.sh(script);
+await t.test('the commands of docs/operations/setup.md start a manager and a worker', async (t) => {
+  await guest.waitForBoot();
+  // An emulated manager can take longer to start than a command waits by default.
+  const patiently = startManager.replaceAll(
+    /^quorate (login|tokens) .*/gm,
+    '$& --request-timeout 5m',
+  );
+  for (const script of [install, patiently, startWorker]) await guest.sh(script);
 
-    const token = await guest.sh('cat admin-token');
-    client = new QuorateClient({
-      managers: [`https://${GUEST_ADDRESS}:7101`],
-      token,
-      requestTimeout: STEP_TIMEOUT_MS,
-      attemptTimeout: 60_000,
-    });
+  const token = await guest.sh('cat admin-token');
+  client = new QuorateClient({
+    managers: [`https://${GUEST_ADDRESS}:7101`],
+    token,
+    requestTimeout: STEP_TIMEOUT_MS,
+    attemptTimeout: 60_000,
+  });
 
-    t.equal(await guest.sh('quorate run -- echo hello'), 'hello');
-    t.match(await client.nodes.list(), [{ id: 'guest', limits: true }]);
+  t.equal(await guest.sh('quorate run -- echo hello'), 'hello');
+  t.match(await client.nodes.list(), [{ id: 'guest', limits: true }]);
 
-    const log = await workerLog();
-    t.match(
-      log,
-      /its own process namespace/,
-      'the log is tagged, and the packed supervisor is found',
-    );
-    t.notMatch(log, /can read/);
-    t.notMatch(
-      await guest.sh('systemctl status --full --lines 0 quorate-worker'),
-      /.{300}/,
-      'the status has no long line',
-    );
-  },
-);
+  const log = await workerLog();
+  t.match(
+    log,
+    /its own process namespace/,
+    'the log is tagged, and the packed supervisor is found',
+  );
+  t.notMatch(log, /can read/);
+  t.notMatch(
+    await guest.sh('systemctl status --full --lines 0 quorate-worker'),
+    /.{300}/,
+    'the status has no long line',
+  );
+});
 const skip = t.passing() ? false : 'the deployment failed';
 
 t.test('programs are unprivileged', { skip }, async (t) => {

@@ -157,16 +157,19 @@ t.test('a stepMismatch counts after the handler has passed', async (t) => {
   t.same(await fleet.finish(), []);
 });
 
-t.test('the few workflows that have begun on incompatible code fail, and none is stuck', async (t) => {
-  const fleet = await openFleet(t, incompatible(60_000));
-  fleet.addLoad(2, 'order');
-  await fleet.elapse(5000);
+t.test(
+  'the few workflows that have begun on incompatible code fail, and none is stuck',
+  async (t) => {
+    const fleet = await openFleet(t, incompatible(60_000));
+    fleet.addLoad(2, 'order');
+    await fleet.elapse(5000);
 
-  t.equal(await fleet.rollOut('v2'), 'rolledBack');
-  const errors = await fleet.finish();
-  t.equal(errors.length, 3);
-  t.match(errors[0], /'pause' is stored as step/);
-});
+    t.equal(await fleet.rollOut('v2'), 'rolledBack');
+    const errors = await fleet.finish();
+    t.equal(errors.length, 3);
+    t.match(errors[0], /'pause' is stored as step/);
+  },
+);
 
 t.test('a workflow that has passed added steps continues after the rollback', async (t) => {
   const effects: string[] = [];

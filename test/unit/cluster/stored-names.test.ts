@@ -24,7 +24,10 @@ interface StoredNames {
 
 const STORED_NAMES: readonly StoredNames[] = [
   { list: ROLES, version9: 'metrics read submit execute operate admin worker manager' },
-  { list: APPENDED_KINDS, version9: 'begin step failure backoff sleep wait children undoable undone note' },
+  {
+    list: APPENDED_KINDS,
+    version9: 'begin step failure backoff sleep wait children undoable undone note',
+  },
   { list: TASK_KINDS, version9: 'job workflow instance rollout backup' },
   {
     list: CONDITIONS,

@@ -514,7 +514,7 @@ t.test(
 t.test('a new cluster takes the options of its build from the first request on', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const { leader } = sim;
-  t.equal(leader.replica.state.version.number, 1, 'the version is not raised yet');
+  t.equal(leader.replica.state.version.number, 0, 'the version is not set yet');
 
   const body = { id: 'first', run: { type: 'handler', name: 'work' }, preemptible: true };
   t.match(await sim.wait(sim.call(leader, 'submitTask', { body })), { id: 'first' });

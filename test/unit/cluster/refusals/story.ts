@@ -10,6 +10,7 @@ import type {
   ReportItem,
   ReportVerdict,
 } from '../../../../src/model/command.js';
+import { RELEASE_MARK } from '../../../../src/model/features.js';
 import type { EntryWrite } from '../../../../src/model/history.js';
 import { nodeId, scheduleId, type TaskId, taskId } from '../../../../src/model/ids.js';
 import {
@@ -48,7 +49,13 @@ export class Story extends Cluster {
   constructor(at = 1_000_000) {
     super();
     this.at = at;
-    this.register('n', { capacity: { slots: 16 } });
+    const capabilities = {
+      programs: true,
+      containers: true,
+      handlers: ['work'],
+      features: [RELEASE_MARK],
+    };
+    this.register('n', { capacity: { slots: 16 }, capabilities });
   }
 
   /** Asserts the outcome of a command, and that it changes nothing on any replica. */

@@ -67,8 +67,6 @@ function toRefusal(outcome: Outcome): WriteRefusal | null {
       return outcome.neededBytes > outcome.limitBytes
         ? refused('they exceed the limit of the state by themselves: run them in batches')
         : { verdict: 'stateFull' };
-    case 'deadlineExceeded':
-      return refused(`the ${outcome.deadline} of a child has passed`);
     default:
       return refused(`their submit was rejected with ${outcome.code}`);
   }

@@ -8,9 +8,11 @@ import t from '../../../exact-tap.js';
 import { item, submit } from '../../../unit/cluster/helpers.js';
 import {
   A,
+  add,
   array,
   cancel,
   children,
+  deleteTask,
   type Entry,
   FINAL,
   job,
@@ -19,6 +21,7 @@ import {
   Story,
   times,
   verdict,
+  workflow,
 } from '../../../unit/cluster/refusals/story.js';
 
 const RETRY = { type: 'retry', taskId: A } as const;
@@ -166,3 +169,36 @@ t.test(
     }
   },
 );
+
+const UNDOABLE: Entry = { kind: 'undoable', name: 'hold' };
+
+t.test('a task that is being undone accepts a retry, but not once it is undone', async () => {
+  const cluster = start().append('a', UNDOABLE, HOLD).accepts(cancel('a')).end('a', 'cancelled');
+  cluster.accepts(RETRY);
+
+  cluster.run('a').append('a', { kind: 'undone', name: '' }).end('a', 'cancelled');
+  cluster.refuses(RETRY, { code: 'retryRejected', reason: /it has been undone/ });
+});
+
+/** Lets a task fail after a step with an `undo`, with an error that undoes nothing by itself. */
+function failWithMismatch(cluster: Story, id: string): Story {
+  const errors = [{ name: 'NonRetryableError', message: 'no', code: 'stepMismatch' }];
+  cluster.run(id).append(id, UNDOABLE, HOLD);
+  cluster.report(id, 'failed', { ...FINAL, errors });
+  return cluster;
+}
+
+t.test('a cancel undoes an element although its array and workflow have succeeded', async (t) => {
+  const elements = array(':0', 1, { allowFailure: true });
+  const cluster = failWithMismatch(new Story().accepts(add(workflow('w', elements))), 'w:0:0');
+  t.same([cluster.stateOf('w:0'), cluster.stateOf('w')], ['succeeded', 'succeeded']);
+
+  cluster.accepts(cancel('w:0:0'));
+  t.equal(cluster.task('w:0:0').status.history?.undo?.phase, 'begun');
+});
+
+t.test('a cancel cannot undo a member whose workflow was deleted', async () => {
+  const cluster = failWithMismatch(new Story().accepts(add(workflow('w', job(':0')))), 'w:0');
+  cluster.accepts(deleteTask('w'));
+  cluster.refuses(cancel('w:0'), { code: 'retryRejected', reason: /its workflow w was deleted/ });
+});

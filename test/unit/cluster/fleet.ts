@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { findDegradedNodes } from '../../../src/cluster/queries/trouble.js';
 import type { Command } from '../../../src/model/command.js';
+import { RELEASE_MARK } from '../../../src/model/features.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import { DEFAULT_UPDATE, type Service } from '../../../src/model/service.js';
@@ -39,7 +40,12 @@ export class Fleet {
 
   constructor(nodes: number, variant: (index: number) => string = () => '', slots = 10) {
     for (let i = 0; i < nodes; i++) {
-      const capabilities = { programs: true, handlers: HANDLERS, variant: variant(i) };
+      const capabilities = {
+        programs: true,
+        handlers: HANDLERS,
+        variant: variant(i),
+        features: [RELEASE_MARK],
+      };
       const labels = { host: `n${i}` };
       this.apply(register(`n${i}`, { capacity: { slots }, capabilities, labels }));
     }

@@ -33,18 +33,18 @@ export function getStopCause({ status }: Task): StopCause | null {
 export const getOpenPreemption = ({ status }: Task): Preemption | null =>
   status.evicted && status.preemption?.epoch === status.epoch ? status.preemption : null;
 
-/**
- * The number of the task's last possible attempt. Each lost attempt adds one, and so does an undoing.
- * The second form of the argument is a task as the API shows it.
- */
-export const attemptLimit = (
-  task:
-    | Task
-    | { readonly maxAttempts: number; readonly lostAttempts: number; readonly attempt?: number },
-): number =>
-  'status' in task
-    ? task.options.maxAttempts + task.status.lostAttempts + (hasUndoBegun(task) ? 1 : 0)
-    : Math.max(task.maxAttempts + task.lostAttempts, task.attempt ?? 0);
+/** The number of the task's last possible attempt. Each lost attempt adds one, and so does an undoing. */
+export const attemptLimit = (task: Task): number =>
+  task.options.maxAttempts + task.status.lostAttempts + (hasUndoBegun(task) ? 1 : 0);
+
+/** The 3 in "attempt 2 of 3". The extra attempt of an undoing is shown only once it is used. */
+export function getShownLimit(
+  task: Task | Readonly<Record<'maxAttempts' | 'lostAttempts' | 'attempt', number>>,
+): number {
+  const { maxAttempts } = 'status' in task ? task.options : task;
+  const { lostAttempts, attempt } = 'status' in task ? task.status : task;
+  return Math.max(maxAttempts + lostAttempts, attempt);
+}
 
 /**
  * A bit of `explicitMask`. It is set if the task itself specifies `maxAttempts: 1` and also allows

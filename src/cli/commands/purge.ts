@@ -15,7 +15,7 @@ interface Flags extends ClusterFlags, PurgeFilter {
 export function command(): Command {
   const purge = createClusterCommand(
     'purge',
-    'The tasks and their results are deleted now instead of at the end of their retention, which frees space on the disks of the managers.',
+    'The tasks and their results are deleted now instead of at the end of their retention, which frees space on the disks of the managers. A task whose undoing is outstanding is kept.',
   )
     .requiredOption(
       '--older-than <duration>',

@@ -1,6 +1,6 @@
 /** Formats tasks and nodes for people. */
 import type { Alert } from '../../model/alert.js';
-import { attemptLimit, getShownAttempt, groupRuns } from '../../model/attempts.js';
+import { getShownAttempt, getShownLimit, groupRuns } from '../../model/attempts.js';
 import { pluralize } from '../../model/counts.js';
 import { formatErrorChain } from '../../model/error-text.js';
 import { stringifyJson } from '../../model/json-numbers.js';
@@ -34,7 +34,7 @@ export const formatTaskTable = (tasks: readonly TaskView[], wallMs: WallTime): s
     column('STATE', (task) => colorizeState(task.state) + formatStateNote(task)),
     column('NODE', (task) => task.nodeId ?? formatNoNode(task)),
     numberColumn('ATTEMPT', (task) =>
-      task.kind === 'workflow' ? '-' : `${getShownAttempt(task)}/${attemptLimit(task)}`,
+      task.kind === 'workflow' ? '-' : `${getShownAttempt(task)}/${getShownLimit(task)}`,
     ),
     numberColumn('EPOCH', (task) => (task.epoch === 0 ? '-' : String(task.epoch))),
     numberColumn('AGE', (task) => formatDuration(wallMs - task.submittedAt)),
@@ -148,7 +148,7 @@ function describeBasics(task: TaskView): Row[] {
     ['kind', task.kind],
     ['run', formatRun(task.run)],
     ['node', task.nodeId ?? '-'],
-    ['attempt', `${getShownAttempt(task)} of ${attemptLimit(task)}`],
+    ['attempt', `${getShownAttempt(task)} of ${getShownLimit(task)}`],
     ['epoch', task.epoch === 0 ? '-' : String(task.epoch)],
     [
       'queue',

@@ -1,6 +1,6 @@
 /** Tells the user of `quorate run` where the task is running, or why it is still pending. */
 import type { Client } from '../../client/client.js';
-import { attemptLimit } from '../../model/attempts.js';
+import { getShownLimit } from '../../model/attempts.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { pause, systemClock } from '../../shared/clock.js';
 import { formatErrorLine } from '../../terminal/text.js';
@@ -71,7 +71,7 @@ async function findUnmetRequirement(
 }
 
 export function formatTaskState(task: TaskView): string {
-  const where = `on ${task.nodeId ?? '?'} (attempt ${task.attempt} of ${attemptLimit(task)}, epoch ${task.epoch})`;
+  const where = `on ${task.nodeId ?? '?'} (attempt ${task.attempt} of ${getShownLimit(task)}, epoch ${task.epoch})`;
   if (task.state === 'assigned') return `${task.id} assigned ${where}`;
   if (task.state === 'running') {
     const progress = task.progress === null ? '' : ` ${formatProgress(task.progress)}`;

@@ -31,11 +31,11 @@ import {
   type TaskStatus,
 } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasUndoBegun, needsUndo } from '../../model/undo.js';
+import { getUndoState, hasUndoBegun, needsUndo } from '../../model/undo.js';
 import { STOP_LEVELS, type Stop, workflowOf } from '../../model/workflow.js';
 import { listOpenChildren } from '../queries/history.js';
 import { changeTask, removeEntry } from '../state/change-task.js';
-import { addFinished, findFinished } from '../state/finished.js';
+import { addFinished, findFinished, UNTIL_UNDONE } from '../state/finished.js';
 import type { WorkflowEntry } from '../state/graph-node.js';
 import { storeResult } from '../state/payloads.js';
 import { dequeue } from '../state/queue.js';
@@ -492,6 +492,7 @@ function archiveTask(
   const keepUntil = Math.max(
     state.uniqueKeys.getExpiry(task),
     getMembersExpiry(context, task, finalState),
+    getUndoState(finished) === 'outstanding' ? UNTIL_UNDONE : 0,
   );
   addFinished(state.finished, finished, keepUntil);
   if (

@@ -15,6 +15,7 @@ import {
   readPack,
   Slot,
   sumOutcomes,
+  UNTIL_UNDONE,
 } from '../state/finished.js';
 import type { SlotGroup } from '../state/pack-header.js';
 import { isKeptByHalt } from '../state/queues/halts.js';
@@ -45,6 +46,7 @@ export interface PurgeSlice {
  * Selects slots to purge, oldest first, starting at the pack that contains finishedSeq `from`.
  * `isDue` is first called on a pack's summary, which has only the earliest times, so if it holds
  * for a time it must hold for all earlier ones. `accept` is called for each slot that is due.
+ * A task whose undoing is outstanding is never selected, because somebody may be owed a refund.
  */
 export function selectPurge(
   { finished, queues }: ClusterState,
@@ -58,6 +60,10 @@ export function selectPurge(
   // As long as no slot is left out, `upTo` alone describes the selection.
   let isPrefix = head === findHead(finished, FIRST_SEQ, OR_NEWER);
 
+  const mayGo = (slot: SlotGroup): boolean => slot.heldUntil !== UNTIL_UNDONE && isDue(slot);
+  const isNeeded = (slot: Slot): boolean =>
+    isKeptByHalt(queues, slot) || (slot.kind === 'workflow' && finished.heldMembers.has(slot.id));
+
   let readPacks = 0;
   let checkedGroups = 0;
   for (; head !== null; head = findHead(finished, head.last + 1, OR_NEWER)) {
@@ -68,7 +74,7 @@ export function selectPurge(
     if (isSliceFull) return { ...slice, next: head.first };
 
     checkedGroups += head.groups.length;
-    if (!head.groups.some(isDue)) {
+    if (!head.groups.some(mayGo)) {
       isPrefix = false;
       continue;
     }
@@ -78,7 +84,7 @@ export function selectPurge(
     for (let seq = head.first; seq <= head.last; seq++) {
       const slot = new Slot(pack, seq - head.first);
       if (slot.state === 'empty') continue;
-      if (!isDue(slot) || isKeptByHalt(queues, slot) || !accept(slot)) {
+      if (!mayGo(slot) || isNeeded(slot) || !accept(slot)) {
         isPrefix = false;
         continue;
       }

@@ -31,6 +31,7 @@ import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import type { TaskKind } from '../../model/kind.js';
 import type { FinishedState, FullTask } from '../../model/model.js';
+import { addToSum } from '../../model/multimap.js';
 import { queueOf, toSchedulingQueue } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
@@ -50,6 +51,9 @@ import {
   toPackSummary,
 } from './pack-header.js';
 
+/** The `heldUntil` of a task whose undoing is outstanding. Only a retry or a delete removes it. */
+export const UNTIL_UNDONE: ClusterTime = Number.MAX_SAFE_INTEGER;
+
 export interface FinishedTasks {
   /** The slots that hold a task or are `deleted`: at most one for each id. */
   readonly index: FinishedIndex;
@@ -57,6 +61,8 @@ export interface FinishedTasks {
   readonly byQueue: Map<string, OutcomeCounts>;
   /** The same for workflows and instances, by `schedulingQueueOf` (model/queue.ts). */
   readonly internal: Map<string, OutcomeCounts>;
+  /** For each workflow, its members with `UNTIL_UNDONE`, which cannot run without the workflow. */
+  readonly heldMembers: Map<string, number>;
   /** One for each pack, oldest first. `emptyHeads` of them belong to deleted packs. */
   heads: PackSummary[];
   emptyHeads: number;
@@ -177,6 +183,7 @@ export const createFinishedTasks = (): FinishedTasks => ({
   index: new FinishedIndex(),
   byQueue: new Map(),
   internal: new Map(),
+  heldMembers: new Map(),
   heads: [],
   emptyHeads: 0,
   headBytes: 0,
@@ -276,8 +283,8 @@ function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
 
 /** Adds a slot to the index and the counts, or removes it. */
 function countSlot(
-  { index, byQueue, internal }: FinishedTasks,
-  { first, ids, states, kinds, queues }: FinishedHeader,
+  { index, byQueue, internal, heldMembers }: FinishedTasks,
+  { first, ids, states, kinds, queues, heldUntil }: FinishedHeader,
   offset: number,
   sign: 1 | -1,
 ): void {
@@ -291,6 +298,10 @@ function countSlot(
     invariant(wasIndexed, 'a finished task is in the index', id, first);
   }
   if (state === 'deleted') return;
+
+  // The id of a member begins with the ids of the workflows around it, as in `WORKFLOW:ARRAY:7`.
+  if (heldUntil[offset] === UNTIL_UNDONE)
+    for (const colon of id.matchAll(/:/g)) addToSum(heldMembers, id.slice(0, colon.index), sign);
 
   const kind = kinds[offset] as TaskKind;
   const queue = toSchedulingQueue(kind, queues[offset] as string);

@@ -13,6 +13,7 @@ import {
   type StartBlocker,
 } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
+import { getShownLimit } from '../../model/attempts.js';
 import type { Task } from '../../model/model.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
 import type { ExplainContext } from './context.js';
@@ -59,11 +60,11 @@ export function summarizePending(
 }
 
 function formatAttempts(task: Task): string {
-  const { attempt, attempts, lostAttempts } = task.status;
+  const { attempt, attempts } = task.status;
   const last = attempts.at(-1);
   return last === undefined
     ? ''
-    : ` after ${countOf(attempt, 'attempt')} of ${task.options.maxAttempts + lostAttempts}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
+    : ` after ${countOf(attempt, 'attempt')} of ${getShownLimit(task)}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
 }
 
 /** Describes a wait for a time, for a unique key, or for the end of a pause. */

@@ -1,6 +1,6 @@
 /* Says in a sentence or two what a task is doing now, or how it has ended. */
 
-import { attemptLimit, getStopCause, isStuck, type StopCause } from '../../model/attempts.js';
+import { getShownLimit, getStopCause, isStuck, type StopCause } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import type { Task } from '../../model/model.js';
 import { describeUndoState, getUndoState } from '../../model/undo.js';
@@ -17,7 +17,7 @@ const STOP_CAUSES: Record<StopCause, string> = {
 export function summarizeState(task: Task, nowMs: number): string {
   const { state, nodeId, epoch, attempts, revocation, result } = task.status;
   const last = attempts.at(-1);
-  const attempt = `attempt ${task.status.attempt} of ${attemptLimit(task)}`;
+  const attempt = `attempt ${task.status.attempt} of ${getShownLimit(task)}`;
   if (revocation !== null) {
     const reason = formatReason(revocation.reason ?? last?.reason);
     return `The exclusive ${attempt} was given up on node ${nodeId}${reason}. The attempt will end when its lease has run out.`;

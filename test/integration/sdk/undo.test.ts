@@ -276,6 +276,35 @@ for (const action of ['retry', 'cancel'] as const) {
   });
 }
 
+t.test('a bulk retry leaves out a task that was cancelled by force', async (t) => {
+  const { cluster, client, log, submit, work, stateAfter } = await startSaga(t);
+  await submit(async (_, context) => {
+    await work(context, 'hold');
+    await context.sleep('pause', '1h');
+    await work(context, 'ship');
+  });
+  await cluster.advance('1m');
+  await client.cancel('main', { force: true });
+
+  for (const filter of [{ undo: 'outstanding' as const }, { ids: ['main'] }]) {
+    const { rejected } = await client.retryTasks(filter);
+    t.match(JSON.stringify(rejected), containing('To undo it: quorate cancel main'));
+  }
+  t.same(await stateAfter('2h'), ['cancelled', 'outstanding']);
+  t.same(log, ['hold']);
+});
+
+t.test('explain counts the attempts of an undoing like the task itself', async (t) => {
+  const { cluster, client, submit } = await startSaga(t);
+  const undo = () => cluster.sleep('1m');
+  await submit((_, { step }) => step('ship', refuse, { undo }));
+  await cluster.advance('10s');
+
+  t.match(await client.getTask('main'), { attempt: 2, maxAttempts: 3, undo: 'running' });
+  t.match((await client.explain('main')).summary, containing('attempt 2 of 3'));
+  await cluster.advance('1m');
+});
+
 t.test('a task that is retried after a forced cancel is undone if it fails', async (t) => {
   const { cluster, client, submit, work, stateAfter } = await startSaga(t);
   await submit(async (_, context) => {
@@ -428,6 +457,24 @@ t.test("a bulk retry completes a child's undoing after its parent is undone", as
   await client.retryTasks({ state: 'failed' });
   await cluster.advance('2h');
   t.same(log.slice(3), ['-meal', [[0, 'seat']], '-taxi']);
+});
+
+t.test("retention keeps a child's outstanding undoing, and what its retry needs", async (t) => {
+  const { cluster, client, log, broken } = await startFamily(t);
+  const listStates = async () => (await client.listTasks({})).map(({ undo }) => undo);
+  broken.add('taxi');
+  await client.cancel('main');
+  await cluster.advance('30d');
+  await client.purgeTasks(0);
+  t.same(await listStates(), ['outstanding']);
+
+  broken.clear();
+  await client.retryTasks({ undo: 'outstanding' });
+  await cluster.advance('1m');
+  t.equal(log.at(-1), '-taxi');
+
+  await cluster.advance('30d');
+  t.same([await listStates(), await client.listTasks({ kind: 'workflow' })], [[], []]);
 });
 
 t.test('a parent cannot be retried beside a child that is undone', async (t) => {

@@ -18,6 +18,7 @@ import type { QueuePatch } from '../../../src/model/queue.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { Cluster, handler, item, submit } from './helpers.js';
+import { Story } from './refusals/story.js';
 
 const WINDOW_MS = DEFAULT_LIMITS.retryWindowMs;
 const HOUR_MS = 3_600_000;
@@ -90,6 +91,29 @@ t.test('successes push out neither a failure nor a quiet queue', async (t) => {
   cluster.one({ type: 'retry', taskId: taskId('bad') }, 'ok');
   t.equal(getCounts(cluster).work?.failed, 0);
 });
+
+t.test(
+  'a task whose undoing is outstanding outlasts every limit, until it is deleted',
+  async (t) => {
+    const cluster = new Story().start('owed').append('owed', { kind: 'undoable', name: 'charge' });
+    cluster.accepts({ type: 'cancel', taskId: taskId('owed'), reason: '', force: true });
+    cluster.report('owed', 'cancelled');
+
+    /** Lets another task finish, and returns which of the two tasks outlast the next pass. */
+    const listKept = (id: string, waitMs: number, limits: Partial<Limits> = {}): string[] => {
+      sweep(cluster.start(id).end(id, 'succeeded').wait(waitMs), limits);
+      return ['owed', id].filter((each) => hasTask(cluster, each));
+    };
+    t.same(listKept('too-old', 2 * DEFAULT_LIMITS.taskRetentionMs), ['owed']);
+    t.same(listKept('too-many', WINDOW_MS, { maxFinishedTasks: 0 }), ['owed']);
+
+    cluster.start('too-large').end('too-large', 'succeeded');
+    sweep(cluster.accepts({ type: 'updateSettings', settings: { heapCapacityBytes: 100 } }));
+    t.same([hasTask(cluster, 'owed'), hasTask(cluster, 'too-large')], [true, false]);
+
+    t.notOk(hasTask(cluster.accepts(remove('owed')), 'owed'));
+  },
+);
 
 t.test('each queue and outcome has its own retention, of at least the retry window', async (t) => {
   const cluster = createCluster({ retention: { succeeded: 0, failed: 720 * HOUR_MS } });

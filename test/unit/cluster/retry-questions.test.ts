@@ -7,6 +7,7 @@ import {
   followsRetryAfter,
   getOpenPreemption,
   getShownAttempt,
+  getShownLimit,
   getStopCause,
   groupRuns,
   hasBegun,
@@ -96,7 +97,7 @@ t.test(
   'a loss adds an attempt, and counts unless it was prefetched or preceded a step',
   async (t) => {
     t.equal(attemptLimit(taskWith({ lostAttempts: 2 })), 5);
-    t.equal(attemptLimit({ maxAttempts: 3, lostAttempts: 2 }), 5);
+    t.equal(getShownLimit({ maxAttempts: 3, lostAttempts: 2, attempt: 1 }), 5);
 
     const count = (status: Fields<Task['status']>) =>
       countLosses(taskWith({ lostAttempts: 3, ...status }));

@@ -1,7 +1,7 @@
 /** The table of the Tasks page, in which the user can select rows for an action. */
 
 import { useMemo, useRef } from 'preact/hooks';
-import { attemptLimit, getShownAttempt } from '../../../model/attempts.js';
+import { getShownAttempt, getShownLimit } from '../../../model/attempts.js';
 import { summarizeError } from '../../../model/error-text.js';
 import { getCondition } from '../../../model/task-condition.js';
 import { UNDO_LABELS } from '../../../model/undo.js';
@@ -176,7 +176,7 @@ function AttemptAndDuration({ task }: CellProps) {
   return (
     <>
       <td class="effort" data-label="attempt">
-        {attempt > 0 && `${attempt} of ${attemptLimit(task)}`}
+        {attempt > 0 && `${attempt} of ${getShownLimit(task)}`}
       </td>
       <td class="effort" data-label="ran">
         {ms !== null && preciseDuration(ms)}

@@ -1,5 +1,5 @@
 import { useEffect, useState } from 'preact/hooks';
-import { attemptLimit, getShownAttempt, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
+import { getShownAttempt, getShownLimit, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
 import { pluralize } from '../../../model/counts.js';
 import { describeUnusedSignals } from '../../../model/history.js';
 import type { CheckpointView, TaskView } from '../../../protocol/schemas/tasks.js';
@@ -112,7 +112,7 @@ function summarize(task: TaskView, finishedSteps: number, rows: readonly TimeRow
   const times = listTimes(rows);
 
   const facts: string[] = [];
-  if (attempt > 0) facts.push(`attempt ${attempt} of ${attemptLimit(task)}`);
+  if (attempt > 0) facts.push(`attempt ${attempt} of ${getShownLimit(task)}`);
   if (finishedSteps > 0) facts.push(`${pluralize(finishedSteps, 'step')} finished`);
   if (times.length > 0) facts.push(`from ${formatDateTime(Math.min(...times))}`);
   return facts.join(', ');

@@ -11,7 +11,7 @@ import {
   findAncestorThatGaveUp,
   findWorkflowToCheck,
 } from '../../../../cluster/commands/history/given-up.js';
-import { checkTaskItself } from '../../../../cluster/commands/retry-checks.js';
+import { checkForcedCancel, checkTaskItself } from '../../../../cluster/commands/retry-checks.js';
 import { checkPermission } from '../../../../cluster/commands/table.js';
 import { ANY_TASK, matches } from '../../../../cluster/queries/pages.js';
 import type { Reader } from '../../../../cluster/queries/workflows.js';
@@ -124,7 +124,8 @@ function findOwnRefusal(
   // The rights come first, because the other refusals may quote the steps of another team's child.
   const rejection =
     checkPermission(rightsReader, withCaller(command, caller)) ??
-    checkTaskItself(createReader(selection), task, options);
+    checkTaskItself(createReader(selection), task, options) ??
+    checkForcedCancel(task);
   return rejection && describeRejection(rejection, { replica, command, caller });
 }
 

@@ -86,7 +86,7 @@ coverage: build ## run the quick tests under c8, and write .out/coverage/index.h
 		--include '{raft,system,storage,src}/**/*.ts' --exclude 'src/dashboard/**' --reports-dir .out/coverage \
 		--reporter text-summary --reporter html $(MAKE) --no-print-directory test
 
-check: build ## run the longer checks (TIER=ci, gate or rotation; SINCE=revision or ONLY='name name' selects parts; LIST=1 lists them)
+check: build ## run the longer checks (TIER=ci, gate or rotation; SINCE=revision or ONLY='name name' selects parts; MEMBER=name narrows a part; LIST=1 lists them)
 	@node dist/test/checks/main.js $(ONLY) $(if $(TIER),--tier $(TIER)) $(if $(SINCE),--since '$(SINCE)') \
 		$(if $(CANDIDATE),--candidate '$(CANDIDATE)') $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SHARD),--shard $(SHARD)) \
 		$(if $(NODE_RELEASE),--node $(NODE_RELEASE)) $(if $(FULL),--full) $(if $(AGAIN),--again) $(if $(LIST),--list) $(if $(SAVE),--save)

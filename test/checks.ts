@@ -13,7 +13,7 @@ export const listParts: ListParts = () => [
     tools: ['perl'],
   },
   {
-    name: 'quick',
+    name: 'quick-tests',
     what: 'The quick tests of `make test` pass.',
     tier: 'ci',
     guards: [ALL_PAGES],
@@ -28,11 +28,26 @@ export const listParts: ListParts = () => [
     env: { TAP_TIMEOUT: '400' },
   },
   {
-    name: 'workflows',
-    what: 'The workflows for GitHub Actions are valid.',
+    name: 'tooling',
+    what: 'The workflows for GitHub Actions are valid, and the runner of tap works.',
     tier: 'ci',
-    command: ['actionlint'],
-    tools: ['actionlint'],
+    members: [
+      {
+        name: 'github-actions',
+        what: 'The workflows for GitHub Actions are valid.',
+        command: ['actionlint'],
+        tools: ['actionlint'],
+      },
+      {
+        name: 'tap-runner',
+        what: 'The runner of tap finds the files of `make test`, and runs a source file and a compiled file.',
+        command: [
+          'bash',
+          '-c',
+          'diff <(npx --no-install tap list | sort) <(ls dist/groups/*.test.js | sort) && npx --no-install tap test/install/lock.test.ts dist/test/exact-tap.test.js',
+        ],
+      },
+    ],
   },
   {
     name: 'slow-cases',

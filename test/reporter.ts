@@ -22,7 +22,7 @@ export const LEFT_OUT = {
   integrationFiles: 'files for `make check ONLY=integration`',
   slowTests: 'tests for `make check ONLY=slow-cases`',
   slowFiles: 'files for `make check ONLY=slow-cases`',
-  e2eFiles: 'files for `make check ONLY=e2e` and the other parts named `e2e-*`',
+  e2eFiles: 'files for `make check ONLY=e2e` and `make check ONLY=e2e-extended`',
   longFiles: 'files for other parts of `make check`',
 } as const;
 

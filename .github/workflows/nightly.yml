@@ -12,7 +12,7 @@ jobs:
   # The rotation. Each machine has a sixth of all parts, and runs those that have waited longest.
   nightly:
     runs-on: ubuntu-latest
-    timeout-minutes: 300
+    timeout-minutes: 360
     strategy:
       fail-fast: false
       matrix:

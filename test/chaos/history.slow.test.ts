@@ -5,7 +5,7 @@
 import t from '../exact-tap.js';
 import { runHistory } from './history.js';
 
-/** This short form has two faults. `make check ONLY=history` runs all faults. */
+/** This short form has two faults. `make check ONLY=linearizability MEMBER=faults` runs all faults. */
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const LIMIT_MS = 200_000;
 t.setTimeout(LIMIT_MS + 100_000);

@@ -2,7 +2,7 @@
 import t from '../exact-tap.js';
 import { MAX_GROWTH_MIB, runHostile } from './hostile.js';
 
-// Fixed, because not every seed meets each status. `make check ONLY=hostile` tries other seeds.
+// Fixed, because not every seed meets each status. `make check ONLY=bad-input MEMBER=random-requests` tries other seeds.
 const seed = Number(process.env['SEED'] ?? 1);
 const count = Number(process.env['VISITS'] ?? 1500);
 t.setTimeout(300_000 + count * 50);

@@ -8,7 +8,7 @@ import { PINNED_NODE } from '../../src/installer/runtime.js';
 import { fetchNode } from '../support/fetch-node.js';
 import { packageRoot } from '../support/package-root.js';
 import { DIRTY, describeHead, listChanges, listCommitsFrom } from './git.js';
-import { type Part, TIERS } from './part.js';
+import { changeMembers, listMembers, type Member, type Part, TIERS } from './part.js';
 import { CheckRecord } from './record.js';
 import { type Job, runParts, runRotation } from './run.js';
 import { readFoundSeeds, withFoundSeeds } from './seeds.js';
@@ -22,12 +22,11 @@ const OWN_NODE_RELEASE = Number.parseInt(process.versions.node, 10);
 const SERVER_NODE_RELEASE = Number.parseInt(PINNED_NODE.version, 10);
 
 /** These variables narrow or change many parts. */
-const COMMON_VARIABLES = 'ARGS TAP_GREP TEST_ENGINE TEST_FIREWALL SEED FIRST_SEED ROUNDS'.split(
-  ' ',
-);
+const COMMON_VARIABLES =
+  'MEMBER ARGS TAP_GREP TEST_ENGINE TEST_FIREWALL SEED FIRST_SEED ROUNDS'.split(' ');
 /** A part may call make or this command again, which must not inherit the choices of this run. */
 const RUNNER_VARIABLES =
-  'PART_REPORT MAKEFLAGS ONLY TIER SINCE CANDIDATE MINUTES SHARD FULL ARGS FILES'.split(' ');
+  'PART_REPORT MAKEFLAGS ONLY MEMBER TIER SINCE CANDIDATE MINUTES SHARD FULL ARGS FILES'.split(' ');
 
 const { values, positionals: names } = parseArgs({
   allowPositionals: true,
@@ -51,7 +50,9 @@ const isRotation = values.tier === 'rotation';
 const isAboutRelease = values.save || values.report || values.require;
 
 const write = (text: string): void => void process.stdout.write(text);
-const takesSeeds = (part: Part): boolean => part.seeds !== undefined || part.fuzzing !== undefined;
+const isSeeded = ({ seeds, fuzzing }: Member): boolean =>
+  seeds !== undefined || fuzzing !== undefined;
+const takesSeeds = (part: Part): boolean => listMembers(part).some(isSeeded);
 
 function refuse(message: string): never {
   process.stderr.write(`error: ${message}\n`);
@@ -66,7 +67,9 @@ function checkArguments(): void {
   const selections = [names[0], tier, since, isAboutRelease].filter(Boolean);
   if (selections.length > 1) refuse('give only one of ONLY, TIER, SINCE and SAVE');
 
-  if (process.env['ARGS'] && names.length !== 1) refuse('ARGS needs exactly one part in ONLY');
+  for (const variable of ['MEMBER', 'ARGS'])
+    if (process.env[variable] && names.length !== 1)
+      refuse(`${variable} needs exactly one part in ONLY`);
   if (candidate !== undefined && tier !== 'gate') refuse('CANDIDATE needs TIER=gate');
   if (minutes !== undefined && !(isRotation && Number(minutes) > 0))
     refuse('MINUTES is the budget of the rotation, as in TIER=rotation MINUTES=60');
@@ -88,13 +91,27 @@ function openRecord(): CheckRecord {
   return new CheckRecord(localFile, join(root, 'test/checks/records'), version);
 }
 
+/** Leaves only the member that MEMBER names. ARGS and SEEDS need this, because each suits one program. */
+function chooseMember(part: Part): Part {
+  const { MEMBER, ARGS, SEEDS } = process.env;
+  if (!('members' in part))
+    return MEMBER ? refuse(`${part.name} has no members. Leave out MEMBER`) : part;
+  if (!MEMBER && !ARGS && !SEEDS) return part;
+
+  const chosen = part.members.find(({ name }) => name === MEMBER);
+  if (chosen !== undefined) return { ...part, members: [chosen] };
+
+  const choices = part.members.map(({ name }) => name).join(', ');
+  return refuse(`set MEMBER to one of the members of ${part.name}: ${choices}`);
+}
+
 function findNamedParts(all: readonly Part[]): Part[] {
   const named = names.map(
     (name) =>
       all.find((part) => part.name === name) ??
       refuse(`no part is called ${name}. To see all parts, run make check LIST=1`),
   );
-  if (process.env['SEEDS'] && !named.some(takesSeeds))
+  if (process.env['SEEDS'] && !named.map(chooseMember).some(takesSeeds))
     refuse(`${names.join(', ')} takes no SEEDS. To run one test file with it, use make test-file`);
   return named;
 }
@@ -112,18 +129,18 @@ function selectParts(all: readonly Part[]): readonly Part[] {
   return takesAll ? all : all.filter((part) => part.tier === (tier ?? 'ci'));
 }
 
-/** Applies the found seeds, and SEEDS and ARGS, with which a person replays or narrows a part. */
-function customize(declared: Part): Part {
+/** Applies SEEDS and ARGS, with which a person replays or narrows a member. */
+function customize(declared: Member): Member {
   const { SEEDS, ARGS = '' } = process.env;
-  const part: Part = {
-    ...withFoundSeeds(declared, readFoundSeeds(FOUND_SEEDS)),
+  const member: Member = {
+    ...declared,
     command: [...declared.command, ...(ARGS.match(/\S+/g) ?? [])],
   };
-  if (!SEEDS || !takesSeeds(part)) return part;
+  if (!SEEDS || !isSeeded(member)) return member;
   return {
-    ...part,
+    ...member,
     seeds: SEEDS,
-    ...(part.fuzzing && { fuzzing: { ...part.fuzzing, minutes: 0 } }),
+    ...(member.fuzzing && { fuzzing: { ...member.fuzzing, minutes: 0 } }),
   };
 }
 
@@ -142,19 +159,21 @@ function findNode(release: number): { folder: string; version: string } {
   return { folder, version: printed.trim().replace(/^v/, '') };
 }
 
-function createJob(part: Part, fullParts: readonly Part[]): Job {
+function createJob(declared: Part, fullParts: readonly Part[]): Job {
+  const part = withFoundSeeds(chooseMember(declared), readFoundSeeds(FOUND_SEEDS));
   const node = findNode(chooseNodeRelease(part));
-  const isSmall = !fullParts.some((full) => isDeepStrictEqual(full, part));
+  const isSmall = !fullParts.some((full) => isDeepStrictEqual(full, declared));
 
-  const variables = [...COMMON_VARIABLES, ...(part.variables ?? [])];
-  if (takesSeeds(part)) variables.push('SEEDS');
-  const narrowedBy = variables
+  const ownVariables = listMembers(part).flatMap((member) => member.variables ?? []);
+  const variables = new Set([...COMMON_VARIABLES, ...ownVariables]);
+  if (takesSeeds(part)) variables.add('SEEDS');
+  const narrowedBy = [...variables]
     .filter((name) => process.env[name])
     .map((name) => `${name}='${process.env[name]}'`)
     .join(' ');
 
   return {
-    part: customize(part),
+    part: changeMembers(part, customize),
     nodeFolder: node.folder,
     setup: { node: node.version, ...(isSmall && { isSmall }), ...(narrowedBy && { narrowedBy }) },
   };

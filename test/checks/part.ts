@@ -1,4 +1,4 @@
-/** How a check declares itself. Each folder of tests lists its parts in a file named `checks.ts`. */
+/** How a check declares itself. The parts are listed beside their tests, in files named `checks.ts`. */
 
 /**
  * When a part runs: on every push (`ci`), once on each release candidate (`gate`), or when the part
@@ -7,33 +7,20 @@
 export const TIERS = ['ci', 'gate', 'rotation'] as const;
 export type Tier = (typeof TIERS)[number];
 
+export type Command = readonly [program: string, ...args: string[]];
+
 /**
- * One part of `make check`. A part is a program that runs in the package's folder, prints its seeds,
- * and exits with 0 if it has passed.
+ * One part of `make check`, which has one outcome in the record. A part either lists its members,
+ * which run in turn, or has the fields of its only member.
  */
-export interface Part {
+export type Part = PartHeading & (Member | { readonly members: readonly Member[] });
+
+export interface PartHeading {
   /** `make check ONLY=name` runs this part alone. */
   readonly name: string;
   /** What the part shows, in one sentence. */
   readonly what: string;
   readonly tier: Tier;
-  /**
-   * The folders and files that are this part's subject, such as `src/worker/volumes`. After a change
-   * in one of them, or in a file that the command names, `make check SINCE=revision` runs the part.
-   * A folder does not include its Markdown pages, so name a page by itself, or use `ALL_PAGES`.
-   * Only the parts of the tier `ci` can omit this field, because they concern every change of code.
-   */
-  readonly guards?: readonly string[];
-  /** The program and its arguments. */
-  readonly command: readonly [program: string, ...args: string[]];
-  readonly env?: Readonly<Record<string, string>>;
-  /** What the machine must have, in the terms of tools.ts. Without one of these, the part is skipped. */
-  readonly tools?: readonly string[];
-  /**
-   * What only some of the part's tests need. Without one of these tools, the other tests still run,
-   * but the part is recorded as skipped.
-   */
-  readonly toolsOfSomeTests?: readonly string[];
   /** The release of Node.js that this part always uses, such as 26. */
   readonly nodeRelease?: number;
   /**
@@ -41,16 +28,51 @@ export interface Part {
    * time with the lowest priority, so its verdict must not depend on its speed.
    */
   readonly runsBeside?: string;
-  /** Further environment variables with which a person can narrow or change this part. */
+}
+
+/** A program that runs in the package's folder, prints its seeds, and exits with 0 if it has passed. */
+export interface Member {
+  /** `make check ONLY=part MEMBER=name` runs this member alone. */
+  readonly name: string;
+  /** What the member shows, in one sentence. */
+  readonly what: string;
+  /**
+   * The folders and files that are the subject, such as `src/worker/volumes`. After a change
+   * in one of them, or in a file that the command names, `make check SINCE=revision` runs the part.
+   * A folder does not include its Markdown pages, so name a page by itself, or use `ALL_PAGES`.
+   * Only the parts of the tier `ci` can omit this field, because they concern every change of code.
+   */
+  readonly guards?: readonly string[];
+  readonly command: Command;
+  readonly env?: Readonly<Record<string, string>>;
+  /** What the machine must have, in the terms of tools.ts. Without one of these, the member is skipped. */
+  readonly tools?: readonly string[];
+  /**
+   * What only some of the tests need. Without one of these tools, the other tests still run,
+   * but the part is recorded as skipped.
+   */
+  readonly toolsOfSomeTests?: readonly string[];
+  /** Further environment variables with which a person can narrow or change this member. */
   readonly variables?: readonly string[];
-  /** The fixed seeds that the part gets in the variable SEEDS, such as `1..120`. */
+  /** The fixed seeds that the program gets in the variable SEEDS, such as `1..120`. */
   readonly seeds?: string;
   /**
-   * Makes the part a fuzzer. The runner first repeats the seeds that have failed before. It then
+   * Makes the member a fuzzer. The runner first repeats the seeds that have failed before. It then
    * starts the command again and again with new seeds, until the minutes are over.
    */
   readonly fuzzing?: { readonly minutes: number; readonly seedsPerRound: number };
 }
+
+export const listMembers = (part: Part): readonly Member[] =>
+  'members' in part ? part.members : [part];
+
+/** Returns a copy of a part in which each member has been changed. */
+export const changeMembers = (part: Part, change: (member: Member) => Member): Part =>
+  'members' in part ? { ...part, members: part.members.map(change) } : { ...part, ...change(part) };
+
+/** Names a member among the members of all parts, as in `simulation/disks` or `soak`. */
+export const getFullName = (part: Part, member: Member): string =>
+  'members' in part ? `${part.name}/${member.name}` : part.name;
 
 /** In `guards`, this stands for every page of the documentation. */
 export const ALL_PAGES = '*.md';
@@ -83,7 +105,7 @@ export const CANNOT_RUN = 77;
 export const runTests = (
   files: readonly string[],
   { timeoutMinutes = 15, concurrency = 1 } = {},
-): Part['command'] => [
+): Command => [
   'node',
   '--enable-source-maps',
   '--test',
@@ -94,7 +116,7 @@ export const runTests = (
 ];
 
 /** Returns the command that runs a program in `test/`, as in `runProgram('chaos/aging', '8')`. */
-export const runProgram = (file: string, ...args: string[]): Part['command'] => [
+export const runProgram = (file: string, ...args: string[]): Command => [
   'node',
   `dist/test/${file}.js`,
   ...args,

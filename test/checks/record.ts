@@ -17,7 +17,7 @@ import { basename, dirname, join } from 'node:path';
 
 /** How a part was run. */
 export interface Setup {
-  /** The version of Node.js, such as `24.21.0`. Some records lack this field. */
+  /** The version of Node.js, such as `24.21.0`. */
   readonly node?: string;
   /** Set if the part has a full size, and ran at its usual size. */
   readonly isSmall?: true;
@@ -29,7 +29,7 @@ export interface Run extends Setup {
   readonly part: string;
   /** The version in package.json. */
   readonly release: string;
-  /** See `describeHead`. Some records lack this field. */
+  /** See `describeHead`. */
   readonly commit?: string;
   /** An ISO 8601 date. */
   readonly startedAt: string;
@@ -74,8 +74,7 @@ export class CheckRecord {
         release: basename(name, '.json'),
       })),
     );
-    // The local file can also have runs from before the record named releases. Those were saved.
-    const local = readRuns(localFile).filter((run) => run.release !== undefined);
+    const local = readRuns(localFile);
     const distinct = new Map(
       [...saved, ...local].map((run) => [`${run.startedAt} ${run.part}`, run]),
     );

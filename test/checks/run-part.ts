@@ -1,10 +1,10 @@
-/** Runs the command of one part, and decides what the part has shown. */
+/** Runs the commands of one part, and decides what the part has shown. */
 import { spawn, spawnSync } from 'node:child_process';
 import { delimiter } from 'node:path';
 import { SKIPPED_HEADING } from '../reporter.js';
 import { lacksRequiredTool } from '../required-tools.js';
 import { packageRoot } from '../support/package-root.js';
-import { CANNOT_RUN, type Part } from './part.js';
+import { CANNOT_RUN, getFullName, type Member, type Part } from './part.js';
 import type { Run } from './record.js';
 import { keepFailedSeeds, planRounds } from './seeds.js';
 import { hasTool } from './tools.js';
@@ -12,6 +12,7 @@ import { hasTool } from './tools.js';
 /** The summary of the tests and the list of failed seeds are within this end of a part's output. */
 const TAIL_CHARACTERS = 100_000;
 const MAX_PRINTED_SEEDS = 20;
+const WORST_FIRST = ['failed', 'skipped', 'passed'] as const;
 
 export interface PartOptions {
   readonly write: (text: string) => void;
@@ -26,6 +27,7 @@ export interface PartOptions {
 }
 
 export type Verdict = Pick<Run, 'outcome' | 'why' | 'seeds' | 'skippedTests'>;
+type MemberVerdict = Verdict & { readonly name: string };
 
 /** A skip counts as a failure if its reason names a tool that CI has installed. */
 const skip = (why: string): Verdict => ({
@@ -36,23 +38,65 @@ const skip = (why: string): Verdict => ({
 const listMissing = (tools: readonly string[] = []): string =>
   tools.filter((tool) => !hasTool(tool)).join(', ');
 
-/** Returns null after an interruption, because the part's exit code then says nothing. */
+/**
+ * Runs all members of a part, even after one of them has failed. Returns null after an interruption,
+ * because an exit code then says nothing.
+ */
 export async function runPart(part: Part, options: PartOptions): Promise<Verdict | null> {
+  if (!('members' in part)) return runMember(part, part.name, options);
+
+  const verdicts: MemberVerdict[] = [];
+  for (const member of part.members) {
+    const fullName = getFullName(part, member);
+    options.write(`\n--- ${fullName}: ${member.what}\n`);
+    const verdict = await runMember(member, fullName, options);
+    if (verdict === null) return null;
+
+    options.write(`--- ${fullName}: ${verdict.outcome}\n`);
+    verdicts.push({ ...verdict, name: member.name });
+  }
+  return combine(verdicts);
+}
+
+/** A part has the worst outcome of its members, so it has passed only if all of them have passed. */
+function combine(verdicts: readonly MemberVerdict[]): Verdict {
+  const outcomes = verdicts.map(({ outcome }) => outcome);
+  const outcome = WORST_FIRST.find((each) => outcomes.includes(each)) ?? 'skipped';
+
+  const joinByMember = (field: 'why' | 'seeds'): string =>
+    verdicts.flatMap((each) => (each[field] ? `${each.name}: ${each[field]}` : [])).join('; ');
+  const why = joinByMember('why');
+  const seeds = joinByMember('seeds');
+  const skippedTests = verdicts.flatMap((each) => each.skippedTests ?? []);
+
+  return {
+    outcome,
+    ...(why !== '' && { why }),
+    ...(seeds !== '' && { seeds }),
+    ...(skippedTests.length > 0 && { skippedTests }),
+  };
+}
+
+async function runMember(
+  member: Member,
+  fullName: string,
+  options: PartOptions,
+): Promise<Verdict | null> {
   const { write, now, foundSeedsFile, interruption } = options;
-  const missing = listMissing(part.tools);
+  const missing = listMissing(member.tools);
   if (missing !== '') return skip(`this machine lacks ${missing}`);
 
   let verdict = skip('the fuzzer has neither seeds nor minutes');
   const usedSeeds: string[] = [];
-  for (const { seeds, hasNewSeeds } of planRounds(part, now)) {
+  for (const { seeds, hasNewSeeds } of planRounds(member, now)) {
     if (seeds !== undefined) write(`SEEDS=${seeds}\n`);
-    const ending = await execute(part, seeds, options);
+    const ending = await execute(member, seeds, options);
     if (interruption.aborted) return null;
 
     usedSeeds.push(...(seeds === undefined ? ending.printedSeeds : [seeds]));
-    verdict = judge(part, ending);
+    verdict = judge(member, ending);
     if (verdict.outcome === 'failed' && hasNewSeeds && seeds !== undefined) {
-      const kept = keepFailedSeeds(foundSeedsFile, part, seeds, ending.stdout);
+      const kept = keepFailedSeeds(foundSeedsFile, fullName, seeds, ending.stdout);
       write(`=== These seeds are now in found-seeds.json, which you should commit: ${kept}\n`);
     }
     if (verdict.outcome !== 'passed') break;
@@ -69,13 +113,13 @@ interface Ending {
   readonly printedSeeds: Set<string>;
 }
 
-function execute(part: Part, seeds: string | undefined, options: PartOptions): Promise<Ending> {
+function execute(member: Member, seeds: string | undefined, options: PartOptions): Promise<Ending> {
   const { write, nodeFolder, interruption } = options;
-  const [program, ...args] = part.command;
+  const [program, ...args] = member.command;
   const PATH = `${nodeFolder}${delimiter}${process.env['PATH']}`;
   const child = spawn(program, args, {
     cwd: packageRoot(),
-    env: { ...process.env, ...part.env, PATH, SEEDS: seeds },
+    env: { ...process.env, ...member.env, PATH, SEEDS: seeds },
     stdio: ['ignore', 'pipe', 'pipe'],
   });
 
@@ -113,12 +157,12 @@ function terminateTree(pid: number): void {
   for (const child of stdout?.match(/\d+/g) ?? []) terminateTree(Number(child));
 }
 
-function judge(part: Part, { exit, stdout, stderr }: Ending): Verdict {
+function judge(member: Member, { exit, stdout, stderr }: Ending): Verdict {
   if (exit === CANNOT_RUN) return skip(stderr.trimEnd().split('\n').at(-1) ?? '');
   if (exit !== 0)
     return { outcome: 'failed', why: typeof exit === 'number' ? `exit code ${exit}` : exit };
 
-  const missing = listMissing(part.toolsOfSomeTests);
+  const missing = listMissing(member.toolsOfSomeTests);
   if (missing !== '') return skip(`only some tests ran, because this machine lacks ${missing}`);
 
   const skippedTests = readSkippedTests(stdout);

@@ -9,19 +9,29 @@ import { dirname, join } from 'node:path';
 import t, { type Test } from '../exact-tap.js';
 import { SKIPPED_HEADING } from '../reporter.js';
 import { describeHead, listChanges, listCommitsFrom } from './git.js';
-import { CANNOT_RUN, type Part } from './part.js';
+import { CANNOT_RUN, type Member, type Part, type PartHeading } from './part.js';
 import { CheckRecord, type Run, type Setup } from './record.js';
 import { type RunOptions, runParts, runRotation } from './run.js';
 import { readFoundSeeds, withFoundSeeds } from './seeds.js';
 import { sortByWait } from './select.js';
 import { judgeRelease } from './status.js';
 
-const part = (name: string, script: string, more: Partial<Part> = {}): Part => ({
+const part = (
+  name: string,
+  script: string,
+  more: Partial<PartHeading & Member> = {},
+): PartHeading & Member => ({
   name,
   what: 'a part',
   tier: 'ci',
   command: ['sh', '-c', script],
   ...more,
+});
+const merge = (name: string, ...members: Member[]): Part => ({
+  name,
+  what: 'a part with members',
+  tier: 'ci',
+  members,
 });
 const FAIL = 'exit 3';
 
@@ -125,6 +135,53 @@ t.test('a part that this machine cannot run is skipped with its reason', async (
   t.match(output, /\npassed {3}four, \d+ s\n1 passed, 0 failed, 3 skipped\n$/);
 });
 
+t.test('all members of a part run, and the part has the worst of their outcomes', async (t) => {
+  const { run, openRecord } = createRunner(t);
+  const good = part('good', 'echo "$COLOR $SEEDS"', { env: { COLOR: 'red' }, seeds: '1..3' });
+  const unfit = part('unfit', FAIL, { tools: ['tape'] });
+  const { isGood, output } = await run([
+    merge('broken', part('first', FAIL), unfit, part('second', 'exit 4'), good),
+    merge('partial', unfit, good),
+    merge('whole', good, part('plain', 'test -z "$COLOR$SEEDS"')),
+  ]);
+
+  t.equal(isGood, false);
+  t.equal(output.match(/^red 1\.\.3$/gm)?.length, 3);
+  t.match(output, /FAILED broken: .*\n.* add MEMBER=/);
+
+  const record = openRecord();
+  const lack = 'unfit: this machine lacks tape';
+  t.match(record.listRuns('broken'), [
+    { outcome: 'failed', why: `first: exit code 3; ${lack}; second: exit code 4` },
+  ]);
+  t.match(record.listRuns('partial'), [{ outcome: 'skipped', why: lack }]);
+  t.match(record.listRuns('whole'), [{ outcome: 'passed', seeds: 'good: 1..3' }]);
+});
+
+t.test(
+  'an interruption between members records nothing, and starts no further member',
+  async (t) => {
+    const { run, openRecord } = createRunner(t);
+    const { output } = await run([merge('both', part('one', 'echo interrupt'), part('two', ''))]);
+
+    t.notMatch(output, /both\/two/);
+    t.same(openRecord().listRuns('both'), []);
+  },
+);
+
+t.test('each member keeps and repeats its own found seeds', async (t) => {
+  const { run, foundSeedsFile } = createRunner(t);
+  const fuzzing = { minutes: 1, seedsPerRound: 1 };
+  const sim = merge('sim', part('bad', FAIL, { fuzzing }), part('good', '', { seeds: '1' }));
+  await run([sim]);
+
+  const found = readFoundSeeds(foundSeedsFile);
+  t.same(Object.keys(found), ['sim/bad']);
+
+  const { output } = await run([withFoundSeeds(sim, found)]);
+  t.same(output.match(/(?<=^SEEDS=).*/gm), [String(found['sim/bad']), '1']);
+});
+
 t.test('a part that lacks a required tool fails', async (t) => {
   const before = process.env['REQUIRED_TOOLS'] ?? '';
   t.teardown(() => {
@@ -149,9 +206,11 @@ t.test('tests that were skipped inside a part show in the record', async (t) => 
     return `echo '${text}'`;
   };
 
-  await run([part('some', print(2)), part('all', print(0))]);
+  const some = part('some', print(2));
+  await run([some, part('all', print(0)), merge('merged', some, part('other', ''))]);
   const skippedTests = ['a test: no tape drive'];
   t.match(openRecord().listRuns('some'), [{ outcome: 'passed', skippedTests }]);
+  t.match(openRecord().listRuns('merged'), [{ outcome: 'passed', skippedTests }]);
   t.match(openRecord().listRuns('all'), [{ outcome: 'skipped', why: skippedTests[0] }]);
 });
 

@@ -1,6 +1,6 @@
 /** Runs the selected parts, and records what each part has shown. */
 import { appendFileSync } from 'node:fs';
-import type { Part } from './part.js';
+import { changeMembers, listMembers, type Part } from './part.js';
 import { type CheckRecord, isPassOf, type Run, type Setup } from './record.js';
 import { type PartOptions, runPart } from './run-part.js';
 import { formatRerun } from './status.js';
@@ -82,7 +82,10 @@ async function runInBackground(jobs: readonly Job[], options: RunOptions): Promi
   const runs: (Run | null)[] = [];
   for (const job of jobs) {
     const output: string[] = [];
-    const part: Part = { ...job.part, command: ['nice', '-n', '19', ...job.part.command] };
+    const part = changeMembers(job.part, (member) => ({
+      ...member,
+      command: ['nice', '-n', '19', ...member.command],
+    }));
     runs.push(await runJob({ ...job, part }, { ...options, write: (text) => output.push(text) }));
     options.write(output.join(''));
   }
@@ -116,6 +119,8 @@ async function runJob({ part, setup, nodeFolder }: Job, options: RunOptions): Pr
   if (run.outcome === 'skipped') write(`=== SKIPPED ${part.name}: ${run.why}\n`);
   if (run.outcome === 'failed')
     write(`=== FAILED ${part.name}: ${run.why}. To run it again: ${formatRerun(run)}\n`);
+  if (run.outcome === 'failed' && listMembers(part).length > 1)
+    write('=== To run only one of its members, add MEMBER= and the name of that member.\n');
   return run;
 }
 

@@ -2,32 +2,34 @@
 import { randomInt } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { getSeeds } from '../sim/seeds.js';
-import type { Part } from './part.js';
+import { changeMembers, getFullName, type Member, type Part } from './part.js';
 
 /** Random seeds begin far above all fixed ranges. */
 const FIRST_RANDOM_SEED = 1_000_000;
 const LAST_RANDOM_SEED = 2_000_000_000;
 
-/** The contents of found-seeds.json: for the name of a part, the seeds that have found a fault. */
+/** The contents of found-seeds.json: for the full name of a member, the seeds that have found a fault. */
 export type FoundSeeds = Readonly<Record<string, readonly number[]>>;
 
 export const readFoundSeeds = (file: string): FoundSeeds => JSON.parse(readFileSync(file, 'utf8'));
 
-/** Adds the seeds that have found a fault to the part's fixed seeds. */
+/** Adds the seeds that have found a fault to the fixed seeds of a part's members. */
 export function withFoundSeeds(part: Part, found: FoundSeeds): Part {
-  const seeds = [part.seeds ?? [], found[part.name] ?? []].flat();
-  return seeds.length === 0 ? part : { ...part, seeds: seeds.join(',') };
+  return changeMembers(part, (member) => {
+    const seeds = [member.seeds ?? [], found[getFullName(part, member)] ?? []].flat();
+    return seeds.length === 0 ? member : { ...member, seeds: seeds.join(',') };
+  });
 }
 
-/** One start of a part's command. Only a fuzzer has more than one round. */
+/** One start of a member's command. Only a fuzzer has more than one round. */
 export interface Round {
   /** The value of SEEDS, such as `7,1084` or `83610275..83610294`. */
   readonly seeds: string | undefined;
   readonly hasNewSeeds: boolean;
 }
 
-/** Yields a part's rounds. Ask for each round only when the previous round has ended. */
-export function* planRounds({ seeds, fuzzing }: Part, now: () => number): Generator<Round> {
+/** Yields a member's rounds. Ask for each round only when the previous round has ended. */
+export function* planRounds({ seeds, fuzzing }: Member, now: () => number): Generator<Round> {
   if (fuzzing === undefined) return yield { seeds, hasNewSeeds: false };
   const { minutes, seedsPerRound } = fuzzing;
 
@@ -50,13 +52,18 @@ export function* planRounds({ seeds, fuzzing }: Part, now: () => number): Genera
  * The simulation prints a line such as `failed seeds: 17 (retries), 40 (deadlines)`. If the output
  * has no such line, for example after a crash, all seeds of the round are kept.
  */
-export function keepFailedSeeds(file: string, part: Part, seeds: string, stdout: string): number[] {
+export function keepFailedSeeds(
+  file: string,
+  fullName: string,
+  seeds: string,
+  stdout: string,
+): number[] {
   const line = /^failed seeds: (.*)$/m.exec(stdout)?.[1] ?? '';
   const named = Array.from(line.matchAll(/(\d+) \(/g), ([, seed]) => Number(seed));
   const failed = named.length > 0 ? named : getSeeds(seeds);
 
   const found = readFoundSeeds(file);
-  const kept = [...(found[part.name] ?? []), ...failed];
-  writeFileSync(file, `${JSON.stringify({ ...found, [part.name]: kept }, null, 2)}\n`);
+  const kept = [...(found[fullName] ?? []), ...failed];
+  writeFileSync(file, `${JSON.stringify({ ...found, [fullName]: kept }, null, 2)}\n`);
   return failed;
 }

@@ -3,7 +3,7 @@ import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { packageRoot } from '../support/package-root.js';
-import { ALL_PAGES, type ListParts, type Part, TIERS } from './part.js';
+import { ALL_PAGES, type ListParts, listMembers, type Part, TIERS } from './part.js';
 import type { CheckRecord } from './record.js';
 
 /**
@@ -29,12 +29,16 @@ export async function loadParts(size: 'usual' | 'full'): Promise<Part[]> {
 const PAGE = /\.md$|^llms\.txt$|^docs\//;
 
 /** Whether a part should run after a change of the file with this path. */
-export function concerns({ tier, guards = [], command }: Part, path: string): boolean {
+export function concerns(part: Part, path: string): boolean {
+  const guards = listMembers(part).flatMap((member) => member.guards ?? []);
   if (guards.includes(path)) return true;
   if (PAGE.test(path)) return guards.includes(ALL_PAGES);
 
-  const runsTheFile = command.includes(`dist/${path.replace(/\.ts$/, '.js')}`);
-  return tier === 'ci' || runsTheFile || guards.some((folder) => path.startsWith(`${folder}/`));
+  const compiled = `dist/${path.replace(/\.ts$/, '.js')}`;
+  const runsTheFile = listMembers(part).some(({ command }) => command.includes(compiled));
+  return (
+    part.tier === 'ci' || runsTheFile || guards.some((folder) => path.startsWith(`${folder}/`))
+  );
 }
 
 /**

@@ -1,6 +1,6 @@
 /** What `make check LIST=1` and `make pack` print about the parts and their record. */
 import { DIRTY } from './git.js';
-import type { Part } from './part.js';
+import { listMembers, type Part } from './part.js';
 import { type CheckRecord, getNodeRelease, type Run } from './record.js';
 
 const count = (n: number, noun: string): string => `${n} ${noun}${n === 1 ? '' : 's'}`;
@@ -50,12 +50,19 @@ function formatRow(part: Part, record: CheckRecord): string {
 
 const HEADING = 'PART                  TIER         TOOK  OUTCOME\n';
 
-/** Lists each part with its tier, its last duration and outcome, its purpose and its tools. */
+/** Lists each part with its tier, its last duration and outcome, its purpose, members and tools. */
 export function formatList(parts: readonly Part[], record: CheckRecord): string {
   const rows = parts.map((part) => {
-    const tools = [...(part.tools ?? []), ...(part.toolsOfSomeTests ?? [])];
-    const needs = tools.length === 0 ? '' : ` (needs ${tools.join(', ')})`;
-    return `${formatRow(part, record)}    ${part.what}${needs}\n`;
+    const members = listMembers(part);
+    const tools = new Set(
+      members.flatMap((each) => [...(each.tools ?? []), ...(each.toolsOfSomeTests ?? [])]),
+    );
+    const needs = tools.size === 0 ? '' : ` (needs ${[...tools].join(', ')})`;
+
+    const lines = [`${formatRow(part, record)}    ${part.what}${needs}\n`];
+    if (members.length > 1)
+      lines.push(`    Members: ${members.map(({ name }) => name).join(', ')}\n`);
+    return lines.join('');
   });
   return HEADING + rows.join('');
 }

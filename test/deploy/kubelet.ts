@@ -1,5 +1,5 @@
 /**
- * `make check ONLY=kubernetes`: builds the image, starts a real cluster of one node (kubelet-node.sh), and
+ * `make check ONLY=kubernetes-kubelet`: builds the image, starts a real cluster of one node (kubelet-node.sh), and
  * follows docs/operations/setup.md on it (kubelet-cases.ts).
  */
 import { spawn, spawnSync } from 'node:child_process';

@@ -2,11 +2,11 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import {
   ALL_PAGES,
+  type Command,
   type ListParts,
-  type Part,
+  type Member,
   PRODUCT,
   runTests,
-  type Tier,
 } from '../checks/part.js';
 import { DOCKER } from '../checks/tools.js';
 import { listTests } from '../suites.js';
@@ -31,7 +31,7 @@ const MISSION_FILES = [
   'e2e/tasks/sdk.test',
 ];
 
-/** The other files would take too long for one job on GitHub, so the longest have their own part. */
+/** The other files would take too long for one job on GitHub, so the longest are a member of their own. */
 const LONGEST_FILES = [
   'e2e/agent/agent.test',
   'e2e/agent/agent-directory.test',
@@ -61,7 +61,7 @@ const SHARED_FILES = readdirSync(join(packageRoot(), 'test/e2e'), { withFileType
   .map(({ name }) => `test/e2e/${name}`);
 const GUARDED = [...PRODUCT, 'python', 'test/engine', 'test/support', ...SHARED_FILES];
 
-const runInOwnTmp = (files: readonly string[]): Part['command'] => [
+const runInOwnTmp = (files: readonly string[]): Command => [
   'bash',
   'test/e2e/in-own-tmp.sh',
   ...runTests(files, { concurrency: 2 }),
@@ -73,10 +73,9 @@ function readsPages(file: string): boolean {
   return /\.md'|(pages|runbook)\.js'/.test(source);
 }
 
-const onPodman = (name: string, tier: Tier, names: readonly string[]): Part => ({
+const onPodman = (name: string, names: readonly string[]): Member => ({
   name,
   what: `These tests of containers pass on Podman: ${names.join(', ')}.`,
-  tier,
   guards: ['src/worker/executors/docker', 'test/engine'],
   command: runTests(
     names.map((test) => listFiles().find((file) => file.endsWith(`/${test}.test`)) ?? test),
@@ -96,46 +95,73 @@ export const listParts: ListParts = (size) => [
     toolsOfSomeTests: ['TEST_PYTHON'],
   },
   {
-    name: 'e2e-features',
-    what: 'The tests with real processes pass that are neither in `e2e` nor in `e2e-more`.',
+    name: 'e2e-extended',
+    what: 'The tests with real processes pass that `e2e` leaves out.',
     tier: 'gate',
-    guards: [...GUARDED, 'deploy', 'examples'],
-    command: runInOwnTmp(
-      listFiles().filter((file) => !MISSION_FILES.includes(file) && !LONGEST_FILES.includes(file)),
-    ),
-    env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
-    toolsOfSomeTests: [...DOCKER, 'chromium', 'nginx', 'traefik', 'postgres', 'TEST_PYTHON'],
-  },
-  {
-    name: 'e2e-more',
-    what: 'The longest tests with real processes pass, which `e2e` leaves out.',
-    tier: 'gate',
-    guards: GUARDED,
-    command: runInOwnTmp(LONGEST_FILES),
-    env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
-    toolsOfSomeTests: [...DOCKER, 'postgres', 'TEST_PYTHON'],
+    members: [
+      {
+        name: 'shorter',
+        what: 'The tests with real processes pass that are neither in `e2e` nor among the longest.',
+        guards: [...GUARDED, 'deploy', 'examples'],
+        command: runInOwnTmp(
+          listFiles().filter(
+            (file) => !MISSION_FILES.includes(file) && !LONGEST_FILES.includes(file),
+          ),
+        ),
+        env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
+        toolsOfSomeTests: [...DOCKER, 'chromium', 'nginx', 'traefik', 'postgres', 'TEST_PYTHON'],
+      },
+      {
+        name: 'longest',
+        what: 'The longest tests with real processes pass, which `e2e` leaves out.',
+        guards: GUARDED,
+        command: runInOwnTmp(LONGEST_FILES),
+        env: { TAP_TIMEOUT: '400', LONG: size(0, 1) },
+        toolsOfSomeTests: [...DOCKER, 'postgres', 'TEST_PYTHON'],
+      },
+    ],
   },
   {
     name: 'pages',
-    what: 'The commands and the code in the pages work. These tests are also in the three e2e parts.',
+    what: 'The commands and the code in the pages work.',
     tier: 'rotation',
-    guards: [ALL_PAGES],
-    command: runTests(listFiles().filter(readsPages), { concurrency: 2 }),
-    env: { TAP_TIMEOUT: '400' },
-    toolsOfSomeTests: [...DOCKER, 'TEST_PYTHON'],
+    members: [
+      {
+        name: 'e2e-files',
+        what: 'The tests pass that read pages. They are also in `e2e` and `e2e-extended`, which a changed page does not select.',
+        guards: [ALL_PAGES],
+        command: runTests(listFiles().filter(readsPages), { concurrency: 2 }),
+        env: { TAP_TIMEOUT: '400' },
+        toolsOfSomeTests: [...DOCKER, 'TEST_PYTHON'],
+      },
+      {
+        name: 'backups-guide',
+        what: 'The commands of the guide to backups in a store work as they are written.',
+        guards: ['src/backups', 'src/manager/backups', ALL_PAGES],
+        command: runTests(['e2e/backups/guide.long']),
+        tools: ['garage', 'age-keygen'],
+      },
+    ],
   },
-  onPodman('podman', 'rotation', ['containers', 'instances', 'images', 'engine-options']),
-  onPodman('podman-more', 'gate', [
-    'contract',
-    'stopped-containers',
-    'engine-stops',
-    'health-commands',
-    'exclusive',
-    'exec',
-    'service-config',
-    'services/volumes',
-    'backups/volumes',
-    'volume-owners',
-    'usage',
-  ]),
+  {
+    name: 'podman',
+    what: 'The tests of containers pass on Podman.',
+    tier: 'gate',
+    members: [
+      onPodman('basics', ['containers', 'instances', 'images', 'engine-options']),
+      onPodman('features', [
+        'contract',
+        'stopped-containers',
+        'engine-stops',
+        'health-commands',
+        'exclusive',
+        'exec',
+        'service-config',
+        'services/volumes',
+        'backups/volumes',
+        'volume-owners',
+        'usage',
+      ]),
+    ],
+  },
 ];

@@ -11,17 +11,22 @@ export const listParts: ListParts = () => [
     nodeRelease: 20,
   },
   {
-    name: 'tutorial',
-    what: 'docs/tutorial.md is followed with the packed file, and prints what the page shows.',
+    name: 'package',
+    what: 'The packed file can be installed, and the tutorial works with that file.',
     tier: 'gate',
-    guards: ['src/cli', 'src/terminal', 'docs/tutorial.md'],
-    command: runTests(['install/tutorial.long']),
-  },
-  {
-    name: 'install',
-    what: 'The packed file is installed and used on each supported release of Node.js.',
-    tier: 'gate',
-    guards: ['src/build', 'package.json', 'package-lock.json', 'test/install'],
-    command: runProgram('install/main'),
+    members: [
+      {
+        name: 'tutorial',
+        what: 'docs/tutorial.md is followed with the packed file, and prints what the page shows.',
+        guards: ['src/cli', 'src/terminal', 'docs/tutorial.md'],
+        command: runTests(['install/tutorial.long']),
+      },
+      {
+        name: 'install',
+        what: 'The packed file is installed and used on each supported release of Node.js.',
+        guards: ['src/build', 'package.json', 'package-lock.json', 'test/install'],
+        command: runProgram('install/main'),
+      },
+    ],
   },
 ];

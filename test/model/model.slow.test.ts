@@ -1,5 +1,5 @@
 /**
- * The shortest model check of Raft. For longer runs, use `make check ONLY=model`. A "world" is one
+ * The shortest model check of Raft. For longer runs, use `make check ONLY=raft-model-check`. A "world" is one
  * state of all servers and their messages. A "family" is a starting point, from which the checker
  * explores every world within a budget, such as two elections and one crash. A bug is planted
  * either in the "shell", which is the code around the Raft core, or inside the core itself.

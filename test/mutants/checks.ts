@@ -1,19 +1,30 @@
-import { type ListParts, runProgram } from '../checks/part.js';
+import { type ListParts, runProgram, runTests } from '../checks/part.js';
 
 export const listParts: ListParts = () => [
   {
     name: 'mutants',
-    what: 'Known bugs are put back one at a time, and a test or checker detects each bug.',
+    what: 'The tests and checkers notice bugs that were planted in the product.',
     tier: 'rotation',
-    guards: ['test/mutants', 'test/sim/checkers'],
-    command: runProgram('mutants/main'),
-  },
-  {
-    name: 'generated-faults',
-    what: 'The tests of eight subjects notice most faults of a sample that nobody has chosen.',
-    tier: 'rotation',
-    guards: ['test/mutants/generated'],
-    // The goal is 80 % of the faults that change behaviour, but the program also counts the others.
-    command: runProgram('mutants/generated/main', '--count=50', '--jobs=2', '--min-percent=65'),
+    members: [
+      {
+        name: 'known-bugs',
+        what: 'Known bugs are put back one at a time, and a test or checker detects each bug.',
+        guards: ['test/mutants', 'test/sim/checkers'],
+        command: runProgram('mutants/main'),
+      },
+      {
+        name: 'generated',
+        what: 'The tests of eight subjects notice most faults of a sample that nobody has chosen.',
+        guards: ['test/mutants/generated'],
+        // The goal is 80 % of the faults that change behaviour, but the program also counts the others.
+        command: runProgram('mutants/generated/main', '--count=50', '--jobs=2', '--min-percent=65'),
+      },
+      {
+        name: 'real-processes',
+        what: 'The checks with real processes notice bugs that were planted in the managers.',
+        guards: ['test/chaos', 'test/history'],
+        command: runTests(['chaos/planted.long']),
+      },
+    ],
   },
 ];

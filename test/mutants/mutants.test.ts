@@ -1,5 +1,5 @@
 /**
- * Tests the mutation harness. `make check ONLY=mutants` runs all mutants. A mutant is a planted
+ * Tests the mutation harness. `make check ONLY=mutants MEMBER=known-bugs` runs all mutants. A mutant is a planted
  * bug, written as `mutant(id, why, file, find, replace, ...checkers)`. A checker, such as a unit
  * test, "kills" the mutant by failing. If all checkers stay green, the mutant survives.
  */
@@ -45,7 +45,7 @@ slow.test(
   'a few mutants are killed by the checkers they name, and the same checkers are green without them',
   { timeout: 240_000 },
   async (t) => {
-    // Skip the simulation, which is slow. `make check ONLY=mutants` runs it.
+    // Skip the simulation, which is slow. `make check ONLY=mutants MEMBER=known-bugs` runs it.
     const few = FEW.map((id) => MUTANTS.find((mutant) => mutant.id === id) as Mutant).map(
       (chosen) => ({
         ...chosen,

@@ -13,22 +13,27 @@ const TOOLS = ['root', 'ip', 'nft'];
 
 export const listParts: ListParts = (size) => [
   {
-    name: 'names',
-    what: 'A majority of real managers has a leader, although addresses change, names are slow, wrong or absent, and ports are blocked.',
+    name: 'host-names',
+    what: 'Managers and clients cope with host names that are slow, wrong or absent.',
     tier: 'rotation',
-    guards: GUARDS,
-    command: runProgram('names/main'),
-    seeds: `1..${size(30, 60)}`,
-    tools: TOOLS,
-    variables: ['BUILD'],
-  },
-  {
-    name: 'names-stories',
-    what: 'Managers say why they cannot connect, and commands and the Python client work with slow and dead names.',
-    tier: 'rotation',
-    guards: [...GUARDS, 'python/quorate/client'],
-    command: runProgram('names/main', 'stories'),
-    tools: [...TOOLS, 'python3'],
-    variables: ['BUILD'],
+    members: [
+      {
+        name: 'random-faults',
+        what: 'A majority of real managers has a leader, although addresses change, names are slow, wrong or absent, and ports are blocked.',
+        guards: GUARDS,
+        command: runProgram('names/main'),
+        seeds: `1..${size(30, 60)}`,
+        tools: TOOLS,
+        variables: ['BUILD'],
+      },
+      {
+        name: 'stories',
+        what: 'Managers say why they cannot connect, and commands and the Python client work with slow and dead names.',
+        guards: [...GUARDS, 'python/quorate/client'],
+        command: runProgram('names/main', 'stories'),
+        tools: [...TOOLS, 'python3'],
+        variables: ['BUILD'],
+      },
+    ],
   },
 ];

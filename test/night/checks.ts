@@ -3,7 +3,7 @@ import { MACHINES } from '../checks/tools.js';
 
 export const listParts: ListParts = () => [
   {
-    name: 'night',
+    name: 'disaster-recovery',
     what: 'While orders keep coming, examples/bookshop rehearses a restore, is upgraded in silence, loses the machine of its database, loses all machines twice, and is restored from its backups.',
     tier: 'gate',
     guards: [

@@ -1,4 +1,4 @@
-/** A few seeds of sagas.ts. `make check ONLY=sim-sagas` plays a thousand. */
+/** A few seeds of sagas.ts. `make check ONLY=simulation-extended MEMBER=sagas` plays a thousand. */
 import t from '../exact-tap.js';
 import { playSagas } from './sagas.js';
 

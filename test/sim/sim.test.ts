@@ -22,7 +22,7 @@ import { getSeeds } from './seeds.js';
 // These tests only compute, so their duration depends on the machine. The runner catches a hang.
 t.setTimeout(0);
 
-/** Only a few seeds of each kind. `make check ONLY=sim-short FULL=1` runs thousands. */
+/** Only a few seeds of each kind. `make check ONLY=simulation MEMBER=short FULL=1` runs thousands. */
 const SEEDS = [
   { what: 'short', faultsMs: 500, seeds: '1..24' },
   { what: 'long', faultsMs: 5000, seeds: '1..2' },

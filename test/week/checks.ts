@@ -2,24 +2,29 @@ import { type ListParts, runProgram } from '../checks/part.js';
 
 export const listParts: ListParts = (size) => [
   {
-    name: 'week',
-    what: 'examples/bookshop goes from empty machines through a week of troubles.',
+    name: 'week-of-troubles',
+    what: 'examples/bookshop keeps working through the troubles of a week.',
     tier: 'rotation',
-    guards: ['examples/bookshop', 'src/scheduler/services', 'test/week'],
-    command: runProgram('week/main'),
-    seeds: size(0, 1) === '1' ? '1..10' : '7',
-    tools: ['root', 'dockerd', 'traefik', 'pebble', 'TEST_PYTHON', 'postgres', 'minio'],
-    variables: ['TROUBLES', 'READERS', 'OUTAGE_SECONDS'],
-  },
-  {
-    name: 'week-outage',
-    what: 'In a week of examples/bookshop the payment API is down for five minutes, and `quorate status` names the failing queue.',
-    tier: 'rotation',
-    guards: ['src/worker/executors/handler/steps', 'src/manager/alerts', 'test/week'],
-    command: runProgram('week/main'),
-    seeds: '8',
-    env: { OUTAGE_SECONDS: '300', READERS: '2000' },
-    tools: ['root', 'dockerd', 'traefik', 'pebble', 'TEST_PYTHON', 'postgres', 'minio'],
-    variables: ['TROUBLES', 'READERS', 'OUTAGE_SECONDS'],
+    members: [
+      {
+        name: 'random-troubles',
+        what: 'examples/bookshop goes from empty machines through a week of troubles.',
+        guards: ['examples/bookshop', 'src/scheduler/services', 'test/week'],
+        command: runProgram('week/main'),
+        seeds: size(0, 1) === '1' ? '1..10' : '7',
+        tools: ['root', 'dockerd', 'traefik', 'pebble', 'TEST_PYTHON', 'postgres', 'minio'],
+        variables: ['TROUBLES', 'READERS', 'OUTAGE_SECONDS'],
+      },
+      {
+        name: 'payment-outage',
+        what: 'In a week of examples/bookshop the payment API is down for five minutes, and `quorate status` names the failing queue.',
+        guards: ['src/worker/executors/handler/steps', 'src/manager/alerts', 'test/week'],
+        command: runProgram('week/main'),
+        seeds: '8',
+        env: { OUTAGE_SECONDS: '300', READERS: '2000' },
+        tools: ['root', 'dockerd', 'traefik', 'pebble', 'TEST_PYTHON', 'postgres', 'minio'],
+        variables: ['TROUBLES', 'READERS', 'OUTAGE_SECONDS'],
+      },
+    ],
   },
 ];

@@ -46,6 +46,8 @@ for (const seed of seeds)
     const settings = ['OUTAGE_SECONDS', 'READERS', 'TROUBLES']
       .filter((name) => process.env[name])
       .map((name) => ` ${name}='${process.env[name]}'`);
-    console.log(`To run this week again: make check ONLY=week SEEDS=${seed}${settings.join('')}`);
+    console.log(
+      `To run this week again: make check ONLY=week-of-troubles MEMBER=random-troubles SEEDS=${seed}${settings.join('')}`,
+    );
     process.exitCode = 1;
   }

@@ -12,7 +12,7 @@ import { faults, TestCluster, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
 
-/** `make check ONLY=leader-kills` kills 6 leaders, or 20 with `FULL=1`. */
+/** `make check ONLY=failover MEMBER=leader-kills` kills 6 leaders, or 20 with `FULL=1`. */
 const KILLS = Number(process.env['KILLS'] ?? '2');
 const BATCH = 20;
 const MAX_UNFINISHED = 300;

@@ -3,14 +3,6 @@ import { DOCKER } from '../../checks/tools.js';
 
 export const listParts: ListParts = () => [
   {
-    name: 'traefik',
-    what: 'Programs and containers behind a real Traefik lose no request in updates, cuts and restarts.',
-    tier: 'rotation',
-    guards: ['deploy/traefik', 'src/scheduler/services', 'src/worker/services'],
-    command: runTests(['e2e/proxies/traefik.long']),
-    tools: [...DOCKER, 'traefik'],
-  },
-  {
     name: 'https',
     what: 'deploy/traefik gets certificates from Pebble, keeps them, and refuses wrong secrets.',
     tier: 'gate',
@@ -19,16 +11,43 @@ export const listParts: ListParts = () => [
     tools: [...DOCKER, 'traefik', 'pebble'],
   },
   {
-    name: 'hosting',
-    what: 'Users who reach only a real nginx or Traefik lose nothing in a failover and a reload.',
+    name: 'reverse-proxies',
+    what: 'Services and managers behind a real Traefik or nginx lose no request.',
     tier: 'rotation',
-    guards: [
-      'src/manager/api/http',
-      'src/client',
-      'src/worker/connection',
-      'docs/operations/hosting.md',
+    members: [
+      {
+        name: 'services',
+        what: 'Programs and containers behind a real Traefik lose no request in updates, cuts and restarts.',
+        guards: ['deploy/traefik', 'src/scheduler/services', 'src/worker/services'],
+        command: runTests(['e2e/proxies/traefik.long']),
+        tools: [...DOCKER, 'traefik'],
+      },
+      {
+        name: 'managers',
+        what: 'Users who reach only a real nginx or Traefik lose nothing in a failover and a reload.',
+        guards: [
+          'src/manager/api/http',
+          'src/client',
+          'src/worker/connection',
+          'docs/operations/hosting.md',
+        ],
+        command: runTests(['e2e/proxies/hosting.long']),
+        toolsOfSomeTests: ['nginx', 'traefik'],
+      },
+      {
+        name: 'hung-manager',
+        what: 'Behind a real nginx, every wait gets its result although one of three managers is frozen.',
+        guards: ['src/manager/api/http', 'src/client', 'docs/operations/hosting.md'],
+        command: ['node', 'dist/bench/checks/hung-manager.js'],
+        tools: ['nginx'],
+      },
+      {
+        name: 'many-waits',
+        what: 'Behind a real nginx, 5,000 waits, scattered deadlines and callers without a token cause no election and no failed call.',
+        guards: ['src/manager/api/http', 'src/manager/api/access', 'docs/operations/hosting.md'],
+        command: ['node', 'dist/bench/checks/proxy.js'],
+        tools: ['nginx'],
+      },
     ],
-    command: runTests(['e2e/proxies/hosting.long']),
-    toolsOfSomeTests: ['nginx', 'traefik'],
   },
 ];

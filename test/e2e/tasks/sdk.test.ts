@@ -14,7 +14,7 @@ t.setTimeout(300_000);
 const { local, client } = await TestCluster.start(t, {
   managers: 1,
   workers: ['w1'],
-  plainText: 'make check ONLY=stacks uses the SDK with TLS',
+  plainText: 'make check ONLY=frameworks MEMBER=stacks uses the SDK with TLS',
 });
 const managers = local.addresses;
 let workers = 0;

@@ -301,7 +301,7 @@ const until = (client: QuorateClient, id: string, test: (view: WorkflowView) => 
 
 t.test('an array of 100,000 and a chain of 10,000 cause no election', async (t) => {
   // The chain takes each manager nearly the default election timeout in CPU time, which they get
-  // only on an idle machine. `make check ONLY=large-workflows` keeps that default.
+  // only on an idle machine. `make check ONLY=large-backlogs MEMBER=large-workflows` keeps that default.
   const managerArgs = process.env['IDLE_MACHINE'] === '1' ? [] : ['--election-ticks', '100'];
   const cluster = await TestCluster.start(t, { workers: [], managerArgs });
   const { client } = cluster;

@@ -1,6 +1,6 @@
 /** Every kind of work that a cluster has, with names that never repeat, so that a leak shows. */
 import { strictEqual } from 'node:assert/strict';
-import type { QuorateClient } from '../../src/client/index.js';
+import type { QuorateClient, TaskOptions } from '../../src/client/index.js';
 import { defineHandlers } from '../../src/worker/index.js';
 import { createInput } from './payload.js';
 
@@ -20,6 +20,7 @@ export const handlers = defineHandlers({
 
 type Client = QuorateClient<typeof handlers>;
 type Task = Parameters<Client['submitMany']>[0][number];
+type Run = Extract<Task['run'], { type: string }>;
 
 export interface Activity {
   /** How often it is begun, by the clock. */
@@ -29,7 +30,7 @@ export interface Activity {
 }
 
 const handler = (name: keyof typeof handlers, input: unknown) =>
-  ({ type: 'handler', name, input }) as Task['run'];
+  ({ type: 'handler', name, input }) as Run;
 const echo = handler('echo', 1);
 const LARGE_INPUT = createInput(16 * 1024);
 
@@ -39,7 +40,7 @@ async function expectEnd(client: Client, id: string, state = 'succeeded'): Promi
 
 const task = (
   perMinute: number,
-  options: (id: string) => Omit<Task, 'id'>,
+  options: (id: string) => TaskOptions & { run: Run },
   state = 'succeeded',
 ): Activity => ({
   perMinute,

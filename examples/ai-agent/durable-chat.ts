@@ -371,7 +371,7 @@ export function createChatRoutes(client: ChatClient) {
 
       const { messageId } = request;
       return changeOwnAnswer(user, messageId, () =>
-        client.cancel(messageId, 'stopped by the user'),
+        client.cancel(messageId, { reason: 'stopped by the user' }),
       );
     },
 

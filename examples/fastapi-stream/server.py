@@ -38,7 +38,7 @@ User = Annotated[str, Depends(get_user)]
 
 async def require_owner(id: str, user: User) -> None:
     try:
-        task = await client.get(id)
+        task = await client.get_task(id)
     except QuorateError as error:
         if error.code in ("taskNotFound", "invalidRequest"):
             raise HTTPException(404) from None

@@ -29,7 +29,8 @@ const FINAL_CODES = new Set([
 export async function enqueue(transaction: Database, task: Task): Promise<string> {
   // The id is stored with the task, so a repeated submit is the same task.
   const { id = randomUUID(), run, group = '' } = task;
-  const queue = task.queue || (run.type === 'handler' ? run.name : 'default');
+  const handler = task.name ?? (run as { name?: string } | undefined)?.name;
+  const queue = task.queue || handler || 'default';
   await transaction.query('insert into outbox (task_id, order_key, task) values ($1, $2, $3)', [
     id,
     JSON.stringify([queue, group]),

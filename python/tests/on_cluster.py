@@ -16,7 +16,6 @@ from quorate.client import (
     TaskFailedError,
     TasksRejectedError,
     WaitTimeoutError,
-    task_request,
 )
 
 PIDS = json.loads(os.environ["MANAGER_PIDS"])
@@ -35,35 +34,40 @@ class Calls(unittest.TestCase):
 
     def test_errors(self):
         self.assert_code("own", client.run, "fail", max_attempts=1)
-        self.assert_code("taskNotFound", client.wait, "absent")
-        self.assert_code("invalidRequest", client.wait, "not an id")
+        self.assert_code("taskNotFound", client.wait_for, "absent")
+        self.assert_code("invalidRequest", client.wait_for, "not an id")
         self.assert_code("invalidRequest", client.submit, "echo", priority=5000)
         self.assert_code("bodyTooLarge", client.submit, "echo", "x" * (33 << 20))
-        self.assert_code("permissionDenied", client.submit, {"type": "exec", "argv": ["true"]})
+        self.assert_code("permissionDenied", client.submit, {"run": ["true"]})
 
     def test_only_the_ca_of_the_token_is_trusted(self):
         for ending in "0" * 32, "system":
             other = QuorateClient(token=os.environ["QUORATE_TOKEN"][:-32] + ending)
-            self.assert_code("certificateUntrusted", other.get, "a")
+            self.assert_code("certificateUntrusted", other.get_task, "a")
 
     def test_wait_signal_and_cancel(self):
         first, second = (client.submit("approve").id for _ in range(2))
-        self.assertRaises(WaitTimeoutError, client.wait, first, 0.05)
+        self.assertRaises(WaitTimeoutError, client.wait_for, first, "50ms")
         client.signal(first, "go", b"yes")
-        self.assertEqual(client.wait(first).value, b"yes")
-        self.assertEqual(client.wait(first, 0).state, "succeeded")
+        self.assertEqual(client.wait_for(first).value, b"yes")
+        self.assertEqual(client.wait_for(first, 0).state, "succeeded")
         for _ in range(2):
-            client.cancel(second, "not needed", force=True)
-        self.assertEqual(client.wait(second).state, "cancelled")
+            client.cancel(second, reason="not needed", force=True)
+        self.assertEqual(client.wait_for(second).state, "cancelled")
 
     def test_workflows_and_schedules(self):
-        tasks = [task_request("echo", 1, id="a"), task_request("echo", 2, id="b", depends_on=[{"id": "a"}])]
-        client.schedule("s", tasks, {"fail_fast": True}, every=timedelta(days=1))
-        for id in client.submit_workflow(tasks).id, client.run_schedule("s"):
-            self.assertEqual(client.wait(id).state, "succeeded")
+        tasks = [
+            {"id": "a", "name": "echo", "input": 1},
+            {"id": "b", "name": "echo", "input": 2, "depends_on": [{"id": "a"}]},
+        ]
+        client.upsert_schedule("s", workflow={"tasks": tasks, "fail_fast": True}, every=timedelta(days=1))
+        run, repeat = (client.run_schedule("s", run_id="first") for _ in range(2))
+        self.assertEqual([run.existing, repeat.existing, repeat.id], [False, True, run.id])
+        for id in client.submit_workflow(tasks).id, run.id:
+            self.assertEqual(client.wait_for(id).state, "succeeded")
             self.assertEqual(client.get_workflow(id)["size"], 2)
             self.assertEqual(
-                [client.get(each["id"]).value for each in client.list_workflow_tasks(id)], [1, 2]
+                [client.get_task(each["id"]).value for each in client.list_workflow_tasks(id)], [1, 2]
             )
         self.assertEqual(
             [client.pause_schedule("s")["paused"], client.resume_schedule("s")["paused"]], [True, False]
@@ -78,12 +82,12 @@ class Calls(unittest.TestCase):
             ({"matrix": {"a": ["x", "y"]}}, [None, None]),
             ({"from": 1, "to": 2}, [None, None]),
         ]:
-            id = client.wait(client.submit("echo", array=array).id).id
+            id = client.wait_for(client.submit("echo", array=array).id).id
             elements = client.list_workflow_tasks(id)
-            self.assertEqual([client.get(each["id"]).value for each in elements], values)
+            self.assertEqual([client.get_task(each["id"]).value for each in elements], values)
 
     def test_submit_many_and_list_tasks(self):
-        request = task_request("echo", delay="1h", labels={"test": "many"})
+        request = {"name": "echo", "delay": "1h", "labels": {"test": "many"}}
         ids = [task.id for task in client.submit_many([request] * 1100)]
 
         def list_ids(**filter):
@@ -99,24 +103,24 @@ class Calls(unittest.TestCase):
 
     def test_submit_many_rejects_only_the_bad_tasks(self):
         bad = [
-            task_request("echo", priority=5000, id="bad"),
-            task_request("echo", float("nan")),
-            task_request({"type": "exec", "argv": ["true"]}),
+            {"name": "echo", "priority": 5000, "id": "bad"},
+            {"name": "echo", "input": float("nan")},
+            {"run": ["true"]},
         ]
         with self.assertRaisesRegex(TasksRejectedError, "3 of 5 tasks .* at index 1: .*priority") as caught:
-            client.submit_many([task_request("echo", 1), *bad, task_request("echo", b"2")])
+            client.submit_many([{"name": "echo", "input": 1}, *bad, {"name": "echo", "input": b"2"}])
 
         first, *errors, last = caught.exception.results
-        self.assertEqual([client.wait(task.id).value for task in (first, last)], [1, b"2"])
+        self.assertEqual([client.wait_for(task.id).value for task in (first, last)], [1, b"2"])
         self.assertEqual([error.code for error in errors], [*["invalidRequest"] * 2, "permissionDenied"])
         self.assertEqual([errors[0].task_id, errors[0].path], ["bad", ["priority"]])
 
     def test_retry(self):
-        id = client.wait(client.submit("failFirst", max_attempts=1).id).id
+        id = client.wait_for(client.submit("failFirst", max_attempts=1).id).id
         client.retry(id, fresh=True)
-        self.assertEqual(client.wait(id).state, "failed")
+        self.assertEqual(client.wait_for(id).state, "failed")
         client.retry(id, dependents=True, aborted_steps="keep")
-        self.assertEqual(client.wait(id).state, "succeeded")
+        self.assertEqual(client.wait_for(id).state, "succeeded")
         self.assert_code("taskFinished", client.retry, id)
 
     def test_stream(self):
@@ -134,7 +138,7 @@ class Calls(unittest.TestCase):
     def test_fork_during_a_wait(self):
         id = client.submit("approve").id
         with ThreadPoolExecutor() as threads:
-            waiting = threads.submit(client.wait, id)
+            waiting = threads.submit(client.wait_for, id)
             client.run("echo")
             pid, is_right = os.fork(), False
             try:
@@ -150,9 +154,9 @@ class Calls(unittest.TestCase):
             async with AsyncQuorateClient() as other:
                 id = (await other.submit("approve")).id
                 before = threading.active_count()
-                waits = asyncio.gather(*(other.wait(id) for _ in range(1100)))
+                waits = asyncio.gather(*(other.wait_for(id) for _ in range(1100)))
                 with self.assertRaises(WaitTimeoutError):
-                    await other.wait(id, 0.2)
+                    await other.wait_for(id, 0.2)
                 self.assertLessEqual(threading.active_count(), before + 3)
                 self.assertEqual(await other.run("echo", 1), 1)
                 await other.signal(id, "go", 2)

@@ -16,8 +16,8 @@ from quorate.client import (
     ResetEvent,
     Submitted,
     TasksRejectedError,
-    task_request,
 )
+from quorate.client._options import expand_task, to_seconds
 
 ACCEPTED = 200, {"id": "t", "existing": False}
 BUSY = 429, {"code": "overloaded", "detail": "this one waited for 501 ms"}
@@ -186,7 +186,7 @@ class ClientTests(unittest.TestCase):
     def test_a_wait_falls_back_to_its_own_poll(self):
         refused = 200, {"set": "s", "results": [{"key": 0, "error": {"code": "overloaded"}}]}
         address, _ = self.serve(refused, (200, {"id": "t", "state": "running"}), (200, FINISHED))
-        self.assertEqual(QuorateClient(address, "").wait("t", 60).value, 7)
+        self.assertEqual(QuorateClient(address, "").wait_for("t", 60).value, 7)
 
     @mock.patch("quorate.client._waits._POLL_SECONDS", 0.01)
     @mock.patch("quorate.client._waits._MAX_READ_SECONDS", 0.01)
@@ -201,14 +201,14 @@ class ClientTests(unittest.TestCase):
             client.submit("a")
             client._session.managers._timeout = 0.1
             try:
-                self.assertEqual(client.wait("t", 60).value, 7)
+                self.assertEqual(client.wait_for("t", 60).value, 7)
             except QuorateError as error:
                 self.assertEqual([last[0], error.code, error.task_id], [401, "tokenInvalid", "t"])
 
     @mock.patch("quorate.client._waits._POLL_SECONDS", 0.01)
     def test_a_wait_fails_if_the_cluster_was_never_reached(self):
         with self.assertRaises(QuorateError) as caught:
-            QuorateClient("127.0.0.1:1", "", request_timeout=0.01).wait("t", 60)
+            QuorateClient("127.0.0.1:1", "", request_timeout=0.01).wait_for("t", 60)
         self.assertEqual([caught.exception.code, caught.exception.task_id], ["noLeader", "t"])
 
     @mock.patch("quorate.client._managers._FIRST_TRY_SECONDS", 600)
@@ -217,13 +217,13 @@ class ClientTests(unittest.TestCase):
             (200, {"set": "s", "results": each}) for each in ([], [{"key": 0, "task": FINISHED}])
         )
         address, _ = self.serve(HUNG, created, HUNG, finished)
-        self.assertEqual(QuorateClient(address, "", request_timeout=600).wait("t", 60).value, 7)
+        self.assertEqual(QuorateClient(address, "", request_timeout=600).wait_for("t", 60).value, 7)
 
     def submit_many(self, address, count):
         """Submits tasks with the ids "0", "1" and so on, and returns each one's `existing` or error code."""
         try:
             results = QuorateClient(address, "").submit_many(
-                task_request("a", id=str(n)) for n in range(count)
+                {"name": "a", "id": str(n)} for n in range(count)
             )
         except TasksRejectedError as error:
             results = pickle.loads(pickle.dumps(error)).results
@@ -290,14 +290,16 @@ class ClientTests(unittest.TestCase):
         self.assertRaisesRegex(QuorateError, "was closed", next, events)
 
     def test_options_are_converted_and_data_is_not(self):
-        request = task_request(
-            "a",
-            {"max_delay": 1},
-            backoff={"max_delay": timedelta(minutes=1), "delay": 1.5},
-            run_at=datetime.fromtimestamp(2, timezone.utc),
-            volumes=[{"name": "v", "read_only": True}],
-            labels={"user_id": "1"},
-            timeout=None,
+        request = expand_task(
+            {
+                "name": "a",
+                "input": {"max_delay": 1},
+                "backoff": {"max_delay": timedelta(minutes=1), "delay": 1.5},
+                "run_at": datetime.fromtimestamp(2, timezone.utc),
+                "volumes": [{"name": "v", "read_only": True}],
+                "labels": {"user_id": "1"},
+                "timeout": None,
+            }
         )
         expected = {
             "run": {"type": "handler", "name": "a", "input": {"max_delay": 1}},
@@ -307,5 +309,42 @@ class ClientTests(unittest.TestCase):
             "labels": {"user_id": "1"},
         }
         self.assertEqual(request, expected)
-        self.assertRaisesRegex(TypeError, "no option 'countdown'", task_request, "a", countdown=1)
-        self.assertRaisesRegex(QuorateError, "time zone", task_request, "a", run_at=datetime.now())
+        self.assertRaisesRegex(TypeError, "no option 'countdown'", expand_task, {"name": "a", "countdown": 1})
+        self.assertRaisesRegex(
+            QuorateError, "time zone", expand_task, {"name": "a", "run_at": datetime.now()}
+        )
+
+    def test_a_program_is_a_list_of_words(self):
+        self.assertEqual(
+            expand_task({"run": ["echo", "hi"]}), {"run": {"type": "exec", "argv": ["echo", "hi"]}}
+        )
+        container = {"run": {"type": "container", "image": "alpine", "stopSignal": "SIGINT"}}
+        self.assertEqual(expand_task(container), container)
+
+    def test_a_task_of_the_wrong_shape_is_refused_before_anything_is_sent(self):
+        client = QuorateClient("127.0.0.1:1", "", request_timeout="10ms")
+        calls = [
+            client.submit,
+            lambda task: client.submit_many([{"name": "good"}, task]),
+            lambda task: client.submit_workflow([task]),
+            lambda task: client.upsert_schedule("s", every="1h", task=task),
+            lambda task: client.upsert_schedule("s", every="1h", workflow={"tasks": [task]}),
+        ]
+        for task, message in [
+            ({"name": "a", "run": ["true"]}, "either"),
+            ({"input": 1}, "either"),
+            ({"run": ["true"], "input": 1}, "belongs beside"),
+            ({"run": []}, "a list of words"),
+            ({"run": "echo hi"}, "a list of words"),
+            ({"name": "a", "inptu": 1}, "no option 'inptu'"),
+            (["echo", "hi"], "expected a task"),
+        ]:
+            for call in calls:
+                self.assertRaisesRegex(TypeError, message, call, task)
+        self.assertRaisesRegex(TypeError, "belong in the task", client.submit, {"name": "a"}, delay=1)
+
+    def test_the_limits_of_the_client_are_durations_too(self):
+        durations = ["1h30m", "1.5s", "250ms", "0", timedelta(minutes=2), 3]
+        self.assertEqual([to_seconds(each, "timeout") for each in durations], [5400, 1.5, 0.25, 0, 120, 3])
+        client = QuorateClient("127.0.0.1:1", "", request_timeout="10ms")
+        self.assertRaisesRegex(QuorateError, "wait_timeout: expected", client.run, "a", wait_timeout="soon")

@@ -39,7 +39,8 @@ class OpenApiTests(unittest.TestCase):
         ours = {_options.to_api_name(name): each for name, each in (_options.find_fields(kind) or {}).items()}
         self.assertCountEqual([*ours, *positional], theirs)
         # Payloads are passed on as they are.
-        for name in ours.keys() - {"payloads"}:
+        # A schedule's task and workflow have short forms, and their options are compared by themselves.
+        for name in ours.keys() - {"payloads", "task", "workflow"}:
             with self.subTest(name):
                 self.compare(ours[name], theirs[name])
 
@@ -47,7 +48,7 @@ class OpenApiTests(unittest.TestCase):
         # This client never cancels a task when its caller gives up, so it has no use for callerId.
         self.compare(client.TaskOptions, SCHEMAS["TaskRequest"], ["run", "callerId"])
         self.compare(client.WorkflowOptions, SCHEMAS["WorkflowRequest"], ["tasks", "callerId"])
-        self.compare(client.ScheduleOptions, SCHEMAS["ScheduleBody"], ["id", "task", "workflow"])
+        self.compare(client.ScheduleOptions, SCHEMAS["ScheduleBody"], ["id"])
         self.compare(_tasks.TaskState, SCHEMAS["TaskState"])
 
     def test_filters(self):

@@ -8,7 +8,8 @@ import { parseDurationOption } from './duration.js';
 import { createList, type List } from './list.js';
 import { Managers } from './managers.js';
 import { execute, type OperationResult, type RetryContext, type RetryLimits } from './retry.js';
-import { withPayloads } from './task-payloads.js';
+import { mapTasks } from './short-forms.js';
+import { withPayload } from './task-payloads.js';
 
 export interface ClientOptions {
   /** Base URLs of some managers, such as http://127.0.0.1:7101. The client finds the others. */
@@ -82,7 +83,7 @@ export class Caller {
     limits = this.limitsFor(),
   ): Promise<OperationResult<Name>> {
     const { params = {}, query = {}, body: given = null } = input;
-    const body = ROUTES_WITH_TASKS.includes(name) ? withPayloads(given) : given;
+    const body = ROUTES_WITH_TASKS.includes(name) ? mapTasks(given, withPayload) : given;
     return execute(this.context, name, { params, query, body } as RequestInput<Name>, limits);
   }
 

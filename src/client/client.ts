@@ -20,10 +20,10 @@ import { type BulkFilter, type BulkResult, changeAll } from './bulk.js';
 import { Caller, type ClientOptions, checkFinite, isRejectedRepeat } from './caller.js';
 import { checkJsonInput } from './check-input.js';
 import { checkOptions, describeType, requireValues } from './check-options.js';
-import { TasksRejectedError, toErrorCode, toRejectedResult, withTaskId } from './errors.js';
+import { TasksRejectedError, toErrorCode, toRefusedResult, withTaskId } from './errors.js';
 import { type EventOptions, follow } from './events.js';
 import { Followers } from './followers.js';
-import type { AnyRun, ByHandler, TaskWithId, WithDates } from './handler-types.js';
+import type { AnyWork, ByHandler, ManifestOf, TaskWithId, WithDates } from './handler-types.js';
 import { getSuccessor } from './join.js';
 import { createList, type List } from './list.js';
 import { type LogChunk, type LogOptions, readLog } from './logs.js';
@@ -42,6 +42,7 @@ import { ServicesApi } from './resources/services.js';
 import { TokensApi } from './resources/tokens.js';
 import { VolumesApi } from './resources/volumes.js';
 import { WorkflowsApi } from './resources/workflows.js';
+import { expandDefinition, expandTask, isFields } from './short-forms.js';
 import { type StreamEvent, type StreamOptions, StreamReader } from './stream.js';
 import { SubmitBatcher } from './submit-batcher.js';
 import { estimateBytes, withPayload } from './task-payloads.js';
@@ -77,13 +78,13 @@ export interface ErrorGroupList {
  * The calls for tasks are methods of the client itself. The calls for every other resource are
  * grouped in a field, such as `client.queues`.
  */
-export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
+export class Client<Name extends string = string, Work extends AnyWork = AnyWork> {
   /** The settings, counts and pauses of queues. */
   readonly queues: QueuesApi;
   /** Tasks and workflows that are submitted at certain times. */
-  readonly schedules: SchedulesApi<Run>;
+  readonly schedules: SchedulesApi<Work>;
   /** Graphs and arrays of tasks. */
-  readonly workflows: WorkflowsApi<Run>;
+  readonly workflows: WorkflowsApi<Work>;
   /** Programs and containers that are kept running. */
   readonly services: ServicesApi;
   /** Applications. Each owns the services, schedules and volumes of a manifest that has a name. */
@@ -147,7 +148,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * Submits one task, and resolves when the task is committed. Concurrent calls share a request,
    * but each call has its own outcome.
    */
-  submit(task: TaskWithId<Run>): Promise<SubmitResult> {
+  submit(task: TaskWithId<Work>): Promise<SubmitResult> {
     return this.submitOne(task);
   }
 
@@ -157,7 +158,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * `submitMany`. Only its identity matters: tasks with the same `list` stay in order.
    */
   protected submitOne(
-    task: TaskWithId<Run>,
+    task: TaskWithId<object>,
     awaitsResult = false,
     list?: object,
   ): Promise<SubmitResult> {
@@ -180,7 +181,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * Submits tasks in order, and resolves with one result for each. Rejects with TasksRejectedError
    * if some were rejected, or if the outcome of some is unknown.
    */
-  submitMany(tasks: readonly TaskWithId<Run>[]): Promise<SubmitResult[]> {
+  submitMany(tasks: readonly TaskWithId<Work>[]): Promise<SubmitResult[]> {
     if (!Array.isArray(tasks))
       return Promise.reject(
         new QuorateError('invalidRequest', `tasks: expected an array, got ${describeType(tasks)}`),
@@ -198,7 +199,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       if (unsettled === 0) done();
       for (let index = 0; index < tasks.length; index++) {
         this.#enqueue(
-          tasks[index] as TaskWithId<Run>,
+          tasks[index] as TaskWithId<Work>,
           (result) => {
             results[index] = result;
             unsettled--;
@@ -355,7 +356,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Cancels a task. If you pass a string as the second argument, it is stored as the reason.
+   * Cancels a task, and stores the `reason` with the task.
    *
    * A running task ends when its code has stopped, and a handler that has begun its steps keeps
    * running until it has undone its work. With `force`, the task ends at once instead, and releases
@@ -368,16 +369,14 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   async cancel(
     id: string,
-    options:
-      | string
-      | {
-          readonly reason?: string;
-          readonly force?: boolean;
-          readonly unlessJoined?: boolean;
-        } = {},
+    options: {
+      readonly reason?: string;
+      readonly force?: boolean;
+      readonly unlessJoined?: boolean;
+    } = {},
   ): Promise<TaskView> {
-    const body = typeof options === 'string' ? { reason: options } : options;
-    const input = { params: { id }, body };
+    checkOptions('cancel', options, { reason: true, force: true, unlessJoined: true });
+    const input = { params: { id }, body: options };
     const result = await this.caller.execute('cancelTask', input);
     if (result.kind === 'ok') return result.response;
 
@@ -614,12 +613,15 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * @throws QuorateError invalidRequest (with the path of the field), permissionDenied,
    * ownerConflict, serviceConflict, upgradeUnfinished, stateFull.
    */
-  async apply(manifest: Manifest, options: ApplyOptions = {}): Promise<ApplyResult> {
+  async apply(manifest: ManifestOf<Work>, options: ApplyOptions = {}): Promise<ApplyResult> {
     const query: QueryOf<'apply'> = options.source === undefined ? {} : { source: options.source };
     for (const flag of ['dryRun', 'prune', 'adopt', 'replace'] as const) {
       if (options[flag] !== undefined) query[flag] = options[flag] ? 'true' : 'false';
     }
-    return this.caller.request('apply', { query, body: checkFinite(manifest) });
+    return this.caller.request('apply', {
+      query,
+      body: checkFinite(expandDefinition<Manifest>(manifest)),
+    });
   }
 
   /**
@@ -671,19 +673,26 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * `list`, see `submitOne`.
    */
   #enqueue(
-    task: TaskWithId,
+    task: TaskWithId<object>,
     settle: (result: SubmitResult) => void,
     fail: (error: unknown) => void,
     awaitsResult: boolean,
     list: object | undefined,
   ): void {
-    if (typeof task !== 'object' || task === null || Array.isArray(task)) {
+    if (!isFields(task)) {
       const detail = `task: expected an object, got ${describeType(task)}`;
-      settle(toRejectedResult('', { code: 'invalidRequest', detail }));
+      settle(toRefusedResult('', new QuorateError('invalidRequest', detail)));
       return;
     }
 
-    const prepared = withPayload(task as TaskRequest);
+    let prepared: TaskRequest;
+    try {
+      prepared = withPayload(expandTask(task));
+    } catch (error) {
+      settle(toRefusedResult(task.id, error));
+      return;
+    }
+
     const bytes = estimateBytes(prepared);
     this.#batcher.add({ task: prepared, bytes, awaitsResult, list, settle, fail });
   }

@@ -2,6 +2,7 @@ import { formatErrorChain, formatStack } from '../model/error-text.js';
 import type { SerializedError } from '../model/model.js';
 import { shareAcrossCopies } from '../model/shared-class.js';
 import { API_ERRORS, type ErrorCode, QuorateError } from '../protocol/errors.js';
+import { InvalidInputError } from '../protocol/handlers.js';
 import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.js';
 
 /** The code of a rejected task. A code that this release does not know becomes `internal`. */
@@ -23,6 +24,16 @@ export const toRejectedResult = (
   id: string,
   error: NonNullable<SubmitResult['error']>,
 ): SubmitResult => ({ id, state: null, existing: false, revision: 0, error });
+
+/** The result of a task that the client itself has refused. Rethrows the errors of middleware. */
+export function toRefusedResult(id: string, error: unknown): SubmitResult {
+  if (error instanceof InvalidInputError)
+    return toRejectedResult(id, { code: 'invalidRequest', detail: error.message });
+  if (!(error instanceof QuorateError)) throw error;
+
+  const { code, message: detail, path, reason } = error;
+  return toRejectedResult(id, { code, detail, ...(path !== null && { path, reason }) });
+}
 
 /**
  * Some tasks of a submitMany() were rejected, and the other tasks were accepted. `code` is the code

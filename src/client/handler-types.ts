@@ -3,20 +3,35 @@
 import type { TimeOption } from '../model/model.js';
 import type { Handlers, InputOf, NameOf } from '../protocol/handlers.js';
 import type { ScheduleBody, ScheduledTask } from '../protocol/schemas/schedules.js';
+import type { Manifest, ServiceDefinition } from '../protocol/schemas/services.js';
 import type { TaskRequest } from '../protocol/schemas/tasks.js';
 import type { WorkflowDefinition } from '../protocol/schemas/workflows.js';
 
-export type AnyRun = TaskRequest['run'];
-type HandlerRun<Name, Input> = {
-  readonly type: 'handler';
-  readonly name: Name;
-} & (undefined extends Input ? { readonly input?: Input } : { readonly input: Input });
-/** What a task can run: a program, a container, or one of these handlers with its input type. */
-export type RunOf<HandlerMap extends Handlers> =
-  | Exclude<AnyRun, { type: 'handler' }>
+type InputField<Input> = undefined extends Input
+  ? { readonly input?: Input }
+  : { readonly input: Input };
+
+/** A handler with its input, or with the inputs of an array. The last form is that of the API. */
+type HandlerWork<Name, Input> =
+  | ({ readonly name: Name; readonly run?: never } & InputField<Input>)
   | {
-      [Name in NameOf<HandlerMap>]: HandlerRun<Name, InputOf<HandlerMap, Name>>;
+      readonly name: Name;
+      readonly run?: never;
+      readonly input?: never;
+      readonly array: { readonly inputs: readonly Input[] };
+    }
+  | RunField<{ readonly type: 'handler'; readonly name: Name } & InputField<Input>>;
+type RunField<Run> = { readonly run: Run; readonly name?: never; readonly input?: never };
+
+/** The fields that say what a task does: one of these handlers, a program or a container. */
+export type WorkOf<HandlerMap extends Handlers> =
+  | RunField<readonly string[] | Exclude<TaskRequest['run'], { type: 'handler' }>>
+  | {
+      [Name in NameOf<HandlerMap>]: HandlerWork<Name, InputOf<HandlerMap, Name>>;
     }[NameOf<HandlerMap>];
+export type AnyWork =
+  | { readonly name: string; readonly input?: unknown; readonly run?: never }
+  | RunField<readonly string[] | TaskRequest['run']>;
 
 /** Allows a Date for each point in time. */
 export type WithDates<Options> = {
@@ -25,19 +40,38 @@ export type WithDates<Options> = {
     : Options[Name];
 };
 
-/** A task of which `run` has this type. */
-export type RequestOf<Run> = WithDates<Omit<TaskRequest, 'run'>> & { readonly run: Run };
-/** What `QuorateClient<HandlerMap>` submits. */
-export type TypedTaskRequest<HandlerMap extends Handlers> = RequestOf<RunOf<HandlerMap>>;
-/** A task with an id, so that a repeated submit is the same task. */
-export type TaskWithId<Run = AnyRun> = RequestOf<Run> & { readonly id: string };
+/** The options of a task, without what it runs. */
+export type TaskOptions = WithDates<Omit<TaskRequest, 'run'>>;
+export type RequestOf<Work> = TaskOptions & Work;
+/**
+ * A task as you write it: `{ name, input }` for a handler, or `{ run: ['echo', 'hi'] }` for a
+ * program, with its options beside those fields.
+ */
+export type TypedTaskRequest<HandlerMap extends Handlers> = RequestOf<WorkOf<HandlerMap>>;
+/** A task with an id, so that a repeated submit is the same task. By default, as the API takes it. */
+export type TaskWithId<Work = Pick<TaskRequest, 'run'>> = RequestOf<Work> & { readonly id: string };
 /** A workflow without its id. The ids of its tasks are their names. */
-export type WorkflowOf<Run> = Omit<WorkflowDefinition, 'tasks'> & {
-  readonly tasks: readonly TaskWithId<Run>[];
+export type WorkflowOf<Work> = Omit<WorkflowDefinition, 'tasks'> & {
+  readonly tasks: readonly TaskWithId<Work>[];
 };
-export type ScheduleOf<Run> = WithDates<Omit<ScheduleBody, 'id' | 'task' | 'workflow'>> & {
-  readonly task?: Omit<ScheduledTask, 'run'> & { readonly run: Run };
-  readonly workflow?: WorkflowOf<Run>;
+export type ScheduleOf<Work> = WithDates<Omit<ScheduleBody, 'id' | 'task' | 'workflow'>> & {
+  readonly task?: Omit<ScheduledTask, 'run'> & Work;
+  readonly workflow?: WorkflowOf<Work>;
+};
+
+/** Allows `run` in place of `command`, as in a file. Also applies to the parts of a service. */
+export type WithRun<Fields> = Fields extends object
+  ? {
+      [Name in keyof Fields as Exclude<Name, 'command'>]: Name extends
+        | 'beforeRollout'
+        | 'healthCheck'
+        ? WithRun<Fields[Name]>
+        : Fields[Name];
+    } & (Pick<Fields, keyof Fields & 'command'> | { readonly run: readonly string[] })
+  : Fields;
+export type ManifestOf<Work> = Omit<Manifest, 'services' | 'schedules'> & {
+  readonly services?: Readonly<Record<string, WithRun<ServiceDefinition>>>;
+  readonly schedules?: Readonly<Record<string, ScheduleOf<Work>>>;
 };
 
 /** An input that can be undefined can be left out. */

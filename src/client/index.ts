@@ -77,7 +77,7 @@ export { DeploymentError, type DeploymentOptions } from './deployment.js';
 export { TaskFailedError, TasksRejectedError } from './errors.js';
 export type { EventOptions } from './events.js';
 export type { ExecOptions, ExecResult, ExecWriter } from './exec.js';
-export type { TypedTaskRequest } from './handler-types.js';
+export type { TaskOptions, TypedTaskRequest } from './handler-types.js';
 export { createHttpTransport, type HttpTransportOptions } from './http-call.js';
 export type { List } from './list.js';
 export type { LogChunk, LogOffset, LogOptions } from './logs.js';
@@ -86,7 +86,6 @@ export {
   QuorateClient,
   type QuorateClientOptions,
   type ScheduleOptions,
-  type TaskOptions,
 } from './quorate-client.js';
 export type { ApplicationsApi, ApplicationView, ApplyOptions } from './resources/applications.js';
 export type { BackupStoreOptions, BackupsApi } from './resources/backups.js';

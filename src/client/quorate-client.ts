@@ -6,7 +6,6 @@ import { QuorateError } from '../protocol/errors.js';
 import {
   type Handlers,
   type InputOf,
-  InvalidInputError,
   type NameOf,
   type ResultOf,
   withInput,
@@ -22,19 +21,21 @@ import type { ClientOptions } from './caller.js';
 import { checkJsonInput } from './check-input.js';
 import { checkOptions, type OptionNames } from './check-options.js';
 import { Client } from './client.js';
-import { TaskFailedError, TasksRejectedError, toRejectedResult } from './errors.js';
+import { TaskFailedError, TasksRejectedError, toRefusedResult } from './errors.js';
 import { GroupOrder, getOrderKey } from './group-order.js';
 import type {
-  AnyRun,
+  AnyWork,
   HandlerArgs,
   RequestOf,
-  RunOf,
+  TaskOptions,
   TaskWithId,
   WithDates,
+  WorkOf,
 } from './handler-types.js';
 import { getGiveUpOptions } from './join.js';
 import { SchedulesApi } from './resources/schedules.js';
 import { type AnyWorkflow, type SendWorkflow, WorkflowsApi } from './resources/workflows.js';
+import { expandTask, isFields } from './short-forms.js';
 import { SubmitTransport } from './submit-transport.js';
 import type { WaitOptions } from './wait.js';
 import { Workflow, type WorkflowOptions } from './workflow.js';
@@ -42,7 +43,7 @@ import { Workflow, type WorkflowOptions } from './workflow.js';
 /**
  * A function that wraps the submit of each task. The task already has its id at that point. Call
  * `next` with the task or with a changed copy to submit it. `next` rejects if the cluster rejects
- * the task.
+ * the task. However the caller has written the task, its `run` has the form of the HTTP API here.
  */
 export type ClientMiddleware = (
   task: TaskWithId,
@@ -79,9 +80,6 @@ const OPTION_NAMES: OptionNames<QuorateClientOptions> = {
   random: true,
 };
 
-/** The options of a task, without what it runs. */
-export type TaskOptions = WithDates<Omit<TaskRequest, 'run'>>;
-
 /** The trigger of a schedule (one of `cron`, `every` and `at`), and the options of its tasks. */
 export type ScheduleOptions = WithDates<Omit<ScheduleBody, 'id' | 'task' | 'workflow'>> &
   Omit<ScheduledTask, 'run'>;
@@ -99,10 +97,10 @@ interface SubmitOptions {
 }
 
 /** A workflow whose tasks are being collected. */
-interface WorkflowDraft<Run extends AnyRun> {
+interface WorkflowDraft {
   readonly id: string;
   /** The tasks so far, as the middleware has changed them. */
-  readonly tasks: TaskWithId<Run>[];
+  readonly tasks: TaskWithId[];
   /** Each resolves when the middleware of one task has ended. */
   readonly middlewareCalls: Promise<unknown>[];
   /** The cluster's response to the whole workflow. */
@@ -114,7 +112,7 @@ interface WorkflowDraft<Run extends AnyRun> {
  * and generates an id for each task that you submit without an id.
  *
  * `QuorateClient<typeof handlers>` knows the handlers of your workers, so an unknown handler name
- * or a wrong input will not compile, and results are typed. The type parameter `Run` is derived
+ * or a wrong input will not compile, and results are typed. The type parameter `Work` is derived
  * from `HandlerMap`. It only exists so that you can pass a typed client as a plain `QuorateClient`.
  *
  * Each method lists its own errors. In addition, any call can reject with a QuorateError that has
@@ -125,15 +123,16 @@ interface WorkflowDraft<Run extends AnyRun> {
  */
 export class QuorateClient<
   HandlerMap extends Handlers = Handlers,
-  Run extends AnyRun = RunOf<HandlerMap>,
-> extends Client<NameOf<HandlerMap>, Run> {
+  Work extends AnyWork = WorkOf<HandlerMap>,
+> extends Client<NameOf<HandlerMap>, Work> {
   /** Tasks and workflows that are submitted at certain times. */
-  override readonly schedules: SchedulesApi<Run> = new SchedulesApi(this.caller, (task) =>
+  override readonly schedules: SchedulesApi<Work> = new SchedulesApi(this.caller, (task) =>
     this.#checkInputs(task),
   );
   /** Graphs and arrays of tasks. */
-  override readonly workflows: WorkflowsApi<Run> = new WorkflowsApi(this.caller, (workflow, send) =>
-    this.#submitWorkflow(workflow, send),
+  override readonly workflows: WorkflowsApi<Work> = new WorkflowsApi(
+    this.caller,
+    (workflow, send) => this.#submitWorkflow(workflow, send),
   );
   readonly #ownTransport: UnaryTransport | null;
   readonly #clock: Clock;
@@ -170,26 +169,27 @@ export class QuorateClient<
   }
 
   /**
-   * Submits one task, and resolves when the cluster has committed it. A task without an id gets a
-   * UUID v7, so that a repeated request cannot create a second task. Concurrent calls are batched
-   * into one request, but each call has its own outcome.
+   * Submits one task, such as `{ name, input }` or `{ run: ['echo', 'hi'] }`, and resolves when the
+   * cluster has committed it. A task without an id gets a UUID v7, so that a repeated request cannot
+   * create a second task. Concurrent calls share a request, but each call has its own outcome.
    * @throws QuorateError invalidRequest, taskConflict, stateFull, overloaded, noLeader, or
    * outcomeUnknown (submit again with the same id); InvalidInputError.
    */
-  override submit(task: RequestOf<Run>): Promise<SubmitResult>;
+  override submit(task: RequestOf<Work>): Promise<SubmitResult>;
   /** Submits a task that runs a handler: `submit('resize', { path }, { delay: '1m' })`. */
   override submit<Name extends NameOf<HandlerMap>>(
     name: Name,
     ...args: HandlerArgs<InputOf<HandlerMap, Name>, TaskOptions>
   ): Promise<SubmitResult>;
   override submit(
-    taskOrName: RequestOf<Run> | string,
+    taskOrName: RequestOf<Work> | string,
     input?: unknown,
     options?: TaskOptions,
   ): Promise<SubmitResult> {
-    if (typeof taskOrName === 'string') return this.#submitHandler(taskOrName, input, options);
+    if (typeof taskOrName === 'string')
+      return this.#submitInGroupOrder({ ...options, name: taskOrName, input });
     if (isOptions(input)) return rejectOptions('submit', input);
-    return this.#submitInGroupOrder(this.#withId(taskOrName));
+    return this.#submitInGroupOrder(taskOrName);
   }
 
   /**
@@ -198,16 +198,16 @@ export class QuorateClient<
    * then safely submit the tasks again with the same ids, so give your own ids to tasks that must
    * not get lost.
    */
-  override submitMany(tasks: readonly RequestOf<Run>[]): Promise<SubmitResult[]>;
+  override submitMany(tasks: readonly RequestOf<Work>[]): Promise<SubmitResult[]>;
   override async submitMany(
-    tasks: readonly RequestOf<Run>[],
+    tasks: readonly RequestOf<Work>[],
     options?: unknown,
   ): Promise<SubmitResult[]> {
     if (isOptions(options)) return rejectOptions('submitMany', options);
     // The base class has the error for this mistake.
     if (!Array.isArray(tasks)) return super.submitMany(tasks as never);
 
-    const list = tasks.map((task) => this.#withId(task));
+    const list = tasks.map((task) => this.#withId<Work>(task));
     // PERF: avoid a promise for each task, unless this client could delay or reject a task.
     const hasHooks = this.#handlers !== null || this.#middleware.length > 0;
     const canQueueAtOnce = !hasHooks && this.#groupOrder.isEmpty && list.every(hasSingleJsonInput);
@@ -219,9 +219,16 @@ export class QuorateClient<
   }
 
   /** Each task waits until the one before is queued, so that slow middleware keeps the order. */
-  #submitInListOrder(list: readonly TaskWithId[]): Promise<SubmitResult>[] {
+  #submitInListOrder(list: readonly TaskWithId<Work>[]): Promise<SubmitResult>[] {
     let lastQueued: Promise<void> | undefined;
-    return list.map((task) => {
+    return list.map((given) => {
+      let task: TaskWithId;
+      try {
+        task = expandTask(given) as TaskWithId;
+      } catch (error) {
+        return Promise.resolve(toRefusedResult(given.id, error));
+      }
+
       const previousQueued = lastQueued;
       let startNext!: () => void;
       lastQueued = new Promise((resolve) => {
@@ -238,7 +245,7 @@ export class QuorateClient<
       };
       const result = this.#groupOrder
         .inTurn(getOrderKey(task), submit)
-        .catch((error) => toRejected(task, error));
+        .catch((error) => toRefusedResult(task?.id ?? '', error));
       // A task that is refused never gets queued, and must not hold up the next task.
       result.then(startNext, startNext);
       return result;
@@ -277,7 +284,7 @@ export class QuorateClient<
     const isObserved =
       signal !== undefined || onProgress !== undefined || this.#middleware.length > 0;
     const awaitsResult = !isObserved;
-    const submitted = await this.#submitHandler(name, input, request, awaitsResult);
+    const submitted = await this.#submitInGroupOrder({ ...request, name, input }, awaitsResult);
     if (submitted.state === 'succeeded' && submitted.result !== undefined)
       return submitted.result.value as ResultOf<HandlerMap, Name>;
 
@@ -318,7 +325,7 @@ export class QuorateClient<
     const task = Object.fromEntries(given.filter(([name]) => !Object.hasOwn(SCHEDULE_ROWS, name)));
     return this.schedules.upsert(id, {
       ...trigger,
-      task: { ...task, run: toHandlerRun(name, input) as Run },
+      task: { ...task, name, input } as AnyWork as Work,
     });
   }
 
@@ -326,7 +333,7 @@ export class QuorateClient<
    * Starts building a workflow, which is a graph of tasks. Nothing is sent until you call the
    * workflow's `submit()`. The id defaults to a UUID v7.
    */
-  workflow(id: string = this.#newId(), options: WorkflowOptions = {}): Workflow<HandlerMap, Run> {
+  workflow(id: string = this.#newId(), options: WorkflowOptions = {}): Workflow<HandlerMap, Work> {
     checkOptions('workflow', options, {
       dependsOn: true,
       labels: true,
@@ -353,7 +360,7 @@ export class QuorateClient<
     const submitted = new Promise<SubmittedWorkflow>((resolve) => {
       resolveSubmitted = resolve;
     });
-    const draft: WorkflowDraft<Run> = { id, tasks: [], middlewareCalls: [], submitted };
+    const draft: WorkflowDraft = { id, tasks: [], middlewareCalls: [], submitted };
 
     const collectAndSend = async (): Promise<SubmittedWorkflow> => {
       for (const task of workflow.tasks ?? []) await this.#collectTask(draft, task);
@@ -364,10 +371,10 @@ export class QuorateClient<
   }
 
   /** Adds a task to the draft. Resolves while the task's middleware is still waiting in `next`. */
-  async #collectTask(draft: WorkflowDraft<Run>, task: TaskWithId): Promise<void> {
+  async #collectTask(draft: WorkflowDraft, task: TaskWithId): Promise<void> {
     if (this.#middleware.length === 0) {
       await this.#checkInputs(task);
-      draft.tasks.push(task as TaskWithId<Run>);
+      draft.tasks.push(task);
       return;
     }
 
@@ -375,7 +382,7 @@ export class QuorateClient<
     const fullId = `${draft.id}:${task.id}`;
     await new Promise<void>((resolve, reject) => {
       const deliver = async (changed: TaskWithId): Promise<SubmitResult> => {
-        draft.tasks.push({ ...changed, id: task.id } as TaskWithId<Run>);
+        draft.tasks.push({ ...changed, id: task.id });
         resolve();
         const { existing } = await draft.submitted;
         return { id: fullId, state: 'pending', existing, revision: 0, error: null };
@@ -392,19 +399,14 @@ export class QuorateClient<
     await this.#ownTransport?.close();
   }
 
-  #submitHandler(
-    name: string,
-    input: unknown,
-    options: TaskOptions = {},
-    awaitsResult = false,
-  ): Promise<SubmitResult> {
-    return this.#submitInGroupOrder(
-      this.#withId({ ...options, run: toHandlerRun(name, input) as Run }),
-      awaitsResult,
-    );
-  }
+  #submitInGroupOrder(given: RequestOf<AnyWork>, awaitsResult = false): Promise<SubmitResult> {
+    let task: TaskWithId;
+    try {
+      task = expandTask(this.#withId(given)) as TaskWithId;
+    } catch (error) {
+      return Promise.reject(error);
+    }
 
-  #submitInGroupOrder(task: TaskWithId, awaitsResult = false): Promise<SubmitResult> {
     const key = getOrderKey(task);
     if (key === null) return this.#submitThroughMiddleware(task, { awaitsResult });
     // A response that waited for the task's result would hold back the next submit of its group.
@@ -429,7 +431,7 @@ export class QuorateClient<
       const send = (): Promise<SubmitResult> => {
         options.onQueued?.(task);
         if (options.deliver !== undefined) return options.deliver(task);
-        return this.submitOne(task as TaskWithId<Run>, options.awaitsResult, options.list);
+        return this.submitOne(task, options.awaitsResult, options.list);
       };
       const checking = this.#checkInputs(task);
       return checking === null ? send() : checking.then(send);
@@ -459,10 +461,9 @@ export class QuorateClient<
   }
 
   /** Adds an id if there is none. The client rejects a value that is not an object. */
-  #withId(task: RequestOf<Run>): TaskWithId<Run> {
-    const isObject = typeof task === 'object' && task !== null && !Array.isArray(task);
-    const lacksId = isObject && task.id === undefined;
-    return (lacksId ? { ...task, id: this.#newId() } : task) as TaskWithId<Run>;
+  #withId<Given extends AnyWork>(task: RequestOf<Given>): TaskWithId<Given> {
+    const lacksId = isFields(task) && task.id === undefined;
+    return (lacksId ? { ...task, id: this.#newId() } : task) as TaskWithId<Given>;
   }
 
   /** Returns a UUID v7. Each is larger than the previous one of this client. */
@@ -513,30 +514,18 @@ function checkScheduleOptions(options: unknown): void {
 const isOptions = (value: unknown): value is object => typeof value === 'object' && value !== null;
 
 async function rejectOptions(method: string, options: object): Promise<never> {
-  const detail = `${method}: options (${Object.keys(options).join(', ')}) belong in the task, beside run`;
+  const detail = `${method}: options (${Object.keys(options).join(', ')}) belong in the task, beside its name or run`;
   throw new QuorateError('invalidRequest', detail);
 }
 
-function hasSingleJsonInput(task: TaskWithId): boolean {
+function hasSingleJsonInput(task: TaskOptions & { input?: unknown; run?: unknown }): boolean {
   try {
-    if (task.run.type === 'handler') checkJsonInput(task.run.name, task.run.input);
+    checkJsonInput('', task.input ?? (task.run as { input?: unknown } | undefined)?.input);
     return task.array?.inputs === undefined;
   } catch {
     return false;
   }
 }
 
-/** The result of a task that was not accepted. Rethrows the errors of middleware. */
-function toRejected(task: TaskWithId, error: unknown): SubmitResult {
-  if (!(error instanceof QuorateError || error instanceof InvalidInputError)) throw error;
-  const code = error instanceof QuorateError ? error.code : 'invalidRequest';
-  return toRejectedResult(task?.id ?? '', { code, detail: error.message });
-}
-
-const toHandlerRun = (name: string, input: unknown): AnyRun => ({
-  type: 'handler',
-  name,
-  ...(input === undefined ? {} : { input }),
-});
 const asJson = (value: unknown): unknown =>
   types.isUint8Array(value) ? value : JSON.parse(JSON.stringify(value) ?? 'null');

@@ -25,22 +25,6 @@ export function withPayload(task: TaskRequest): TaskRequest {
 
 const serialize = (input: unknown): SerializedValue => encodeValue(input) ?? 'null';
 
-/** Applies `withPayload` to each task in a workflow, a schedule, or the schedules of a manifest. */
-export function withPayloads<Body>(body: Body): Body {
-  const { task, tasks, workflow, schedules } = (body ?? {}) as Record<string, never>;
-  const scheduleEntries = Object.entries(schedules ?? {}).map(([id, schedule]) => [
-    id,
-    withPayloads(schedule),
-  ]);
-  return {
-    ...body,
-    ...(task === undefined ? null : { task: withPayload(task) }),
-    ...(Array.isArray(tasks) && { tasks: (tasks as TaskRequest[]).map(withPayload) }),
-    ...(workflow === undefined ? null : { workflow: withPayloads(workflow) }),
-    ...(scheduleEntries.length > 0 && { schedules: Object.fromEntries(scheduleEntries) }),
-  };
-}
-
 /** The usual size of a handler's task without its input. */
 const OPTIONS_BYTES = 256;
 

@@ -41,6 +41,8 @@ export interface WaitOptions {
 export class WaitTimeoutError extends Error {
   /** A stable code that programs can check, like the `code` of a QuorateError. */
   readonly code = 'waitTimeout';
+  /** The id of the task. */
+  readonly taskId: string;
   /** The last known state of the task, or null. */
   readonly task: TaskView | null;
   /** The client creates this error after it has waited for `timeoutMs`. */
@@ -49,6 +51,7 @@ export class WaitTimeoutError extends Error {
       `task ${id} is ${task === null ? 'not finished' : task.state} after ${timeoutMs} ms of waiting: wait longer, or call explain('${id}') to find out why`,
     );
     this.name = 'WaitTimeoutError';
+    this.taskId = id;
     this.task = task;
   }
 }

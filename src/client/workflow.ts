@@ -4,7 +4,8 @@ import type { Handlers, InputOf, NameOf, ResultOf } from '../protocol/handlers.j
 import type { TaskRequest, TaskView } from '../protocol/schemas/tasks.js';
 import type { SubmittedWorkflow, WorkflowView } from '../protocol/schemas/workflows.js';
 import { TaskFailedError } from './errors.js';
-import type { AnyRun, HandlerArgs, RequestOf, RunOf, WorkflowOf } from './handler-types.js';
+import type { AnyWork, HandlerArgs, TaskOptions, WorkflowOf, WorkOf } from './handler-types.js';
+import { expandTask } from './short-forms.js';
 import type { WaitOptions } from './wait.js';
 
 /** A task of the same or an earlier workflow, or the id of any earlier task, workflow or array. */
@@ -21,7 +22,7 @@ export type WorkflowDependency =
  * The options of a task in a workflow. `id` is the task's name within the workflow, and defaults to
  * HANDLER-NUMBER.
  */
-export type WorkflowTaskOptions = Omit<RequestOf<never>, 'run' | 'dependsOn'> & {
+export type WorkflowTaskOptions = Omit<TaskOptions, 'dependsOn'> & {
   readonly dependsOn?: readonly WorkflowDependency[];
 };
 
@@ -96,7 +97,7 @@ export class TaskHandle<Result = unknown> {
 /** Builds a graph of tasks, submits it as a whole, and follows it (docs/guides/workflows.md). */
 export class Workflow<
   HandlerMap extends Handlers = Handlers,
-  Run extends AnyRun = RunOf<HandlerMap>,
+  Work extends AnyWork = WorkOf<HandlerMap>,
 > {
   #id: string;
   readonly #client: WorkflowClient;
@@ -120,11 +121,11 @@ export class Workflow<
   }
 
   /**
-   * Adds any task, such as `{ run: { type: 'exec', argv }, dependsOn }`. Nothing is sent yet.
+   * Adds any task, such as `{ run: ['make', 'test'], dependsOn }`. Nothing is sent yet.
    *
    * @throws QuorateError invalidRequest after `submit()`.
    */
-  add(task: WorkflowTaskOptions & { readonly run: Run }): TaskHandle<unknown>;
+  add(task: WorkflowTaskOptions & Work): TaskHandle<unknown>;
   /** Adds an array, which runs a handler once for each index of `array`. */
   add<Name extends NameOf<HandlerMap>>(
     name: Name,
@@ -137,7 +138,7 @@ export class Workflow<
     ...args: HandlerArgs<InputOf<HandlerMap, Name>, WorkflowTaskOptions>
   ): TaskHandle<ResultOf<HandlerMap, Name>>;
   add(
-    taskOrName: (WorkflowTaskOptions & { readonly run: AnyRun }) | string,
+    taskOrName: (WorkflowTaskOptions & Work) | string,
     input?: unknown,
     options: WorkflowTaskOptions = {},
   ): TaskHandle<unknown> {
@@ -147,10 +148,9 @@ export class Workflow<
         `workflow ${this.id} was submitted, and cannot grow any more: to add tasks, submit another workflow that depends on it`,
       );
 
-    const { dependsOn, ...task } =
-      typeof taskOrName === 'string'
-        ? { ...options, run: { type: 'handler', name: taskOrName, input } as const }
-        : taskOrName;
+    const { dependsOn, ...given } =
+      typeof taskOrName === 'string' ? { ...options, name: taskOrName, input } : taskOrName;
+    const task = expandTask(given);
     const kind = task.run?.type === 'handler' ? task.run.name.replaceAll(':', '-') : task.run?.type;
     const id = task.id ?? `${kind}-${this.#tasks.length + 1}`;
     this.#tasks.push({ ...task, id, ...this.#toDependsOn(dependsOn) });
@@ -173,14 +173,14 @@ export class Workflow<
     } = {},
   ): TaskHandle<unknown> {
     const array = { ...options.array, inputs };
-    return this.add({ ...options, run: { type: 'handler', name } as AnyRun as Run, array });
+    return this.add({ ...options, ...({ name } as AnyWork as Work), array });
   }
 
   /** The workflow without its id, as a schedule takes it: `schedules.upsert(id, { workflow })`. */
-  get definition(): WorkflowOf<Run> {
+  get definition(): WorkflowOf<Work> {
     const { dependsOn, ...options } = this.#options;
     const tasks = [...this.#tasks];
-    return { ...options, ...this.#toDependsOn(dependsOn), tasks } as WorkflowOf<Run>;
+    return { ...options, ...this.#toDependsOn(dependsOn), tasks } as WorkflowOf<Work>;
   }
 
   /**

@@ -355,7 +355,7 @@ const ROWS = {
   resumeSchedule: { response: schedules.ScheduleViewSchema },
   triggerSchedule: {
     body: schedules.TriggerScheduleBodySchema,
-    response: Type.Object({ taskId: Type.String() }),
+    response: Type.Object({ id: Type.String(), existing: Type.Boolean() }),
   },
   apply: {
     query: Query({

@@ -57,7 +57,7 @@ async function checkBackup(t: Test, hasSecrets: boolean): Promise<void> {
   t.match(await copy.waitFor('waiting', { timeout: '2m' }), { state: 'succeeded' });
 
   if (!hasSecrets) return;
-  const { taskId: id } = await copy.schedules.run('shop.check');
+  const { id } = await copy.schedules.run('shop.check');
   t.match(await copy.waitFor(id, { timeout: '2m' }), { state: 'succeeded' }, 'it has the secret');
 }
 

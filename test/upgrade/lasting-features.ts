@@ -82,8 +82,7 @@ export class LastingFeatures {
   /** Gives the channel a new URL, and returns the path of that URL. */
   async #moveChannel(): Promise<string> {
     const path = `/${++this.#count}`;
-    await this.#client.channels.upsert({
-      name: 'ops',
+    await this.#client.channels.upsert('ops', {
       format: 'alertmanager',
       url: this.#receiver.url(path),
       include: ['serviceBlocked'],

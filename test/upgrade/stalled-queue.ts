@@ -52,8 +52,7 @@ async function startCluster(t: Test) {
     listReceived,
 
     async setChannel(path: string): Promise<void> {
-      await cluster.client.channels.upsert({
-        name: 'ops',
+      await cluster.client.channels.upsert('ops', {
         format: 'alertmanager',
         url: receiver.url(path),
         include: ['queuePaused'],

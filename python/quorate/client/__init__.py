@@ -7,7 +7,7 @@ client.run("add", {"a": 1, "b": 2}, timeout="1m")
 from .._errors import QuorateError
 from ._async_client import AsyncQuorateClient
 from ._client import QuorateClient
-from ._options import ScheduleOptions, TaskFilter, TaskOptions, TaskRequest, WorkflowOptions, task_request
+from ._options import ScheduleOptions, TaskFilter, TaskOptions, TaskRequest, WorkflowOptions, WorkflowRequest
 from ._streams import ChunkEvent, EndEvent, ResetEvent, StreamEvent
 from ._tasks import Submitted, Task, TaskFailedError, TasksRejectedError, WaitTimeoutError
 
@@ -29,5 +29,5 @@ __all__ = [
     "TasksRejectedError",
     "WaitTimeoutError",
     "WorkflowOptions",
-    "task_request",
+    "WorkflowRequest",
 ]

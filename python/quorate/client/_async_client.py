@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._errors import QuorateError
 from ._client import QuorateClient
-from ._options import TaskOptions
+from ._options import Duration, TaskOptions, to_limit
 from ._streams import StreamEvent, StreamReader
 from ._tasks import Task, find_successor, require_value, wait_timeout_error
 from ._waits import Wait
@@ -67,7 +67,7 @@ class AsyncQuorateClient:
         managers: str | Sequence[str] | None = None,
         token: str | None = None,
         *,
-        request_timeout: float = 30,
+        request_timeout: Duration = 30,
     ) -> None:
         self._client = QuorateClient(managers, token, request_timeout=request_timeout)
 
@@ -75,13 +75,13 @@ class AsyncQuorateClient:
     submit_many = _in_thread(QuorateClient.submit_many)
     list_tasks = _in_thread(QuorateClient.list_tasks)
     retry = _in_thread(QuorateClient.retry)
-    get = _in_thread(QuorateClient.get)
+    get_task = _in_thread(QuorateClient.get_task)
     cancel = _in_thread(QuorateClient.cancel)
     signal = _in_thread(QuorateClient.signal)
     submit_workflow = _in_thread(QuorateClient.submit_workflow)
     get_workflow = _in_thread(QuorateClient.get_workflow)
     list_workflow_tasks = _in_thread(QuorateClient.list_workflow_tasks)
-    schedule = _in_thread(QuorateClient.schedule)
+    upsert_schedule = _in_thread(QuorateClient.upsert_schedule)
     list_schedules = _in_thread(QuorateClient.list_schedules)
     get_schedule = _in_thread(QuorateClient.get_schedule)
     pause_schedule = _in_thread(QuorateClient.pause_schedule)
@@ -91,37 +91,40 @@ class AsyncQuorateClient:
 
     async def run(
         self,
-        handler: str,
+        name: str,
         input: Any = None,
         *,
-        wait_timeout: float | None = None,
+        wait_timeout: Duration | None = None,
         **options: Unpack[TaskOptions],
     ) -> Any:
         """See QuorateClient.run."""
-        id = (await self.submit(handler, input, **options)).id
+        seconds = to_limit(wait_timeout, "wait_timeout")
+        id = (await self.submit(name, input, **options)).id
         began = time.monotonic()
 
-        task = await self._wait(id, wait_timeout, began)
+        task = await self._wait(id, seconds, began)
         while successor := find_successor(task):
-            task = await self._wait(successor, wait_timeout, began)
+            task = await self._wait(successor, seconds, began)
         return require_value(task)
 
-    async def wait(self, id: str, timeout: float | None = None) -> Task:
-        """See QuorateClient.wait."""
-        if timeout == 0 and (task := await self.get(id)).is_finished:
+    async def wait_for(self, id: str, timeout: Duration | None = None) -> Task:
+        """See QuorateClient.wait_for."""
+        seconds = to_limit(timeout)
+        if seconds == 0 and (task := await self.get_task(id)).is_finished:
             return task
-        return await self._wait(id, timeout, time.monotonic())
+        return await self._wait(id, seconds, time.monotonic())
 
     async def _wait(self, id: str, timeout: float | None, began: float) -> Task:
         return await _await_future(self._client._session.waits.add(Wait(id)), id, timeout, began)
 
     async def stream(
-        self, id: str, *, follow: bool = True, timeout: float | None = None
+        self, id: str, *, follow: bool = True, timeout: Duration | None = None
     ) -> AsyncGenerator[StreamEvent, None]:
         """See QuorateClient.stream. Use it with `async for`."""
+        seconds = to_limit(timeout)
         reader, began = StreamReader(self._client._session.streams, id, follow), time.monotonic()
         while not reader.is_done:
-            page = await _await_future(reader.request_page(), id, timeout, began)
+            page = await _await_future(reader.request_page(), id, seconds, began)
             for event in reader.read_events(page):
                 yield event
 

@@ -4,22 +4,26 @@ import concurrent.futures
 import os
 import time
 import uuid
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from .._errors import QuorateError
 from ._connections import to_base_url
 from ._managers import Managers
 from ._options import (
+    Duration,
     ScheduleOptions,
     TaskFilter,
     TaskOptions,
     TaskRequest,
     WorkflowOptions,
+    WorkflowRequest,
     convert,
+    expand_task,
     pack,
-    task_request,
+    to_limit,
     to_query,
+    to_seconds,
 )
 from ._streams import StreamEvent, StreamReader, StreamWaits
 from ._submit_many import submit_many
@@ -66,7 +70,7 @@ class QuorateClient:
     commas. `managers` defaults to QUORATE_MANAGERS, or else to 127.0.0.1:7101, and the token
     defaults to QUORATE_TOKEN. No connection is opened until the first call.
 
-    Each call is retried for up to `request_timeout` seconds, at other managers too. After that
+    Each call is retried for up to `request_timeout`, at other managers too. After that
     time, the call raises a QuorateError with the code noLeader or overloaded, or with
     outcomeUnknown if the call may have been carried out. docs/reference/errors.md lists the codes
     with which the cluster refuses a call. Waits are not limited by `request_timeout`: once the
@@ -78,7 +82,7 @@ class QuorateClient:
         managers: str | Sequence[str] | None = None,
         token: str | None = None,
         *,
-        request_timeout: float = 30,
+        request_timeout: Duration = 30,
     ) -> None:
         if managers is None:
             managers = os.environ.get("QUORATE_MANAGERS") or "127.0.0.1:7101"
@@ -90,7 +94,7 @@ class QuorateClient:
         # An empty list is treated as an empty address, which `to_base_url` refuses.
         addresses = managers.split(",") if isinstance(managers, str) else managers or [""]
         self._urls = [to_base_url(address.strip(), self._token) for address in addresses]
-        self._request_timeout = float(request_timeout)
+        self._request_timeout = to_seconds(request_timeout, "request_timeout")
         self._sessions: dict[int, _Session] = {}
 
     @property
@@ -131,18 +135,22 @@ class QuorateClient:
         return Submitted(response["id"], response["existing"])
 
     def submit(
-        self, handler: str | Mapping[str, Any], input: Any = None, **options: Unpack[TaskOptions]
+        self, task: str | TaskRequest, /, input: Any = None, **options: Unpack[TaskOptions]
     ) -> Submitted:
         """Submits a task, and returns when the cluster has it on disk.
 
-        `input` is JSON or bytes. In place of a handler's name, give a `run` as the HTTP API spells it,
-        such as {"type": "exec", "argv": ["date"]}. Raises TypeError for an unknown option, and
+        `task` is the name of a handler, whose `input` is JSON or bytes, or a whole task such as
+        {"run": ["date"]}. Raises TypeError for an unknown option or a task of the wrong shape, and
         QuorateError: invalidRequest, taskConflict, taskFinished, uniqueConflict, queueFull, stateFull.
         """
-        return self._submit("submitTask", task_request(handler, input, **options))
+        if isinstance(task, str):
+            return self._submit("submitTask", expand_task({"name": task, "input": input, **options}))
+        if input is not None or options:
+            raise TypeError("the input and the options belong in the task, beside its name or run")
+        return self._submit("submitTask", expand_task(task))
 
     def submit_many(self, tasks: Iterable[TaskRequest]) -> list[Submitted]:
-        """Submits tasks that were made with `task_request`, in order, and returns a result for each.
+        """Submits tasks such as {"name": "resize", "input": "a.jpg"} in order, and returns a result for each.
 
         One request carries up to 1,000 tasks, and each request has its own `request_timeout`. The
         tasks are independent: if some are rejected, the others are still stored. The call then
@@ -152,43 +160,45 @@ class QuorateClient:
 
     def run(
         self,
-        handler: str,
+        name: str,
         input: Any = None,
         *,
-        wait_timeout: float | None = None,
+        wait_timeout: Duration | None = None,
         **options: Unpack[TaskOptions],
     ) -> Any:
         """Submits a task, waits for it, and returns the value that its handler returned.
 
         Raises TaskFailedError if the task does not succeed, or WaitTimeoutError after
-        `wait_timeout` seconds. The task continues even if you stop waiting. This method can also
-        raise the errors of `submit` and `wait`, which then always have a `task_id`.
+        `wait_timeout`. The task continues even if you stop waiting. This method can also
+        raise the errors of `submit` and `wait_for`, which then always have a `task_id`.
         """
-        id = self.submit(handler, input, **options).id
+        seconds = to_limit(wait_timeout, "wait_timeout")
+        id = self.submit(name, input, **options).id
         began = time.monotonic()
 
-        task = self._wait(id, wait_timeout, began)
+        task = self._wait(id, seconds, began)
         while successor := find_successor(task):
-            task = self._wait(successor, wait_timeout, began)
+            task = self._wait(successor, seconds, began)
         return require_value(task)
 
-    def wait(self, id: str, timeout: float | None = None) -> Task:
+    def wait_for(self, id: str, timeout: Duration | None = None) -> Task:
         """Waits until a task or workflow has finished, whether or not it succeeded, and returns it.
 
-        The wait continues through an outage. Raises WaitTimeoutError after `timeout` seconds. If
+        The wait continues through an outage. Raises WaitTimeoutError after `timeout`. If
         waiting longer cannot help, it raises a QuorateError with `task_id`. The code is then
         taskNotFound, tokenInvalid, shuttingDown after `close`, or certificateUntrusted if the
         managers now belong to another cluster.
         """
-        if timeout == 0 and (task := self.get(id)).is_finished:
+        seconds = to_limit(timeout)
+        if seconds == 0 and (task := self.get_task(id)).is_finished:
             return task
-        return self._wait(id, timeout, time.monotonic())
+        return self._wait(id, seconds, time.monotonic())
 
     def _wait(self, id: str, timeout: float | None, began: float) -> Task:
         return _await_future(self._session.waits.add(Wait(id)), id, timeout, began)
 
     def stream(
-        self, id: str, *, follow: bool = True, timeout: float | None = None
+        self, id: str, *, follow: bool = True, timeout: Duration | None = None
     ) -> Generator[StreamEvent, None, None]:
         """Yields what a task emits, from its first chunk until the task has finished.
 
@@ -197,15 +207,16 @@ class QuorateClient:
         `follow=False`, the loop ends after the chunks that are stored now.
 
         The stream continues through a failover or an outage, without losing or repeating a chunk.
-        Raises WaitTimeoutError if the stream has not ended after `timeout` seconds, and the other
-        errors of `wait`. If you leave the loop, the task continues.
+        Raises WaitTimeoutError if the stream has not ended after `timeout`, and the other
+        errors of `wait_for`. If you leave the loop, the task continues.
         """
+        seconds = to_limit(timeout)
         reader, began = StreamReader(self._session.streams, id, follow), time.monotonic()
         while not reader.is_done:
-            page = _await_future(reader.request_page(), id, timeout, began)
+            page = _await_future(reader.request_page(), id, seconds, began)
             yield from reader.read_events(page)
 
-    def get(self, id: str) -> Task:
+    def get_task(self, id: str) -> Task:
         """The task as it is now. Raises QuorateError: taskNotFound."""
         return to_task(self._call("getTask", id))
 
@@ -254,9 +265,9 @@ class QuorateClient:
 
         view = self._session.managers.call("retryTask", id, query=query)
         # Without a view, the task has already succeeded after an earlier try of this call.
-        return self.get(id) if view is None else to_task(view)
+        return self.get_task(id) if view is None else to_task(view)
 
-    def cancel(self, id: str, reason: str | None = None, *, force: bool = False) -> Task:
+    def cancel(self, id: str, *, reason: str | None = None, force: bool = False) -> Task:
         """Cancels a task or workflow.
 
         A running task ends when its code has stopped. With `force`, the task ends at once. Raises
@@ -277,13 +288,13 @@ class QuorateClient:
         self._call("signalTask", id, body)
 
     def submit_workflow(self, tasks: Sequence[TaskRequest], **options: Unpack[WorkflowOptions]) -> Submitted:
-        """Submits a graph of tasks, each made with `task_request`.
+        """Submits a graph of tasks.
 
         Either all tasks are stored or none. Each task needs an `id`, by which other tasks can name
         it in `depends_on`. Raises the same errors as `submit`, and QuorateError:
         dependencyNotFound.
         """
-        return self._submit("submitWorkflow", {"tasks": list(tasks), **convert(options, WorkflowOptions)})
+        return self._submit("submitWorkflow", convert({"tasks": tasks, **options}, WorkflowRequest))
 
     def get_workflow(self, id: str) -> dict[str, Any]:
         """The WorkflowView of a workflow or array. Raises QuorateError: workflowNotFound."""
@@ -293,26 +304,13 @@ class QuorateClient:
         """The members of a workflow or array. Raises QuorateError: workflowNotFound."""
         return list(self._list("listWorkflowTasks", "tasks", id))
 
-    def schedule(
-        self,
-        id: str,
-        work: TaskRequest | Sequence[TaskRequest],
-        workflow: WorkflowOptions | None = None,
-        **options: Unpack[ScheduleOptions],
-    ) -> dict[str, Any]:
+    def upsert_schedule(self, id: str, **options: Unpack[ScheduleOptions]) -> dict[str, Any]:
         """Creates or changes a schedule, and returns its ScheduleView.
 
-        A program can safely call this each time it starts. `work` is a `task_request`. To schedule
-        a workflow, pass a list of them, and give the options of the workflow in `workflow`.
+        A program can safely call this each time it starts. Give either a `task`, or a `workflow`
+        with its "tasks" and options.
         """
-        body = {"id": id, **convert(options, ScheduleOptions)}
-        if isinstance(work, dict) and workflow is None:
-            body["task"] = work
-        elif isinstance(work, (list, tuple)):
-            body["workflow"] = {"tasks": work, **convert(workflow or {}, WorkflowOptions, "workflow")}
-        else:
-            raise TypeError("expected task_request(handler, input), or a list of them for a workflow")
-        return self._call("upsertSchedule", body=body)
+        return self._call("upsertSchedule", body={"id": id, **convert(options, ScheduleOptions)})
 
     def list_schedules(self) -> list[dict[str, Any]]:
         """All ScheduleViews, sorted by id."""
@@ -330,9 +328,13 @@ class QuorateClient:
         """Resumes a schedule from its next due time. Raises QuorateError: scheduleNotFound."""
         return self._call("resumeSchedule", id)
 
-    def run_schedule(self, id: str) -> str:
-        """Submits a task now, and returns its id. Raises QuorateError: scheduleNotFound, uniqueConflict."""
-        return str(self._call("triggerSchedule", id, {"runId": os.urandom(6).hex()})["taskId"])
+    def run_schedule(self, id: str, *, run_id: str | None = None) -> Submitted:
+        """Submits a task of the schedule now. Repeated calls with the same `run_id` submit only one task.
+
+        Raises the errors of `submit`, and QuorateError: scheduleNotFound.
+        """
+        response = self._call("triggerSchedule", id, {"runId": run_id or os.urandom(6).hex()})
+        return Submitted(response["id"], response["existing"])
 
     def delete_schedule(self, id: str) -> None:
         """Deletes a schedule. Tasks that the schedule has already submitted will continue.

@@ -5,22 +5,21 @@ The types drive the conversion, and tests/test_openapi.py compares them with the
 
 import base64
 import hashlib
+import re
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Literal, NewType, Optional, TypedDict, Union, get_args
+from typing import Any, Literal, Optional, TypedDict, Union, get_args
 
 from .._errors import QuorateError
 from .._json import BYTES
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 Duration = Union[str, float, timedelta]
 """A text such as "1h30m", seconds, or a timedelta."""
 Instant = Union[str, float, datetime]
 """ISO 8601 with an offset, seconds since 1970, or a datetime with a time zone."""
-TaskRequest = NewType("TaskRequest", dict[str, Any])
-"""A task as the HTTP API takes it."""
+
+_UNIT_SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400}
+_DURATION_PART = r"(\d+(?:\.\d+)?)(ms|s|m|h|d)"
 
 
 class Backoff(TypedDict, total=False):
@@ -115,15 +114,32 @@ class TaskOptions(_CommonOptions, total=False):
     array: Array
 
 
+class TaskRequest(TaskOptions, total=False):
+    """A task with its options: {"name": "resize", "input": "a.jpg"}, or {"run": ["echo", "hi"]}."""
+
+    name: str
+    """The handler to run."""
+    input: Any
+    """The handler's input, which is JSON or bytes."""
+    run: Union[Sequence[str], Mapping[str, Any]]
+    """A program with its arguments, or a `run` as the HTTP API spells it, such as a container."""
+
+
 class WorkflowOptions(_CommonOptions, total=False):
     """docs/guides/workflows.md explains each."""
 
     parameters: Mapping[str, str]
 
 
-class ScheduleOptions(TypedDict, total=False):
-    """docs/guides/schedules.md explains each. One of `cron`, `every` and `at` is needed."""
+class WorkflowRequest(WorkflowOptions):
+    tasks: Sequence[TaskRequest]
 
+
+class ScheduleOptions(TypedDict, total=False):
+    """docs/guides/schedules.md explains each. It needs `cron`, `every` or `at`, and `task` or `workflow`."""
+
+    task: TaskRequest
+    workflow: WorkflowRequest
     cron: str
     time_zone: str
     every: Duration
@@ -157,20 +173,28 @@ class TaskFilter(TypedDict, total=False):
     consistency: Literal["linearizable", "stale"]
 
 
-def task_request(
-    handler: Union[str, Mapping[str, Any]], input: Any = None, **options: "Unpack[TaskOptions]"
-) -> TaskRequest:
-    """Describes a task for `submit_many`, a workflow or a schedule. It takes the arguments of `submit`."""
-    if isinstance(handler, str):
-        run = {"type": "handler", "name": handler, **pack("input", input)}
-        if input is None and options.get("array"):
-            # If the array has inputs, the managers refuse a further `input`, even if it is null.
-            del run["input"]
-    elif isinstance(handler, Mapping) and input is None:
-        run = dict(handler)
-    else:
-        raise TypeError(f"expected the name of a handler, or a `run` without an input; got {handler!r}")
-    return TaskRequest({"run": run, **convert(options, TaskOptions)})
+def expand_task(task: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a TaskRequest in the form of the HTTP API, as src/client/short-forms.ts does."""
+    if not isinstance(task, Mapping):
+        raise TypeError(f'expected a task such as {{"name": "resize", "input": "a.jpg"}}, got {task!r}')
+
+    request = _convert_fields(task, TaskRequest.__annotations__, "a task")
+    name, input, run = (request.pop(field, None) for field in ("name", "input", "run"))
+    if (name is None) == (run is None):
+        raise TypeError('a task needs either the "name" of a handler, or a program to "run"')
+
+    if name is not None:
+        run = {"type": "handler", "name": name}
+        # If the array has inputs, the managers refuse a further `input`, even if it is null.
+        if input is not None or not request.get("array"):
+            run.update(pack("input", input))
+    elif input is not None:
+        raise TypeError('an "input" belongs beside the "name" of a handler')
+    elif isinstance(run, (list, tuple)) and run:
+        run = {"type": "exec", "argv": run}
+    elif not isinstance(run, Mapping):
+        raise TypeError(f'run: expected a list of words, such as ["echo", "hi"], got {run!r}')
+    return {"run": run, **request}
 
 
 def pack(field: str, value: Any) -> dict[str, Any]:
@@ -209,6 +233,11 @@ def convert(value: Any, kind: Any, name: str = "") -> Any:
     if kind in (Duration, Instant):
         return _convert_time(value, kind, name)
 
+    if kind is TaskRequest:
+        return expand_task(value)
+    if kind == Sequence[TaskRequest]:
+        return [expand_task(task) for task in value]
+
     fields = find_fields(kind)
     if fields is not None and isinstance(value, (list, tuple)):
         return [convert(item, kind, name) for item in value]
@@ -217,7 +246,10 @@ def convert(value: Any, kind: Any, name: str = "") -> Any:
     if fields is None:
         # The keys of a plain mapping, such as `labels`, are the user's own and stay as they are.
         return dict(value)
+    return _convert_fields(value, fields, name)
 
+
+def _convert_fields(value: Mapping[str, Any], fields: Mapping[str, Any], name: str) -> dict[str, Any]:
     unknown = value.keys() - fields.keys()
     if unknown:
         key = next(iter(unknown))
@@ -230,6 +262,24 @@ def convert(value: Any, kind: Any, name: str = "") -> Any:
 def to_query(filter: TaskFilter) -> dict[str, Any]:
     fields = convert(filter, TaskFilter)
     return {name: str(value).lower() if isinstance(value, bool) else value for name, value in fields.items()}
+
+
+def to_seconds(duration: Duration, name: str) -> float:
+    """Converts a duration that the client itself measures, such as the `timeout` of a wait."""
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    if not isinstance(duration, str):
+        return float(duration)
+
+    if not re.fullmatch(f"0|({_DURATION_PART})+", duration):
+        raise QuorateError(
+            f"{name}: expected a duration such as '30s', got {duration!r}", code="invalidRequest"
+        )
+    return sum(float(amount) * _UNIT_SECONDS[unit] for amount, unit in re.findall(_DURATION_PART, duration))
+
+
+def to_limit(timeout: Optional[Duration], name: str = "timeout") -> Optional[float]:
+    return None if timeout is None else to_seconds(timeout, name)
 
 
 def _convert_time(value: Any, kind: Any, name: str) -> Union[str, int]:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import copy
 import uuid
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -28,7 +28,7 @@ from ._managers import (
     refused_repeat_error,
     to_error,
 )
-from ._options import TaskRequest
+from ._options import TaskRequest, expand_task
 from ._tasks import Submitted, TasksRejectedError
 
 _MAX_TASKS_PER_REQUEST = 1000
@@ -67,11 +67,7 @@ def submit_many(managers: Managers, tasks: Iterable[TaskRequest]) -> list[Submit
 
 
 def _prepare(task: TaskRequest) -> _Submission:
-    if not isinstance(task, Mapping):
-        raise TypeError(f"expected a list of task_request(handler, input), but it contains {task!r}")
-
-    # The id goes into a copy, because the caller may submit the same request several times.
-    request = {"id": str(uuid.uuid4()), **task}
+    request = {"id": str(uuid.uuid4()), **expand_task(task)}
     submission = _Submission(request["id"])
     try:
         submission.json = encode_body(request)

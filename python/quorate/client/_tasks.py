@@ -57,6 +57,7 @@ class TaskFailedError(Exception):
     def __init__(self, task: Task) -> None:
         super().__init__(task)
         self.task = task
+        self.task_id = task.id
         self.code: str | int = _find_code(task)
         """The `code` of the handler's exception, or else "failed", "timedOut", "lost" or "cancelled"."""
 

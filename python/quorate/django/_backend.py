@@ -16,7 +16,8 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
 from .._json import encode_json
-from ..client import QuorateClient, QuorateError, task_request
+from ..client import QuorateClient, QuorateError
+from ..client._options import expand_task
 from ._commits import Submit, defer_to_commit
 from ._discovery import find_task
 from ._results import BACKEND_HEADER, PRIORITY_HEADER, copy_with, create_result, to_result
@@ -140,7 +141,7 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
     def get_result(self, result_id: str) -> Any:
         """Reads a task. Raises TaskResultDoesNotExist if it is not submitted yet, or was deleted."""
         try:
-            stored = self.client.get(result_id)
+            stored = self.client.get_task(result_id)
         except QuorateError as error:
             if error.code in ("taskNotFound", "invalidRequest"):
                 raise TaskResultDoesNotExist(result_id) from error
@@ -179,7 +180,7 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
 
         options = self._choose_options(task)
         input = {"args": result.args, "kwargs": result.kwargs}
-        request = task_request(self.get_handler_name(task), input, **options)
+        request = expand_task({"name": self.get_handler_name(task), "input": input, **options})
         request.setdefault("id", str(uuid.uuid4()))
         result = copy_with(result, id=request["id"])
 

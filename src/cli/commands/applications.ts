@@ -63,7 +63,7 @@ export const command = (): Command =>
 
 async function show({ applications }: Client, name: string, flags: ClusterFlags): Promise<void> {
   const application = await applications.get(name);
-  const deployments = await applications.deployments(name).catch((error: unknown) => {
+  const deployments = await applications.listDeployments(name).catch((error: unknown) => {
     // A token that covers only a part of the application can see that part, but not the history.
     if (error instanceof QuorateError && error.code === 'applicationNotFound') return [];
     throw error;

@@ -114,7 +114,6 @@ async function add(name: string, flags: AddFlags, { args }: Command): Promise<vo
 
   const { format, authorizationFile } = flags;
   const channel = {
-    name,
     format,
     ...(authorizationFile !== undefined && { authorization: readHeader(authorizationFile) }),
     url: (await readSecret(`the URL of ${name}`)).trim(),
@@ -124,7 +123,7 @@ async function add(name: string, flags: AddFlags, { args }: Command): Promise<vo
 
   await withClient(flags, async ({ channels }) => {
     const text = `channel ${name} is set: try it with quorate notify test ${name}`;
-    printResult(flags, await channels.upsert(channel), text);
+    printResult(flags, await channels.upsert(name, channel), text);
   });
 }
 

@@ -92,7 +92,7 @@ export function command(): Command {
       'run',
       'Submit a task for each of these schedules now, even if the schedule is paused. The regular due times do not change.',
       (client, scheduleId) => client.schedules.run(scheduleId),
-      ({ taskId }) => `submitted task ${taskId}`,
+      ({ id }) => `submitted task ${id}`,
     ),
   );
   return schedules;

@@ -23,7 +23,7 @@ export const command = (): Command =>
     .argument('[name]', 'list only the secrets of this application')
     .action((application: string | undefined, flags: ClusterFlags) =>
       withClient(flags, async ({ secrets }) =>
-        printList(flags, await secrets.list(application), formatSecrets, 'no secrets'),
+        printList(flags, await secrets.list({ application }), formatSecrets, 'no secrets'),
       ),
     )
     .addCommand(
@@ -51,7 +51,7 @@ export const command = (): Command =>
         .action((application: string, name: string, flags: ClusterFlags & { to?: string }) => {
           const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
           return withClient(flags, async ({ secrets }) => {
-            const secret = await secrets.revert(application, name, version);
+            const secret = await secrets.revert(application, name, { to: version });
             printResult(flags, secret, formatChange(secret, 'is back'));
           });
         }),

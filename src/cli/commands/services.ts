@@ -89,7 +89,7 @@ export const command = (): Command =>
         .action((name: string, flags: ChangeFlags & { to?: string }) => {
           const version = parseOptional(parseInteger, flags.to, '--to', 1, 2 ** 31);
           return changeAndFollow(name, flags, (client, id) =>
-            client.services.rollback(id, version),
+            client.services.rollback(id, { to: version }),
           );
         }),
     )

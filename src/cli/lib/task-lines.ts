@@ -1,5 +1,6 @@
 /** Reads the file of `quorate submit --file`, which has one task in JSON on each line. */
 import { createReadStream } from 'node:fs';
+import { expandTask, isFields } from '../../client/short-forms.js';
 import { HIDDEN } from '../../model/access.js';
 import { parseDocument } from '../../model/json-numbers.js';
 import type { ExecRun } from '../../model/model.js';
@@ -56,16 +57,16 @@ export function parseTaskLine(
     throw new UsageError(`not JSON (${(error as Error).message})`, 'invalidRequest');
   }
 
-  if (typeof value !== 'object' || value === null || Array.isArray(value) || !('run' in value)) {
+  if (!isFields(value) || !('run' in value || 'name' in value)) {
     throw new UsageError(
-      'not a task: a line looks like {"run":{"type":"exec","argv":["true"]}}',
+      'not a task: a line looks like {"name":"resize","input":"a.jpg"} or {"run":["echo","hi"]}',
       'invalidRequest',
     );
   }
 
   // Only the output of `quorate tasks --json` has this field.
   const isListedTask = 'submittedRevision' in value;
-  const task = isListedTask ? toRequest(value as TaskView) : (value as TaskRequest);
+  const task = isListedTask ? toRequest(value as TaskView) : expandTask(value);
   const run = withCommandDefaults(task.run, runDefaults);
   // Only a map is merged with the defaults. Any other value goes to the manager as it is.
   const hasOwnBackoff = task.backoff?.constructor === Object;

@@ -76,9 +76,12 @@ export class ApplicationsApi {
    * The application's last 20 deployments, newest first (docs/reference/deployment-rules.md).
    * @throws QuorateError applicationNotFound.
    */
-  async deployments(name: string): Promise<DeploymentView[]> {
-    const { deployments } = await this.#caller.request('listDeployments', { params: { id: name } });
-    return deployments;
+  listDeployments(name: string): List<DeploymentView> {
+    return this.#caller.list(
+      'listDeployments',
+      { params: { id: name } },
+      (page) => page.deployments,
+    );
   }
 
   /**
@@ -117,7 +120,7 @@ export class ApplicationsApi {
   }
 
   async #getDeployment(name: string, wanted: number | undefined): Promise<DeploymentView> {
-    const all = await this.deployments(name);
+    const all = await this.listDeployments(name);
     const found = wanted === undefined ? all[0] : all.find(({ number }) => number === wanted);
     if (found !== undefined) return found;
 

@@ -81,7 +81,7 @@ export class BackupsApi {
    * Stops the backups to the store, and makes the cluster forget the credentials. Deletes no
    * backup.
    */
-  async removeStore(): Promise<void> {
+  async deleteStore(): Promise<void> {
     await this.#caller.request('removeBackupStore', {});
   }
 

@@ -33,8 +33,8 @@ export class ChannelsApi {
    * @throws QuorateError invalidRequest, also if there are already 16 channels; permissionDenied;
    * upgradeUnfinished.
    */
-  upsert(channel: ChannelDefinition): Promise<ChannelView> {
-    return this.#caller.request('putChannel', { body: channel });
+  upsert(name: string, definition: Omit<ChannelDefinition, 'name'>): Promise<ChannelView> {
+    return this.#caller.request('putChannel', { body: { ...definition, name } });
   }
 
   /**

@@ -4,14 +4,15 @@ import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import type { Caller } from '../caller.js';
 import { checkOptions } from '../check-options.js';
-import type { AnyRun, ScheduleOf } from '../handler-types.js';
+import type { AnyWork, ScheduleOf } from '../handler-types.js';
 import type { List } from '../list.js';
+import { expandDefinition } from '../short-forms.js';
 
 /** Throws or rejects if a worker would reject the input of the task. */
 type CheckTask = (task: Pick<TaskRequest, 'run' | 'array'> | undefined) => unknown;
 
 /** `client.schedules`: tasks and workflows that are submitted at certain times. */
-export class SchedulesApi<Run extends AnyRun = AnyRun> {
+export class SchedulesApi<Work extends AnyWork = AnyWork> {
   readonly #caller: Caller;
   readonly #checkTask: CheckTask;
 
@@ -40,8 +41,8 @@ export class SchedulesApi<Run extends AnyRun = AnyRun> {
   }
 
   /** Creates or changes the schedule with this id. Idempotent. Throws InvalidInputError. */
-  async upsert(id: string, definition: ScheduleOf<Run>): Promise<ScheduleView> {
-    const body = { ...definition, id } as ScheduleBody;
+  async upsert(id: string, definition: ScheduleOf<Work>): Promise<ScheduleView> {
+    const body = expandDefinition<ScheduleBody>({ ...definition, id });
     await this.#checkTask(body.task);
     for (const task of body.workflow?.tasks ?? []) await this.#checkTask(task);
     return this.#caller.request('upsertSchedule', { body });
@@ -73,15 +74,15 @@ export class SchedulesApi<Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Submits a task of the schedule now, even if the schedule is paused. Repeated calls with the
-   * same `runId` submit only one task.
+   * Submits a task of the schedule now, even if the schedule is paused. `id` and `existing` mean the
+   * same as for `submit`. Repeated calls with the same `runId` submit only one task.
    * @throws QuorateError uniqueConflict if the schedule's overlap is `skip` and a run is
    * unfinished; scheduleNotFound; and any error that `submit` throws.
    */
   run(
     id: string,
     options: { readonly runId?: string | undefined } = {},
-  ): Promise<{ taskId: string }> {
+  ): Promise<{ id: string; existing: boolean }> {
     checkOptions('schedules.run', options, { runId: true });
     const { runId = randomString(systemRandom, RUN_ID_LENGTH) } = options;
     return this.#caller.request('triggerSchedule', { params: { id }, body: { runId } });

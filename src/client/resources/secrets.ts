@@ -2,6 +2,7 @@ import { toSecretId } from '../../model/secret.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { SecretView, SetSecretsResult } from '../../protocol/schemas/secrets.js';
 import type { Caller } from '../caller.js';
+import { checkOptions } from '../check-options.js';
 import type { List } from '../list.js';
 
 /**
@@ -16,7 +17,9 @@ export class SecretsApi {
   }
 
   /** The secrets of one application or of all, sorted by application and name. */
-  list(application?: string): List<SecretView> {
+  list(filter: { readonly application?: string | undefined } = {}): List<SecretView> {
+    checkOptions('secrets.list', filter, { application: true });
+    const { application } = filter;
     const query = application === undefined ? {} : { application };
     return this.#caller.list('listSecrets', { query }, (page) => page.secrets);
   }
@@ -42,22 +45,27 @@ export class SecretsApi {
   }
 
   /**
-   * Makes one of the secret's `storedVersions` the current version, by default the previous
-   * version. Nothing is restarted.
+   * Makes `to`, which is one of the secret's `storedVersions`, the current version. The default is
+   * the previous version. Nothing is restarted.
    * @throws QuorateError secretNotFound; secretConflict if it has no such value.
    */
-  async revert(application: string, name: string, version?: number): Promise<SecretView> {
+  async revert(
+    application: string,
+    name: string,
+    options: { readonly to?: number | undefined } = {},
+  ): Promise<SecretView> {
+    checkOptions('secrets.revert', options, { to: true });
     const id = toSecretId(application, name);
     // Always send an explicit version. A retry of "the previous version" would undo the revert.
-    const secret = (await this.list(application)).find((stored) => stored.name === name);
-    if (version === undefined && secret?.previousVersion === null)
+    const secret = (await this.list({ application })).find((stored) => stored.name === name);
+    if (options.to === undefined && secret?.previousVersion === null)
       throw new QuorateError(
         'secretConflict',
         `secret ${id} has no previous value: set a new value instead`,
       );
 
     // If the secret does not exist, any version will do, and the manager responds `secretNotFound`.
-    const body = { version: version ?? secret?.previousVersion ?? 1 };
+    const body = { version: options.to ?? secret?.previousVersion ?? 1 };
     return this.#caller.request('revertSecret', { params: { id }, body });
   }
 

@@ -1,5 +1,6 @@
 import type { QueryOf } from '../../protocol/http.js';
 import type {
+  Manifest,
   ServiceDefinition,
   ServiceEndpoint,
   ServiceSummary,
@@ -9,8 +10,10 @@ import { randomString } from '../../shared/random.js';
 import { type Caller, checkFinite } from '../caller.js';
 import { checkOptions } from '../check-options.js';
 import { type ExecOptions, type ExecResult, runCommand } from '../exec.js';
+import type { WithRun } from '../handler-types.js';
 import type { List } from '../list.js';
 import { type RolloutOptions, waitForRollout } from '../rollout.js';
+import { expandDefinition } from '../short-forms.js';
 
 /** `client.services`: programs and containers that are kept running. */
 export class ServicesApi {
@@ -25,10 +28,10 @@ export class ServicesApi {
    * and throws the same errors as `apply`. It cannot change a service that belongs to an
    * application, or a service with a volume that was stored by `apply`.
    */
-  async upsert(id: string, definition: ServiceDefinition): Promise<ServiceView> {
+  async upsert(id: string, definition: WithRun<ServiceDefinition>): Promise<ServiceView> {
     await this.#caller.request('apply', {
       query: { source: 'services.upsert' },
-      body: checkFinite({ services: { [id]: definition } }),
+      body: checkFinite(expandDefinition<Manifest>({ services: { [id]: definition } })),
     });
     return this.get(id);
   }
@@ -77,15 +80,19 @@ export class ServicesApi {
   }
 
   /**
-   * Begins to roll out an earlier version. The default is the most recent version that has served,
-   * other than the current version and those that were superseded during their rollout. Needs the
-   * role execute.
+   * Begins to roll out the earlier version `to`. The default is the most recent version that has
+   * served, other than the current version and those that were superseded during their rollout.
+   * Needs the role execute.
    * @throws QuorateError serviceNotFound; serviceConflict if there is no such version;
    * permissionDenied if the token was not granted the host of its route.
    */
-  rollback(id: string, version?: number): Promise<ServiceView> {
+  async rollback(
+    id: string,
+    options: { readonly to?: number | undefined } = {},
+  ): Promise<ServiceView> {
+    checkOptions('services.rollback', options, { to: true });
     const requestId = randomString(this.#caller.context.random, 16);
-    const body = version === undefined ? { requestId } : { version, requestId };
+    const body = { requestId, ...(options.to !== undefined && { version: options.to }) };
     return this.#caller.request('rollbackService', { params: { id }, body });
   }
 

@@ -5,7 +5,7 @@ import type { TaskView } from '../../protocol/schemas/tasks.js';
 import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
 import { type Caller, isRejectedRepeat } from '../caller.js';
 import { checkOptions } from '../check-options.js';
-import type { List } from '../list.js';
+import { createList, type List } from '../list.js';
 import type { OperationResult } from '../retry.js';
 
 /** For the calls that wait for a task which backs up or restores volumes. */
@@ -76,8 +76,8 @@ export class VolumesApi {
    * The data of replaced volumes that nodes have set aside, sorted by name. Each copy has its node,
    * its path and its size in bytes, and stays until you call `deleteCopy` with the copy's `id`.
    */
-  async listSetAside(): Promise<SetAsideView[]> {
-    return (await this.#caller.request('listVolumes', {})).setAside ?? [];
+  listSetAside(): List<SetAsideView> {
+    return this.#caller.list('listVolumes', {}, (page) => page.setAside ?? []);
   }
 
   /** A volume, and what uses it. Throws QuorateError volumeNotFound. */
@@ -170,10 +170,10 @@ export class VolumesApi {
    * The backups of a volume, newest first. The list includes the backups of earlier volumes that
    * had the same name, and the volume need not exist.
    */
-  async listBackups(name: string): Promise<StoredBackup[]> {
+  listBackups(name: string): List<StoredBackup> {
     const limits = this.#caller.limitsFor(STORE_WAIT);
-    return (await this.#caller.request('listVolumeBackups', { params: { id: name } }, limits))
-      .backups;
+    const read = () => this.#caller.pages('listVolumeBackups', { params: { id: name } }, limits);
+    return createList(read, (page) => page.backups);
   }
 
   /**

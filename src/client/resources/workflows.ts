@@ -8,18 +8,21 @@ import type {
   WorkflowView,
 } from '../../protocol/schemas/workflows.js';
 import type { Caller } from '../caller.js';
-import type { AnyRun, WorkflowOf } from '../handler-types.js';
+import type { AnyWork, TaskWithId, WorkflowOf } from '../handler-types.js';
 import type { List } from '../list.js';
 import { isConclusive, mayHaveBeenSubmitted } from '../refused-repeat.js';
+import { expandDefinition } from '../short-forms.js';
 import type { GetTaskOptions } from '../wait.js';
 
-export type AnyWorkflow = WorkflowOf<AnyRun> & { readonly id?: string };
+export type AnyWorkflow = Omit<WorkflowRequest, 'tasks'> & {
+  readonly tasks: readonly TaskWithId[];
+};
 export type SendWorkflow = (workflow: AnyWorkflow) => Promise<SubmittedWorkflow>;
 /** Wraps each submit, and may change the workflow before it calls `send`. */
 type Intercept = (workflow: AnyWorkflow, send: SendWorkflow) => Promise<SubmittedWorkflow>;
 
 /** `client.workflows`: graphs and arrays of tasks. */
-export class WorkflowsApi<Run extends AnyRun = AnyRun> {
+export class WorkflowsApi<Work extends AnyWork = AnyWork> {
   readonly #caller: Caller;
   readonly #intercept: Intercept;
 
@@ -36,8 +39,8 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
    * @throws QuorateError invalidRequest (a cycle, too many tasks), dependencyNotFound,
    * bodyTooLarge, and what `client.submit` throws.
    */
-  submit(workflow: WorkflowOf<Run> & { readonly id?: string }): Promise<SubmittedWorkflow> {
-    return this.#intercept(workflow, (prepared) =>
+  async submit(workflow: WorkflowOf<Work> & { readonly id?: string }): Promise<SubmittedWorkflow> {
+    return this.#intercept(expandDefinition(workflow), (prepared) =>
       this.#send(prepared as unknown as WorkflowRequest),
     );
   }

@@ -95,7 +95,7 @@ async function deploy(
     services: { web: service(release, webEnv), api: service(release) },
   });
   await waitFor(`the deployment of ${release} to end`, async () => {
-    const [latest] = await client.applications.deployments('shop');
+    const [latest] = await client.applications.listDeployments('shop');
     return latest?.state === 'succeeded' || latest?.state === 'failed';
   });
 }

@@ -11,7 +11,7 @@ async function readFigure(page: Page, name: string): Promise<number> {
 
 /** The frame around all views, the first page, and its chart. */
 export default async (t: Test, demo: Demo): Promise<void> => {
-  await demo.client.channels.upsert({ name: 'ops', format: 'slack', url: 'http://127.0.0.1:1' });
+  await demo.client.channels.upsert('ops', { format: 'slack', url: 'http://127.0.0.1:1' });
   await demo.client.channels.test('ops');
   const page = await demo.open('admin', '/');
   const channel = page.getByRole('region', { name: 'Notifications' }).getByRole('row').last();

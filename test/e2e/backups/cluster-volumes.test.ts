@@ -106,7 +106,7 @@ t.test(
     t.match(await renamed.describeBlocked(), [/quorate volumes restore plain --node w2$/]);
 
     // Without a store, only the volume that has opted out comes back, empty.
-    await client.backups.removeStore();
+    await client.backups.deleteStore();
     for (const name of ['cache', 'saved']) rmSync(at('w2', name), { recursive: true });
     await waitForStates('missing,unavailable,missing');
     t.same(await renamed.describeUnknown(), []);

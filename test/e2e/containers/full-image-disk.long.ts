@@ -63,7 +63,7 @@ t.test('a full disk', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   });
 
   await t.test('a deeper rollback pulls its image again', { timeout: 0 }, async (t) => {
-    await client.services.rollback('app', 1);
+    await client.services.rollback('app', { to: 1 });
     t.match(await client.services.waitFor('app', WAIT), { failureCount: 0 });
   });
 

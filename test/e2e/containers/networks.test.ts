@@ -107,7 +107,7 @@ async function checkNetworks(t: Test): Promise<void> {
       `blog on ${here.name}`,
       "the container's own host name",
     );
-    const { taskId: id } = await client.schedules.run('shop.dump');
+    const { id } = await client.schedules.run('shop.dump');
     t.equal((await client.waitFor(id)).result?.output, `shop on ${here.name}`);
   });
 

@@ -165,7 +165,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     const { version } = await services.get('db');
     t.equal(await readLine((await services.waitFor('db', { version })).instances[0]?.id), 'second');
 
-    await services.rollback('db', 1);
+    await services.rollback('db', { to: 1 });
     t.equal(await readLine((await services.waitFor('db')).instances[0]?.id), 'first');
     await services.delete('db');
   });
@@ -190,7 +190,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     await deploy('built', local);
     t.equal(await readRelease(), 'second');
 
-    await services.rollback('built', 1);
+    await services.rollback('built', { to: 1 });
     t.equal(await readRelease(), 'first', 'although both versions have one definition');
     await services.delete('built');
   });

@@ -40,8 +40,7 @@ async function watch(t: Test, client: QuorateClient) {
   const receiver = await startReceiver(t);
   const exclude = ['diskLow', 'nodeDiskLow'] as const;
   const add = (name: string, fields: object = {}) =>
-    client.channels.upsert({
-      name,
+    client.channels.upsert(name, {
       format: 'slack',
       url: receiver.url(`/${name}`),
       exclude: [...exclude],

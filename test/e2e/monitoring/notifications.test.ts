@@ -29,7 +29,7 @@ t.test('a channel works in an agent, and only a take-over with the key restores 
   t.match(to('/hidden'), [{ method: 'POST', headers: { authorization: 'Bearer hidden' } }]);
 
   // The server redirects /moved to /elsewhere.
-  await channels.upsert({ name: 'moved', format: 'slack', url: url('/moved') });
+  await channels.upsert('moved', { format: 'slack', url: url('/moved') });
   t.match(await channels.test('moved'), { status: 307, error: /redirects are not followed/ });
   t.same(to('/elsewhere'), []);
   await channels.delete('moved');

@@ -78,7 +78,7 @@ async def sessions(input, context):
 
 
 def finish(result):
-    default_task_backend.client.wait(result.id, 60)
+    default_task_backend.client.wait_for(result.id, 60)
     result.refresh()
     return result
 
@@ -107,17 +107,17 @@ class Checks(unittest.TestCase):
 
     def test_only_tasks_are_run_or_read(self):
         other = self.client.submit("mysite:shop.tasks.finish").id
-        self.assertEqual(self.client.get(other).fields["pendingReason"], "noSuchNode")
+        self.assertEqual(self.client.get_task(other).fields["pendingReason"], "noSuchNode")
         for id in other, "no such id", "":
             self.assertRaises(TaskResultDoesNotExist, count_open.get_result, id)
 
     def test_a_task_can_enqueue(self):
-        self.assertEqual(self.client.wait(finish(enqueue_another.enqueue()).return_value).state, "succeeded")
+        self.assertEqual(self.client.wait_for(finish(enqueue_another.enqueue()).return_value).state, "succeeded")
 
     def test_progress(self):
         result = confirm_slowly.enqueue()
         deadline = timezone.now() + timedelta(minutes=1)
-        while (progress := self.client.get(result.id).fields["progress"]) is None:
+        while (progress := self.client.get_task(result.id).fields["progress"]) is None:
             self.assertLess(timezone.now(), deadline)
         self.assertEqual([progress["fraction"], progress["message"]], [1, "1 orders"])
         self.client.cancel(result.id)
@@ -125,13 +125,13 @@ class Checks(unittest.TestCase):
 
     def test_checkpoints(self):
         ids = [self.client.submit("checkpoints", n).id for n in range(8)]
-        self.assertEqual([self.client.wait(id).value for id in ids], [[2, n] for n in range(8)])
+        self.assertEqual([self.client.wait_for(id).value for id in ids], [[2, n] for n in range(8)])
 
     def test_lost_connections_fail_no_attempt(self):
         for _ in range(2):
             names = ["mysite:shop.tasks.count_open", "mysite:shop.tasks.count_async", "alchemy"] * 4
             ids = [self.client.submit(name, max_attempts=1).id for name in names]
-            self.assertEqual({self.client.wait(id).error for id in ids}, {None})
+            self.assertEqual({self.client.wait_for(id).error for id in ids}, {None})
             others = "pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
             self.assertGreater(len(query.call(f"SELECT pg_terminate_backend(pid, 60000) FROM {others}")), 2)
 
@@ -150,7 +150,7 @@ class Checks(unittest.TestCase):
 
         id = self.client.submit("mysite:shop.tasks.query", {"args": ["SELECT pg_sleep(600)"]}, stop_timeout=0.1).id
         while not is_running():
-            self.assertFalse(self.client.get(id).is_finished)
+            self.assertFalse(self.client.get_task(id).is_finished)
         self.client.cancel(id)
-        self.assertIn("in query", self.client.wait(id).fields["result"]["output"])
+        self.assertIn("in query", self.client.wait_for(id).fields["result"]["output"])
         self.assertFalse(is_running())

@@ -98,7 +98,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
 
     const schedule = (handler: string) => client.schedule('s', handler, input, { every: '7d' });
     const runSchedule = async () =>
-      (await client.waitFor((await client.schedules.run('s')).taskId, { timeout: '1m' })).state;
+      (await client.waitFor((await client.schedules.run('s')).id, { timeout: '1m' })).state;
     await schedule(name);
 
     // During the transition, the worker serves both the old and the new names.

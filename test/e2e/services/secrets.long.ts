@@ -177,7 +177,7 @@ async function checkSecrets(t: Test): Promise<void> {
     return text;
   };
   /** Runs the schedule once. Its task pulls the image and connects to the database. */
-  const report = async () => client.waitFor((await client.schedules.run('shop.report')).taskId);
+  const report = async () => client.waitFor((await client.schedules.run('shop.report')).id);
 
   const [w1, w2] = [await addNode(), await addNode()];
   const findContainer = (): string => w2.engine.docker('ps', '-q', '-f', 'name=instance');

@@ -79,7 +79,7 @@ schedules:
   t.teardown(() => worker.close());
   await worker.start();
 
-  const { taskId } = await client.schedules.run('shop.job');
+  const { id: taskId } = await client.schedules.run('shop.job');
   t.match(await client.waitFor(taskId), { state: 'succeeded' });
   t.same(handlerSecrets, { TOKEN: 'a b/c$&' });
   t.equal(readFileSync(at('job'), 'utf8'), 'a b/c$& a%20b%2Fc%24%26\n');

@@ -124,7 +124,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     (await cli(`schedules add s --every 1h --file ${file}`)).stdout,
     containing('a workflow of 5 tasks'),
   );
-  const { taskId } = await cluster.client.schedules.run('s');
+  const { id: taskId } = await cluster.client.schedules.run('s');
   t.match(await cluster.client.waitFor(taskId), { state: 'succeeded' });
   const metrics = await (await cluster.fetch(`${cluster.local.addresses[0]}/metrics`)).text();
   // The five are p and the scheduled run, the array `frames` of each, and the array r.
@@ -172,7 +172,7 @@ t.test('parameters, a matrix, a list and a value, from the command line', async 
   t.match(await cli(`run --file ${file}`, ...note), { code: 0, stdout: output('1.10') });
 
   await cli(`schedules add s --every 1d --file ${file} --param TAG=2`, ...note);
-  const { taskId } = await cluster.client.schedules.run('s');
+  const { id: taskId } = await cluster.client.schedules.run('s');
   t.match(await cli(`logs -f ${taskId}`), { code: 0, stdout: output('2') });
 
   for (const [flags, error] of [

@@ -178,7 +178,7 @@ t.test(
     await cluster.pauseAsRestored();
     await apply(toFile({}, { services: {}, schedules: { job: JOB } }));
     await apply(toFile({ beforeRollout: { command: ['migrate'] } }, { schedules: { job: JOB } }));
-    const { taskId } = await cluster.call('triggerSchedule', named('shop.job'));
+    const { id: taskId } = await cluster.call('triggerSchedule', named('shop.job'));
 
     for (const value of ['skipped', 'two']) await set(value);
     await cluster.call('resume', { body: {} });
@@ -382,7 +382,7 @@ for (const [need, task] of [
       await apply(toFile({ replicas: 0 }, { schedules: { job: { ...JOB, task } } }));
       await cluster.joinWith('w1', { capabilities: THIRD_PARTY, secrets: ['A'] });
 
-      const { taskId: id } = await cluster.call('triggerSchedule', named('shop.job'));
+      const { id } = await cluster.call('triggerSchedule', named('shop.job'));
       await cluster.elapse(200);
 
       t.match((await cluster.call('explainTask', { params: { id } })).nodes, [
@@ -406,7 +406,7 @@ for (const singleNode of [false, true])
     t.same(listMissingSecrets(cluster.state), ['shop:A']);
 
     await cluster.crash(firstIdOf(before));
-    const { taskId } = await cluster.call('triggerSchedule', named('shop.job'));
+    const { id: taskId } = await cluster.call('triggerSchedule', named('shop.job'));
     await cluster.elapse(3000);
     t.same(values(), []);
     t.match(await cluster.get(API), { blocked: /quorate secrets set shop A/ });

@@ -39,7 +39,7 @@ t.test(
     };
     await client.schedule('s', 'echo', 'input', { every: '1h', ...options });
 
-    const { taskId } = await client.schedules.run('s');
+    const { id: taskId } = await client.schedules.run('s');
     t.match(await client.getTask(taskId), { ...options, run: { input: 'input' } });
   }),
 );

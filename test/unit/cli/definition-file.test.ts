@@ -38,6 +38,28 @@ t.test('a command is written alike in a workflow, a schedule and a service', asy
   }
 });
 
+t.test('a task in a file names its handler as in the SDK', async (t) => {
+  const file = read('tasks:', '  - id: a', '    name: zip', '    input: { run: 1 }');
+  t.strictSame(file.content, {
+    tasks: [{ id: 'a', run: { type: 'handler', name: 'zip', input: { run: 1 } } }],
+  });
+  t.match(file.errorAt(['tasks', 0, 'run', 'name'], 'bad').message, /:3: tasks\[0\]\.name: bad$/);
+
+  t.strictSame(read('tasks: [{ name: zip, array: { inputs: [1] } }]').content, {
+    tasks: [{ array: { inputs: [1] }, run: { type: 'handler', name: 'zip' } }],
+  });
+  t.throws(() => read('tasks:', '  - id: a'), {
+    message: /:2: tasks\[0\]\.run: is missing: write .* a handler's name/,
+  });
+  t.throws(() => read('tasks:', '  - run: make', '    name: build'), {
+    name: 'UsageError',
+    message: /:3: tasks\[0\]\.name: .* Did you mean id\?/,
+  });
+
+  const schema = Compile(JSON.parse(formatFileSchema(ManifestSchema)));
+  t.ok(schema.Check({ schedules: { a: { task: { name: 'zip', input: 1 } } } }));
+});
+
 t.test('the schema for editors accepts the short forms of a command', async (t) => {
   const schema = Compile(JSON.parse(formatFileSchema(ManifestSchema)));
   t.ok(
@@ -164,7 +186,6 @@ t.test('what a manager rejects gets its line and field', async (t) => {
     [['run: a', 'placement: spred'], /^:5: tasks\[1\]\.placement: .*did you mean spread\?$/],
     [['priority: 1', 'run: [""]'], /^:5: tasks\[1\]\.run\[0\]: it is empty/],
     [['run:', '  typ: exec'], /^:5: tasks\[1\]\.run\.typ: unknown field; did you mean type\?$/],
-    [['priority: 1'], /^:3: tasks\[1\]\.run: is missing; expected an object whose type is /],
     [
       ['run: a', 'dependsOn: [test]'],
       /^:5: tasks\[1\]\.dependsOn: it forms a cycle: test -> test$/,

@@ -480,6 +480,18 @@ t.test('flags such as --env reach only the kinds of run that have them', async (
     );
 });
 
+t.test('a line of --file may have the short forms of the SDK', async (t) => {
+  t.strictSame(parseTaskLine('{"id":"a","name":"x","input":1}', {}), {
+    id: 'a',
+    run: { type: 'handler', name: 'x', input: 1 },
+  });
+  t.strictSame(parseTaskLine('{"run":["true"]}', {}, { cwd: '/srv' }).run, {
+    type: 'exec',
+    argv: ['true'],
+    cwd: '/srv',
+  });
+});
+
 t.test('a line of --file that is no task is a usage error', async (t) => {
   for (const text of ['', '{', '[]', '1', 'null', '{}', '{"id":"a b","run":{}}'])
     t.throws(() => parseTaskLine(text, {}), { name: 'UsageError' }, JSON.stringify(text));

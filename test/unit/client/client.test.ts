@@ -135,7 +135,7 @@ t.test('cancel succeeds when its first answer was lost', async (t) => {
 
   let times = 0;
   cluster.intercept = ({ name }) => (name === 'cancelTask' && times++ === 0 ? 'lose' : null);
-  const cancelled = track(client.cancel('a', 'because'));
+  const cancelled = track(client.cancel('a', { reason: 'because' }));
   await clock.until(() => cancelled.done, 'cancelled');
   t.match(cancelled.value, { state: 'cancelled' });
   await t.rejects(client.cancel('a'), { code: 'taskFinished' });

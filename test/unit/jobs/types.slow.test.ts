@@ -71,7 +71,35 @@ await client.listTasks({ handler: 'resize', state: 'failed' });
 client.events({ types: ['task', 'task.succeeded'], handler: 'resize' });
 client.listAuditEvents({ action: 'submit', handler: 'resize' });
 await client.schedules.upsert('nightly', { every: '1h', task: { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } } } });
+await client.submit({ name: 'resize', input: { path: 'a.jpg' }, priority: 3 });
+await client.submit({ run: ['echo', 'hi'] });
+await client.submit({ name: 'resize', array: { inputs: [{ path: 'a.jpg' }], maxParallel: 2 } });
+await client.submitMany([{ name: 'report' }, { name: 'count', input: 'text', id: 'x' }, { run: ['true'] }]);
+await client.submitMany(['a.jpg', 'b.jpg'].map((path) => ({ name: 'resize', input: { path } })));
+const counts: TypedTaskRequest<typeof jobs>[] = ['a', 'b'].map((input) => ({ name: 'count', input }));
+await client.submitMany(counts);
+await client.workflows.submit({ tasks: [{ id: 'a', name: 'count', input: 'text' }, { id: 'b', run: ['true'], dependsOn: ['a'] }] });
+client.workflow().add({ run: ['true'], dependsOn: [client.workflow().add({ name: 'report' })] });
+await client.schedules.upsert('s', { every: '1h', task: { name: 'count', input: 'text' } });
+await client.apply({ schedules: { s: { every: '1h', task: { run: ['true'] } } }, services: { web: { run: ['./web'], beforeRollout: { run: ['./migrate'] }, healthCheck: { run: ['true'] } } } });
+await client.services.upsert('web', { run: ['./web'], replicas: 2 });
+export const runId: string = (await client.schedules.run('s')).id;
 
+await client.submit({ name: 'resize', input: { path: 7 } }); // TS2769
+await client.submitMany([{ name: 'resise', input: { path: 'a.jpg' } }]); // TS2820
+await client.submitMany([{ name: 'resize', input: { path: 7 } }]); // TS2322
+await client.submitMany([{ name: 'count', input: { path: 'a.jpg' } }]); // TS2322
+await client.submitMany([{ name: 'resize' }]); // TS2322
+await client.submitMany([{ name: 'resize', array: { inputs: [{ path: 7 }] } }]); // TS2322
+await client.submitMany([{ name: 'report', run: ['true'] }]); // TS2322
+await client.submitMany([{ run: ['true'], input: 1 }]); // TS2322
+await client.submitMany([{ run: 'echo hi' }]); // TS2322
+await client.submitMany([{ name: 'report', inptu: 1 }]); // TS2561
+await client.workflows.submit({ tasks: [{ id: 'a', name: 'count', input: 7 }] }); // TS2322
+client.workflow().add({ name: 'count', input: 7 }); // TS2769
+await client.schedules.upsert('s', { every: '1h', task: { name: 'count', input: 7 } }); // TS2322
+await client.apply({ schedules: { s: { every: '1h', task: { name: 'count', input: 7 } } } }); // TS2322
+await client.services.upsert('web', { run: ['./web'], replicsa: 2 }); // TS2561
 await client.run('resise', { path: 'a.jpg' }); // TS2345
 await client.run('resize', { path: 7 }); // TS2322
 await client.run('resize', {}); // TS2741
@@ -83,10 +111,10 @@ await client.schedule('nightly', 'resize', { path: 7 }, { every: '1h' }); // TS2
 await client.schedule('nightly', 'resize', { path: 'a.jpg' }, { every: '1h', runAt: 7 }); // TS2353
 await client.schedule('nightly', 'resise', { path: 'a.jpg' }, { every: '1h' }); // TS2345
 await client.submit({ run: { type: 'handler', name: 'resise', input: { path: 'a.jpg' } } }); // TS2769
-await client.submitMany([{ run: { type: 'handler', name: 'resise', input: { path: 'a.jpg' } } }]); // TS2820
+await client.submitMany([{ run: { type: 'handler', name: 'resise', input: { path: 'a.jpg' } } }]); // TS2322
 await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path: 1 } } }]); // TS2322
 await client.submitMany([{ run: { type: 'handler', name: 'resize' } }]); // TS2322
-await client.schedules.upsert('nightly', { every: '1h', task: { run: { type: 'handler', name: 'resise' } } }); // TS2820
+await client.schedules.upsert('nightly', { every: '1h', task: { run: { type: 'handler', name: 'resise' } } }); // TS2322
 await client.listTasks({ handler: 'resise' }); // TS2820
 client.listTasks({ handler: 'resise' }); // TS2820
 client.events({ handler: 'resise' }); // TS2820

@@ -227,7 +227,7 @@ t.test('a manual run replaces the runs from before `overlap: replace`', async (t
         { name, ms: 5000 },
         { every: '1h', stopTimeout: '1m', ...options },
       );
-    const trigger = async (runId: string) => (await client.schedules.run('s', { runId })).taskId;
+    const trigger = async (runId: string) => (await client.schedules.run('s', { runId })).id;
 
     await schedule('old', before);
     const ids = [await trigger('a')];
@@ -256,7 +256,7 @@ t.test('a changed overlap applies to the retry of an earlier run', async (t) => 
     const schedule = (input: Partial<Input>, options: object) =>
       client.schedule('s', 'work', input, { every: '1h', maxAttempts: 1, ...options });
     await schedule({ ms: 1000, fails: true }, { overlap: 'allow' });
-    const { taskId } = await client.schedules.run('s');
+    const { id: taskId } = await client.schedules.run('s');
     await cluster.advance('2s');
 
     await schedule({ ms: 5000 }, { overlap });

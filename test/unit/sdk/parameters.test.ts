@@ -129,7 +129,7 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
   );
 
   // A scheduled run has the same parameters, under its own workflow id.
-  const { taskId } = await client.schedules.run('s');
+  const { id: taskId } = await client.schedules.run('s');
   t.strictSame((await client.waitFor(`${taskId}:one`)).result?.value, {
     ...place,
     workflowId: taskId,

@@ -48,7 +48,7 @@ export const storeCommand = (): Command =>
         'Stop the backups to the store, and forget its credentials. No backup is deleted.',
       ).action((flags: ClusterFlags) =>
         withClient(flags, async ({ backups }) => {
-          await backups.removeStore();
+          await backups.deleteStore();
           printResult(
             flags,
             { store: null },

@@ -11,10 +11,11 @@
  * The manager validates the result, and reports a mistake by the path of its field. `locate` turns
  * that path into a line of the file.
  */
+
+import type { Fields } from '../../../client/short-forms.js';
 import { MANAGERS_VARIABLE } from '../../../model/cluster-managers.js';
 import { type FieldPath, QuorateError } from '../../../protocol/errors.js';
 import { DefinitionSource } from './definition-source.js';
-import type { Fields } from './fields.js';
 import { type ManifestContext, ManifestFiller } from './manifest-filler.js';
 import { ShortForms } from './short-forms.js';
 

@@ -6,10 +6,10 @@
  * leads from the first path to the second, so that an error shows the user's own names and lines.
  */
 import { readFileSync } from 'node:fs';
+import { type Fields, isFields } from '../../../client/short-forms.js';
 import { type FieldPath, formatFieldProblem } from '../../../protocol/errors.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { isMap, isScalar, YamlFile } from '../../../terminal/yaml.js';
-import { type Fields, isFields } from './fields.js';
 
 interface Location {
   /** The YAML node, or undefined if the file does not have the field. */
@@ -56,7 +56,12 @@ export class DefinitionSource {
       // `run: echo hello` has no node for `argv`, and no node for each word.
       const isImpliedArgv = writtenPath.at(-1) === 'run' && key === 'argv' && !isMap(node);
       const isWordOfLine = typeof key === 'number' && isScalar(node);
-      if (isImpliedArgv || isWordOfLine) continue;
+      // `name: zip` stands for `run.name`, and `input` for `run.input`.
+      const isImpliedRun =
+        key === 'run' &&
+        this.#yaml.findEntry(node, 'run') === null &&
+        this.#yaml.findEntry(node, 'name') !== null;
+      if (isImpliedArgv || isWordOfLine || isImpliedRun) continue;
 
       const isServiceCommand = key === 'command' && path[0] === 'services';
       const isWrittenAsRun = isServiceCommand && this.#yaml.findEntry(node, 'run') !== null;

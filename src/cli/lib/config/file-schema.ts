@@ -1,7 +1,12 @@
 /** The JSON Schema that `quorate apply --schema` prints, with which editors can check a file. */
-import { COMMAND_FIELDS, type Fields, mapFields, SECTIONS } from './fields.js';
+import { type Fields, mapFields } from '../../../client/short-forms.js';
+import { COMMAND_FIELDS, SECTIONS } from './fields.js';
 
 const COMMAND_SCHEMA = { type: ['array', 'string'], description: 'The program and its arguments' };
+const HANDLER_FIELDS = {
+  name: { type: 'string', description: 'The handler to run, in place of run' },
+  input: { description: "The handler's input" },
+};
 const ENV_FILE_SCHEMA = {
   type: ['array', 'string'],
   description: 'Files with lines of NAME=VALUE, which are added to env',
@@ -26,9 +31,9 @@ export function formatFileSchema(schema: object): string {
 }
 
 function widenKeyword(keyword: string, value: unknown): unknown {
-  // A file may say `run` instead of `command`, so `command` is optional.
+  // A file may say `run` instead of `command`, and `name` instead of `run`, so both are optional.
   if (keyword === 'required' && Array.isArray(value))
-    return value.filter((name) => name !== 'command');
+    return value.filter((name) => name !== 'command' && name !== 'run');
   return keyword === 'properties' ? widenProperties(value as Fields) : value;
 }
 
@@ -40,6 +45,9 @@ function widenProperties(properties: Fields): Fields {
   const widened = mapFields(properties, (schema, name) =>
     COMMAND_FIELDS.includes(name) ? { anyOf: [schema, COMMAND_SCHEMA] } : schema,
   ) as Fields;
+  const isTask = 'run' in properties;
+  if (isTask) return { ...HANDLER_FIELDS, ...widened };
+
   // The `run` of a container has a `type`, and keeps its `command`.
   const takesRun = 'command' in properties && !('type' in properties);
   return takesRun ? { run: COMMAND_SCHEMA, ...widened } : widened;

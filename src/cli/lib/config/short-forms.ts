@@ -1,26 +1,30 @@
 /**
  * Rewrites the short forms of a definition file (definition-file.ts) into the forms of the API:
  *
- * - In a task, `run: echo hello` becomes `run: { type: 'exec', argv: ['echo', 'hello'] }`.
- * - In a service, `run: ./server` becomes `command: ['./server']`.
+ * - `run: echo hello` becomes `run: ['echo', 'hello']`, which client/short-forms.ts then expands.
  * - Where the API needs a text, `DEBUG: true` becomes `DEBUG: 'true'`.
  * - Fields that begin with `x-` are dropped.
  *
  * The conversion walks through the whole file. A `path` is the list of the keys that lead to a
  * value, such as `['services', 'web', 'files', 0, 'mode']`.
  */
-import type { FieldPath } from '../../../protocol/errors.js';
+import {
+  COMMAND_EXAMPLE,
+  expandDefinition,
+  type Fields,
+  isFields,
+  mapFields,
+} from '../../../client/short-forms.js';
+import { type FieldPath, QuorateError } from '../../../protocol/errors.js';
 import { isScalar } from '../../../terminal/yaml.js';
 import type { DefinitionSource } from './definition-source.js';
-import { COMMAND_FIELDS, type Fields, isFields, mapFields, SECTIONS, TEXT_MAPS } from './fields.js';
+import { COMMAND_FIELDS, SECTIONS, TEXT_MAPS } from './fields.js';
 import { findDeferred } from './variables.js';
 
 /** The commands of a volume's backup, which are lists of words. */
 const BACKUP_COMMANDS = ['dump', 'restore', 'ready'];
 /** Maps whose keys the user chooses, so that a key such as `run` has no special meaning there. */
 const DATA_FIELDS = ['input', 'devices'];
-/** The paths, joined by `/`, at which the API calls a `run` its `command`. */
-const RUN_AS_COMMAND = /^services\/[^/]+(\/beforeRollout|\/healthCheck)?$/;
 /** A line that a shell would only split at its spaces. `A=1 program` would set a variable. */
 const PLAIN_WORDS = /^(?!\w+\+?=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
 /**
@@ -29,7 +33,6 @@ const PLAIN_WORDS = /^(?!\w+\+?=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
  */
 const VARIABLE = /\$\{[\w.:+?/@=,-]+\}/g;
 const PARAMETER = /\$\{(\w+)\}/g;
-const COMMAND_EXAMPLE = '[program, argument, ...]';
 
 const suggestShell = (line: string): string => `write [sh, -c, ${JSON.stringify(line)}]`;
 
@@ -67,21 +70,25 @@ export class ShortForms {
 
   /** Returns the whole file without short forms. Throws UsageError. */
   expand(): Fields {
-    return mapFields(omitExtensions(this.#source.written), (field, name) => {
+    const converted = mapFields(omitExtensions(this.#source.written), (field, name) => {
       if (!SECTIONS.includes(name)) return this.#convertField(field, [], name);
       return mapFields(field, (definition, id) =>
         this.#convert(omitExtensions(definition), [name, id]),
       );
-    }) as Fields;
+    });
+
+    try {
+      return expandDefinition(converted);
+    } catch (error) {
+      if (!(error instanceof QuorateError)) throw error;
+      throw this.#source.errorAt(error.path ?? [], error.reason);
+    }
   }
 
   #convert(value: unknown, path: FieldPath): unknown {
     if (Array.isArray(value))
       return value.map((item, index) => this.#convert(item, [...path, index]));
     if (!isFields(value)) return value;
-
-    if ('run' in value && RUN_AS_COMMAND.test(path.join('/')))
-      return this.#renameRunToCommand(value, path);
 
     // A task has no `command`. The error shows the `run` that the user has meant.
     if ('command' in value && isTaskPath(path)) {
@@ -90,20 +97,6 @@ export class ShortForms {
     }
 
     return mapFields(value, (field, key) => this.#convertField(field, path, key));
-  }
-
-  #renameRunToCommand({ run, ...rest }: Fields, path: FieldPath): unknown {
-    if ('command' in rest)
-      throw this.#source.errorAt(
-        [...path, 'run'],
-        'command is another name for it: remove one of them',
-      );
-    if (isFields(run))
-      throw this.#source.errorAt(
-        [...path, 'run'],
-        `a service runs a command: write ${COMMAND_EXAMPLE}`,
-      );
-    return this.#convert({ ...rest, command: run }, path);
   }
 
   /** Each key has at most one rule, so the order of the rules does not matter. */
@@ -126,9 +119,7 @@ export class ShortForms {
 
   /** A command is a line, a list of words, or a map that already has the form of the API. */
   #convertCommand(command: unknown, path: FieldPath): unknown {
-    if (isFields(command)) return this.#convert(command, path);
-    const words = this.#toWords(command, path);
-    return path.at(-1) === 'run' ? { type: 'exec', argv: words } : words;
+    return isFields(command) ? this.#convert(command, path) : this.#toWords(command, path);
   }
 
   /** Each parameter of a workflow is a text, or null if the file gives it no value. */
@@ -146,8 +137,8 @@ export class ShortForms {
   /** Converts `TASK.array.inputs`. A handler takes any JSON, but a program takes only texts. */
   #convertInputs(inputs: unknown, path: FieldPath): unknown {
     const taskPath = path.slice(0, -2);
-    const { node } = this.#source.find([...taskPath, 'run', 'type']);
-    const isHandler = isScalar(node) && node.value === 'handler';
+    // Only a handler has a name, whether it is written beside `run` or within it.
+    const isHandler = this.#source.find([...taskPath, 'run', 'name']).node !== undefined;
     return isHandler ? inputs : this.#toTexts(inputs, path);
   }
 

@@ -25,7 +25,7 @@ export function ScheduleActions({
     run(work);
   };
   const runNow = async () =>
-    setStartedId((await callApi('triggerSchedule', { params, body: {} })).taskId);
+    setStartedId((await callApi('triggerSchedule', { params, body: {} })).id);
   const toggle = paused ? 'Resume' : 'Pause';
 
   return (

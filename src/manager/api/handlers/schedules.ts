@@ -110,7 +110,8 @@ export function scheduleHandlers(options: HandlersOptions) {
         { type: 'triggerSchedule', id, taskId },
         caller,
       );
-      return { taskId: outcome.code === 'existing' ? outcome.taskId : taskId };
+      const existing = outcome.code === 'existing';
+      return { id: existing ? outcome.taskId : taskId, existing };
     },
   });
 }

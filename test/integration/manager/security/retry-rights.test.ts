@@ -251,9 +251,9 @@ t.test('the role submit does not repeat a scheduled program that has a secret', 
 
   const run = await cluster.call('triggerSchedule', { params: { id: 'a-app.nightly' }, body: {} });
   await cluster.elapse(200);
-  await story.end(`${run.taskId}:own`, 1);
-  await story.end(`${run.taskId}:other`, 0);
-  t.match(await story.retry(`${run.taskId}:own`, SUBMITTER), /would repeat another task/);
+  await story.end(`${run.id}:own`, 1);
+  await story.end(`${run.id}:other`, 0);
+  t.match(await story.retry(`${run.id}:own`, SUBMITTER), /would repeat another task/);
 });
 
 t.test('a bulk retry is refused for each such member', async (t) => {

@@ -500,7 +500,7 @@ t.test('only its own runs make a schedule healthy', async (t) => {
   };
   t.strictSame(await health(), [[], null]);
 
-  const { taskId } = await admin.schedules.run('report');
+  const { id: taskId } = await admin.schedules.run('report');
   t.equal((await admin.getTask(taskId)).scheduleId, 'report');
   await admin.updateTask(taskId, { priority: 1 });
   await admin.cancel(taskId);
@@ -613,9 +613,13 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
   // The service has had two versions, so the admin's rule becomes version 3.
   await apply(admin, { rule: 'Host(`shop.example`)' }, '2');
   await apply(admin, undefined, '3');
-  await t.rejects(deployer.services.rollback(service, 3), DENIED, 'a rollback to that rule');
+  await t.rejects(
+    deployer.services.rollback(service, { to: 3 }),
+    DENIED,
+    'a rollback to that rule',
+  );
   t.equal(await getRouters(), undefined);
-  await deployer.services.rollback(service, 1);
+  await deployer.services.rollback(service, { to: 1 });
   t.strictSame(await getRouters(), { [service]: { rule: 'Host(`pay.example`)', service } });
 });
 

@@ -119,7 +119,7 @@ t.test('large values and bytes reach handlers, callers and dependents', async (t
 
   await client.schedule('s', 'reverse', BYTES, { every: '1h' });
   t.same((await client.schedules.get('s')).task.run, runOf({ input: BYTES }, 'reverse'));
-  const { taskId } = await client.schedules.run('s');
+  const { id: taskId } = await client.schedules.run('s');
   t.same((await client.waitFor(taskId)).result?.value, reversed);
 });
 

@@ -495,7 +495,7 @@ const CLUSTER_CASES: Record<string, Case> = {
   },
   removeBackupStore: {
     prepare: [store],
-    send: ({ client }) => client.backups.removeStore(),
+    send: ({ client }) => client.backups.deleteStore(),
     meanwhile: store,
     actsAgain: true,
   },
@@ -508,7 +508,7 @@ const CLUSTER_CASES: Record<string, Case> = {
     send: ({ client }) => client.backups.delete(BACKUP_ID),
   },
   putChannel: {
-    send: ({ client }) => client.channels.upsert(CHANNEL),
+    send: ({ client }) => client.channels.upsert(CHANNEL.name, CHANNEL),
     meanwhile: other('removeChannel', 'ops'),
     actsAgain: true,
   },

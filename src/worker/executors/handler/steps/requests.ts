@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import { types } from 'node:util';
 import { checkJsonInput } from '../../../../client/check-input.js';
 import { parseDurationOption } from '../../../../client/duration.js';
+import { checkTaskForm } from '../../../../client/short-forms.js';
 import { MAX_CHECKPOINT_NAME_CHARS, MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/history.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import type { ChildTask } from '../../../../protocol/handlers.js';
@@ -74,7 +75,14 @@ export function encodeChildren(
   tasks: readonly ChildTask[],
   mask: SecretMask,
 ): ChildRequest[] {
-  const children = tasks.map(({ name: handler, input, ...options }) => {
+  const children = tasks.map((task, index) => {
+    if ('run' in task)
+      throw new TypeError(
+        `children '${name}': a child can only be a handler: write { name, input }`,
+      );
+    checkTaskForm(task, ['children', index]);
+
+    const { name: handler, input, ...options } = task;
     checkJsonInput(handler, input);
     const payload = encodeStored(name, input, mask);
     return { ...options, run: { type: 'handler', name: handler, payload } as const };

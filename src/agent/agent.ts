@@ -11,6 +11,7 @@ import { prepareThreadHeap } from '../manager/shared/heap-size.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
 import { pause, systemClock, waitAtMost } from '../shared/clock.js';
+import { defer } from '../shared/deferred.js';
 import type { Logger } from '../shared/logger.js';
 import type { WorkerCloseOptions } from '../worker/options.js';
 import type {
@@ -59,8 +60,9 @@ function canRunInstances({ state, capabilities }: NodeView): boolean {
 }
 
 export class RunningAgent<Worker extends AgentWorker> {
+  readonly #failure = defer<Error>();
   /** Resolves after a fatal error of the manager, when the agent has closed itself. */
-  readonly failed: Promise<Error>;
+  readonly failed = this.#failure.promise;
   /** Resolves when the manager accepts the agent's token. Rejects if the agent ends before. */
   readonly serving: Promise<ManagerInfo>;
   /**
@@ -82,7 +84,6 @@ export class RunningAgent<Worker extends AgentWorker> {
   #worker: Worker | null = null;
   /** The first fatal error of the thread. */
   #error: Error | null = null;
-  #settleFailed!: (error: Error) => void;
   /** Null until `close` has stopped the worker, and has told the manager to stop. */
   #managerStopped: Promise<void> | null = null;
 
@@ -93,13 +94,8 @@ export class RunningAgent<Worker extends AgentWorker> {
       checkVolumesOption(dataDir, setup.volumes);
 
     this.#setup = setup;
-    this.failed = new Promise((resolve) => {
-      this.#settleFailed = resolve;
-    });
-    let onLocked!: () => void;
-    this.locked = new Promise((resolve) => {
-      onLocked = resolve;
-    });
+    const { promise: locked, resolve: onLocked } = defer();
+    this.locked = locked;
 
     const { embedded = null } = setup;
     const thread = startManagerThread({
@@ -169,10 +165,7 @@ export class RunningAgent<Worker extends AgentWorker> {
    * The manager's metrics as text. Rejects with `shuttingDown`, or after a while with `noLeader`.
    */
   async metrics(): Promise<string> {
-    let waiter!: (text: string | null) => void;
-    const response = new Promise<string | null>((resolve) => {
-      waiter = resolve;
-    });
+    const { promise: response, resolve: waiter } = defer<string | null>();
     this.#metricsWaiters.add(waiter);
     if (this.#managerStopped === null) this.#thread.postMessage('metrics');
     else waiter(null);
@@ -311,6 +304,8 @@ export class RunningAgent<Worker extends AgentWorker> {
     // If there is no worker yet, the start itself rejects with the error, so it is not logged.
     if (this.#worker !== null) this.#setup.logger.log('error', `the agent stops: ${error.message}`);
     // A failure of the manager is no reason to stop services.
-    void this.close({ timeout: 0, keepContainers: true }).finally(() => this.#settleFailed(error));
+    void this.close({ timeout: 0, keepContainers: true }).finally(() =>
+      this.#failure.resolve(error),
+    );
   }
 }

@@ -1,6 +1,7 @@
 import type { RunningManager } from '../manager/manager.js';
 import { bearer } from '../protocol/token.js';
 import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
+import { defer } from '../shared/deferred.js';
 import type { OpenDialer } from '../worker/connection/host.js';
 
 /**
@@ -17,11 +18,9 @@ export class AgentDialer {
 
   /** From now on, connections wait for the manager that the returned function receives. */
   expectManager(): (manager: RunningManager) => void {
-    let onStarted!: (manager: RunningManager) => void;
-    this.#manager = new Promise((resolve) => {
-      onStarted = resolve;
-    });
-    return onStarted;
+    const started = defer<RunningManager>();
+    this.#manager = started.promise;
+    return started.resolve;
   }
 
   /** `loadWebSockets` or `expectManager` must have been called first. */

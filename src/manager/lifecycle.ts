@@ -1,4 +1,5 @@
 import type { Clock } from '../shared/clock.js';
+import { defer } from '../shared/deferred.js';
 import type { Logger } from '../shared/logger.js';
 import type { Random } from '../shared/random.js';
 import type { Keyring } from './keys/keyring.js';
@@ -34,19 +35,16 @@ type Closer = () => Promise<void> | void;
  * Closes the parts of a manager when it is stopped or fails, in the reverse order of their start.
  */
 export class Lifecycle {
+  readonly #failed = defer<Error>();
   /** Resolves with the error of `fail`, when everything is closed. */
-  readonly failed: Promise<Error>;
+  readonly failed = this.#failed.promise;
   readonly #logger: Logger;
   readonly #closers: Closer[] = [];
-  #resolveFailed: (error: Error) => void = () => {};
   #fatal: Error | null = null;
   #stopped: Promise<void> | null = null;
 
   constructor(logger: Logger) {
     this.#logger = logger;
-    this.failed = new Promise((resolve) => {
-      this.#resolveFailed = resolve;
-    });
   }
 
   /** Why the manager has stopped itself, or null if it has not. */
@@ -73,7 +71,7 @@ export class Lifecycle {
     this.#fatal = error;
     void this.stop()
       .catch(() => undefined)
-      .then(() => this.#resolveFailed(error));
+      .then(() => this.#failed.resolve(error));
   };
 
   /** Fails with a RetiredError. */

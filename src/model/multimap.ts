@@ -20,12 +20,7 @@ export function groupBy<Item, Key>(
   keyOf: (item: Item) => Key,
 ): Map<Key, Item[]> {
   const groups = new Map<Key, Item[]>();
-  for (const item of items) {
-    const key = keyOf(item);
-    const group = groups.get(key);
-    if (group === undefined) groups.set(key, [item]);
-    else group.push(item);
-  }
+  for (const item of items) getOrCreate(groups, keyOf(item), () => []).push(item);
   return groups;
 }
 
@@ -35,4 +30,18 @@ export function addToSum<Key>(sums: Map<Key, number>, key: Key, amount: number):
   const sum = (sums.get(key) ?? 0) + amount;
   if (sum === 0) sums.delete(key);
   else sums.set(key, sum);
+}
+
+/** Returns the value of a key. If the key has no value yet, `create` makes the value to store. */
+export function getOrCreate<Key, Value>(
+  map: { get(key: Key): Value | undefined; set(key: Key, value: Value): unknown },
+  key: Key,
+  create: () => NoInfer<Value>,
+): Value {
+  let value = map.get(key);
+  if (value === undefined) {
+    value = create();
+    map.set(key, value);
+  }
+  return value;
 }

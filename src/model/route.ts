@@ -1,4 +1,6 @@
 /** The route of a service: which requests a proxy sends to it (docs/guides/load-balancing.md). */
+
+import { getOrCreate } from './multimap.js';
 import type { ClusterTime } from './time.js';
 
 /**
@@ -61,12 +63,7 @@ const formatRule = (host?: string, pathPrefix?: string): string =>
 const routersByRoute = new WeakMap<ServiceRoute, readonly Router[]>();
 
 export function listRouters(route: ServiceRoute): readonly Router[] {
-  let routers = routersByRoute.get(route);
-  if (routers === undefined) {
-    routers = createRouters(route);
-    routersByRoute.set(route, routers);
-  }
-  return routers;
+  return getOrCreate(routersByRoute, route, () => createRouters(route));
 }
 
 function createRouters({ rule, host, hosts, pathPrefix }: ServiceRoute): Router[] {

@@ -55,7 +55,7 @@ import { isPaused } from '../cluster/state/queues/paused.js';
 import { nextLimitOpensAt } from '../cluster/state/queues/queue-table.js';
 import type { AssignedPair, Command } from '../model/command.js';
 import { handlerOf } from '../model/model.js';
-import { addToSum } from '../model/multimap.js';
+import { addToSum, getOrCreate } from '../model/multimap.js';
 import { MAX_PREFETCH_WAIT_MS, MAX_PREFETCHED_TASKS, type RunTime } from '../model/prefetch.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
@@ -104,8 +104,7 @@ export class Prefetcher {
 
   /** Called with the run times in a worker's report, before that report is proposed. */
   record(node: NodeEntry, runTimes: readonly RunTime[], nowMs: ClusterTime): void {
-    const known = this.#runTimes.get(node) ?? new Map();
-    this.#runTimes.set(node, known);
+    const known = getOrCreate(this.#runTimes, node, () => new Map());
     for (const [handler, { at }] of known) {
       if (at < nowMs - RUN_TIME_TTL_MS) known.delete(handler);
     }
@@ -163,10 +162,9 @@ export class Prefetcher {
   }
 
   #rememberQueue(node: NodeEntry, queue: string): void {
-    const queues = this.#latestQueues.get(node) ?? [];
+    const queues = getOrCreate(this.#latestQueues, node, () => []);
     queues.push(queue);
     if (queues.length > MAX_PREFETCHED_TASKS) queues.shift();
-    this.#latestQueues.set(node, queues);
   }
 
   /**

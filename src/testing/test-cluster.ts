@@ -22,6 +22,7 @@ import type {
 } from '../protocol/handlers.js';
 import { nextDueMs } from '../scheduler/timers.js';
 import { sleep, systemClock } from '../shared/clock.js';
+import { defer } from '../shared/deferred.js';
 import { type ExternalLogger, type Logger, silentLogger, toLogger } from '../shared/logger.js';
 import { getCurrentOwner } from '../worker/executors/handler/code-owner.js';
 import { type Middleware, withMiddleware } from '../worker/executors/handler/middleware.js';
@@ -409,10 +410,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
 
   #markBusy(epoch: number): void {
     if (this.#busy.has(epoch)) return;
-    let resolve = (): void => {};
-    const done = new Promise<void>((settle) => {
-      resolve = settle;
-    });
+    const { promise: done, resolve } = defer();
     this.#busy.set(epoch, { done, resolve });
   }
 

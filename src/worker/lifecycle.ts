@@ -13,6 +13,7 @@
 
 import { QuorateError } from '../protocol/errors.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
+import { defer } from '../shared/deferred.js';
 import type { Endpoint } from '../shared/endpoint.js';
 import { describeThrown } from './executors/describe-thrown.js';
 import { InstanceHint } from './executors/docker/instance-hint.js';
@@ -35,16 +36,12 @@ const SLOW_LOAD_MS = 30_000;
 
 export class WorkerLifecycle {
   readonly parts: WorkerParts;
+  readonly #failed = defer<Error>();
   /** Resolves with the reason if the worker stops by itself. */
-  readonly failed: Promise<Error>;
+  readonly failed = this.#failed.promise;
   readonly #closeOnSignal: (options: WorkerCloseOptions) => Promise<void>;
-  readonly #registered: Promise<void>;
+  readonly #registered = defer();
   readonly #identitySearch = new AbortController();
-  #settleRegistered!: {
-    readonly resolve: () => void;
-    readonly reject: (error: Error) => void;
-  };
-  #resolveFailed!: (error: Error) => void;
   /** Resolves when the worker has adopted its containers. It is false if the worker was stopped. */
   #prepared: Promise<boolean> | null = null;
   /** Set by `start`. It resolves when the preparation and the session have ended. */
@@ -61,23 +58,17 @@ export class WorkerLifecycle {
     this.parts = new WorkerParts(options, {
       isStarted: () => this.#running !== null,
       isStopping: () => this.#isStopping,
-      onRegistered: () => this.#settleRegistered.resolve(),
+      onRegistered: () => this.#registered.resolve(),
       onFatal: (error) => this.#fatal(error),
     });
 
-    this.#registered = new Promise((resolve, reject) => {
-      this.#settleRegistered = { resolve, reject };
-    });
-    this.#registered.catch(() => {});
-    this.failed = new Promise((resolve) => {
-      this.#resolveFailed = resolve;
-    });
+    this.#registered.promise.catch(() => {});
   }
 
   /** Resolves when the node has registered for the first time. */
   start(): Promise<void> {
     this.#running ??= this.#run().catch((error: Error) => this.#fatal(error));
-    return this.#registered;
+    return this.#registered.promise;
   }
 
   /** Throws if an option is invalid. */
@@ -232,7 +223,7 @@ export class WorkerLifecycle {
 
     await this.#closeParts();
     // This has no effect if the worker had registered.
-    this.#settleRegistered.reject(
+    this.#registered.reject(
       new QuorateError('shuttingDown', 'the worker was stopped before it was registered'),
     );
   }
@@ -263,7 +254,7 @@ export class WorkerLifecycle {
   #fatal(error: Error): void {
     const { parts } = this;
     parts.logger.log('error', 'the worker cannot continue, and stops', { error: error.message });
-    this.#settleRegistered.reject(error);
+    this.#registered.reject(error);
     // Set a failure exit code, so that the service manager does not see a planned stop.
     const { connection, embedded } = parts.options;
     if (connection === undefined && embedded === undefined) process.exitCode ??= 1;
@@ -272,7 +263,7 @@ export class WorkerLifecycle {
     const isTakenOver = error instanceof QuorateError && error.code === 'sessionSuperseded';
     const abandoned = this.#abandon({ keepContainers: !isTakenOver });
     this.#stopping ??= abandoned;
-    void abandoned.then(() => this.#resolveFailed(error));
+    void abandoned.then(() => this.#failed.resolve(error));
   }
 
   /**

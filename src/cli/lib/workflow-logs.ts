@@ -7,6 +7,7 @@
  */
 import type { Client } from '../../client/client.js';
 import type { LogChunk, LogOffset, LogOptions } from '../../client/logs.js';
+import { getOrCreate } from '../../model/multimap.js';
 import type { WorkflowTask } from '../../protocol/schemas/workflows.js';
 import { formatError } from '../../terminal/exit.js';
 import { formatCount } from '../../terminal/output.js';
@@ -138,12 +139,8 @@ export class WorkflowLogs {
   }
 
   #getOrCreatePosition(taskId: string): Position {
-    let position = this.#positions.get(taskId);
-    if (position === undefined) {
-      position = { next: null, hadStartedAtFirstRound: this.#isFirstRound, printer: null };
-      this.#positions.set(taskId, position);
-    }
-    return position;
+    const unread = { next: null, hadStartedAtFirstRound: this.#isFirstRound, printer: null };
+    return getOrCreate(this.#positions, taskId, () => unread);
   }
 
   #openLog({ id, finishedAt }: WorkflowTask, position: Position): AsyncIterable<LogChunk> {

@@ -17,6 +17,7 @@
  */
 
 import type { TaskId } from '../../model/ids.js';
+import { getOrCreate } from '../../model/multimap.js';
 import type { WorkflowEntry } from '../state/graph-node.js';
 import { isInOrderedGroup } from '../state/queues/queue-table.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
@@ -66,10 +67,7 @@ export class CancelOrder {
   add(task: TaskEntry): boolean {
     if (this.#selected.has(task)) return false;
     this.#selected.add(task);
-    const rank = this.#getRank(task);
-    const sameRank = this.#byRank.get(rank);
-    if (sameRank === undefined) this.#byRank.set(rank, [task]);
-    else sameRank.push(task);
+    getOrCreate(this.#byRank, this.#getRank(task), () => []).push(task);
     return true;
   }
 

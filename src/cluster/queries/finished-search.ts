@@ -21,6 +21,7 @@
 import { listStoredWords } from '../../model/error-text.js';
 import { matchesKind } from '../../model/kind.js';
 import type { FullTask } from '../../model/model.js';
+import { getOrCreate } from '../../model/multimap.js';
 import { canSee, EVERYTHING, inScope } from '../../model/scope.js';
 import { REFERENCE_MARK } from '../codec/payload.js';
 import { type FinishedTasks, type RecordLookup, readPackIf } from '../state/finished.js';
@@ -110,12 +111,7 @@ export class FinishedSearch {
   }
 
   #isInScope(queue: string): boolean {
-    let isInScope = this.#scopeByQueue.get(queue);
-    if (isInScope === undefined) {
-      isInScope = inScope(this.#filter.scope, queue);
-      this.#scopeByQueue.set(queue, isInScope);
-    }
-    return isInScope;
+    return getOrCreate(this.#scopeByQueue, queue, () => inScope(this.#filter.scope, queue));
   }
 
   get #testsContent(): boolean {

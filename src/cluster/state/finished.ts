@@ -31,7 +31,7 @@ import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import type { TaskKind } from '../../model/kind.js';
 import type { FinishedState, FullTask } from '../../model/model.js';
-import { addToSum } from '../../model/multimap.js';
+import { addToSum, getOrCreate } from '../../model/multimap.js';
 import { queueOf, toSchedulingQueue } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
@@ -141,11 +141,8 @@ export class Slot {
    */
   static replace(finished: FinishedTasks, tombstones: Iterable<readonly [Slot, Tombstone]>): void {
     const byPack = new Map<FinishedPack, Map<number, Tombstone>>();
-    for (const [slot, tombstone] of tombstones) {
-      const byOffset = byPack.get(slot.#pack) ?? new Map<number, Tombstone>();
-      byOffset.set(slot.#offset, tombstone);
-      byPack.set(slot.#pack, byOffset);
-    }
+    for (const [slot, tombstone] of tombstones)
+      getOrCreate(byPack, slot.#pack, () => new Map()).set(slot.#offset, tombstone);
     for (const [pack, byOffset] of byPack) replaceSlots(finished, pack, byOffset);
   }
 }
@@ -306,11 +303,7 @@ function countSlot(
   const kind = kinds[offset] as TaskKind;
   const queue = toSchedulingQueue(kind, queues[offset] as string);
   const table = kind === 'job' ? byQueue : internal;
-  let counts = table.get(queue);
-  if (counts === undefined) {
-    counts = { succeeded: 0, failed: 0, cancelled: 0 };
-    table.set(queue, counts);
-  }
+  const counts = getOrCreate(table, queue, () => ({ succeeded: 0, failed: 0, cancelled: 0 }));
   counts[state] += sign;
   if (sumOutcomes(counts) === 0) table.delete(queue);
 }

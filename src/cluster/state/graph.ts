@@ -35,7 +35,7 @@
 
 import type { TaskId } from '../../model/ids.js';
 import type { Condition, Task, TaskLinks, TaskSpec, WorkflowSpec } from '../../model/model.js';
-import { addToSum } from '../../model/multimap.js';
+import { addToSum, getOrCreate } from '../../model/multimap.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
@@ -429,12 +429,10 @@ export class TaskGraph {
   }
 
   #addEdge(node: GraphNode, id: TaskId, on: Condition, findEnded: FindEnded): Edge {
-    let target = this.targets.get(id);
-    if (target === undefined) {
+    const target = getOrCreate(this.targets, id, () => {
       const ended = findEnded(id);
-      target = { id, edges: new Set(), end: ended && this.#toEnd(ended) };
-      this.targets.set(id, target);
-    }
+      return { id, edges: new Set<Edge>(), end: ended && this.#toEnd(ended) };
+    });
 
     const edge: Edge = { node, target, on };
     target.edges.add(edge);

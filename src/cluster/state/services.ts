@@ -5,6 +5,7 @@
 
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
+import { getOrCreate } from '../../model/multimap.js';
 import { DEVICE_PREFIX, type ReplicaPlaces } from '../../model/places.js';
 import type { Instance, Service } from '../../model/service.js';
 import { isGoingBack, isRollingOut, parsePortKind } from '../../model/service.js';
@@ -109,11 +110,8 @@ export class Services {
       this.#placesByNode.get(nodeId)?.delete(id);
       if (this.placesOn(nodeId).size === 0) this.#placesByNode.delete(nodeId);
     }
-    for (const place of places ?? []) {
-      const byService = this.#placesByNode.get(place.nodeId) ?? new Map<string, ReplicaPlaces>();
-      byService.set(id, place);
-      this.#placesByNode.set(place.nodeId, byService);
-    }
+    for (const place of places ?? [])
+      getOrCreate(this.#placesByNode, place.nodeId, () => new Map()).set(id, place);
   }
 
   /**
@@ -158,9 +156,7 @@ export class Services {
 
   putInstance(instance: Instance): void {
     const { id, serviceId } = instance;
-    const siblings = this.#byService.get(serviceId) ?? new Map<TaskId, Instance>();
-    siblings.set(id, instance);
-    this.#byService.set(serviceId, siblings);
+    getOrCreate(this.#byService, serviceId, () => new Map()).set(id, instance);
     this.instances.set(id, instance);
     this.dirtyInstances.set(id, instance);
     this.#changeCount++;

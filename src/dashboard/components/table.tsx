@@ -1,4 +1,5 @@
 import type { ComponentChildren } from 'preact';
+import { groupBy } from '../../model/multimap.js';
 import { NodeLink } from './common.js';
 
 export interface Column<Row> {
@@ -27,12 +28,7 @@ interface Props<Row> {
 export function Table<Row>({ columns, rows, keyOf, groupOf, ...attributes }: Props<Row>) {
   if (rows.length === 0) return null;
 
-  const groups = new Map<string | undefined, Row[]>();
-  for (const row of rows) {
-    const group = groups.get(groupOf?.(row)) ?? [];
-    group.push(row);
-    groups.set(groupOf?.(row), group);
-  }
+  const groups = groupBy(rows, (row) => groupOf?.(row));
 
   return (
     <table {...attributes}>

@@ -13,6 +13,8 @@
  * lost. Wait sets are not replicated. They end with the leadership, and their clients then create
  * new sets.
  */
+
+import { addTo, deleteFrom } from '../../model/multimap.js';
 import type { MonotonicTime } from '../../model/time.js';
 import type { WaitRequest } from '../../protocol/schemas/waits.js';
 
@@ -79,9 +81,7 @@ export class WaitSets {
 
     const wait = { request, set };
     set.byKey.set(key, wait);
-    const ofTask = this.#byTask.get(taskId) ?? new Set<Wait>();
-    ofTask.add(wait);
-    this.#byTask.set(taskId, ofTask);
+    addTo(this.#byTask, taskId, wait);
     this.size += 1;
     markDue(wait);
     return true;
@@ -94,9 +94,7 @@ export class WaitSets {
     set.byKey.delete(key);
     set.due.delete(wait);
     set.large.delete(wait);
-    const ofTask = this.#byTask.get(wait.request.taskId) as Set<Wait>;
-    ofTask.delete(wait);
-    if (ofTask.size === 0) this.#byTask.delete(wait.request.taskId);
+    deleteFrom(this.#byTask, wait.request.taskId, wait);
     this.size -= 1;
   }
 

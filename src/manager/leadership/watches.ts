@@ -8,6 +8,7 @@
 import { getVolumeChanges } from '../../cluster/queries/volumes.js';
 import type { HostEntry } from '../../model/addresses.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
+import { getOrCreate } from '../../model/multimap.js';
 import type { MonotonicTime } from '../../model/time.js';
 import type { AssignmentUpdate, StopRequest } from '../../protocol/schemas/workers.js';
 import { Watch, type WatchSource } from './watch.js';
@@ -60,9 +61,7 @@ export class Watches {
   }
 
   assigned(nodeId: NodeId, taskId: TaskId, epoch: Epoch): void {
-    const unconfirmed = this.#unconfirmed.get(nodeId);
-    if (unconfirmed === undefined) this.#unconfirmed.set(nodeId, new Map([[epoch, taskId]]));
-    else unconfirmed.set(epoch, taskId);
+    getOrCreate(this.#unconfirmed, nodeId, () => new Map()).set(epoch, taskId);
 
     const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;

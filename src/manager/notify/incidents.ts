@@ -8,6 +8,7 @@
  * one incident.
  */
 import { FIRST_INCIDENT, type Problem } from '../../model/channel.js';
+import { getOrCreate } from '../../model/multimap.js';
 import { getAnnounced, type Report, toProblemKey } from './problems.js';
 
 /**
@@ -29,9 +30,7 @@ export function assignIncidents(problems: readonly Problem[]): Problem[] {
 
   const incidents = new Map<number, Problem[]>();
   const add = (problem: Problem): void => {
-    const members = incidents.get(getIncident(problem)) ?? [];
-    members.push(problem);
-    incidents.set(getIncident(problem), members);
+    getOrCreate(incidents, getIncident(problem), () => []).push(problem);
   };
   problems.filter(isOutage).filter(isAssigned).forEach(add);
 

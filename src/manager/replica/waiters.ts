@@ -1,5 +1,6 @@
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';
+import { addTo } from '../../model/multimap.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 
 /** Callers that wait for an event of a task. Works on followers too. */
@@ -66,11 +67,7 @@ export class TaskWaiters {
         else linger ??= this.#clock.after(lingerMs, done);
       };
 
-      for (const taskId of remaining) {
-        const callbacks = this.#waiters.get(taskId) ?? new Set();
-        callbacks.add(onWake);
-        this.#waiters.set(taskId, callbacks);
-      }
+      for (const taskId of remaining) addTo(this.#waiters, taskId, onWake);
       this.#count += remaining.size;
 
       // PERF: a call creates its signal on demand, which is slow, so a short wait never reads it.

@@ -10,6 +10,7 @@ import { countDue, takeGroupTurn } from '../../cluster/state/queues/groups.js';
 import { fairSlots } from '../../cluster/state/queues/queue-table.js';
 import type { TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
+import { getOrCreate } from '../../model/multimap.js';
 import { schedulingQueueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 
@@ -86,24 +87,14 @@ export class QueueChanges {
   }
 
   #getQueue(spec: TaskSpec): QueueChange {
-    const name = schedulingQueueOf(spec);
-    let queue = this.byQueue.get(name);
-    if (queue === undefined) {
-      queue = { total: noChange(), groups: new Map(), due: [] };
-      this.byQueue.set(name, queue);
-    }
-    return queue;
+    const create = (): QueueChange => ({ total: noChange(), groups: new Map(), due: [] });
+    return getOrCreate(this.byQueue, schedulingQueueOf(spec), create);
   }
 
   /** The two sums in which the task counts: that of its queue, and that of its group. */
   #changesOf(spec: TaskSpec): readonly UsageChange[] {
     const queue = this.#getQueue(spec);
-    let group = queue.groups.get(spec.own.group);
-    if (group === undefined) {
-      group = noChange();
-      queue.groups.set(spec.own.group, group);
-    }
-    return [queue.total, group];
+    return [queue.total, getOrCreate(queue.groups, spec.own.group, noChange)];
   }
 }
 
@@ -122,13 +113,11 @@ export function foreseeTurns(
   for (const { byQueue } of batches) {
     const changes = byQueue.get(name)?.due.sort((a, b) => a.position - b.position) ?? [];
     for (const { group, sign } of changes) {
-      let copy = copies.get(group);
-      if (copy === undefined) {
+      const copy = getOrCreate(copies, group, () => {
         const applied = queue?.groups.get(group) ?? (group === '' ? queue?.ungrouped : undefined);
         const { turn = 0, due = 0, isBusy = false } = applied ?? {};
-        copy = { turn, due, isBusy };
-        copies.set(group, copy);
-      }
+        return { turn, due, isBusy };
+      });
 
       countDue(round, copy, sign);
       if (sign === -1) takeGroupTurn(round, copy);

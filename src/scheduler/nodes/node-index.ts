@@ -37,6 +37,7 @@ import type { NodeId } from '../../model/ids.js';
 import { NODE_ID_LABEL } from '../../model/ids.js';
 import { isJob } from '../../model/kind.js';
 import { type Constraint, NO_DEVICES } from '../../model/model.js';
+import { getOrCreate } from '../../model/multimap.js';
 import { NODE_SPEC } from '../../model/node.js';
 import { Branch } from './max-tree.js';
 import {
@@ -488,9 +489,7 @@ export class NodeIndex {
       volumes: null,
     });
 
-    const group = this.#groups.get(key) ?? new NodeGroup(key, { ...node, labels });
-    this.#groups.set(key, group);
-    return group;
+    return getOrCreate(this.#groups, key, () => new NodeGroup(key, { ...node, labels }));
   }
 
   #add(node: NodeEntry): IndexedNode {

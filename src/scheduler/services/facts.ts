@@ -30,6 +30,7 @@ import {
 import type { TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
+import { getOrCreate } from '../../model/multimap.js';
 import {
   findFallback,
   getVersion,
@@ -168,12 +169,8 @@ export class ServiceFacts {
 
   /** Where a version fits now, before any planned change. PERF: the first call is O(nodes). */
   room(version = this.version): Room {
-    let room = this.#rooms.get(version);
-    if (room === undefined) {
-      room = new Room(this.context.state, this.service, version);
-      this.#rooms.set(version, room);
-    }
-    return room;
+    const { context, service } = this;
+    return getOrCreate(this.#rooms, version, () => new Room(context.state, service, version));
   }
 
   /** Whether the desired version, or else the fallback, will fit once this instance has ended. */

@@ -9,6 +9,7 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Clock } from '../../shared/clock.js';
+import { defer } from '../../shared/deferred.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import { readScript } from '../shared/assets.js';
 import { DEADLINE_FILE_BYTES, type SharedLease } from '../shared/lease.js';
@@ -50,10 +51,7 @@ export class Watchdog {
   #stopScript: string | null = null;
   #isKilling = false;
   #isDone = false;
-  #onDone: () => void = () => {};
-  readonly #done = new Promise<void>((resolve) => {
-    this.#onDone = resolve;
-  });
+  readonly #done = defer();
 
   constructor({ epoch }: Assignment, lease: SharedLease, clock: Clock) {
     // Workers of other clusters can have the same epoch on this machine.
@@ -89,7 +87,7 @@ export class Watchdog {
     this.#isKilling = true;
     if (this.#target === null) this.close();
     this.#respawnAndRelayKill();
-    return this.#done;
+    return this.#done.promise;
   }
 
   /** Ends the watchdog. Call this when nothing of the attempt is running any more. */
@@ -99,7 +97,7 @@ export class Watchdog {
     this.#child = null;
     this.#closeDeadlineFile();
     if (this.#stopScript !== null) unlink(this.#stopScript, () => {});
-    this.#onDone();
+    this.#done.resolve();
   }
 
   get #variable(): string {

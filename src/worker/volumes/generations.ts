@@ -1,3 +1,4 @@
+import { getOrCreate } from '../../model/multimap.js';
 import { generationOf, toVolumeRef, type VolumeRef } from '../../model/volume.js';
 
 /**
@@ -35,11 +36,10 @@ export class Generations {
   /** `found` is what the disk has now. Returns the function to call when the writer has ended. */
   open(found: VolumeRef, epoch: number): () => void {
     const key = `${found.name}/${found.id}`;
-    let entry = this.#open.get(key);
-    if (entry === undefined) {
-      entry = { volume: this.#raise(found, getOpenGeneration(found, epoch)), writers: 0 };
-      this.#open.set(key, entry);
-    }
+    const entry = getOrCreate(this.#open, key, () => {
+      const volume = this.#raise(found, getOpenGeneration(found, epoch));
+      return { volume, writers: 0 };
+    });
     entry.writers++;
 
     return () => {

@@ -5,7 +5,7 @@
  */
 
 import type { TaskId } from '../../../model/ids.js';
-import { addToSum } from '../../../model/multimap.js';
+import { addToSum, getOrCreate } from '../../../model/multimap.js';
 import type { Halt } from '../../../model/queue.js';
 import type { HaltEntry, QueueEntry, Queues } from '../entries.js';
 import type { Slot } from '../finished.js';
@@ -18,9 +18,7 @@ const earlierFirst = (a: HaltEntry, b: HaltEntry): boolean => a.halt.groupSeq < 
 /** Adds a new or restored halt. It marks no record as changed. */
 export function indexHalt(queues: Queues, queue: QueueEntry, halt: Halt): void {
   const entry = { halt, queue, heapIndex: -1 };
-  const heap = queue.halts.get(halt.group) ?? new Heap(earlierFirst, setHeapIndex);
-  heap.push(entry);
-  queue.halts.set(halt.group, heap);
+  getOrCreate(queue.halts, halt.group, () => new Heap(earlierFirst, setHeapIndex)).push(entry);
   queues.halts.set(halt.taskId, entry);
   countHalt(queues, entry, 1);
 }

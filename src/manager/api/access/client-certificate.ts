@@ -12,6 +12,7 @@ import { serverId } from '../../../../raft/ids.js';
 import { ownsNode } from '../../../cluster/commands/node-owners.js';
 import type { CertificateAuthority } from '../../../model/access.js';
 import { nodeId } from '../../../model/ids.js';
+import { getOrCreate } from '../../../model/multimap.js';
 import { parseCertificateSubject } from '../../../protocol/certificate-subject.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Clock } from '../../../shared/clock.js';
@@ -105,13 +106,10 @@ export class CertificateVerifier {
   }
 
   #certificateOn(socket: TLSSocket): PeerCertificate | null {
-    let certificate = this.#certificates.get(socket);
-    if (certificate === undefined) {
+    return getOrCreate(this.#certificates, socket, () => {
       const x509 = socket.getPeerX509Certificate();
-      certificate = x509 === undefined ? null : parse(x509, this.#options.replica);
-      this.#certificates.set(socket, certificate);
-    }
-    return certificate;
+      return x509 === undefined ? null : parse(x509, this.#options.replica);
+    });
   }
 
   /**

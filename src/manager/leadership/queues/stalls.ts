@@ -31,6 +31,7 @@ import { findGroupLimit, isStopped } from '../../../cluster/state/queues/groups.
 import { findQueueBlocker } from '../../../cluster/state/queues/start-blockers.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { isJob } from '../../../model/kind.js';
+import { getOrCreate } from '../../../model/multimap.js';
 import { getGroupLimits } from '../../../model/queue.js';
 import type { ClusterTime } from '../../../model/time.js';
 
@@ -128,9 +129,7 @@ class BlockerSearch {
   }
 
   #getHung(owner: QueueEntry | GroupEntry): TaskEntry[] {
-    const hung = this.#hungByOwner.get(owner) ?? [];
-    this.#hungByOwner.set(owner, hung);
-    return hung;
+    return getOrCreate(this.#hungByOwner, owner, () => []);
   }
 
   #listIfAllHung(owner: QueueEntry | GroupEntry): TaskEntry[] {
@@ -190,12 +189,8 @@ class BlockerSearch {
 
   /** PERF: thousands of running jobs share a scheduling class. */
   #getAmounts(schedulingClass: SchedulingClass): ReadonlyMap<string, number> {
-    let amounts = this.#amounts.get(schedulingClass);
-    if (amounts === undefined) {
-      amounts = new Map(Object.entries(toAmounts(schedulingClass)));
-      this.#amounts.set(schedulingClass, amounts);
-    }
-    return amounts;
+    const listAmounts = () => new Map(Object.entries(toAmounts(schedulingClass)));
+    return getOrCreate(this.#amounts, schedulingClass, listAmounts);
   }
 }
 

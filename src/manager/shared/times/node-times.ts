@@ -11,6 +11,7 @@
  */
 
 import type { NodeId } from '../../../model/ids.js';
+import { getOrCreate } from '../../../model/multimap.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { HandlerRunTime } from '../../../protocol/schemas/times.js';
 import { RecentPeriods } from './recent-periods.js';
@@ -74,8 +75,7 @@ function addPair(period: Period, handler: string, nodeId: NodeId): Runs | null {
   period.pairs++;
 
   const runs = { count: 0, samples: [] };
-  const byNode = period.byHandler.get(handler) ?? new Map<NodeId, Runs>();
-  period.byHandler.set(handler, byNode.set(nodeId, runs));
+  getOrCreate(period.byHandler, handler, () => new Map()).set(nodeId, runs);
   return runs;
 }
 
@@ -86,8 +86,7 @@ function compareAll(periods: readonly Period[], isAlive: IsAlive): Map<NodeId, H
     const living = [...joinPeriods(periods, handler)].filter(([nodeId]) => isAlive(nodeId));
     const nodes = living.map(([nodeId, runs]) => summarizeNode(nodeId, runs));
     for (const [nodeId, runTime] of compareNodes(handler, nodes)) {
-      const runTimes = byNode.get(nodeId) ?? [];
-      byNode.set(nodeId, runTimes);
+      const runTimes = getOrCreate(byNode, nodeId, () => []);
       if (runTime.isSlow) runTimes.unshift(runTime);
       else runTimes.push(runTime);
     }
@@ -99,11 +98,8 @@ function compareAll(periods: readonly Period[], isAlive: IsAlive): Map<NodeId, H
 function joinPeriods(periods: readonly Period[], handler: string): Map<NodeId, Runs[]> {
   const joined = new Map<NodeId, Runs[]>();
   for (const { byHandler } of periods) {
-    for (const [nodeId, runs] of byHandler.get(handler) ?? []) {
-      const earlier = joined.get(nodeId);
-      if (earlier === undefined) joined.set(nodeId, [runs]);
-      else earlier.push(runs);
-    }
+    for (const [nodeId, runs] of byHandler.get(handler) ?? [])
+      getOrCreate(joined, nodeId, () => []).push(runs);
   }
   return joined;
 }

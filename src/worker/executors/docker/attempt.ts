@@ -21,6 +21,7 @@ import type { ContainerRun } from '../../../model/model.js';
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { pause, type Timer, waitAtMost } from '../../../shared/clock.js';
+import { defer } from '../../../shared/deferred.js';
 import type { ResourceSample } from '../../resources/cgroups.js';
 import type { CommandOutput, RunningCommand } from '../command.js';
 import {
@@ -78,7 +79,8 @@ const OUTCOME_COMES_FIRST: readonly StopReason[] = ['timeout', 'deadline', 'pree
 
 /** The constructor starts the attempt, and `done` resolves with its outcome. */
 export class ContainerAttempt implements RunningAttempt {
-  readonly done: Promise<ExecutionOutcome>;
+  readonly #done = defer<ExecutionOutcome>();
+  readonly done = this.#done.promise;
   readonly #assignment: Assignment;
   readonly #run: ContainerRun;
   readonly #context: AttemptContext;
@@ -93,7 +95,6 @@ export class ContainerAttempt implements RunningAttempt {
   readonly #watching = new AbortController();
   /** How many out-of-memory kills this machine is known to have had before the container ran. */
   readonly #earlierOomKills: number;
-  #resolve!: (outcome: ExecutionOutcome) => void;
   /** The id of the container, or null while there is none. */
   #id: string | null;
   #meter: ContainerMeter | null = null;
@@ -158,9 +159,6 @@ export class ContainerAttempt implements RunningAttempt {
     this.#output = new ContainerOutput(context.docker, hooks.output, context.clock);
     this.#restartWatch = new RestartWatch(context.docker);
 
-    this.done = new Promise((resolve) => {
-      this.#resolve = resolve;
-    });
     void this.#runToEnd().then(async (outcome) => {
       // If the engine has returned an error, the container may still be running.
       if (this.#hasExited) context.watchdog?.close();
@@ -291,7 +289,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.#isFinished) return;
     this.#isFinished = true;
     this.#stopWatching();
-    this.#resolve(this.#mayHaveRun ? outcome : asUnstarted(outcome));
+    this.#done.resolve(this.#mayHaveRun ? outcome : asUnstarted(outcome));
   }
 
   /** Calls `#continue` again after each outage of the engine. Never rejects. */

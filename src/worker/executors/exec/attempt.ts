@@ -14,6 +14,7 @@ import type { ProgramOptions } from '../../../model/model.js';
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
+import { defer } from '../../../shared/deferred.js';
 import type { Logger, LogLevel } from '../../../shared/logger.js';
 import type { ResourceSample } from '../../resources/cgroups.js';
 import { readProcessKey } from '../../resources/processes.js';
@@ -74,9 +75,9 @@ interface AttemptContext extends AttemptPlan {
 }
 
 export class ExecAttempt implements RunningAttempt, ProgramEvents {
-  readonly done: Promise<ExecutionOutcome>;
+  readonly #done = defer<ExecutionOutcome>();
+  readonly done = this.#done.promise;
   readonly #context: AttemptContext;
-  #resolve!: (outcome: ExecutionOutcome) => void;
   /** null before the start and after the end. */
   #launcher: ProcessLauncher | null = null;
   #startError: StartError | null = null;
@@ -102,9 +103,6 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
   constructor(context: AttemptContext) {
     this.#context = context;
     const { program, prepared, launchers, watchdog } = context;
-    this.done = new Promise((resolve) => {
-      this.#resolve = resolve;
-    });
 
     const acquired =
       prepared === undefined ? launchers.acquire() : prepared.then(() => launchers.acquire());
@@ -310,6 +308,6 @@ export class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.#timer?.cancel();
     this.#context.group?.remove();
     this.#context.onFinished();
-    this.#resolve(outcome);
+    this.#done.resolve(outcome);
   }
 }

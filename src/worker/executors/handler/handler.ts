@@ -34,6 +34,7 @@ import {
 } from '../../../protocol/handlers.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../shared/clock.js';
+import { defer } from '../../../shared/deferred.js';
 import type { Logger } from '../../../shared/logger.js';
 import { decodeValue } from '../../../shared/payload.js';
 import {
@@ -234,7 +235,8 @@ const SIGNAL_PROPERTY = {
 
 /** PERF: this class is on the hot path, so it creates its timer and AbortController lazily. */
 class HandlerAttempt implements RunningAttempt, CodeOwner {
-  readonly done: Promise<ExecutionOutcome>;
+  readonly #done = defer<ExecutionOutcome>();
+  readonly done = this.#done.promise;
   onIdleChanged: CodeOwner['onIdleChanged'];
   readonly #assignment: Assignment;
   readonly #hooks: ExecutorHooks;
@@ -245,7 +247,6 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   readonly #maxBlockMs: number;
   /** When the attempt times out. Infinity if it has no timeout, or while the timeout is paused. */
   #timeoutAt: number;
-  #resolve!: (outcome: ExecutionOutcome) => void;
   #wasHandlerCalled = false;
   #hasOutcome = false;
   /** The run is over, as by a return or a suspension. The attempt may have ended before that. */
@@ -295,9 +296,6 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#logger = options.logger;
     this.#maxBlockMs = options.maxBlockMs;
     this.#timeoutAt = options.clock.nowMs() + (assignment.timeout || Number.POSITIVE_INFINITY);
-    this.done = new Promise((resolve) => {
-      this.#resolve = resolve;
-    });
     this.#handler = handler;
 
     if (assignment.history === undefined) this.#run(input);
@@ -773,7 +771,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#grace?.cancel();
     this.#itemCall?.withdrawDelay();
     const reported = this.#itemCall?.toReported(outcome, this.#stopReason) ?? outcome;
-    this.#resolve(withOutput(reported, this.#hooks.output));
+    this.#done.resolve(withOutput(reported, this.#hooks.output));
   }
 
   #stoppedOutcome(): ExecutionOutcome {

@@ -7,6 +7,7 @@ import type { Worker as Thread } from 'node:worker_threads';
 import type { ErrorReport } from '../../../model/error-text.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
+import { defer } from '../../../shared/deferred.js';
 import type { Logger, LogLevel } from '../../../shared/logger.js';
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../../resources/attempt-resources.js';
 import { startThread } from '../../shared/assets.js';
@@ -136,10 +137,7 @@ class ThreadPool implements HandlerThreads {
     // This is null while the reservation waits, and again after its release.
     let granted: HandlerThread | Error | null = null;
     let timer: Timer | null = null;
-    let resolve!: (refusal: string | null) => void;
-    const ready = new Promise<string | null>((settle) => {
-      resolve = settle;
-    });
+    const { promise: ready, resolve } = defer<string | null>();
 
     const stopWaiting = (): void => {
       this.#waiting.delete(grant);
@@ -283,15 +281,14 @@ interface ThreadListener {
 }
 
 class HandlerThread {
-  readonly handlers: Promise<HandlerInfo>;
+  readonly #load = defer<HandlerInfo>();
+  readonly handlers = this.#load.promise;
   phase: 'loading' | 'ready' | 'ending' = 'loading';
   /** An attempt has this thread, from before its start until after its end. */
   isReserved = false;
   readonly #thread: Thread;
   readonly #logger: Logger;
   readonly #listener: ThreadListener;
-  /** Settles `handlers`. */
-  #load!: { resolve(info: HandlerInfo): void; reject(error: Error): void };
   /** Whether the phase has ever been `ready`. A thread can also end while it is loading. */
   #hasLoaded = false;
   #attempt: ThreadAttempt | null = null;
@@ -310,9 +307,6 @@ class HandlerThread {
       name: 'quorate-handlers',
     });
 
-    this.handlers = new Promise((resolve, reject) => {
-      this.#load = { resolve, reject };
-    });
     // Only the promise of the first thread is used.
     this.handlers.catch(() => {});
 
@@ -426,11 +420,11 @@ class HandlerThread {
 class ThreadAttempt implements RunningAttempt {
   readonly assignment: Assignment;
   readonly hooks: ExecutorHooks;
-  readonly done: Promise<ExecutionOutcome>;
+  readonly #done = defer<ExecutionOutcome>();
+  readonly done = this.#done.promise;
   readonly #thread: HandlerThread;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  #resolve!: (outcome: ExecutionOutcome) => void;
   #finished = false;
   #stopReason: StopReason | null = null;
   /** When the stop timeout ends, on the monotonic clock. Infinite until a stop is requested. */
@@ -449,9 +443,6 @@ class ThreadAttempt implements RunningAttempt {
     this.hooks = hooks;
     this.#clock = clock;
     this.#logger = logger;
-    this.done = new Promise((resolve) => {
-      this.#resolve = resolve;
-    });
   }
 
   stop(reason: StopReason, graceMs: number, isWorkerClosing = false): void {
@@ -499,6 +490,6 @@ class ThreadAttempt implements RunningAttempt {
   end(outcome: ExecutionOutcome): void {
     this.#finished = true;
     this.#timer?.cancel();
-    this.#resolve(withOutput(outcome, this.hooks.output));
+    this.#done.resolve(withOutput(outcome, this.hooks.output));
   }
 }

@@ -5,6 +5,8 @@
  * A batch is *open* while it takes items, which is until it is full or its owner closes it.
  * batcher.ts closes a batch as soon as it is due. ../processes/batches.ts first waits for a process.
  */
+
+import { getOrCreate } from '../../../../model/multimap.js';
 import type { Clock, Timer } from '../../../../shared/clock.js';
 
 export interface BatchLimits {
@@ -72,16 +74,11 @@ export class Collector<Settings extends BatchLimits, Item> {
   }
 
   #findOrOpen(settings: Settings, key: string): Batch<Settings, Item> {
-    const batches = this.#open.get(settings) ?? new Map<string, Batch<Settings, Item>>();
-    this.#open.set(settings, batches);
-
-    let batch = batches.get(key);
-    if (batch === undefined) {
+    const batches = getOrCreate(this.#open, settings, () => new Map());
+    return getOrCreate(batches, key, () => {
       const dueAt = Number.POSITIVE_INFINITY;
-      batch = { key, settings, items: new Set(), isDue: false, dueAt, timer: null };
-      batches.set(key, batch);
-    }
-    return batch;
+      return { key, settings, items: new Set<Item>(), isDue: false, dueAt, timer: null };
+    });
   }
 
   #getWaitMs({ waitMs }: Settings, timeoutMs: number): number {

@@ -1,6 +1,7 @@
 import type { Handlers } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
+import { defer } from '../../../../shared/deferred.js';
 import type { Logger } from '../../../../shared/logger.js';
 import { decodeToValues } from '../../../../shared/payload.js';
 import { readProperty } from '../../describe-thrown.js';
@@ -51,12 +52,12 @@ export function createStart(call: ProcessCall, proxies: Handlers, clock: Clock):
  * the proxy has its outcome, and the process has stopped working on the attempt's call (call.ts).
  */
 class ProcessAttempt implements RunningAttempt, CallMember {
-  readonly done: Promise<ExecutionOutcome>;
+  readonly #done = defer<ExecutionOutcome>();
+  readonly done = this.#done.promise;
   readonly assignment: Assignment;
   readonly #call: ProcessCall;
   readonly #hooks: ExecutorHooks;
   readonly #proxy: RunningAttempt;
-  #resolve!: (outcome: ExecutionOutcome) => void;
   /** Null before the process is given the attempt, and after it has stopped working on it. */
   #context: ProcessContext | null = null;
   /** The proxy's outcome, which is held back while the process still works on the call. */
@@ -75,9 +76,6 @@ class ProcessAttempt implements RunningAttempt, CallMember {
     this.#call = call;
     this.assignment = assignment;
     this.#hooks = hooks;
-    this.done = new Promise((resolve) => {
-      this.#resolve = resolve;
-    });
 
     call.add(this);
     this.#proxy = startProxy();
@@ -117,7 +115,7 @@ class ProcessAttempt implements RunningAttempt, CallMember {
   }
 
   finishIfOutcomeKnown(): void {
-    if (this.#outcome !== null) this.#resolve(withOutput(this.#outcome, this.#hooks.output));
+    if (this.#outcome !== null) this.#done.resolve(withOutput(this.#outcome, this.#hooks.output));
   }
 
   onOutput(stream: OutputStream, chunk: Uint8Array): void {

@@ -14,6 +14,7 @@
  */
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
+import { defer } from '../../../../shared/deferred.js';
 import type { Executor, Reservation } from '../../executor.js';
 import { batched } from '../batches/batched.js';
 import { type Batch, type BatchLimits, Collector } from '../batches/collector.js';
@@ -67,10 +68,8 @@ export class ProcessBatches {
   }
 
   reserve(assignment: Assignment): Reservation {
-    let item!: Item;
-    const ready = new Promise<string | null>((onReady) => {
-      item = { onReady, start: null };
-    });
+    const { promise: ready, resolve: onReady } = defer<string | null>();
+    const item: Item = { onReady, start: null };
     const start: Executor['start'] = (...values) => (item.start as Executor['start'])(...values);
 
     const turn = mustRunAlone(assignment) ? this.#singleCalls.reserve(start) : null;

@@ -7,6 +7,7 @@ import { isLinux } from '../../../../../system/platform.js';
 import type { Handler } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import { systemClock, type Timer, waitAtMost } from '../../../../shared/clock.js';
+import { defer } from '../../../../shared/deferred.js';
 import type { Isolation, ProcessLauncher } from '../../exec/launcher.js';
 import { ProcessGroup } from '../../exec/process-group.js';
 import { ProcessReaper } from '../../exec/reaper.js';
@@ -71,8 +72,9 @@ interface Usage {
  * of each handler as the ready processes have slots (docs/decisions/worker.md).
  */
 export class ProcessPool implements Executor {
+  readonly #load = defer<HandlerInfo>();
   /** Resolves when the first process is ready. Rejects if one fails before that. */
-  readonly handlers: Promise<HandlerInfo>;
+  readonly handlers = this.#load.promise;
   readonly #options: PoolOptions;
   readonly #reaper: ProcessReaper;
   readonly #places: readonly Place[];
@@ -82,8 +84,6 @@ export class ProcessPool implements Executor {
    * attempt should run elsewhere.
    */
   readonly #waiting = new Set<(process: HandlerProcess | null) => void>();
-  /** Settles `handlers`. Only the first call has an effect. */
-  #load!: { resolve(info: HandlerInfo): void; reject(error: Error): void };
   /** The names of the file's handlers, or null until the first process is ready. */
   #names: readonly string[] | null = null;
   /** The batched handlers, by name. */
@@ -107,9 +107,6 @@ export class ProcessPool implements Executor {
       pauseMs: 0,
     }));
 
-    this.handlers = new Promise((resolve, reject) => {
-      this.#load = { resolve, reject };
-    });
     this.handlers.catch(() => {});
     this.#reconcile();
   }

@@ -10,6 +10,7 @@ import { STEP_MOVED } from '../../../../model/probation.js';
 import type { ErrorClass, StepContext, UndoContext } from '../../../../protocol/handlers.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
+import { defer } from '../../../../shared/deferred.js';
 import { encodeValue } from '../../../../shared/payload.js';
 import type { AttemptResources } from '../../../resources/attempt-resources.js';
 import { readProperty } from '../../describe-thrown.js';
@@ -154,11 +155,7 @@ export const describeEnd = (end: RunEnd): string =>
 
 /** Creates the promise that a call returns to the handler, and lets limiter-waits.ts observe it. */
 export function createAnswer(): Pick<Call, 'answer' | 'resolve' | 'reject'> {
-  let resolve!: Call['resolve'];
-  let reject!: Call['reject'];
-  const answer = new Promise((...functions) => {
-    [resolve, reject] = functions;
-  });
+  const { promise: answer, resolve, reject } = defer<unknown>();
   if (followsBackoff()) markDelayed(answer);
 
   const observe = (settle: Call['resolve']) => (value: unknown) => {

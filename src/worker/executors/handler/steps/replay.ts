@@ -34,6 +34,7 @@
  */
 
 import type { HistoryEntry } from '../../../../model/history.js';
+import { getOrCreate } from '../../../../model/multimap.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import { decodeValue } from '../../../../shared/payload.js';
 import type { ParsedInput } from './parsed-input.js';
@@ -373,9 +374,7 @@ export class Replay {
   }
 
   #addRead(name: string, payload: SerializedValue | null): void {
-    const reads = this.reads.get(name) ?? [];
-    reads.push(payload);
-    this.reads.set(name, reads);
+    getOrCreate(this.reads, name, () => []).push(payload);
   }
 
   #addCursor(name: string, { read, payload }: Extract<Note, { type: 'cursor' }>): void {

@@ -10,7 +10,7 @@ import { text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
-import { tryReadFile } from '../../src/worker/resources/cgroups.js';
+import { tryReadFile } from '../../src/shared/try-read.js';
 import { PrivateEngine } from '../../test/support/private-engine.js';
 import { waitFor } from '../../test/support/processes.js';
 

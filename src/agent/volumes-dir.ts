@@ -10,6 +10,7 @@ import { VOLUMES } from '../../storage/directory.js';
 import { syncPath } from '../../system/sync.js';
 import { ConfigError } from '../manager/shared/config.js';
 import type { Logger } from '../shared/logger.js';
+import { tryReadDirectory } from '../shared/try-read.js';
 import { readNodeId } from '../worker/identity.js';
 import { getAgentFolder } from './files.js';
 
@@ -17,11 +18,7 @@ const beside = (dataDir: string): string => `${dataDir}-${VOLUMES}`;
 
 /** Whether there is a volume in this directory. False if it is missing or cannot be read. */
 export function hasVolumes(directory: string): boolean {
-  try {
-    return fs.readdirSync(directory).some((name) => fs.existsSync(join(directory, name, 'id')));
-  } catch {
-    return false;
-  }
+  return tryReadDirectory(directory).some((name) => fs.existsSync(join(directory, name, 'id')));
 }
 
 /**

@@ -2,6 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { defaultQueue } from '../model/queue.js';
 import type { TaskRequest } from '../protocol/schemas/tasks.js';
+import { defer } from '../shared/deferred.js';
 
 /**
  * Returns a key that is the same for all tasks that must keep their order, or null if the task has
@@ -46,14 +47,12 @@ export class GroupOrder {
 
     const previous = this.#lastQueuedByKey.get(key);
     const turn = { isQueued: false };
-    let release!: () => void;
-    const queued = new Promise<void>((resolve) => {
-      release = () => {
-        turn.isQueued = true;
-        if (this.#lastQueuedByKey.get(key) === queued) this.#lastQueuedByKey.delete(key);
-        resolve();
-      };
-    });
+    const { promise: queued, resolve } = defer();
+    const release = (): void => {
+      turn.isQueued = true;
+      if (this.#lastQueuedByKey.get(key) === queued) this.#lastQueuedByKey.delete(key);
+      resolve();
+    };
     this.#lastQueuedByKey.set(key, queued);
 
     // PERF: the first use of an AsyncLocalStorage slows all promises of the process.

@@ -18,6 +18,7 @@ import type { ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { LeaderResponse } from '../protocol/schemas/cluster.js';
 import type { RequestResult, Unreachable } from '../protocol/transport.js';
+import { tryParseObject } from '../shared/try-read.js';
 
 /**
  * Whether repeating the request would give the same error. That holds for the statuses below 429
@@ -150,14 +151,9 @@ const isTemporaryProxyStatus = (status: number): boolean =>
  * release does not know, and its other fields are unchecked.
  */
 function readProblemDocument(text: string): Problem | null {
-  try {
-    const document = JSON.parse(text) as Problem;
-    return typeof document.code === 'string' && typeof document.detail === 'string'
-      ? document
-      : null;
-  } catch {
-    return null;
-  }
+  const document = tryParseObject<Problem>(text);
+  const isProblem = typeof document?.code === 'string' && typeof document.detail === 'string';
+  return isProblem ? (document as Problem) : null;
 }
 
 /** Parses a problem document. Any other body becomes `internal`. */

@@ -1,4 +1,6 @@
 /** Formats numbers, times and events for the screen. */
+
+import { formatDuration } from '../model/durations.js';
 import { formatWorkerActor } from '../model/event.js';
 import type { ManagerAction } from '../model/event-types.js';
 import type { EventView } from '../protocol/events.js';
@@ -14,12 +16,7 @@ export function formatCores(cpuMillis: number): string {
 
 /** For example 0.2 s, 14 s, 3 min, 5 h, 12 d. */
 export function duration(ms: number): string {
-  const seconds = Math.max(0, ms) / 1000;
-  if (seconds < 10) return `${seconds.toFixed(1)} s`;
-  if (seconds < 120) return `${Math.round(seconds)} s`;
-  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
-  if (seconds < 172_800) return `${Math.round(seconds / 3600)} h`;
-  return `${Math.round(seconds / 86_400)} d`;
+  return ms < 1000 ? `${(Math.max(0, ms) / 1000).toFixed(1)} s` : formatDuration(ms);
 }
 
 export { formatPreciseDuration as preciseDuration } from '../model/durations.js';

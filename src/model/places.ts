@@ -47,7 +47,3 @@ export const maxAmounts = combine(Math.max);
 export const scaleAmounts = (amounts: Amounts, factor: number): Amounts =>
   combine((a) => a * factor)(amounts);
 export const hasAmounts = (amounts: Amounts): boolean => Object.keys(amounts).length > 0;
-
-/** The names in the keys that begin with `prefix`, such as `db` for the key `volume db`. */
-export const listNames = (amounts: Amounts, prefix: string): string[] =>
-  Object.keys(amounts).flatMap((key) => (key.startsWith(prefix) ? key.slice(prefix.length) : []));

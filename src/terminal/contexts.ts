@@ -1,10 +1,11 @@
 /** The saved logins in ~/.config/quorate/contexts.json. Each login is called a context. */
-import { mkdirSync, readFileSync } from 'node:fs';
+import { mkdirSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { replaceFileSync } from '../../storage/files.js';
 import { createAddressPolicy } from '../client/learned-address.js';
 import { pinsCa } from '../protocol/token.js';
+import { tryParseObject, tryReadFile } from '../shared/try-read.js';
 
 /**
  * For each manager's address, such as https://10.0.0.1:7101, the SSH destination of its machine.
@@ -40,16 +41,8 @@ const contextsPath = (): string => join(configDirectory(), 'contexts.json');
 
 /** An unreadable file counts as empty, because every command reads it. A login replaces it. */
 export function readContexts(): Contexts {
-  try {
-    const { current, contexts } = JSON.parse(
-      readFileSync(contextsPath(), 'utf8'),
-    ) as Partial<Contexts>;
-    return typeof contexts === 'object' && contexts !== null
-      ? { current: current ?? null, contexts }
-      : NONE;
-  } catch {
-    return NONE;
-  }
+  const { current = null, contexts } = tryParseObject<Contexts>(tryReadFile(contextsPath())) ?? {};
+  return typeof contexts === 'object' && contexts !== null ? { current, contexts } : NONE;
 }
 
 /** Only its owner can read the file, because it has tokens. */

@@ -2,9 +2,10 @@
  * Where a worker keeps its files. The command line needs these paths to check its flags, so this
  * file must not load the rest of the worker.
  */
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { tryParseObject, tryReadFile } from '../shared/try-read.js';
 import { findOwnInstance } from './own-instance.js';
 
 export const KEYS_FILE = 'keys.json';
@@ -43,10 +44,6 @@ export function listIdentityDirectories(dataDir: string, name: string): string[]
 
 /** Whether the identity in this directory has joined a cluster with TLS. */
 export function holdsCertificate(directory: string): boolean {
-  try {
-    const { certificate } = JSON.parse(readFileSync(join(directory, KEYS_FILE), 'utf8'));
-    return typeof certificate === 'string';
-  } catch {
-    return false;
-  }
+  const keys = tryParseObject(tryReadFile(join(directory, KEYS_FILE)));
+  return typeof keys?.['certificate'] === 'string';
 }

@@ -7,6 +7,7 @@ import { type FolderLock, lockFolder } from '../../system/folder-lock.js';
 import { createOwnDirectory } from '../../system/root-directory.js';
 import { isId } from '../model/ids.js';
 import { type Random, uuidBytes } from '../shared/random.js';
+import { tryReadFile } from '../shared/try-read.js';
 import {
   type ClusterSearch,
   getVolumesDirectory,
@@ -14,7 +15,6 @@ import {
 } from './cluster-directory.js';
 import { KEYS_FILE, MANAGERS_FILE, toFolder } from './data-dir.js';
 import { findOwnInstance } from './own-instance.js';
-import { tryReadFile } from './resources/cgroups.js';
 
 /**
  * Identifies a worker across restarts. A restarted worker has the same key, and so gets its node

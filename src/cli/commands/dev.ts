@@ -14,6 +14,7 @@ import { shellQuote } from '../../protocol/run-text.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import { packageRoot } from '../../shared/package.js';
+import { tryParseObject } from '../../shared/try-read.js';
 import { currentContext } from '../../terminal/contexts.js';
 import {
   EXIT,
@@ -179,12 +180,8 @@ async function openDataDirectory(
 
 /** The number of managers that an earlier start has stored, or null if the text is not valid. */
 function parseManagerCount(text: string): number | null {
-  try {
-    const { managers } = JSON.parse(text) as { readonly managers?: unknown };
-    return MANAGER_COUNTS.includes(String(managers)) ? Number(managers) : null;
-  } catch {
-    return null;
-  }
+  const managers = tryParseObject(text)?.['managers'];
+  return MANAGER_COUNTS.includes(String(managers)) ? Number(managers) : null;
 }
 
 /** Starts the managers and workers as child processes, and prints what happens in their cluster. */

@@ -8,6 +8,7 @@ import { createInterface } from 'node:readline';
 import { isWindows } from '../../../system/platform.js';
 import { systemClock } from '../../shared/clock.js';
 import { packageRoot } from '../../shared/package.js';
+import { tryParseObject } from '../../shared/try-read.js';
 
 export const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 const MAX_STDERR_LINES = 40;
@@ -144,14 +145,8 @@ function environment(): NodeJS.ProcessEnv {
 }
 
 function parseEvent(line: string): Record<string, unknown> | null {
-  try {
-    const value: unknown = JSON.parse(line);
-    return typeof value === 'object' && value !== null && 'event' in value
-      ? (value as Record<string, unknown>)
-      : null;
-  } catch {
-    return null;
-  }
+  const value = tryParseObject(line);
+  return value !== null && 'event' in value ? value : null;
 }
 
 export interface LocalManager {

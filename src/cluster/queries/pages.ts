@@ -11,6 +11,7 @@ import { FINISHED, type FullTask, type Task, type TaskState } from '../../model/
 import type { Payload, StoredValue } from '../../model/payload.js';
 import { queueOf } from '../../model/queue.js';
 import { canSee, inScope, type Scope } from '../../model/scope.js';
+import { countLeading } from '../../model/search.js';
 import type { ClusterTime } from '../../model/time.js';
 import { getUndoState, type UndoState } from '../../model/undo.js';
 import type { ClusterState } from '../state/state.js';
@@ -240,12 +241,6 @@ function hasHandler({ queues }: ClusterState, { handler, scope }: TaskQuery): bo
 type SeqOrder = (a: number, b: number) => boolean;
 
 function insertSorted(page: Task[], task: Task, precedes: SeqOrder): void {
-  let low = 0;
-  let high = page.length;
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    if (precedes((page[middle] as Task).queuedSeq, task.queuedSeq)) low = middle + 1;
-    else high = middle;
-  }
-  page.splice(low, 0, task);
+  const index = countLeading(page, ({ queuedSeq }) => precedes(queuedSeq, task.queuedSeq));
+  page.splice(index, 0, task);
 }

@@ -51,13 +51,7 @@ import {
 import { canPlace, getCapacity, getUsed, matches, sumKept, toAmounts } from '../state/fit.js';
 import { sumInstances } from '../state/kept-room.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
-import {
-  findOpenNodes,
-  getInstanceLoad,
-  isLeaving,
-  type ObservedInstance,
-  observeAll,
-} from './services.js';
+import { getInstanceLoad, isLeaving, type ObservedInstance, observeAll } from './services.js';
 
 /** A replica may move to another node once this many of its replacements have failed in a row. */
 const MAX_RESTARTS_IN_PLACE = 2;
@@ -72,16 +66,6 @@ function rankBy(...criteria: boolean[]): number {
   let rank = 0;
   for (const isMet of criteria) rank = 2 * rank + Number(isMet);
   return rank;
-}
-
-/**
- * The ready nodes on which the desired version has places, sorted. A held version gets its places
- * too. A surge that finds no room on these nodes may still start on another. (A version is *held*
- * while it waits to begin its rollout. A *surge* is an extra instance during an update.)
- */
-export function findVersionNodes(state: ClusterState, service: Service): NodeId[] {
-  const open = new Set(findOpenNodes(state, service, getVersion(service)).map(({ id }) => id));
-  return (service.places ?? []).map(({ nodeId }) => nodeId).filter((id) => open.has(id));
 }
 
 /** The node of a service with one replica, or null. During a move, this is the node that serves. */

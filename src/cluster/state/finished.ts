@@ -33,6 +33,7 @@ import type { TaskKind } from '../../model/kind.js';
 import type { FinishedState, FullTask } from '../../model/model.js';
 import { addToSum, getOrCreate } from '../../model/multimap.js';
 import { queueOf, toSchedulingQueue } from '../../model/queue.js';
+import { countLeading } from '../../model/search.js';
 import type { ClusterTime } from '../../model/time.js';
 import {
   type FinishedHeader,
@@ -360,14 +361,7 @@ export function findRemains(reader: FinishedReader, id: TaskId): FullTask | null
 
 /** The index of the first head that reaches `finishedSeq`, or the number of heads. */
 function findHeadIndex({ heads }: FinishedTasks, finishedSeq: number): number {
-  let low = 0;
-  let high = heads.length;
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    if ((heads[middle] as PackSummary).last < finishedSeq) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return countLeading(heads, ({ last }) => last < finishedSeq);
 }
 
 /** The pack with this finishedSeq, else the nearest newer (1) or older (-1) one; or null. */

@@ -20,6 +20,7 @@ import { awaitsRetry } from '../../model/attempts.js';
 import { findGrants, type RunKind, toRunKind } from '../../model/features.js';
 import { PLACEMENT_OPTIONS, type PlacementOptions, placeOf, type Task } from '../../model/model.js';
 import { queueOf, schedulingQueueOf } from '../../model/queue.js';
+import { countLeading } from '../../model/search.js';
 import type { ClusterTime } from '../../model/time.js';
 import { nonDefaultFields, sameFields } from '../codec/fields.js';
 import type {
@@ -394,14 +395,7 @@ function unlink(queue: PriorityQueue, task: TaskEntry): void {
 
 /** The index of the priority queue with this priority, or where it belongs. */
 function findQueueIndex(priorityQueues: readonly PriorityQueue[], priority: number): number {
-  let low = 0;
-  let high = priorityQueues.length;
-  while (low < high) {
-    const middle = (low + high) >> 1;
-    if ((priorityQueues[middle] as PriorityQueue).priority > priority) low = middle + 1;
-    else high = middle;
-  }
-  return low;
+  return countLeading(priorityQueues, (queue) => queue.priority > priority);
 }
 
 function getOrCreatePriorityQueue(

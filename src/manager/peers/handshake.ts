@@ -6,6 +6,7 @@
  */
 import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { isId } from '../../model/ids.js';
+import { tryParseObject } from '../../shared/try-read.js';
 import type { Addresses, KnownBook } from '../members/members.js';
 import { MAX_HANDSHAKE_BYTES } from './frames.js';
 import { type BootRecord, MAX_EARLIER_BOOTS, type SeenBoots } from './starts.js';
@@ -88,13 +89,7 @@ const asObject = (value: unknown): Raw | null =>
 
 /** Returns null if the bytes are not a JSON object. */
 export function decodeJson(payload: Uint8Array): Raw | null {
-  try {
-    return asObject(
-      JSON.parse(Buffer.from(payload.buffer, payload.byteOffset, payload.length).toString('utf8')),
-    );
-  } catch {
-    return null;
-  }
+  return tryParseObject(Buffer.from(payload.buffer, payload.byteOffset, payload.length).toString());
 }
 
 const MAX_SERVER_ID = 0x7fff_ffff;

@@ -150,11 +150,6 @@ export class PeerServer {
     this.#snapshotConnections.get(from)?.close(reason);
   }
 
-  /** The number of peers that have a connection for messages to this manager. */
-  get connected(): number {
-    return this.#messageConnections.size;
-  }
-
   #accept(socket: Socket): void {
     const context = this.#context;
     if (this.#closing || this.#handshaking.size >= context.limits.maxHandshakes) {
@@ -348,35 +343,24 @@ export class PeerServer {
 
   #onHandoff(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const handoff = decodeHandoff(payload);
-    if (handoff === null)
-      this.#abort(
-        connection,
-        'badMessage',
-        `${this.#describe(from)} sent an invalid handoff state`,
-      );
+    if (handoff === null) this.#refuseInvalid(connection, from, 'handoff state');
     else this.#context.events.handoff(handoff);
   }
 
   #onMachineStatus(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const status = decodeMachineStatus(payload);
-    if (status === null)
-      this.#abort(
-        connection,
-        'badMessage',
-        `${this.#describe(from)} sent an invalid status of its machine`,
-      );
+    if (status === null) this.#refuseInvalid(connection, from, 'status of its machine');
     else this.#context.events.machineStatus(from, status);
   }
 
   #onBoots(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const reported = decodeBoots(payload);
-    if (reported === null)
-      this.#abort(
-        connection,
-        'badMessage',
-        `${this.#describe(from)} sent an invalid list of boots`,
-      );
+    if (reported === null) this.#refuseInvalid(connection, from, 'list of boots');
     else recordBoots(this.#context, () => this.#context.boots.learn(reported));
+  }
+
+  #refuseInvalid(connection: PeerConnection, from: ServerId, what: string): void {
+    this.#abort(connection, 'badMessage', `${this.#describe(from)} sent an invalid ${what}`);
   }
 
   #describe(server: ServerId): string {

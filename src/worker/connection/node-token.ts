@@ -1,9 +1,9 @@
-import { readFileSync } from 'node:fs';
 import { replaceFileSync } from '../../../storage/files.js';
 import { createHttpTransport } from '../../client/http-call.js';
 import { type ErrorCode, fromProblem } from '../../protocol/errors.js';
 import { nodeHeader, parseToken, SECRET_LENGTH } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
+import { tryParseObject, tryReadFile } from '../../shared/try-read.js';
 import type { WorkerCredentials } from './keys.js';
 
 const REQUEST_TIMEOUT_MS = 5000;
@@ -71,11 +71,8 @@ export class NodeToken {
 
   /** Returns null if the file is missing, damaged, or for another node or cluster. */
   #read(): string | null {
-    try {
-      const { owner, secret } = JSON.parse(readFileSync(this.#credentials.file ?? '', 'utf8'));
-      return owner === this.#owner && /^[a-z0-9]+$/.test(secret ?? '') ? secret : null;
-    } catch {
-      return null;
-    }
+    const text = tryReadFile(this.#credentials.file ?? '');
+    const { owner, secret } = tryParseObject<{ owner: string; secret: string }>(text) ?? {};
+    return owner === this.#owner && secret && /^[a-z0-9]+$/.test(secret) ? secret : null;
   }
 }

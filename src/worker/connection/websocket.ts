@@ -18,6 +18,7 @@ import {
 } from '../../protocol/worker-messages.js';
 import { systemClock } from '../../shared/clock.js';
 import { hostNames } from '../../shared/host-names.js';
+import { tryParseObject } from '../../shared/try-read.js';
 import type { OpenDialer } from './host.js';
 import { WorkerKeys } from './keys.js';
 import { NodeToken } from './node-token.js';
@@ -28,12 +29,8 @@ const MAX_MESSAGE_BYTES = 64 << 20;
 const MAX_ERROR_BODY_CHARS = 4096;
 
 function parseProblem(text: string): Problem | null {
-  try {
-    const { code, detail } = JSON.parse(text) as Partial<Problem>;
-    return code === undefined || detail === undefined ? null : problem(code, detail);
-  } catch {
-    return null;
-  }
+  const { code, detail } = tryParseObject<Problem>(text) ?? {};
+  return code === undefined || detail === undefined ? null : problem(code, detail);
 }
 
 interface DialEvents extends SocketEvents {

@@ -4,9 +4,9 @@
  * *controller*, such as memory or CPU, and version 2 has one hierarchy for all controllers.
  */
 
-import { readFileSync } from 'node:fs';
 import { availableParallelism, totalmem } from 'node:os';
 import { dirname, join, relative } from 'node:path';
+import { tryReadFile } from '../../shared/try-read.js';
 
 export type CgroupController = 'memory' | 'cpu' | 'pids';
 
@@ -219,13 +219,4 @@ function sumCpuMs(group: string): number {
     for (const field of fields.slice(11, 15)) ticks += Number(field);
   }
   return ticks * TICK_MS;
-}
-
-/** Returns null if the file cannot be read. */
-export function tryReadFile(path: string): string | null {
-  try {
-    return readFileSync(path, 'utf8');
-  } catch {
-    return null;
-  }
 }

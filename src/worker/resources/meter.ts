@@ -4,7 +4,8 @@ import { dirname, join, relative, resolve } from 'node:path';
 import { getHeapStatistics } from 'node:v8';
 import type { DiskUsage, NodeUsage, WorkerMemory } from '../../model/node-usage.js';
 import type { Clock } from '../../shared/clock.js';
-import { type CgroupPath, type findOwnCgroup, readLimit, tryReadFile } from './cgroups.js';
+import { tryReadFile } from '../../shared/try-read.js';
+import { type CgroupPath, type findOwnCgroup, readLimit } from './cgroups.js';
 import { withParents } from './directories.js';
 
 /** The kernel counts in ticks, so a shorter time gives no meaningful share. */

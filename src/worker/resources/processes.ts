@@ -3,9 +3,8 @@
  * the worker runs a task's program, and which can outlive the worker.
  */
 
-import { readdirSync } from 'node:fs';
 import { readFileLimits } from '../../../system/file-limits.js';
-import { tryReadFile } from './cgroups.js';
+import { tryReadDirectory, tryReadFile } from '../../shared/try-read.js';
 
 /**
  * Identifies this process in the names of its supervisors and cgroups. The key consists of the pid
@@ -41,13 +40,7 @@ export const SUPERVISOR = 'quorate-supervisor';
  * their devices and volumes, such as `QUORATE_DEVICE_GPU=0,1`.
  */
 export function findOrphanedVariables(): string[] {
-  let pids: string[];
-  try {
-    pids = readdirSync('/proc').filter((name) => /^\d+$/.test(name));
-  } catch {
-    return [];
-  }
-
+  const pids = tryReadDirectory('/proc').filter((name) => /^\d+$/.test(name));
   return pids.flatMap((pid) => {
     const [title = ''] = (tryReadFile(`/proc/${pid}/cmdline`) ?? '').split('\0');
     const [name, workerKey = '', ...variables] = title.trim().split(' ');

@@ -7,7 +7,7 @@ import { freePort } from '../../../src/cli/lib/children.js';
 import { QuorateClient } from '../../../src/index.js';
 import { parseToken } from '../../../src/protocol/token.js';
 import { silentLogger } from '../../../src/shared/logger.js';
-import { tryReadFile } from '../../../src/worker/resources/cgroups.js';
+import { tryReadFile } from '../../../src/shared/try-read.js';
 import t, { type Test } from '../../exact-tap.js';
 import { waitFor } from '../cluster.js';
 import { Terminal } from '../pages.js';

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { systemClock, waitAtMost } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
+import { tryReadFile } from '../../../src/shared/try-read.js';
 import { DockerClient, type LogRange } from '../../../src/worker/executors/docker/client.js';
 import { ContainerMeter } from '../../../src/worker/executors/docker/container-meter.js';
 import {
@@ -12,7 +13,6 @@ import {
 } from '../../../src/worker/executors/docker/container-output.js';
 import { SecretMask } from '../../../src/worker/executors/mask.js';
 import type { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { tryReadFile } from '../../../src/worker/resources/cgroups.js';
 import { TaskLogs } from '../../../src/worker/task/logs.js';
 import t from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';

@@ -11,13 +11,13 @@ import type { ExecOptions, ExecWriter } from '../../../src/client/exec.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { CreatedExec, ExecProgress } from '../../../src/protocol/schemas/exec.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
+import { tryReadFile } from '../../../src/shared/try-read.js';
 import { DockerClient } from '../../../src/worker/executors/docker/client.js';
 import {
   CommandSocket,
   readUntilClosed,
   startContainerCommand,
 } from '../../../src/worker/executors/docker/command.js';
-import { tryReadFile } from '../../../src/worker/resources/cgroups.js';
 import t, { type Test } from '../../exact-tap.js';
 import { IMAGE, PrivateEngine } from '../../support/private-engine.js';
 import { CLI, environmentFor, TestCluster, temporary, waitFor } from '../cluster.js';

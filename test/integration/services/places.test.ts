@@ -11,7 +11,6 @@
  */
 
 import { formatNodeTable } from '../../../src/cli/lib/describe.js';
-import { findVersionNodes } from '../../../src/cluster/queries/places.js';
 import type { TaskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
 import type { Service } from '../../../src/model/service.js';
@@ -248,7 +247,10 @@ t.test(
     );
 
     const service = cluster.state.services.byId.get('s') as Service;
-    t.same(findVersionNodes(cluster.state, service), ['w1']);
+    t.same(
+      service.places?.map(({ nodeId }) => nodeId),
+      ['w1'],
+    );
 
     await endJob(cluster);
     await cluster.succeed(service.beforeRolloutTaskId as string);

@@ -1,4 +1,5 @@
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
+import { tryReadFile } from '../../../shared/try-read.js';
 
 /**
  * A file which says that the engine may have instances that the next worker process can
@@ -17,11 +18,8 @@ export class InstanceHint {
   constructor(file?: string, bootId?: string) {
     this.#file = file;
     this.#bootId = bootId;
-    try {
-      this.#isSet = file !== undefined && readFileSync(file, 'utf8') === bootId;
-    } catch {
-      // Without a readable file, the worker does not wait.
-    }
+    // Without a readable file, the worker does not wait.
+    this.#isSet = file !== undefined && tryReadFile(file) === bootId;
   }
 
   get isSet(): boolean {

@@ -1,4 +1,5 @@
 import type { Assignment } from '../../../protocol/schemas/workers.js';
+import { defer } from '../../../shared/deferred.js';
 import type { Executor, Reservation } from '../executor.js';
 import type { HandlerInfo } from './describe.js';
 
@@ -45,20 +46,15 @@ export class HandlerSets implements Executor {
     const reservation = set?.executor.reserve?.(assignment);
     if (!set || !reservation) return null;
 
-    let onReleased!: () => void;
-    set.running.set(
-      epoch,
-      new Promise<void>((resolve) => {
-        onReleased = resolve;
-      }),
-    );
+    const released = defer();
+    set.running.set(epoch, released.promise);
 
     return {
       ...reservation,
       release() {
         reservation.release();
         set.running.delete(epoch);
-        onReleased();
+        released.resolve();
       },
     };
   }

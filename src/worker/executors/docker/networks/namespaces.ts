@@ -4,7 +4,7 @@
  */
 import { readdir } from 'node:fs/promises';
 import { sleep, systemClock } from '../../../../shared/clock.js';
-import { tryReadFile } from '../../../resources/cgroups.js';
+import { tryReadFile } from '../../../../shared/try-read.js';
 import { run } from './system-tools.js';
 
 /** Matches the status of a process whose id is 1 in a nested PID namespace. */

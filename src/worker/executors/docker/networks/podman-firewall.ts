@@ -3,7 +3,8 @@
  * ports. So the worker reads the rules that netavark, Podman's network tool, has written, and
  * exempts those ports (docs/decisions/applications.md#the-worker-amends-podmans-firewall).
  */
-import { tryReadFile } from '../../../resources/cgroups.js';
+
+import { tryReadFile } from '../../../../shared/try-read.js';
 import { run } from './system-tools.js';
 
 /** The bridge of an application's network has this name, followed by eight hexadecimal digits. */

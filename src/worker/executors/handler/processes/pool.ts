@@ -134,18 +134,16 @@ export class ProcessPool implements Executor {
   #reserveProcess(): ProcessReservation {
     let granted: HandlerProcess | null = null;
     let hasStarted = false;
-    let grant!: (process: HandlerProcess | null) => void;
-    const ready = new Promise<string | null>((resolve) => {
-      grant = (process) => {
-        this.#waiting.delete(grant);
-        granted = process;
-        if (process !== null) {
-          this.#getUsage(process).active++;
-          this.#getUsage(process).total++;
-        }
-        resolve(process === null ? NOT_READY : null);
-      };
-    });
+    const { promise: ready, resolve } = defer<string | null>();
+    const grant = (process: HandlerProcess | null): void => {
+      this.#waiting.delete(grant);
+      granted = process;
+      if (process !== null) {
+        this.#getUsage(process).active++;
+        this.#getUsage(process).total++;
+      }
+      resolve(process === null ? NOT_READY : null);
+    };
 
     if (this.#phase === 'unused') this.#phase = 'serving';
     if (this.#offeredProcesses === 0 || this.#phase === 'closed') grant(null);

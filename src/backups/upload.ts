@@ -13,26 +13,23 @@ export const toPart = (text: string): Part => ({
 });
 
 /**
- * Yields parts of exactly `partBytes`, as R2 requires, and then a shorter last part. All parts
+ * Yields parts of exactly `PART_BYTES`, as R2 requires, and then a shorter last part. All parts
  * share one buffer, so the caller must have finished with a part before it asks for the next.
  */
-export async function* splitIntoParts(
-  bytes: AsyncIterable<Uint8Array>,
-  partBytes = PART_BYTES,
-): AsyncGenerator<Part> {
-  const buffer = Buffer.allocUnsafe(partBytes);
+export async function* splitIntoParts(bytes: AsyncIterable<Uint8Array>): AsyncGenerator<Part> {
+  const buffer = Buffer.allocUnsafe(PART_BYTES);
   let filled = 0;
   // PERF: hashing each chunk as it arrives avoids one long pause for each part.
   let md5 = createHash('md5');
 
   for await (const chunk of bytes) {
     for (let offset = 0; offset < chunk.byteLength; ) {
-      const piece = chunk.subarray(offset, offset + partBytes - filled);
+      const piece = chunk.subarray(offset, offset + PART_BYTES - filled);
       buffer.set(piece, filled);
       md5.update(piece);
       offset += piece.byteLength;
       filled += piece.byteLength;
-      if (filled < partBytes) continue;
+      if (filled < PART_BYTES) continue;
 
       yield { bytes: buffer, md5: md5.digest('base64') };
       filled = 0;

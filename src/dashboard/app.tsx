@@ -65,7 +65,6 @@ export function App() {
     query: route.query,
     // If the caller is unknown, offer no actions. The role is null if the cluster needs no tokens.
     role: caller.response === null ? 'read' : caller.response.role,
-    name: caller.response?.name ?? '',
     scope: caller.response?.queues,
   };
   return (

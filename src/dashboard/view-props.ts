@@ -13,8 +13,6 @@ export interface ViewProps {
   readonly query: Query;
   /** Null if the managers require no tokens. */
   readonly role: Role | null;
-  /** The name of the user's token. */
-  readonly name: string;
   /** The queues to which the token is limited (model/scope.ts), or undefined for all. */
   readonly scope: readonly string[] | undefined;
 }

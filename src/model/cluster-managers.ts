@@ -38,20 +38,22 @@ export const fillManagers = (text: string, addresses: string): string =>
     found === MANAGERS_VARIABLE ? addresses : MANAGERS_VARIABLE,
   );
 
-/** Returns a copy of a JSON value in which each text has been converted. */
+/** Returns a copy of a JSON value with each text converted, except within the `skipped` fields. */
 export function mapAllTexts<Value>(
   value: Value,
   convert: (text: string, path: TextPath) => string,
-  path: TextPath = [],
+  skipped: readonly unknown[] = [],
 ): Value {
-  if (typeof value === 'string') return convert(value, path) as Value;
-  if (typeof value !== 'object' || value === null) return value;
-  if (Array.isArray(value))
-    return value.map((item, index) => mapAllTexts(item, convert, [...path, index])) as Value;
+  const mapPart = (part: unknown, path: TextPath): unknown => {
+    if (typeof part === 'string') return convert(part, path);
+    if (typeof part !== 'object' || part === null || skipped.includes(path.at(-1))) return part;
+    if (Array.isArray(part)) return part.map((item, index) => mapPart(item, [...path, index]));
 
-  return Object.fromEntries(
-    Object.entries(value).map(([key, item]) => [key, mapAllTexts(item, convert, [...path, key])]),
-  ) as Value;
+    return Object.fromEntries(
+      Object.entries(part).map(([key, item]) => [key, mapPart(item, [...path, key])]),
+    );
+  };
+  return mapPart(value, []) as Value;
 }
 
 /**

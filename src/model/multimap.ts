@@ -1,4 +1,4 @@
-/** Maps with several items for each key. A key is deleted with its last item. */
+/** Helpers for maps. If a key has several items, the key is deleted with its last item. */
 
 export function addTo<Key, Item>(sets: Map<Key, Set<Item>>, key: Key, item: Item): void {
   const set = sets.get(key);

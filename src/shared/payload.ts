@@ -25,6 +25,7 @@ import {
   MAX_PAYLOAD_LENGTH,
   type SerializedValue,
 } from '../model/payload.js';
+import { compressedBytes } from '../model/payload-size.js';
 import { shareAcrossCopies } from '../model/shared-class.js';
 
 /** An input or result cannot be read, because it is not what its sender declared. */
@@ -88,18 +89,12 @@ export const identify = (payload: SerializedValue): string =>
     ? `json ${hash(Buffer.from(payload))}`
     : `${payload.type} ${payload.sha256}`;
 
-/** The size of the data as it was sent: still compressed, but without the overhead of base64. */
-export const receivedBytes = (payload: SerializedValue): number =>
-  typeof payload === 'string'
-    ? Buffer.byteLength(payload)
-    : Buffer.byteLength(payload.data, 'base64');
-
 /**
  * The size that `--max-task-bytes` limits. A compressed payload counts with its declared plain
  * length, because that is how much memory a reader will need.
  */
 export const limitedBytes = (payload: SerializedValue): number =>
-  Math.max(receivedBytes(payload), typeof payload === 'string' ? 0 : payload.length);
+  Math.max(compressedBytes(payload), typeof payload === 'string' ? 0 : payload.length);
 
 /**
  * Like `encodeText`, for a value or bytes. Returns or throws what JSON.stringify does if it fails.
@@ -262,11 +257,11 @@ function decodeAll(
  * throws InvalidPayloadError only when its field is read, so the other tasks in the response remain
  * usable.
  */
-export function decodeToValues(response: unknown, parseNumber = toBigInt): void {
+export function decodeToValues(response: unknown): void {
   decodeAll(
     response,
     (holder, payload, field) => {
-      holder[field] = decodeValue(payload, parseNumber);
+      holder[field] = decodeValue(payload);
       delete holder.payload;
     },
     (holder, field) =>

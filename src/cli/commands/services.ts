@@ -7,6 +7,7 @@ import type { Client } from '../../client/client.js';
 import { formatDifference, formatRelease } from '../../model/differences.js';
 import { MAX_REPLICAS } from '../../model/options/service.js';
 import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
+import { listAddresses } from '../../protocol/instance-text.js';
 import type { InstanceView, ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
 import type { Usage } from '../../protocol/schemas/usage.js';
 import {
@@ -178,17 +179,6 @@ const formatServices = (services: readonly ServiceSummary[], usage: Usage | null
     column('DETAIL', formatProblem, { shrinks: true }),
   ]);
 
-/** For example `http=10.0.0.5:20001 admin=127.0.0.1:20002`. An IPv6 host gets brackets. */
-function formatAddresses({ host, ports, loopbackPorts }: InstanceView): string {
-  const prefix = host?.includes(':') ? `[${host}]` : host;
-  return Object.entries(ports)
-    .map(([name, port]) => {
-      const address = loopbackPorts?.includes(name) ? '127.0.0.1' : prefix;
-      return `${name}=${address}:${port}`;
-    })
-    .join(' ');
-}
-
 /** Says how the largest instance has grown, and why figures are missing. */
 function describeMemory({ tasks }: Usage): (readonly [string, string])[] {
   // The manager lists the instance with the most memory first.
@@ -229,7 +219,7 @@ function formatService(service: ServiceView, usage: Usage | null): string {
   if (service.instances.length === 0) return fields;
 
   const formatDetail = (instance: InstanceView): string =>
-    sanitize(instance.message ?? (formatAddresses(instance) || '-'));
+    sanitize(instance.message ?? (listAddresses(instance, '=').join(' ') || '-'));
   const table = formatItems(service.instances, [
     column('INSTANCE', (instance) => instance.id),
     numberColumn('VERSION', (instance) => String(instance.version)),

@@ -7,9 +7,9 @@
 import type { CheckpointValue, HistoryEntry, HistoryPage } from '../../model/history.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
+import { compressedBytes } from '../../model/payload-size.js';
 import { findRemains } from '../state/finished.js';
 import { findRow, headerOf, readEntry, readRow, readRowName } from '../state/history/records.js';
-import { compressedBytes } from '../state/history/value-bytes.js';
 import type { ClusterState, TaskEntry } from '../state/state.js';
 import { listMembers, type Reader, resultView } from './workflows.js';
 

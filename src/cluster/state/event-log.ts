@@ -112,6 +112,11 @@ export class EventLog {
     return this.#openPack;
   }
 
+  /** The size of all packs. */
+  get bytes(): number {
+    return this.#closedBytes + this.writer.length;
+  }
+
   /**
    * Must be called before each event is written. Sets the event's position, and begins a new pack
    * if the open pack is full. `nextSeq` is the number that the next submitted task will get.

@@ -156,7 +156,7 @@ export class Leadership implements ControllerContext {
   readonly handlerHistory = new HandlerHistory();
   readonly time: ClusterClock;
   readonly nodeFailures = new NodeFailures();
-  readonly stats = { planned: 0 };
+  readonly stats = { planned: 0, ticks: 0 };
   readonly host: LeadershipHost;
   readonly placement: PlacementController;
   diskLevel: DiskLevel = 'ample';

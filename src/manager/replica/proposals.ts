@@ -93,7 +93,6 @@ export class Proposals {
     batches: 0,
     rejected: 0,
     unknown: 0,
-    timedOut: 0,
   };
   pendingCommands = 0;
   pendingBytes = 0;
@@ -399,7 +398,6 @@ export class Proposals {
       head = this.#queue.peekFront()
     ) {
       this.#queue.shift();
-      if (!head.settled) this.stats.timedOut += 1;
       this.#reject(head, notProposed());
     }
 
@@ -418,7 +416,6 @@ export class Proposals {
     for (const proposal of proposals) {
       if (proposal.deadline > nowMs) return;
       if (proposal.settled) continue;
-      this.stats.timedOut += 1;
       this.#rejectUnknown(proposal);
     }
   }

@@ -11,6 +11,7 @@
  */
 import { toTemplate } from '../../cluster/commands/links.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { mapAllTexts } from '../../model/cluster-managers.js';
 import type { FullSpec, TaskTemplate } from '../../model/model.js';
 import { sortedKeys } from '../../model/options/types.js';
 import { COMMAND_FIELDS } from '../../model/parameters.js';
@@ -31,20 +32,8 @@ import type { Manifest } from '../../protocol/schemas/services.js';
 const DATA_FIELDS: readonly unknown[] = ['input', 'inputs', 'payload', 'payloads'];
 
 /** Converts each text within a value. */
-function mapTexts<Value>(
-  value: Value,
-  convert: (text: string, path: FieldPath) => string,
-  path: FieldPath = [],
-): Value {
-  if (typeof value === 'string') return convert(value, path) as Value;
-  if (typeof value !== 'object' || value === null || DATA_FIELDS.includes(path.at(-1)))
-    return value;
-  if (Array.isArray(value))
-    return value.map((item, index) => mapTexts(item, convert, [...path, index])) as Value;
-  return Object.fromEntries(
-    Object.entries(value).map(([key, item]) => [key, mapTexts(item, convert, [...path, key])]),
-  ) as Value;
-}
+const mapTexts = <Value>(value: Value, convert: (text: string, path: FieldPath) => string): Value =>
+  mapAllTexts(value, convert, DATA_FIELDS);
 
 /** Whether the worker fills secrets into the text at this path. */
 const mayHaveSecrets = (path: FieldPath): boolean =>

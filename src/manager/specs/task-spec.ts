@@ -12,11 +12,12 @@ import {
   MAX_JSON_DEPTH,
   type ParameterValues,
 } from '../../model/model.js';
+import { compressedBytes } from '../../model/payload-size.js';
 import { scopeOf } from '../../model/scope.js';
 import { withOptions } from '../../model/spec.js';
 import { type ErrorCode, type FieldProblem, formatFieldProblem } from '../../protocol/errors.js';
 import type { TaskRequest } from '../../protocol/schemas/tasks.js';
-import { encodeText, isInline, limitedBytes, receivedBytes } from '../../shared/payload.js';
+import { encodeText, isInline, limitedBytes } from '../../shared/payload.js';
 import type { Replica } from '../replica/replica.js';
 import { formatTooEarly } from '../shared/errors.js';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../shared/json-size.js';
@@ -154,11 +155,11 @@ function splitPayloads(request: TaskRequest): {
     ...(array && { array: { ...array, payloads: null } }),
   };
 
-  let storedBytes = receivedBytes(run.payload ?? '');
+  let storedBytes = compressedBytes(run.payload ?? '');
   let plainBytes = limitedBytes(run.payload ?? '');
   for (const payload of array?.payloads ?? []) {
     const overhead = isInline(payload) ? 1 : PAYLOAD_HEADER_BYTES;
-    storedBytes += overhead + receivedBytes(payload);
+    storedBytes += overhead + compressedBytes(payload);
     plainBytes += overhead + limitedBytes(payload);
   }
   return { rest, storedBytes, plainBytes };

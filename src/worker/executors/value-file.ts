@@ -3,7 +3,8 @@ import { closeSync, constants, fstatSync, lstatSync, openSync, readSync } from '
 import { join } from 'node:path';
 import { parsePayload, stringifyJson, toBigInt } from '../../model/json-numbers.js';
 import { type Json, MAX_JSON_DEPTH } from '../../model/model.js';
-import { encodeText, receivedBytes } from '../../shared/payload.js';
+import { compressedBytes } from '../../model/payload-size.js';
+import { encodeText } from '../../shared/payload.js';
 import {
   type AttemptResult,
   codedFailure,
@@ -88,7 +89,7 @@ export function succeedWith(file: ValueFile, fields: Partial<AttemptResult>): Ex
   if (problem !== null) return invalid(problem);
 
   const payload = encodeText(text);
-  return createOutcome('succeeded', { ...fields, payload }, receivedBytes(payload));
+  return createOutcome('succeeded', { ...fields, payload }, compressedBytes(payload));
 }
 
 function isStorable(value: unknown, levels: number): boolean {

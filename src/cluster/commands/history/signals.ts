@@ -6,10 +6,11 @@
 
 import type { CommandOf, Outcome, SignalRefusal } from '../../../model/command.js';
 import { MAX_UNUSED_SIGNAL_BYTES, MAX_UNUSED_SIGNALS } from '../../../model/history.js';
+import { compressedBytes } from '../../../model/payload-size.js';
 import { type HistoryTables, signalKey } from '../../../model/stored-history.js';
 import { findTask } from '../../queries/views.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
-import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
+import { plainBytes } from '../../state/history/value-bytes.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { fitsHistory, hasRoomForSignal } from './limits.js';
 import { endWait } from './waits.js';

@@ -15,13 +15,14 @@ import {
   MAX_STEPS,
 } from '../../../model/history.js';
 import type { TaskTemplate } from '../../../model/model.js';
+import { compressedBytes } from '../../../model/payload-size.js';
 import {
   type EntryRecord,
   HISTORY_RECORD_BYTES,
   type HistoryHeader,
 } from '../../../model/stored-history.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
-import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
+import { plainBytes } from '../../state/history/value-bytes.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';
 import { applyDelay } from '../next-attempt.js';
 import { recordSavedWork } from '../preemption.js';

@@ -15,6 +15,7 @@ import {
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import type { SerializedValue } from '../../../model/payload.js';
+import { compressedBytes } from '../../../model/payload-size.js';
 import {
   type EntryRecord,
   type HistoryTables,
@@ -33,7 +34,7 @@ import {
   putRow,
   readEntry,
 } from '../../state/history/records.js';
-import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
+import { plainBytes } from '../../state/history/value-bytes.js';
 import { dequeue } from '../../state/queue.js';
 import { updateRetrying } from '../../state/queues/retrying.js';
 import type { ApplyContext, TaskEntry } from '../../state/state.js';

@@ -1,10 +1,5 @@
 import type { SerializedValue } from '../../../model/payload.js';
-
-/** The size of a value after compression, without base64. */
-export const compressedBytes = (payload: SerializedValue = ''): number =>
-  typeof payload === 'string'
-    ? Buffer.byteLength(payload)
-    : Buffer.byteLength(payload.data, 'base64');
+import { compressedBytes } from '../../../model/payload-size.js';
 
 /**
  * The size of a value before compression. A value that is not a plain string has a `length` that

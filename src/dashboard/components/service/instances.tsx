@@ -1,3 +1,4 @@
+import { listAddresses } from '../../../protocol/instance-text.js';
 import type { InstanceView, ServiceView } from '../../../protocol/schemas/services.js';
 import type { TaskUsage } from '../../../protocol/schemas/usage.js';
 import { linkTo } from '../../router.js';
@@ -5,15 +6,6 @@ import { clusterNow, count, duration } from '../../text.js';
 import { Section, State } from '../common.js';
 import { type Column, nodeColumn, Table } from '../table.js';
 import { usageColumns } from '../usage.js';
-
-function listAddresses({ host, ports, loopbackPorts }: InstanceView): string[] {
-  const isIpv6 = host?.includes(':');
-  const nodeHost = isIpv6 ? `[${host}]` : host;
-  return Object.entries(ports).map(([name, port]) => {
-    const portHost = loopbackPorts?.includes(name) ? '127.0.0.1' : nodeHost;
-    return `${name} ${portHost}:${port}`;
-  });
-}
 
 export function Instances({
   service: { id, instances, counts },
@@ -69,7 +61,7 @@ const listColumns = (
     title: 'Address',
     cellClass: 'full',
     isLabelled: true,
-    cell: (instance) => <code>{listAddresses(instance).join(', ') || '–'}</code>,
+    cell: (instance) => <code>{listAddresses(instance, ' ').join(', ') || '–'}</code>,
   },
   { title: 'Age', isLabelled: true, cell: ({ createdAt }) => duration(clusterNow() - createdAt) },
   {

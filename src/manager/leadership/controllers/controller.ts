@@ -96,6 +96,8 @@ export interface ControllerContext {
 export interface LeadershipStats {
   /** The assignments that the scheduler has planned. */
   planned: number;
+  /** The `tick` commands that the timer controller has proposed. */
+  ticks: number;
 }
 
 /** What a leadership needs from its replica. */

@@ -1,10 +1,10 @@
 import { join } from 'node:path';
+import { tryReadFile } from '../../../shared/try-read.js';
 import {
   type CgroupPath,
   findCgroupOf,
   measureGroup,
   type ResourceSample,
-  tryReadFile,
 } from '../../resources/cgroups.js';
 import type { DockerClient } from './client.js';
 

@@ -23,6 +23,7 @@ import {
 import { basename, dirname, join } from 'node:path';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
+import { tryReadFile } from '../../../shared/try-read.js';
 import {
   type CgroupController,
   type CgroupPath,
@@ -33,7 +34,6 @@ import {
   measureGroup,
   type ResourceSample,
   readEffectiveLimit,
-  tryReadFile,
 } from '../../resources/cgroups.js';
 import { isAlive, OWN_PROCESS_KEY } from '../../resources/processes.js';
 

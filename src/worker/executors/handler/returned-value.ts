@@ -1,7 +1,8 @@
 /** Turns the value that a handler has returned into the outcome of its attempt. */
 import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../../../model/model.js';
-import { encodeValue, isBytes, nestsDeeper, receivedBytes } from '../../../shared/payload.js';
+import { compressedBytes } from '../../../model/payload-size.js';
+import { encodeValue, isBytes, nestsDeeper } from '../../../shared/payload.js';
 import {
   codedFailure,
   createOutcome,
@@ -38,7 +39,7 @@ export function valueToOutcome(value: unknown): ExecutionOutcome {
       `the handler's result is ${encoded.length} ${unit}; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
     );
   }
-  return createOutcome('succeeded', { payload: encoded }, receivedBytes(encoded));
+  return createOutcome('succeeded', { payload: encoded }, compressedBytes(encoded));
 }
 
 function encodeResult(value: unknown): ReturnType<typeof encodeValue> {

@@ -21,7 +21,7 @@ import {
   TASK_STATES,
   type TaskStatus,
 } from '../../model/model.js';
-import { REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
+import { CONSTRAINT, REQUEST_ROWS, TASK_ROWS } from '../../model/options/task.js';
 import { MAX_TIME_MARKS } from '../../model/output-times.js';
 import { PARAMETER_PATTERN } from '../../model/parameters.js';
 import { PENDING_REASONS, type PendingReason } from '../../model/queue.js';
@@ -39,6 +39,9 @@ import {
 } from './common.js';
 import { requestFields, viewFields } from './options.js';
 import { PAYLOAD_FIELDS, PayloadSchema, RunSchema } from './run.js';
+
+/** Exported so that OpenAPI has it as a named schema. */
+export const ConstraintSchema = Type.Unsafe(CONSTRAINT.schema);
 
 const ConditionSchema = Type.Enum(CONDITIONS);
 export const DependsOn = Type.Array(

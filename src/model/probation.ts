@@ -39,16 +39,17 @@ export const MAX_STEP_TRIES_ON_PROBATION = 2;
 /** The code of the error with which a worker leaves the next try of a step to the other version. */
 export const STEP_MOVED = 'stepMoved';
 
-/** The most urgent state comes first. protocol/schemas/probation.ts describes each state. */
-export const HANDLER_STATES = [
-  'failed',
-  'comparing',
-  'inconclusive',
-  'working',
-  'passed',
-  'notCompared',
-  'untried',
-] as const;
+/** What users read about a handler in each state. The most urgent state comes first. */
+export const HANDLER_STATE_TEXTS = {
+  failed: 'failed',
+  comparing: 'being compared',
+  inconclusive: 'had errors, and no verdict',
+  working: 'worked, but had too few tasks to pass',
+  passed: 'passed',
+  untried: 'not tried',
+};
+export type HandlerState = keyof typeof HANDLER_STATE_TEXTS;
+export const HANDLER_STATES = Object.keys(HANDLER_STATE_TEXTS) as HandlerState[];
 
 type Run = { readonly taskId: TaskId; readonly epoch: Epoch };
 
@@ -74,7 +75,8 @@ const NEW_TALLY = {
   strikes: 0,
   /** Whether there has been any strike, even in the warm-up. */
   hasHadStrike: false,
-  firstFailedAt: null as ClusterTime | null,
+  /** Set by the first failure. If a later `apply` could move this time, it could cut the wait short. */
+  warmUpEndsAt: null as ClusterTime | null,
   latestFailure: null as TaskFailure | null,
   pausedUntil: 0 as ClusterTime,
   /** The latest run that the new version has got while it gets only one task at a time. */
@@ -109,7 +111,7 @@ export const hasPassed = ({ successes }: Tally): boolean => successes >= SUCCESS
 
 export const isRefused = ({ strikes }: Tally): boolean => strikes >= STRIKES_TO_FAIL;
 
-export const hasFailedOnNew = ({ firstFailedAt }: Tally): boolean => firstFailedAt !== null;
+export const hasFailedOnNew = ({ latestFailure }: Tally): boolean => latestFailure !== null;
 
 export const isOldBroken = ({ oldFailures }: Tally): boolean =>
   oldFailures !== null && oldFailures >= FAILURES_OF_BROKEN_OLD;
@@ -129,18 +131,16 @@ export const isLimited = (tally: Tally, nowMs: ClusterTime): boolean =>
 /** The circumstances in which a task starts or ends on the new version. */
 export interface Moment {
   readonly nowMs: ClusterTime;
+  /** When the probation began. */
+  readonly startedAt: ClusterTime;
   readonly warmUpMs: number;
   /** Without an old worker that could run the task, there is neither a strike nor a wait. */
   readonly hasOldWorker: boolean;
 }
 
-/** Returns `tally` if the start changes nothing. `startedAt` is that of the probation. */
-export function withStartOnNew(
-  tally: Tally,
-  run: Run,
-  startedAt: ClusterTime,
-  { nowMs, warmUpMs, hasOldWorker }: Moment,
-): Tally {
+/** Returns `tally` if the start changes nothing. */
+export function withStartOnNew(tally: Tally, run: Run, moment: Moment): Tally {
+  const { nowMs, startedAt, warmUpMs, hasOldWorker } = moment;
   if (isLimited(tally, nowMs)) return { ...tally, soleRun: run };
   if (tally.hasStarted) return tally;
   return { ...tally, hasStarted: true, waitsUntil: hasOldWorker ? startedAt + warmUpMs : 0 };
@@ -159,12 +159,11 @@ export function withFailureOnNew(
   isMismatch: boolean,
   { nowMs, warmUpMs, hasOldWorker }: Moment,
 ): Tally {
-  const firstFailedAt = tally.firstFailedAt ?? nowMs;
-  const warmUpEndsAt = firstFailedAt + warmUpMs;
+  const warmUpEndsAt = tally.warmUpEndsAt ?? nowMs + warmUpMs;
   const mayBeCold = nowMs < warmUpEndsAt && !isMismatch;
   const failed = {
     ...tally,
-    firstFailedAt,
+    warmUpEndsAt,
     latestFailure: { ...failure, error: failure.error.slice(0, MAX_ERROR_CHARS) },
     pausedUntil: nowMs + (mayBeCold ? WARM_UP_PAUSE_MS : PAUSE_MS),
   };
@@ -202,15 +201,12 @@ export function withFailureOnOld(tally: Tally): Tally {
   return isOldBroken(tally) ? tally : { ...tally, oldFailures: oldFailures + 1 };
 }
 
-/** The queues of the tasks that a verdict may name or quote. */
-export const listVerdictQueues = ({ tallies }: Probation): string[] =>
-  tallies.filter(isRefused).flatMap(({ latestFailure }) => latestFailure?.queue ?? []);
-
-/** Why the rollout must fail, or null. The text continues the words "There was". */
-export function findVerdict({ version, tallies }: Probation): string | null {
+/** Why the rollout must fail, or null. The reason continues the words "There was". */
+export function findVerdict({ version, tallies }: Probation) {
   const tally = tallies.find(isRefused);
   if (!tally?.latestFailure) return null;
 
-  const { taskId, error } = tally.latestFailure;
-  return `an error in the handler ${tally.handler}, whose tasks kept failing on version ${version} (such as ${taskId}) while the old version worked: ${error}`;
+  const { taskId, queue, error } = tally.latestFailure;
+  const reason = `an error in the handler ${tally.handler}, whose tasks kept failing on version ${version} (such as ${taskId}) while the old version worked: ${error}`;
+  return { reason, queue };
 }

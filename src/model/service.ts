@@ -405,7 +405,7 @@ export interface Rollout {
 export interface RolloutFailure extends Omit<InstanceFailure, 'instanceId' | 'cause'> {
   readonly instanceId: TaskId | null;
   readonly output: string;
-  /** Set if `reason` may name or quote tasks of these queues, as the verdict of a probation does. */
+  /** Set only by the verdict of a probation, whose `reason` names and quotes tasks of these queues. */
   readonly queues?: readonly string[];
 }
 

@@ -1,20 +1,10 @@
 /** The words in which the command line and the dashboard describe a probation. */
 import { formatNames } from '../model/counts.js';
 import { summarizeError } from '../model/error-text.js';
-import { STRIKES_TO_FAIL, SUCCESSES_TO_PASS } from '../model/probation.js';
+import { HANDLER_STATE_TEXTS, STRIKES_TO_FAIL, SUCCESSES_TO_PASS } from '../model/probation.js';
 import type { HandlerProbationView, ProbationView } from './schemas/probation.js';
 
 const MAX_NAMED_HANDLERS = 50;
-
-export const HANDLER_STATE_TEXTS = {
-  failed: 'failed',
-  comparing: 'being compared with the old version',
-  inconclusive: 'had errors, but the comparison was inconclusive',
-  untried: 'not tried',
-  notCompared: 'not compared',
-  working: 'worked, but had too few tasks to pass',
-  passed: 'passed',
-} satisfies Record<HandlerProbationView['state'], string>;
 
 export const NOTHING_COMPARED =
   'nothing was compared, because no old worker ran beside the new version. To keep an old worker during an update, run at least two replicas, or set update.maxSurge to 1 and update.maxUnavailable to 0. An exclusive service or the only writer of a volume can do neither';
@@ -23,34 +13,21 @@ export const NOTHING_COMPARED =
 export const ADVICE_FOR_GOOD_RELEASE =
   'If the release is good and only needs longer to warm up, raise update.warmUp. If it cannot work beside the old version, for example because the database has no connections to spare, set update.maxSurge to 0. To deploy it without this check, set update.probation to false';
 
-function describeAwaited({
-  handler,
-  successes,
-  strikes,
-  isWarmingUp,
-}: HandlerProbationView): string {
+const WARNING_WITHOUT_VERDICT =
+  'warning: this version may be broken, because a handler has had errors and has not passed. Check quorate failures, and go back with quorate applications rollback if necessary';
+
+export function describeResults({ successes, strikes, isWarmingUp }: HandlerProbationView): string {
   const counts = `${successes} of ${SUCCESSES_TO_PASS} successes, ${strikes} of ${STRIKES_TO_FAIL} strikes`;
-  const warmUp = isWarmingUp ? '; it has failed, but may still be warming up' : '';
-  return `handler ${handler} (${counts}${warmUp})`;
+  return isWarmingUp ? `${counts}; it has failed, but may still be warming up` : counts;
 }
 
 /** Says for which handlers the rollout is waiting, or returns null if there are none. */
 export function describeProbationWait(probation?: ProbationView): string | null {
   const awaited = probation?.handlers.filter(({ state }) => state === 'comparing') ?? [];
   if (awaited.length === 0) return null;
-  return `waiting for tasks to succeed on the new version: ${awaited.map(describeAwaited).join(', ')}`;
-}
 
-/** Warns if tasks have failed only on the new version, although that has not failed the rollout. */
-function describeSuspects(handlers: readonly HandlerProbationView[]): string[] {
-  if (handlers.some(({ state }) => state === 'failed')) return [];
-
-  return handlers
-    .filter(({ mayBeBroken }) => mayBeBroken)
-    .map(({ handler, taskId }) => {
-      const subject = taskId === null ? 'a task' : `task ${taskId}`;
-      return `warning: handler ${handler} may be broken, because ${subject} failed on this version while the old version worked. That was too little evidence for a rollback. Check quorate failures, and go back with quorate applications rollback if necessary`;
-    });
+  const texts = awaited.map((each) => `handler ${each.handler} (${describeResults(each)})`);
+  return `waiting for tasks to succeed on the new version: ${texts.join(', ')}`;
 }
 
 /** One line for each state that a handler has, such as `passed: handlers mail, report`. */
@@ -65,6 +42,8 @@ export function formatProbation({ hadOldWorker, handlers }: ProbationView): stri
     const example = error ? ` (${summarizeError(error)})` : '';
     return `${text}: ${formatNames('handler', names, MAX_NAMED_HANDLERS)}${example}`;
   });
-  lines.push(...describeSuspects(handlers));
+
+  const states = new Set(handlers.map(({ state }) => state));
+  if (states.has('inconclusive') && !states.has('failed')) lines.push(WARNING_WITHOUT_VERDICT);
   return hadOldWorker ? lines : [NOTHING_COMPARED, ...lines];
 }

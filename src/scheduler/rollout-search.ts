@@ -7,6 +7,7 @@
 import { listServiceWorkers } from '../cluster/queries/instance-workers.js';
 import {
   findRolloutExclusion,
+  findRolloutWorker,
   getRole,
   getTallyKey,
   isPreferredInRollout,
@@ -24,46 +25,37 @@ import type { PassContext } from './pass-context.js';
 
 export class RolloutSearch {
   readonly #context: PassContext;
-  /** The workers of all services on probation. */
+  /** The workers of all services that are on probation, or may have a worker on standby. */
   readonly #workers: NodeEntry[] = [];
-  readonly #newWorkers = new Set<NodeEntry>();
-  /** The services whose unproven workers have each handler. */
+  /** For each handler, the services in which an unproven worker or a worker on standby has it. */
   readonly #services = new Map<string, Set<Service>>();
   /** The tallies of the tasks that this pass or a batch in flight gives to new workers. */
   readonly #planned = new Set<string>();
-  /** The handlers of the workers on standby. */
-  readonly #standbyHandlers = new Set<string>();
 
   constructor(context: PassContext) {
     this.#context = context;
     const { state, inFlight } = context;
-    for (const service of state.services.onProbation.values()) {
-      for (const { node, instance } of listServiceWorkers(state, service.id)) {
-        const role = getRole(service, instance.version);
-        this.#workers.push(node);
-        if (role === 'old') continue;
+    const { onProbation, returningWorkers } = state.services;
 
-        if (role === 'new') this.#newWorkers.add(node);
+    for (const service of new Set([...onProbation.values(), ...returningWorkers.values()])) {
+      const standbyVersion = findStandbyVersion(state, service.id);
+      for (const { node, instance } of listServiceWorkers(state, service.id)) {
+        this.#workers.push(node);
+        const { version } = instance;
+        if (getRole(service, version) === 'old' && version !== standbyVersion) continue;
         for (const name of node.capabilities?.handlers ?? []) addTo(this.#services, name, service);
       }
     }
     for (const { task, node } of inFlight.listAssigned()) this.onPlaced(task, node);
-
-    for (const id of state.services.returningWorkers.keys()) {
-      const standbyVersion = findStandbyVersion(state, id);
-      for (const { node, instance } of listServiceWorkers(state, id)) {
-        if (instance.version !== standbyVersion) continue;
-        for (const name of node.capabilities?.handlers ?? []) this.#standbyHandlers.add(name);
-      }
-    }
   }
 
   /** PERF: once a handler has passed, its ordinary tasks are placed as if there were no rollout. */
   concerns(task: WaitingTask): boolean {
+    const { returningWorkers } = this.#context.state.services;
     for (const service of this.#services.get(nameOf(task)) ?? []) {
-      if (needsRouting(service, task)) return true;
+      if (returningWorkers.has(service.id) || needsRouting(service, task)) return true;
     }
-    return this.#standbyHandlers.has(nameOf(task));
+    return false;
   }
 
   /** `usuallyPrefers` is false for a node that is failing, or on which the task has failed. */
@@ -102,7 +94,8 @@ export class RolloutSearch {
   }
 
   onPlaced(task: WaitingTask, node: NodeEntry): void {
-    if (this.#newWorkers.has(node)) this.#planned.add(tallyOf(task));
+    const worker = findRolloutWorker(this.#context.state, task, node);
+    if (worker?.role === 'new') this.#planned.add(tallyOf(task));
   }
 }
 

@@ -53,19 +53,23 @@ export function judgeFailure(
   failure: FailedRun,
 ): 'rejected' | 'counted' {
   const blame = findBlame(context.state, node, task, failure);
-  const { isNodeDegraded } = recordBlame(context, node, task, failure, blame);
+  if (blame === 'nobody') return 'counted';
+  // The failed tries of a step were recorded when the worker wrote them to the history.
+  if (blame === 'step') return 'rejected';
 
+  judgeFailedRun(context, task, node, failure);
   switch (blame) {
-    case 'step':
     case 'version':
       return 'rejected';
     case 'variant':
+      if (!failure.nonRetryable) recordFailure(context, task, node);
       return tryRejection(context, task, node, variantOf(node));
-    case 'nodeOrTask':
-      return isNodeDegraded && mayRepeat(task)
-        ? tryRejection(context, task, node, null)
-        : 'counted';
-    case 'nobody':
+    case 'nodeOrTask': {
+      // This very failure can degrade the node, so the breaker gives its verdict only afterwards.
+      const isNodeDegraded = recordFailure(context, task, node);
+      const mayMove = isNodeDegraded && mayRepeat(task);
+      return mayMove ? tryRejection(context, task, node, null) : 'counted';
+    }
     case 'task':
       return 'counted';
     default:
@@ -102,25 +106,6 @@ const mayRepeat = ({ options }: TaskEntry): boolean => options.maxAttempts > 1;
 /** Only a worker in an instance is ever asked to move a step. Elsewhere the code is a user's own. */
 const isStepMove = (node: NodeEntry, { errors }: AttemptResult): boolean =>
   Boolean(node.instance) && errors[0]?.code === STEP_MOVED;
-
-/**
- * Adds the failure to the evidence of probation and of the breaker. This very failure can degrade
- * the node, so the breaker gives its verdict only afterwards.
- */
-function recordBlame(
-  context: ApplyContext,
-  node: NodeEntry,
-  task: TaskEntry,
-  failure: FailedRun,
-  blame: Blame,
-): { readonly isNodeDegraded: boolean } {
-  // The failed tries of a step were recorded when the worker wrote them to the history.
-  if (blame !== 'nobody' && blame !== 'step') judgeFailedRun(context, task, node, failure);
-
-  const countsAgainstNode =
-    blame === 'nodeOrTask' || (blame === 'variant' && !failure.nonRetryable);
-  return { isNodeDegraded: countsAgainstNode && recordFailure(context, task, node) };
-}
 
 /** Records that the node has rejected the task, unless the task has no other node to move to. */
 function tryRejection(

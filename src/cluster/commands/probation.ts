@@ -34,7 +34,6 @@ import {
   getRole,
   hasOldWorker,
   isRetry,
-  listOldWorkers,
   type RolloutWorker,
 } from '../queries/probation.js';
 import { headerOf, readEntry } from '../state/history/records.js';
@@ -56,42 +55,48 @@ export function beginProbation(context: ApplyContext, node: NodeEntry): void {
   putProbation(context, service, {
     version: instance.version,
     startedAt: state.nowMs,
-    hadOldWorker: !listOldWorkers(state, service).next().done,
+    hadOldWorker: hasOldWorker(state, service, null),
     tallies: [],
   });
 }
 
 function putProbation(context: ApplyContext, service: Service, probation: Probation): void {
   context.state.services.put({ ...service, probation });
-  reviewExclusions(context);
+  onServiceChanged(context, service);
 }
 
-/** A new version, or the end of a rollout, changes which tasks the service's workers may get. */
+/** Has the scheduler look again at the tasks that a rollout has kept off the service's workers. */
 export function onServiceChanged(context: ApplyContext, { id }: Service): void {
   const instances = [...context.state.services.instancesOf(id).values()];
-  if (instances.some(({ workerIds }) => workerIds !== undefined)) reviewExclusions(context);
-}
+  if (instances.every(({ workerIds }) => workerIds === undefined)) return;
 
-/** Has the scheduler look again at the tasks that a rollout has kept off some nodes. */
-function reviewExclusions(context: ApplyContext): void {
   context.state.queues.observer?.exclusionsChanged();
   context.placeable = true;
 }
+
+type JudgedWorker = RolloutWorker & { readonly moment: Moment };
 
 /** Returns null if nothing that the task does on this node can change its tally. */
 function findJudgedWorker(
   state: ClusterState,
   task: TaskEntry,
   node: NodeEntry,
-): RolloutWorker | null {
+): JudgedWorker | null {
   const worker = findRolloutWorker(state, task, node);
   if (worker === null || findCurrentProbation(worker.service) === null) return null;
 
-  const { service, role, tally } = worker;
+  const { service, role, probation, tally } = worker;
   if (hasPassed(tally) || isRefused(tally)) return null;
+
+  const moment = {
+    nowMs: state.nowMs,
+    startedAt: probation.startedAt,
+    warmUpMs: getWarmUpMs(service),
+    hasOldWorker: hasOldWorker(state, service, task),
+  };
   // A late result of the last old worker must not make the rollout wait, and start that version again.
-  const isOldAndServing = role === 'old' && hasOldWorker(state, service, task);
-  return role === 'new' || isOldAndServing ? worker : null;
+  const isOldAndServing = role === 'old' && moment.hasOldWorker;
+  return role === 'new' || isOldAndServing ? { ...worker, moment } : null;
 }
 
 function putTally(context: ApplyContext, worker: RolloutWorker, changed: Tally): void {
@@ -108,21 +113,13 @@ function putTally(context: ApplyContext, worker: RolloutWorker, changed: Tally):
   putProbation(context, { ...service, revision }, { ...probation, tallies });
 }
 
-const toMoment = (state: ClusterState, { service }: RolloutWorker, task: TaskEntry): Moment => ({
-  nowMs: state.nowMs,
-  warmUpMs: getWarmUpMs(service),
-  hasOldWorker: hasOldWorker(state, service, task),
-});
-
 /** Called when a task has been assigned. */
 export function judgeStart(context: ApplyContext, task: TaskEntry, node: NodeEntry): void {
   const worker = findJudgedWorker(context.state, task, node);
   if (worker?.role !== 'new') return;
 
-  const { tally, probation } = worker;
   const run = { taskId: task.id, epoch: task.status.epoch };
-  const moment = toMoment(context.state, worker, task);
-  putTally(context, worker, withStartOnNew(tally, run, probation.startedAt, moment));
+  putTally(context, worker, withStartOnNew(worker.tally, run, worker.moment));
 }
 
 /** Called before a run ends because its task has succeeded, or is suspended. */
@@ -181,17 +178,16 @@ function hasRetriedStep(context: ApplyContext, task: TaskEntry): boolean {
 
 function recordFailure(
   context: ApplyContext,
-  worker: RolloutWorker,
+  worker: JudgedWorker,
   task: TaskEntry,
   error: string,
   isMismatch = false,
 ): void {
-  const { role, tally } = worker;
+  const { role, tally, moment } = worker;
   if (hasRetriedStep(context, task)) return;
 
   if (role === 'new') {
     const failure = { taskId: task.id, queue: queueOf(task), error };
-    const moment = toMoment(context.state, worker, task);
     putTally(context, worker, withFailureOnNew(tally, failure, isMismatch, moment));
   } else if (!isRetry(task)) putTally(context, worker, withFailureOnOld(tally));
 }

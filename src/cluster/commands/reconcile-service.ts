@@ -10,7 +10,7 @@
 
 import type { CommandOf, Outcome } from '../../model/command.js';
 import type { NodeId, TaskId } from '../../model/ids.js';
-import { listVerdictQueues } from '../../model/probation.js';
+import { findVerdict } from '../../model/probation.js';
 import {
   asRunning,
   findCurrentProbation,
@@ -245,8 +245,8 @@ function storeProgress(
   if (change.failure !== null) {
     const failure = { instanceId: null, version, nodeId: null, at: state.nowMs, output: '' };
     const probation = findCurrentProbation(service);
-    const queues = probation ? listVerdictQueues(probation) : [];
-    const quoted = queues.length > 0 && { queues };
+    const verdict = probation && findVerdict(probation);
+    const quoted = verdict && { queues: [verdict.queue] };
     failRollout(context, updated, { ...failure, reason: change.failure, ...quoted });
   } else if (!change.isDone) putService(context, updated, { isQuiet: true });
   else if (service.isRemoving) finishRemoval(state, service);

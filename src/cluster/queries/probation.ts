@@ -90,22 +90,19 @@ export function findRolloutWorker(
   return { service, role, probation, tally: getTally(probation, getTallyKey(task)) };
 }
 
-/** The old workers that still take tasks. No outcome may depend on their order. */
-export function* listOldWorkers(state: ClusterState, service: Service): Generator<NodeEntry> {
-  for (const instance of state.services.instancesOf(service.id).values()) {
-    if (getRole(service, instance.version) !== 'old') continue;
-    if (observe(state, instance).state === 'stopping') continue;
-    yield* listWorkersOf(state, instance).filter(({ stopping }) => !stopping);
-  }
-}
-
 const wasRejectedBy = ({ status }: PlannedTask, node: NodeEntry): boolean =>
   status.rejections.some(({ variant }) => variant === variantOf(node));
 
-/** Whether an old worker of the service could run the task, now or when a slot becomes free. */
-export function hasOldWorker(state: ClusterState, service: Service, task: PlannedTask): boolean {
-  for (const node of listOldWorkers(state, service)) {
-    if (canEverFit(node, task) && !wasRejectedBy(task, node)) return true;
+/** Whether the worker could run the task, now or when a slot becomes free. null means any task. */
+const couldRun = (node: NodeEntry, task: PlannedTask | null): boolean =>
+  !node.stopping && (task === null || (canEverFit(node, task) && !wasRejectedBy(task, node)));
+
+/** Whether an old worker of the service still takes tasks, and could run this task. */
+export function hasOldWorker(state: ClusterState, service: Service, task: PlannedTask | null) {
+  for (const instance of state.services.instancesOf(service.id).values()) {
+    if (getRole(service, instance.version) !== 'old') continue;
+    if (observe(state, instance).state === 'stopping') continue;
+    if (listWorkersOf(state, instance).some((node) => couldRun(node, task))) return true;
   }
   return false;
 }
@@ -127,31 +124,15 @@ function hasFailedOnOld(state: ClusterState, task: PlannedTask): boolean {
   return (findRolloutWorker(state, task, node)?.role ?? 'old') === 'old';
 }
 
-/** Whether a task that fails on the old version should get its next try on the new version. */
-const mayBeRepair = (tally: Tally): boolean =>
-  !hasFailedOnNew(tally) || hasPassed(tally) || isOldBroken(tally);
+/** Whether a task that has failed gets its next try on a new version that has yet to pass. */
+const isRetriedOnNew = (state: ClusterState, tally: Tally, task: PlannedTask): boolean =>
+  isOldBroken(tally) || (!hasFailedOnNew(tally) && hasFailedOnOld(state, task));
 
 /**
- * The version that the task prefers, if any. `hasPlannedStart` says that the scheduler has given a
- * task of the same tally to a new worker, which the state does not show yet.
+ * Whether the task goes to this node first, if the node has room and does not exclude the task.
+ * `hasPlannedStart` says that the scheduler has given a task of the same tally to a new worker,
+ * which the state does not show yet.
  */
-function chooseVersion(
-  state: ClusterState,
-  tally: Tally,
-  task: PlannedTask,
-  hasPlannedStart: boolean,
-): 'new' | 'old' | null {
-  if (hasPassed(tally)) return hasFailedOnOld(state, task) ? 'new' : null;
-  if (isOldBroken(tally) && (isRetry(task) || hasOneAttempt(task))) return 'new';
-  if (hasOneAttempt(task) && !isRetry(task)) return null;
-  if (isRetry(task)) return mayBeRepair(tally) && hasFailedOnOld(state, task) ? 'new' : 'old';
-
-  // Strict turns would give the new version all the bad inputs, if those come at regular intervals.
-  const isFirst = !tally.hasStarted && !hasPlannedStart;
-  return isFirst || hashString(task.id) % 2 === 0 ? 'new' : 'old';
-}
-
-/** Whether the task goes to this node first, if the node has room and does not exclude the task. */
 export function isPreferredInRollout(
   state: ClusterState,
   task: PlannedTask,
@@ -160,7 +141,15 @@ export function isPreferredInRollout(
 ): boolean {
   const worker = findRolloutWorker(state, task, node);
   if (worker === null || findCurrentProbation(worker.service) === null) return false;
-  return worker.role === chooseVersion(state, worker.tally, task, hasPlannedStart);
+
+  const { role, tally } = worker;
+  if (hasPassed(tally)) return role === 'new' && hasFailedOnOld(state, task);
+  if (isRetry(task)) return role === (isRetriedOnNew(state, tally, task) ? 'new' : 'old');
+  if (hasOneAttempt(task)) return role === 'new' && isOldBroken(tally);
+
+  // Strict turns would give the new version all the bad inputs, if those come at regular intervals.
+  const isFirst = !tally.hasStarted && !hasPlannedStart;
+  return role === (isFirst || hashString(task.id) % 2 === 0 ? 'new' : 'old');
 }
 
 /** False if the service's rollout certainly neither attracts the task nor keeps it away. */
@@ -223,8 +212,7 @@ function findProbationExclusion(
     const until = Math.max(probation.startedAt + getWarmUpMs(service), getLatestWaitEnd(probation));
     if (state.nowMs < until) return { cause: 'oneAttempt', until };
   }
-  if (isRetry(task))
-    return chooseVersion(state, tally, task, hasPlannedStart) === 'old' ? { cause: 'retry' } : null;
+  if (isRetry(task)) return isRetriedOnNew(state, tally, task) ? null : { cause: 'retry' };
 
   if (!isLimited(tally, state.nowMs)) return null;
   const waitEndsAt = getWaitEnd(tally);
@@ -246,9 +234,7 @@ function isLeftToRestoredVersion(state: ClusterState, task: PlannedTask, node: N
   const own = findInstanceOf(state, node);
   if (own === undefined || !isOnStandby(state, own)) return false;
 
-  return listRestoredWorkers(state, own.serviceId).some(
-    (other) => !other.stopping && canEverFit(other, task) && !wasRejectedBy(task, other),
-  );
+  return listRestoredWorkers(state, own.serviceId).some((other) => couldRun(other, task));
 }
 
 /**
@@ -298,7 +284,10 @@ export function movesFailingSteps(state: ClusterState, task: Task, node: NodeEnt
 
   const worker = findRolloutWorker(state, task, node);
   if (worker?.role !== 'old') return fallsBackToOld(state, task, node);
-  return findCurrentProbation(worker.service) !== null && mayBeRepair(worker.tally);
+
+  const { service, tally } = worker;
+  const mayBeRepair = !hasFailedOnNew(tally) || hasPassed(tally) || isOldBroken(tally);
+  return mayBeRepair && findCurrentProbation(service) !== null;
 }
 
 /** Whether a rollout must not stop the instances of this outdated version yet. */

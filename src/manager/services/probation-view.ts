@@ -1,18 +1,19 @@
 /** What users see of a probation (model/probation.ts), during its rollout and afterwards. */
 
-import { listOfferedHandlers, listServiceWorkers } from '../../cluster/queries/instance-workers.js';
+import { listVersionHandlers } from '../../cluster/queries/instance-workers.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import {
   getTally,
   getWaitEnd,
   HANDLER_STATES,
+  type HandlerState,
   hasFailedOnNew,
   hasPassed,
   isRefused,
   type Tally,
 } from '../../model/probation.js';
 import { isWithin, type Scope } from '../../model/scope.js';
-import { findCurrentProbation, getWarmUpMs, type Service } from '../../model/service.js';
+import { findCurrentProbation, type Service } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { HandlerProbationView, ProbationView } from '../../protocol/schemas/probation.js';
 
@@ -38,9 +39,7 @@ export function describeProbation(
       : fresh;
   };
 
-  const offered = listServiceWorkers(state, service.id).flatMap(({ node, instance }) =>
-    instance.version === version ? listOfferedHandlers(node) : [],
-  );
+  const offered = listVersionHandlers(state, { ...service, version });
   const started = tallies.filter(({ hasStarted }) => hasStarted).map(({ handler }) => handler);
   const names = [...new Set([...offered, ...started])].sort();
   return { version, hadOldWorker, handlers: names.map(describeHandler) };
@@ -52,35 +51,26 @@ function describeTally(
   nowMs: ClusterTime,
   scope: Scope,
 ): HandlerProbationView {
-  const { handler, successes, strikes, firstFailedAt, latestFailure } = tally;
+  const { handler, successes, strikes, warmUpEndsAt, latestFailure } = tally;
   const state = getState(service, tally, nowMs);
-  const isInWarmUp = firstFailedAt !== null && nowMs < firstFailedAt + getWarmUpMs(service);
   const isVisible = latestFailure !== null && isWithin([latestFailure.queue], scope);
   const shown = isVisible && state !== 'passed' ? latestFailure : null;
 
-  // In a single burst, the failures are often quicker than the successes that would make them strikes.
-  const hasOnlyWorkedOnOld = successes === 0 && tally.oldFailures === null;
   return {
     handler,
     state,
     successes,
     strikes,
-    isWarmingUp: state === 'comparing' && isInWarmUp,
-    mayBeBroken: state === 'inconclusive' && (tally.hasHadStrike || hasOnlyWorkedOnOld),
+    isWarmingUp: state === 'comparing' && warmUpEndsAt !== null && nowMs < warmUpEndsAt,
     error: shown?.error ?? null,
     taskId: shown?.taskId ?? null,
   };
 }
 
-function getState(
-  service: Service,
-  tally: Tally,
-  nowMs: ClusterTime,
-): HandlerProbationView['state'] {
+function getState(service: Service, tally: Tally, nowMs: ClusterTime): HandlerState {
   if (isRefused(tally)) return 'failed';
   if (hasPassed(tally)) return 'passed';
   if (findCurrentProbation(service) !== null && nowMs < getWaitEnd(tally)) return 'comparing';
   if (tally.successes > 0 && !tally.hasHadStrike) return 'working';
-  if (!service.probation?.hadOldWorker) return 'notCompared';
   return hasFailedOnNew(tally) ? 'inconclusive' : 'untried';
 }

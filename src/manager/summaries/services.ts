@@ -4,7 +4,6 @@ import { countDesired, isAvailable, observeAll } from '../../cluster/queries/ser
 import type { ClusterState } from '../../cluster/state/state.js';
 import { toWallTime } from '../../model/dates.js';
 import { summarizeError } from '../../model/error-text.js';
-import { findVerdict } from '../../model/probation.js';
 import { isWithin, type Scope } from '../../model/scope.js';
 import {
   getVersion,
@@ -137,11 +136,8 @@ function describeRollout(
 
 /** The sentences that follow the reason of a failed rollout, and say what may help. */
 export function listFailureAdvice(state: ClusterState, service: Service): string[] {
-  const { probation, rollout } = service;
   const advice = describeSecretFailure(state, service);
-  if (rollout.failure === null || probation?.version !== rollout.failure.version) return advice;
-
-  const hasFailedProbation = findVerdict(probation) !== null;
+  const hasFailedProbation = service.rollout.failure?.queues !== undefined;
   return hasFailedProbation ? [...advice, ADVICE_FOR_GOOD_RELEASE] : advice;
 }
 

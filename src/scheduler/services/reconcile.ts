@@ -160,7 +160,7 @@ function planRollout(plan: Plan): Outcome {
   const { replicas, rollout, version, stableVersion } = plan.service;
   const probation = plan.isAtGate ? null : findCurrentProbation(plan.service);
   const verdict = probation && findVerdict(probation);
-  if (verdict !== null) return { isDone: false, failure: verdict };
+  if (verdict !== null) return { isDone: false, failure: verdict.reason };
 
   const unhealthy = replaceUnhealthy(plan);
   const isAtGoal = replicas === null ? planGlobal(plan) : planReplicated(plan, replicas, unhealthy);

@@ -69,8 +69,7 @@ async function checkProbation(t: Test, demo: Demo): Promise<void> {
     error: ['comparing', 'failed', 'inconclusive'].includes(state) ? error : null,
     successes: state === 'passed' ? 3 : 0,
     strikes: state === 'failed' ? 6 : 0,
-    isWarmingUp: false,
-    mayBeBroken: false,
+    isWarmingUp: state === 'comparing',
     taskId: state === 'failed' ? 'order-1' : null,
   }));
   const probation = { version: 2, hadOldWorker: true, handlers };
@@ -82,6 +81,10 @@ async function checkProbation(t: Test, demo: Demo): Promise<void> {
 
   const failed = region(page, 'Handlers').getByRole('row', { name: /failed.* 6 of 6.* TypeError/ });
   t.equal(await failed.getByRole('link').first().getAttribute('href'), '/tasks/order-1');
+  t.match(
+    await region(page, 'Handlers').getByRole('row', { name: 'being compared' }).innerText(),
+    /0 of 3 successes, 0 of 6 strikes; .* warming up\s+TypeError/,
+  );
   t.match(await region(page, 'Rollout').innerText(), /waiting for tasks .* sendReceipt1 \(0 of 3/);
   await demo.inspect(t, page, 'service-probation');
 }
@@ -221,6 +224,10 @@ async function checkActions(t: Test, demo: Demo): Promise<void> {
     services: { [id]: { ...definition, ...tooLarge, replicas: 2 } },
   });
   await heading(/Stuck rolling out version 3/).waitFor();
+  t.match(
+    await region(page, 'Handlers').getByRole('row', { name: 'being compared' }).innerText(),
+    /0 of 3 successes, 0 of 6 strikes; .* warming up\s+TypeError/,
+  );
   t.match(await region(page, 'Rollout').innerText(), /Reason: no room/);
   await demo.inspect(t, page, 'service-blocked');
 

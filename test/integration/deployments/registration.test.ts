@@ -294,5 +294,5 @@ t.test('the command line says what was not tried or not compared', async (t) => 
   t.same(await getRemarks(), ['version 2: not tried: handler mail']);
 
   await deployWorker(shop, 'v3', { maxSurge: 0 });
-  t.match(await getRemarks(), [/nothing was compared.*maxSurge/, /not compared: handler mail/]);
+  t.match(await getRemarks(), [/nothing was compared.*maxSurge/, /not tried: handler mail/]);
 });

@@ -60,6 +60,30 @@ slow.test('a single replica whose jobs throw after 20 s is rolled back', async (
   t.same(await fleet.finish(), []);
 });
 
+/*
+ * Worse than 0.11.0, which rolled this release back after 80 s. Only half of the jobs reach the new
+ * version, so a minute passes without a strike. A wait of 90 or 120 s has the same result.
+ */
+slow.test('with a job every 20 s, a broken version is deployed with a warning', async (t) => {
+  const fleet = await openFleet(t, MAILERS, { service: { update: { minHealthyTime: 12_000 } } });
+  fleet.addLoad(1 / 20);
+
+  t.equal(await fleet.rollOut('v2'), 'complete');
+  t.match(listProbationRemarks(await fleet.cluster.get('shop.worker')).at(-1), /may be broken/);
+  t.same(await fleet.finish(), []);
+});
+
+slow.test('a broken version is rolled back if warmUp is lowered late in its rollout', async (t) => {
+  const fleet = await openFleet(t, MAILERS);
+  fleet.addLoad(0.5);
+  await fleet.begin('v2', { update: { warmUp: '6m' } });
+  await fleet.elapse(320_000);
+
+  t.equal(await fleet.rollOut('v2', { update: { warmUp: '10s' } }), 'rolledBack');
+  t.equal(fleet.service.rollout.failure?.version, 2);
+  t.same(await fleet.finish(), []);
+});
+
 t.test('one job is too few for a verdict, but causes a warning', async (t) => {
   const fleet = await openFleet(t, MAILERS, { service: { replicas: 1 } });
   await fleet.begin('v2');
@@ -67,7 +91,7 @@ t.test('one job is too few for a verdict, but causes a warning', async (t) => {
 
   t.equal(await fleet.untilRolledOut(), 'complete');
   const remarks = listProbationRemarks(await fleet.cluster.get('shop.worker'));
-  t.match(remarks, [/user is undefined/, /warning: handler mail may be broken.*job-0.*rollback/]);
+  t.match(remarks, [/handler mail.*user is undefined/, /warning: .* may be broken.*rollback/]);
 });
 
 slow.test('one broken handler is found among good handlers that keep all slots full', async (t) => {

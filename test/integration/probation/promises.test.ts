@@ -155,7 +155,7 @@ t.test('without an old worker, ordinary retries apply, and nothing is compared',
   const id = await fleet.submit();
 
   t.equal(await fleet.untilRolledOut(), 'complete');
-  t.same(fleet.states, { mail: 'notCompared' });
+  t.same(fleet.states, { mail: 'inconclusive' });
   const { attempts } = await fleet.getTask(id);
   t.same(
     attempts.map(({ outcome }) => outcome),

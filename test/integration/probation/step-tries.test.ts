@@ -47,5 +47,5 @@ t.test('If a step throws a RetryAfterError, the new version has not failed', asy
   await fleet.begin('v2');
   await fleet.submit();
   await fleet.elapse(2000);
-  t.match(fleet.service.probation?.tallies, [{ hasStarted: true, firstFailedAt: null }]);
+  t.match(fleet.service.probation?.tallies, [{ hasStarted: true, latestFailure: null }]);
 });

@@ -157,6 +157,22 @@ t.test('a stepMismatch counts after the handler has passed', async (t) => {
   t.same(await fleet.finish(), []);
 });
 
+/*
+ * Worse than 0.11.0, which rolled this release back, and failed no workflow. The workflows that have
+ * begun on the new version wake before the sixth strike, and their successes pass the handler. Four
+ * strikes instead of six, or no pause between the strikes, have the same result.
+ */
+t.test('incompatible code whose workflows sleep for 8 s is deployed, and 15 fail', async (t) => {
+  const fleet = await openFleet(t, incompatible(8000));
+  fleet.addLoad(3, 'order');
+  await fleet.elapse(5000);
+
+  t.equal(await fleet.rollOut('v2'), 'complete');
+  const errors = await fleet.finish();
+  t.equal(errors.length, 15, 'they have begun on the last old worker');
+  t.match(errors[0], /'pause' is stored as sleep/);
+});
+
 t.test(
   'the few workflows that have begun on incompatible code fail, and none is stuck',
   async (t) => {

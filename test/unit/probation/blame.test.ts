@@ -27,7 +27,7 @@ t.test('a run that was told to stop blames neither its version nor its node', as
   const rollout = Rollout.begin();
   const id = rollout.start('new');
   rollout.cancel(id).fail(id);
-  t.equal(rollout.tally.firstFailedAt, null);
+  t.equal(rollout.tally.latestFailure, null);
   t.equal(isBlamed(rollout, 'new'), false);
 });
 

@@ -96,7 +96,7 @@ t.test('If no old worker runs beside the new version, nothing is compared', asyn
   t.equal(rollout.failOn('new', id), 'failed');
   t.equal(rollout.failOn('new', id), 'failed for good');
   t.match(rollout.describe(), { hadOldWorker: false });
-  t.equal(rollout.mailState, 'notCompared');
+  t.equal(rollout.mailState, 'inconclusive');
 });
 
 t.test('If the service has update: { probation: false }, no task is routed', async (t) => {

@@ -127,7 +127,7 @@ t.test('rule 2: a RetryAfterError is no failure, on either version', async (t) =
     rollout.fail(rollout.start(worker), { retryAfterMs: 5000 });
     rollout.failStep(rollout.start(worker), 'send', 1, 'RetryAfterError: too many mails');
   }
-  t.match(rollout.tally, { firstFailedAt: null, allowedStrikes: 1 });
+  t.match(rollout.tally, { latestFailure: null, allowedStrikes: 1 });
 });
 
 t.test('rule 2: a run fails at most once, as soon as a step has failed', async (t) => {
@@ -154,7 +154,7 @@ t.test('rule 2: a timeout is a failure, even within a step', async (t) => {
 t.test('rule 2: a run that moves before it has tried anything is no failure', async (t) => {
   const rollout = Rollout.begin();
   t.equal(rollout.fail(rollout.start('new'), STEP_MOVE), 'rejected');
-  t.equal(rollout.tally.firstFailedAt, null);
+  t.equal(rollout.tally.latestFailure, null);
 });
 
 t.test('rule 2: nothing counts once the old workers have gone', async (t) => {
@@ -461,7 +461,7 @@ t.test('rule 7: the wait ends at the latest 270 s after the warm-up', async (t) 
   const rollout = Rollout.begin();
   times(5, () => rollout.strike().wait(55_000));
   t.equal(measureWait(rollout.strike()), 25_000);
-  t.match(rollout.describe()?.handlers[0], { state: 'inconclusive', mayBeBroken: true });
+  t.match(rollout.describe()?.handlers[0], { state: 'inconclusive' });
 });
 
 t.test('rule 7: the waits do not count towards the progress deadline', async (t) => {

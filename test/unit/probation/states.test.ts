@@ -18,7 +18,6 @@ const toHandler = (handler: string, state: Handler['state'], fields: Partial<Han
   successes: 0,
   strikes: 0,
   isWarmingUp: false,
-  mayBeBroken: false,
   error: null,
   taskId: null,
   ...fields,
@@ -54,21 +53,10 @@ t.test('a handler is being compared for as long as the rollout waits for it', as
   const details = { error: ERROR, taskId: 'job-2' };
   t.equal(describeMail(rollout.wait(29_999))?.isWarmingUp, true);
   t.same(describeMail(rollout.wait(30_000)), toHandler('mail', 'comparing', details));
-  t.same(
-    describeMail(rollout.wait(1)),
-    toHandler('mail', 'inconclusive', { ...details, mayBeBroken: true }),
-  );
+  t.same(describeMail(rollout.wait(1)), toHandler('mail', 'inconclusive', details));
 
   t.equal(Rollout.begin().strike().abort().mailState, 'inconclusive');
   t.same(describeMail(rollout.pass()), toHandler('mail', 'passed', { successes: 3 }));
-});
-
-t.test('a handler may be broken only if the old version has worked', async (t) => {
-  const rollout = Rollout.begin().failOnNew().wait(60_000);
-  t.match(describeMail(rollout), { state: 'inconclusive', mayBeBroken: false });
-
-  rollout.succeed(rollout.start('old'));
-  t.match(describeMail(rollout), { state: 'inconclusive', mayBeBroken: true });
 });
 
 t.test('a handler whose new tasks have passed can still fail after a wait', async (t) => {
@@ -93,25 +81,22 @@ t.test('the text has a line for each state, with an error unless the rollout has
   const lines = format(
     toHandler('mail', 'passed'),
     toHandler('print', 'passed'),
-    toHandler('report', 'inconclusive', { ...failure, mayBeBroken: true }),
+    toHandler('report', 'inconclusive', failure),
     toHandler('send', 'failed', failure),
   );
   t.same(lines, [
     'failed: handler send',
-    `had errors, but the comparison was inconclusive: handler report (${ERROR})`,
+    `had errors, and no verdict: handler report (${ERROR})`,
     'passed: handlers mail, print',
   ]);
   t.same(formatProbation({ version: 2, hadOldWorker: false, handlers: [] }), [NOTHING_COMPARED]);
 });
 
-t.test('the text warns about a handler that may be broken', async (t) => {
-  const listWarnings = (fields: Partial<Handler>) =>
-    format(toHandler('mail', 'inconclusive', fields)).filter((line) => /^warn/.test(line));
-  t.match(listWarnings({ mayBeBroken: true, taskId: 'a' }), [
-    /^warning: handler mail may be broken, because task a failed on this version /,
-  ]);
-  t.match(listWarnings({ mayBeBroken: true }), [/because a task failed/]);
-  t.same(listWarnings({ taskId: 'a' }), []);
+t.test('the text warns if a handler has had errors, and no verdict', async (t) => {
+  const listWarnings = (state: Handler['state']) =>
+    format(toHandler('mail', state)).filter((line) => /^warn/.test(line));
+  t.match(listWarnings('inconclusive'), [/^warning: this version may be broken.*rollback/]);
+  t.same([...listWarnings('working'), ...listWarnings('untried')], []);
 });
 
 t.test('the text says for which handlers the rollout is waiting', async (t) => {

@@ -1,5 +1,5 @@
-import { STRIKES_TO_FAIL, SUCCESSES_TO_PASS } from '../../../model/probation.js';
-import { HANDLER_STATE_TEXTS, NOTHING_COMPARED } from '../../../protocol/probation-text.js';
+import { HANDLER_STATE_TEXTS } from '../../../model/probation.js';
+import { describeResults, NOTHING_COMPARED } from '../../../protocol/probation-text.js';
 import type { ProbationView } from '../../../protocol/schemas/probation.js';
 import { Section, State, TaskLink } from '../common.js';
 import { type Column, Table } from '../table.js';
@@ -12,7 +12,6 @@ const TONES = {
   comparing: 'warn',
   inconclusive: 'warn',
   untried: 'idle',
-  notCompared: 'idle',
   working: 'good',
   passed: 'good',
 } satisfies Record<Row['state'], string>;
@@ -23,8 +22,7 @@ const COLUMNS: Column<Row>[] = [
     title: 'State',
     cell: ({ state }) => <State of={TONES[state]}>{HANDLER_STATE_TEXTS[state]}</State>,
   },
-  { title: 'Successes', cell: ({ successes }) => `${successes} of ${SUCCESSES_TO_PASS}` },
-  { title: 'Strikes', cell: ({ strikes }) => `${strikes} of ${STRIKES_TO_FAIL}` },
+  { title: 'Results', cellClass: 'full', cell: describeResults },
   { title: 'Latest error', cellClass: 'full', cell: ({ error }) => error },
   { title: 'Failed task', cell: ({ taskId }) => taskId !== null && <TaskLink id={taskId} /> },
 ];

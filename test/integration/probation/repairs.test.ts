@@ -76,9 +76,7 @@ t.test('jobs with one attempt go to the new version once the old has failed thre
   await fleet.begin('v2');
   for (let i = 0; i < 3; i++) t.same(await runOnce(), ['failed']);
 
-  // A task does not wait for the new worker, so that worker must have found the next leader.
   await fleet.failOver();
-  await fleet.elapse(1000);
   t.same(await runOnce(), ['running']);
 });
 

@@ -196,6 +196,13 @@ export class Fleet {
       await broken.close();
     }
     await this.cluster.join('host', 'a', HOST_SLOTS);
+
+    // The workers reconnect one by one. Until then, a task would go to whichever worker is first.
+    const isConnected = ({ transport: { heartbeat }, phase }: RunningWorker): boolean =>
+      phase !== 'running' ||
+      heartbeat === null ||
+      sim.leader.replica.leadership?.watches.get(nodeId(heartbeat.nodeId)) !== undefined;
+    await this.until(() => [...this.#workers.values()].every(isConnected));
   }
 
   /** Ends the processes of a program at once, without any report about their tasks. */

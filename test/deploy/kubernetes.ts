@@ -244,8 +244,8 @@ async function checkHostNames({ metadata, spec }: Pod): Promise<void> {
     },
   );
 
-  const get = (host: string, servername = host): Promise<string> =>
-    send(`https://${api}/v1/leader`, { ca, servername, headers: { host: `${host}:7101` } });
+  const get = (host: string): Promise<string> =>
+    send(`https://${api}/v1/leader`, { ca, servername: host, headers: { host: `${host}:7101` } });
   await eventually(() => get('localhost'));
   const full = `quorate.${NAMESPACE}.svc.cluster.local`;
   for (const host of [
@@ -257,7 +257,9 @@ async function checkHostNames({ metadata, spec }: Pod): Promise<void> {
     `${metadata.name}.${full}`,
   ])
     await get(host);
-  await assert.rejects(get('quorate.example.com', full), /is not a name of this manager/);
+
+  // With TLS, the manager accepts any Host header, and only its certificate limits the names.
+  await assert.rejects(get('quorate.example.com'), { code: 'ERR_TLS_CERT_ALTNAME_INVALID' });
 }
 
 for (const signal of ['SIGINT', 'SIGTERM'])

@@ -85,7 +85,6 @@ export {
   type ClientMiddleware,
   QuorateClient,
   type QuorateClientOptions,
-  type ScheduleOptions,
 } from './quorate-client.js';
 export type { ApplicationsApi, ApplicationView, ApplyOptions } from './resources/applications.js';
 export type { BackupStoreOptions, BackupsApi } from './resources/backups.js';

@@ -1,7 +1,5 @@
 import { types } from 'node:util';
 import { v7 } from 'uuid';
-import { SCHEDULE_ROWS } from '../model/options/schedule.js';
-import { REQUEST_ROWS } from '../model/options/task.js';
 import { QuorateError } from '../protocol/errors.js';
 import {
   type Handlers,
@@ -10,8 +8,6 @@ import {
   type ResultOf,
   withInput,
 } from '../protocol/handlers.js';
-import { nearest } from '../protocol/nearest.js';
-import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/schemas/schedules.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
 import type { SubmittedWorkflow } from '../protocol/schemas/workflows.js';
 import type { UnaryTransport } from '../protocol/transport.js';
@@ -29,7 +25,6 @@ import type {
   RequestOf,
   TaskOptions,
   TaskWithId,
-  WithDates,
   WorkOf,
 } from './handler-types.js';
 import { getGiveUpOptions } from './join.js';
@@ -79,10 +74,6 @@ const OPTION_NAMES: OptionNames<QuorateClientOptions> = {
   clock: true,
   random: true,
 };
-
-/** The trigger of a schedule (one of `cron`, `every` and `at`), and the options of its tasks. */
-export type ScheduleOptions = WithDates<Omit<ScheduleBody, 'id' | 'task' | 'workflow'>> &
-  Omit<ScheduledTask, 'run'>;
 
 /** What happens to a task after it has passed the middleware and the checks. */
 interface SubmitOptions {
@@ -305,31 +296,6 @@ export class QuorateClient<
   }
 
   /**
-   * Runs a handler at certain times. Creates the schedule, or changes it if it exists, so a program
-   * can call this at each start.
-   *
-   * @throws QuorateError invalidRequest: a pattern that never comes due, an unknown time zone;
-   * InvalidInputError.
-   */
-  async schedule<Name extends NameOf<HandlerMap>>(
-    id: string,
-    name: Name,
-    input: InputOf<HandlerMap, Name>,
-    options: ScheduleOptions,
-  ): Promise<ScheduleView> {
-    checkScheduleOptions(options);
-    const given = Object.entries(options).filter(([, value]) => value !== undefined);
-    const trigger = Object.fromEntries(
-      given.filter(([name]) => Object.hasOwn(SCHEDULE_ROWS, name)),
-    );
-    const task = Object.fromEntries(given.filter(([name]) => !Object.hasOwn(SCHEDULE_ROWS, name)));
-    return this.schedules.upsert(id, {
-      ...trigger,
-      task: { ...task, name, input } as AnyWork as Work,
-    });
-  }
-
-  /**
    * Starts building a workflow, which is a graph of tasks. Nothing is sent until you call the
    * workflow's `submit()`. The id defaults to a UUID v7.
    */
@@ -477,36 +443,6 @@ export class QuorateClient<
       this.#idSeq++;
     }
     return v7({ msecs: this.#lastIdAt, seq: this.#idSeq, random: uuidBytes(this.#random) });
-  }
-}
-
-/** The names that other schedulers use for two options of a schedule. */
-const SCHEDULE_SYNONYMS = new Map([
-  ['tz', 'timezone'],
-  ['pattern', 'cron'],
-]);
-
-/**
- * `schedule` passes every option that is not the schedule's own to the task. So the manager would
- * answer a misspelt `timeZone` with the options of a task, among which the right name is missing.
- */
-function checkScheduleOptions(options: unknown): void {
-  if (!isOptions(options))
-    throw new QuorateError(
-      'invalidRequest',
-      "schedule: the options are missing. They are the fourth argument, after the handler's input, so pass null if there is no input: schedule('nightly', 'report', null, { cron: '0 2 * * *' })",
-    );
-
-  const names = [...Object.keys(SCHEDULE_ROWS), ...Object.keys(REQUEST_ROWS)];
-  for (const name of Object.keys(options)) {
-    const plain = name.toLowerCase().replace(/[^a-z]/g, '');
-    if (Object.hasOwn(REQUEST_ROWS, name)) continue;
-    const meant = nearest(SCHEDULE_SYNONYMS.get(plain) ?? name, names);
-    if (meant !== null && meant !== name && Object.hasOwn(SCHEDULE_ROWS, meant))
-      throw new QuorateError(
-        'invalidRequest',
-        `schedule: unknown option '${name}'; did you mean ${meant}?`,
-      );
   }
 }
 

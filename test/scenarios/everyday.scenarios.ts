@@ -174,7 +174,10 @@ export const scenarios: Scenario[] = [
 
       await startWorkers(1, { handlers: { digest } });
       for (const _ of range(4)) {
-        await client.schedule('digest', 'digest', {}, { cron: '30 * * * *' });
+        await client.schedules.upsert('digest', {
+          cron: '30 * * * *',
+          task: { name: 'digest', input: {} },
+        });
         await cluster.advance('90m');
         await deploy({ handlers: { digest } });
       }

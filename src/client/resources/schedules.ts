@@ -40,7 +40,12 @@ export class SchedulesApi<Work extends AnyWork = AnyWork> {
     return this.#caller.request('getSchedule', { params: { id } });
   }
 
-  /** Creates or changes the schedule with this id. Idempotent. Throws InvalidInputError. */
+  /**
+   * Creates the schedule, or changes it if it exists, so a program can call this at each start:
+   * `upsert('nightly', { cron: '0 2 * * *', task: { name: 'report', input } })`.
+   * @throws QuorateError invalidRequest: a pattern that never comes due, an unknown time zone;
+   * InvalidInputError.
+   */
   async upsert(id: string, definition: ScheduleOf<Work>): Promise<ScheduleView> {
     const body = expandDefinition<ScheduleBody>({ ...definition, id });
     await this.#checkTask(body.task);

@@ -37,9 +37,18 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   // The runs of the schedule `own` are arrays, whose elements must not be listed as runs.
   const array = { from: 1, to: 12 };
   const yearly = { cron: '@yearly', overlap: 'skip' } as const;
-  await client.schedule('own', 'heartbeat', null, { ...yearly, queue: 'default', array });
-  await client.schedule('own-mail', 'mail', null, { ...yearly, delay: '1h' });
-  await client.schedule('own-handler', 'sendEmail', null, { ...yearly, queue: 'mail' });
+  await client.schedules.upsert('own', {
+    ...yearly,
+    task: { name: 'heartbeat', input: null, queue: 'default', array },
+  });
+  await client.schedules.upsert('own-mail', {
+    ...yearly,
+    task: { name: 'mail', input: null, delay: '1h' },
+  });
+  await client.schedules.upsert('own-handler', {
+    ...yearly,
+    task: { name: 'sendEmail', input: null, queue: 'mail' },
+  });
 
   await page.getByRole('link', { name: 'All', exact: true }).click();
   await row(page, 'own').getByRole('button', { name: 'Pause' }).press('Enter');

@@ -96,7 +96,8 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
     const { name, input } = (waiting[0] as TaskView).run as { name: string; input: unknown };
     t.notMatch(name, /:/);
 
-    const schedule = (handler: string) => client.schedule('s', handler, input, { every: '7d' });
+    const schedule = (handler: string) =>
+      client.schedules.upsert('s', { every: '7d', task: { name: handler, input } });
     const runSchedule = async () =>
       (await client.waitFor((await client.schedules.run('s')).id, { timeout: '1m' })).state;
     await schedule(name);

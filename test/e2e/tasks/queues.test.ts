@@ -65,7 +65,10 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
 
   // This task and the schedule's first run fill the queue, so the next run is skipped.
   await cli('submit --id a --queue mail --group acme -- true');
-  await client.schedule('s', 'other', null, { every: '1s', queue: 'mail', group: 'cron' });
+  await client.schedules.upsert('s', {
+    every: '1s',
+    task: { name: 'other', input: null, queue: 'mail', group: 'cron' },
+  });
   await waitFor('a skipped run', async () => (await client.schedules.get('s')).skipped > 0);
   await client.schedules.delete('s');
   await t.rejects(client.submit('mail', null), {

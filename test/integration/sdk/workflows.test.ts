@@ -594,12 +594,11 @@ t.test('schedules start workflows and arrays, and overlap applies to a whole run
   });
 
   const array = { from: 1, to: 2 };
-  await client.schedule(
-    'replace',
-    'work',
-    { sleep: '150s' },
-    { every: '1m', overlap: 'replace', array },
-  );
+  await client.schedules.upsert('replace', {
+    every: '1m',
+    overlap: 'replace',
+    task: { name: 'work', input: { sleep: '150s' }, array },
+  });
 
   // Each schedule is due three times in this period, and one run takes 150 s.
   await cluster.advance('230s');

@@ -18,10 +18,10 @@ for (const [change, input, every] of [
     `a paused schedule stays paused if it is declared again, and ${change} has changed`,
     story(async (t, cluster) => {
       const { client } = cluster;
-      await client.schedule('s', 'echo', 'old', { every: '1s' });
+      await client.schedules.upsert('s', { every: '1s', task: { name: 'echo', input: 'old' } });
       await client.schedules.pause('s');
 
-      await client.schedule('s', 'echo', input, { every });
+      await client.schedules.upsert('s', { every, task: { name: 'echo', input } });
       await cluster.advance(2500);
       t.match(await client.schedules.get('s'), { paused: true, submitted: 0 });
     }),
@@ -37,7 +37,10 @@ t.test(
       timeout: 9000,
       labels: { team: 'a' },
     };
-    await client.schedule('s', 'echo', 'input', { every: '1h', ...options });
+    await client.schedules.upsert('s', {
+      every: '1h',
+      task: { name: 'echo', input: 'input', ...options },
+    });
 
     const { id: taskId } = await client.schedules.run('s');
     t.match(await client.getTask(taskId), { ...options, run: { input: 'input' } });
@@ -48,10 +51,9 @@ t.test(
   'each run of a schedule has its own attempts',
   story(async (t, cluster) => {
     await startRecorder(cluster);
-    await cluster.client.schedule('s', 'fail', null, {
+    await cluster.client.schedules.upsert('s', {
       every: '2s',
-      maxAttempts: 2,
-      backoff: { delay: 0 },
+      task: { name: 'fail', input: null, maxAttempts: 2, backoff: { delay: 0 } },
     });
     await cluster.advance(5500);
 

@@ -11,7 +11,7 @@ import type { TimelineCluster } from './cluster.js';
 import { startRecorder, story } from './story.js';
 
 const declare = ({ client }: TimelineCluster, cron: string) =>
-  client.schedule('s', 'echo', null, { cron });
+  client.schedules.upsert('s', { cron, task: { name: 'echo', input: null } });
 /** The cluster starts at midnight, so this pattern is first due a minute later. */
 const DAILY = '1 0 * * *';
 
@@ -23,7 +23,10 @@ for (const isDeclaredAgain of [false, true])
       // The second declaration reaches the log before the leader can submit the missed run.
       if (isDeclaredAgain) {
         await cluster.restore(await cluster.backUp(), 90_000);
-        await cluster.client.schedule('s', 'echo', 'new input', { cron: DAILY });
+        await cluster.client.schedules.upsert('s', {
+          cron: DAILY,
+          task: { name: 'echo', input: 'new input' },
+        });
         await cluster.client.cluster.resume();
       } else await cluster.restart(90_000);
 

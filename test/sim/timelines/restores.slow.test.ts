@@ -161,7 +161,11 @@ for (const { options, submitted, missedRuns } of [
     `the pause after a restore is downtime for a schedule with ${JSON.stringify(options)}`,
     story(async (t, cluster) => {
       const { client } = cluster;
-      await client.schedule('s', 'echo', null, { every: '4s', ...options });
+      await client.schedules.upsert('s', {
+        every: '4s',
+        ...options,
+        task: { name: 'echo', input: null },
+      });
 
       await cluster.restore(await cluster.backUp(), 100);
       await cluster.advance(7000);
@@ -179,7 +183,11 @@ t.test(
   'a schedule never catches up on its own pause within the pause after a restore',
   story(async (t, cluster) => {
     const { client } = cluster;
-    await client.schedule('s', 'echo', null, { every: '2s', catchUp: 'all' });
+    await client.schedules.upsert('s', {
+      every: '2s',
+      catchUp: 'all',
+      task: { name: 'echo', input: null },
+    });
     await client.schedules.pause('s');
     await cluster.restore(await cluster.backUp(), 100);
     await cluster.advance(4500);
@@ -196,7 +204,10 @@ t.test(
   'a schedule goes on submitting during an ordinary pause',
   story(async (t, cluster) => {
     await cluster.client.cluster.pause();
-    await cluster.client.schedule('s', 'echo', null, { every: '1s' });
+    await cluster.client.schedules.upsert('s', {
+      every: '1s',
+      task: { name: 'echo', input: null },
+    });
     await cluster.advance(3500);
     t.match(await cluster.client.schedules.get('s'), { submitted: 3 });
   }),

@@ -13,7 +13,7 @@ module.exports = ({ test, expect, timers, QuorateClient, Worker, createTestClust
     const cluster = await createTestCluster({ handlers });
     const { client } = cluster;
     cluster.loseWorkerAfter('charge');
-    await client.schedule('noon', 'charge', { cents: 5 }, { cron: '0 12 * * *' });
+    await client.schedules.upsert('noon', { cron: '0 12 * * *', task: { name: 'charge', input: { cents: 5 } } });
     await client.submit('hang', null, { id: 'hang', timeout: '1h', maxAttempts: 1 });
     await cluster.advance('1d');
     timers.runAllTimers();

@@ -78,7 +78,7 @@ async function main() {
   // Five runs of a schedule are five traces, even if all is set up within one span.
   await provider.getTracer('test').startActiveSpan('startup', async () => {
     const cluster = await createTestCluster({ handlers, handlerWait: 10 });
-    await cluster.createClient({ middleware }).schedule('hourly', 'tick', null, { every: '1h' });
+    await cluster.createClient({ middleware }).schedules.upsert('hourly', { every: '1h', task: { name: 'tick', input: null } });
     await cluster.client.submit('later');
     await cluster.client.submit('slow', null, { timeout: '1m', maxAttempts: 1 });
     await cluster.advance('5h');

@@ -58,7 +58,7 @@ await client.run('resize', { path: 'a.jpg', width: 7 }, { priority: 3, maxAttemp
 await client.submit('resize', { path: 'a.jpg' }, { id: 'x' });
 await client.submit({ run: { type: 'exec', argv: ['true'] } });
 await client.run('anything', 7);
-await client.schedule('nightly', 'resize', { path: 'a.jpg' }, { cron: '30 2 * * *', timeZone: 'Europe/Berlin', maxAttempts: 5 });
+await client.schedules.upsert('nightly', { cron: '30 2 * * *', timeZone: 'Europe/Berlin', task: { name: 'resize', input: { path: 'a.jpg' }, maxAttempts: 5 } });
 export const used = [count, nothing, pair];
 await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } }, priority: 3 }, { run: { type: 'exec', argv: ['true'] } }]);
 await client.submitMany([{ run: { type: 'handler', name: 'report' } }, { id: 'x', run: { type: 'handler', name: 'count', input: 'text' } }]);
@@ -107,9 +107,9 @@ await client.run('resize'); // TS2554
 await client.run('count', 7); // TS2345
 await client.run('plain', { id: 'x' }); // TS2322
 await client.submit('resize', { path: 'a.jpg' }, { prioritty: 3 }); // TS2561
-await client.schedule('nightly', 'resize', { path: 7 }, { every: '1h' }); // TS2322
-await client.schedule('nightly', 'resize', { path: 'a.jpg' }, { every: '1h', runAt: 7 }); // TS2353
-await client.schedule('nightly', 'resise', { path: 'a.jpg' }, { every: '1h' }); // TS2345
+await client.schedules.upsert('nightly', { every: '1h', task: { name: 'resize', input: { path: 7 } } }); // TS2322
+await client.schedules.upsert('nightly', { every: '1h', task: { name: 'resize', input: { path: 'a.jpg' }, runAt: 7 } }); // TS2353
+await client.schedules.upsert('nightly', { every: '1h', task: { name: 'resise', input: { path: 'a.jpg' } } }); // TS2820
 await client.submit({ run: { type: 'handler', name: 'resise', input: { path: 'a.jpg' } } }); // TS2769
 await client.submitMany([{ run: { type: 'handler', name: 'resise', input: { path: 'a.jpg' } } }]); // TS2322
 await client.submitMany([{ run: { type: 'handler', name: 'resize', input: { path: 1 } } }]); // TS2322

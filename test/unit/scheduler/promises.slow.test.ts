@@ -164,6 +164,13 @@ t.test('a broken worker fails at most a tenth of 300 tasks that have no retry', 
   t.ok(failed <= 30 && failed + succeeded === 300, `${failed} failed, ${succeeded} succeeded`);
 });
 
+/** The overlap of a schedule, and some options of its task. */
+type ScheduleChange = {
+  overlap: 'allow' | 'skip' | 'replace';
+  queue?: string;
+  stopTimeout?: string;
+};
+
 t.test('a changed overlap applies to the runs that have begun', async (t) => {
   const cases = [
     { overlap: 'allow', change: { overlap: 'skip' }, seconds: [10, 20, 60] },
@@ -176,8 +183,12 @@ t.test('a changed overlap applies to the runs that have begun', async (t) => {
   for (const { overlap, change, seconds } of cases) {
     const { cluster, client, starts } = await startCluster(t, 4);
     // The first run ends last, and ignores a cancel.
-    const schedule = (ms: number, options: object) =>
-      client.schedule('s', 'work', { name: 'run', ms }, { every: '10s', ...options });
+    const schedule = (ms: number, { overlap, ...options }: ScheduleChange) =>
+      client.schedules.upsert('s', {
+        every: '10s',
+        overlap,
+        task: { name: 'work', input: { name: 'run', ms }, ...options },
+      });
     await schedule(45_000, { overlap, stopTimeout: '1m' });
     await cluster.advance('15s');
     await schedule(1000, { overlap });
@@ -220,13 +231,12 @@ t.test('a manual run replaces the runs from before `overlap: replace`', async (t
   ] as const;
   for (const [before, after] of cases) {
     const { cluster, client, starts } = await startCluster(t, 4);
-    const schedule = (name: string, options: object) =>
-      client.schedule(
-        's',
-        'work',
-        { name, ms: 5000 },
-        { every: '1h', stopTimeout: '1m', ...options },
-      );
+    const schedule = (name: string, { overlap, ...options }: ScheduleChange) =>
+      client.schedules.upsert('s', {
+        every: '1h',
+        overlap,
+        task: { name: 'work', input: { name, ms: 5000 }, stopTimeout: '1m', ...options },
+      });
     const trigger = async (runId: string) => (await client.schedules.run('s', { runId })).id;
 
     await schedule('old', before);
@@ -253,8 +263,12 @@ t.test('a manual run replaces the runs from before `overlap: replace`', async (t
 t.test('a changed overlap applies to the retry of an earlier run', async (t) => {
   for (const overlap of ['skip', 'replace'] as const) {
     const { cluster, client } = await startCluster(t, 4);
-    const schedule = (input: Partial<Input>, options: object) =>
-      client.schedule('s', 'work', input, { every: '1h', maxAttempts: 1, ...options });
+    const schedule = (input: Partial<Input>, { overlap }: ScheduleChange) =>
+      client.schedules.upsert('s', {
+        every: '1h',
+        overlap,
+        task: { name: 'work', input, maxAttempts: 1 },
+      });
     await schedule({ ms: 1000, fails: true }, { overlap: 'allow' });
     const { id: taskId } = await client.schedules.run('s');
     await cluster.advance('2s');

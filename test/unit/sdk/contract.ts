@@ -227,7 +227,10 @@ export async function sdkContract(
       const input = { list: [value] };
       await t.rejects(client.submit('echo', input), { code: 'invalidInput', message });
       await t.rejects(client.submitMany([task('echo', input)]), { message });
-      await t.rejects(client.schedule('never', 'echo', input, { every: '1h' }), { message });
+      await t.rejects(
+        client.schedules.upsert('never', { every: '1h', task: { name: 'echo', input } }),
+        { message },
+      );
     }
 
     class Order {
@@ -262,7 +265,12 @@ export async function sdkContract(
       () => Reflect.apply(client.submit, client, [task('echo', 1), wrong]),
       () => Reflect.apply(client.submitMany, client, [[task('echo', 1)], wrong]),
       () => client.run('echo', null, wrong),
-      () => client.schedule('never', 'echo', null, { every: '1h', ...wrong }),
+      () =>
+        client.schedules.upsert('never', {
+          every: '1h',
+          ...wrong,
+          task: { name: 'echo', input: null },
+        }),
       () => client.waitFor('s', wrong),
       () => client.getTask('s', wrong),
       () => client.logs('s', wrong),
@@ -336,9 +344,15 @@ export async function sdkContract(
         t.match(await client.submit('nobody', 1, { id: 'twice', headers }), {
           existing: trace === 'b',
         });
-        t.match(await client.schedule('rare', 'nobody', 1, { every: '9d', headers }), {
-          task: { headers },
-        });
+        t.match(
+          await client.schedules.upsert('rare', {
+            every: '9d',
+            task: { name: 'nobody', input: 1, headers },
+          }),
+          {
+            task: { headers },
+          },
+        );
       }
     },
   );
@@ -500,7 +514,7 @@ export async function sdkContract(
     });
 
     await serve({ tick() {} });
-    await client.schedule('often', 'tick', null, { every: '1s' });
+    await client.schedules.upsert('often', { every: '1s', task: { name: 'tick', input: null } });
     const events = client.events({ since: 0, handler: 'tick', types: ['task.succeeded'] });
     t.match(await wait(events.next()), { value: { id: /^often:/ } });
     await events.return();

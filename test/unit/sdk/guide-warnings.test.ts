@@ -38,9 +38,9 @@ t.test('a corrected schedule skips its runs until the waiting run is cancelled',
   const { cluster, client } = await start(t, { report: () => void runs++ });
   const options = { every: '1m', overlap: 'skip' } as const;
 
-  await client.schedule('nightly', 'reprot', null, options);
+  await client.schedules.upsert('nightly', { ...options, task: { name: 'reprot', input: null } });
   await cluster.advance('90s');
-  await client.schedule('nightly', 'report', null, options);
+  await client.schedules.upsert('nightly', { ...options, task: { name: 'report', input: null } });
   await cluster.advance('3m');
   t.equal(runs, 0);
 

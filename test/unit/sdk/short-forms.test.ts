@@ -145,7 +145,7 @@ t.test('a service may say run, as it does in a file', async (t) => {
 
 t.test('schedules.run answers like submit', async (t) => {
   const { client } = await start(t);
-  await client.schedule('s', 'double', 1, { every: '1d' });
+  await client.schedules.upsert('s', { every: '1d', task: { name: 'double', input: 1 } });
 
   const run = () => client.schedules.run('s', { runId: 'a' });
   t.strictSame(await run(), { id: 's:manual-a', existing: false });

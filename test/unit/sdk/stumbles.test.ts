@@ -46,25 +46,20 @@ t.test('a running task says how long it has been running', async (t) => {
   await cluster.client.cancel(id);
 });
 
-t.test('a schedule names the misspelt option, and the missing input', async (t) => {
+t.test('a schedule names the misspelt option', async (t) => {
   const { client } = await start(t);
-  const schedule = client.schedule.bind(client) as (...args: unknown[]) => Promise<unknown>;
+  const upsert = (fields: object) =>
+    client.schedules.upsert('s', { cron: '0 2 * * *', task: { name: 'note' }, ...fields });
 
-  for (const name of ['timezone', 'time_zone', 'tz'])
-    await t.rejects(schedule('s', 'note', null, { cron: '0 2 * * *', [name]: 'Europe/Berlin' }), {
+  for (const name of ['timezone', 'time_zone'])
+    await t.rejects(upsert({ [name]: 'Europe/Berlin' }), {
       code: 'invalidRequest',
       message: /did you mean timeZone\?/,
     });
+  await t.rejects(upsert({ tz: 'Europe/Berlin' }), { message: /known: .*timeZone/ });
 
-  await t.rejects(schedule('s', 'note', null, { cron: '0 2 * * *', overlaps: 'skip' }), {
-    message: /did you mean overlap\?/,
-  });
-  await t.rejects(schedule('s', 'note', null, { cron: '0 2 * * *', timeouts: '1m' }), {
+  await t.rejects(upsert({ overlaps: 'skip' }), { message: /did you mean overlap\?/ });
+  await t.rejects(upsert({ task: { name: 'note', timeouts: '1m' } }), {
     message: /did you mean timeout\?/,
-  });
-
-  await t.rejects(schedule('s', 'note', { cron: '0 2 * * *' }), {
-    code: 'invalidRequest',
-    message: /pass null if there is no input/,
   });
 });

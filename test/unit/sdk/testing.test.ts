@@ -39,9 +39,10 @@ t.test(
     const { client } = cluster;
     await client.submit('note', 'delayed', { id: 'late', delay: '1d' });
     await client.submit('note', 'failing', { maxAttempts: 4, backoff: { delay: '1m' } });
-    await client.schedule('s', 'note', 'cron', {
+    await client.schedules.upsert('s', {
       cron: '30 2,14 * * *',
       timeZone: 'Europe/Berlin',
+      task: { name: 'note', input: 'cron' },
     });
 
     await cluster.advance(DAY_MS - 1);

@@ -45,7 +45,7 @@ const FOREIGN = 'foreign';
 const FINISHED = 'foreign-failed';
 await admin.queues.upsert(FOREIGN, { concurrency: 7 });
 await admin.submit(FOREIGN, FOREIGN, { id: FOREIGN, unique: 'k' });
-await admin.schedule(FOREIGN, FOREIGN, FOREIGN, { every: '1h' });
+await admin.schedules.upsert(FOREIGN, { every: '1h', task: { name: FOREIGN, input: FOREIGN } });
 await admin.queues.pause('foreign-paused');
 await admin.submit(FINISHED, FOREIGN, { id: FINISHED, maxAttempts: 1 });
 
@@ -114,7 +114,7 @@ t.test('the chart of a team has only its queues', async (t) => {
 t.test('a team works within its queues, and counts only them', async (t) => {
   // The first test has left the succeeded tasks own-1 and own-2.
   await team.queues.upsert('billing-echo', { retention: { succeeded: 0 } });
-  await team.schedule('own', 'billing-echo', 1, { every: '1h' });
+  await team.schedules.upsert('own', { every: '1h', task: { name: 'billing-echo', input: 1 } });
   await team.submit('billing-echo', 1, { id: 'later', delay: '1h' });
 
   const tasks = { pending: 1, assigned: 0, running: 0, succeeded: 2, failed: 0, cancelled: 0 };
@@ -303,7 +303,10 @@ t.test('a scope cannot be left by another name, a bulk call or a new token', asy
     { state: null, error: { code: 'taskConflict' } },
   ]);
 
-  await t.rejects(team.schedule(FOREIGN, 'billing-echo', 1, { every: '1h' }), DENIED);
+  await t.rejects(
+    team.schedules.upsert(FOREIGN, { every: '1h', task: { name: 'billing-echo', input: 1 } }),
+    DENIED,
+  );
   await t.rejects(team.cluster.pause(), DENIED);
   await t.rejects(team.cluster.resume(), DENIED);
 
@@ -675,7 +678,10 @@ t.test('what the dashboard offers a token is what the manager lets it do', async
 
 t.test('a repeated change is recorded under the name of its subject', async (t) => {
   for (let times = 0; times < 2; times++)
-    await admin.schedule('twice', 'billing-echo', 1, { every: '1h' });
+    await admin.schedules.upsert('twice', {
+      every: '1h',
+      task: { name: 'billing-echo', input: 1 },
+    });
 
   const ids: string[] = [];
   for await (const { id } of admin.listAuditEvents({ action: 'upsertSchedule' })) ids.push(id);

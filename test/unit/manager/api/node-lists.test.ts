@@ -149,7 +149,7 @@ t.test('failing schedules are listed and named until they succeed', async (t) =>
   t.teardown(() => cluster.close());
   const { client } = cluster;
   const add = (id: string, name: 'sync' | 'ping') =>
-    client.schedule(id, name, undefined, { every: '10s', maxAttempts: 1 });
+    client.schedules.upsert(id, { every: '10s', task: { name, maxAttempts: 1 } });
   const alerts = async () =>
     (await client.cluster.getOverview()).alerts.filter(({ about }) =>
       about?.startsWith('schedules'),

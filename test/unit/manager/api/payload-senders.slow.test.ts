@@ -117,7 +117,7 @@ t.test('large values and bytes reach handlers, callers and dependents', async (t
   await flow.submit();
   t.same(await last.result(), [BYTES.length, LARGE]);
 
-  await client.schedule('s', 'reverse', BYTES, { every: '1h' });
+  await client.schedules.upsert('s', { every: '1h', task: { name: 'reverse', input: BYTES } });
   t.same((await client.schedules.get('s')).task.run, runOf({ input: BYTES }, 'reverse'));
   const { id: taskId } = await client.schedules.run('s');
   t.same((await client.waitFor(taskId)).result?.value, reversed);

@@ -14,13 +14,14 @@ type InputField<Input> = undefined extends Input
 /** A handler with its input, or with the inputs of an array. The last form is that of the API. */
 type HandlerWork<Name, Input> =
   | ({ readonly name: Name; readonly run?: never } & InputField<Input>)
-  | {
-      readonly name: Name;
-      readonly run?: never;
-      readonly input?: never;
-      readonly array: { readonly inputs: readonly Input[] };
-    }
+  | (undefined extends Input ? never : ArrayWork<Name, Input>)
   | RunField<{ readonly type: 'handler'; readonly name: Name } & InputField<Input>>;
+type ArrayWork<Name, Input> = {
+  readonly name: Name;
+  readonly run?: never;
+  readonly input?: never;
+  readonly array: { readonly inputs: readonly Input[] };
+};
 type RunField<Run> = { readonly run: Run; readonly name?: never; readonly input?: never };
 
 /** The fields that say what a task does: one of these handlers, a program or a container. */

@@ -8,9 +8,7 @@
  *
  * Everything else is passed on as it is, for the manager to check.
  */
-import { REQUEST_ROWS } from '../model/options/task.js';
 import { type FieldPath, fieldError } from '../protocol/errors.js';
-import { nearest } from '../protocol/nearest.js';
 import type { TaskRequest } from '../protocol/schemas/tasks.js';
 
 export type Fields = Readonly<Record<string, unknown>>;
@@ -49,23 +47,17 @@ export function checkTaskForm(task: Fields, path: FieldPath): void {
   const refuse = (field: string, reason: string) =>
     fieldError([...path, field], reason, path.length === 0 ? 'task' : '');
 
-  if (run !== undefined) {
-    if (name !== undefined)
-      throw refuse('name', 'a task has the name of a handler or a run, not both. Did you mean id?');
-    if (input !== undefined) throw refuse('input', 'it belongs beside the name of a handler');
-    if (typeof run === 'string' || (Array.isArray(run) && run.length === 0))
-      throw refuse('run', `expected a list of words: write ${COMMAND_EXAMPLE}`);
-    return;
+  if (run === undefined) {
+    if (name !== undefined) return;
+    const advice = `write ${COMMAND_EXAMPLE}, or give a handler's name instead`;
+    throw refuse('run', `is missing: ${advice}. The task has: ${Object.keys(task).join(', ')}`);
   }
-  if (name !== undefined && input !== undefined) return;
 
-  // A field is missing, perhaps because it is misspelt.
-  for (const field of Object.keys(task).filter((key) => !Object.hasOwn(REQUEST_ROWS, key))) {
-    const meant = nearest(field, ['name', 'input', 'run']) ?? field;
-    if (meant !== field) throw refuse(field, `unknown field; did you mean ${meant}?`);
-  }
-  if (name === undefined)
-    throw refuse('run', `is missing: write ${COMMAND_EXAMPLE}, or give a handler's name instead`);
+  if (name !== undefined)
+    throw refuse('name', 'a task has the name of a handler or a run, not both. Did you mean id?');
+  if (input !== undefined) throw refuse('input', 'it belongs beside the name of a handler');
+  if (typeof run === 'string' || (Array.isArray(run) && run.length === 0))
+    throw refuse('run', `expected a list of words: write ${COMMAND_EXAMPLE}`);
 }
 
 /** Converts each task in a workflow, in a schedule, or in the schedules of a manifest. */

@@ -83,6 +83,7 @@ client.workflow().add({ run: ['true'], dependsOn: [client.workflow().add({ name:
 await client.schedules.upsert('s', { every: '1h', task: { name: 'count', input: 'text' } });
 await client.apply({ schedules: { s: { every: '1h', task: { run: ['true'] } } }, services: { web: { run: ['./web'], beforeRollout: { run: ['./migrate'] }, healthCheck: { run: ['true'] } } } });
 await client.services.upsert('web', { run: ['./web'], replicas: 2 });
+await bulkClient.submit({ name: 'measure' as 'measure' | 'greet', input: 'Ada' });
 export const runId: string = (await client.schedules.run('s')).id;
 
 await client.submit({ name: 'resize', input: { path: 7 } }); // TS2769

@@ -45,8 +45,8 @@ const MISTAKES: [task: object, field: string, reason: RegExp][] = [
   [{ run: ['true'], input: 1 }, 'input', /beside the name of a handler/],
   [{ run: [] }, 'run', /expected a list of words/],
   [{ run: 'echo hi' }, 'run', /expected a list of words/],
-  [{ nmae: 'double', input: 1 }, 'nmae', /did you mean name\?/],
-  [{ name: 'double', inptu: 1 }, 'inptu', /did you mean input\?/],
+  [{ nmae: 'double', input: 1 }, 'run', /is missing: .* The task has: .*nmae/],
+  [{ name: 'other', inptu: 1 }, 'inptu', /unknown field/],
   [{ handler: 'double' }, 'run', /give a handler's name/],
 ];
 
@@ -121,7 +121,8 @@ t.test('a child of the wrong shape fails its parent with the reason', async (t) 
 
   t.strictSame(await run({ name: 'double', input: 2 }), [4]);
   await t.rejects(run({ run: ['true'] }), { message: /a child can only be a handler/ });
-  await t.rejects(run({ name: 'double', inptu: 2 }), { message: /did you mean input\?/ });
+  await t.rejects(run({ nmae: 'double' }), { message: /The task has: nmae/ });
+  await t.rejects(run({ name: 'double', inptu: 2 }), { message: /inptu/ });
 });
 
 t.test('a service may say run, as it does in a file', async (t) => {

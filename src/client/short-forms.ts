@@ -42,7 +42,7 @@ export function expandTask(task: unknown, path: FieldPath = []): TaskRequest {
 }
 
 /** The manager does not know the short forms, so it could not explain these mistakes. */
-export function checkTaskForm(task: Fields, path: FieldPath): void {
+function checkTaskForm(task: Fields, path: FieldPath): void {
   const { name, input, run } = task;
   const refuse = (field: string, reason: string) =>
     fieldError([...path, field], reason, path.length === 0 ? 'task' : '');

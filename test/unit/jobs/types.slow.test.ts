@@ -109,7 +109,7 @@ await client.run('count', 7); // TS2345
 await client.run('plain', { id: 'x' }); // TS2322
 await client.submit('resize', { path: 'a.jpg' }, { prioritty: 3 }); // TS2561
 await client.schedules.upsert('nightly', { every: '1h', task: { name: 'resize', input: { path: 7 } } }); // TS2322
-await client.schedules.upsert('nightly', { every: '1h', task: { name: 'resize', input: { path: 'a.jpg' }, runAt: 7 } }); // TS2353
+await client.schedules.upsert('nightly', { every: '1h', task: { name: 'resize', input: { path: 'a.jpg' }, runAt: 7 } }); // TS2561
 await client.schedules.upsert('nightly', { every: '1h', task: { name: 'resise', input: { path: 'a.jpg' } } }); // TS2820
 await client.submit({ run: { type: 'handler', name: 'resise', input: { path: 'a.jpg' } } }); // TS2769
 await client.submitMany([{ run: { type: 'handler', name: 'resise', input: { path: 'a.jpg' } } }]); // TS2322

@@ -120,9 +120,11 @@ t.test('a child of the wrong shape fails its parent with the reason', async (t) 
   const run = (child: object) => client.run('parent', child, { maxAttempts: 1 });
 
   t.strictSame(await run({ name: 'double', input: 2 }), [4]);
-  await t.rejects(run({ run: ['true'] }), { message: /a child can only be a handler/ });
-  await t.rejects(run({ nmae: 'double' }), { message: /The task has: nmae/ });
-  await t.rejects(run({ name: 'double', inptu: 2 }), { message: /inptu/ });
+  await t.rejects(run({ run: ['true'] }), {
+    message: /unknown field 'run'. Use one of: name, input/,
+  });
+  await t.rejects(run({ nmae: 'double' }), { message: /unknown field 'nmae'/ });
+  await t.rejects(run({ name: 'double', inptu: 2 }), { message: /unknown field 'inptu'/ });
 });
 
 t.test('a service may say run, as it does in a file', async (t) => {

@@ -2,9 +2,10 @@
 import { createHash } from 'node:crypto';
 import { types } from 'node:util';
 import { checkJsonInput } from '../../../../client/check-input.js';
+import { checkName as checkKnownName } from '../../../../client/check-options.js';
 import { parseDurationOption } from '../../../../client/duration.js';
-import { checkTaskForm } from '../../../../client/short-forms.js';
 import { MAX_CHECKPOINT_NAME_CHARS, MAX_CHILDREN, MAX_WAIT_MS } from '../../../../model/history.js';
+import { REQUEST_ROWS } from '../../../../model/options/task.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import type { ChildTask } from '../../../../protocol/handlers.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
@@ -17,6 +18,7 @@ import { splitValue } from './stored-values.js';
 
 /** One value, or the children of one call, must fit into a report. */
 const MAX_ITEM_BYTES = 4 << 20;
+const CHILD_FIELDS = { name: true, input: true, ...REQUEST_ROWS };
 
 export function checkName(name: string, mask: SecretMask): void {
   if (typeof name !== 'string' || name === '' || name.length > MAX_CHECKPOINT_NAME_CHARS)
@@ -75,14 +77,11 @@ export function encodeChildren(
   tasks: readonly ChildTask[],
   mask: SecretMask,
 ): ChildRequest[] {
-  const children = tasks.map((task, index) => {
-    if ('run' in task)
-      throw new TypeError(
-        `children '${name}': a child can only be a handler: write { name, input }`,
-      );
-    checkTaskForm(task, ['children', index]);
+  const children = tasks.map(({ name: handler, input, ...options }) => {
+    // The manager drops the fields of a worker that it does not know, so a typo would go unnoticed.
+    for (const field of Object.keys(options))
+      checkKnownName(`children '${name}'`, 'field', field, CHILD_FIELDS);
 
-    const { name: handler, input, ...options } = task;
     checkJsonInput(handler, input);
     const payload = encodeStored(name, input, mask);
     return { ...options, run: { type: 'handler', name: handler, payload } as const };

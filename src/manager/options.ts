@@ -102,18 +102,18 @@ export function parseManagerOptions(options: ManagerOptions): {
   const nameFlag = (flag: string): string => nameOf(options, flag);
   const expected = parseInitialCluster(nameFlag('--initial-cluster'), options.initialCluster);
   const name = parseName(options);
+  const { memberName = name } = options;
 
   if (options.dataDir === undefined || options.dataDir.trim() === '')
     throw new ConfigError(
       '--data-dir is missing: give the data directory of this manager, which no other manager uses',
     );
 
-  const listed = findListed(options, options.memberName ?? name, expected);
+  const listed = findListed(options, name, expected) ?? findListed(options, memberName, expected);
   const listedApi = listed === undefined ? null : apiEndpoint(listed.api);
   const listen = parsePorts(options, listedApi);
   const tls = usesTls(options, listen);
-  if (expected.length > 0 && listed === undefined)
-    checkUnlisted(options, options.memberName ?? name, expected, tls);
+  if (expected.length > 0 && listed === undefined) checkUnlisted(options, name, expected, tls);
 
   const needsTokens = tls || options.tokens === true;
   const listenProxy = parseProxyPort(options, needsTokens);

@@ -23,7 +23,7 @@ import type { RequestResult } from '../protocol/transport.js';
 import { type Clock, pause } from '../shared/clock.js';
 import { ignoreInGit } from '../shared/git-ignore.js';
 import type { Logger } from '../shared/logger.js';
-import { holdsCertificate, listIdentityDirectories, MANAGERS_FILE, toFolder } from './data-dir.js';
+import { listIdentityDirectories, MANAGERS_FILE, toFolder } from './data-dir.js';
 import { readStoredManagers } from './known-managers.js';
 import { readMark } from './volumes/volume-marks.js';
 
@@ -50,13 +50,10 @@ export interface ClusterSearch {
 interface Candidate {
   /** The name of its folder in `workers`. */
   readonly folder: string;
-  /** The id of its cluster. Null if the identity has never registered. */
-  readonly clusterId: string | null;
-  /** The digest of `clusterId`, as in a token. */
+  /** The digest of its cluster's id, as in a token. Null if the identity has never registered. */
   readonly digest: string | null;
   /** Whether the identity was last used with one of the addresses that the worker has now. */
   readonly sharesAddress: boolean;
-  readonly hasCertificate: boolean;
 }
 
 /** What the managers have said about their cluster. Both fields are digests of ids. */
@@ -122,10 +119,8 @@ function listCandidates({ dataDir, name, managers }: ClusterSearch): Candidate[]
       const stored = readStoredManagers(join(directory, MANAGERS_FILE));
       return {
         folder: basename(dirname(directory)),
-        clusterId: stored?.cluster.id ?? null,
         digest: stored && clusterDigest(stored.cluster.id),
         sharesAddress: stored?.given.some((address) => managers.includes(address)) ?? false,
-        hasCertificate: holdsCertificate(directory),
       };
     })
     .sort((a, b) => Number(b.sharesAddress) - Number(a.sharesAddress));
@@ -188,28 +183,18 @@ function toAnswer(result: RequestResult<'getLeader'>, tokenDigest: string | null
 
 /** Returns the folder in `workers`, or null if the choice must wait for the cluster's origin. */
 function chooseByAnswer(
-  { dataDir, name, logger }: ClusterSearch,
+  { dataDir, name }: ClusterSearch,
   candidates: readonly Candidate[],
   { digest, origin }: Answer,
 ): string | null {
   const own = candidates.find((candidate) => candidate.digest === digest);
   if (own !== undefined) return own.folder;
-  if (origin === null) return null;
 
   // A new cluster at the same address takes the identity over, as after a restart of `quorate dev`.
-  // But a certificate may be irreplaceable, because its cluster may only have moved.
-  const isRestored = origin !== digest;
-  const replaced = candidates.find(
-    ({ sharesAddress, hasCertificate }) => sharesAddress && (isRestored || !hasCertificate),
-  );
+  // Otherwise, nobody would ever stop the old cluster's containers.
+  const replaced = candidates.find(({ sharesAddress }) => sharesAddress);
   if (replaced !== undefined) return replaced.folder;
-
-  const predecessor = candidates.find(({ sharesAddress }) => sharesAddress)?.clusterId;
-  if (predecessor != null)
-    logger.log(
-      'warn',
-      `a new cluster has taken the address of cluster ${predecessor}, so this worker starts with a new identity, and leaves the containers and volumes of the old cluster alone. If the old cluster is gone, remove the containers that this command lists: docker ps --filter label=quorate.cluster=${predecessor}`,
-    );
+  if (origin === null) return null;
 
   // A restored cluster finds the volumes of its original, even if it has other addresses.
   const firstVolumes = join(dataDir, 'volumes', toFolder(name));

@@ -128,7 +128,7 @@ export async function enterCluster(
   if (config.name !== settings.name)
     options.logger.log(
       'warn',
-      `--name ${settings.name} is ignored: this disk belongs to manager ${config.name}`,
+      `this disk belongs to manager ${config.name}, so the manager keeps that name instead of ${settings.name}`,
       { name: settings.name },
     );
   return { config, newIdentity: null };

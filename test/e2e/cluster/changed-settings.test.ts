@@ -121,7 +121,8 @@ t.test('--initial-cluster is judged only by a manager that founds a cluster', as
   // A blank manager waits for the member, which finds its address although its host was renamed.
   const joining = startCli(t, await toArgs('m2', 'm2', pair));
   await waitFor('the warning', () => /only wait to join/.test(joining.stderr()), joining.stderr);
-  await start(t, await toArgs('renamed', 'm1', pair));
+  const renamed = await start(t, await toArgs('renamed', 'm1', pair));
+  t.match(renamed.stderr(), /manager m1, so the manager keeps that name instead of renamed/);
   await waitFor('m2', async () => /m2 +learner/.test((await run('managers')).stdout));
 
   t.match(await run('managers', 'remove', 'm1'), { stderr: /quorate managers promote m2/ });

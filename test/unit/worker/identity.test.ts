@@ -115,18 +115,13 @@ t.test('two clusters keep their identities and volumes when they swap addresses'
   t.same(await visit(dataDir, 'b'), ours);
 });
 
-t.test('a new cluster at the same address takes no identity with a certificate', async (t) => {
+t.test('a new cluster at the same address takes the identity, and so its containers', async (t) => {
   const dataDir = folder(t);
   const first = await visit(dataDir, 'a', { token: tokenOf('ours') });
   t.same(await visit(dataDir, 'a', { cluster: 'second', token: tokenOf('second') }), first);
 
   giveCertificate(first);
-  const warnings: string[] = [];
-  const logger = { ...silentLogger, log: (_level: string, text: string) => warnings.push(text) };
-  const third = await visit(dataDir, 'a', { cluster: 'third', token: tokenOf('third'), logger });
-  t.not(third.key, first.key);
-  t.match(warnings, [/docker ps --filter label=quorate\.cluster=second$/]);
-  t.same(await visit(dataDir, 'b', { cluster: 'second' }), first);
+  t.same(await visit(dataDir, 'a', { cluster: 'third', token: tokenOf('third') }), first);
 });
 
 t.test('a restored copy finds the volumes, and at the same address the identity', async (t) => {

@@ -261,8 +261,20 @@ t.test('only a list of one, three or five distinct managers can found a cluster'
 });
 
 t.test('a member that is no longer listed must be told where to listen', async (t) => {
-  const member = { ...GOOD, memberName: 'm9' };
+  const member = { ...GOOD, name: 'm9', memberName: 'm9' };
   t.throws(() => parseManagerOptions(member), /m9 is not in --initial-cluster/);
   const { settings } = parseManagerOptions({ ...member, listen: '127.0.0.1:7109' });
   t.equal(settings.at.api, 'http://127.0.0.1:7109');
 });
+
+t.test(
+  'a member finds its address under its given name, or else under its stored name',
+  async (t) => {
+    const getAddress = (name: string, memberName: string): string =>
+      parseManagerOptions({ ...GOOD, name, memberName }).settings.at.api;
+
+    t.equal(getAddress('m1', 'host'), 'http://127.0.0.1:7101', 'a single agent grows to three');
+    t.equal(getAddress('m1', 'm2'), 'http://127.0.0.1:7101', 'a disk has moved to another machine');
+    t.equal(getAddress('renamed', 'm2'), 'http://127.0.0.1:7102', 'the host was renamed');
+  },
+);

@@ -77,8 +77,16 @@ export const sleep = (clock: Clock, ms: number): Promise<void> =>
     clock.after(ms, resolve);
   });
 
-/** Resolves after `ms`, or when the signal aborts. */
-export function pause(clock: Clock, ms: number, signal?: AbortSignal): Promise<void> {
+/**
+ * Resolves after `ms`, or when the signal aborts. While the pause lasts, `wakers` has a function
+ * that ends the pause early.
+ */
+export function pause(
+  clock: Clock,
+  ms: number,
+  signal?: AbortSignal,
+  wakers?: Set<() => void>,
+): Promise<void> {
   return new Promise((resolve) => {
     if (signal?.aborted === true) {
       resolve();
@@ -88,9 +96,11 @@ export function pause(clock: Clock, ms: number, signal?: AbortSignal): Promise<v
     const done = (): void => {
       timer.cancel();
       signal?.removeEventListener('abort', done);
+      wakers?.delete(done);
       resolve();
     };
     const timer = clock.after(ms, done);
+    wakers?.add(done);
     signal?.addEventListener('abort', done);
   });
 }

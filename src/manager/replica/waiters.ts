@@ -1,7 +1,7 @@
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';
 import { addTo } from '../../model/multimap.js';
-import type { Clock, Timer } from '../../shared/clock.js';
+import { type Clock, pause, type Timer } from '../../shared/clock.js';
 
 /** Callers that wait for an event of a task. Works on followers too. */
 export class TaskWaiters {
@@ -118,18 +118,7 @@ export class EventWaiters {
 
   /** Resolves when something was applied, after `ms`, or on abort. */
   wait(ms: number, signal: AbortSignal): Promise<void> {
-    return new Promise((resolve) => {
-      const done = (): void => {
-        timer.cancel();
-        signal.removeEventListener('abort', done);
-        this.#waiting.delete(done);
-        resolve();
-      };
-      const timer = this.#clock.after(ms, done);
-      this.#waiting.add(done);
-      signal.addEventListener('abort', done);
-      if (signal.aborted) done();
-    });
+    return pause(this.#clock, ms, signal, this.#waiting);
   }
 
   wake(): void {

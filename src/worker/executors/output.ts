@@ -10,7 +10,7 @@ import { splitOutput } from '../../model/output-times.js';
 import type { WallTime } from '../../model/time.js';
 import type { LogResponse } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../shared/clock.js';
+import { type Clock, pause, type Timer } from '../../shared/clock.js';
 import type { OutputStream } from './exec/launcher.js';
 import { type OutputChunk, OutputRing, trimPartialCharacter } from './output-ring.js';
 
@@ -362,16 +362,7 @@ export class AttemptOutput {
 
   #waitForOutput(waitMs: number, clock: Clock): Promise<void> {
     this.#readers ??= new Set();
-    const readers = this.#readers;
-    return new Promise((resolve) => {
-      const done = (): void => {
-        timer.cancel();
-        readers.delete(done);
-        resolve();
-      };
-      const timer = clock.after(waitMs, done);
-      readers.add(done);
-    });
+    return pause(clock, waitMs, undefined, this.#readers);
   }
 
   #wakeReaders(): void {

@@ -13,7 +13,8 @@ groups:
     rules:
       # The alerts of `quorate status` that a notification channel gets by default, and some further warnings. A new
       # leader learns of some problems only when the workers have reconnected, so an alert that is firing is also held
-      # for two minutes after an election.
+      # for two minutes after an election. The managers leave out noFailureTolerance while they report managerSilent. If
+      # that warning is already firing, it is held, because it would otherwise count as resolved when things get worse.
       - record: cluster_code_subject_severity:quorate_alerts:held
         expr: >-
           max by (cluster, code, subject, severity) (
@@ -24,6 +25,9 @@ groups:
           or cluster_code_subject_severity:quorate_alerts:held
             and on (cluster, code, subject, severity) ALERTS{alertname="QuorateProblem", alertstate="firing"}
             and on (cluster) changes(quorate_raft_term[2m]) > 0
+          or cluster_code_subject_severity:quorate_alerts:held{code="noFailureTolerance"}
+            and on (cluster, code, subject, severity) ALERTS{alertname="QuorateProblem", alertstate="firing"}
+            and on (cluster) quorate_alerts{code="managerSilent"}
       # If a worker is lost for one minute in every three, its alert never lasts long enough to fire. So the gaps of an
       # alert are bridged once it has appeared six times within half an hour, for five minutes in all (20 steps of 15 s).
       # A rolling restart of five agents stays below that.

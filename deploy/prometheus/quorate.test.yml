@@ -21,6 +21,22 @@ tests:
         eval_time: 11m
         exp_samples: []
 
+  - name: a manager that was behind becomes unreachable, and then recovers
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'quorate_raft_is_leader{cluster="c", component="manager", name="m1"}', values: '1x40' }
+      - { series: 'quorate_alerts{cluster="c", name="m1", code="noFailureTolerance", subject="m2", severity="warning", notify="false"}', values: '1x9 stale' }
+      - { series: 'quorate_alerts{cluster="c", name="m1", code="managerSilent", subject="m2", severity="critical", notify="true"}', values: '_x10 1x9 stale' }
+    promql_expr_test:
+      - expr: count by (code) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{code="noFailureTolerance"}', value: 1 }]
+      - expr: count by (code) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: [{ labels: '{code="noFailureTolerance"}', value: 1 }, { labels: '{code="managerSilent"}', value: 1 }]
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 12m, exp_samples: [] }
+
   - name: no manager answers
     interval: 30s
     input_series:

@@ -647,11 +647,6 @@ export class Client<Name extends string = string, Work extends AnyWork = AnyWork
     return this.caller.list('listAuditEvents', { query: toQuery(filter) }, (page) => page.events);
   }
 
-  /** How many requests submit() has sent, and how many tasks they had. */
-  get submitStats(): { readonly requests: number; readonly tasks: number } {
-    return this.#batcher.stats;
-  }
-
   /**
    * The last known status of each manager while the client is searching for a leader. At other
    * times this is null.

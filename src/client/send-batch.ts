@@ -65,8 +65,6 @@ type SubmitResponse<Kind> = Extract<OperationResult<'submitTasks'>, { readonly k
 const SLOW_BYTES_PER_MS = 64;
 
 export class BatchSender {
-  /** How many requests were sent, and how many tasks they had. */
-  readonly stats = { requests: 0, tasks: 0 };
   readonly #options: BatchOptions;
   readonly #clock: Clock;
 
@@ -100,8 +98,6 @@ export class BatchSender {
 
   #execute({ batch, timeoutMs, waitMs, ambiguousSince }: BatchRequest) {
     const { context, attemptMs } = this.#options;
-    this.stats.requests++;
-    this.stats.tasks += batch.length;
 
     const bytes = batch.reduce((sum, submission) => sum + submission.bytes, 0);
     const transferMs = Math.floor(bytes / SLOW_BYTES_PER_MS);

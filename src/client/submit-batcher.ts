@@ -61,10 +61,6 @@ export class SubmitBatcher {
     this.#clock = options.context.clock;
   }
 
-  get stats(): BatchSender['stats'] {
-    return this.#sender.stats;
-  }
-
   add(submission: Submission): void {
     if (this.#closed) {
       submission.fail(new QuorateError('shuttingDown', 'the client is closed'));

@@ -36,8 +36,7 @@ const THREE = { managers: 3 };
 const AUTOSCALING_QUERY = 'guides/queues.md';
 /** Many stories submit tasks without starting a worker. */
 const NO_WORKER = 'warning noNodeReady';
-/** A bare majority of the managers is left. */
-const AT_RISK = ['critical managerSilent', 'warning noFailureTolerance'];
+const SILENT = 'critical managerSilent';
 const about = (value: number) => [0.9 * value, 1.1 * value] as const;
 
 /** Each story begins after a healthy minute. */
@@ -82,16 +81,16 @@ situation('the managers go down one by one', THREE, async (cluster, recording, f
   recording.shows({ 'Leadership moved': [1, 2], 'Who leads': 1 });
 
   await cluster.run(4);
-  recording.fires(...AT_RISK, 'ManagerDown', NO_WORKER);
+  recording.fires(SILENT, 'ManagerDown', NO_WORKER);
 
   for (const manager of sim.managers) if (manager.up && manager !== follower) sim.crash(manager);
   await cluster.run(2);
-  recording.fires(...AT_RISK, 'ManagerDown', 'NoLeader', NO_WORKER);
+  recording.fires(SILENT, 'ManagerDown', 'NoLeader', NO_WORKER);
   recording.shows({ Leader: 0, 'Managers up': 1 });
 
   sim.crash(follower);
   await cluster.run(0.5);
-  recording.fires(...AT_RISK, 'ManagerDown', 'NoLeader', NO_WORKER);
+  recording.fires(SILENT, 'ManagerDown', 'NoLeader', NO_WORKER);
   recording.shows({
     Leader: 0,
     'Managers up': 0,
@@ -127,7 +126,7 @@ situation(
     isolate(cluster, follower);
     await cluster.join('w1', 'a');
     await cluster.run(16, () => cluster.send('submitTask', JOB, follower));
-    recording.fires(...AT_RISK, 'ManagerLagging', 'HighErrorRate');
+    recording.fires(SILENT, 'ManagerLagging', 'HighErrorRate');
     recording.shows({
       'Tasks pending': 0,
       'Longest wait': 0,
@@ -148,12 +147,12 @@ situation('two of five idle managers are cut off', { managers: 5 }, async (clust
 
   isolate(cluster, first);
   await cluster.run(2.5);
-  recording.fires('critical managerSilent');
+  recording.fires(SILENT);
   recording.shows({ 'Failure tolerance': 1 });
 
   isolate(cluster, second);
   await cluster.run(2.5);
-  recording.fires(...AT_RISK);
+  recording.fires(SILENT);
   recording.shows({ 'Failure tolerance': 0, 'Managers up': 5 });
 
   cluster.sim.network.heal();
@@ -182,7 +181,7 @@ situation('a damaged manager reaches no peer', THREE, async (cluster, recording,
   await cluster.restart(follower);
   await cluster.submit(1, { delay: '1d' });
   await cluster.run(11);
-  recording.fires(...AT_RISK, 'warning managerRepairing', 'ManagerLagging', NO_WORKER);
+  recording.fires(SILENT, 'warning managerRepairing', 'ManagerLagging', NO_WORKER);
 
   cluster.sim.network.heal();
   await cluster.run(1);
@@ -190,7 +189,7 @@ situation('a damaged manager reaches no peer', THREE, async (cluster, recording,
 });
 
 for (const [wrong, alerts] of [
-  [1, ['critical stateDiverged', ...AT_RISK]],
+  [1, ['critical stateDiverged', SILENT]],
   [2, ['critical stateMismatch']],
 ] as const)
   situation(`the state is wrong on ${wrong} of three`, THREE, async (cluster, recording) => {

@@ -11,7 +11,12 @@ import { ExitError, formatError, toExitCode } from '../../terminal/exit.js';
 import { continueOnOutputError, printStderr } from '../../terminal/output.js';
 import { readCredentials, tokenFileOption } from '../../terminal/token-file.js';
 import { collect } from '../lib/command.js';
-import { addServiceOptions, configurable, type ServiceFlags } from '../lib/config/configuration.js';
+import {
+  addServiceOptions,
+  configurable,
+  type ServiceFlags,
+  TUNING_GROUP,
+} from '../lib/config/configuration.js';
 import { announce, type ShutdownReason, stopWithin } from '../lib/lifetime.js';
 import { serviceManager } from '../lib/sd-notify.js';
 
@@ -22,7 +27,8 @@ const STOP_MS = 15_000;
 /** Flags for limits and times that rarely need to change. */
 const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, string> = {
   tickMs: 'the length of a Raft tick',
-  electionTicks: 'how many ticks a manager waits without a leader before it starts an election',
+  electionTicks:
+    'how many ticks of 50ms a manager waits without a leader before it starts an election',
   heartbeatTicks: "how many ticks pass between the leader's heartbeats",
   workerHeartbeatMs: 'the longest time between two reports of a worker',
   leaseMs: 'how long a node may be silent before it counts as lost',
@@ -51,6 +57,9 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   logRetentionBytes:
     'how much of the Raft log is kept so that slow followers can catch up, at most 2 % of the disk',
 };
+
+/** Only tests change these times, so the help, the completion and the reference leave them out. */
+const TEST_TUNING = ['tickMs', 'heartbeatTicks', 'workerHeartbeatMs', 'flushIntervalMs'];
 
 export function command(): Command {
   return configurable(createCommand(), serve).addHelpText(
@@ -155,7 +164,7 @@ function addTuningOptions(manager: Command): void {
       `${toFlag(name)} <${placeholder}>`,
       `${description} (default: ${defaultText})`,
     );
-    manager.addOption(option.helpGroup('Tuning:'));
+    manager.addOption(option.helpGroup(TUNING_GROUP).hideHelp(TEST_TUNING.includes(name)));
   }
 }
 

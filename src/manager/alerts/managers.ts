@@ -49,7 +49,7 @@ export const computeFlagAlerts = ({ monitor }: Replica): Alert[] =>
 export function computeSilentManagerAlerts(replica: Replica): Alert[] {
   if (!replica.isLeader) return [];
   const { progress } = replica.status();
-  // By default a channel gets this alert, but not `noFailureTolerance`.
+  // This alert takes the place of `noFailureTolerance`.
   const risk = getFailureTolerance(replica)?.count === 0 ? ' No further manager may fail.' : '';
   // A manager and its replacement have the same name.
   const byName = new Map<string, Alert>();
@@ -69,7 +69,10 @@ export function computeSilentManagerAlerts(replica: Replica): Alert[] {
   return [...byName.values()];
 }
 
-/** Warns if the next failure will stop the cluster. Whoever runs a single manager knows that. */
+/**
+ * Warns if the next failure will stop the cluster, unless `managerSilent` already says so. Whoever
+ * runs a single manager needs no warning.
+ */
 export function computeToleranceAlerts(replica: Replica): Alert[] {
   const tolerance = getFailureTolerance(replica);
   const isBootstrapping = replica.members.book.minVoters > 0;
@@ -77,6 +80,7 @@ export function computeToleranceAlerts(replica: Replica): Alert[] {
 
   const { count, voterCount, unhealthy } = tolerance;
   if (count > 0 || voterCount === 1) return [];
+  if (computeSilentManagerAlerts(replica).length > 0) return [];
 
   const advice =
     unhealthy.length === 0

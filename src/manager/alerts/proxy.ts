@@ -8,7 +8,7 @@ import { MAX_PROXY_SILENCE_MS } from '../shared/proxy-polls.js';
  * a cluster that has never had a proxy. The time before this leadership does not count, because no
  * poll can succeed without a leader.
  */
-export function getProxySilentMs({ state, leadership }: Replica): number | null {
+function getProxySilentMs({ state, leadership }: Replica): number | null {
   if (leadership === null || !state.settings.hasProxy) return null;
   const { startedAt, host } = leadership;
   return host.clock.nowMs() - Math.max(startedAt, host.machines.proxyPolledAt ?? startedAt);
@@ -22,7 +22,7 @@ export function findProxyProblem(replica: Replica): string | null {
 }
 
 /** A silent proxy matters only to those who have a service with a route. */
-export const hasRoute = ({ state }: Replica, scope: Scope): boolean =>
+const hasRoute = ({ state }: Replica, scope: Scope): boolean =>
   [...state.services.byId.values()].some(
     ({ route, queue }) => route !== null && inScope(scope, queue),
   );

@@ -6,8 +6,6 @@ import type { Replica } from '../replica/replica.js';
 import { listHandlers, listKnownQueues } from './queues.js';
 import { lacksState, toSamples } from './samples.js';
 
-const MAX_NAMED_SCHEDULES = 50;
-
 /**
  * Adds the work of leaders. Each manager counts its own work, so queries must sum over all
  * managers.
@@ -62,7 +60,7 @@ function addTasksAndWorkflows({ counter, gauge, register }: MetricsPage, replica
   );
 }
 
-function addScheduling({ counter, gauge }: MetricsPage, replica: Replica): void {
+function addScheduling({ counter }: MetricsPage, replica: Replica): void {
   const leaderCounts = replica.role.counts;
 
   counter(
@@ -76,20 +74,6 @@ function addScheduling({ counter, gauge }: MetricsPage, replica: Replica): void 
     'Scheduled runs for which no task was submitted while this manager was the leader',
     ['reason'],
     () => toSamples('reason', leaderCounts.skippedRuns),
-  );
-  gauge(
-    'schedules_failing',
-    `1 for each schedule that no longer succeeds; those beyond ${MAX_NAMED_SCHEDULES} are counted as (others)`,
-    ['schedule'],
-    () => {
-      if (lacksState(replica)) return [];
-      const { failing } = replica.state.schedules;
-      const ids = Array.from(failing, ({ id }) => id).sort();
-      const samples = ids
-        .slice(0, MAX_NAMED_SCHEDULES)
-        .map((schedule): Sample => [{ schedule }, 1]);
-      return [...samples, [{ schedule: '(others)' }, failing.size - samples.length]];
-    },
   );
 }
 

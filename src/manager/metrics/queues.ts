@@ -70,16 +70,6 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
     },
   );
   gauge(
-    'queue_failing',
-    `1 for each queue in which nearly all attempts fail; at most ${MAX_QUEUE_LABELS} queues, on the leader only`,
-    ['queue'],
-    () => {
-      const { leadership, recorder, state } = replica;
-      const failing = leadership === null ? [] : recorder.listFailing(state, replica.clusterMs());
-      return failing.slice(0, MAX_QUEUE_LABELS).map(({ name }): Sample => [{ queue: name }, 1]);
-    },
-  );
-  gauge(
     'queue_demand_tasks',
     'Tasks that would run now if there were enough workers, within the limits of their queue; on the leader only',
     ['queue'],

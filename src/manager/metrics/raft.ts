@@ -41,11 +41,6 @@ export function addRaftMetrics({ counter, gauge }: MetricsPage, replica: Replica
     'The last index applied to the state',
     () => replica.stats.appliedIndex,
   );
-  gauge(
-    'raft_repairing',
-    '1 while this manager does not vote, because its disk may have lost acknowledged entries',
-    () => (replica.repair === null ? 0 : 1),
-  );
 
   counter(
     'raft_leaderships_total',

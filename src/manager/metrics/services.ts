@@ -2,7 +2,6 @@ import { findVolumeProblem } from '../../cluster/queries/volumes.js';
 import type { MetricsPage, Sample } from '../../metrics/page.js';
 import { EVERYTHING } from '../../model/scope.js';
 import type { ServiceSummary } from '../../protocol/schemas/services.js';
-import { getProxySilentMs, hasRoute } from '../alerts/proxy.js';
 import type { Replica } from '../replica/replica.js';
 import { toSummary } from '../services/views.js';
 import { summarizeVolumeBackups } from '../summaries/backups.js';
@@ -10,7 +9,7 @@ import { oncePerScrape } from './samples.js';
 
 /**
  * Adds the metrics by service. Only the leader exports them, like those of queues. A service has at
- * most six series, and a cluster at most MAX_SERVICES services. Instances are never labels.
+ * most five series, and a cluster at most MAX_SERVICES services. Instances are never labels.
  */
 export function addServiceMetrics(page: MetricsPage, replica: Replica): void {
   const { gauge, counter } = page;
@@ -49,23 +48,6 @@ export function addServiceMetrics(page: MetricsPage, replica: Replica): void {
     ['service', 'state'],
     () => read().map(({ id, rollout }): Sample => [{ service: id, state: rollout.state }, 1]),
   );
-  gauge(
-    'service_rollout_failure_timestamp_seconds',
-    "When a service's latest rollout failed; 0 if it has not; on the leader only",
-    ['service'],
-    byService(({ rollout }) => (rollout.failure?.at ?? 0) / 1000),
-  );
-
-  gauge(
-    'proxy_silent_seconds',
-    'How long ago a proxy last fetched the routes; 0 if there never was a proxy, or no service has a route; on the leader only',
-    [],
-    (): Sample[] => {
-      if (replica.leadership === null) return [];
-      const silentMs = hasRoute(replica, EVERYTHING) ? (getProxySilentMs(replica) ?? 0) : 0;
-      return [[{}, silentMs / 1000]];
-    },
-  );
 
   addVolumeMetrics(page, replica);
   counter(
@@ -88,34 +70,15 @@ function addVolumeMetrics({ gauge }: MetricsPage, replica: Replica): void {
       ]),
   );
 
-  const readBackups = oncePerScrape(() =>
-    replica.leadership === null
-      ? []
-      : [...summarizeVolumeBackups(replica.state, replica.clusterMs())].filter(
-          ([, { state }]) => state !== 'off',
-        ),
-  );
   gauge(
     'volume_backup_timestamp_seconds',
     'When the last good backup of a volume began; 0 if the volume declares backups and has none; on the leader only',
     ['volume'],
-    () =>
-      readBackups().map(
-        ([volume, { last }]): Sample => [{ volume }, (last?.createdAt ?? 0) / 1000],
-      ),
-  );
-  gauge(
-    'volume_backup_overdue',
-    '1 if the backup of a volume is overdue, else 0; on the leader only',
-    ['volume'],
-    () =>
-      readBackups().map(([volume, { state }]): Sample => [{ volume }, Number(state === 'overdue')]),
-  );
-  gauge(
-    'volume_backup_failing',
-    '1 if the last backup of a volume has failed and the backup is not overdue yet, else 0; on the leader only',
-    ['volume'],
-    () =>
-      readBackups().map(([volume, { state }]): Sample => [{ volume }, Number(state === 'failing')]),
+    () => {
+      if (replica.leadership === null) return [];
+      return [...summarizeVolumeBackups(replica.state, replica.clusterMs())]
+        .filter(([, { state }]) => state !== 'off')
+        .map(([volume, { last }]): Sample => [{ volume }, (last?.createdAt ?? 0) / 1000]);
+    },
   );
 }

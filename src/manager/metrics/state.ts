@@ -3,28 +3,14 @@
  * do that while this manager's copy of the state may be outdated or wrong (`lacksState`).
  */
 
-import {
-  findDegradedNodes,
-  findFailingNodes,
-  findSlowedNodes,
-  findStuckTasks,
-} from '../../cluster/queries/trouble.js';
+import { findSlowedNodes } from '../../cluster/queries/trouble.js';
 import { getNodeLimit, payloadStorageBytes, stateBytes } from '../../cluster/state/usage.js';
 import { longestWaitSinceMs } from '../../cluster/state/walk.js';
 import type { MetricsPage } from '../../metrics/page.js';
-import { EVERYTHING } from '../../model/scope.js';
 import { getStateLimit } from '../../model/settings.js';
 import { isStoppedOnPurpose } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
 import { lacksState, toSamples } from './samples.js';
-
-const MAX_NAMED_NODES = 100;
-
-/** A sample of 1 for each node. */
-function markNodes(nodes: readonly { readonly id: string }[]) {
-  const named = nodes.slice(0, MAX_NAMED_NODES);
-  return toSamples('node', Object.fromEntries(named.map(({ id }) => [id, 1])));
-}
 
 /** Adds the totals of tasks, which every manager reads from its own copy of the state. */
 export function addTaskTotals({ gauge }: MetricsPage, replica: Replica): void {
@@ -62,26 +48,10 @@ export function addNodeHealth({ gauge }: MetricsPage, replica: Replica): void {
       return toSamples('state', counts);
     },
   );
-  gauge('tasks_stuck', 'Tasks whose code is still running after their stop timeout', () =>
-    lacksState(replica) ? [] : findStuckTasks(replica.state).length,
-  );
   gauge(
     'nodes_slowed',
     'Nodes that start certain tasks only at intervals, because those tasks keep failing there',
     () => (lacksState(replica) ? [] : findSlowedNodes(replica.state).length),
-  );
-  gauge(
-    'node_degraded',
-    '1 for each node on which tasks fail that succeed on other nodes; at most 100 nodes',
-    ['node'],
-    () => (lacksState(replica) ? [] : markNodes(findDegradedNodes(replica.state))),
-  );
-  gauge(
-    'node_failing',
-    '1 for each node that is not degraded, but that tasks avoid for their last attempts; at most 100 nodes',
-    ['node'],
-    () =>
-      lacksState(replica) ? [] : markNodes([...findFailingNodes(replica.state, EVERYTHING).keys()]),
   );
   gauge(
     'nodes_connected',
@@ -90,7 +60,7 @@ export function addNodeHealth({ gauge }: MetricsPage, replica: Replica): void {
   );
 }
 
-/** Adds the size of the state, and the outcome of comparing the state with other managers. */
+/** Adds the size of the state, and figures on comparing the state with other managers. */
 export function addStateMetrics({ gauge }: MetricsPage, replica: Replica): void {
   gauge(
     'state_bytes',
@@ -119,16 +89,6 @@ export function addStateMetrics({ gauge }: MetricsPage, replica: Replica): void 
   );
 
   const { verifier } = replica;
-  gauge(
-    'state_diverged',
-    '1 if this manager is out of service, because its state differed from that of the majority',
-    () => (verifier.divergence === null ? 0 : 1),
-  );
-  gauge(
-    'state_mismatch',
-    "1 while the managers' latest digests differ, and no majority shows which state is right",
-    () => (verifier.hasMismatch ? 1 : 0),
-  );
   gauge(
     'state_verified_timestamp_seconds',
     "When other managers last confirmed this manager's digest; 0 if none has since it started",

@@ -27,9 +27,6 @@ export function addStorageMetrics(
     'The total size of the file system of the data directory',
     () => disk.space?.sizeBytes ?? [],
   );
-  gauge('storage_nearly_full', '1 while the cluster rejects submits for lack of disk space', () =>
-    replica.admission.disksNearlyFull ? 1 : 0,
-  );
   gauge('storage_used_bytes', 'The size of the data directory, without the reserve file', () =>
     disk.usedBytes(),
   );

@@ -280,11 +280,12 @@ function isHidden(
 ): boolean {
   const { code, subject } = alert;
   if (code === 'taskUnschedulable') return keysAndCodes.has('noNodeReady');
+  if (code === 'noFailureTolerance') return keysAndCodes.has('managerSilent');
 
   const kind = ALERT_KINDS[code].subject;
   // A silent manager reports nothing about itself. Failing backups are a problem of the whole
-  // cluster, whichever manager makes them, and so is a lack of failure tolerance.
-  if (kind === 'manager' && code !== 'backupFailing' && code !== 'noFailureTolerance')
+  // cluster, whichever manager makes them.
+  if (kind === 'manager' && code !== 'backupFailing')
     return keysAndCodes.has(toProblemKey({ code: 'managerSilent', subject }));
 
   const service = kind === 'service' ? state.services.byId.get(subject ?? '') : undefined;

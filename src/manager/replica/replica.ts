@@ -98,7 +98,7 @@ export class Replica {
   readonly membership: Parts['membership'];
   readonly verifier: Parts['verifier'];
   readonly monitor: Parts['monitor'];
-  readonly admission: Parts['admission'];
+  readonly #admission: Parts['admission'];
   readonly role: Parts['role'];
   readonly leaderChanges: Parts['leaderChanges']['counts'];
   readonly #options: ReplicaOptions;
@@ -153,7 +153,7 @@ export class Replica {
     this.membership = parts.membership;
     this.verifier = parts.verifier;
     this.monitor = parts.monitor;
-    this.admission = parts.admission;
+    this.#admission = parts.admission;
     this.role = parts.role;
     this.leaderChanges = parts.leaderChanges.counts;
   }
@@ -351,7 +351,7 @@ export class Replica {
     // `minVoters` becomes 0 when the bootstrap is complete.
     const { minVoters } = this.members.book;
     if (minVoters > 0) return Promise.reject(bootstrappingError(minVoters));
-    return this.admission.admit(commands, bytes, kind, () => this.#enqueue(commands, bytes, kind));
+    return this.#admission.admit(commands, bytes, kind, () => this.#enqueue(commands, bytes, kind));
   }
 
   /** A linearizable read barrier: resolves when all earlier commits are applied here. */

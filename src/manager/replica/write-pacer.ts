@@ -85,20 +85,14 @@ export class WriteAdmission {
    * for all of its elements.
    */
   #checkDisks(expansionBytes: number): QuorateError | null {
-    if (this.disksNearlyFull) return nearlyFullError();
+    // A follower with a full disk can fall behind, but a leader cannot, so its own disk always
+    // counts.
+    const isOwnDiskFull = this.#isLeader() && this.#monitor.isDiskAt('out');
+    if (isOwnDiskFull || isAtLeast(this.#monitor.diskLevel, 'short')) return nearlyFullError();
+
     if (expansionBytes === 0) return null;
     const capacityBytes = this.#monitor.capacityBytes - unexpandedBytes(this.#machine.state);
     return expansionBytes > capacityBytes ? noDiskSpaceError(expansionBytes, capacityBytes) : null;
-  }
-
-  /** Whether the cluster rejects submits for lack of disk space. */
-  get disksNearlyFull(): boolean {
-    // A follower with a full disk can fall behind, but a leader cannot, so its own disk always
-    // counts.
-    return (
-      isAtLeast(this.#monitor.diskLevel, 'short') ||
-      (this.#isLeader() && this.#monitor.isDiskAt('out'))
-    );
   }
 }
 

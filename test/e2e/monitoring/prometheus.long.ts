@@ -118,8 +118,7 @@ t.test(
     await waitFor(
       'the alert',
       async () =>
-        (await firing()) ===
-        `QuorateManagerDown m${serverId}, managerSilent m${serverId}, noFailureTolerance m${serverId}`,
+        (await firing()) === `QuorateManagerDown m${serverId}, managerSilent m${serverId}`,
       () => seen,
     );
 

@@ -71,10 +71,9 @@ t.test(
       `manager ${serverId} to be ready`,
       async () => (await cluster.fetch(`${address}/readyz`)).ok,
     );
-    t.match(
-      await (await cluster.fetch(`${address}/metrics`)).text(),
-      /^quorate_raft_repairing 0$/m,
-    );
+    const metrics = await (await cluster.fetch(`${address}/metrics`)).text();
+    t.match(metrics, /^# TYPE quorate_alerts /m);
+    t.notMatch(metrics, /^quorate_alerts\{code="managerRepairing"/m);
     await cluster.settle();
 
     // While the leader is down, the vote of the repaired manager is needed.

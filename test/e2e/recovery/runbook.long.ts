@@ -179,12 +179,13 @@ t.test('a manager has diverged', async (t) => {
   const found = await cluster.cli(...verify);
   t.equal(found.code, 1, found.stderr);
   t.match(found.stdout, /state of m3 differs from that of the majority \(kinds of records: t\)/);
-  await waitFor('the metric', async () => /^quorate_state_diverged 1$/m.test(await getMetrics()));
+  const diverged = /^quorate_alerts\{code="stateDiverged",subject="m3".* 1$/m;
+  await waitFor('the metric', async () => diverged.test(await getMetrics()));
 
   // A restart without the bug does not repair m3, which refuses to serve.
   await stop(faulty);
   await runCommands(t, cluster, third, [manager]);
-  t.match(await getMetrics(), /^quorate_state_diverged 1$/m, 'also after a restart');
+  t.match(await getMetrics(), diverged, 'also after a restart');
   t.equal((await cluster.fetch(`${third.address}/readyz`)).status, 503);
   t.equal((await cluster.fetch(`${third.address}/v1/tasks/odd?consistency=stale`)).status, 503);
   t.match((await cluster.cli('status')).stdout, /m3 .* diverged .*alerts.md#statediverged/s);
@@ -199,7 +200,7 @@ t.test('a manager has diverged', async (t) => {
   t.match(joined?.stdout, /its old data is in/, joined?.stderr ?? '');
   await untilConsistent();
   t.equal((await cluster.cli(...verifyAgain)).code, 0);
-  t.match(await getMetrics(), /^quorate_state_diverged 0$/m);
+  t.notMatch(await getMetrics(), diverged);
   const repaired = await cluster.fetch(`${third.address}/v1/tasks/odd?consistency=stale`);
   t.match(await repaired.json(), { priority: 77 });
 });

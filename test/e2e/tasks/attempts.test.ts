@@ -75,8 +75,8 @@ t.test('attempts on real processes', async (t) => {
     await waitFor('the node to be degraded', probeDegraded);
     t.match((await cluster.cli('status')).stdout, /Node broken is degraded for handler work/);
     t.match(JSON.stringify((await client.cluster.getOverview()).alerts), /Node broken is degraded/);
-    t.same((await metrics()).match(/^quorate_node_degraded.*/gm), [
-      'quorate_node_degraded{node="broken"} 1',
+    t.same((await metrics()).match(/^quorate_alerts\{code="nodeDegraded".*/gm), [
+      'quorate_alerts{code="nodeDegraded",subject="broken",severity="critical",notify="true"} 1',
     ]);
 
     // This file makes `broken` work again.
@@ -115,7 +115,7 @@ t.test('attempts on real processes', async (t) => {
     await client.submit('deaf', { gate }, { ...options, id: 'stuck' });
     await waitFor('it to be stuck', async () => (await client.getTask('stuck')).stuckAt > 0);
     await t.rejects(client.submit('deaf', { gate }, options), { code: 'uniqueConflict' });
-    t.match(await metrics(), /^quorate_tasks_stuck 1$/m);
+    t.match(await metrics(), /^quorate_alerts\{code="taskStuck".* 1$/m);
     t.match(await cluster.cli('nodes', 'drain', 'plain', '--wait', '--deadline', '1ms'), {
       code: 1,
       stderr: /1 task left.*drainIncomplete.*cancel --force stuck/s,

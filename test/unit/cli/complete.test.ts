@@ -42,6 +42,8 @@ t.test('the words depend on what stands before the cursor', async (t) => {
     "submit --constraint 'zone in a,b' --pul": ['--pull', '--pull-timeout'],
     'submit -- ls --pul': [':files'],
     'run ls --pul': [':files'],
+    'manager --heart': [],
+    'agent --worker-heart': [],
     'nonsense ': [],
   };
 

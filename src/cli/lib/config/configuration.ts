@@ -18,9 +18,13 @@ export interface Setting {
   readonly key: string;
 }
 
+/** The heading of the flags for limits and times. They are settings even if the help hides them. */
+export const TUNING_GROUP = 'Tuning:';
+
 export const listSettings = (command: Command): Setting[] =>
   command.options
-    .filter(({ hidden, long }) => !hidden && long !== '--config' && long !== '--help-all')
+    .filter(({ hidden, helpGroupHeading }) => !hidden || helpGroupHeading === TUNING_GROUP)
+    .filter(({ long }) => long !== '--config' && long !== '--help-all')
     .map((option) => ({
       option,
       flag: option.long as string,

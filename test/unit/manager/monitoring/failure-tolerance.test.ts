@@ -22,9 +22,10 @@ t.test('five managers lose their tolerance one by one, and regain it', async (t)
 
   sim.crash(first);
   t.same(await read(), [1, undefined]);
+  t.notMatch((await cluster.call('getAlerts')).alerts[0]?.text, /No further manager/);
 
   sim.crash(second);
-  t.match(await read(), [0, /^3 of 5 .* will stop the cluster. .* m\d and m\d\.$/]);
+  t.same(await read(), [0, undefined], 'managerSilent takes the place of the warning');
   t.match((await cluster.call('getAlerts')).alerts[0]?.text, /unreachable.*No further manager/);
 
   await sim.wait(sim.boot(first));
@@ -43,7 +44,7 @@ t.test('a manager whose disk hangs does not count', async (t) => {
 
   await sim.wait(sim.submit(sim.leader));
   await sim.elapse(10_000);
-  t.match(await read(), [0, /^2 of 3/]);
+  t.match(await read(), [0, /^2 of 3 .* will stop the cluster. Bring back or replace m\d\.$/]);
 });
 
 t.test('a failover is an event, but the first election is not', async (t) => {

@@ -238,8 +238,7 @@ t.test('all alerts are in one list, worst first, also without a leader', async (
     'warn queueLate late',
     'warn tasksFailed null',
   ];
-  const ofTolerance = `warn noFailureTolerance ${silent.config.name}`;
-  t.same(await list(), [ofManager, ...ofState.toSpliced(1, 0, ofTolerance)]);
+  t.same(await list(), [ofManager, ...ofState]);
   t.same((await overview()).alerts, (await call(leader, 'getAlerts', {})).alerts);
   t.same(await list(leader, team('other')), [ofManager]);
 

@@ -1,4 +1,5 @@
 import t from '../../../exact-tap.js';
+import type { VirtualManager } from '../helpers.js';
 import { NotifyingCluster } from './receivers.js';
 
 t.setTimeout(600_000);
@@ -300,6 +301,23 @@ t.test('a channel chooses its codes, and only a new receiver is told again', asy
   await cluster.add('ops', { url: 'https://example.com/other' });
   await cluster.elapse(20);
   t.same(cluster.headings('other'), [['PROBLEM: node w1']]);
+});
+
+t.test('a silent manager does not resolve a lack of failure tolerance', async (t) => {
+  const cluster = await NotifyingCluster.open(3);
+  await cluster.add('more', { include: ['noFailureTolerance'] });
+
+  const learner = cluster.sim.followers[0] as VirtualManager;
+  await cluster.services.call('demoteManager', { params: { id: learner.config.name } });
+  await cluster.elapse(100);
+  t.same(cluster.headings('more'), [['WARNING: noFailureTolerance']]);
+
+  cluster.sim.crash(learner);
+  await cluster.elapse(420);
+  const silent = [`PROBLEM: managerSilent ${learner.config.name}`];
+  t.same(cluster.headings('more').slice(1), [silent]);
+  t.same(cluster.headings(), [silent], 'a channel gets this alert by default');
+  t.match(cluster.to('ops')[0]?.body, /No further manager may fail/);
 });
 
 t.test('an idle cluster commits nothing for its channels', async (t) => {

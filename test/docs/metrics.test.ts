@@ -1,6 +1,9 @@
 /** Generates the reference of metrics, and compares it with the committed page. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { Registry } from 'prom-client';
 import t from '../exact-tap.js';
+import { packageRoot } from '../support/package-root.js';
 import { InProcessCluster } from '../unit/manager/in-process.js';
 import { setUp } from '../unit/worker/helpers.js';
 import { checkPage, formatTable } from './generated.js';
@@ -9,7 +12,14 @@ t.setTimeout(120_000);
 
 const INTRO = `# Metric reference
 
-Managers and workers also export prom-client's standard process and Node.js metrics. [metrics.md](../operations/metrics.md) explains how to scrape them.`;
+Managers and workers also export prom-client's standard process and Node.js metrics. [metrics.md](../operations/metrics.md) explains how to scrape them. The tables have the [stable](../stability.md) metrics, which our Prometheus rules and our Grafana dashboard use. The internal metrics are only named here, and the output of \`/metrics\` describes them.`;
+
+const RULES_AND_DASHBOARD = ['deploy/prometheus/quorate.rules.yml', 'deploy/grafana/quorate.json']
+  .map((path) => readFileSync(join(packageRoot(), path), 'utf8'))
+  .join('\n');
+
+const isStable = ({ name }: Definition): boolean =>
+  new RegExp(`\\b${name}(_bucket|_sum|_count)?\\b`).test(RULES_AND_DASHBOARD);
 
 type Definition = { name: string; type: string; help: string; labelNames: string[] };
 
@@ -24,11 +34,15 @@ async function describeMetrics(address: string): Promise<string> {
   await (await fetch(`${address}/metrics`)).text();
   Registry.prototype.metrics = metrics;
 
-  const rows = definitions
-    .filter(({ name }) => name.startsWith('quorate_'))
+  const ours = definitions.filter(({ name }) => name.startsWith('quorate_'));
+  if (ours.length === 0) throw new Error(`${address} serves no metrics`);
+
+  const rows = ours
+    .filter(isStable)
     .map(({ name, type, labelNames, help }) => [`\`${name}\``, type, labelNames.join(', '), help]);
-  if (rows.length === 0) throw new Error(`${address} serves no metrics`);
-  return formatTable(['metric', 'type', 'labels', 'meaning'], rows.sort());
+  const internalNames = ours.filter((each) => !isStable(each)).map(({ name }) => `\`${name}\``);
+  const table = formatTable(['metric', 'type', 'labels', 'meaning'], rows.sort());
+  return `${table}\n\nThe internal metrics are ${internalNames.sort().join(', ')}.`;
 }
 
 t.test(

@@ -1,4 +1,8 @@
-/** Renders docs/reference/sdk-reference.md from the declaration files that applications compile against. */
+/**
+ * Renders docs/reference/sdk-reference.md from the declaration files that applications compile
+ * against. Classes, functions and options get a whole entry, and a type that a call returns gets one
+ * line. All other types are left to the reader's editor, but they need their docstrings too.
+ */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import type { Node } from 'typescript/ast';
@@ -17,9 +21,28 @@ const SCHEMAS = createOpenApi('').components.schemas;
 const ENTRIES = ['client', 'worker', 'agent', 'opentelemetry', 'testing'];
 const INTRODUCTION = [
   '# SDK reference',
-  'Every export of the package, from its type declarations. [handlers.md](../guides/handlers.md), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate` exports everything of `quorate/client` and `quorate/worker`. `quorate/raft` has [its own page](../../raft/README.md).',
+  'Every class, function and option of the package, from its type declarations. The types that calls return are listed under [Results](#results), and your editor shows all other types. The methods that administer a cluster, such as those of `client.tokens`, only have a summary here, so read their details and errors in your editor. [handlers.md](../guides/handlers.md), [sdk.md](../guides/sdk.md) and [testing.md](../guides/testing.md) explain how to use them. `quorate` exports everything of `quorate/client` and `quorate/worker`. `quorate/raft` has [its own page](../../raft/README.md).',
   "`ResponseOf<'pause'>` and `QueryOf<'pause'>` are the response and the query of that operation in [openapi.json](../openapi.json). `WithDates` allows a `Date` for each point in time. [tasks.md](../guides/tasks.md) explains the options of a task, [queues.md](../guides/queues.md) those of a queue, and [schedules.md](../guides/schedules.md) those of a schedule.",
 ];
+
+const RESULTS_INTRODUCTION =
+  'These are the fields of the objects that calls return. Your editor shows the type of each field, and so does the schema with the same name in [openapi.json](../openapi.json), if there is one.';
+
+/** The types that describe what a caller passes in, or what a handler is given. */
+const OPTIONS_NAME = /(Options|Filter|Definition|Policy|Context|Update)$/;
+/** These types have other names, but a user calls their methods or sets their fields. */
+const OTHER_ENTRIES = ['Agent', 'CheckedHandler', 'List', 'Manifest', 'WorkerEvents'];
+
+/**
+ * The methods of these classes do what a command does, and the guides explain those commands. So
+ * the page shows only the first sentence of each method's docstring.
+ */
+const ADMINISTRATION =
+  /^(Applications|Backups|Ca|Channels|Cluster|Managers|Nodes|Secrets|Services|Tokens|Volumes)Api$/;
+const getFirstSentence = (text: string): string => text.replace(/(?<=\.) .*/, '');
+
+const hasEntry = (symbol: TsSymbol): boolean =>
+  isValue(symbol) || OPTIONS_NAME.test(symbol.name) || OTHER_ENTRIES.includes(symbol.name);
 
 /** `directory` is for a temporary file. `undocumented` has what lacks a docstring, as FILE: CODE. */
 export function renderSdkReference(directory: string): { page: string; undocumented: string[] } {
@@ -53,13 +76,17 @@ export function renderSdkReference(directory: string): { page: string; undocumen
         .sort((a, b) => Number(isValue(b)) - Number(isValue(a)) || (a.name < b.name ? -1 : 1));
       const own = all.filter((symbol) => !seen.has(symbol));
       for (const symbol of own) seen.add(symbol);
-      return [
-        `## quorate/${ENTRIES[index]}`,
-        all.map(({ name }) => `[${name}](#${name.toLowerCase()})`).join(', '),
-        ...own.flatMap((symbol) => renderExport(checker, symbol, describe)),
-      ];
+
+      const entries = own.flatMap((symbol) => {
+        const blocks = renderExport(checker, symbol, describe);
+        return hasEntry(symbol) ? blocks : [];
+      });
+      return [`## quorate/${ENTRIES[index]}`, ...entries];
     });
-    return { page: [...INTRODUCTION, ...sections].join('\n\n'), undocumented: [...undocumented] };
+
+    const results = renderResults(checker, [...seen], sections.join('\n'));
+    const blocks = [...INTRODUCTION, ...sections, '## Results', RESULTS_INTRODUCTION, results];
+    return { page: blocks.join('\n\n'), undocumented: [...undocumented] };
   } finally {
     api.close();
   }
@@ -70,6 +97,44 @@ const declarationsOf = (symbol: TsSymbol): Node[] =>
   symbol.declarations.flatMap((handle) => handle.resolve() ?? []);
 /** Leaves out what an error inherits from the standard library. */
 const isOurs = (node: Node): boolean => !node.getSourceFile().fileName.includes('/lib/lib.');
+
+const MIN_BASE_FIELDS = 10;
+
+/** One line for each type that has no entry, and that a signature in `entries` returns. */
+function renderResults(checker: Checker, symbols: readonly TsSymbol[], entries: string): string {
+  const isReturned = ({ name }: TsSymbol): boolean =>
+    new RegExp(`\\): (\\w+<)*${name}\\b`).test(entries);
+  const listFields = (symbol: TsSymbol): string[] => {
+    const type = checker.getDeclaredTypeOfSymbol(symbol);
+    const variants = type.isUnionType() ? type.getTypes() : [type];
+    const fields = variants.flatMap((variant) => checker.getPropertiesOfType(variant));
+    return [...new Set(fields.map(({ name }) => `\`${name}\``))].sort();
+  };
+
+  const lines = new Map<string, string[]>();
+  for (const symbol of symbols)
+    if (!hasEntry(symbol) && isReturned(symbol)) lines.set(symbol.name, listFields(symbol));
+
+  // A type that only adds fields to a long type, as RetriedTask does to TaskView, refers to it.
+  const findBase = (fields: readonly string[]) =>
+    [...lines].find(
+      ([, base]) =>
+        base.length >= MIN_BASE_FIELDS &&
+        base.length < fields.length &&
+        base.every((each) => fields.includes(each)),
+    );
+
+  return [...lines]
+    .filter(([, fields]) => fields.length > 0)
+    .map(([name, fields]) => {
+      const [baseName, baseFields = []] = findBase(fields) ?? [];
+      const added = fields.filter((each) => !baseFields.includes(each));
+      const prefix = baseName === undefined ? '' : `the fields of ${baseName}, and `;
+      return `- **${name}**: ${prefix}${added.join(', ')}`;
+    })
+    .sort()
+    .join('\n');
+}
 
 function renderExport(
   checker: Checker,
@@ -90,13 +155,26 @@ function renderExport(
     return [...head, ...renderAlias(checker, symbol, text, members)];
 
   const { members: own } = declaration as Node & { readonly members: readonly Node[] };
-  const nodes = new Set([...own, ...members.flatMap(declarationsOf).filter(isOurs)]);
-  const items = [...nodes]
+  const signature = text.slice(0, text.search(/ \{\n/));
+  // The entry of the base type already has the inherited members.
+  const extendsEntry = / extends (QuorateError|NonRetryableError|StepContext)$/.test(signature);
+  const inherited = extendsEntry ? [] : members.flatMap(declarationsOf).filter(isOurs);
+  const items = [...new Set([...own, ...inherited])]
     .filter((node) => !/^(#private|private |protected |constructor\(caller)/.test(node.getText()))
-    .map(
-      (node) => `- ${[renderMember(checker, node), describe(node)].filter(Boolean).join('<br>')}`,
-    );
-  return [...head, toCode(text.slice(0, text.search(/ \{\n/))), items.join('\n')];
+    .map((node) => {
+      const comment = describe(node);
+      const shown = ADMINISTRATION.test(symbol.name) ? getFirstSentence(comment) : comment;
+      return `- ${[renderMember(checker, node), shown].filter(Boolean).join('<br>')}`;
+    });
+  // Only the client creates the subclasses of QuorateError.
+  const isClientError = signature.endsWith(' extends QuorateError');
+  const shown = items
+    .filter((item) => !(isClientError && item.startsWith('- `constructor(')))
+    .filter((item) => !item.includes("<br>For Quorate's own use:"));
+
+  // The declaration is shown only if it leads to members that this entry does not list.
+  const hasBase = extendsEntry || signature.endsWith(' extends Error');
+  return [...head, ...(hasBase ? [toCode(signature)] : []), shown.join('\n')];
 }
 
 /** If a member's type is computed from a constant, the member is shown with the result. */
@@ -117,6 +195,22 @@ const WHOLE_TYPE = 1 | (1 << 28);
 /** The flag InTypeAlias, without which a type is printed as its own name. */
 const INSIDE_ALIAS = 1 << 23;
 const MAX_FIELD_TYPE_LENGTH = 160;
+/** The guides, or the entry TaskFilter, have the values of these types' fields. */
+const DESCRIBED_ELSEWHERE = [
+  'BulkFilter',
+  'FailureFilter',
+  'Manifest',
+  'PurgeFilter',
+  'QueueOptions',
+  'ServiceDefinition',
+];
+/** Matches a union of more strings than anybody reads, such as the codes of all alerts. */
+const MANY_STRINGS = /\('\w+'( \| '\w+'){20,}\)/g;
+const TASK_OPTIONS = new Set(
+  Object.keys(
+    (SCHEMAS as Record<string, { properties?: object }>)['TaskRequest']?.properties ?? {},
+  ),
+);
 
 /** Shows the values of a union of strings, and the fields of an object, instead of how they are computed. */
 function renderAlias(
@@ -143,13 +237,28 @@ function renderAlias(
       ? source
       : [toCode(checker.typeToString(type, undefined, WHOLE_TYPE | INSIDE_ALIAS))];
 
-  const fields = members.map((member) => {
+  if (DESCRIBED_ELSEWHERE.includes(symbol.name)) {
+    const names = members.map(({ name }) => `\`${name}\``).sort();
+    return [`Its fields are ${names.join(', ')}.`];
+  }
+
+  // The list of the fields says more than the way in which the type is put together.
+  const blocks: string[] = [];
+  const taskOptions = members.filter(({ name }) => TASK_OPTIONS.has(name));
+  const isLikeTask = taskOptions.length > TASK_OPTIONS.size / 2;
+  if (isLikeTask) {
+    const names = taskOptions.map(({ name }) => `\`${name}\``).sort();
+    blocks.push(`It has these [options of a task](task-options.md): ${names.join(', ')}.`);
+  }
+
+  const ownMembers = members.filter((member) => !isLikeTask || !taskOptions.includes(member));
+  const fields = ownMembers.map((member) => {
     const own = checker.getTypeOfSymbol(member);
     const whole = own === undefined ? 'unknown' : checker.typeToString(own, undefined, WHOLE_TYPE);
     const shown = shorten(whole.replace(/ \| undefined\b/g, '').replaceAll('readonly ', ''));
     return `- ${toCode(`${member.name}${member.flags & SymbolFlags.Optional ? '?' : ''}: ${shown}`)}`;
   });
-  return [...source, fields.sort().join('\n')];
+  return [...blocks, fields.sort().join('\n')].filter(Boolean);
 }
 
 /** Replaces nested objects by `object`, the innermost first, until the type is short enough to read. */
@@ -159,6 +268,7 @@ function shorten(type: string): string {
   const isReadable = type.length <= MAX_FIELD_TYPE_LENGTH && !/\b(Values|Inputs)</.test(type);
   if (!isReadable && shorter !== type) return shorten(shorter);
   return type
+    .replace(MANY_STRINGS, 'string')
     .replace(/\b(Values|Inputs)<object>/g, 'object')
     .replaceAll('MapOf<', 'Record<string, ');
 }
@@ -169,6 +279,7 @@ const toCode = (text: string): string =>
     .replace(/\/\*\*.*?\*\//gs, '')
     .replace(/\b(export|declare|readonly(?= [\w$]+\??:)) |import\(.*?\)\./g, '')
     .replace(/\s+/g, ' ')
+    .replace(/(\?: [^;?]*?) \| undefined(?=;| \}|$)/g, '$1')
     .replace(/;( \}|$)/g, '$1')}\``;
 
 const commentOf = (node: Node): string =>

@@ -4,6 +4,7 @@ import type { IncomingMessage } from 'node:http';
 import { get } from 'node:https';
 import { join } from 'node:path';
 import t, { type Test } from '../../exact-tap.js';
+import { NEEDS_LINUX } from '../../linux.js';
 import { freePort } from '../../unit/manager/process-helpers.js';
 import { type CliCall, cli, startCli, temporary, waitFor } from '../cluster.js';
 
@@ -137,4 +138,13 @@ t.test('an address that the machine has lost is blamed on --listen', async (t) =
   t.match(await cli(t, [...args, await takeAddress(), '--listen-peer', '192.0.2.1:7201']), {
     stderr: /change --listen-peer$/m,
   });
+});
+
+t.test('a manager has enough threads for many lookups that hang', NEEDS_LINUX, async (t) => {
+  const dataDir = temporary(t);
+  await cli(t, ['init', '--data-dir', dataDir]);
+  const ports = ['--listen', await takeAddress(), '--listen-peer', await takeAddress()];
+  const manager = await start(t, ['manager', '--data-dir', dataDir, ...ports]);
+
+  t.ok(readdirSync(`/proc/${manager.process.pid}/task`).length > 64);
 });

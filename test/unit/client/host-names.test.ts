@@ -1,5 +1,6 @@
 /** The lookups of host names, with a name server that answers when the test tells it to. */
-import type { LookupAddress } from 'node:dns';
+import dns, { type LookupAddress } from 'node:dns';
+import { createHttpTransport } from '../../../src/client/http-call.js';
 import { HostNames } from '../../../src/shared/host-names.js';
 import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
@@ -85,6 +86,27 @@ t.test('"no such name" erases the last answer', async (t) => {
     await fail(code);
     t.equal(attempt.result, code);
   }
+});
+
+t.test('the time for connecting begins after a slow lookup', async (t) => {
+  const { address } = await listen(t, (_request, response) => sendJson(response, 200, {}));
+  const { lookup } = dns;
+  t.teardown(() => void Object.assign(dns, { lookup }));
+  const asked = new Promise<(error: null, addresses: LookupAddress[]) => void>((resolve) => {
+    Object.assign(dns, { lookup: (_host: string, _options: object, done: never) => resolve(done) });
+  });
+
+  const clock = new ManualClock();
+  const transport = createHttpTransport({ clock });
+  t.teardown(() => transport.close());
+  const url = address.replace('127.0.0.1', 'slow.test');
+  const input = { params: {}, query: {}, body: null };
+  const result = transport.call(url, 'getSettings', input, { timeoutMs: PATIENCE_MS });
+
+  const answer = await asked;
+  await clock.advance(3300);
+  answer(null, [{ address: '127.0.0.1', family: 4 }]);
+  t.match(await result, { kind: 'ok' });
 });
 
 t.test('a forwarded call that gets noLeader leaves no connection to be used again', async (t) => {

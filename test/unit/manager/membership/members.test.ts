@@ -12,6 +12,7 @@ import type { Configuration, TargetMembership } from '../../../../raft/entry.js'
 import { type LogIndex, type ServerId, serverId } from '../../../../raft/ids.js';
 import type { RaftStatus } from '../../../../raft/index.js';
 import { plainConfiguration } from '../../../../raft/membership.js';
+import { startDiscovery } from '../../../../src/manager/bootstrap/discovery.js';
 import {
   type AddressBook,
   encodeAddressBook,
@@ -469,4 +470,42 @@ t.test('the leader logs once that it refuses the new address of a manager', asyn
   }
   t.equal(logger.lines.length, 1);
   t.match(logger.lines[0], { level: 'warn', message: /manager m2 cannot be recorded: m3 already/ });
+});
+
+t.test('two managers that have swapped their addresses are found without any hint', async (t) => {
+  const text = encodeAddressBook(book([entry(1), entry(2), entry(3)]));
+  const members = new Members({ index: 1 as LogIndex, text }, () => {});
+  const getManager = async (address: string) => ({
+    kind: 'ok',
+    response: {
+      ...request(new URL(address).hostname),
+      clusterId: 'ours',
+      serverId: address === entry(2).api ? 3 : 2,
+    },
+  });
+
+  const clock = new ManualClock();
+  const stop = startDiscovery({
+    hints: [],
+    ownAddress: entry(1).api,
+    clusterId: 'ours',
+    members,
+    silentMs: (id) => (id === serverId(1) ? 0 : 5000),
+    transport: { call: getManager } as never,
+    clock,
+  });
+  await clock.advance(1500);
+  stop();
+
+  const addresses = ids(2, 3).map((id) => members.getAddresses(id)?.peer);
+  t.same(addresses, ['m3:7201', 'm2:7201']);
+});
+
+t.test('a new disk keeps the address that its manager has taken from a dead manager', async (t) => {
+  const ofM3 = { peer: 'm3:7201', api: 'http://m3:7101' };
+  const managers = [entry(1), entry(2, ofM3), entry(3), entry(4), entry(5)];
+  const current = configuration([1, 2, 3, 4, 5], book(managers));
+
+  const fresh = request('m2', { key: 'new disk', ...ofM3 });
+  t.match(join(fresh, REPLACE_AFTER_MS)(current, health({ away: [2, 3] })), { code: 'target' });
 });

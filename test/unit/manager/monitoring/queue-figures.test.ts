@@ -519,3 +519,20 @@ slow.test('a list of many groups lets other work run, and finds the one at the e
   t.match(found, { total: 100_000, groups: [{ name: 'g99999', backlog: 2 }] });
   t.ok(pauses >= 30, `it paused ${pauses} times`);
 });
+
+t.test('a cluster without a worker raises noNodeReady only for a task that is due', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 1 });
+  const hasAlert = async (): Promise<boolean> => {
+    const { alerts } = await sim.wait(sim.call(sim.leader, 'getAlerts', {}));
+    return alerts.some(({ code }) => code === 'noNodeReady');
+  };
+
+  await sim.wait(sim.call(sim.leader, 'pause', { body: { queue: 'held' } }));
+  await sim.wait(sim.submit(sim.leader, { id: 'paused', queue: 'held' }));
+  await sim.wait(sim.submit(sim.leader, { id: 'delayed', delay: 60_000 }));
+  await sim.elapse(50_000);
+  t.notOk(await hasAlert());
+
+  await sim.elapse(20_000);
+  t.ok(await hasAlert());
+});

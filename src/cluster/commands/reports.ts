@@ -28,6 +28,7 @@ import type { AttemptOutcome, AttemptResult, Progress, Task } from '../../model/
 import type { VolumeRef } from '../../model/volume.js';
 import { ENDING_CODES } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
+import { isUnprovenFor } from '../queries/probation.js';
 import { changeTask } from '../state/change-task.js';
 import { findFinished } from '../state/finished.js';
 import type { ApplyContext, NodeEntry, TaskEntry } from '../state/state.js';
@@ -154,7 +155,8 @@ function applyToCurrent(
       else if (item.instance !== undefined) reportInstance(context, task, item.instance);
       break;
     case 'succeeded':
-      recordSuccess(context, task, node);
+      // The breaker does not see an unproven worker's failures, so it must not see its successes.
+      if (!isUnprovenFor(context.state, task, node)) recordSuccess(context, task, node);
       judgeEndedRun(context, task, node);
       endAttempt(context, task, 'succeeded', null, item.result, { ranMs: item.ranMs });
       break;

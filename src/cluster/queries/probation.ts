@@ -116,17 +116,20 @@ export const isRetry = (task: PlannedTask): boolean => findFailedRun(task) !== u
 const hasOneAttempt = ({ options }: PlannedTask): boolean => options.maxAttempts === 1;
 
 /** Whether the task's latest failure was on an old worker, or on a worker outside any rollout. */
-function hasFailedOnOld(state: ClusterState, task: PlannedTask): boolean {
+function hasFailedOnOld(state: ClusterState, { startedAt }: Probation, task: PlannedTask): boolean {
   const run = findFailedRun(task);
-  const node = run && run.outcome !== 'lost' && state.nodes.get(run.nodeId);
-  // An instance that has ended may have belonged to a version that was abandoned.
-  if (!node || (node.instance && !findInstanceOf(state, node))) return false;
+  if (run === undefined || run.outcome === 'lost') return false;
+
+  // Before this probation, an instance that has ended may have belonged to an abandoned version.
+  const node = state.nodes.get(run.nodeId);
+  if (!node || (node.instance && !findInstanceOf(state, node))) return run.assignedAt > startedAt;
   return (findRolloutWorker(state, task, node)?.role ?? 'old') === 'old';
 }
 
 /** Whether a task that has failed gets its next try on a new version that has yet to pass. */
-const isRetriedOnNew = (state: ClusterState, tally: Tally, task: PlannedTask): boolean =>
-  isOldBroken(tally) || (!hasFailedOnNew(tally) && hasFailedOnOld(state, task));
+const isRetriedOnNew = (state: ClusterState, worker: RolloutWorker, task: PlannedTask): boolean =>
+  isOldBroken(worker.tally) ||
+  (!hasFailedOnNew(worker.tally) && hasFailedOnOld(state, worker.probation, task));
 
 /**
  * Whether the task goes to this node first, if the node has room and does not exclude the task.
@@ -142,9 +145,9 @@ export function isPreferredInRollout(
   const worker = findRolloutWorker(state, task, node);
   if (worker === null || findCurrentProbation(worker.service) === null) return false;
 
-  const { role, tally } = worker;
-  if (hasPassed(tally)) return role === 'new' && hasFailedOnOld(state, task);
-  if (isRetry(task)) return role === (isRetriedOnNew(state, tally, task) ? 'new' : 'old');
+  const { role, probation, tally } = worker;
+  if (hasPassed(tally)) return role === 'new' && hasFailedOnOld(state, probation, task);
+  if (isRetry(task)) return role === (isRetriedOnNew(state, worker, task) ? 'new' : 'old');
   if (hasOneAttempt(task)) return role === 'new' && isOldBroken(tally);
 
   // Strict turns would give the new version all the bad inputs, if those come at regular intervals.
@@ -199,10 +202,11 @@ export function findRolloutExclusion(
 /** Why the task would stay off an unproven worker, if an old worker could run the task instead. */
 function findProbationExclusion(
   state: ClusterState,
-  { service, role, probation, tally }: RolloutWorker,
+  worker: RolloutWorker,
   task: PlannedTask,
   hasPlannedStart: boolean,
 ): RolloutExclusion | null {
+  const { service, role, probation, tally } = worker;
   if (role !== 'new') {
     const isAtRisk = isRetry(task) || hasOneAttempt(task) || hasFailedOnNew(tally);
     return role === 'abandoned' && isAtRisk ? { cause: 'abandoned' } : null;
@@ -212,7 +216,7 @@ function findProbationExclusion(
     const until = Math.max(probation.startedAt + getWarmUpMs(service), getLatestWaitEnd(probation));
     if (state.nowMs < until) return { cause: 'oneAttempt', until };
   }
-  if (isRetry(task)) return isRetriedOnNew(state, tally, task) ? null : { cause: 'retry' };
+  if (isRetry(task)) return isRetriedOnNew(state, worker, task) ? null : { cause: 'retry' };
 
   if (!isLimited(tally, state.nowMs)) return null;
   const waitEndsAt = getWaitEnd(tally);

@@ -34,9 +34,8 @@ export function describeProbation(
     const describe = (isWoken: boolean): HandlerProbationView =>
       describeTally(service, getTally(probation, { handler, isWoken }), nowMs, scope);
     const [fresh, woken] = [describe(false), describe(true)];
-    return HANDLER_STATES.indexOf(woken.state) < HANDLER_STATES.indexOf(fresh.state)
-      ? woken
-      : fresh;
+    const isWokenWorse = HANDLER_STATES.indexOf(woken.state) < HANDLER_STATES.indexOf(fresh.state);
+    return isWokenWorse ? woken : fresh;
   };
 
   const offered = listVersionHandlers(state, { ...service, version });

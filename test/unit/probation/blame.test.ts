@@ -75,6 +75,22 @@ t.test('the breaker gets the failures that probation does not put down to a vers
   t.equal(isBlamed(rollout, 'new'), true);
 });
 
+t.test('the successes of an unproven worker do not degrade an old worker', async (t) => {
+  const degradesOld = (rollout: Rollout): boolean => {
+    const listRates = () => rollout.getNode('old').failureRates;
+    times(30, () => {
+      const pauseEndsAt = Math.max(rollout.nowMs, ...listRates().map((rate) => rate.pausedUntil));
+      rollout.wait(pauseEndsAt - rollout.nowMs + 1).fail(rollout.start('old'));
+      times(2, () => rollout.wait(1).succeed(rollout.start('new')));
+    });
+    return listRates().some(({ isDegraded }) => isDegraded);
+  };
+
+  // After the abort, no success can pass the handler.
+  t.equal(degradesOld(Rollout.begin().abort()), false);
+  t.equal(degradesOld(Rollout.begin().pass().abort()), true);
+});
+
 t.test('a task with one attempt survives a schema, because its code has not run', async (t) => {
   const rollout = Rollout.begin().wait(30_000);
   const id = rollout.start('new', ONCE);

@@ -319,6 +319,14 @@ t.test('rule 5: so does a retry after a failure on a version that has ended', as
   t.equal(rollout.route(id, 'third'), 'retry');
 });
 
+t.test('rule 5: a retry goes to the new version although its old worker has ended', async (t) => {
+  const rollout = Rollout.begin().startWorker('second old', { version: 1 });
+  const id = rollout.wait(1).submitFailed(['second old']);
+  rollout.stopInstance('second old').endInstance('second old');
+  t.equal(rollout.route(id), 'preferred');
+  t.equal(rollout.removeNode('second old').route(id), 'preferred');
+});
+
 t.test('rule 5: a failing step moves in the same direction as a retry', async (t) => {
   const rollout = Rollout.begin();
   const [onOld, onNew] = [rollout.start('old'), rollout.start('new')];

@@ -88,6 +88,13 @@ t.test(
   },
 );
 
+t.test('that is also true of a handler that has passed its probation', async (t) => {
+  const rollout = Rollout.begin(SHOP).pass().stopInstance('old').endInstance('old');
+  rollout.complete().rollBack().startWorker('restored', { slots: 1 }).start('restored');
+  rollout.submit();
+  t.same(rollout.place(), []);
+});
+
 t.test('a worker that names no instance may belong to the restored version', async (t) => {
   const rollout = rollBackMailer().startInstance('restored');
   t.equal(rollout.routeNew(), 'open');

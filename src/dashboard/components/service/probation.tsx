@@ -1,10 +1,8 @@
 import { HANDLER_STATE_TEXTS } from '../../../model/probation.js';
 import { describeResults, NOTHING_COMPARED } from '../../../protocol/probation-text.js';
-import type { ProbationView } from '../../../protocol/schemas/probation.js';
+import type { HandlerProbationView, ProbationView } from '../../../protocol/schemas/probation.js';
 import { Section, State, TaskLink } from '../common.js';
 import { type Column, Table } from '../table.js';
-
-type Row = ProbationView['handlers'][number];
 
 /** The classes of states.css. */
 const TONES = {
@@ -14,9 +12,9 @@ const TONES = {
   untried: 'idle',
   working: 'good',
   passed: 'good',
-} satisfies Record<Row['state'], string>;
+} satisfies Record<HandlerProbationView['state'], string>;
 
-const COLUMNS: Column<Row>[] = [
+const COLUMNS: Column<HandlerProbationView>[] = [
   { title: 'Handler', cellClass: 'id', cell: ({ handler }) => handler },
   {
     title: 'State',

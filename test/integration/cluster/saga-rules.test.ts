@@ -213,6 +213,30 @@ t.test('a cancelled task is retried unless its cancel stays and nothing has fail
 const listRetriedChildren = (cluster: RetryStory): string =>
   cluster.accepts(retry('a')).run('a').drain();
 
+t.test('a cancelled task is undone even if its replay fails with a stepMismatch', async (t) => {
+  const cluster = start().append('a', UNDOABLE).accepts(cancel('a'));
+  t.equal(failWith(cluster, 'a', 'stepMismatch').task('a').status.history?.undo?.phase, 'begun');
+});
+
+t.test('a cancel does not reach a task that is being undone', async (t) => {
+  const cluster = start().append('a', UNDOABLE).end('a', 'failed').run('a');
+  t.notOk(cluster.accepts(cancel('a')).task('a').status.cancelRequested);
+});
+
+t.test('the attempt that undoes a task does not use up one of its own', async (t) => {
+  const cluster = start({ maxAttempts: 2 }).append('a', UNDOABLE).end('a', 'failed').run('a');
+  cluster.report('a', 'failed', { error: 'no connection' });
+  t.equal(cluster.stateOf('a'), 'pending');
+});
+
+t.test("the retry of an undoing leaves the handler's errors and waits as they are", async (t) => {
+  const nap: Entry = { kind: 'sleep', name: 'nap', delay: MINUTE_MS };
+  const cluster = start().append('a', UNDOABLE, nap, failed('ship')).end('a', 'failed');
+  fail(cluster, 'a').accepts(retry('a'));
+
+  t.same([cluster.listWithdrawn('a'), cluster.state.histories.listWaits(A)], [[], []]);
+});
+
 t.test('a retry runs no child of a task whose undoing has begun', async (t) => {
   const cluster = start().append('a', UNDOABLE).append('a', ONE_CHILD).end('a', 'failed');
   t.equal(listRetriedChildren(fail(cluster, 'a')), '');

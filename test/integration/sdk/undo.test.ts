@@ -294,6 +294,53 @@ t.test('a bulk retry leaves out a task that was cancelled by force', async (t) =
   t.same(log, ['hold']);
 });
 
+t.test('a bulk retry continues a task whose error a deploy has repaired', async (t) => {
+  const { client, log, submit, work, stateAfter } = await startSaga(t);
+  let secondStep = 'hold';
+  await submit((_, context) => work(context, 'hold').then(() => work(context, secondStep)));
+  t.same(await stateAfter('1m'), ['failed', 'outstanding']);
+
+  secondStep = 'ship';
+  await client.retryTasks({ undo: 'outstanding' });
+  t.same(await stateAfter('1m'), ['succeeded', undefined]);
+  t.same(log, ['hold', 'ship']);
+});
+
+t.test('an undo that a deploy adds during the undoing keeps its place in the order', async (t) => {
+  const { client, log, broken, submit, work, undo, stateAfter } = await startSaga(t);
+  broken.add('hold');
+  await submit(async (_, context) => {
+    await work(context, 'hold');
+    await context.step('ship', refuse, broken.size > 0 ? {} : { undo: undo('ship') });
+  });
+  t.same(await stateAfter('1m'), ['failed', 'outstanding']);
+
+  broken.clear();
+  await client.retry('main');
+  t.same(await stateAfter('1m'), ['failed', 'done']);
+  t.same(log, ['hold', '-ship', '-hold']);
+});
+
+t.test('a shutdown between two undos leaves the second to the next worker', async (t) => {
+  const { cluster, client, log, deploy, work, stateAfter } = await startSaga(t);
+  const main = async (_: unknown, context: HandlerContext) => {
+    await work(context, 'hold');
+    await context.step('ship', refuse, { undo: () => cluster.sleep('3s') });
+  };
+  const worker = await deploy(main);
+  await client.submit('main', null, { id: 'main' });
+  await cluster.advance('1s');
+
+  const closed = worker.close({ timeout: 0 });
+  t.same(await stateAfter('1m'), ['pending', 'running']);
+  await closed;
+  t.same(log, ['hold']);
+
+  await deploy(main);
+  t.same(await stateAfter('1m'), ['failed', 'done']);
+  t.same(log, ['hold', '-hold']);
+});
+
 t.test('explain counts the attempts of an undoing like the task itself', async (t) => {
   const { cluster, client, submit } = await startSaga(t);
   const undo = () => cluster.sleep('1m');
@@ -475,6 +522,31 @@ t.test("retention keeps a child's outstanding undoing, and what its retry needs"
 
   await cluster.advance('30d');
   t.same([await listStates(), await client.listTasks({ kind: 'workflow' })], [[], []]);
+});
+
+t.test('an undo learns which children have succeeded even if they were deleted', async (t) => {
+  const { cluster, client, log, stateAfter } = await startFamily(t);
+  await client.cancel('main', { force: true });
+  await cluster.advance('1m');
+  const [children] = await client.listTasks({ kind: 'workflow' });
+  await client.deleteTask(children?.id ?? '');
+
+  await client.cancel('main');
+  t.same(await stateAfter('1m'), ['cancelled', 'done']);
+  t.same(log.at(-1), [[0, 'seat']]);
+});
+
+t.test('the undo of children that were refused gets an empty list', async (t) => {
+  const { client, log, submit, stateAfter } = await startSaga(t);
+  const children = [{ name: 'echo', maxAttempts: -1 }];
+  await submit((_, { runChildren }) =>
+    runChildren('parts', children, { undo: (succeeded) => log.push(succeeded) }),
+  );
+  t.same(await stateAfter('1m'), ['failed', 'outstanding']);
+
+  await client.cancel('main');
+  t.same(await stateAfter('1m'), ['cancelled', 'done']);
+  t.same(log, [[]]);
 });
 
 t.test('a parent cannot be retried beside a child that is undone', async (t) => {

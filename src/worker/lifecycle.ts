@@ -94,8 +94,11 @@ export class WorkerLifecycle {
     // A worker with the connection of a test leaves the process and the machine alone.
     const isRealWorker = options.connection === undefined;
 
+    if (isRealWorker) this.#hookProcess();
+    // The search for the identity can wait for a manager. Probes must get an answer meanwhile.
+    if (options.listenMetrics !== undefined) await this.#serveMetrics(options.listenMetrics);
+
     if (isRealWorker) {
-      this.#hookProcess();
       const stored = await loadIdentity(startup, parts.token, this.#identitySearch.signal);
       parts.identity = stored ?? parts.identity;
       if (this.#isStopping) return false;
@@ -103,7 +106,6 @@ export class WorkerLifecycle {
     }
 
     this.#openLogStore();
-    if (options.listenMetrics !== undefined) await this.#serveMetrics(options.listenMetrics);
     if (isRealWorker) {
       await addGpus(startup, parts.devices);
       await parts.claims.begin();

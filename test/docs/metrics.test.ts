@@ -12,13 +12,16 @@ t.setTimeout(120_000);
 
 const INTRO = `# Metric reference
 
-Managers and workers also export prom-client's standard process and Node.js metrics. [metrics.md](../operations/metrics.md) explains how to scrape them. The tables have the [stable](../stability.md) metrics, which our Prometheus rules and our Grafana dashboard use. The internal metrics are only named here, and the output of \`/metrics\` describes them.`;
+Managers and workers also export prom-client's standard process and Node.js metrics. [metrics.md](../operations/metrics.md) explains how to scrape them. The tables have the [stable](../stability.md) metrics. The internal metrics are only named here, and the output of \`/metrics\` describes them.`;
 
 const RULES_AND_DASHBOARD = ['deploy/prometheus/quorate.rules.yml', 'deploy/grafana/quorate.json']
   .map((path) => readFileSync(join(packageRoot(), path), 'utf8'))
   .join('\n');
 
+const AUTOSCALING_METRIC = 'quorate_queue_demand_tasks';
+
 const isStable = ({ name }: Definition): boolean =>
+  name === AUTOSCALING_METRIC ||
   new RegExp(`\\b${name}(_bucket|_sum|_count)?\\b`).test(RULES_AND_DASHBOARD);
 
 type Definition = { name: string; type: string; help: string; labelNames: string[] };

@@ -181,11 +181,11 @@ situation('a damaged manager reaches no peer', THREE, async (cluster, recording,
   await cluster.restart(follower);
   await cluster.submit(1, { delay: '1d' });
   await cluster.run(11);
-  recording.fires(SILENT, 'warning managerRepairing', 'ManagerLagging', NO_WORKER);
+  recording.fires(SILENT, 'warning managerRepairing', 'ManagerLagging');
 
   cluster.sim.network.heal();
   await cluster.run(1);
-  recording.fires(NO_WORKER);
+  recording.fires();
 });
 
 for (const [wrong, alerts] of [

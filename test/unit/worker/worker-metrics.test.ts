@@ -1,8 +1,13 @@
 /** The worker's own metrics and health endpoints. */
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { silentLogger } from '../../../src/shared/logger.js';
+import { Worker } from '../../../src/worker/worker.js';
+import { temporary } from '../../e2e/cluster.js';
 import t from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
+import { InProcessCluster } from '../manager/in-process.js';
+import { freePort, until } from '../manager/process-helpers.js';
 import { faultsOf, missingIn, promtool } from '../metrics/rules.js';
 import { handler, setUp } from './helpers.js';
 
@@ -77,6 +82,24 @@ t.test('a worker without a leader is healthy but not ready', async (t) => {
   t.equal((await fetch(`http://127.0.0.1:${worker.metricsPort}/healthz`)).status, 200);
   const response = await fetch(`http://127.0.0.1:${worker.metricsPort}/readyz`);
   t.match([response.status, await response.json()], [503, { code: 'notReady' }]);
+});
+
+t.test('a worker that waits to learn its cluster answers probes meanwhile', async (t) => {
+  const cluster = await InProcessCluster.open(t);
+  const options = { dataDir: temporary(t), logger: silentLogger, handlers: {} };
+  const first = cluster.closing(new Worker({ ...options, managers: [cluster.addressOf(1)] }));
+  await first.start();
+  await first.close();
+
+  const deadAddress = `127.0.0.1:${await freePort()}`;
+  const moved = cluster.closing(new Worker({ ...options, managers: [deadAddress], listenMetrics }));
+  moved.start().catch(() => {});
+  await until(() => moved.metricsPort !== null, 'the worker serves its metrics');
+
+  const ask = (path: string) => fetch(`http://127.0.0.1:${moved.metricsPort}${path}`);
+  t.equal((await ask('/healthz')).status, 200);
+  t.equal((await ask('/readyz')).status, 503);
+  t.match(await (await ask('/metrics')).text(), /^quorate_worker_registered 0$/m);
 });
 
 t.test('a metrics address that is invalid or in use stops the worker with a reason', async (t) => {
